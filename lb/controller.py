@@ -50,7 +50,7 @@ class Controller:
 
     @property
     def decisions(self) -> Reconciler:
-        """What was decided, for those who only look."""
+        """What was decided, for those who report it."""
         return self._reconciler
 
     def replanned(self, config: PlanConfig) -> Plan:

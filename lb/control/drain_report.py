@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from lb.haproxy.client import HAProxy
     from lb.haproxy.statistics import ServerStatistics
     from lb.policy.plan import Server
+    from lb.policy.reconciler import Reconciler
 
 MARGIN = 1.0
 """Seconds before its end at which a query is answered in any case: it may have been on its way for long."""
@@ -156,9 +157,11 @@ class Departures:
         leaver.lonely = frozenset(b for b in homes if not self._may_take_over(b, name, servers, now))
         return leaver
 
-    def note(self, leaver: Leaver, now: float) -> None:
+    def note(self, leaver: Leaver, decisions: Reconciler, now: float) -> None:
         """Note that `leaver` has its answer and goes."""
-        self._left |= {server.backend: (leaver.name, now) for server in leaver.servers}
+        homes = {server.backend for server in leaver.servers}
+        self._left |= dict.fromkeys(homes, (leaver.name, now))
+        decisions.note_release(leaver.name, homes, now)
 
     def _may_take_over(self, backend: str, leaver: str, servers: Collection[Server], now: float) -> bool:
         """Return whether `backend` has, or is about to have, a server of another member than `leaver`."""
@@ -273,7 +276,7 @@ class DrainReport(Report[Leaver]):
         self._respond(leaver.queries, answer)
         now = trio.current_time()
         if not answer.startswith(SERVING):  # it stays until it has asked again
-            self._departures.note(leaver, now)
+            self._departures.note(leaver, self._controller.decisions, now)
         self._told = {name: until for name, until in self._told.items() if until > now}
         if leaver.answer != NOT_MINE and leaver.name not in self._told:
             self._told[leaver.name] = leaver.deadline + MARGIN

@@ -37,6 +37,7 @@ class Endpoint:
         "key",
         "listed",
         "listed_at",
+        "released_at",
         "returned_at",
         "said_by",
         "status",
@@ -49,6 +50,7 @@ class Endpoint:
         self.listed = listed  # its line in the file
         self.listed_at = -math.inf  # when it got this place in the file
         self.returned_at = -math.inf if listed else now  # when its member came, or came back
+        self.released_at = math.inf  # when its leaving member was told that it may stop
         self.changed_at = now  # status or claim
         self.agreed_since: float | None = None  # since when the balancer has not contradicted its failure
         self.said_by: tuple[str, ...] = ()  # the reporters of `status`
@@ -62,7 +64,7 @@ class Endpoint:
         if status is not self.status:
             self.agreed_since = None
         if status is MemberStatus.ALIVE and self.status not in (MemberStatus.ALIVE, MemberStatus.NONE):
-            self.returned_at = now
+            self.returned_at, self.released_at = now, math.inf
         self.status, self.claim, self.changed_at = status, claim, now
         self.said_by = said_by or (self.member,)
         return True

@@ -144,6 +144,11 @@ class Reconciler:
             self._servers.observe(sightings, now)
         return is_relevant
 
+    def note_release(self, member: str, backends: Collection[str], now: float) -> None:
+        """Note that `member` was told that its servers in `backends` may stop."""
+        keys = (claim.key for claim in self._members if claim.member == member and claim.backend in backends)
+        self._servers.note_release(keys, now)
+
     def handle_timeout(
         self, healths: Healths, now: float, answering: Collection[tuple[str, int]] = ()
     ) -> Step | None:

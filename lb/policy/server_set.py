@@ -120,6 +120,12 @@ class ServerSet:
         if any(server.member == member for server in self._servers.values()):
             self._rivals[member] = now
 
+    def note_release(self, servers: Iterable[Key], now: float) -> None:
+        """Note that a leaving member was told that these servers may stop."""
+        for server in map(self._servers.get, servers):
+            if server is not None and server.status is MemberStatus.LEAVING:
+                server.released_at = min(server.released_at, now)
+
     def handle_timeout(self, view: View, now: float) -> Decision | None:
         """Return what must become true now, None if nothing has changed."""
         draining, accounts = self._look(view, now), []

@@ -114,22 +114,28 @@ def keep_last(
     # all are down, nothing is gained by a drain, and one whose member is there may be back in a moment.
     able = [server for server in stops if not view.healths.get(server.key, Health.UNKNOWN).is_down]
     able = able or [server for server in stops if not server.is_gone]
-    order = list(Stop)
-
-    def preference(server: Endpoint) -> tuple[object, ...]:
-        # First who answers, as far as anybody can know. Then who is likeliest to run on: who has outlived its
-        # agent, or who was asked to stop last. HAProxy's word comes after that: right after a reload it may
-        # have checked only one that is about to stop.
-        since = view.drained.get(server.member, 0) if stops[server] is Stop.DRAINED else server.changed_at
-        has_outlived = stops[server] is Stop.GONE and now >= since + STOP_TIME
-        rank = (0, since) if has_outlived else (1, -since)
-        is_up = view.health(server.key).is_up
-        # Of those that may not answer yet, the balancer's word is the best guess.
-        doubt = 0 if answers(server, view, now) else 1 if is_up else 2
-        return doubt, order.index(stops[server]), rank, not is_up, server.key
-
-    last = frozenset(server.key for server in sorted(able, key=preference)[:lacking])
+    able.sort(key=lambda server: _preference(server, stops[server], view, now))
+    last = frozenset(server.key for server in able[:lacking])
     return {server.key: stops[server] for server in stops if server.key not in last}, last
+
+
+def _preference(server: Endpoint, why: Stop, view: View, now: float) -> tuple[object, ...]:
+    """Return the rank of `server` as the last one; the lowest serves on.
+
+    First comes who answers and is not about to stop. Then who is likeliest to run on: who has outlived its
+    agent, or who was let go or asked to stop last. HAProxy's word comes after that: right after a reload it
+    may have checked only one that is about to stop.
+    """
+    since = view.drained.get(server.member, 0) if why is Stop.DRAINED else server.changed_at
+    has_outlived = why is Stop.GONE and now >= since + STOP_TIME
+    released_at = since if why is Stop.GONE else server.released_at
+    is_up = view.health(server.key).is_up
+    if answers(server, view, now):
+        risk = 0 if has_outlived or now < released_at else 1
+    else:  # not yet, perhaps: the balancer's word is the best guess
+        risk = 1 if is_up else 2
+    turn = (0, since) if has_outlived else (1, -released_at, -since)
+    return risk, list(Stop).index(why), turn, not is_up, server.key
 
 
 def doubt(server: Endpoint, view: View) -> Wait | None:

@@ -147,16 +147,16 @@ class SimulatedBalancer:
             if look is not None and leaver.servers:
                 leaver.judge(look)
             if leaver.answer == NOT_MINE or leaver.is_certain(now):
-                self._tell(leaver, leave)
+                self._tell(self.reconciler, leaver, leave)
                 return
         pause = IDLE_LOOK_INTERVAL if leaver.idle_looks else LOOK_INTERVAL
         self._cluster.schedule.at(now + pause, partial(self._look_at, leaver, leave, life))
 
-    def _tell(self, leaver: Leaver, leave: Leave) -> None:
+    def _tell(self, lb: Reconciler, leaver: Leaver, leave: Leave) -> None:
         now, name = self._cluster.now, self._host.name
         del self._leavers[leaver.name]
         if leaver.servers:
-            self._departures.note(leaver, now)
+            self._departures.note(leaver, lb, now)
             self._log.append(f"{now:9.3f}  {name} tells {leaver.name}: {leaver.answer.decode()}")
         if not leaver.answer.startswith(CUT):
             self._servers.release(leave.host, name, leaver.answer)

@@ -101,6 +101,11 @@ class Balancer:
         self.drained |= dict.fromkeys(members, int(self.now))
         self.poll()
 
+    def release(self, member):
+        """Tell a member that its server may stop."""
+        self.set.note_release([claim(member).key], self.now)
+        self.poll()
+
     def fall_silent(self):
         self.silent_since = self.now
 

@@ -324,6 +324,56 @@ def test_right_after_a_reload_the_last_of_several_leavers_still_serves_on():
     assert lb.draining == {"web-1"}
 
 
+@pytest.mark.parametrize("returning", [["web-1"], ["web-1", "web-2"]])
+def test_a_leaver_that_was_told_that_it_may_stop_does_not_take_over_from_one_that_waits(returning):
+    lb = Balancer("web-1", "web-2")
+    for member in returning:
+        lb.see(member, LEAVING)
+        lb.see(member, ALIVE)
+        lb.advance(0.3)
+    for member in returning if len(returning) == 2 else ("web-2", "web-1"):
+        lb.see(member, LEAVING)
+        lb.advance(0.1)
+    assert lb.draining == {"web-1"}
+    lb.release("web-1")
+    lb.decisions.clear()
+    lb.advance(5.0)
+    assert lb.decisions == []
+
+
+def test_a_leaver_that_may_stop_takes_over_if_nobody_else_answers():
+    lb = Balancer("web-1", "web-2")
+    lb.see("web-1", LEAVING)
+    lb.release("web-1")
+    lb.up = {"web-1"}
+    lb.advance(1.0)
+    assert lb.draining == set()
+
+
+def test_of_two_leavers_that_may_stop_the_one_that_was_told_later_serves_on():
+    lb = Balancer("web-1", "web-2")
+    for member in ("web-1", "web-2"):
+        lb.see(member, LEAVING)
+        lb.advance(0.1)
+    for member in ("web-2", "web-1", "web-2", "web-3"):  # one asks twice, one has no server
+        lb.release(member)
+        lb.advance(0.1)
+    assert lb.draining == {"web-2"}
+
+
+def test_the_word_that_a_server_may_stop_ends_with_its_return():
+    lb = Balancer("web-1", "web-2")
+    lb.see("web-1", LEAVING)
+    lb.release("web-1")
+    lb.see("web-1", ALIVE)
+    lb.release("web-1")  # the answer to a question that came late
+    lb.advance(5.0)
+    lb.see("web-2", LEAVING)
+    lb.advance(0.1)
+    lb.see("web-1", LEAVING)
+    assert lb.draining == {"web-2"}
+
+
 def test_of_several_leavers_one_that_is_known_to_serve_is_spared():
     lb = Balancer("web-1", "web-2", "web-3")
     lb.healths = {"web-1": Health.UNKNOWN, "web-2": Health.UP, "web-3": Health.UNKNOWN}

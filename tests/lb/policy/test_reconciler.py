@@ -76,6 +76,20 @@ def test_a_name_that_two_agents_claim_does_not_leave_by_a_leave_broadcast():
     assert "web-1" in members(lb.plan)
 
 
+def test_a_member_is_released_only_in_the_backends_that_it_asked_about():
+    lb = Reconciler(ServerSet(SettleConfig()), PlanConfig(backends=("api", "web")), pytest.fail)
+    lb.begin(node(), 0.0)
+    hosts = [member(f"host-{n}", bytes((10, 0, 1, n)), **{"svc.api": "81", "svc.web": "80"}) for n in (1, 2)]
+    lb.observe([MemberJoined(each) for each in hosts], 5.0)
+    lb.handle_timeout({}, 5.0)
+    for at, each in enumerate(hosts, 10):
+        each.become(MemberStatus.LEAVING, at)
+        lb.observe([MemberUpdated(each)], at)
+    lb.note_release("host-2", {"api"}, 12.0)
+    lb.handle_timeout({server.key: Health.UP for server in lb.plan.servers}, 12.0)
+    assert lb.draining.keys() == {("host-1", "web", ""), ("host-2", "api", "")}
+
+
 def test_a_server_moves_when_its_new_place_answers():
     lb = reconciler()
     lb.begin(node(), 0.0)
