@@ -26,8 +26,8 @@ PORTS = ("8000", "8001")
 """A web server listens at both; its agent announces one."""
 LAST_WAIT = BUDGET - LEAVE_TIME - MARGIN
 """Seconds after which a balancer lets a leaving server go, although there is no other one."""
-
-
+POOLED_LIMIT = "--drain-timeout=8s"
+"""Pooled connections never end: with the default, their servers would spend most of a story waiting."""
 NOBODY = 1
 """The exit code of an order that found no `gossip-lb`."""
 ATTEMPTS = 60
@@ -145,7 +145,8 @@ class Site:
             if host.agent is None or host.web is None:
                 return 0
             close(self.record.duty, name)
-            code = await self._order("gossip", "drain", f"--rpc-addr={self._rpc(host)}")
+            limit = [POOLED_LIMIT] if host.pool == "db" else []
+            code = await self._order("gossip", "drain", *limit, f"--rpc-addr={self._rpc(host)}")
             if code == 0:
                 close(self.record.up, name)
                 await end(host.web)
