@@ -43,6 +43,8 @@ class Host:
         self.port = PORTS[0]
         self.weight = "100"
         self.lock = trio.Lock()
+        self.is_offered = False  # by an agent that runs
+        self.is_drained = False  # by a person
         self.web: trio.Process | None = None
         self.agent: trio.Process | None = None
 
@@ -69,7 +71,7 @@ class Site:
         self.record = Record()
         self.notes: list[tuple[float, str]] = []
         self.hosts: dict[str, Host] = {}
-        self._freezing = trio.Lock()
+        self._ordering = trio.Lock()  # an order that is repeated must not be overtaken by its end
         self._find_place = find_place
         self.balancers = [
             Balancer(f"lb-{number}", find_place(), folder, self.note, self.record)
@@ -144,7 +146,7 @@ class Site:
         async with host.lock:
             if host.agent is None or host.web is None:
                 return 0
-            close(self.record.duty, name)
+            self._offer(host, False)
             limit = [POOLED_LIMIT] if host.pool == "db" else []
             code = await self._order("gossip", "drain", *limit, f"--rpc-addr={self._rpc(host)}")
             if code == 0:
@@ -153,7 +155,7 @@ class Site:
                 await self._start_web(host)
                 self.record.up.append(Span(name, host.pool, time.monotonic()))
                 code = await self._order("gossip", "undrain", f"--rpc-addr={self._rpc(host)}")
-            self.record.duty.append(Span(name, host.pool, time.monotonic()))
+            self._offer(host, True)
             return code
 
     async def restart_agent(self, name: str) -> None:
@@ -181,7 +183,7 @@ class Site:
         async with host.lock:
             if host.agent is not None and host.web is not None:
                 close(self.record.up, name, killed=True)
-                close(self.record.duty, name)
+                self._offer(host, False)
                 host.web.kill()
                 host.agent.kill()
                 await host.web.wait()
@@ -193,7 +195,7 @@ class Site:
         host = self.hosts[name]
         async with host.lock:
             if host.agent is not None:
-                close(self.record.duty, name)
+                self._offer(host, False)
                 host.agent.kill()
                 await host.agent.wait()
                 await self._start_agent(host)
@@ -221,7 +223,16 @@ class Site:
         flags += ["--retry-interval=1s", *(f"--tag={key}={value}" for key, value in tags.items())]
         command = [*host.place.prefix, *OURS, "agent", *flags]
         host.agent = await start_and_wait(command, self.folder / f"{host.name}.log")
-        self.record.duty.append(Span(host.name, host.pool, time.monotonic()))
+        self._offer(host, True)
+
+    def _offer(self, host: Host, is_offered: bool) -> None:
+        host.is_offered = is_offered
+        self._note_duty(host)
+
+    def _note_duty(self, host: Host) -> None:
+        close(self.record.duty, host.name)
+        if host.is_offered and not host.is_drained:
+            self.record.duty.append(Span(host.name, host.pool, time.monotonic()))
 
     def _rpc(self, host: Host) -> str:
         return f"unix:{self.folder}/{host.name}.sock"
@@ -230,7 +241,7 @@ class Site:
         agent, host.agent = host.agent, None
         if agent is None:
             return False
-        close(self.record.duty, host.name)
+        self._offer(host, False)
         await end(agent)
         self.note(f"  {host.name} has left")
         return True
@@ -254,11 +265,11 @@ class Site:
             setattr(host, key, value)
             if key == "pool":
                 close(self.record.up, name)
-                close(self.record.duty, name)
+                self._offer(host, False)
             await self._order("gossip", "tags", f"--set={key}={value}", f"--rpc-addr={self._rpc(host)}")
             if key == "pool":
                 self.record.up.append(Span(name, value, time.monotonic()))
-                self.record.duty.append(Span(name, value, time.monotonic()))
+                self._offer(host, True)
 
     async def _order(self, module: str, *words: str) -> int:
         done = await trio.run_process(
@@ -277,23 +288,24 @@ class Site:
             await trio.sleep(0.5)
 
     async def drain(self, name: str) -> None:
-        close(self.record.duty, name)
-        await self._order_balancer("drain", name)
+        async with self._ordering:
+            self.hosts[name].is_drained = True
+            self._note_duty(self.hosts[name])
+            await self._order_balancer("drain", name)
 
     async def undrain(self, name: str) -> None:
-        await self._order_balancer("undrain", name)
-        host = self.hosts[name]
-        if host.agent is not None:
-            close(self.record.duty, name)
-            self.record.duty.append(Span(name, host.pool, time.monotonic()))
+        async with self._ordering:
+            await self._order_balancer("undrain", name)
+            self.hosts[name].is_drained = False
+            self._note_duty(self.hosts[name])
 
     async def freeze(self, balancer: Balancer | None = None) -> None:
-        async with self._freezing:
+        async with self._ordering:
             await self._order_balancer("freeze", balancer=balancer)
             self.record.frozen.append(Span("", "", time.monotonic()))
 
     async def release(self) -> None:
         """End the freeze, once it has begun: gossip-lb may have been restarting."""
-        async with self._freezing:
+        async with self._ordering:
             await self._order_balancer("release")
             close(self.record.frozen, "")

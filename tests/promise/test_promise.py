@@ -15,8 +15,6 @@ from tests.promise.trial import try_story
 
 SEED = int(os.environ.get("PROMISE_SEED", "1"))
 SECONDS = float(os.environ.get("PROMISE_SECONDS", "40"))
-FAILING: set[str] = set()
-"""Steps after which requests still fail, and why: only stories of a length of your own have them."""
 
 
 @pytest.mark.haproxy
@@ -25,7 +23,7 @@ FAILING: set[str] = set()
 async def test_no_request_fails_while_a_server_that_could_answer_it_is_up(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    steps = invent(SEED, SECONDS, without=() if "PROMISE_SECONDS" in os.environ else FAILING)
+    steps = invent(SEED, SECONDS)
     trial = await try_story(tmp_path, steps)
     with capsys.disabled():
         print(f"\n    seed {SEED}: {trial.summary()}")  # noqa: T201 - figures for the person who runs this
