@@ -29,6 +29,8 @@ SURPRISE = 5.0
 """Seconds for which the balancer may lag behind gossip until a person is warned: its checks take a moment."""
 AWAY_TIME = 30.0
 """Seconds after a leave for which a server that is DOWN may come back in a backend that has too few."""
+INSTANCE_SHARE = 0.2
+"""Part of the time between two changes that an instance of a service waits: its agent collects them, too."""
 RIVAL_MEMORY = 600.0
 """Seconds for which a second claimant of a name is remembered after it was last seen."""
 
@@ -268,7 +270,9 @@ class ServerSet:
         if self._suspects(view):
             changing = [server for server in changing if not server.is_missing]
         since = min((-math.inf if s.is_staying else s.changed_at for s in changing), default=math.inf)
-        return max(since, self._last_change) + min(self._config.quiet, self._config.at_most)
+        quiet = min(self._config.quiet, self._config.at_most)
+        has_instance = any(s.listed is None and s.claim and s.claim.instance for s in changing)
+        return max(since, self._last_change) + quiet * (INSTANCE_SHARE if has_instance else 1.0)
 
     def _changing(self) -> list[Endpoint]:
         """Return the servers whose lines are not as they should be."""

@@ -33,7 +33,7 @@ FIRST_BACKOFF = 0.5
 """Seconds until a lost engine is asked again; doubled with each failure in a row."""
 MAX_BACKOFF = 2.0
 BATCH = 0.1
-"""Seconds in which arrivals are collected: each change of tags is a broadcast to the cluster."""
+"""Seconds between two announcements of arrivals: each change of tags is a broadcast to the cluster."""
 MAX_INSPECTIONS = 8
 """Requests to the engine at once."""
 FIRST_PAUSE, MAX_PAUSE = 0.1, 5.0
@@ -210,7 +210,7 @@ class Announcer:
         return None if held is None else {**about, "reason": reason, "withheld": held}
 
     def _announce_changes(self) -> None:
-        """Withdraw at once what no longer serves; let an arrival wait for others."""
+        """Withdraw at once what no longer serves; an arrival may have to wait."""
         serving = frozenset(self._containers.serving())
         if self._announced - serving:
             self._announce()
@@ -219,9 +219,10 @@ class Announcer:
             self._arrived.set()
 
     async def _announce_arrivals(self) -> None:
+        await self._arrived.wait()  # those that are there at the start go together
         while True:
-            await self._arrived.wait()
             await trio.sleep(BATCH)
+            await self._arrived.wait()
             self._arrived = trio.Event()
             self._announce()
             self.has_looked.set()

@@ -208,7 +208,11 @@ async def test_a_deploy_asks_until_the_server_that_was_replaced_before_is_back(s
         for _ in range(2):
             assert await ask(second) == SERVING + WORDS + ALONE
         await scene.scene.join_server("c", await scene.serve("c", 0))
-        assert await ask(second) == DRAINED
+
+        async def is_drained() -> bool:
+            return await ask(second) == DRAINED
+
+        await eventually(is_drained)
 
 
 async def test_a_deploy_hears_that_no_host_can_be_spared(site: Site) -> None:

@@ -8,6 +8,7 @@ import pytest
 from gossip.serf.members import MemberStatus
 from lb.policy.decision import Note, Topic
 from lb.policy.endpoint import Sighting
+from lb.policy.plan import Claim
 from lb.policy.server_set import AWAY_TIME
 from tests.lb.policy.settling import ALIVE, FAILED, LEAVING, LEFT, Balancer, changes, claim, seeded
 
@@ -264,3 +265,13 @@ def test_a_server_that_changes_its_backend_needs_room_there():
     lb.see("web-1", LEFT)
     lb.advance(AWAY_TIME + 1.0)
     assert lb.set.lines == (claim("api-2"),)
+
+
+def test_instances_that_one_agent_announces_in_a_row_wait_a_tenth_of_a_second():
+    lb = Balancer("web-1")
+    start, claims = lb.now, []
+    for port in (81, 82, 83):
+        claims.append(Claim("web", "host", "10.0.0.2", port, 100, str(port)))
+        lb.see("host", ALIVE, *claims)
+    lb.advance(1.0)
+    assert [(round(at - start, 3), len(each.changes)) for at, each in lb.swaps] == [(0.0, 1), (0.1, 2)]
