@@ -4,7 +4,6 @@ The master's socket and the worker's admin socket use the same language. `lb.hap
 `lb.haproxy.runtime` know the commands; nothing here interprets an answer.
 """
 
-import struct
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -13,15 +12,11 @@ from socket import SO_PEERCRED, SOL_SOCKET
 import trio
 
 from gossip.errors import GossipError, LocalProtocolError
+from lb.haproxy.blocking_socket import CHUNK, CREDENTIALS, MAX_ANSWER_BYTES
 
-MAX_ANSWER_BYTES = 4 * 1024 * 1024
-"""``show servers state`` of a thousand servers is 71 kB."""
 MAX_COMMAND_BYTES = 15_000
 """HAProxy reads a command line into one buffer (tune.bufsize, 16 kB)."""
 DEFAULT_TIMEOUT = 1.0
-_CHUNK = 65536
-_CREDENTIALS = struct.Struct("3i")
-"""``struct ucred`` of unix(7): process, user, group."""
 
 
 def first_present(path: Path, others: Sequence[Path]) -> Path:
@@ -68,8 +63,8 @@ class CommandSocket:
         """
         with self._explaining(self.timeout):
             async with await trio.open_unix_socket(str(self.path)) as stream:
-                credentials = stream.socket.getsockopt(SOL_SOCKET, SO_PEERCRED, _CREDENTIALS.size)
-        pid: int = _CREDENTIALS.unpack(credentials)[0]
+                credentials = stream.socket.getsockopt(SOL_SOCKET, SO_PEERCRED, CREDENTIALS.size)
+        pid: int = CREDENTIALS.unpack(credentials)[0]
         return pid
 
     async def ask(self, command: str, timeout: float | None = None) -> str:  # noqa: ASYNC109 - one bound per answer
@@ -105,7 +100,7 @@ class CommandSocket:
             # commands.
             await stream.send_eof()
             answer = bytearray()
-            while chunk := await stream.receive_some(_CHUNK):
+            while chunk := await stream.receive_some(CHUNK):
                 answer += chunk
                 if len(answer) > MAX_ANSWER_BYTES:
                     raise UnreachableError(

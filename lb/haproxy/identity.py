@@ -9,19 +9,17 @@ import os
 import pwd
 import re
 import socket
-import struct
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from lb.haproxy.blocking_socket import CREDENTIALS, ask, connected
 from lb.haproxy.incumbent import Incumbent, identify
 
 NAME = "haproxy"
 """User and group in Debian's package and in the official image."""
 SOCKETS = Path("/proc/self/net/unix")
-_CREDENTIALS = struct.Struct("iII")
 _PATIENCE = 1.0
-_MAX_ENVIRONMENT = 1024 * 1024
 _VARIABLE = re.compile(r"^(?!HAPROXY_|NOTIFY_SOCKET)([A-Za-z_][A-Za-z0-9_]*)=(.*)$", re.MULTILINE)
 """Without those by which masters and workers talk; a configuration can use the former all the same."""
 _last_seen: dict[Path, Incumbent] = {}
@@ -72,18 +70,10 @@ def environment(master_socket: Path) -> dict[str, str] | None:
 
     The search path is ours: the program that checks a configuration is found as before.
     """
-    answer = bytearray()
-    with socket.socket(socket.AF_UNIX) as master:
-        master.settimeout(_PATIENCE)
-        try:
-            master.connect(str(master_socket))
-            master.sendall(b"@1 show env\n")
-            master.shutdown(socket.SHUT_WR)  # or it would wait for the next command, and we for the end
-            while len(answer) < _MAX_ENVIRONMENT and (part := master.recv(65536)):
-                answer += part
-        except OSError:
-            return None
-    found = _VARIABLE.findall(answer.decode("utf-8", "surrogateescape"))
+    try:
+        found = _VARIABLE.findall(ask(master_socket, "@1 show env", _PATIENCE))
+    except OSError:
+        return None
     return dict(found) | {"PATH": os.environ.get("PATH", os.defpath)} if found else None
 
 
@@ -135,12 +125,10 @@ def _network(process: str) -> Path:
 
 
 def _peer(path: Path) -> _Peer | None:
-    with socket.socket(socket.AF_UNIX) as probe:
-        probe.settimeout(_PATIENCE)
-        try:
-            probe.connect(str(path))
-            credentials = probe.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-        except OSError:
-            return None
-    pid, uid, _ = _CREDENTIALS.unpack(credentials)
+    try:
+        with connected(path, _PATIENCE) as probe:
+            credentials = probe.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, CREDENTIALS.size)
+    except OSError:
+        return None
+    pid, uid, _ = CREDENTIALS.unpack(credentials)
     return _Peer(pid, uid)

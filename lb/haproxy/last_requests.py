@@ -8,10 +8,12 @@ module by itself.
 import os
 import re
 import signal
-import socket
 import time
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
+
+from lb.haproxy.blocking_socket import MAX_ANSWER_BYTES, ask
 
 POLL_INTERVAL = 0.01
 ANSWER_TIMEOUT = 0.5
@@ -27,6 +29,7 @@ _REQUEST = re.compile(r"^0x[0-9a-f]+: proto=(?!.* fe=GLOBAL ).*$", re.MULTILINE)
 _STOPPING = re.compile(r"^Stopping: 1", re.MULTILINE)
 _TUNNEL = re.compile(r" rq\[[^]]*,an=00h,.* rp\[[^]]*,an=00h,")
 """HAProxy analyses neither direction."""
+_ask = partial(ask, timeout=ANSWER_TIMEOUT)
 
 
 def wait_for_worker(master: Path) -> None:
@@ -63,20 +66,11 @@ def _is_busy(master: Path, *, with_tunnels: bool) -> bool:
     workers = _WORKER.findall(_ask(master, "show proc"))
     if not all(_STOPPING.search(_ask(master, f"@!{worker} show info")) for worker in workers):
         return True
-    streams = (line for worker in workers for line in _REQUEST.findall(_ask(master, f"@!{worker} show sess")))
+    tables = [_ask(master, f"@!{worker} show sess") for worker in workers]
+    if any(len(table) >= MAX_ANSWER_BYTES for table in tables):  # the rest may have a request
+        return True
+    streams = (line for table in tables for line in _REQUEST.findall(table))
     return any(with_tunnels or not _TUNNEL.search(stream) for stream in streams)
-
-
-def _ask(master: Path, command: str) -> str:
-    answer = bytearray()
-    with socket.socket(socket.AF_UNIX) as connection:
-        connection.settimeout(ANSWER_TIMEOUT)
-        connection.connect(str(master))
-        connection.sendall(command.encode() + b"\n")
-        connection.shutdown(socket.SHUT_WR)
-        while chunk := connection.recv(65536):
-            answer += chunk
-    return answer.decode("utf-8", "replace")
 
 
 def main(master: str, pid: str, patience: str, *command: str) -> None:
