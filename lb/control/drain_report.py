@@ -9,6 +9,7 @@ one that was replaced just before is about to be back.
 from __future__ import annotations
 
 import logging
+import math
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -47,6 +48,9 @@ SUCCESSOR_TIME = 1.0
 """Seconds that the only server of a backend waits for another one, which may have been started just now."""
 RETURN_TIME = 30.0
 """Seconds after a leave in which that server may come back: the next one that leaves waits for it."""
+GOING_TIME = 1.0
+"""Seconds from our answer until a member has left. One that stays for longer waits for another balancer,
+which has let a different one go: if both insisted, both members would wait in vain, and stop together."""
 FEW = "its backend has no more servers than min_backends"
 MAX_WORDS = 300
 """Bytes of a reason in an answer."""
@@ -161,7 +165,7 @@ class Departures:
         """Note that `leaver` has its answer and goes."""
         homes = {server.backend for server in leaver.servers}
         self._left |= dict.fromkeys(homes, (leaver.name, now))
-        decisions.note_release(leaver.name, homes, now)
+        decisions.note_release(leaver.name, homes, math.inf if leaver.runs_on else now + GOING_TIME)
 
     def _may_take_over(self, backend: str, leaver: str, servers: Collection[Server], now: float) -> bool:
         """Return whether `backend` has, or is about to have, a server of another member than `leaver`."""

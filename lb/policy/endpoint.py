@@ -37,7 +37,7 @@ class Endpoint:
         "key",
         "listed",
         "listed_at",
-        "released_at",
+        "released_until",
         "returned_at",
         "said_by",
         "status",
@@ -50,7 +50,7 @@ class Endpoint:
         self.listed = listed  # its line in the file
         self.listed_at = -math.inf  # when it got this place in the file
         self.returned_at = -math.inf if listed else now  # when its member came, or came back
-        self.released_at = math.inf  # when its leaving member was told that it may stop
+        self.released_until = -math.inf  # until when it is expected to stop, because it was told that it may
         self.changed_at = now  # status or claim
         self.agreed_since: float | None = None  # since when the balancer has not contradicted its failure
         self.said_by: tuple[str, ...] = ()  # the reporters of `status`
@@ -64,7 +64,7 @@ class Endpoint:
         if status is not self.status:
             self.agreed_since = None
         if status is MemberStatus.ALIVE and self.status not in (MemberStatus.ALIVE, MemberStatus.NONE):
-            self.returned_at, self.released_at = now, math.inf
+            self.returned_at, self.released_until = now, -math.inf
         self.status, self.claim, self.changed_at = status, claim, now
         self.said_by = said_by or (self.member,)
         return True

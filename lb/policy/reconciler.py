@@ -144,10 +144,10 @@ class Reconciler:
             self._servers.observe(sightings, now)
         return is_relevant
 
-    def note_release(self, member: str, backends: Collection[str], now: float) -> None:
-        """Note that `member` was told that its servers in `backends` may stop."""
+    def note_release(self, member: str, backends: Collection[str], until: float) -> None:
+        """Note that `member` was told that its servers in `backends` may stop; expect it `until` then."""
         keys = (claim.key for claim in self._members if claim.member == member and claim.backend in backends)
-        self._servers.note_release(keys, now)
+        self._servers.note_release(keys, until)
 
     def handle_timeout(
         self, healths: Healths, now: float, answering: Collection[tuple[str, int]] = ()

@@ -122,11 +122,11 @@ class ServerSet:
         if any(server.member == member for server in self._servers.values()):
             self._rivals[member] = now
 
-    def note_release(self, servers: Iterable[Key], now: float) -> None:
-        """Note that a leaving member was told that these servers may stop."""
+    def note_release(self, servers: Iterable[Key], until: float) -> None:
+        """Expect leaving servers to stop `until` then; of repeated answers the first one counts."""
         for server in map(self._servers.get, servers):
-            if server is not None and server.status is MemberStatus.LEAVING:
-                server.released_at = min(server.released_at, now)
+            if server and server.status is MemberStatus.LEAVING and server.released_until == -math.inf:
+                server.released_until = until
 
     def handle_timeout(self, view: View, now: float) -> Decision | None:
         """Return what must become true now, None if nothing has changed."""

@@ -123,19 +123,21 @@ def _preference(server: Endpoint, why: Stop, view: View, now: float) -> tuple[ob
     """Return the rank of `server` as the last one; the lowest serves on.
 
     First comes who answers and is not about to stop. Then who is likeliest to run on: who has outlived its
-    agent, or who was let go or asked to stop last. HAProxy's word comes after that: right after a reload it
+    agent, or who was asked to stop last. HAProxy's word comes after that: right after a reload it
     may have checked only one that is about to stop.
     """
     since = view.drained.get(server.member, 0) if why is Stop.DRAINED else server.changed_at
     has_outlived = why is Stop.GONE and now >= since + STOP_TIME
-    released_at = since if why is Stop.GONE else server.released_at
-    is_up = view.health(server.key).is_up
+    may_stop = not has_outlived if why is Stop.GONE else now < server.released_until
+    health = view.health(server.key)
     if answers(server, view, now):
-        risk = 0 if has_outlived or now < released_at else 1
-    else:  # not yet, perhaps: the balancer's word is the best guess
-        risk = 1 if is_up else 2
-    turn = (0, since) if has_outlived else (1, -released_at, -since)
-    return risk, list(Stop).index(why), turn, not is_up, server.key
+        risk = 2 if may_stop else 0
+    elif why is Stop.LEAVING and not may_stop and health in (Health.UP, Health.UNKNOWN):
+        risk = 1  # it has just come, but has requests; once drained, it would stop as well
+    else:  # the balancer's word is the best guess
+        risk = 3 if health.is_up else 4
+    turn = (0, since) if has_outlived else (1, -since)
+    return risk, list(Stop).index(why), turn, not health.is_up, server.key
 
 
 def doubt(server: Endpoint, view: View) -> Wait | None:

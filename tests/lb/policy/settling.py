@@ -101,9 +101,9 @@ class Balancer:
         self.drained |= dict.fromkeys(members, int(self.now))
         self.poll()
 
-    def release(self, member):
+    def release(self, member, seconds=600.0):
         """Tell a member that its server may stop."""
-        self.set.note_release([claim(member).key], self.now)
+        self.set.note_release([claim(member).key], self.now + seconds)
         self.poll()
 
     def fall_silent(self):

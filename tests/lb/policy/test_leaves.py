@@ -350,15 +350,16 @@ def test_a_leaver_that_may_stop_takes_over_if_nobody_else_answers():
     assert lb.draining == set()
 
 
-def test_of_two_leavers_that_may_stop_the_one_that_was_told_later_serves_on():
+def test_a_leaver_that_may_stop_and_stays_waits_for_another_balancer_and_serves_here_too():
     lb = Balancer("web-1", "web-2")
     for member in ("web-1", "web-2"):
         lb.see(member, LEAVING)
         lb.advance(0.1)
-    for member in ("web-2", "web-1", "web-2", "web-3"):  # one asks twice, one has no server
-        lb.release(member)
-        lb.advance(0.1)
-    assert lb.draining == {"web-2"}
+    for member in ("web-2", "web-3", "web-2"):  # one asks twice, one has no server
+        lb.release(member, 1.0)
+        assert lb.draining == {"web-2"}
+        lb.advance(0.4)
+    assert lb.draining == {"web-1"}
 
 
 def test_the_word_that_a_server_may_stop_ends_with_its_return():

@@ -85,7 +85,7 @@ def test_a_member_is_released_only_in_the_backends_that_it_asked_about():
     for at, each in enumerate(hosts, 10):
         each.become(MemberStatus.LEAVING, at)
         lb.observe([MemberUpdated(each)], at)
-    lb.note_release("host-2", {"api"}, 12.0)
+    lb.note_release("host-2", {"api"}, 13.0)
     lb.handle_timeout({server.key: Health.UP for server in lb.plan.servers}, 12.0)
     assert lb.draining.keys() == {("host-1", "web", ""), ("host-2", "api", "")}
 

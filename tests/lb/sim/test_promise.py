@@ -16,7 +16,7 @@ from lb.sim.story import draw
 from lb.sim.web import Web
 
 SEEDS = range(8)
-FOUND = (203, 1128, 1398, 1679)
+FOUND = (203, 282, 754, 970, 1128, 1398, 1679)
 """Seeds that once broke the promise."""
 
 
