@@ -118,11 +118,14 @@ async def try_story(folder: Path, steps: Sequence[Step], seconds: float = CALM) 
         await site.start(POOLS)
         command = [sys.executable, "-m", "tests.promise.visitors", "all", "1", site.balancer.place.address]
         visitors = await start(command, folder / "visits.log")
-        await trio.sleep(2)
-        begin = time.monotonic()
-        await play(site, steps)
-        await trio.sleep(seconds)
-        await end(visitors, signal.SIGTERM)
+        try:
+            await trio.sleep(2)
+            begin = time.monotonic()
+            await play(site, steps)
+            await trio.sleep(seconds)
+            await end(visitors, signal.SIGTERM)
+        finally:
+            visitors.kill()  # after Ctrl-C they would go on for ever
         return Trial(site, steps, begin)
     finally:
         await site.stop()
