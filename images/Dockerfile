@@ -17,7 +17,7 @@ RUN cd /tmp/source \
  && mv /tmp/version.txt gossip/ \
  && mv gossip lb /opt/gossip/lib/ && mv images/gossip/* /opt/gossip/ \
  && sed -i "1s/python3$/$(python3 -c 'import sys; print("python%d.%d" % sys.version_info[:2])')/" /opt/gossip/bin/* \
- && python3 -m compileall -q -j 0 /opt/gossip/lib
+ && python3 -X no_debug_ranges deploy/package/bytecode.py /opt/gossip/lib
 
 # Python's own images come without a compiled standard library, which each agent would compile again as it starts: hence
 # the imports below.

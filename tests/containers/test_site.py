@@ -62,6 +62,13 @@ print([file for file in files if file and not os.path.exists(file)])
         assert container.execute("python3", "-c", script) == "[]"
 
 
+def test_an_agent_keeps_no_docstrings_and_its_commands_have_their_help(site: Site) -> None:
+    web = site.containers("web")[0]
+    script = 'import sys; sys.path[0] = "/opt/gossip/lib"; import trio; print(trio.run.__doc__)'
+    assert web.execute("python3", "-c", script) == "None"
+    assert "Take this host's services out" in web.execute("gossip", "drain", "--help")
+
+
 def test_containers_are_healthy(site: Site) -> None:
     everything = [site.container("haproxy"), *site.containers("web")]
     wait_until(lambda: {one.health for one in everything} == {"healthy"}, "all are healthy")
