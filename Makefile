@@ -1,11 +1,12 @@
 # Each recipe line is something that a person could type. `make demo` and `make test` set up what they need.
-PYTHON ?= python3
+# The distribution's Python, if it is new enough: one built without profile-guided optimisation takes a third longer.
+PYTHON ?= $(shell /usr/bin/python3 -c 'import tomllib' 2>/dev/null && echo /usr/bin/python3 || echo python3)
 VENV := .venv
 BIN := $(VENV)/bin
 SUDO := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
 export PYTHONDONTWRITEBYTECODE =
 
-.PHONY: help demo test check unit haproxy-versions haproxy-all peers soak accept-lb accept-containers accept-page bench bench-dense bench-guard bench-accept fuzz papers package lock clean
+.PHONY: help demo test check unit programs pure images sites haproxy-versions haproxy-all peers soak accept-lb accept-containers accept-page bench bench-dense bench-guard bench-accept fuzz papers package lock clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*##/\t/' | expand -t 14
@@ -13,36 +14,44 @@ help:  ## list the targets
 demo: $(VENV)/ready peers  ## watch HAProxy follow a real gossip cluster (90 s at most)
 	$(BIN)/gossip-lb demo
 
-test: check unit  ## everything that must hold before a commit lands
+PACKAGE := $(if $(shell command -v micromamba),package)
+
+# Most tests wait, so several kinds share the cores. Sites under load come afterwards: their tests count what a site loses
+# while it changes, and need a machine that has time left.
+FIRST := programs pure haproxy-versions images $(PACKAGE)
+test: FIRST += check
+test unit: peers
+	$(MAKE) --no-print-directory --jobs --keep-going --output-sync $(FIRST)
+	$(MAKE) --no-print-directory sites
+
+test:  ## everything that must hold before a commit lands
+unit:  ## the same without `check`
 
 check: $(VENV)/ready  ## style, types, layers
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/lint-imports
-	$(BIN)/mypy
+	nice $(BIN)/mypy
 	$(BIN)/python tests/tools/ceilings.py
 
 # Covered to the last branch by their own tests, which therefore run under coverage, and only there.
 PURE := gossip/wire gossip/swim gossip/serf lb/policy lb/render
 OWN := $(subst gossip/,,$(PURE:%=--ignore tests/%))
 
-# Containers that are no site: their tests measure nothing.
-SINGLE := tests/containers/test_first_process.py tests/containers/test_bad_input.py
-
 SITES := tests/promise tests/containers
+BY_FILE := $(BIN)/python -m pytest -q --dist loadfile --no-loadscope-reorder
 
-unit: $(VENV)/ready peers  ## all tests, and coverage of the pure parts by their own
-	@# Most tests wait: a process of theirs keeps a fifth of a core busy, so five share two cores, with the pure
-	@# parts, other versions of HAProxy, the building of images and single containers beside them. Sites under load
-	@# come afterwards: their tests measure what a site loses while it changes, and need the machine to themselves.
-	{ $(BIN)/python tests/tools/own_coverage.py $(PURE); covered=$$?; \
-	  $(MAKE) --no-print-directory haproxy-versions; others=$$?; \
-	  $(BIN)/python -m tests.containers.build; built=$$?; \
-	  $(BIN)/python -m pytest -q $(SINGLE); exit $$((covered | others | built | $$?)); } > .beside.log 2>&1 & beside=$$!; \
-	$(BIN)/python -m pytest -q -n 5 --dist loadfile --no-loadscope-reorder tests $(SITES:%=--ignore %) $(OWN); tests=$$?; \
-	wait $$beside; others=$$?; cat .beside.log; rm .beside.log; \
-	$(BIN)/python -m pytest -q --durations 10 $(SITES) $(SINGLE:%=--ignore %); sites=$$?; \
-	exit $$((tests | others | sites))
+pure: $(VENV)/ready peers  ## the tests of the pure parts, which must cover them
+	$(BIN)/python tests/tools/own_coverage.py $(PURE)
+
+programs: $(VENV)/ready peers  ## the tests of all else, without sites
+	$(BY_FILE) -n 6 tests $(SITES:%=--ignore %) $(OWN)
+
+sites: $(VENV)/ready peers $(PACKAGE)  ## sites under load: processes, containers, packages
+	$(BY_FILE) -n 3 --durations 10 $(SITES)
+
+images: peers  ## the images that `sites` needs
+	$(PYTHON) -m tests.containers.build
 
 # HAProxy of Debian's newer suites, beside the installed one: suite and version of the package.
 HAPROXY_3.0 := trixie 3.0.11-1+deb13u4
@@ -59,7 +68,7 @@ haproxy-versions: $(VENV)/ready peers $(HAPROXY:%=.haproxy/%/haproxy)  ## the qu
 haproxy-all:  ## long: all tests of the load balancer with newer ones
 	$(MAKE) haproxy-versions HAPROXY="3.0 3.2 3.4" HAPROXY_TESTS="tests/lb tests/test_examples.py"
 
-.haproxy/%/haproxy: Makefile tests/tools/other_haproxy.sh
+.haproxy/%/haproxy: Makefile tests/tools/other_haproxy.sh | peers
 	tests/tools/other_haproxy.sh $(HAPROXY_$*) $(@D)
 
 soak: $(VENV)/ready peers  ## long: 20,000 examples per property, 50,000 of the state machine, 1,000 seeds, 20 mixed clusters
@@ -116,7 +125,7 @@ peers: .peers/usr/sbin/nginx  ## the real programs that tests and demo talk to
 
 $(VENV)/ready: requirements.lock pyproject.toml
 	$(PYTHON) -m venv --clear $(VENV) || { $(SUDO) apt-get update -qq && $(SUDO) apt-get install -y -qq python3-venv && $(PYTHON) -m venv --clear $(VENV); }
-	$(BIN)/pip install -q --require-hashes -r requirements.lock
+	$(BIN)/pip install -q --no-compile --require-hashes -r requirements.lock
 	$(BIN)/pip install -q --no-deps -e .
 	touch $@
 
@@ -129,7 +138,7 @@ package: $(PACKAGES)  ## Debian packages and an archive with an interpreter of t
 
 $(PACKAGES): $(VENV)/ready build/interpreter/bin/python3 $(PACKAGED)
 	@command -v strip >/dev/null || { $(SUDO) apt-get update -qq && $(SUDO) apt-get install -y -qq --no-install-recommends binutils; }
-	$(BIN)/python deploy/package/build.py
+	nice $(BIN)/python deploy/package/build.py
 	touch $@
 
 build/interpreter/bin/python3: deploy/package/interpreter.lock

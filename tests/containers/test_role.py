@@ -13,7 +13,7 @@ from tests.containers.engine import Images, run, wait_until
 from tests.containers.hosts import Host, hosts, play
 from tests.containers.load import requests
 
-pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.docker, pytest.mark.timeout(900)]
 
 RATE = 100.0
 REPOSITORY = "/repository"
