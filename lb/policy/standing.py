@@ -137,7 +137,8 @@ def _preference(server: Endpoint, why: Stop, view: View, now: float) -> tuple[ob
     else:  # the balancer's word is the best guess
         risk = 3 if health.is_up else 4
     turn = (0, since) if has_outlived else (1, -since)
-    return risk, list(Stop).index(why), turn, not health.is_up, server.key
+    is_handover = may_stop and health.is_drained  # to one that is about to stop: it gains nothing
+    return risk, is_handover, list(Stop).index(why), turn, not health.is_up, server.key
 
 
 def doubt(server: Endpoint, view: View) -> Wait | None:

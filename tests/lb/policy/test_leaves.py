@@ -362,6 +362,15 @@ def test_a_leaver_that_may_stop_and_stays_waits_for_another_balancer_and_serves_
     assert lb.draining == {"web-1"}
 
 
+def test_of_two_that_are_about_to_stop_the_one_that_has_the_requests_keeps_them():
+    lb = Balancer("web-1", "web-2")
+    lb.healths = {"web-1": Health.DRAINED, "web-2": Health.UP}
+    lb.see("web-1", LEAVING)
+    lb.release("web-1")
+    lb.see("web-2", LEFT)  # only its agent, perhaps
+    assert lb.draining == {"web-1"}
+
+
 def test_the_word_that_a_server_may_stop_ends_with_its_return():
     lb = Balancer("web-1", "web-2")
     lb.see("web-1", LEAVING)
