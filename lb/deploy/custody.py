@@ -89,10 +89,11 @@ class Custody:
     async def running(self) -> bytes | None:
         """Return the content that the worker says it runs, None if that is none of ours."""
         good = await trio.to_thread.run_sync(self.file.read_good)
-        for content in filter(None, (self._left, good)):
-            if await self.worker.shows(content):
-                return content
-        return None
+        shown = [each for each in dict.fromkeys((self._left, good)) if each and await self.worker.shows(each)]
+        # The owner's edit has the digest of the file that he began with: the record tells them apart.
+        if len(shown) > 1 and not await self.worker.doubt(shown[1]):
+            return good
+        return next(iter(shown), None)
 
     def accept(self, content: bytes, state_file: Path) -> None:
         """Permit that the file's present `content` is replaced: its owner's edit is in the next one.

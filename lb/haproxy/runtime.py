@@ -178,7 +178,9 @@ class Runtime:
         serving = {row.place.name.backend for row in staying if row.is_serving}
         returning = [new for new in change.added if new.place.name in present]
         if returning:
-            await self.delete([new.place.name for new in returning])
+            # One that serves is here by commands that no file has followed; anew, it would begin as down.
+            in_use = {row.place for row in rows if row.is_serving}
+            await self.delete([new.place.name for new in returning if new.place not in in_use])
             left = {row.place.name for row in await self.servers()}
             returning = [new for new in returning if new.place.name in left]
             change = without_adding(returning, change)

@@ -125,7 +125,10 @@ async def test_a_standby_listens_on_an_address_that_another_machine_has(site: Si
 
         async def is_listening() -> bool:
             found = await scene.haproxy.processes()
-            return found is not None and ("203.0.113.7", site.port) in listening(found.worker)
+            try:
+                return found is not None and ("203.0.113.7", site.port) in listening(found.worker)
+            except OSError:  # it was the old worker, which has just ended
+                return False
 
         await eventually(is_listening)
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.promise.story import invent
+from tests.promise.story import invent, read
 from tests.promise.trial import try_story
 
 SEED = int(os.environ.get("PROMISE_SEED", "1"))
@@ -27,4 +27,16 @@ async def test_no_request_fails_while_a_server_that_could_answer_it_is_up(
     trial = await try_story(tmp_path, steps)
     with capsys.disabled():
         print(f"\n    seed {SEED}: {trial.summary()}")  # noqa: T201 - figures for the person who runs this
+    assert not trial.faults, trial.report()
+
+
+@pytest.mark.haproxy
+@pytest.mark.trio
+async def test_a_server_that_came_while_the_file_was_broken_serves_on_when_it_is_mended(
+    tmp_path: Path,
+) -> None:
+    story = (
+        "0 stop-agent rpc-1; 3 break-file; 3 kill-lb; 5 start-agent rpc-1; 9 stop-agent rpc-2; 12 mend-file"
+    )
+    trial = await try_story(tmp_path, read(story), 3)
     assert not trial.faults, trial.report()

@@ -79,6 +79,22 @@ async def test_server_comes_moves_and_goes_without_a_reload(
     assert [swap.path for swap in logged(caplog, "lb.swap")] == ["runtime"] * 3
 
 
+async def test_a_server_that_serves_before_any_file_has_it_is_not_added_anew(site: Site) -> None:
+    """As after a crash between commands and record; a new server would be DOWN until its checks pass."""
+
+    async def is_used() -> bool:
+        return (await site.haproxy.runtime.statistics())[ServerName("web", "b")].is_up
+
+    async with web_servers("a", "b") as ports:
+        old, new = site.content({"a": ports["a"]}), site.content(ports)
+        async with site.running(old):
+            runtime, change = site.haproxy.runtime, server_diff.find_change(old, new)
+            await runtime.change_servers(change, await runtime.servers())
+            await eventually(is_used)
+            await runtime.change_servers(change, await runtime.servers())
+            assert await is_used()
+
+
 async def _has_only(site: Site, *wanted: str) -> bool:
     return await names(site) == set(wanted)
 
