@@ -164,6 +164,8 @@ class Departures:
     def note(self, leaver: Leaver, decisions: Reconciler, now: float) -> None:
         """Note that `leaver` has its answer and goes."""
         homes = {server.backend for server in leaver.servers}
+        if not leaver.runs_on:  # it may leave before it is in the file, and be back as soon as any other
+            homes.update(decisions.services_of(leaver.name) or ())
         self._left |= dict.fromkeys(homes, (leaver.name, now))
         decisions.note_release(leaver.name, homes, math.inf if leaver.runs_on else now + GOING_TIME)
 

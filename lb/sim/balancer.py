@@ -155,8 +155,8 @@ class SimulatedBalancer:
     def _tell(self, lb: Reconciler, leaver: Leaver, leave: Leave) -> None:
         now, name = self._cluster.now, self._host.name
         del self._leavers[leaver.name]
+        self._departures.note(leaver, lb, now)
         if leaver.servers:
-            self._departures.note(leaver, lb, now)
             self._log.append(f"{now:9.3f}  {name} tells {leaver.name}: {leaver.answer.decode()}")
         if not leaver.answer.startswith(CUT):
             self._servers.release(leave.host, name, leaver.answer)
