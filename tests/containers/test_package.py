@@ -78,9 +78,9 @@ def test_a_site_is_installed_upgraded_taken_back_and_removed_without_a_failed_re
         for host in (balancer, web):
             host.sh(f"(umask 077; echo {key} >/etc/gossip/gossip.key); systemctl restart 'gossip-*'")
         wait_until(lambda: are_members(balancer, web), "both are back, with a key")
-        balancer.sh("apt-get remove -qq -y gossip-lb gossip")
-        web.sh("apt-get purge -qq -y gossip")
-        balancer.sh("apt-get purge -qq -y gossip-lb gossip")
+        balancer.sh("apt-get remove -qq -y gossip-lb gossip", INSTALL_TIMEOUT)
+        web.sh("apt-get purge -qq -y gossip", INSTALL_TIMEOUT)
+        balancer.sh("apt-get purge -qq -y gossip-lb gossip", INSTALL_TIMEOUT)
         # The file that is left needs nothing that is gone.
         balancer.sh(f"haproxy -c -q -f /etc/haproxy/haproxy.cfg; kill -USR2 {haproxy}")
         seen = tally.answered
