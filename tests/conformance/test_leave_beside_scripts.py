@@ -24,6 +24,7 @@ def test_scripts_under_serf_have_run_when_the_server_may_stop(tmp_path: Path) ->
         balancer = cluster.start(SERF, "lb", "-tag=role=lb", f"-event-handler=member-leave={script}")
         web = cluster.start(OURS, "web", "-tag=role=backend", f"-join={balancer.host}")
         eventually(lambda: balancer.statuses().get("web") == "alive", SECONDS, "Serf to know the server")
+        eventually(lambda: web.statuses().get("lb") == "alive", SECONDS, "the server to know Serf")
         start = time.monotonic()
         web.signal(signal.SIGTERM)
         assert web.wait(SECONDS) == 0
