@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import signal
 import time
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable
 from random import Random
 
 import trio
@@ -111,11 +111,10 @@ def read(text: str) -> list[Step]:
     return [Step(float(at), *words) for at, *words in lines]
 
 
-def invent(seed: int, seconds: float, without: Collection[str] = ()) -> list[Step]:
+def invent(seed: int, seconds: float) -> list[Step]:
     """Draw a story: some steps at once, some right after each other, some after a while."""
     rng = Random(seed)
     choices = [verb for verb in VERBS if verb not in ENDED_BY.values() or verb == "pool"]
-    choices = [verb for verb in choices if verb not in without]
     steps: list[Step] = []
     busy: dict[str, float] = {}  # until when nobody begins anything else with it
     at = 0.0
