@@ -3,17 +3,20 @@
 A take-over replaces the whole file. ``global`` and the unnamed ``defaults`` have settings that no member
 knows: user, chroot, log, TLS settings, limits, time-outs, error pages. These lines are carried over, as
 settings of the template if it has them and unchanged otherwise; everything else is reported as lost, with the
-reason.
+reason. The file is read as one that stays its owner's (`lb.render.owner_file`), and the options that protect
+requests are the same (`lb.render.protection`); but here ours count, not his.
 """
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from itertools import chain, pairwise
 
 from msgspec import Struct
 
-from lb.haproxy.config_text import NOT_UTF_8, Line, Section, sections
+from lb.haproxy.config_text import NOT_UTF_8, Line, Section
 from lb.policy.allowlist import is_clean
+from lb.render.owner_file import OwnerFile, has_conditions, is_socket
+from lb.render.protection import OPTIONS
 from lb.render.renderer import MAX_CARRIED_LINES, is_duration, line_problem
 
 TEMPLATE_HINT = "write it into a template of your own: --template"
@@ -25,12 +28,18 @@ _REFUSED_GLOBAL = {
     "master-worker": "HAProxy is started with -W",
     "nbproc": "master-worker mode has one worker",
 }
-_REPLACED_DEFAULTS = ("retries", "retry-on", "default-server", "balance", "load-server-state-from-file")
-_REPLACED_OPTIONS = ("redispatch", "idle-close-on-response")
-_SAME = (("mode", "http"), ("load-server-state-from-file", "global"), ("option", "idle-close-on-response"))
+_OF_TEMPLATE = ("mode http", "load-server-state-from-file global", "option idle-close-on-response")
+_SAME = frozenset((*_OF_TEMPLATE, *(line for option in OPTIONS for line in option.lines)))
 """Lines that the template has as well."""
-_CONDITIONS = (".if", ".elif", ".else", ".endif")
-"""Other words with a dot, such as `.notice`, are lines like any other."""
+_REPLACED_DEFAULTS = (
+    *(option.words for option in OPTIONS),
+    *(
+        ("default-server",),
+        ("balance",),
+        ("load-server-state-from-file",),
+        ("option", "idle-close-on-response"),
+    ),
+)
 _REFERRING = (
     *(
         "default_backend",
@@ -100,20 +109,20 @@ def adopt(content: bytes, admin_socket: str) -> Adoption:
     settings: dict[str, str] = {}
     lines: dict[str, list[str]] = {"global": [], "defaults": []}
     lost: list[Loss] = []
-    found = sections(content)
-    defaults = _defaults(found)
+    file = OwnerFile(content)
+    found, defaults = file.sections, file.http_defaults()
     dropped = {s.name: s for s in found if s.name and s.keyword not in ("global", "defaults")}
     for section in found:
         if section.keyword != "global" and section is not defaults:
             lost.append(Loss(0, _describe(section), TEMPLATE_HINT))
             continue
-        if any(line.words[0] in _CONDITIONS for line in section.lines):
+        if has_conditions(section):
             lost.append(Loss(0, _describe(section), "conditional blocks cannot be carried over"))
             continue
         for line in section.lines:
-            if line.words in _SAME:
-                continue
             text = " ".join(line.words)
+            if text in _SAME:
+                continue
             verdict = _judge(section.keyword, line, admin_socket) or _obstacle(line, dropped, lines)
             if isinstance(verdict, str) and verdict:
                 lost.append(Loss(line.number, text, verdict))
@@ -129,13 +138,6 @@ def adopt(content: bytes, admin_socket: str) -> Adoption:
         defaults_lines=tuple(lines["defaults"]),
     )
     return Adoption(carried, tuple(lost))
-
-
-def _defaults(found: Iterable[Section]) -> Section | None:
-    """Return the section with the settings of HTTP proxies: the first one without a name that says so."""
-    unnamed = [section for section in found if section.keyword == "defaults" and not section.name]
-    http = [section for section in unnamed if any(line.words == ("mode", "http") for line in section.lines)]
-    return next(iter(http or unnamed), None)
 
 
 def _obstacle(line: Line, dropped: Mapping[str, Section], lines: Mapping[str, list[str]]) -> str:
@@ -169,11 +171,12 @@ def _describe(section: Section) -> str:
 
 def _judge(keyword: str, line: Line, admin_socket: str) -> Mapping[str, str] | str:
     """Return settings equivalent to the line, or why it is lost; empty if the line is kept unchanged."""
-    judge = _judge_global if keyword == "global" else _judge_defaults
-    return judge(line.words, admin_socket)
+    if keyword != "global":
+        return _judge_defaults(line.words)
+    return _SET_BY_US if is_socket(line, admin_socket) else _judge_global(line.words)
 
 
-def _judge_global(words: tuple[str, ...], admin_socket: str) -> Mapping[str, str] | str:
+def _judge_global(words: tuple[str, ...]) -> Mapping[str, str] | str:
     first, value = words[0], words[1] if len(words) > 1 else ""
     if first in ("user", "group") and is_clean(value):
         return {first: value}
@@ -181,13 +184,12 @@ def _judge_global(words: tuple[str, ...], admin_socket: str) -> Mapping[str, str
         return {"hard_stop_after": value}
     if first in _REFUSED_GLOBAL:
         return _REFUSED_GLOBAL[first]
-    is_own_socket = words[:2] == ("stats", "socket") and words[2:3] == (admin_socket,)
-    if first in _REPLACED_GLOBAL or is_own_socket or (first, value) == ("setenv", "LB_DIGEST"):
+    if first in _REPLACED_GLOBAL or (first, value) == ("setenv", "LB_DIGEST"):
         return _SET_BY_US
     return {}
 
 
-def _judge_defaults(words: tuple[str, ...], _admin_socket: str) -> Mapping[str, str] | str:
+def _judge_defaults(words: tuple[str, ...]) -> Mapping[str, str] | str:
     first, value = words[0], words[1] if len(words) > 1 else ""
     if first == "mode":
         return "the template's proxies are HTTP"
@@ -195,7 +197,7 @@ def _judge_defaults(words: tuple[str, ...], _admin_socket: str) -> Mapping[str, 
         duration = f"{words[2]}ms" if words[2].isdecimal() else words[2]
         if is_duration(duration):
             return {f"timeout_{value.replace('-', '_')}": duration}
-    name = words[2] if first == "no" and len(words) > 2 else value
-    if first in _REPLACED_DEFAULTS or (first in ("option", "no") and name in _REPLACED_OPTIONS):
+    said = words[1:] if first == "no" else words
+    if any(said[: len(ours)] == ours for ours in _REPLACED_DEFAULTS):
         return _SET_BY_US
     return {}

@@ -4,14 +4,13 @@ The same file, settings and plan give the same bytes. `lb.haproxy.marks` says wh
 `lb.render.protection` what it contains besides servers.
 """
 
-import re
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
 
 from msgspec.structs import replace
 
 from gossip.errors import ConfigError
-from lb.haproxy.bind import Variables, addresses
+from lb.haproxy.bind import Variables
 from lb.haproxy.config_text import (
     BLANK_DIGEST,
     DIGEST_VARIABLE,
@@ -33,12 +32,10 @@ from lb.haproxy.marks import (
     without_marked,
 )
 from lb.policy.plan import Backend, Plan, Server
-from lb.render.owner_file import OwnerFile, Place, Proxy
+from lb.render.owner_file import OwnerFile, Place, Proxy, is_socket
 from lb.render.protection import Protection, protect
 from lb.render.renderer import RenderConfig, Rendered
 from lb.render.verify_output import inspect
-
-_PREFIX = re.compile(r"(unix|uxst)@")
 
 
 class MarkedRenderer:
@@ -182,9 +179,7 @@ def _has_socket(file: OwnerFile, path: str, variables: Variables | None) -> bool
         ConfigError: it is there, and does not take all commands.
     """
     for line in file.global_lines():
-        if line.words[:2] != ("stats", "socket") or len(line.words) < 3:
-            continue
-        if path in [_PREFIX.sub("", address) for address in addresses(line.words[2], variables)]:
+        if is_socket(line, path, variables):
             if ("level", "admin") in pairwise(map(unquoted, line.words)):
                 return True
             raise ConfigError(

@@ -5,17 +5,22 @@ those named by ``from``, otherwise the nearest above, be it in another file. ``.
 whole: lines are added only outside of them, and what one of their branches says counts as said.
 """
 
+import re
 from collections.abc import Iterator
 
 from msgspec import Struct
 
 from gossip.errors import ConfigError
+from lb.haproxy.bind import Variables, addresses
 from lb.haproxy.config_text import BLANKS, WITH_SERVERS, Line, Section, sections, server_options, unquoted
 from lb.haproxy.file_set import Companion, FileSet
 
 _BEFORE_RULES = ("http-request", "redirect", "use_backend", "use-server")
 """HAProxy warns about rules below some of them, and a rule above ours may end the evaluation."""
 _INDENT = "    "
+_SOCKET_PREFIX = re.compile(r"(unix|uxst)@")
+_DEPTH = {".if": 1, ".elif": 0, ".else": 0, ".endif": -1}
+"""Other words with a dot, such as `.notice`, are lines like any other."""
 
 
 class Place(Struct, frozen=True):
@@ -57,18 +62,18 @@ class Proxy(Struct, frozen=True):
 class OwnerFile:
     """The sections of one file, and of the `files` that HAProxy reads together with it."""
 
-    __slots__ = ("_all", "_depths", "_sections", "is_known")
+    __slots__ = ("_all", "_depths", "is_known", "sections")
 
     def __init__(self, base: bytes, files: FileSet = FileSet()) -> None:  # noqa: B008 - frozen
-        self._sections = sections(base)
-        self._all = (*_sections_of(files.above), *self._sections, *_sections_of(files.below))
+        self.sections = sections(base)
+        self._all = (*_sections_of(files.above), *self.sections, *_sections_of(files.below))
         self.is_known = files.is_known
-        self._depths = dict(_depths(self._sections))  # of `.if` blocks, by line: before and after it
+        self._depths = dict(_depths(self.sections))  # of `.if` blocks, by line: before and after it
 
     @property
     def backends(self) -> tuple[str, ...]:
         """The names of the sections that have servers."""
-        return _backends(self._sections)
+        return _backends(self.sections)
 
     def proxy(self, name: str) -> Proxy:
         """Return the ``backend`` or ``listen`` section `name`.
@@ -76,7 +81,7 @@ class OwnerFile:
         Raises:
             ConfigError: there is none, or only an ``.if`` decides whether there is.
         """
-        found = [s for s in self._sections if s.keyword in WITH_SERVERS and s.name == name]
+        found = [s for s in self.sections if s.keyword in WITH_SERVERS and s.name == name]
         if not found:
             there = ", ".join(self.backends) or "none"
             others = [s.header.file for s in self._all if s.keyword in WITH_SERVERS and s.name == name]
@@ -105,6 +110,11 @@ class OwnerFile:
         """Return whether a line that begins with `words` holds for `section`."""
         return any(line.words[: len(words)] == words for line in self._said_for(section))
 
+    def http_defaults(self) -> Section | None:
+        """Return the first ``defaults`` without a name that are for HTTP, otherwise the first at all."""
+        unnamed = [s for s in self.sections if s.keyword == "defaults" and not s.name]
+        return next((s for s in unnamed if _is_http(self._said_for(s))), next(iter(unnamed), None))
+
     def global_lines(self) -> tuple[Line, ...]:
         """Return the lines of all ``global`` sections."""
         return tuple(line for s in self._all if s.keyword == "global" for line in s.lines)
@@ -116,7 +126,7 @@ class OwnerFile:
 
     def global_place(self) -> Place | None:
         """Return where lines may be added to ``global``, None if there is no such section to rely on."""
-        found = [s for s in self._sections if s.keyword == "global" and not self._depths[s.header.number][0]]
+        found = [s for s in self.sections if s.keyword == "global" and not self._depths[s.header.number][0]]
         return self._end(found[0]) if found else None
 
     def top(self) -> Place:
@@ -151,6 +161,18 @@ class OwnerFile:
         return self._end(section)
 
 
+def has_conditions(section: Section) -> bool:
+    """Return whether an ``.if`` block begins, goes on or ends in `section`."""
+    return any(line.words[0] in _DEPTH for line in section.lines)
+
+
+def is_socket(line: Line, path: str, variables: Variables | None = None) -> bool:
+    """Return whether a line of ``global`` makes a socket for commands at `path`."""
+    if line.words[:2] != ("stats", "socket") or len(line.words) < 3:
+        return False
+    return path in [_SOCKET_PREFIX.sub("", address) for address in addresses(line.words[2], variables)]
+
+
 def _sections_of(files: tuple[Companion, ...]) -> Iterator[Section]:
     for file in files:
         yield from sections(file.content, str(file.path))
@@ -167,7 +189,7 @@ def _depths(found: tuple[Section, ...]) -> Iterator[tuple[int, tuple[int, int]]]
             yield section.header.number, (depth, depth)
         for line in section.lines:
             before = depth
-            depth += {".if": 1, ".endif": -1}.get(line.words[0], 0)
+            depth += _DEPTH.get(line.words[0], 0)
             yield line.number, (before, depth)
 
 

@@ -82,6 +82,20 @@ def test_own_socket_is_replaced_and_others_stay() -> None:
     ]
 
 
+@pytest.mark.parametrize("written", [f"unix@{SOCKET}", f'"{SOCKET}"'])
+def test_own_socket_is_recognised_as_in_a_file_that_stays_its_owners(written: str) -> None:
+    assert adopted(f"global\n stats socket {written} level admin\n").carried.global_lines == ()
+
+
+def test_an_option_that_the_new_file_has_as_well_is_no_loss() -> None:
+    assert lost("defaults\n mode http\n retries 3\n option redispatch 1\n") == []
+
+
+def test_defaults_are_for_http_as_haproxy_reads_them() -> None:
+    text = "defaults\n mode http\n mode tcp\n timeout client 1h\ndefaults\n mode http\n timeout client 2s\n"
+    assert adopted(text).carried.settings == {"timeout_client": "2s"}
+
+
 def test_what_the_template_has_a_setting_for_becomes_that_setting() -> None:
     text = "global\n user www\n hard-stop-after 9s\ndefaults\n timeout connect 700\n"
     text += " timeout http-request 3s\n timeout queue 1s\n"
