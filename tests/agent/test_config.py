@@ -367,7 +367,7 @@ def test_discovery_without_its_library_says_what_to_install(monkeypatch):
     [
         (("we b=1",), "service 'we b': a backend's name has letters"),
         (("web=8001  8002",), "service web=8001  8002: expected a port, or HOST:PORT"),
-        ([f"service-{number}=8001" for number in range(40)], "exceeds limit of 512 bytes"),
+        ([f"service-{number}=8001" for number in range(40)], "512 bytes: 25 of these 40 services fit"),
     ],
 )
 def test_services_that_cannot_be_announced_are_refused_before_the_start(services, reason):

@@ -10,7 +10,7 @@ from pathlib import Path
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.files.key_file import read_key_file
 from gossip.errors import ConfigError, LocalProtocolError
-from gossip.serf.tags import encode_tags
+from gossip.serf.tags import SERVICE, encode_tags
 from gossip.settings.setting import settings_of
 from gossip.settings.source import as_setting, foreign_variables
 from gossip.settings.typed_text import holds_other_tag
@@ -139,4 +139,18 @@ def _check_tags(tags: Mapping[str, str]) -> None:
     try:
         encode_tags(tags)
     except LocalProtocolError as error:
-        raise ConfigError(f"tags: {error}") from None
+        raise ConfigError(f"tags: {error}{_room_for_services(tags)}") from None
+
+
+def _room_for_services(tags: Mapping[str, str]) -> str:
+    """Return how many of the services among too many `tags` fit, and the remedy; "" if none does."""
+    services = [name for name in tags if name.startswith(SERVICE)]
+    fitting = {name: value for name, value in tags.items() if not name.startswith(SERVICE)}
+    count = 0
+    with suppress(LocalProtocolError):
+        for name in services:
+            fitting[name] = tags[name]
+            encode_tags(fitting)
+            count += 1
+    remedy = "shorten their names, or announce the others by a second agent"
+    return f": {count} of these {len(services)} services fit; {remedy}" if count else ""
