@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 
 ROUNDS = 10
 RATE = 50.0
-OTHERS = ("POST", "/", "50", "GET", "/?delay=4", "0.5", "POST", "/?delay=2", "1")
+OTHERS = ("POST", "/", "50", "GET", "/?delay=4", "0.5", "POST", "/?delay=2", "1", "GET", "/blog", "10")
 GOSSIP = "/opt/gossip/bin/gossip"
 PORTS = {"shop": 8001, "blog": 8002}
 CONFIG = """
