@@ -18,7 +18,7 @@ from gossip.toml_file import read_bounded
 from lb.config import LbConfig
 from lb.controller import Controller
 from lb.deploy.config_file import MAX_CONFIG_BYTES
-from lb.deploy.custody import owned
+from lb.deploy.custody import OWNERS_EDIT, owned
 from lb.deploy.deployer import Deployment
 from lb.deploy.directory import SwapError
 from lb.deploy.foreign_edit import OnForeignEdit, keep_edit
@@ -75,6 +75,9 @@ class OwnerEdits:
         while True:
             await trio.sleep(LOOK_INTERVAL)
             before, seen = seen, await trio.to_thread.run_sync(self._look)
+            if seen != done and self._custody.cause == OWNERS_EDIT:
+                # If he has taken his edit back, he may reload next: our servers there are from before it.
+                self._deployment.look_again()
             if seen == before and (seen != done or trio.current_time() >= retry_at):
                 done = seen
                 works = await self._take()

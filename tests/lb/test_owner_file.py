@@ -16,8 +16,10 @@ from lb.deploy.config_file import ConfigFile
 from lb.deploy.ownership import find
 from lb.haproxy.config_text import is_ours
 from lb.haproxy.marks import BEGIN, END, has_marks, without_marked
+from lb.owner_edits import LOOK_INTERVAL
 from lb.run import prepare
 from lb.source import shares_file
+from tests.lb.deploy.test_runtime_path import serve
 from tests.lb.haproxy.test_bind import listening
 from tests.lb.log_events import logged, reasons
 from tests.lb.test_run import balancing, lb_config
@@ -148,6 +150,25 @@ async def test_an_invalid_edit_changes_nothing_but_the_log(
         assert site.config.read_bytes() == edited
         assert await scene.haproxy.identity() == before
         assert "200 OK" in await get(site)
+
+
+@pytest.mark.trio
+async def test_a_file_whose_invalid_edit_is_taken_back_gets_the_servers_that_came_meanwhile(
+    site: Site, caplog: pytest.LogCaptureFixture
+) -> None:
+    write(site)
+    async with web_servers("a", "b") as ports, balancing(site, **FLAGS, reconcile_interval=300.0) as scene:
+        await scene.join_server("a", ports["a"])
+        await scene.runs("a")
+        await eventually(lambda: b"server a " in site.config.read_bytes())
+        good = site.config.read_bytes()
+        site.config.write_bytes(good.replace(b"balance", b"balnce"))
+        await eventually(lambda: logged(caplog, "lb.refused"))
+        await scene.join_server("b", ports["b"])
+        await serve(site, "a", "b")
+        await trio.sleep(2 * LOOK_INTERVAL)  # nothing is under way any more
+        site.config.write_bytes(good)
+        await eventually(lambda: b"server b " in site.config.read_bytes())
 
 
 @pytest.mark.trio
