@@ -20,7 +20,7 @@ the server's host refuses connections, the process is gone, and nobody need wait
 network may be broken, which would deceive both, so they must agree for a while. Pure.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from enum import Enum, StrEnum
 
 from gossip.serf.members import MemberStatus
@@ -99,7 +99,7 @@ def count_serving(servers: Iterable[Endpoint], view: View, now: float) -> int:
 
 
 def keep_last(
-    servers: Iterable[Endpoint], view: View, lacking: int, now: float
+    servers: Collection[Endpoint], view: View, lacking: int, now: float
 ) -> tuple[Mapping[Key, Stop], frozenset[Key]]:
     """Return which `servers` of one backend get no new requests, and which serve on as the last ones.
 
@@ -114,9 +114,17 @@ def keep_last(
     # all are down, nothing is gained by a drain, and one whose member is there may be back in a moment.
     able = [server for server in stops if not view.healths.get(server.key, Health.UNKNOWN).is_down]
     able = able or [server for server in stops if not server.is_gone]
+    # One that only lacks a verdict, as after a reload, gets requests: it is a better bet than one that stops.
+    if any(s.is_staying and s not in stops and view.health(s.key) is Health.UNKNOWN for s in servers):
+        able = [server for server in able if not _may_stop(server, stops[server], now)]
     able.sort(key=lambda server: _preference(server, stops[server], view, now))
     last = frozenset(server.key for server in able[:lacking])
     return {server.key: stops[server] for server in stops if server.key not in last}, last
+
+
+def _may_stop(server: Endpoint, why: Stop, now: float) -> bool:
+    """Return whether `server` is about to stop: it has just left, or was told that it may."""
+    return now < (server.changed_at + STOP_TIME if why is Stop.GONE else server.released_until)
 
 
 def _preference(server: Endpoint, why: Stop, view: View, now: float) -> tuple[object, ...]:
@@ -127,8 +135,8 @@ def _preference(server: Endpoint, why: Stop, view: View, now: float) -> tuple[ob
     may have checked only one that is about to stop.
     """
     since = view.drained.get(server.member, 0) if why is Stop.DRAINED else server.changed_at
-    has_outlived = why is Stop.GONE and now >= since + STOP_TIME
-    may_stop = not has_outlived if why is Stop.GONE else now < server.released_until
+    may_stop = _may_stop(server, why, now)
+    has_outlived = why is Stop.GONE and not may_stop
     health = view.health(server.key)
     if answers(server, view, now):
         risk = 2 if may_stop else 0

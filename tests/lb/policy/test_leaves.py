@@ -550,3 +550,19 @@ def test_of_servers_that_are_all_down_one_that_has_gone_is_not_kept():
     lb.up, lb.mute = set(), {"web-1"}  # it was given up with requests in progress
     lb.see("web-1", ALIVE, None)
     assert lb.draining == {"web-1"}
+
+
+@pytest.mark.parametrize("status", [LEAVING, LEFT])
+def test_who_is_about_to_stop_does_not_take_over_from_a_newcomer_that_only_lacks_a_verdict(status):
+    lb = Balancer("web-1")
+    lb.see("web-2", ALIVE)
+    lb.advance(RETURN_TIME)
+    lb.up = {"web-1", "web-2"}
+    lb.see("web-1", LEAVING)
+    lb.release("web-1")
+    lb.healths = {"web-2": Health.UNKNOWN}  # HAProxy was reloaded
+    lb.see("web-1", status)
+    assert lb.draining == {"web-1"}
+    lb.healths = {"web-2": Health.REFUSED}
+    lb.poll()
+    assert lb.draining == set()
