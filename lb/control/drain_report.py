@@ -140,8 +140,10 @@ class Leaver:
 class Departures:
     """Decides how long a leaver waits for others, by who left before; without I/O, also for `lb.sim`."""
 
-    def __init__(self) -> None:
-        self._left: dict[str, tuple[str, float]] = {}  # backend -> who left it last, and when
+    def __init__(self, inherited: Iterable[Server] = (), now: float = 0.0) -> None:
+        """Begin at `now`; where an earlier life has left servers, anybody may have gone just before."""
+        # backend -> the last two who left it, and when
+        self._left: dict[str, dict[str, float]] = {server.backend: {"": now} for server in inherited}
 
     def admit(
         self, name: str, servers: Collection[Server], deadline: float, now: float, payload: bytes = b""
@@ -166,13 +168,15 @@ class Departures:
         homes = {server.backend for server in leaver.servers}
         if not leaver.runs_on:  # it may leave before it is in the file, and be back as soon as any other
             homes.update(decisions.services_of(leaver.name) or ())
-        self._left |= dict.fromkeys(homes, (leaver.name, now))
+        for backend in homes:
+            others = [each for each in self._left.get(backend, {}).items() if each[0] != leaver.name]
+            self._left[backend] = dict((*others[-1:], (leaver.name, now)))
         decisions.note_release(leaver.name, homes, math.inf if leaver.runs_on else now + GOING_TIME)
 
     def _may_take_over(self, backend: str, leaver: str, servers: Collection[Server], now: float) -> bool:
         """Return whether `backend` has, or is about to have, a server of another member than `leaver`."""
-        who, at = self._left.get(backend, (leaver, 0.0))
-        is_returning = who != leaver and now < at + RETURN_TIME
+        left = self._left.get(backend, {})
+        is_returning = any(who != leaver and now < at + RETURN_TIME for who, at in left.items())
         return is_returning or any(s.backend == backend and s.member != leaver for s in servers)
 
 
@@ -184,7 +188,7 @@ class DrainReport(Report[Leaver]):
     ) -> None:
         super().__init__(agent, controller, haproxy, obstacle)
         self._told: dict[str, float] = {}  # until when no further line is logged about a member
-        self._departures = Departures()
+        self._departures = Departures(controller.decisions.plan.servers, trio.current_time())
 
     def _hear(self, query: IncomingQuery) -> None:
         if query.name != DRAIN:

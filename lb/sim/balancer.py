@@ -101,6 +101,7 @@ class SimulatedBalancer:
         self.reconciler.drained = self.drained
         now = self._local_time(host)
         self.reconciler.start_from(self._file, now)
+        self._departures = Departures(self.reconciler.plan.servers, self._cluster.now)
         self.reconciler.begin(host.node, now)
         self._told = (None, frozenset())
         self._wake_at = inf
