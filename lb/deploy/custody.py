@@ -5,6 +5,7 @@ a copy of it is kept before anything is replaced, and `inspect` names it.
 """
 
 import logging
+from collections import deque
 from pathlib import Path
 
 import trio
@@ -32,6 +33,7 @@ class Custody:
     """Our part of one configuration file and one HAProxy. One task at a time may call it, `worker` aside."""
 
     __slots__ = (
+        "_earlier",
         "_haproxy",
         "_kept",
         "_left",
@@ -51,6 +53,8 @@ class Custody:
         self.file = file
         self._haproxy = haproxy
         self._left: bytes | None = None  # the file as we left it
+        # What the file had before, which others may have reloaded while our reload waited; last used first.
+        self._earlier: deque[bytes | None] = deque(maxlen=3)
         self._kept: tuple[bytes | None, ...] = ()  # foreign contents of which there is a copy
         self._losses = 0  # how often the marked lines were gone
         self.worker = Worker(file, haproxy)
@@ -83,6 +87,8 @@ class Custody:
         """
         may_replace = (self._left, *self._kept)
         done = await trio.to_thread.run_sync(lambda: self.file.swap(content, may_replace=may_replace))
+        if self._left != content:
+            self._earlier.appendleft(self._left)
         self._left = content
         return done
 
@@ -93,13 +99,22 @@ class Custody:
         # The owner's edit has the digest of the file that he began with: the record tells them apart.
         if len(shown) > 1 and not await self.worker.doubt(shown[1]):
             return good
-        return next(iter(shown), None)
+        return shown[0] if shown else await self._running_earlier()
+
+    async def _running_earlier(self) -> bytes | None:
+        for content in tuple(self._earlier):
+            if content and await self.worker.shows(content):
+                self._earlier.remove(content)
+                self._earlier.appendleft(content)
+                return content
+        return None
 
     def accept(self, content: bytes, state_file: Path) -> None:
         """Permit that the file's present `content` is replaced: its owner's edit is in the next one.
 
         The next one names `state_file`, which is elsewhere if a symbolic link was changed.
         """
+        self._earlier.appendleft(self._left)
         self._left = content
         self._haproxy.keep_state_in(state_file)
 

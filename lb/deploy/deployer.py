@@ -31,7 +31,9 @@ log = logging.getLogger(__name__)
 
 MAX_REASON_LENGTH = 500
 WATCH_INTERVAL = 1.0
-"""Seconds until a new worker, from any reload, gets its drained servers back."""
+"""Seconds until a new worker, from any reload, is noticed,"""
+EXPOSED_INTERVAL = 0.1
+"""and the same while it would fail requests: it knows of no drain, and reads a file that may lack servers."""
 OLD_WORKERS_POLL = 0.5
 
 
@@ -187,7 +189,10 @@ class Deployment:
         found = await self._runtime_path.find(goal.content) if self._config.mode is Mode.AUTO else None
         if found is None:
             return True
-        if not found.is_there:
+        if found.is_there:
+            if await self.worker.recall(found.content):
+                self._wake_states.set()
+        else:
             try:
                 await self._runtime_path.take(found)
             except ChangeError:
@@ -403,7 +408,17 @@ class Deployment:
             if worker is not None and situation != steered and await self._haproxy.steer_old_workers():
                 steered = situation
             with trio.move_on_after(WATCH_INTERVAL):
+                await self._wait_for_news(worker)
+
+    async def _wait_for_news(self, worker: WorkerIdentity | None) -> None:
+        """Return when states may have to change; asking who answers costs far less than comparing them."""
+        while not self._wake_states.is_set():
+            is_exposed = bool(self.worker.drained or self.problem)
+            with trio.move_on_after(EXPOSED_INTERVAL if is_exposed else math.inf):
                 await self._wake_states.wait()
+                return
+            if await self._haproxy.identity() not in (None, worker):
+                return
 
     async def _correct_states(self, complaint: str) -> str:
         """Correct the states of servers; return why that is impossible, which the log says once."""

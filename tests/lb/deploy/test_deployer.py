@@ -308,8 +308,11 @@ async def test_worker_with_something_else_is_reloaded(site: Site) -> None:
         await runs(site, content)
 
 
-async def test_drained_servers_are_set_at_once_and_again_in_a_new_worker(site: Site) -> None:
-    # Slow goals, so that nothing but the drain itself can be at work.
+async def test_drained_servers_are_set_at_once_and_again_in_a_new_worker(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Slow goals and rounds, so that nothing but the drain itself can be at work.
+    monkeypatch.setattr("lb.deploy.deployer.WATCH_INTERVAL", 300.0)
     slow = DeploymentConfig()
     old = site.content({"a": 1, "b": 2})
     async with site.running(old), deploying(site, slow) as deployment:

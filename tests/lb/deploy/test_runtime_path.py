@@ -15,7 +15,7 @@ from lb.deploy.deployer import Deployment, Goal
 from lb.deploy.runtime_path import Mode
 from lb.deploy.worker_record import RECORD_NAME
 from lb.haproxy.config_check import Validator
-from lb.haproxy.config_text import ServerName
+from lb.haproxy.config_text import ServerName, renew_digest
 from tests.lb.deploy.test_custody import command, reload_by_hand, reloads, settled
 from tests.lb.deploy.test_deployer import QUICK, deploying, runs
 from tests.lb.log_events import logged
@@ -206,6 +206,51 @@ async def test_servers_change_although_the_worker_of_somebody_else_awaits_its_re
                 deployment.want(Goal(site.content({name: ports[name] for name in names}), names))
                 await serve(site, *names)
             assert await reloads(site) == before + 1
+
+
+async def test_servers_change_in_a_worker_that_somebody_else_made_from_a_file_that_awaited_its_reload(
+    site: Site,
+) -> None:
+    config = msgspec.structs.replace(QUICK, min_reload_interval=300.0)
+    async with web_servers("a", "b", "c", "d") as ports:
+
+        async def want_edited(names: str) -> None:
+            content = site.content({name: ports[name] for name in names})
+            content = renew_digest(content.replace(b"defaults\n", b"defaults\n    option dontlognull\n"))
+            deployment.want_drained([ServerName("web", name) for name in ports if name not in names])
+            deployment.want(Goal(content, names))
+            await serve(site, *names)
+            await eventually(lambda: site.config.read_bytes() == content)
+
+        old = site.content({"a": ports["a"]})
+        async with site.running(old), deploying(site, config) as deployment:
+            await start(site, deployment, old)
+            deployment._reloaded_at = trio.current_time()
+            await want_edited("a")
+            await reload_by_hand(site)
+            for names in ("ab", "bc", "cd", "ad", "ab"):
+                await want_edited(names)
+
+
+async def test_a_server_that_returns_to_its_open_connections_serves_in_the_worker_of_somebody_else(
+    site: Site,
+) -> None:
+    config = msgspec.structs.replace(QUICK, min_reload_interval=300.0)
+    async with web_servers("a", "b") as ports:
+        both = site.content(ports)
+        async with site.running(both), deploying(site, config) as deployment, AsyncExitStack() as stack:
+            await start(site, deployment, both)
+            deployment._reloaded_at = trio.current_time()
+            site.config.touch()
+            await reload_by_hand(site)
+            for _ in ports:  # a request at each that does not end
+                stream = await stack.enter_async_context(await trio.open_tcp_stream(HOST, site.port))
+                await stream.send_all(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n")
+            deployment.want(Goal(site.content({"b": ports["b"]}), "a left"))
+            await serve(site, "b")
+            assert await names(site) == {"a", "b"}
+            deployment.want(Goal(both, "a returned"))
+            await serve(site, "a", "b")
 
 
 @pytest.mark.parametrize("was_deleted", [True, False])
