@@ -3,6 +3,7 @@
     python -m benchmarks.mutation deliberate                    # named bugs: all tests, and the swarm
     python -m benchmarks.mutation random --count 200 --seed 1   # random mutants of gossip.swim
     python -m benchmarks.mutation random --package lb/policy    # of another package
+    python -m benchmarks.mutation ablation                      # the balancer without each of its rules
 
 `random` needs Cosmic Ray in the environment that runs it; the tests run in the project's (--python).
 """
@@ -19,9 +20,10 @@ from benchmarks.mutation.bugs import BUGS, BugGoneError
 from benchmarks.mutation.equivalents import why_equivalent
 from benchmarks.mutation.journal import Finding, Journal
 from benchmarks.mutation.mutants import Mutant, draw
+from benchmarks.mutation.rules import RULES
 from benchmarks.mutation.table import deliberate_lines, random_lines
 from benchmarks.mutation.tree import ROOT, Tree, commit_of
-from benchmarks.mutation.witness import Swarm, Tests, Witness, is_named
+from benchmarks.mutation.witness import SITES, Swarm, Tests, Witness, is_named
 
 OF_CORE = Tests("tests of the core", ("tests/swim", "tests/serf"))
 OF_SIMULATOR = Tests("tests of the simulator", ("tests/sim",))
@@ -66,6 +68,20 @@ def deliberate(tree: Tree, journal: Journal) -> int:
     names = (OF_CORE.name, OF_SIMULATOR.name)
     print("\n".join(deliberate_lines(findings, names, WHOLE_SWARM.name)))
     return 0 if all(finding.killer for finding in findings) else 1
+
+
+def ablation(tree: Tree, sites: int, chosen: str) -> int:
+    """Switch off each rule whose name has `chosen` in it; return 1 if nothing fails without one of them."""
+    swarm = Swarm("simulated sites", sites - 1, SITES)
+    rules = [(rule, rule.put_into(tree.read(rule.module))) for rule in RULES if chosen in rule.name]
+    print("| rule | what fails without it |\n|---|---|")
+    is_needless = False
+    for rule, text in rules:
+        witness = Tests(rule.name, tuple(rule.tests.split())) if rule.tests else swarm
+        caught = ask(witness, tree, rule.module, text, only_first=True)
+        print(f"| {rule.name} | {caught[0] if caught else '**nothing**'} |", flush=True)
+        is_needless |= not caught
+    return int(is_needless)
 
 
 def random(tree: Tree, journal: Journal, package: str, mutants: Sequence[Mutant]) -> int:
@@ -126,11 +142,13 @@ def check_tree(tree: Tree, package: str) -> None:
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Return 0 if it went well, 1 if a deliberate bug escaped, 2 if it cannot run at all."""
+    """Return 0 if it went well, 1 if a bug escaped or a rule is needless, 2 if it cannot run at all."""
     parser = argparse.ArgumentParser(
         prog="python -m benchmarks.mutation", description=__doc__.splitlines()[0]
     )
-    parser.add_argument("what", choices=("deliberate", "random"))
+    parser.add_argument("what", choices=("deliberate", "random", "ablation"))
+    parser.add_argument("--sites", type=int, default=1000, help="simulated for each rule, at most [1000]")
+    parser.add_argument("--rule", default="", help="only rules with these words in their name")
     parser.add_argument(
         "--package", choices=WITNESSES, default="gossip/swim", help="whose mutants [gossip/swim]"
     )
@@ -162,6 +180,8 @@ def carry_out(tree: Tree, wanted: argparse.Namespace) -> int:
         BugGoneError: a deliberate bug has lost its place.
         ImportError: there is no Cosmic Ray.
     """
+    if wanted.what == "ablation":
+        return ablation(tree, wanted.sites, wanted.rule)
     mutants: Sequence[Mutant] = ()
     if wanted.what == "random":
         mutants = draw(tree, wanted.package, wanted.count, wanted.seed)

@@ -33,7 +33,7 @@ class Bug:
         if found != 1:
             raise BugGoneError(
                 f"cannot put {self.name!r} into {self.module}: the text to replace stands there "
-                f"{found} times, not once; write it anew in benchmarks/mutation/bugs.py: {self.right!r}"
+                f"{found} times, not once; write it anew in benchmarks/mutation: {self.right!r}"
             )
         return text.replace(self.right, self.wrong)
 

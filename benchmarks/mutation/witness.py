@@ -31,6 +31,23 @@ for seed in range(int(sys.argv[1]) + 1):
 """
 
 
+SITES = """
+import sys
+from gossip.sim.trial import Trial
+from lb.sim.balancers import Balancers
+from lb.sim.story import draw
+from tests.lb.sim.test_promise import FOUND
+for seed in (*FOUND, *range(int(sys.argv[1]) + 1)):
+    trial = Trial(draw(seed, 64))
+    trial.cluster.observers.append(Balancers(trial.cluster))
+    failure = trial.run().failure
+    if failure is not None:
+        print(f"seed {seed}: {failure.rule}")
+        sys.exit(1)
+"""
+"""Those that once broke a rule come first."""
+
+
 class Witness(Protocol):
     """Anybody who can be asked about the bug in a tree."""
 
@@ -62,10 +79,11 @@ class Swarm:
 
     name: str
     last: int
+    program: str = SWARM
 
     def ask(self, tree: Tree, module: str, *, only_first: bool) -> tuple[str, ...]:
         """Return the first seed that breaks a rule, and which."""
-        ended = tree.run(SWARM, (str(self.last),), SWARM_LIMIT)
+        ended = tree.run(self.program, (str(self.last),), SWARM_LIMIT)
         if ended.code is None:
             return (f"no end within {SWARM_LIMIT:g} s",)
         return (last_line(ended.output),) if ended.code else ()

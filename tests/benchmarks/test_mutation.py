@@ -8,7 +8,9 @@ from benchmarks.mutation.bugs import BUGS, Bug, BugGoneError
 from benchmarks.mutation.equivalents import why_equivalent
 from benchmarks.mutation.journal import Finding, Journal
 from benchmarks.mutation.mutants import Candidate, can_matter, changed_lines, in_random_order
+from benchmarks.mutation.rules import RULES
 from benchmarks.mutation.table import deliberate_lines, random_lines, share
+from benchmarks.mutation.tree import ROOT
 from benchmarks.mutation.witness import failed_tests, is_named, last_line
 
 PYTEST_OUTPUT = """\
@@ -31,6 +33,11 @@ def finding(name="gossip/swim/view.py:1:2 op 0", before="a < b", after="a <= b",
 
 def test_at_least_eight_bugs_each_with_a_name_of_its_own():
     assert len({bug.name for bug in BUGS}) == len(BUGS) >= 8
+
+
+@pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule.name)
+def test_each_rule_of_the_balancer_can_be_switched_off(rule):
+    compile(rule.put_into((ROOT / rule.module).read_text()), rule.module, "exec")
 
 
 @pytest.mark.parametrize(("text", "times"), [("x = 2", 0), ("x = 1; x = 1", 2)])
