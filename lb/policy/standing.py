@@ -21,7 +21,7 @@ network may be broken, which would deceive both, so they must agree for a while.
 """
 
 from collections.abc import Collection, Iterable, Mapping
-from enum import Enum, StrEnum
+from enum import Enum, IntEnum, StrEnum, auto
 
 from gossip.serf.members import MemberStatus
 from lb.policy.endpoint import Endpoint
@@ -61,6 +61,17 @@ class Stop(Enum):
     LEAVING = "its member leaves"
     GONE = "its member left"
     SILENT = "it answers no request"
+
+
+class Risk(IntEnum):
+    """How likely requests fail at a server that serves on as the last one; the least first."""
+
+    NONE = auto()  # it answers, and is not about to stop
+    NEW = auto()  # a leaver that has just come, but has requests; once drained, it would stop as well
+    STOPPING = auto()  # it answers, but has just left, or was told that it may stop
+    UP = auto()  # perhaps because of its last process
+    UNKNOWN = auto()  # or silent: then it has at least accepted requests
+    DOWN = auto()  # nothing is gained by a drain, and it may be back in a moment
 
 
 def reason_to_stop(server: Endpoint, view: View) -> Stop | None:
@@ -110,16 +121,18 @@ def keep_last(
         now: monotonic seconds.
     """
     stops = {server: reason for server in servers if (reason := reason_to_stop(server, view)) is not None}
-    # One that is silent may be the last all the same: it has accepted requests, and the others are down. If
-    # all are down, nothing is gained by a drain, and one whose member is there may be back in a moment.
-    able = [server for server in stops if not view.healths.get(server.key, Health.UNKNOWN).is_down]
-    able = able or [server for server in stops if not server.is_gone]
-    # One that only lacks a verdict, as after a reload, gets requests: it is a better bet than one that stops.
-    if any(s.is_staying and s not in stops and view.health(s.key) is Health.UNKNOWN for s in servers):
+    able = list(stops)
+    if any(_only_lacks_verdict(server, view, now) for server in servers if server not in stops):
         able = [server for server in able if not _may_stop(server, stops[server], now)]
     able.sort(key=lambda server: _preference(server, stops[server], view, now))
     last = frozenset(server.key for server in able[:lacking])
     return {server.key: stops[server] for server in stops if server.key not in last}, last
+
+
+def _only_lacks_verdict(server: Endpoint, view: View, now: float) -> bool:
+    """Return whether `server` gets requests unchecked, as after a reload: better than one that stops."""
+    is_settled = server.is_staying and now >= server.returned_at + RETURN_TIME
+    return is_settled and view.health(server.key) is Health.UNKNOWN
 
 
 def _may_stop(server: Endpoint, why: Stop, now: float) -> bool:
@@ -127,26 +140,28 @@ def _may_stop(server: Endpoint, why: Stop, now: float) -> bool:
     return now < (server.changed_at + STOP_TIME if why is Stop.GONE else server.released_until)
 
 
+def _risk(server: Endpoint, why: Stop, view: View, now: float) -> Risk:
+    may_stop, health = _may_stop(server, why, now), view.health(server.key)
+    if answers(server, view, now):
+        return Risk.STOPPING if may_stop else Risk.NONE
+    if why is Stop.LEAVING and not may_stop and health in (Health.UP, Health.UNKNOWN):
+        return Risk.NEW
+    if view.healths.get(server.key, Health.UNKNOWN).is_down:
+        return Risk.DOWN
+    return Risk.UP if health.is_up else Risk.UNKNOWN
+
+
 def _preference(server: Endpoint, why: Stop, view: View, now: float) -> tuple[object, ...]:
     """Return the rank of `server` as the last one; the lowest serves on.
 
-    First comes who answers and is not about to stop. Then who is likeliest to run on: who has outlived its
-    agent, or who was asked to stop last. HAProxy's word comes after that: right after a reload it
-    may have checked only one that is about to stop.
+    At the same risk, it is the one that is likeliest to run on: who has outlived its agent, or was asked to
+    stop last. Otherwise requests would go to a process in the moment in which it ends.
     """
     since = view.drained.get(server.member, 0) if why is Stop.DRAINED else server.changed_at
     may_stop = _may_stop(server, why, now)
-    has_outlived = why is Stop.GONE and not may_stop
-    health = view.health(server.key)
-    if answers(server, view, now):
-        risk = 2 if may_stop else 0
-    elif why is Stop.LEAVING and not may_stop and health in (Health.UP, Health.UNKNOWN):
-        risk = 1  # it has just come, but has requests; once drained, it would stop as well
-    else:  # the balancer's word is the best guess
-        risk = 3 if health.is_up else 4
-    turn = (0, since) if has_outlived else (1, -since)
-    is_handover = may_stop and health.is_drained  # to one that is about to stop: it gains nothing
-    return risk, is_handover, list(Stop).index(why), turn, not health.is_up, server.key
+    turn = (0, since) if why is Stop.GONE and not may_stop else (1, -since)
+    is_handover = may_stop and view.health(server.key).is_drained  # to one that stops: it gains nothing
+    return _risk(server, why, view, now), is_handover, list(Stop).index(why), turn, server.key
 
 
 def doubt(server: Endpoint, view: View) -> Wait | None:

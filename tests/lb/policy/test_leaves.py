@@ -384,13 +384,6 @@ def test_the_word_that_a_server_may_stop_ends_with_its_return():
     assert lb.draining == {"web-2"}
 
 
-def test_of_several_leavers_one_that_is_known_to_serve_is_spared():
-    lb = Balancer("web-1", "web-2", "web-3")
-    lb.healths = {"web-1": Health.UNKNOWN, "web-2": Health.UP, "web-3": Health.UNKNOWN}
-    leave_together(lb, "web-1", "web-2", "web-3")
-    assert lb.draining == {"web-1", "web-3"}
-
-
 def test_of_two_drained_servers_without_a_check_the_one_that_gossip_hears_serves_on():
     lb = Balancer("web-1", "web-2")
     lb.healths = {"web-1": Health.UNCHECKED, "web-2": Health.UNCHECKED}
@@ -543,13 +536,6 @@ def test_a_server_that_was_removed_and_is_back_counts_once_haproxy_has_checked_i
     assert lb.draining == set()
     lb.advance(RETURN_TIME)
     assert lb.draining == {"web-2"}
-
-
-def test_of_servers_that_are_all_down_one_that_has_gone_is_not_kept():
-    lb = Balancer("web-1", "web-2")
-    lb.up, lb.mute = set(), {"web-1"}  # it was given up with requests in progress
-    lb.see("web-1", ALIVE, None)
-    assert lb.draining == {"web-1"}
 
 
 @pytest.mark.parametrize("status", [LEAVING, LEFT])

@@ -1,5 +1,7 @@
 """The rules of `lb.policy.standing` hold at every decision, whatever happened before it."""
 
+from math import inf
+
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -8,7 +10,7 @@ from lb.policy.decision import Reason, Topic
 from lb.policy.health import Health
 from lb.policy.plan import PlanConfig, make_plan
 from lb.policy.server_set import AWAY_TIME, SLOW_RECHECK, SettleConfig
-from lb.policy.standing import AGREED_FOR, CHECK_TIME
+from lb.policy.standing import AGREED_FOR, CHECK_TIME, STOP_TIME
 from tests.lb.policy.settling import ALIVE, FAILED, LEAVING, LEFT, Balancer, claim
 
 QUIET = SettleConfig().quiet
@@ -49,6 +51,7 @@ class Watched(Balancer):
         self.asked = dict.fromkeys(seeded, True)
         self.agreed = {}  # missing servers -> HAProxy's words since nobody has contradicted, and since when
         self.listed_at = {}
+        self.left_at = {}
         super().__init__()
         if seeded:
             self.statuses |= dict.fromkeys(seeded, MemberStatus.NONE)
@@ -58,6 +61,8 @@ class Watched(Balancer):
     def tell(self, member, status, asked):
         if self.statuses.get(member) is FAILED and status is LEAVING:
             return  # gossip does not say that
+        is_gone = status is LEFT or (status is ALIVE and asked is None)
+        self.left_at[member] = self.now if is_gone else -inf
         if status is ALIVE:
             self.asked[member] = asked is not None
             self.successors = {m: heir for m, heir in self.successors.items() if m != member}
@@ -137,12 +142,15 @@ class Watched(Balancer):
     def check_last(self, before, after):
         """The invariant above all: where somebody answers, somebody who answers gets the requests."""
         heirs = {line.place for member, line in after.items() if before.get(member) != line}
+        # One that has just left is about to stop: it is no better than one that HAProxy has not checked yet.
+        has_unchecked = any(self.verdict(each) is Health.UNKNOWN for each in after.keys() - self.draining)
         able = [
             member
             for member, line in before.items()
             if self.verdict(member) is Health.UP
             if not (self.statuses[member] is not ALIVE and member in self.successors)
             if line.place not in heirs
+            if not (has_unchecked and self.now < self.left_at.get(member, -inf) + STOP_TIME)
         ]
         serving = [member for member in after if member not in self.draining and self.serves(member)]
         assert serving or not able, f"{able} could answer"

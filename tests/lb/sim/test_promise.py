@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossip.sim.acts import Order
+from gossip.sim.acts import Order, Partition
 from gossip.sim.scenario import Scenario, read_scenario
 from gossip.sim.trial import Trial
 from lb.policy import server_set
@@ -15,9 +15,9 @@ from lb.sim.rules import LAST_SERVER
 from lb.sim.story import draw
 from lb.sim.web import Web
 
-SEEDS = range(8)
-FOUND = (203, 282, 754, 970, 1128, 1398, 1679)
-"""Seeds that once broke the promise."""
+SEEDS = range(9)
+FOUND = (122, 160, 203, 282, 365, 754, 835, 970, 1128, 1398, 1679)
+"""Seeds that once broke the promise, or do so without one of the rules."""
 
 
 def play(scenario):
@@ -45,8 +45,10 @@ def test_the_promise_is_broken_where_the_last_server_may_go(monkeypatch):
     assert PROMISE in {failure.rule for failure in failures if failure}
 
 
-def test_no_other_backend_answers_where_a_container_gets_the_address_of_one_that_just_died():
-    orders = {12.0: "replace n4 0 0 n1", 14.2: "kill n1 30 0"}
+@pytest.mark.parametrize("died_at", [14.2, 2.0], ids=["just now", "and is silent since"])
+def test_no_other_backend_answers_where_a_container_gets_the_address_of_one_that_died(died_at):
+    orders = {12.0: "replace n4 0 0 n1", died_at: "kill n1 30 0"}
+    silence = [Partition(at=died_at, one=("n1",), lasts=25.0)] if died_at < 12.0 else []
     pools = {"n1": "web", "n2": "web", "n3": "web", "n4": "api"}
     site = Scenario(
         nodes=5,
@@ -54,7 +56,7 @@ def test_no_other_backend_answers_where_a_container_gets_the_address_of_one_that
         seeds=3,
         duration=30.0,
         tags={"n0": BALANCER} | {name: BACKEND | {POOL: pool} for name, pool in pools.items()},
-        acts=tuple(Order(at=at, what=what) for at, what in orders.items()),
+        acts=(*silence, *(Order(at=at, what=what) for at, what in sorted(orders.items()))),
     )
     failure, _ = play(site)
     assert failure is None, failure.detail
@@ -105,3 +107,24 @@ def test_who_arrives_while_the_balancer_stops_is_not_expected_to_serve_until_it_
     promise.look(30.0)
     request.since = 33.0
     assert promise.is_broken_by(request, "503: no server", 33.0)
+
+
+@pytest.mark.parametrize(
+    ("cut_off", "lasts", "others"),
+    [(("n2",), 15.0, ("n1",)), (("n2", "n3", "n4", "n5", "n6"), 50.0, ("n1",)), (("n2",), 50.0, ())],
+    ids=["for a short time", "most of the cluster", "the last server"],
+)
+def test_a_server_whose_agent_stays_away_serves_again_after_an_outage_of_the_network(cut_off, lasts, others):
+    healed = 8.0 + lasts
+    acts = [Order(at=8.0, what=f"kill-agent {name} 600") for name in cut_off]
+    acts += [Partition(at=8.0, one=cut_off, lasts=lasts)]
+    acts += [Order(at=healed + 3.0, what=f"kill {name} 600 0") for name in others]
+    tags = {"n0": BALANCER} | dict.fromkeys(("n2", *others), BACKEND | {POOL: "web"})
+
+    def failed_until(end):
+        site = Scenario(nodes=7, start="agreed", duration=end, tags=tags, acts=tuple(acts))
+        failure, balancers = play(site)
+        assert failure is None, failure.detail
+        return balancers.counts()["failed for lack of a server"]
+
+    assert failed_until(healed + 15.0) == failed_until(healed + 5.0)
