@@ -71,9 +71,13 @@ def deliberate(tree: Tree, journal: Journal) -> int:
 
 
 def ablation(tree: Tree, sites: int, chosen: str) -> int:
-    """Switch off each rule whose name has `chosen` in it; return 1 if nothing fails without one of them."""
+    """Switch off each rule that has `chosen` in module or name; return 1 if one of them is not missed."""
     swarm = Swarm("simulated sites", sites - 1, SITES)
-    rules = [(rule, rule.put_into(tree.read(rule.module))) for rule in RULES if chosen in rule.name]
+    rules = [
+        (rule, rule.put_into(tree.read(rule.module)))
+        for rule in RULES
+        if chosen in f"{rule.module} {rule.name}"
+    ]
     print("| rule | what fails without it |\n|---|---|")
     is_needless = False
     for rule, text in rules:
@@ -148,7 +152,7 @@ def main(arguments: Sequence[str]) -> int:
     )
     parser.add_argument("what", choices=("deliberate", "random", "ablation"))
     parser.add_argument("--sites", type=int, default=1000, help="simulated for each rule, at most [1000]")
-    parser.add_argument("--rule", default="", help="only rules with these words in their name")
+    parser.add_argument("--rule", default="", help="only rules with these words in module or name")
     parser.add_argument(
         "--package", choices=WITNESSES, default="gossip/swim", help="whose mutants [gossip/swim]"
     )

@@ -85,12 +85,14 @@ async def test_newer_goal_replaces_one_that_waits_and_keeps_its_reason(
     contents = [site.content({"a": port}) for port in range(1, 6)]
     config = msgspec.structs.replace(QUICK, min_reload_interval=1.0, mode=Mode.RELOAD)
     async with site.running(old), deploying(site, config) as deployment:
+        began = trio.current_time()
         deployment.want(Goal(contents[0], "first"))
         await runs(site, contents[0])
         for number, content in enumerate(contents[1:]):
             deployment.want(Goal(content, f"more {number}"))
             await trio.sleep(0.01)
         await runs(site, contents[-1])
+        assert trio.current_time() >= began + config.min_reload_interval
         await eventually(lambda: len(logged(caplog, "lb.swap")) == 2)
     assert reasons(caplog, "lb.swap") == ["first", "more 0; more 1; more 2; more 3"]
 
@@ -132,8 +134,10 @@ async def test_refused_content_is_tried_again_with_growing_pauses(site: Site) ->
     )
     old, new = site.content({}), site.content({"a": 1})
     async with site.running(old), deploying(site, config, validator) as deployment:
+        began = trio.current_time()
         deployment.want(Goal(new, "try"))
         await eventually(lambda: deployment.refusal is not None and deployment.refusal.attempts == 3)
+        assert trio.current_time() >= began + 0.2 + 0.4
         assert deployment.refusal is not None
         assert deployment.refusal.retry_at <= trio.current_time() + 0.4
         accepts.touch()
@@ -363,9 +367,10 @@ async def test_reload_waits_for_old_workers_but_not_for_ever(
             await trio.sleep(0.2)  # the request is in HAProxy: its worker will grow old with it
             load.stop()
             for port in (1, 2):
-                content = site.content({**ports, "b": port})
+                content, began = site.content({**ports, "b": port}), trio.current_time()
                 deployment.want(Goal(content, "change"))
                 await runs(site, content)
+            assert trio.current_time() >= began + config.max_old_workers_wait
             assert "reload waits for old workers" in caplog.text
         assert load.tally.failures == {}
 

@@ -12,6 +12,7 @@ import trio
 from lb.demo.http import make_answer
 from lb.demo.load import Load, Target
 from lb.haproxy.config_text import ServerName
+from tests.lb.deploy.test_custody import command
 from tests.lb.test_run import Balanced, balancing
 from tests.real_haproxy import HOST, Site, eventually, web_servers
 
@@ -38,10 +39,11 @@ async def waiting(scene: Balanced) -> int:
     return (await scene.haproxy.runtime.statistics())[SILENT].sessions
 
 
-async def assert_requests_stay(scene: Balanced) -> None:
+async def assert_requests_stay(scene: Balanced, *, more: bool = True) -> None:
     before = await waiting(scene)
     await trio.sleep(3.0)
-    assert await waiting(scene) > before
+    assert before > 0
+    assert await waiting(scene) >= before + more
 
 
 async def test_others_answer_once_gossip_misses_the_host_as_well_until_it_lives_again(
@@ -64,7 +66,8 @@ async def test_others_answer_once_gossip_misses_the_host_as_well_until_it_lives_
             assert told()[1] == "silent server answers again"
 
 
-async def test_the_only_server_keeps_its_requests(site: Site) -> None:
+@pytest.mark.parametrize("is_down", [False, True], ids=["UP", "DOWN"])
+async def test_the_only_server_keeps_its_requests(site: Site, is_down: bool) -> None:
     async with balancing(site) as scene, trio.open_nursery() as nursery:
         with socket.create_server((HOST, 0)) as frozen:
             await scene.join("witness")
@@ -73,9 +76,11 @@ async def test_the_only_server_keeps_its_requests(site: Site) -> None:
             load = Load(Target(HOST, site.port))
             nursery.start_soon(partial(load.run_open_loop, 20.0, 1.0, Random(1)))
             await eventually(partial(waiting, scene))
+            if is_down:
+                await command(site, f"disable health {SILENT};set server {SILENT} health down")
             scene.crash("silent")
             await eventually(lambda: scene.agent.driver.node.is_suspect("silent"))
-            await assert_requests_stay(scene)
+            await assert_requests_stay(scene, more=not is_down)
             nursery.cancel_scope.cancel()
 
 
