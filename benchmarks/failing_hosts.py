@@ -8,7 +8,7 @@ import argparse
 import tempfile
 from pathlib import Path
 
-from tests.accept_lb.failing import Case, Fault, run_alone
+from tests.accept_lb.failing import Case, Fault, Victims, run_alone
 
 SIZES = {50: 10, 100: 20}
 """Hosts, and how many of them fail."""
@@ -26,6 +26,10 @@ def main() -> None:
         "--rate", type=float, default=1000.0, help="requests per second [default: %(default)s]"
     )
     parser.add_argument("--after", type=float, default=60.0, help="seconds of load afterwards")
+    parser.add_argument(
+        "--victims", type=Victims, choices=Victims, default=Victims.ANY, help="[default: %(default)s]"
+    )
+    parser.add_argument("--version", default="", help="the commit of an earlier gossip-lb")
     chosen = parser.parse_args()
     print("| fault | hosts | sent | failed | changes, reloads | p99.9 before | after | slowest |")
     print("|---|--:|--:|--:|--:|--:|--:|--:|")
@@ -41,6 +45,8 @@ def main() -> None:
                 agents=AGENTS,
                 before=chosen.after / 2,
                 after=chosen.after,
+                victims=chosen.victims,
+                version=chosen.version,
             )
             with tempfile.TemporaryDirectory() as folder:
                 found = run_alone(case, Path(folder))

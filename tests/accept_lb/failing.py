@@ -23,9 +23,11 @@ from lb.haproxy.client import HAProxy, Sockets
 from lb.haproxy.config_text import configured_servers
 from tests.agents import free_block
 from tests.real_haproxy import eventually
+from tests.upgrade import program_of
 
 PATIENCE = 120.0
 FRONT = 8080
+GROUPS = 10
 UNPACKED = Path(__file__).parents[2] / ".peers" / "usr" / "sbin" / "nginx"
 NGINX = """daemon off; master_process off; pid %(folder)s/pid; error_log stderr;
 events { worker_connections 4096; }
@@ -45,6 +47,14 @@ class Fault(StrEnum):
     KILL = "kill"  # their kernel refuses
 
 
+class Victims(StrEnum):
+    """Which hosts fail. HAProxy takes turns in the order of its file, then in that of the arrivals."""
+
+    ANY = "any"  # hosts join in small groups, and chance picks some
+    LATEST = "latest"  # picked by chance, too, but they have joined together
+    RACK = "rack"  # they have joined together, and their names follow each other
+
+
 class Case(Struct, frozen=True, kw_only=True):
     """What fails, and under which load."""
 
@@ -56,6 +66,8 @@ class Case(Struct, frozen=True, kw_only=True):
     agents: int = 250  # so many hosts have real ones; those of the others, and of all that fail, only answer
     before: float = 3.0
     after: float = 15.0
+    victims: Victims = Victims.LATEST
+    version: str = ""  # the commit of an earlier gossip-lb
 
 
 class Request(Struct, frozen=True):
@@ -108,7 +120,7 @@ class FailingSite:
         self.processes.append(process)
         return process
 
-    def start_balancer(self) -> None:
+    def start_balancer(self, version: str) -> None:
         """Start gossip-lb, which starts HAProxy."""
         options = {
             **{"node": "lb", "bind": self.front, "rpc-addr": "", "listen": f"{self.front}:{FRONT}"},
@@ -120,7 +132,10 @@ class FailingSite:
             **{"state-file": self.folder / "server-state", "stats-bind": ""},
         }
         words = [f"--{option}={value}" for option, value in options.items()]
-        self.run(sys.executable, "-m", "lb", "run", "--start-haproxy", "--stop-haproxy-on-exit", *words)
+        program = (
+            program_of(version, self.folder / version, "lb") if version else (sys.executable, "-m", "lb")
+        )
+        self.run(*program, "run", "--start-haproxy", "--stop-haproxy-on-exit", *words)
 
     def start_hosts(self, delay: str, addresses: Sequence[str], agents: int) -> list[subprocess.Popen[bytes]]:
         """Start hosts that fail together, the first `agents` of them with real agents."""
@@ -175,16 +190,28 @@ def strike(fault: Fault, processes: Sequence[subprocess.Popen[bytes]], addresses
             process.send_signal(signal.SIGSTOP if fault is Fault.FREEZE else signal.SIGKILL)
 
 
+async def populate(site: FailingSite, case: Case) -> tuple[list[subprocess.Popen[bytes]], list[str]]:
+    """Let all hosts join; return the processes and the addresses of those that are to fail."""
+    addresses = sorted(f"{site.block}.{number}" for number in range(2, case.hosts + 2))
+    is_rack = case.victims is Victims.RACK
+    doomed = addresses[-case.failing :] if is_rack else Random(case.hosts).sample(addresses, case.failing)
+    groups = GROUPS if case.victims is Victims.ANY else 1
+    victims, joined = [], 0
+    for group in (addresses[first::groups] for first in range(groups)):
+        site.start_hosts(case.delay, [each for each in group if each not in doomed], case.agents // groups)
+        if theirs := [each for each in doomed if each in group]:
+            victims += site.start_hosts(case.delay, theirs, case.agents if case.agents >= case.hosts else 0)
+        joined += len(group)
+        await eventually(lambda joined=joined: site.servers == joined, PATIENCE)
+    return victims, doomed
+
+
 async def perform(case: Case, folder: Path) -> dict[str, object]:
     """Let hosts fail under load, and tell what became of the requests."""
     async with failing_site(folder) as site, trio.open_nursery() as nursery:
-        site.start_balancer()
+        site.start_balancer(case.version)
         await eventually(site.haproxy.identity, PATIENCE)
-        addresses = [f"{site.block}.{number}" for number in range(2, case.hosts + 2)]
-        doomed = Random(case.hosts).sample(addresses, case.failing)
-        site.start_hosts(case.delay, [each for each in addresses if each not in doomed], case.agents)
-        victims = site.start_hosts(case.delay, doomed, case.agents if case.agents >= case.hosts else 0)
-        await eventually(lambda: site.servers == case.hosts, PATIENCE)
+        victims, doomed = await populate(site, case)
         load = RecordingLoad(Target(site.front, FRONT))
         nursery.start_soon(load.run_open_loop, case.rate, 0.5, Random(4))
         await trio.sleep(case.before)
