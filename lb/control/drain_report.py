@@ -48,6 +48,8 @@ SUCCESSOR_TIME = 1.0
 """Seconds that the only server of a backend waits for another one, which may have been started just now."""
 RETURN_TIME = 30.0
 """Seconds after a leave in which that server may come back: the next one that leaves waits for it."""
+ANYBODY = ""
+"""In place of a name: whoever has left before this balancer started."""
 GOING_TIME = 1.0
 """Seconds from our answer until a member has left. One that stays for longer waits for another balancer,
 which has let a different one go: if both insisted, both members would wait in vain, and stop together."""
@@ -143,7 +145,7 @@ class Departures:
     def __init__(self, inherited: Iterable[Server] = (), now: float = 0.0) -> None:
         """Begin at `now`; where an earlier life has left servers, anybody may have gone just before."""
         # backend -> the last two who left it, and when
-        self._left: dict[str, dict[str, float]] = {server.backend: {"": now} for server in inherited}
+        self._left: dict[str, dict[str, float]] = {server.backend: {ANYBODY: now} for server in inherited}
 
     def admit(
         self, name: str, servers: Collection[Server], deadline: float, now: float, payload: bytes = b""
@@ -160,7 +162,7 @@ class Departures:
             leaver.answer = NOT_MINE
         homes = {server.backend for server in mine}
         leaver.serving_in = frozenset(homes)
-        leaver.lonely = frozenset(b for b in homes if not self._may_take_over(b, name, servers, now))
+        leaver.lonely = frozenset(b for b in homes if not self._may_take_over(b, leaver, servers, now))
         return leaver
 
     def note(self, leaver: Leaver, decisions: Reconciler, now: float) -> None:
@@ -173,11 +175,12 @@ class Departures:
             self._left[backend] = dict((*others[-1:], (leaver.name, now)))
         decisions.note_release(leaver.name, homes, math.inf if leaver.runs_on else now + GOING_TIME)
 
-    def _may_take_over(self, backend: str, leaver: str, servers: Collection[Server], now: float) -> bool:
+    def _may_take_over(self, backend: str, leaver: Leaver, servers: Collection[Server], now: float) -> bool:
         """Return whether `backend` has, or is about to have, a server of another member than `leaver`."""
-        left = self._left.get(backend, {})
-        is_returning = any(who != leaver and now < at + RETURN_TIME for who, at in left.items())
-        return is_returning or any(s.backend == backend and s.member != leaver for s in servers)
+        returning = {who for who, at in self._left.get(backend, {}).items() if now < at + RETURN_TIME}
+        if leaver.runs_on:  # it would wait for all of that time, and for a guess
+            returning.discard(ANYBODY)
+        return bool({*returning, *(s.member for s in servers if s.backend == backend)} - {leaver.name})
 
 
 class DrainReport(Report[Leaver]):

@@ -30,3 +30,8 @@ def test_the_last_server_still_waits_for_the_one_before_when_it_leaves_a_second_
 def test_after_a_restart_of_the_balancer_anybody_may_have_left_just_before(later, lonely):
     servers = reconciler().plan_for([CLAIM]).servers
     assert Departures(servers, 0.0).admit(CLAIM.member, servers, later + 5.0, later).lonely == lonely
+
+
+def test_a_deploy_of_the_only_server_does_not_wait_because_the_balancer_has_restarted():
+    servers = reconciler().plan_for([CLAIM]).servers
+    assert Departures(servers, 0.0).admit(CLAIM.member, servers, 6.0, 1.0, b"*").lonely == {"web"}
