@@ -6,6 +6,7 @@ a copy of it is kept before anything is replaced, and `inspect` names it.
 
 import logging
 from collections import deque
+from contextlib import suppress
 from pathlib import Path
 
 import trio
@@ -104,7 +105,8 @@ class Custody:
     async def _running_earlier(self) -> bytes | None:
         for content in tuple(self._earlier):
             if content and await self.worker.shows(content):
-                self._earlier.remove(content)
+                with suppress(ValueError):  # an edit may have pushed it out meanwhile
+                    self._earlier.remove(content)
                 self._earlier.appendleft(content)
                 return content
         return None

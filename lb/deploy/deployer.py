@@ -413,7 +413,7 @@ class Deployment:
     async def _wait_for_news(self, worker: WorkerIdentity | None) -> None:
         """Return when states may have to change; asking who answers costs far less than comparing them."""
         while not self._wake_states.is_set():
-            is_exposed = bool(self.worker.drained or self.problem)
+            is_exposed = self.worker.has_drains or bool(self.problem)
             with trio.move_on_after(EXPOSED_INTERVAL if is_exposed else math.inf):
                 await self._wake_states.wait()
                 return

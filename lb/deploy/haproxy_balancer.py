@@ -68,7 +68,10 @@ class HAProxyBalancer:
         # One that HAProxy does not have, as while it is frozen, gets no requests.
         absent = ServerStatistics("DOWN", 0)
         rows = {server: found.get(name, absent) for name, server in self.servers.items()}
-        healths = {s: row.health for s, row in rows.items() if row.address in (s.address, absent.address)}
+        healths = {
+            s: row.health if row.address in (s.address, absent.address) else _elsewhere(row)
+            for s, row in rows.items()
+        }
         down = {server: health for server, health in self._healths.items() if health.is_down}
         self._healths = {
             s: down.get(s, new) if new in (Health.UNKNOWN, Health.IDLE) else new for s, new in healths.items()
@@ -110,6 +113,11 @@ class HAProxyBalancer:
             log.error("cannot render a configuration: keeping the current one", extra=extra)
             return
         self._deployment.want(Goal(content, plan.reason, plan.settled_in))
+
+
+def _elsewhere(row: ServerStatistics) -> Health:
+    """Return the word on a server that HAProxy still has at its former place: that is where requests go."""
+    return Health.DOWN if row.is_down else Health.IDLE if row.health.is_drained else Health.UNKNOWN
 
 
 def _names(servers: Iterable[Server]) -> dict[ServerName, None]:

@@ -64,6 +64,11 @@ class Worker:
         self._writing = trio.Lock()
         self._is_taking = False  # a new worker is about to begin with the states of a moment ago
 
+    @property
+    def has_drains(self) -> bool:
+        """Whether a server that it had at the last look is drained for us."""
+        return not self.drained.isdisjoint(self._present or ())
+
     async def known(self) -> WorkerRecord:
         """Return what is recorded about the worker."""
         if self._record is None:

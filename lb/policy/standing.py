@@ -17,7 +17,8 @@ failed for this balancer, or all, it is probably the one that is cut off: no fai
 
 The witnesses of a failure are gossip, which hears the agent, and the balancer, which checks the server. Where
 the server's host refuses connections, the process is gone, and nobody need wait. Where nothing answers, the
-network may be broken, which would deceive both, so they must agree for a while. Pure.
+network may be broken, which would deceive both, so they must agree for a while. Pure; `lb.policy.server_set`
+puts the answers together, and `_keeps_line` there has the last word on a removal.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -121,18 +122,13 @@ def keep_last(
         now: monotonic seconds.
     """
     stops = {server: reason for server in servers if (reason := reason_to_stop(server, view)) is not None}
-    able = list(stops)
-    if any(_only_lacks_verdict(server, view, now) for server in servers if server not in stops):
+    able = [s for s in stops if not (s.is_gone and view.healths.get(s.key, Health.UNKNOWN).is_down)]
+    # One that HAProxy has, but has not checked since a reload, gets requests: better than one that stops.
+    if any(s.is_staying and s not in stops and view.healths.get(s.key) is Health.UNKNOWN for s in servers):
         able = [server for server in able if not _may_stop(server, stops[server], now)]
     able.sort(key=lambda server: _preference(server, stops[server], view, now))
     last = frozenset(server.key for server in able[:lacking])
     return {server.key: stops[server] for server in stops if server.key not in last}, last
-
-
-def _only_lacks_verdict(server: Endpoint, view: View, now: float) -> bool:
-    """Return whether `server` gets requests unchecked, as after a reload: better than one that stops."""
-    is_settled = server.is_staying and now >= server.returned_at + RETURN_TIME
-    return is_settled and view.health(server.key) is Health.UNKNOWN
 
 
 def _may_stop(server: Endpoint, why: Stop, now: float) -> bool:

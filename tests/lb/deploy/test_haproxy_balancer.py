@@ -52,3 +52,24 @@ async def test_a_server_that_was_down_is_so_while_haproxy_restarts(site: Site) -
             await eventually(is_back)
             assert set(said) == {Health.REFUSED}
         refusing.close()
+
+
+@pytest.mark.parametrize(("former", "verdict"), [("up", Health.UNKNOWN), ("gone", Health.DOWN)])
+async def test_a_server_that_haproxy_still_has_at_a_dead_place_is_down(
+    site: Site, former: str, verdict: Health
+) -> None:
+    async with web_servers("up", "new") as ports:
+        ports |= {"gone": 1}
+        old, new = (
+            [MemberFact("a", MemberStatus.ALIVE, HOST, {"role": "backend", "port": str(ports[name])})]
+            for name in (former, "new")
+        )
+        deployment = Deployment(ConfigFile(site.config, Validator()), site.haproxy, QUICK)
+        balancer = HAProxyBalancer(site.renderer, deployment, site.haproxy.runtime)
+        await balancer.apply(plan_members(new, PlanConfig(allow_loopback=True)).plan)  # as if it were frozen
+
+        async def is_said() -> bool:
+            return list((await balancer.healths()).values()) == [verdict]
+
+        async with site.running(site.render(old)):
+            await eventually(is_said)

@@ -552,3 +552,10 @@ def test_who_is_about_to_stop_does_not_take_over_from_a_newcomer_that_only_lacks
     lb.healths = {"web-2": Health.REFUSED}
     lb.poll()
     assert lb.draining == set()
+
+
+def test_a_server_that_left_and_is_down_is_not_said_to_be_held():
+    lb = Balancer("web-1", "web-2", min_backends=2)
+    lb.see("web-2", LEFT)
+    lb.advance(10.0)
+    assert lb.state == "observing"
