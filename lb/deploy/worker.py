@@ -72,7 +72,8 @@ class Worker:
     async def known(self) -> WorkerRecord:
         """Return what is recorded about the worker."""
         if self._record is None:
-            self._record = await trio.to_thread.run_sync(read_record, self._file)
+            stored = await trio.to_thread.run_sync(read_record, self._file)
+            self._record = self._record or stored  # another task may have read and amended it meanwhile
         return self._record
 
     async def doubt(self, content: bytes) -> str:

@@ -1,5 +1,7 @@
 """States of servers that outlast their absence from HAProxy's configuration, with a real HAProxy."""
 
+import threading
+from contextlib import closing
 from functools import partial
 
 import pytest
@@ -304,3 +306,28 @@ async def test_a_server_that_left_and_is_back_before_the_file_changed_stays_and_
         assert await worker.correct_states() == {B: AdminState.READY}
         assert (await worker.known()).retired == ()
         assert not await worker.recall(content)
+
+
+@pytest.mark.trio
+async def test_a_slow_reading_of_the_record_undoes_nothing_that_was_noted_meanwhile(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    began, is_noted = threading.Event(), threading.Event()
+
+    def read_slowly_at_first(_file: ConfigFile) -> WorkerRecord:
+        if not began.is_set():
+            began.set()
+            is_noted.wait(20)
+        return WorkerRecord()
+
+    monkeypatch.setattr("lb.deploy.worker.read_record", read_slowly_at_first)
+    file = ConfigFile(site.config, Validator())
+    file.open()
+    with closing(file):
+        worker = Worker(file, site.haproxy)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(worker.known)
+            await eventually(began.is_set)
+            await worker.amend(content="noted")
+            is_noted.set()
+        assert (await worker.known()).content == "noted"
