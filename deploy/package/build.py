@@ -28,6 +28,7 @@ BALANCERS = ("lb", "jinja2*", "markupsafe*")
 UNUSED = ignore_patterns(
     *("__pycache__", "bin", "site-packages", "test", "tests", "_tests", "config-*", "*.a", "*.pyi"),
     *("distutils", "ensurepip", "idlelib", "lib2to3", "pydoc_data", "sqlite3", "tkinter", "turtle*", "venv"),
+    *("__phello__", "cgi.py", "macholib"),
     *("*test*.so", "_crypt.*", "_curses*.so", "_sqlite3.*", "_tkinter.*", "nis.*", "readline.*", "xx*"),
 )
 """What neither program can use of the interpreter and the libraries."""
