@@ -1,5 +1,5 @@
 # A host whose containers are servers of that site. Add yours, each with a published port and a label:
-#   SEED=10.0.0.1 docker compose -f host.yaml up -d          # the balancer's address
+#   echo SEED=10.0.0.1 >>.env; docker compose -f host.yaml up -d   # the balancer's address
 services:
   web:
     image: ${WEB_IMAGE:-nginx}
@@ -17,6 +17,7 @@ services:
     command: [--docker, --no-leave-on-terminate, "--retry-join=${SEED:?the address of a balancer}"]
     environment:
       GOSSIP_ENCRYPT_FILE: /run/secrets/gossip_key
+      GOSSIP_BIND: ${ADDRESS:-}
       GOSSIP_NODE_NAME: ${NODE:-}
 
 secrets:
