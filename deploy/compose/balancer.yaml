@@ -15,6 +15,7 @@ services:
       GOSSIP_RETRY_JOIN: ${SEED:-}
       GOSSIP_LB_LISTEN: ${ADDRESS:-}:8080
       GOSSIP_LB_ROUTES: ${ROUTES:-}
+      GOSSIP_LB_HEALTH_CHECK: ${HEALTH_CHECK:-} # such as "GET /health"; otherwise an open port is enough
 
 volumes:
   haproxy:
