@@ -129,10 +129,12 @@ async def test_an_agent_under_a_new_name_neither_looks_for_the_old_one_nor_accus
     async with running("b", "127.1.40.28") as b:
         port = where(b).port
         here = Address("127.1.40.29", port)
-        begins(path, f"alive: old {here}\nalive: b {where(b)}\n".encode())
+        # One that stays away: b may have been found before the log says how many are looked for.
+        begins(path, f"alive: old {here}\nalive: away 127.1.40.30:{port}\n".encode())
         # The others have not noticed yet that nobody bears the old name.
         b.driver.apply(lambda node, now: node.receive_packet([encode(announced("old", here))], here, now))
-        async with running("new", str(here.host), **settings(path, bind=str(here))) as a:
+        own = settings(path, bind=str(here), retry_join=(str(where(b)),))
+        async with running("new", str(here.host), **own) as a:
             await eventually(lambda: a.driver.misdirected, "a ping of the old name")
             await eventually(lambda: "not-alive: old" in said(path), "the old name gone from the file")
     assert "violated the protocol" not in caplog.text
