@@ -559,3 +559,14 @@ def test_a_server_that_left_and_is_down_is_not_said_to_be_held():
     lb.see("web-2", LEFT)
     lb.advance(10.0)
     assert lb.state == "observing"
+
+
+def test_of_two_drained_servers_one_that_has_just_returned_serves_before_one_that_is_down():
+    lb = Balancer("web-1", "web-2")
+    lb.drain("web-1")
+    lb.advance(2.0)
+    lb.drain("web-2")
+    lb.see("web-1", LEAVING)
+    lb.up = {"web-1"}
+    lb.see("web-1", ALIVE)
+    assert lb.draining == {"web-2"}
