@@ -32,7 +32,7 @@ _OF_TEMPLATE = ("mode http", "load-server-state-from-file global", "option idle-
 _SAME = frozenset((*_OF_TEMPLATE, *(line for option in OPTIONS for line in option.lines)))
 """Lines that the template has as well."""
 _REPLACED_DEFAULTS = (
-    *(option.words for option in OPTIONS),
+    *(option.words for option in OPTIONS if "srvtcpka" not in option.words),  # the owner may turn that off
     *(
         ("default-server",),
         ("balance",),

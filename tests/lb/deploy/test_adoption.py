@@ -91,6 +91,11 @@ def test_an_option_that_the_new_file_has_as_well_is_no_loss() -> None:
     assert lost("defaults\n mode http\n retries 3\n option redispatch 1\n") == []
 
 
+def test_an_owner_who_has_turned_off_keep_alive_probes_keeps_them_off() -> None:
+    adoption = adopt(b"defaults\n    mode http\n    no option srvtcpka\n", "")
+    assert (adoption.carried.defaults_lines, adoption.lost) == (("no option srvtcpka",), ())
+
+
 def test_defaults_are_for_http_as_haproxy_reads_them() -> None:
     text = "defaults\n mode http\n mode tcp\n timeout client 1h\ndefaults\n mode http\n timeout client 2s\n"
     assert adopted(text).carried.settings == {"timeout_client": "2s"}
