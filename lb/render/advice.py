@@ -34,7 +34,7 @@ def about_checks(renderer: Renders, plan: Plan) -> str:
             proxies = {name: file.proxy(name) for name in file.backends}
         except ConfigError:  # a template may have backends in .if blocks; a person's file may not
             return ""
-        do = f"set health_check to 'GET PATH' for {_ANY_PAGE}"
+        do = f"set --health-check or GOSSIP_LB_HEALTH_CHECK to 'GET PATH' for {_ANY_PAGE}"
     found = [b.name for b in plan.backends if b.name in proxies and _is_port_enough(proxies[b.name])]
     return f"no HTTP check in backend {', '.join(found)}: {do}" if found else ""
 

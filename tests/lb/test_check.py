@@ -44,7 +44,10 @@ def test_nothing_is_wrong_before_haproxy_is_started(site: Site, capsys: pytest.C
     code, lines = check(site, capsys, "--start-haproxy")
     assert (code, failures(lines)) == (0, [])
     assert lines[0] == "ok    haproxy is installed"
-    assert any(line.startswith("WARN  no HTTP check in backend web: set health_check to") for line in lines)
+    assert any(
+        line.startswith("WARN  no HTTP check in backend web: set --health-check or GOSSIP_LB_HEALTH_CHECK to")
+        for line in lines
+    )
     assert "WARN" not in " ".join(check(site, capsys, "--start-haproxy", "--health-check", "GET /health")[1])
     assert f"ok    {site.config} is not there yet" in lines
     assert not site.config.exists()

@@ -60,7 +60,9 @@ def test_a_backend_whose_servers_only_need_an_open_port_is_named(text: str, is_n
 
 def test_the_template_has_a_setting_for_the_check() -> None:
     config = RenderConfig(frontends=(Frontend(backend="nodes"),))
-    named = f"no HTTP check in backend nodes: set health_check to 'GET PATH' {PAGE}"
+    named = (
+        f"no HTTP check in backend nodes: set --health-check or GOSSIP_LB_HEALTH_CHECK to 'GET PATH' {PAGE}"
+    )
     assert about_checks(Renderer(config), plan("a")) == named
     asking = RenderConfig(frontends=(Frontend(backend="nodes"),), health_check="GET /health")
     assert about_checks(Renderer(asking), plan("a")) == ""
