@@ -48,8 +48,6 @@ SUCCESSOR_TIME = 1.0
 """Seconds that the only server of a backend waits for another one, which may have been started just now."""
 RETURN_TIME = 30.0
 """Seconds after a leave in which that server may come back: the next one that leaves waits for it."""
-ANYBODY = ""
-"""In place of a name: whoever has left before this balancer started."""
 GOING_TIME = 1.0
 """Seconds from our answer until a member has left. One that stays for longer waits for another balancer,
 which has let a different one go: if both insisted, both members would wait in vain, and stop together."""
@@ -144,8 +142,9 @@ class Departures:
 
     def __init__(self, inherited: Iterable[Server] = (), now: float = 0.0) -> None:
         """Begin at `now`; where an earlier life has left servers, anybody may have gone just before."""
-        # backend -> the last two who left it, and when
-        self._left: dict[str, dict[str, float]] = {server.backend: {ANYBODY: now} for server in inherited}
+        self._began = now
+        self._inherited = frozenset(server.backend for server in inherited)
+        self._left: dict[str, dict[str, float]] = {}  # backend -> the last two who left it, and when
 
     def admit(
         self, name: str, servers: Collection[Server], deadline: float, now: float, payload: bytes = b""
@@ -177,9 +176,10 @@ class Departures:
 
     def _may_take_over(self, backend: str, leaver: Leaver, servers: Collection[Server], now: float) -> bool:
         """Return whether `backend` has, or is about to have, a server of another member than `leaver`."""
+        # One that runs on would wait for all of that time, and for a guess.
+        if backend in self._inherited and now < self._began + RETURN_TIME and not leaver.runs_on:
+            return True
         returning = {who for who, at in self._left.get(backend, {}).items() if now < at + RETURN_TIME}
-        if leaver.runs_on:  # it would wait for all of that time, and for a guess
-            returning.discard(ANYBODY)
         return bool({*returning, *(s.member for s in servers if s.backend == backend)} - {leaver.name})
 
 

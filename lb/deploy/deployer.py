@@ -165,8 +165,7 @@ class Deployment:
             return self._config.reconcile_interval
         if await self._is_fulfilled(goal):
             self._is_waiting = self._is_waiting and self._goal is not goal
-            if await self.worker.recall(goal.content):
-                self._wake_states.set()
+            await self._recall(goal.content)
             return self._config.reconcile_interval
         must_reload = await self._change_servers(goal)
         if self.custody.cause == OWNERS_EDIT:
@@ -184,14 +183,18 @@ class Deployment:
         wait = self._reloaded_at + self._config.min_reload_interval - trio.current_time()
         return max(wait, OLD_WORKERS_POLL if is_crowded else 0.0)
 
+    async def _recall(self, content: bytes) -> None:
+        """Let servers of `content` stay that were to be deleted; they are still drained."""
+        if await self.worker.recall(content):
+            self._wake_states.set()
+
     async def _change_servers(self, goal: Goal) -> bool:
         """Do what commands can do, which waits for nothing; return whether the rest needs a reload."""
         found = await self._runtime_path.find(goal.content) if self._config.mode is Mode.AUTO else None
         if found is None:
             return True
         if found.is_there:
-            if await self.worker.recall(found.content):
-                self._wake_states.set()
+            await self._recall(found.content)
         else:
             try:
                 await self._runtime_path.take(found)

@@ -27,7 +27,7 @@ from lb.haproxy.config_text import (
 from lb.haproxy.marks import has_marks, marked_lines
 from lb.haproxy.server_commands import PLAIN, NewServer, ServerChange, Version
 from lb.policy.allowlist import is_server_name, parse_weight
-from lb.render.owner_file import OwnerFile, Proxy
+from lb.render.owner_file import DEPTH, OwnerFile, Proxy
 
 WITHOUT = ("tcp-ut",)
 """Options that no version accepts in ``add server``, and that a server does without until the next reload."""
@@ -184,7 +184,7 @@ def _frame(content: bytes) -> Iterator[tuple[str, ...]]:
         yield section.header.words
         depth = 0
         for line in section.lines:
-            depth += {".if": 1, ".endif": -1}.get(line.words[0], 0)
+            depth += DEPTH.get(line.words[0], 0)
             is_digest = line.words[:2] in DIGEST_LINES
             if not is_digest and (depth or not _is_server(section, line.words)):
                 yield line.words

@@ -19,7 +19,8 @@ _BEFORE_RULES = ("http-request", "redirect", "use_backend", "use-server")
 """HAProxy warns about rules below some of them, and a rule above ours may end the evaluation."""
 _INDENT = "    "
 _SOCKET_PREFIX = re.compile(r"(unix|uxst)@")
-_DEPTH = {".if": 1, ".elif": 0, ".else": 0, ".endif": -1}
+DEPTH = {".if": 1, ".elif": 0, ".else": 0, ".endif": -1}
+"""By how much each word changes the depth of ``.if`` blocks."""
 """Other words with a dot, such as `.notice`, are lines like any other."""
 
 
@@ -163,7 +164,7 @@ class OwnerFile:
 
 def has_conditions(section: Section) -> bool:
     """Return whether an ``.if`` block begins, goes on or ends in `section`."""
-    return any(line.words[0] in _DEPTH for line in section.lines)
+    return any(line.words[0] in DEPTH for line in section.lines)
 
 
 def is_socket(line: Line, path: str, variables: Variables | None = None) -> bool:
@@ -189,7 +190,7 @@ def _depths(found: tuple[Section, ...]) -> Iterator[tuple[int, tuple[int, int]]]
             yield section.header.number, (depth, depth)
         for line in section.lines:
             before = depth
-            depth += _DEPTH.get(line.words[0], 0)
+            depth += DEPTH.get(line.words[0], 0)
             yield line.number, (before, depth)
 
 
