@@ -145,6 +145,7 @@ async def deploying(site: Site, deploy: Callable[[], Awaitable[list[int]]]) -> t
         took = time.monotonic() - begin
         await end(visitors, signal.SIGTERM)
         trial = Trial(site, [], begin)
+        trial.finish()
     finally:
         await site.stop()
     assert not trial.faults, trial.report()

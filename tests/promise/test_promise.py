@@ -2,7 +2,8 @@
 
     PROMISE_SEED=7 PROMISE_SECONDS=3600 pytest tests/promise/test_promise.py
 
-plays another story for as long as you like. `tests.promise.trial` plays one that is written down.
+plays another story for as long as you like; `faults.log` in its folder has each fault within a minute.
+`tests.promise.trial` plays one that is written down.
 """
 
 import os

@@ -32,6 +32,7 @@ GAP = 2.0
 """Failures further apart than this many seconds have time lines of their own."""
 MAX_FAULTS = 6
 MAX_LINE = 260
+WATCH_INTERVAL = 30.0
 
 
 class Trial:
@@ -41,15 +42,39 @@ class Trial:
         self._site = site
         self._steps = steps
         self._begin = begin
-        visits = (site.folder / "visits.log").read_bytes().splitlines()
-        self.tally = msgspec.json.decode(visits.pop(), type=Tally)
+        self._judged = 0  # lines of the visitors' log
+        self.tally = Tally({}, {})
         self.excused: Counter[str] = Counter()
         self.faults: list[Failure] = []
-        for failure in (msgspec.json.decode(line, type=Failure) for line in visits):
-            if excuse := site.record.excuse(failure):
+
+    async def watch(self) -> None:
+        """Write each fault's time line into `faults.log` while the story goes on: that may be for hours."""
+        while True:
+            visits = self._visits()
+            await trio.sleep(WATCH_INTERVAL)  # what is done after a failure may still excuse it
+            if found := self._judge(visits):
+                with (self._site.folder / "faults.log").open("a") as log:
+                    log.writelines(f"{text}\n\n" for text in self._time_lines(found))
+
+    def finish(self) -> None:
+        """Judge the rest; the visitors have gone."""
+        *visits, last = self._visits()
+        self.tally = msgspec.json.decode(last, type=Tally)
+        self._judge(visits)
+
+    def _visits(self) -> list[bytes]:
+        return (self._site.folder / "visits.log").read_bytes().split(b"\n")[:-1]  # whole lines only
+
+    def _judge(self, visits: list[bytes]) -> list[Failure]:
+        """Judge the failures that are new, and return the faults among them."""
+        known = len(self.faults)
+        for failure in (msgspec.json.decode(line, type=Failure) for line in visits[self._judged :]):
+            if excuse := self._site.record.excuse(failure):
                 self.excused[excuse] += 1
             else:
                 self.faults.append(failure)
+        self._judged = len(visits)
+        return self.faults[known:]
 
     def summary(self) -> str:
         """Return how many requests there were of each kind, and what became of them."""
@@ -68,13 +93,16 @@ class Trial:
 
     def report(self) -> str:
         """Return the summary and a time line for each fault."""
+        return "\n\n".join([self.summary(), *self._time_lines(self.faults)])
+
+    def _time_lines(self, faults: list[Failure]) -> list[str]:
         groups: list[list[Failure]] = []
-        for failure in sorted(self.faults, key=lambda each: (pool_of(each), each.end)):
+        for failure in sorted(faults, key=lambda each: (pool_of(each), each.end)):
             last = groups[-1][-1] if groups else None
             if last is None or pool_of(last) != pool_of(failure) or failure.end - last.end > GAP:
                 groups.append([])
             groups[-1].append(failure)
-        return "\n\n".join([self.summary(), *map(self._time_line, groups[:MAX_FAULTS])])
+        return [self._time_line(group) for group in groups[:MAX_FAULTS]]
 
     def _time_line(self, failures: list[Failure]) -> str:
         first, last = min(each.start for each in failures), failures[-1].end
@@ -120,13 +148,17 @@ async def try_story(folder: Path, steps: Sequence[Step], seconds: float = CALM) 
         visitors = await start(command, folder / "visits.log")
         try:
             await trio.sleep(2)
-            begin = time.monotonic()
-            await play(site, steps)
-            await trio.sleep(seconds)
+            trial = Trial(site, steps, time.monotonic())
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(trial.watch)
+                await play(site, steps)
+                await trio.sleep(seconds)
+                nursery.cancel_scope.cancel()
             await end(visitors, signal.SIGTERM)
         finally:
             visitors.kill()  # after Ctrl-C they would go on for ever
-        return Trial(site, steps, begin)
+        trial.finish()
+        return trial
     finally:
         await site.stop()
 
