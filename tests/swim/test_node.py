@@ -98,6 +98,12 @@ def test_a_request_that_is_repeated_in_a_datagram_is_answered_once():
     assert rig.node.rejected == 0
 
 
+def test_a_request_to_probe_that_is_repeated_in_a_datagram_is_carried_out_once():
+    rig = rig_of()
+    rig.hear(ask_to_probe(1), ask_to_probe(1))
+    assert len(rig.sent(Ping)) == 1
+
+
 def test_an_announcement_that_does_not_decode_is_rejected():
     rig = rig_of()
     rig.hear_bytes(encode(alive("n1"))[:-1])
