@@ -6,7 +6,6 @@ import json
 import signal
 import subprocess
 import sys
-import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -14,6 +13,7 @@ from typing import Any
 
 from tests.agents import OURS, eventually, free_block
 from tests.forked import Process, start
+from tests.urls import urlopen
 
 BALANCER = (sys.executable, "-m", "lb")
 PORT = 8000
@@ -94,12 +94,12 @@ class BalancedSite:
 
     def ask(self, path: str) -> Any:
         """Return what the balancer's API says."""
-        with urllib.request.urlopen(self.page + path, timeout=10) as answer:
+        with urlopen(self.page + path, timeout=10) as answer:
             return json.load(answer)
 
     def metric(self, name: str) -> float:
         """Return the value of a metric without labels."""
-        with urllib.request.urlopen(f"{self.page}/metrics", timeout=10) as answer:
+        with urlopen(f"{self.page}/metrics", timeout=10) as answer:
             lines = answer.read().decode().splitlines()
         return next(float(line.split()[1]) for line in lines if line.startswith(f"{name} "))
 

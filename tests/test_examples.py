@@ -6,11 +6,11 @@ import subprocess
 import sys
 from contextlib import contextmanager
 from pathlib import Path
-from urllib.request import urlopen
 
 import pytest
 
 from tests.agents import OURS, eventually, free_block
+from tests.urls import urlopen
 
 ROOT = Path(__file__).parents[1]
 EXAMPLES = ROOT / "examples"

@@ -7,7 +7,6 @@ import threading
 import time
 from pathlib import Path
 from typing import Self
-from urllib.request import urlopen
 
 import pytest
 
@@ -15,6 +14,7 @@ from tests import forked
 from tests.agents import OURS, Agent, agents, eventually, free_block
 from tests.balanced_site import BALANCER, PATIENCE, BalancedSite, balanced_site
 from tests.upgrade import GOSSIP, agree, hear_of_events, program_of, replace
+from tests.urls import urlopen
 
 RELEASED = ("931629c", "81c6da5")
 OLD_KEY, NEW_KEY = "AAECAwQFBgcICQoLDA0ODw==", "QUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUE="

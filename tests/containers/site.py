@@ -1,10 +1,10 @@
 """What a visitor of a site sees."""
 
 import json
-import urllib.request
 from http.client import HTTPException
 
 from tests.containers.engine import Address, Site
+from tests.urls import urlopen
 
 REQUESTS_PER_SERVER = 3
 """Without any other server among so many answers, no other one serves."""
@@ -14,7 +14,7 @@ PATIENCE = 15
 
 def get(address: Address, path: str = "/") -> dict[str, object]:
     host, port = address
-    with urllib.request.urlopen(f"http://{host}:{port}{path}", timeout=10) as answer:
+    with urlopen(f"http://{host}:{port}{path}", timeout=10) as answer:
         return json.loads(answer.read())
 
 

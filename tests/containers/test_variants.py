@@ -4,7 +4,6 @@ import os
 import re
 import shutil
 import time
-import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 
@@ -13,6 +12,7 @@ import pytest
 from tests.containers.engine import ROOT, Images, Site, docker, wait_until
 from tests.containers.load import requests
 from tests.containers.site import is_served_by, names
+from tests.urls import urlopen
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
 
@@ -110,7 +110,7 @@ def documented(language: str) -> str:
 def greeting(site: Site) -> str:
     host, port = site.address()
     try:
-        with urllib.request.urlopen(f"http://{host}:{port}/", timeout=5) as answer:
+        with urlopen(f"http://{host}:{port}/", timeout=5) as answer:
             return answer.read().decode()
     except OSError:
         return ""

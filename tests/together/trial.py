@@ -29,6 +29,7 @@ from tests.forked import Forked, Process, ask, enter, is_ours
 from tests.netns import Namespaces, run
 from tests.together.program import Command, Settings, filled, first_backend, owners_file, spelled, write_files
 from tests.together.values import KEY
+from tests.urls import urlopen
 
 PATIENCE = 120.0
 """Seconds for anything; a machine that also runs the rest of the suite may need them."""
@@ -266,7 +267,7 @@ class Trial:
         def is_answered() -> bool:
             try:
                 (port, *_) = listener.findall(self.target.read_text()) or ["80"]
-                urllib.request.urlopen(f"http://{host}:{port}/", timeout=5).close()
+                urlopen(f"http://{host}:{port}/", timeout=5).close()
             except OSError as error:
                 answer[0] = f"{error} at port {port}"
                 return False
@@ -315,7 +316,7 @@ class Trial:
 
             def is_served() -> bool:
                 with suppress(URLError):  # it is still starting
-                    urllib.request.urlopen(request, timeout=PATIENCE).close()
+                    urlopen(request, timeout=PATIENCE).close()
                     return True
                 return False
 

@@ -1,7 +1,5 @@
 """The balancer beside its agent: on the API and in the metrics."""
 
-import urllib.request
-
 import pytest
 
 from lb.haproxy.cli_socket import HAProxyError
@@ -9,6 +7,7 @@ from lb.haproxy.config_text import ServerName
 from lb.haproxy.statistics import ServerStatistics, parse
 from tests.agents import eventually
 from tests.balanced_site import PATIENCE, balanced_site
+from tests.urls import urlopen
 
 
 @pytest.mark.haproxy
@@ -19,7 +18,7 @@ def test_a_server_is_shown_as_gossip_and_as_haproxy_see_it_and_why_it_is_held(tm
         site.kill("web-2", server_too=False)
         eventually(lambda: site.ask("/v1/lb")["phase"] == "held", PATIENCE, "the hold")
         told = site.ask("/v1/lb")
-        with urllib.request.urlopen(f"{site.page}/metrics", timeout=10) as answer:
+        with urlopen(f"{site.page}/metrics", timeout=10) as answer:
             metrics = answer.read().decode()
     (row,) = [row for row in told["servers"] if row["member"] == "web-2"]
     assert (row["gossip"], row["haproxy"], row["sessions"]) == ("failed", "UP", 0)
