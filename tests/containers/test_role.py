@@ -17,6 +17,8 @@ pytestmark = [pytest.mark.docker, pytest.mark.timeout(900)]
 
 RATE = 100.0
 REPOSITORY = "/repository"
+IN_MEMORY = ("--tmpfs", "/usr/lib/gossip:exec,mode=755")
+"""Some engines' layers are slow with a package's thousands of files; test_package.py has them on the disk."""
 INVENTORY = ("-i", "deploy/ansible/inventory.yaml")
 KEY = f"gossip_key={Images.key.read_text().strip()}"
 
@@ -56,7 +58,7 @@ def site(packages: Path, files: tuple[str, str], tmp_path_factory) -> Iterator[l
     index(packages / "newer")
     with hosts(f"{PREFIX}-{os.getpid()}-role", build_bare_host("bookworm", "managed")) as made:
         for name in ("lb-1", "web-1", "web-2"):
-            host = made.boot(name, "-v", f"{packages / 'newer'}:{REPOSITORY}:ro")
+            host = made.boot(name, *IN_MEMORY, "-v", f"{packages / 'newer'}:{REPOSITORY}:ro")
             host.sh("rm -rf /etc/apt/sources.list*")
             host.write("/etc/apt/sources.list", f"deb [trusted=yes] file:{REPOSITORY} ./\n")
         for host in made.all[1:]:
