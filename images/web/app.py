@@ -53,6 +53,7 @@ class Handler(BaseHTTPRequestHandler):
     server: Server
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
+    wbufsize = -1  # head and body in one piece: after a kill between them, HAProxy could ask nobody else
 
     def do_GET(self) -> None:
         """Wait as long as the client wants, then answer."""
@@ -93,6 +94,7 @@ class Handler(BaseHTTPRequestHandler):
             self.send_header("Connection", "close")
         self.end_headers()
         self.wfile.write(body)
+        self.wfile.flush()
 
     def log_message(self, *_: object) -> None:
         """The load balancer logs requests."""
