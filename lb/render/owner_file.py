@@ -20,8 +20,9 @@ _BEFORE_RULES = ("http-request", "redirect", "use_backend", "use-server")
 _INDENT = "    "
 _SOCKET_PREFIX = re.compile(r"(unix|uxst)@")
 DEPTH = {".if": 1, ".elif": 0, ".else": 0, ".endif": -1}
-"""By how much each word changes the depth of ``.if`` blocks."""
-"""Other words with a dot, such as `.notice`, are lines like any other."""
+"""By how much each word changes the depth of ``.if`` blocks.
+
+Other words with a dot, such as `.notice`, are lines like any other."""
 
 
 class Place(Struct, frozen=True):
