@@ -64,7 +64,10 @@ def test_status_tells_what_gossip_and_haproxy_see_and_its_code_whether_it_is_hel
             key: site.ask("/v1/lb")[key] for key in ("phase", "waits_for")
         }
     assert "web/web-1 added: arrived, said by web-1" in texts[-1]
-    assert "advice: no HTTP check in backend web: set --health-check or" in texts[-1]
+    advice = (
+        "advice: no HTTP check in backend web: set --health-check or GOSSIP_LB_HEALTH_CHECK to 'GET PATH'"
+    )
+    assert advice in " ".join(texts[-1].split())  # it is wrapped
     assert {row["member"]: (row["gossip"], row["haproxy"]) for row in told["servers"]} == {
         "web-1": ("alive", "UP"),
         "web-2": ("failed", "UP"),
