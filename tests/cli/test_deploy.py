@@ -26,7 +26,7 @@ from gossip.serf.balancers import (
 )
 from tests.agent.harness import eventually, join, running, statuses
 
-pytestmark = [pytest.mark.trio, pytest.mark.timeout(300)]  # long, so it begins early: see conftest.py
+pytestmark = [pytest.mark.trio, pytest.mark.early(300)]
 
 HOSTS = (f"127.1.47.{number}" for number in range(1, 200))
 BALANCER = {"role": "lb", TAG: ANSWERS_USE}

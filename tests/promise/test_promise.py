@@ -20,7 +20,8 @@ SECONDS = float(os.environ.get("PROMISE_SECONDS", "40"))
 
 @pytest.mark.haproxy
 @pytest.mark.trio
-@pytest.mark.timeout(4 * SECONDS + 440)  # also its place among the files: see conftest.py
+@pytest.mark.timeout(4 * SECONDS + 200)
+@pytest.mark.early(600)
 async def test_no_request_fails_while_a_server_that_could_answer_it_is_up(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
