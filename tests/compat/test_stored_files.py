@@ -138,7 +138,17 @@ def test_marked_lines_in_a_persons_file_are_known_and_hand_over_their_servers(si
     assert site.read_good() == whole
 
 
-@of("16b912d", "088efd9", "6298df1", "843f2da", "2c220ef", "931629c", "cc6e4a4", "81c6da5", "marked-81c6da5")
+@of(
+    "16b912d",
+    "088efd9",
+    "6298df1",
+    "843f2da",
+    "2c220ef",
+    "931629c",
+    "cc6e4a4",
+    "81c6da5",
+    "marked-81c6da5",
+)
 def test_the_state_of_servers_has_each_of_them(site):
     table = (site.directory / ".lb.state").read_text()
     found = {row.place.name.server: row.place.host for row in parse_servers(table)}
@@ -157,18 +167,20 @@ def test_lines_that_a_take_over_carried_over_stay_in_force(site):
     assert kept >= {*carried.global_lines, *carried.defaults_lines, "timeout client 50000ms", "user haproxy"}
 
 
-@of("6298df1", "843f2da", "2c220ef", "931629c", "cc6e4a4", "81c6da5", "marked-81c6da5")
+@of("6298df1", "843f2da", "2c220ef", "931629c", "cc6e4a4", "81c6da5", "432d58f", "marked-81c6da5")
 def test_the_worker_and_its_drained_servers_are_remembered(site):
     path = site.directory / ".lb.worker"
     stored = json.loads(path.read_bytes())
     stored.pop("lacking", None)  # servers that awaited a reload; none does any more
     path.write_bytes(json.dumps({**stored, "lacking": [{"backend": "web", "server": "web-1"}]}).encode())
     record = read_record(site)
+    if (site.directory / ".lb.manual").exists():
+        del stored["manual"]  # that file has the states which an operator set
     assert stored.items() <= json.loads(msgspec.json.encode(record)).items()
     assert record.is_about(record.worker, site.read())
 
 
-@of("843f2da", "2c220ef", "931629c", "cc6e4a4", "81c6da5", "marked-81c6da5")
+@of("843f2da", "2c220ef", "931629c", "cc6e4a4", "81c6da5", "432d58f", "marked-81c6da5")
 def test_a_haproxy_that_was_started_is_found_again(site):
     record = Record(site.directory / ".lb.haproxy")
     stored = json.loads(record.path.read_bytes())
@@ -181,14 +193,14 @@ def test_a_haproxy_that_was_started_is_found_again(site):
     assert record.find() == me
 
 
-@of("2c220ef", "931629c", "cc6e4a4", "81c6da5", "marked-81c6da5")
+@of("2c220ef", "931629c", "cc6e4a4", "81c6da5", "432d58f", "marked-81c6da5")
 def test_the_members_of_the_last_run_are_asked_again(site):
     path = site.directory / ".lb.members"
     assert list(read_view(path)) == json.loads(path.read_bytes())
     assert len(read_view(path)) == 3
 
 
-@of("cc6e4a4", "81c6da5")
+@of("cc6e4a4", "81c6da5", "432d58f")
 def test_what_a_person_told_the_balancer_still_counts(site):
     pause, drains = Pause(site), Drains(site)
     pause.load()
@@ -199,7 +211,7 @@ def test_what_a_person_told_the_balancer_still_counts(site):
     assert read_record(site).manual == ((ServerName("web", "web-5"), AdminState.MAINT),)
 
 
-@of("cc6e4a4", "81c6da5")
+@of("cc6e4a4", "81c6da5", "432d58f")
 def test_the_history_has_each_change_with_its_file(site):
     history = History(site.directory / FOLDER_NAME)
     entries = history.entries()
@@ -209,7 +221,7 @@ def test_the_history_has_each_change_with_its_file(site):
     assert history.content(entries[-1]) == site.read()
 
 
-@of("cc6e4a4", "81c6da5")
+@of("cc6e4a4", "81c6da5", "432d58f")
 def test_how_haproxy_was_started_is_known(site):
     path = site.directory / START_NAME
     path.chmod(0o600)
@@ -222,7 +234,7 @@ PLAN = make_plan([Claim("web", "web-1", "10.0.0.1", 8080, 100)], PlanConfig(back
 
 
 @pytest.mark.haproxy
-@pytest.mark.parametrize("version", ["088efd9", "931629c", "81c6da5"])
+@pytest.mark.parametrize("version", ["088efd9", "931629c", "81c6da5", "432d58f"])
 def test_a_template_gives_a_file_with_every_server(version, tmp_path):
     template = (FILES / f"template-{version}.j2").read_text()
     rendered = Renderer(RenderConfig(stats_bind="127.0.0.1:8404"), template).render(PLAN)

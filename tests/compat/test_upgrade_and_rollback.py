@@ -16,7 +16,7 @@ from tests.balanced_site import BALANCER, PATIENCE, BalancedSite, balanced_site
 from tests.upgrade import GOSSIP, agree, hear_of_events, program_of, replace
 from tests.urls import urlopen
 
-RELEASED = ("931629c", "81c6da5")
+RELEASED = ("931629c", "81c6da5", "432d58f")
 OLD_KEY, NEW_KEY = "AAECAwQFBgcICQoLDA0ODw==", "QUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUE="
 
 pytestmark = pytest.mark.timeout(180)
@@ -43,14 +43,14 @@ def change_key(agent: Agent) -> None:
 
 
 def test_a_cluster_agrees_at_every_step_of_an_upgrade_and_of_a_rollback(tmp_path: Path) -> None:
-    first, second = (program_of(version, tmp_path / version) for version in RELEASED)
+    first, second, third = (program_of(version, tmp_path / version) for version in RELEASED)
     with agents(tmp_path) as cluster:
         running = [
             cluster.start(program, name, *options(tmp_path, name))
             for name, program in (("web-1", first), ("web-2", second))
         ]
         assert running[1].run("join", f"{running[0].host}:7946").returncode == 0
-        steps = [(OURS, 0), (OURS, 1), (first, 0), (second, 1)]
+        steps = [(OURS, 0), (third, 1), (first, 0), (OURS, 1), (OURS, 0), (second, 1)]
         for step, (program, number) in enumerate(steps):
             old, seed = running[number], running[number - 1]
             hear_of_events(old, running, step)
@@ -133,8 +133,11 @@ def settle(site: BalancedSite, **states: str) -> None:
 
 
 @pytest.mark.haproxy
-@pytest.mark.parametrize("is_owners", [False, True], ids=["our file", "a person's file"])
-def test_a_balancer_is_upgraded_and_rolled_back_under_load(is_owners: bool, tmp_path: Path) -> None:
+@pytest.mark.parametrize("version", RELEASED[1:])
+@pytest.mark.parametrize("is_owners", [False, True], ids=["generated file", "user-managed file"])
+def test_a_balancer_is_upgraded_and_rolled_back_under_load(
+    version: str, is_owners: bool, tmp_path: Path
+) -> None:
     """No request fails, and a server stays in maintenance, even if it is away at the change."""
     folder, address = tmp_path / "site", f"{free_block()}.1:8080"
     folder.mkdir()
@@ -143,7 +146,7 @@ def test_a_balancer_is_upgraded_and_rolled_back_under_load(is_owners: bool, tmp_
     if is_owners:
         (folder / "haproxy.cfg").write_text(OWNERS_FILE.format(folder=folder, address=address))
         flags = {"listen": None, "stats-bind": None, "backend": "web"}
-    released = program_of("81c6da5", tmp_path / "released", "lb")
+    released = program_of(version, tmp_path / "released", "lb")
     with balanced_site(folder, released, flags) as site:
         for name in ("web-1", "web-2", "web-3"):
             site.start(name)
@@ -162,10 +165,11 @@ def test_a_balancer_is_upgraded_and_rolled_back_under_load(is_owners: bool, tmp_
 
 
 @pytest.mark.haproxy
-def test_balancers_of_two_versions_drain_a_server_together(tmp_path: Path) -> None:
+@pytest.mark.parametrize("version", RELEASED[1:])
+def test_balancers_of_two_versions_drain_a_server_together(version: str, tmp_path: Path) -> None:
     folder = tmp_path / "site"
     folder.mkdir()
-    with balanced_site(folder, program_of("81c6da5", tmp_path / "released", "lb")) as site:
+    with balanced_site(folder, program_of(version, tmp_path / "released", "lb")) as site:
         for name in ("web-1", "web-2"):
             site.start(name)
         site.program = BALANCER
