@@ -175,7 +175,7 @@ def test_the_worker_and_its_drained_servers_are_remembered(site):
     path.write_bytes(json.dumps({**stored, "lacking": [{"backend": "web", "server": "web-1"}]}).encode())
     record = read_record(site)
     if (site.directory / ".lb.manual").exists():
-        del stored["manual"]  # that file has the states which an operator set
+        stored.pop("manual", None)  # that file has the states which an operator set
     assert stored.items() <= json.loads(msgspec.json.encode(record)).items()
     assert record.is_about(record.worker, site.read())
 
