@@ -11,15 +11,24 @@ from collections.abc import Iterator
 _CLOSING = {'"': '"', "'": "'", "`": "`", "“": "”", "„": "“", "\u2018": "\u2019", "«": "»"}
 """Straight quotes, and those that word processors make of them."""
 _OPENING = {closing: opening for opening, closing in _CLOSING.items()}
-_BLANKS = " \t\n\r\v\f\xa0\u2007\u202f\u3000\u200b\ufeff"
+QUOTES = "".join(sorted({*_CLOSING, *_OPENING}))
+MAX_QUOTED = 100
+"""Characters of a value that an error message repeats."""
+WHITESPACE = " \t\n\r\v\f\xa0\u2007\u202f\u3000\u200b\ufeff"
 """Also those without a width, which pages and editors add."""
 _COMMENT = re.compile(r"\s#")
 _OTHER_TAG = re.compile(r"[,;|&\s]\s*[\w.-]+=")
 
 
+def quoted(value: object) -> str:
+    """Return `value` for an error message: on one line, and cut to `MAX_QUOTED` characters."""
+    text = repr(value)
+    return text if len(text) <= MAX_QUOTED else f"{text[:MAX_QUOTED]}…"
+
+
 def bare(text: str) -> str:
     """Return `text` without blanks around it and without pairs of quotes around the whole."""
-    while (inside := _within_quotes(text.strip(_BLANKS))) != text:
+    while (inside := _within_quotes(text.strip(WHITESPACE))) != text:
         text = inside
     return text
 
@@ -42,12 +51,12 @@ def check_quotes(text: str) -> None:
 
 def has_comment(text: str) -> bool:
     """Return whether a text that is not in quotes ends in a comment."""
-    return bare(text) == text.strip(_BLANKS) and _COMMENT.search(text) is not None
+    return bare(text) == text.strip(WHITESPACE) and _COMMENT.search(text) is not None
 
 
 def bare_command(text: str) -> str:
     """Return ``[FILTER=]SCRIPT`` bare; quotes around the path of a script are the shell's."""
-    text = text.strip(_BLANKS)
+    text = text.strip(WHITESPACE)
     inside = bare(text)
     is_path = any(char.isspace() for char in inside.partition("=")[0].replace(", ", ","))
     return text if is_path else inside
