@@ -13,6 +13,7 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gossip.backoff import Backoff
 from gossip.settings.duration import Seconds
 from lb.deploy.config_file import ChangedError, ConfigFile, RejectedError, Swapped
 from lb.deploy.custody import OWNERS_EDIT, Custody
@@ -368,7 +369,7 @@ class Deployment:
     def _refuse(self, goal: Goal, reason: str) -> None:
         same = self.refusal is not None and self.refusal.content == goal.content
         attempts = 1 + (self.refusal.attempts if same and self.refusal is not None else 0)
-        delay = min(self._config.retry_delay * 2.0 ** (attempts - 1), self._config.max_retry_delay)
+        delay = Backoff(self._config.retry_delay, self._config.max_retry_delay).delay(attempts)
         self.refusal = Refusal(goal.content, reason, attempts, trio.current_time() + delay)
         self.problem = reason
         digest = embedded_digest(goal.content)

@@ -16,6 +16,7 @@ from typing import TypeVar
 import trio
 
 from gossip.agent.handle import Agent
+from gossip.backoff import Backoff
 from gossip.serf.members import MemberStatus
 from gossip.serf.node import SerfNode
 from gossip.settings.duration import Seconds
@@ -39,7 +40,7 @@ IDLE_INTERVAL = 0.5
 """The same while there are no requests."""
 LOOK_PER_SERVER = 0.0005
 """The same for each server, where they are many: a thousand take some 20 ms to look at."""
-FIRST_DOUBT, MAX_DOUBT = 1.0, 60.0
+PROBE_BACKOFF = Backoff(1.0, 60.0)
 """Seconds until gossip is asked again about a server that stays silent while its member lives, as one does
 that has only websockets; doubled each time."""
 RETURN_INTERVAL = 1.0
@@ -62,15 +63,15 @@ Statistics = Mapping[ServerName, ServerStatistics]
 class _Pace:
     """When to repeat a question whose answer is likely to be the same."""
 
-    __slots__ = ("_pause", "due")
+    __slots__ = ("_attempts", "due")
 
     def __init__(self) -> None:
         self.due = 0.0
-        self._pause = FIRST_DOUBT
+        self._attempts = 0
 
     def asked(self, now: float) -> None:
-        self.due = now + self._pause
-        self._pause = min(2 * self._pause, MAX_DOUBT)
+        self._attempts += 1
+        self.due = now + PROBE_BACKOFF.delay(self._attempts)
 
 
 class _Doubt:

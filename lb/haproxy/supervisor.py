@@ -13,6 +13,7 @@ from pathlib import Path
 
 import trio
 
+from gossip.backoff import Backoff
 from gossip.settings.duration import Seconds
 from lb.haproxy import process
 from lb.haproxy.cli_socket import AbsentError, HAProxyError, UnreachableError
@@ -115,24 +116,24 @@ class Supervisor:
 
         Reports through `task_status` after the first attempt, whether or not there is a process.
         """
-        delay = RESTART_DELAY
+        backoff, failures = Backoff(RESTART_DELAY, MAX_RESTART_DELAY), 0
         while True:
+            failures += 1
             began = trio.current_time()
             try:
                 watched = await self._find_or_start()
             except HAProxyError as error:
-                reason = {"reason": str(error), "delay": Seconds(delay)}
+                reason = {"reason": str(error), "delay": Seconds(backoff.delay(failures))}
                 log.error("cannot start haproxy: retrying", extra=reason)  # noqa: TRY400 - no bug
                 task_status.started()
             else:
                 task_status.started()
                 status = await self._watch(watched)
                 if trio.current_time() - began >= STABLE_AFTER:
-                    delay = RESTART_DELAY
-                await self._mourn(watched, status, delay)
+                    failures = 1
+                await self._mourn(watched, status, backoff.delay(failures))
             task_status = trio.TASK_STATUS_IGNORED
-            await trio.sleep(delay)
-            delay = min(2 * delay, MAX_RESTART_DELAY)
+            await trio.sleep(backoff.delay(failures))
 
     async def stop(self) -> int | None:
         """End HAProxy if it is ours; return the process that was ended, None if there was none.
