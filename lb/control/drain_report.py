@@ -26,6 +26,7 @@ from lb.haproxy import statistics
 from lb.haproxy.cli_socket import HAProxyError
 from lb.haproxy.config_text import ServerName
 from lb.haproxy.server_commands import checked
+from lb.haproxy.traffic import serving
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping
@@ -103,10 +104,11 @@ class Leaver:
 
     def judge(self, look: Look) -> None:
         """Find the answer as of `look`."""
-        serving = {name for name, row in look.newest.items() if row.is_up}
+        # A backup server of the leaver that is not drained may get requests at any moment.
+        usable = {name for name in self.servers if name in look.newest and look.newest[name].is_up}
         self.checked = frozenset(n for n in self.servers if n in look.newest and look.newest[n].check)
-        self.serving_in = homes = frozenset(name.backend for name in serving & self.servers)
-        others = any(name.backend in homes for name in serving - self.servers)
+        self.serving_in = homes = frozenset(name.backend for name in usable)
+        others = any(name.backend in homes for name in serving(look.newest) - self.servers)
         left = _count_requests(self._rows(look.newest))
         is_serving = bool(homes)
         if not is_serving:
@@ -121,7 +123,7 @@ class Leaver:
         else:
             # Where it is drained, its requests end; where nobody else is, there will always be some.
             ending = sum(
-                _count_requests(worker[name] for name in self.servers - serving if name in worker)
+                _count_requests(worker[name] for name in self.servers - usable if name in worker)
                 for worker in (look.newest, *look.old)
             )
             self.answer = LAST if is_serving and not others and not ending else CUT + b" %d" % left
@@ -180,7 +182,8 @@ class Departures:
         if backend in self._inherited and now < self._began + RETURN_TIME and not leaver.runs_on:
             return True
         returning = {who for who, at in self._left.get(backend, {}).items() if now < at + RETURN_TIME}
-        return bool({*returning, *(s.member for s in servers if s.backend == backend)} - {leaver.name})
+        weighted = {server.member for server in servers if server.backend == backend and server.weight}
+        return bool((returning | weighted) - {leaver.name})
 
 
 class DrainReport(Report[Leaver]):

@@ -14,6 +14,8 @@ from lb.control.drain_report import MARGIN, MAX_QUERIES, MAX_WORDS, asker
 from lb.control.report import Report
 from lb.haproxy.cli_socket import HAProxyError
 from lb.haproxy.config_text import ServerName
+from lb.haproxy.statistics import FIRST_CHECK
+from lb.haproxy.traffic import Traffic, traffic
 from lb.policy.health import Health
 from lb.policy.standing import Stop
 
@@ -22,11 +24,14 @@ if TYPE_CHECKING:
 
     from gossip.serf.queries import IncomingQuery
     from lb.haproxy.statistics import ServerStatistics
+    from lb.policy.plan import Server
     from lb.policy.reconciler import Reconciler
 
 INTERVAL = 0.1
 SET_BY_PERSON = ("MAINT", "DRAIN")
 """HAProxy's words for a server that somebody keeps out, while we want it in."""
+UNUSED_BY_DESIGN = (Traffic.STANDBY, Traffic.NO_WEIGHT)
+"""A healthy server in these states gets no requests however long the member waits."""
 MAX_ASKERS = 64
 """Members that wait at the same time; a further one asks again."""
 
@@ -58,14 +63,27 @@ def judge(
     stops = {server: decisions.draining.get(server.key) for server in mine}
     if any(why is Stop.DRAINED for why in stops.values()):
         return HELD + WORDS + b"a person has drained it"
+    return _judge_servers(stops, rows, is_late=is_late)
+
+
+def _judge_servers(
+    stops: Mapping[Server, Stop | None], rows: Mapping[ServerName, ServerStatistics], *, is_late: bool
+) -> bytes:
+    """Return the response for a member's servers; `stops` has the policy's reason to drain each, if any."""
+    states, held = traffic(rows), b""
     for server, why in stops.items():
         if why is not None:
             return UNUSED + WORDS + why.value.encode()
-        row = rows.get(ServerName(server.backend, server.name))
-        if row is None or row.health not in (Health.UP, Health.UNCHECKED):
+        name_in_haproxy = ServerName(server.backend, server.name)
+        row, state = rows.get(name_in_haproxy), states.get(name_in_haproxy)
+        if row is not None and state in UNUSED_BY_DESIGN:
+            if row.check == FIRST_CHECK:
+                return UNUSED + WORDS + _words(row).encode()
+            held = held or HELD + WORDS + f"{name_in_haproxy} is healthy: {state}".encode()
+        elif row is None or row.health not in (Health.UP, Health.UNCHECKED):
             is_held = is_late and row is not None and row.status in SET_BY_PERSON
             return (HELD if is_held else UNUSED) + WORDS + _words(row).encode()
-    return USED
+    return held or USED
 
 
 def _words(row: ServerStatistics | None) -> str:

@@ -69,8 +69,7 @@ def _state(told: dict[str, Any], now: float) -> list[str]:
         ("advice", told.get("advice", "")),
     ):
         lines += paragraph(f"{title}: {text}") if text else []
-    for backend in told.get("unserved", ()):
-        lines += paragraph(f"NO SERVER: no request to backend {backend} can be answered")
+    lines += backend_warnings(told)
     for name, reason in told.get("refused", {}).items():
         lines += paragraph(f"no server: {name}, because {reason}")
     for name, since in told.get("drifted", {}).items():
@@ -81,6 +80,20 @@ def _state(told: dict[str, Any], now: float) -> list[str]:
     if absent := [name for name in told["drained"] if name not in present]:
         lines += paragraph(f"drained by a person, and not in HAProxy now: {', '.join(absent)}")
     return [*lines, *_agreement(told["digests"])]
+
+
+def backend_warnings(response: dict[str, Any]) -> list[str]:
+    """Return a warning for each backend in which no active server gets requests."""
+    if error := response.get("statistics_error"):
+        return paragraph(f"UNKNOWN: cannot read the state of the servers from HAProxy: {error}")
+    warnings = [
+        *(
+            f"NO SERVER: no request to backend {name} can be answered"
+            for name in response.get("unserved", ())
+        ),
+        *(f"BACKUP ONLY: backend {name} uses its backup servers" for name in response.get("on_backup", ())),
+    ]
+    return [line for warning in warnings for line in paragraph(warning)]
 
 
 def _agreement(digests: dict[str, str]) -> list[str]:

@@ -14,6 +14,8 @@ from lb.event_log import waits_and_remedies
 from lb.haproxy import statistics
 from lb.haproxy.cli_socket import HAProxyError
 from lb.haproxy.config_text import ServerName
+from lb.haproxy.statistics import FULL_THROTTLE
+from lb.haproxy.traffic import Traffic, serving, traffic
 from lb.policy.decision import Phase, Reason, Topic
 from lb.policy.plan import Key, Server
 from lb.show.changes import ChangeHistory
@@ -66,7 +68,8 @@ class Overview:
 
     async def read(self) -> dict[str, object]:
         """Return everything for the page and for programs."""
-        known = await self._statistics()
+        known, error = await self._statistics()
+        states = traffic(known)
         controller = self._controller
         clock = Clock(trio.current_time(), time.time())
         state = controller.decisions.state
@@ -88,12 +91,14 @@ class Overview:
             "remedy": remedy,
             "problem": self.lasting_problem(),
             "unserved": self._unserved(known),
+            "on_backup": sorted({name.backend for name, state in states.items() if state is Traffic.BACKUP}),
+            "statistics_error": error,
             "refused": controller.decisions.refused(),
             "obstacle": self.obstacle() or "",
             "advice": self.advice(),
             "drifted": {name: clock.moment(since) for name, since in sorted(self.drifted().items())},
             "servers": [
-                self._row(server, known, notes[server.key], clock)
+                self._row(server, known, states, notes[server.key], clock)
                 for server in sorted(servers, key=lambda each: (each.backend, each.name))
             ],
             "changes": [_told(change, clock) for change in self._history.latest],
@@ -101,11 +106,8 @@ class Overview:
 
     def _unserved(self, known: Mapping[ServerName, ServerStatistics]) -> list[str]:
         """Return the backends for which HAProxy has no server that it would send a request to."""
-        serving = {
-            name.backend for name, row in known.items() if not row.is_down and "MAINT" not in row.status
-        }
         backends = self._controller.decisions.plan.backends if known or self._controller.state else ()
-        return sorted({backend.name for backend in backends} - serving)
+        return sorted({backend.name for backend in backends} - {name.backend for name in serving(known)})
 
     def _strays(self, known: Iterable[ServerName]) -> list[Server]:
         """Return the servers that HAProxy has from another plan: an earlier file, or one not replaced yet."""
@@ -122,7 +124,7 @@ class Overview:
 
     async def collect(self) -> list[Family]:
         """Return the metrics."""
-        known = await self._statistics()
+        known, _ = await self._statistics()
         words = Counter(_word(each.status) for each in known.values())
         controller, history = self._controller, self._history
         phase = controller.decisions.state.phase
@@ -136,6 +138,7 @@ class Overview:
                 {word: words[word] for word in (*HEALTHS, "other")},
                 "haproxy",
             ),
+            self._serving_metric(known),
             Family("gossip_lb_changes_total", "counter", "Changes of servers, by reason.", changes, "reason"),
             Family(
                 "gossip_lb_phase",
@@ -167,6 +170,11 @@ class Overview:
             ),
         ]
 
+    def _serving_metric(self, known: Mapping[ServerName, ServerStatistics]) -> Family:
+        counts = Counter(name.backend for name in serving(known))
+        samples = {each.name: counts[each.name] for each in self._controller.decisions.plan.backends}
+        return Family("gossip_lb_serving", "gauge", "Servers that get new requests.", samples, "backend")
+
     def lasting_problem(self) -> str:
         """Return why HAProxy does not run what was decided, unless that is only about to change."""
         if self._deployment.refused_edit:
@@ -176,22 +184,33 @@ class Overview:
             self._sound_at = now
         return self._deployment.problem if now - self._sound_at > GRACE else ""
 
-    async def _statistics(self) -> Mapping[ServerName, ServerStatistics]:
+    async def _statistics(self) -> tuple[Mapping[ServerName, ServerStatistics], str]:
+        """Return HAProxy's statistics, or no statistics and the reason."""
         try:
-            return await statistics.ask(self._socket)
-        except HAProxyError:
-            return {}  # the page says that it does not know
+            return await statistics.ask(self._socket), ""
+        except HAProxyError as error:
+            return {}, str(error)
 
     def _row(
-        self, server: Server, known: Mapping[ServerName, ServerStatistics], notes: list[str], clock: Clock
+        self,
+        server: Server,
+        known: Mapping[ServerName, ServerStatistics],
+        states: Mapping[ServerName, Traffic],
+        notes: list[str],
+        clock: Clock,
     ) -> dict[str, object]:
         member = self._node.member(server.member)
         status = "none" if member is None else member.status.name.lower()
-        found = known.get(ServerName(server.backend, server.name))
+        name = ServerName(server.backend, server.name)
+        found, state = known.get(name), states.get(name)
         changes = [] if member is None else [clock.moment(member.changed_at)]
         changes += [] if found is None else [clock.now - duration(found.unchanged_for)]
         if found and found.is_down and (reason := found.error or found.check):
             notes = [*notes, f"check failed: {reason}"]
+        if state in (Traffic.BACKUP, Traffic.STANDBY, Traffic.NO_WEIGHT):  # HAProxy shows these as UP
+            notes = [*notes, str(state)]
+        if found and found.is_up and found.throttle < FULL_THROTTLE:
+            notes = [*notes, f"slow start: {found.throttle}%"]
         return {
             "backend": server.backend,
             "name": server.name,
@@ -200,6 +219,7 @@ class Overview:
             "address": server.address if server.host else "",
             "gossip": "suspected" if self._node.is_suspect(server.member) else status,
             "haproxy": found.status if found else "",
+            "gets_requests": state is not None and state.gets_requests,
             "sessions": found.sessions if found else None,
             "since": max(changes, default=0),
             "notes": notes,

@@ -43,6 +43,13 @@ def test_a_server_is_the_last_one_if_no_other_of_its_backend_serves() -> None:
     assert told([Look(1, {MINE: UP, OTHER: UP}, ())] * LOOKS) == (CUT + b" 0", False)
 
 
+@pytest.mark.parametrize(
+    "other", [ServerStatistics("UP", 0, weight=0), ServerStatistics("UP", 0, is_backup=True)]
+)
+def test_a_server_that_gets_no_requests_does_not_replace_the_last_one(other: ServerStatistics) -> None:
+    assert told([Look(1, {MINE: UP, OTHER: other}, ())] * LOOKS) == (LAST, False)
+
+
 def test_of_several_services_the_one_that_is_only_here_does_not_hold_the_others_up() -> None:
     shop, admin = ServerName("shop", "a"), ServerName("admin", "a")
     leaver = Leaver("a", frozenset([shop, admin]), 60.0, 0.0, runs_on=True)

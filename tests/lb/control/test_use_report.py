@@ -98,3 +98,13 @@ def test_what_a_person_keeps_out_at_haproxy_ends_the_wait(decisions, status):
     assert (
         judge("a", b"web", decisions, rows, is_late=True) == HELD + b": haproxy calls it " + status.encode()
     )
+
+
+@pytest.mark.parametrize(
+    ("options", "reason"), [({"weight": 0}, b"weight 0"), ({"is_backup": True}, b"backup, not in use")]
+)
+def test_a_healthy_server_that_gets_no_requests_ends_the_wait_with_the_reason(decisions, options, reason):
+    rows = ROWS | {ServerName("web", "a"): ServerStatistics("UP", 0, check="L4OK", **options)}
+    assert judge("a", b"*", decisions, rows) == HELD + b": web/a is healthy: " + reason
+    rows[ServerName("api", "a")] = ServerStatistics("DOWN", 0)
+    assert judge("a", b"*", decisions, rows).startswith(UNUSED)

@@ -15,6 +15,7 @@ from lb.policy.health import Health
         ("DRAIN", "L4OK", "", Health.DRAINED),
         ("DRAIN", "INI", "", Health.IDLE),  # as just after a reload
         ("DRAIN", "", "", Health.IDLE),  # without a check
+        ("NOLB", "L7OKC", "", Health.DRAINED),
         ("no check", "", "", Health.UNCHECKED),
         ("DOWN", "L4CON", "Connection refused", Health.REFUSED),
         ("DOWN", "L4CON", "No route to host", Health.DOWN),
@@ -23,3 +24,8 @@ from lb.policy.health import Health
 )
 def test_a_status_with_its_last_check_is_a_verdict(status, check, error, health):
     assert ServerStatistics(status, 0, check=check, error=error).health is health
+
+
+@pytest.mark.parametrize(("status", "check"), [("UP", "L4OK"), ("UP", "INI"), ("no check", "")])
+def test_a_server_of_weight_0_does_not_serve(status, check):
+    assert ServerStatistics(status, 0, check=check, weight=0).health.is_drained

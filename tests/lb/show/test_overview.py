@@ -28,6 +28,7 @@ def test_a_server_is_shown_as_gossip_and_as_haproxy_see_it_and_why_it_is_held(tm
         "web-1": "added",
         "web-2": "added",
     }
+    assert 'gossip_lb_serving{backend="web"} 2\n' in metrics
     assert "gossip_lb_held 1\n" in metrics
     assert 'gossip_lb_phase{phase="held"} 1\n' in metrics
     assert 'gossip_lb_servers{haproxy="UP"} 2\n' in metrics
