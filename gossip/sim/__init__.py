@@ -1,1 +1,4 @@
-"""The deterministic driver: many nodes on virtual time, under every kind of fault."""
+"""The deterministic simulator: it runs many nodes in one process on virtual time and injects faults.
+
+Start with `gossip.sim.trial`, which runs a scenario, and `gossip.sim.cluster`, which holds the hosts.
+"""

@@ -1,8 +1,10 @@
-"""The acts of a scenario, one Struct each: commands to agents, faults of processes, faults of links.
+"""The actions that a scenario can contain: commands to agents, process faults and network faults.
 
-An act has a time (`at`, seconds since the start). One that lasts also has a duration (`for`, seconds; by
-default, until the end of the phase with faults). In a scenario file the key ``do`` holds the kind of the
-act. `gossip.sim.performer` carries the acts out.
+Each kind of action is one Struct. In a scenario file, the actions are the ``[[acts]]`` tables, and the key
+``do`` selects the kind. The key ``at`` is the time of the action, in seconds since the start of the run. Some
+actions also have a duration in seconds (``for``). Without a duration they last until the fault phase ends.
+
+`gossip.sim.performer` executes the actions.
 """
 
 from typing import Annotated
@@ -12,37 +14,41 @@ from msgspec import Meta, Struct, field
 from gossip.sim.network import Conditions, Seconds
 
 Names = tuple[str, ...]
-"""Hosts: names, ranges such as ``n3..n7``, or ``*`` for all."""
+"""A selection of hosts. Each item is a host name, a range such as ``n3..n7``, or ``*`` for all hosts."""
 
 
 class Act(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True, omit_defaults=True, tag_field="do"):
-    """Something that happens at a given time."""
+    """Base class of all actions. The action happens `at` seconds after the start of the run."""
 
     at: Seconds = 0.0
 
 
 class Lasting(Act, frozen=True, forbid_unknown_fields=True, kw_only=True, omit_defaults=True):
-    """An act that ends by itself."""
+    """Base class of the actions that end automatically after a duration."""
 
     lasts: Seconds = field(default=0.0, name="for")
 
 
 class Crash(Act, frozen=True, tag="crash"):
-    """The agent dies without leaving; its machine refuses streams, unless the whole `machine` stops."""
+    """Kill the agent on `node` without a graceful leave.
+
+    The host then refuses TCP connections. If `machine` is set, the whole host stops and does not respond at
+    all.
+    """
 
     node: str
     machine: bool = False
 
 
 class Restart(Act, frozen=True, tag="restart"):
-    """The agent starts again on the same address; a running one crashes first."""
+    """Start the agent on `node` again at the same address. If the agent is running, it is killed first."""
 
     node: str
-    snapshot: bool = False  # it remembers the members it knew, as with Serf's snapshot file
+    snapshot: bool = False  # restore the known members, as from Serf's snapshot file
 
 
 class MassRestart(Act, frozen=True, tag="restart-all"):
-    """Many agents crash at once and restart at random times within `within` seconds."""
+    """Kill the agents on `nodes` at once, and restart each at a random time within `within` seconds."""
 
     nodes: Names
     within: Seconds = 1.0
@@ -50,21 +56,21 @@ class MassRestart(Act, frozen=True, tag="restart-all"):
 
 
 class Move(Act, frozen=True, tag="move"):
-    """The machine is replaced: same name, new address, no memory."""
+    """Replace the host `node` with a new host that has the same name, a new address and no saved state."""
 
     node: str
-    to_address_of: str = ""  # the address that this host had; without it, a fresh one
+    to_address_of: str = ""  # reuse the address of this other host; if empty, use a new address
 
 
 class Leave(Act, frozen=True, tag="leave"):
-    """The agent leaves gracefully; it drains for `drain` seconds after its announcement."""
+    """Make the agent on `node` leave gracefully. It drains for `drain` seconds after announcing the leave."""
 
     node: str
     drain: Seconds = 0.0
 
 
 class ForceLeave(Act, frozen=True, tag="force-leave"):
-    """A node declares that a failed member has left; with `prune`, the member is removed as well."""
+    """Make `node` declare that the failed member `about` has left. `prune` also removes the member."""
 
     node: str
     about: str
@@ -72,14 +78,14 @@ class ForceLeave(Act, frozen=True, tag="force-leave"):
 
 
 class SetTags(Act, frozen=True, tag="tags"):
-    """A node announces new tags."""
+    """Make `node` announce new tags."""
 
     node: str
     tags: dict[str, str]
 
 
 class SendEvent(Act, frozen=True, tag="event"):
-    """A node sends a user event."""
+    """Make `node` send a user event."""
 
     node: str
     name: str
@@ -87,43 +93,44 @@ class SendEvent(Act, frozen=True, tag="event"):
 
 
 class JoinAgain(Act, frozen=True, tag="join"):
-    """A node receives a join command."""
+    """Make `node` join the hosts in `to`."""
 
     node: str
     to: Names
 
 
 class Pause(Lasting, frozen=True, tag="pause"):
-    """An agent neither sends nor receives for a while; with `freeze`, its timers stop as well."""
+    """Stop the agent on `node` from sending and receiving. With `freeze`, its timers stop as well."""
 
     node: str
     freeze: bool = False
 
 
 class Slow(Lasting, frozen=True, tag="slow"):
-    """An agent takes `cost` seconds for each packet."""
+    """Make the agent on `node` take `cost` seconds to handle each packet."""
 
     node: str
     cost: Seconds = 0.05
 
 
 class Compute(Lasting, frozen=True, tag="compute"):
-    """Other programs on the scenario's `machine` want all of its processors for a while."""
+    """Start CPU-bound programs that compete with the agents for the scenario's shared `machine`."""
 
     programs: Annotated[int, Meta(ge=1, le=10_000)] = 100
 
 
 class Jump(Act, frozen=True, tag="clock-jump"):
-    """A host's clock jumps forward."""
+    """Move the clock of the host `node` forward by `seconds`."""
 
     node: str
     seconds: Seconds
 
 
 class Partition(Lasting, frozen=True, tag="partition"):
-    """The hosts `one` and `other` (by default all the other hosts) cannot reach each other.
+    """Drop all packets between the hosts in `one` and the hosts in `other`.
 
-    With `one_way`, only packets from `one` to `other` are lost.
+    By default, `other` is every host that is not in `one`. With `one_way`, only packets from `one` to `other`
+    are dropped.
     """
 
     one: Names
@@ -132,7 +139,7 @@ class Partition(Lasting, frozen=True, tag="partition"):
 
 
 class Link(Lasting, frozen=True, tag="link"):
-    """Links from `sources` to `targets` have these `conditions`, such as loss or delay."""
+    """Apply `conditions`, such as packet loss or delay, to the links from `sources` to `targets`."""
 
     sources: Names = field(default=("*",), name="from")
     targets: Names = field(default=("*",), name="to")
@@ -141,11 +148,11 @@ class Link(Lasting, frozen=True, tag="link"):
 
 
 class Heal(Act, frozen=True, tag="heal"):
-    """All current faults of links end."""
+    """End all network faults that are currently active."""
 
 
 class Order(Act, frozen=True, tag="order"):
-    """Observers are told `what`, in words of their own; the cluster itself does nothing."""
+    """Pass the text `what` to the observers, which interpret it. The cluster itself ignores the text."""
 
     what: str
 

@@ -1,7 +1,14 @@
-"""What the core must agree on once all faults have ended: the truth, which only the simulator knows.
+"""The convergence check: after all faults have ended, do the nodes' views match the real cluster?
 
-`missing` describes what is still wrong; if nothing is, all views agree and no node has anything left to
-send. A view is compared again only after it may have changed: a thousand nodes have a million rows.
+Only the simulator knows the real state of every host. A scenario names the hosts that must converge, which
+are called its *core*. The core has converged when all of the following are true:
+
+- Every core host lists every other core host as alive, with the correct address and tags.
+- Every core host that still lists a stopped agent shows it as failed or left, and all show the same status.
+- No core host has broadcasts left to send.
+
+A cluster of a thousand nodes has a million member entries. A view that was found to be correct is therefore
+only compared again after something has happened that could have changed the result.
 """
 
 from __future__ import annotations
@@ -26,63 +33,70 @@ GONE = (MemberStatus.FAILED, MemberStatus.LEFT)
 
 
 class Agreement(Observer):
-    """Compares the views of the hosts in `core` with the truth; it must observe the cluster meanwhile."""
+    """Compares the views of the hosts in `core` with the real state of the cluster.
+
+    Add the instance to the cluster's observers, so that it learns when its cached results become invalid.
+    """
 
     def __init__(self, cluster: Cluster, core: Sequence[str]) -> None:
         self._cluster = cluster
         self._core = core
-        self._last: tuple[str, str] | None = None  # the last observer and member to disagree, checked first
-        self._right: set[str] = set()  # hosts whose view was right, and has not changed since
+        # The last (observer, member) pair that was wrong; it is checked first.
+        self._last_mismatch: tuple[str, str] | None = None
+        self._correct_views: set[str] = set()  # hosts whose view was correct and has not changed since
 
     def started(self, host: Host, now: float) -> None:
-        """See `Observer`: the truth changed."""
-        self._right.clear()
+        """Invalidate all cached results, because an agent has started."""
+        self._correct_views.clear()
 
     def stopped(self, host: Host, now: float) -> None:
-        """See `Observer`: the truth changed."""
-        self._right.clear()
+        """Invalidate all cached results, because an agent has stopped."""
+        self._correct_views.clear()
 
     def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
-        """See `Observer`: a view changed, or the truth about its owner did."""
-        self._right.discard(host.name)
+        """Invalidate the cached result for `host`, or all results if `host` updated its own entry."""
+        self._correct_views.discard(host.name)
         if any(isinstance(effect, MemberUpdated) and effect.member.name == host.name for effect in effects):
-            self._right.clear()
+            self._correct_views.clear()
 
     def is_reached(self) -> bool:
-        """Tell whether nothing is missing; a cheap check while something is."""
-        if self._last is not None and any(True for _ in self._about(*self._last)):
+        """Return whether all views are correct and no broadcasts are pending.
+
+        The check is cheap as long as the previous mismatch still exists.
+        """
+        if self._last_mismatch is not None and any(True for _ in self._errors_about(*self._last_mismatch)):
             return False
-        return next(self._all(), None) is None
+        return next(self._problems(), None) is None
 
     def holds(self) -> bool:
-        """Tell whether all views agree with the truth; nodes may still have something to send."""
-        return next(self._wrong(), None) is None
+        """Return whether all views are correct. Nodes may still have broadcasts to send."""
+        return next(self._view_errors(), None) is None
 
     def missing(self, limit: int = 10) -> list[str]:
-        """Return at most `limit` descriptions of what is still wrong."""
-        return list(islice(self._all(), limit))
+        """Return descriptions of up to `limit` problems that still prevent convergence."""
+        return list(islice(self._problems(), limit))
 
-    def _all(self) -> Iterator[str]:
-        yield from self._wrong()
-        yield from self._restless()
+    def _problems(self) -> Iterator[str]:
+        yield from self._view_errors()
+        yield from self._pending_broadcasts()
 
-    def _wrong(self) -> Iterator[str]:
+    def _view_errors(self) -> Iterator[str]:
         for observer in self._core:
-            if observer in self._right:
+            if observer in self._correct_views:
                 continue
-            is_right = True
+            is_correct = True
             for name in self._cluster.hosts:
-                for complaint in self._about(observer, name):
-                    self._last = (observer, name)
-                    is_right = False
-                    yield complaint
-            if is_right:
-                self._right.add(observer)
-        self._last = None
-        yield from self._differing()
+                for error in self._errors_about(observer, name):
+                    self._last_mismatch = (observer, name)
+                    is_correct = False
+                    yield error
+            if is_correct:
+                self._correct_views.add(observer)
+        self._last_mismatch = None
+        yield from self._status_conflicts()
 
-    def _about(self, observer: str, name: str) -> Iterator[str]:
-        """Yield the errors in the view that `observer` has of `name`."""
+    def _errors_about(self, observer: str, name: str) -> Iterator[str]:
+        """Yield a description of each error in what the host `observer` believes about `name`."""
         node = self._cluster.hosts[observer].node
         if node is None:
             yield f"{observer} is down"
@@ -91,17 +105,17 @@ class Agreement(Observer):
         if host.node is None:
             if member is not None and member.status not in GONE:
                 status = member.status.name.lower()
-                yield f"{observer} holds {name} {status}, but it {_end_of(host)}"
+                yield f"{observer} lists {name} as {status}, but it {_describe_stop(host)}"
             return
         if name in self._core:
-            complaint = _complaint(host, host.node, member)
-            if complaint:
-                yield f"{observer} {complaint}"
+            error = _entry_error(host, host.node, member)
+            if error:
+                yield f"{observer} {error}"
             elif node.is_suspect(name):
-                yield f"{observer} suspects {name}, which is up since {host.up_since:.1f}"
+                yield f"{observer} suspects {name}, which has been up since {host.up_since:.1f}"
 
-    def _differing(self) -> Iterator[str]:
-        """Yield the members that are gone in different ways in different views."""
+    def _status_conflicts(self) -> Iterator[str]:
+        """Yield a description of each stopped member whose status differs between views."""
         for name, host in self._cluster.hosts.items():
             if host.node is not None:
                 continue
@@ -113,31 +127,31 @@ class Agreement(Observer):
                     views.setdefault(member.status, observer)
             if len(views) > 1:
                 shown = ", ".join(f"{status.name.lower()} at {who}" for status, who in views.items())
-                yield f"{name}, which {_end_of(host)}, is {shown}"
+                yield f"{name}, which {_describe_stop(host)}, is {shown}"
 
-    def _restless(self) -> Iterator[str]:
+    def _pending_broadcasts(self) -> Iterator[str]:
         for observer in self._core:
             node = self._cluster.hosts[observer].node
             if node is None or not node.swim.table.has_others_alive():
-                continue  # a node that believes itself alone has nobody to gossip to
+                continue  # a node that knows no other live member cannot send its broadcasts
             if len(node.swim.queue) or node.pending_broadcasts():
                 count = len(node.swim.queue) + node.pending_broadcasts()
                 yield f"{observer} still has broadcasts to send ({count})"
 
 
-def _complaint(host: Host, owner: SerfNode, member: SerfMember | None) -> str:
-    """Return the error in a row about a host that is up, empty if there is none."""
+def _entry_error(host: Host, owner: SerfNode, member: SerfMember | None) -> str:
+    """Describe what is wrong with `member`, an entry for the running `host`. Return "" if it is correct."""
     since = f"up since {host.up_since:.1f}"
     if member is None:
         return f"has never heard of {host.name}, {since}"
     if member.status is not MemberStatus.ALIVE:
-        return f"holds {host.name} {member.status.name.lower()}, {since}"
+        return f"lists {host.name} as {member.status.name.lower()}, {since}"
     if member.address != host.address:
-        return f"knows {host.name} at {member.address}, but it is at {host.address}"
+        return f"lists {host.name} at {member.address}, but it is at {host.address}"
     if member.tags != owner.tags:
-        return f"knows old tags of {host.name}: {dict(member.tags)} instead of {dict(owner.tags)}"
+        return f"has outdated tags for {host.name}: {dict(member.tags)} instead of {dict(owner.tags)}"
     return ""
 
 
-def _end_of(host: Host) -> str:
+def _describe_stop(host: Host) -> str:
     return f"{host.absence.value} at {host.down_since:.1f}"

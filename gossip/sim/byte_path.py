@@ -1,9 +1,11 @@
-"""The full byte path: everything the agent does to messages between core and socket, in both directions.
+"""Optional wire encoding: encodes and decodes simulated messages exactly as the real agent does.
 
-Without it, parts and states pass from node to node by reference: sealing and unsealing them costs four to
-five times as much as the protocol. With it, each datagram is sealed and unsealed (compound, compression,
-checksum, encryption), and each stream is encoded, cut into chunks and read incrementally. Nonces and chunk
-sizes come from a separate generator, so that the run itself draws the same numbers either way.
+By default, the simulator passes messages and push/pull states between nodes by reference, because encoding
+and decoding them takes four to five times as much CPU time as the protocol itself.
+
+With wire encoding, every datagram goes through compound packing, compression, checksum and encryption. Every
+stream is encoded, split into chunks and read incrementally. Nonces and chunk sizes come from a separate
+random generator, so the rest of the run draws the same random numbers with and without wire encoding.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ MAX_CHUNK_BYTES = 4096
 
 
 class BytePath:
-    """Turns messages into bytes and back, as an agent with these settings does."""
+    """Converts messages to bytes and back, like an agent with the given compression and encryption."""
 
     __slots__ = ("_compress", "_keyring", "_rng", "bytes_sealed", "datagrams", "streams")
 
@@ -41,7 +43,7 @@ class BytePath:
         self.bytes_sealed = 0
 
     def seal(self, parts: Sequence[bytes], *, crc: bool) -> bytes:
-        """Return the datagram that carries `parts`."""
+        """Return the datagram that contains the encoded messages `parts`."""
         datagram = seal(
             parts, compress=self._compress, crc=crc, encryption=self._keyring, nonce=self._nonce()
         )
@@ -50,20 +52,20 @@ class BytePath:
         return datagram
 
     def unseal(self, datagram: bytes) -> list[bytes]:
-        """Return the parts of a datagram."""
+        """Return the encoded messages that `datagram` contains."""
         return unseal(datagram, encryption=self._keyring)
 
     def write(self, message: PushPull | Ping | Ack) -> bytes:
-        """Return the bytes of `message` on a stream."""
+        """Return the bytes that an agent would write to a TCP stream for `message`."""
         encoded = encode_push_pull(message) if isinstance(message, PushPull) else encode(message)
         self.streams += 1
         return seal_stream(encoded, compress=self._compress, encryption=self._keyring, nonce=self._nonce())
 
     def read(self, stream: bytes) -> StreamMessage:
-        """Return the message in the bytes of a stream, read in chunks of random sizes.
+        """Decode the message in `stream`, feeding the bytes to the reader in chunks of random size.
 
         Raises:
-            RemoteProtocolError: it is broken or cut off.
+            RemoteProtocolError: the stream is malformed or truncated.
         """
         reader = StreamReader(encryption=self._keyring)
         start = 0

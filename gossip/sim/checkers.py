@@ -1,7 +1,12 @@
-"""Invariants that must hold at all times under any network fault, checked from outside the nodes.
+"""Invariants of the protocol that must hold at all times, under any network fault.
 
-Each rule is an observer of its own that raises `RuleBrokenError`. For each event it checks the row, the clock
-or the table concerned, and once a second whole tables.
+Each invariant is checked by its own `Observer`, which inspects the nodes from outside and raises
+`RuleBrokenError` on a violation. A checker has two opportunities to run. When a node emits an event, the
+checker examines only the data that the event concerns. Once per simulated second, it can examine whole
+tables.
+
+A *row* is one member's entry in a node's SWIM member table. The *owner* of a row is the member that the row
+describes. More invariants are in `gossip.sim.moves` and `gossip.sim.leaves`.
 """
 
 from __future__ import annotations
@@ -55,14 +60,14 @@ MEMBER_EVENTS = (
     MemberFailed,
 )
 FIXED_TIMERS = 14
-"""Timers of a node that belong to no other member: gossip, probe, push/pull, reap, leave and so on."""
+"""Upper bound on a node's timers that are not tied to another member, such as gossip, probe and reap."""
 
 OVERDUE = 1.0
-"""Seconds by which the deadline of an agent that is not paused may be overdue."""
+"""Seconds by which an agent that is not paused may miss its next deadline."""
 
 
 def all_checkers(cluster: Cluster) -> list[Observer]:
-    """Return one of each checker for `cluster`."""
+    """Return one instance of every invariant checker for `cluster`."""
     return [
         Precedence(cluster),
         Moves(cluster),
@@ -78,7 +83,7 @@ def all_checkers(cluster: Cluster) -> list[Observer]:
 
 
 class Row(Struct, frozen=True):
-    """A row of SWIM's table as it was; `member` is the live row, which changes."""
+    """A copy of a row of the SWIM member table. `member` refers to the live row, which keeps changing."""
 
     member: Member
     incarnation: int
@@ -87,35 +92,38 @@ class Row(Struct, frozen=True):
     meta: bytes
 
     def __str__(self) -> str:
-        """Return the row in words."""
+        """Return the state, incarnation and address for an error message."""
         return f"{self.state.name.lower()} at incarnation {self.incarnation} and {self.address}"
 
 
 class Precedence(Observer):
-    """Per member and incarnation, a state only goes alive, suspect, dead; announcements do not change.
+    """Checks SWIM's precedence rules in every node's member table.
 
-    Only the owner raises an incarnation.
+    - Within one incarnation, a member's state only advances from alive to suspect to dead.
+    - Within one incarnation, a member's metadata does not change.
+    - Only the member itself raises its incarnation.
 
-    A row that was forgotten, as rows of dead and left members are after a while, starts from scratch. A name
-    that moves to another address (`gossip.sim.moves`) may do so with any incarnation.
+    There are two exceptions. Rows of dead and left members are deleted after a while, and a new row for the
+    same name may start in any state. A name that moves to another address may do so with any incarnation (see
+    `gossip.sim.moves`).
     """
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self._rows: dict[tuple[str, str], Row] = {}
-        self._announced: dict[str, int] = {}  # the highest incarnation in each owner's earlier lives
+        self._announced: dict[str, int] = {}  # each member's highest incarnation before its last restart
 
     def started(self, host: Host, now: float) -> None:
-        """A new life starts without memory: forget the last one's rows."""
+        """Discard the rows recorded for `host`, because a restarted agent has an empty table."""
         for key in [key for key in self._rows if key[0] == host.name]:
             del self._rows[key]
 
     def stopped(self, host: Host, now: float) -> None:
-        """Remember the highest incarnation of the owner."""
-        self._announced[host.name] = self._greatest(host.name)
+        """Record the highest incarnation that the stopping agent has announced."""
+        self._announced[host.name] = self._highest_incarnation(host.name)
 
     def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
-        """Compare the row of each event with its earlier state."""
+        """Compare the row of each member named in `effects` with the previous copy of that row."""
         for effect in effects:
             if isinstance(effect, MEMBER_EVENTS):
                 self._check(host, effect.member.name, now)
@@ -129,42 +137,43 @@ class Precedence(Observer):
         row = Row(member, member.incarnation, member.state, member.address, member.alive.meta)
         before = self._rows.get(key)
         self._rows[key] = row
-        if member.incarnation > self._greatest(name):
-            detail = f"{host.name} holds {name} at incarnation {member.incarnation}, which it never announced"
-            raise RuleBrokenError("only the owner raises an incarnation", detail, now)
-        if before is not None and not _may_follow(before, row):
-            detail = f"{host.name} held {name} {before}, then {row}"
-            raise RuleBrokenError("per incarnation a state only goes alive, suspect, dead", detail, now)
-        if before is not None and not _is_as_announced(before, row):
-            detail = f"{host.name} held {name} {before}, then with other metadata"
-            raise RuleBrokenError("per incarnation there is one announcement", detail, now)
+        if member.incarnation > self._highest_incarnation(name):
+            detail = f"{host.name} lists {name} at incarnation {member.incarnation}, which it never announced"
+            raise RuleBrokenError("only a member itself raises its incarnation", detail, now)
+        if before is not None and not _is_valid_transition(before, row):
+            detail = f"{host.name} listed {name} as {before}, then {row}"
+            raise RuleBrokenError("a member's state never regresses within an incarnation", detail, now)
+        if before is not None and not _has_consistent_metadata(before, row):
+            detail = f"{host.name} listed {name} as {before}, then with different metadata"
+            raise RuleBrokenError("metadata never changes within an incarnation", detail, now)
 
-    def _greatest(self, name: str) -> int:
+    def _highest_incarnation(self, name: str) -> int:
         host = self._cluster.hosts.get(name)
         present = host.node.swim.table.me.incarnation if host is not None and host.node is not None else 0
         return max(present, self._announced.get(name, 0))
 
 
-def _may_follow(before: Row, after: Row) -> bool:
+def _is_valid_transition(before: Row, after: Row) -> bool:
     if before.member is not after.member:
-        return before.member.state >= MemberState.DEAD  # only dead and left members are forgotten
+        # Only the rows of dead and left members are ever deleted.
+        return before.member.state >= MemberState.DEAD
     if before.address != after.address:
-        return True  # the name moved
+        return True  # the member moved to another address
     if after.incarnation != before.incarnation:
         return after.incarnation > before.incarnation
     return after.state >= before.state
 
 
-def _is_as_announced(before: Row, after: Row) -> bool:
+def _has_consistent_metadata(before: Row, after: Row) -> bool:
     if before.member is not after.member or before.address != after.address:
         return True
     return before.incarnation != after.incarnation or before.meta == after.meta
 
 
 class LamportOrder(Observer):
-    """Lamport clocks never go back, nor does the Lamport time of a member's status.
+    """Checks that Lamport clocks, and the Lamport time of each member's status, never decrease.
 
-    A snapshot keeps the clocks; without one a new life starts from scratch.
+    An agent that restarts from a snapshot keeps its clocks. Without a snapshot, its clocks start over.
     """
 
     def __init__(self, cluster: Cluster) -> None:
@@ -173,14 +182,14 @@ class LamportOrder(Observer):
         self._statuses: dict[tuple[str, str], int] = {}
 
     def started(self, host: Host, now: float) -> None:
-        """A new life starts without a history."""
+        """Discard the values recorded for `host`, except for clocks that a snapshot restores."""
         if not host.remembers:
             self._clocks.pop(host.name, None)
         for key in [key for key in self._statuses if key[0] == host.name]:
             del self._statuses[key]
 
     def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
-        """Check the member of each event."""
+        """Check the status time of each member named in `effects`."""
         for effect in effects:
             if isinstance(effect, MemberReaped):
                 self._statuses.pop((host.name, effect.member.name), None)
@@ -189,11 +198,11 @@ class LamportOrder(Observer):
                 ltime = effect.member.status_ltime
                 if ltime < self._statuses.get(key, 0):
                     detail = f"{host.name} has {ltime} for {effect.member.name} after {self._statuses[key]}"
-                    raise RuleBrokenError("the lamport time of a status never goes back", detail, now)
+                    raise RuleBrokenError("the Lamport time of a status never decreases", detail, now)
                 self._statuses[key] = ltime
 
     def ticked(self, now: float) -> None:
-        """Check the clocks of all nodes."""
+        """Check the Lamport clocks of all running nodes."""
         for host in self._cluster.up():
             assert host.node is not None
             stats = host.node.stats()
@@ -201,23 +210,23 @@ class LamportOrder(Observer):
             before = self._clocks.get(host.name, (1, 1, 1))
             if any(later < earlier for later, earlier in zip(clocks, before, strict=True)):
                 detail = f"{host.name} has {clocks} after {before}"
-                raise RuleBrokenError("lamport clocks never go back", detail, now)
+                raise RuleBrokenError("Lamport clocks never decrease", detail, now)
             self._clocks[host.name] = clocks
 
 
 class OnceEach(Observer):
-    """A user event is delivered once at most in each life of a node, or in all lives that snapshots join."""
+    """Checks that a node delivers each user event at most once, even across restarts from a snapshot."""
 
     def __init__(self) -> None:
         self._delivered: dict[str, set[tuple[int, str, bytes]]] = {}
 
     def started(self, host: Host, now: float) -> None:
-        """A new life may receive every event again, unless it starts from a snapshot."""
+        """Discard the events recorded for `host`, unless its agent starts from a snapshot."""
         if not host.remembers or host.name not in self._delivered:
             self._delivered[host.name] = set()
 
     def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
-        """Check each delivery."""
+        """Check that no user event in `effects` has been delivered before."""
         for effect in effects:
             if isinstance(effect, UserEventReceived):
                 event = (effect.event.ltime, effect.event.name, effect.event.payload)
@@ -228,25 +237,25 @@ class OnceEach(Observer):
 
 
 class Bounds(Observer):
-    """Every queue, table and timer heap stays within its limit, and no deadline is overdue."""
+    """Checks that every queue, table and timer heap stays within its limit and no deadline is overdue."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
 
     def ticked(self, now: float) -> None:
-        """Check the sizes of all nodes."""
+        """Check the sizes and the next deadline of all running nodes."""
         for host in self._cluster.up():
             assert host.node is not None
             for what, size, bound in _sizes(host.node):
                 if size > bound:
                     detail = f"{host.name} has {size} {what}, at most {bound} allowed"
-                    raise RuleBrokenError("everything is bounded", detail, now)
+                    raise RuleBrokenError("all sizes stay within their limits", detail, now)
             self._check_deadline(host, host.node, now)
 
     def _check_deadline(self, host: Host, node: SerfNode, now: float) -> None:
         deadline = node.next_deadline()
         if deadline == inf:
-            raise RuleBrokenError("a running node waits for something", f"{host.name} has no timer", now)
+            raise RuleBrokenError("a running node always has a timer", f"{host.name} has no timer", now)
         is_late = deadline < now + host.offset - host.cost - OVERDUE
         if is_late and host.stall.is_running_timers and not host.is_ready:
             detail = f"{host.name} should have been woken at {deadline - host.offset:.3f}"
@@ -265,11 +274,15 @@ def _sizes(node: SerfNode) -> list[tuple[str, int, int]]:
     ]
     return [
         *queues,
-        ("claims queued", len(swim.queue), rows + 1),  # one per name, and our own refutation
-        ("rows", rows, config.swim.max_members),
+        (
+            "queued membership broadcasts",
+            len(swim.queue),
+            rows + 1,
+        ),  # one per member, plus the node's own refutation
+        ("rows in the SWIM table", rows, config.swim.max_members),
         ("members", members, 2 * config.swim.max_members),
         ("relayed pings", relays, config.swim.max_relays),
-        ("claims to names", reclaims, MAX_CLAIMS),
+        ("pending address changes", reclaims, MAX_CLAIMS),
         ("checks", checks, MAX_CHECKS),
         ("timers", len(swim.deadlines), timers),
         ("points of local health", node.local_health, config.swim.awareness_max - 1),
@@ -277,13 +290,13 @@ def _sizes(node: SerfNode) -> list[tuple[str, int, int]]:
 
 
 class Consistency(Observer):
-    """A node's tables agree with each other: SWIM's rows, the suspicions, Serf's members."""
+    """Checks that a node's SWIM table, suspicion timers and Serf member list are consistent."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
 
     def ticked(self, now: float) -> None:
-        """Compare the tables of all nodes."""
+        """Compare the tables within each running node."""
         for host in self._cluster.up():
             assert host.node is not None
             self._compare(host.name, host.node, now)
@@ -293,55 +306,62 @@ class Consistency(Observer):
         for name, row in swim.table.by_name.items():
             has_suspicion = name in swim.view.suspicions
             if (row.state is MemberState.SUSPECT) is not has_suspicion:
-                detail = f"{who} holds {name} {row.state.name.lower()}, suspicion: {has_suspicion}"
-                raise RuleBrokenError("who is suspected has a suspicion that ends", detail, now)
+                detail = f"{who} lists {name} as {row.state.name.lower()}, suspicion: {has_suspicion}"
+                raise RuleBrokenError("every suspect has a suspicion timer, and no other member", detail, now)
             member = node.member(name)
             is_gone = member is not None and member.status in (MemberStatus.FAILED, MemberStatus.LEFT)
             if member is not None and row.is_gone is not is_gone and row is not swim.table.me:
-                detail = f"{who} holds {name} {row.state.name.lower()} and {member.status.name.lower()}"
-                raise RuleBrokenError("swim and serf agree on who is gone", detail, now)
+                detail = f"{who} lists {name} as {row.state.name.lower()} and {member.status.name.lower()}"
+                raise RuleBrokenError("SWIM and Serf agree on which members are gone", detail, now)
 
 
 class Suspicions(Observer):
-    """Each member confirms a suspicion once, and the last confirmation that counts leaves the minimum."""
+    """Checks how suspicions count their confirmations.
+
+    Each member may confirm a suspicion only once. Once a suspicion has all `k` confirmations, its timeout
+    must be the minimum.
+    """
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
 
     def ticked(self, now: float) -> None:
-        """Check all suspicions."""
+        """Check the suspicions of all running nodes."""
         for host in self._cluster.up():
             assert host.node is not None
             for name, suspicion in host.node.swim.view.suspicions.items():
-                witnesses = [suspicion.reporter, *suspicion.confirmers]
-                if len(set(witnesses)) < len(witnesses) or len(suspicion.confirmers) > suspicion.k:
-                    detail = f"{host.name} counts {witnesses} against {name}, with room for {suspicion.k}"
-                    raise RuleBrokenError("a witness counts once", detail, now)
+                reporters = [suspicion.reporter, *suspicion.confirmers]
+                if len(set(reporters)) < len(reporters) or len(suspicion.confirmers) > suspicion.k:
+                    detail = f"{host.name} counts {reporters} against {name}, with room for {suspicion.k}"
+                    raise RuleBrokenError("each confirmation counts once", detail, now)
                 lasts = suspicion.deadline - suspicion.started
                 if len(suspicion.confirmers) == suspicion.k and lasts > suspicion.minimum + ROUNDING:
                     detail = f"{host.name} gives {name} {lasts:g} s, not {suspicion.minimum:g} s"
-                    raise RuleBrokenError("a confirmed suspicion is short", detail, now)
+                    raise RuleBrokenError("a fully confirmed suspicion has the minimum timeout", detail, now)
 
 
 class Persistence(Observer):
-    """Each broadcast is sent as often as the cluster's size requires: 3 times its logarithm, on a LAN."""
+    """Checks that the retransmit limit matches the cluster size (3 times its logarithm on a LAN)."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
 
     def ticked(self, now: float) -> None:
-        """Compare the limit of each node with the number of its rows."""
+        """Compare each node's retransmit limit with the size of its member table."""
         config = self._cluster.config.swim
         for host in self._cluster.up():
             assert host.node is not None
             rows, limit = len(host.node.swim.table), host.node.retransmit_limit()
-            if not _fits(limit, rows, config):
-                detail = f"{host.name} sends each {limit} times with {rows} rows"
-                raise RuleBrokenError("a broadcast is sent as often as the size asks", detail, now)
+            if not _is_correct_limit(limit, rows, config):
+                detail = f"{host.name} sends each broadcast {limit} times with {rows} members"
+                raise RuleBrokenError("the retransmit limit matches the cluster size", detail, now)
 
 
-def _fits(limit: int, rows: int, config: SwimConfig) -> bool:
-    """Tell, without any logarithm, whether `limit` transmissions are right for that many rows."""
+def _is_correct_limit(limit: int, rows: int, config: SwimConfig) -> bool:
+    """Return whether `limit` is the correct retransmit limit for a table of `rows` members.
+
+    The check deliberately avoids logarithms, so that it does not repeat the formula under test.
+    """
     if config.memberlist_gossip:  # the ceiling of log10(n + 1) is the number of digits of n
         return limit == config.retransmit_mult * len(str(rows))
     if config.retransmit_mult == 0:
@@ -351,22 +371,27 @@ def _fits(limit: int, rows: int, config: SwimConfig) -> bool:
 
 
 class NoStorm(Observer):
-    """Packets per node and second stay within the limits set by its timers and its answers to others."""
+    """Checks that a node sends no more packets per second than its timers and its replies account for."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         swim = cluster.config.swim
         gossip = (ceil(1.0 / swim.gossip_interval) + 1) * swim.gossip_nodes
         probes = (ceil(1.0 / swim.probe_interval) + 1) * (1 + swim.indirect_checks)
-        self._own = gossip + probes
-        self._before: dict[int, tuple[int, int, int]] = {}  # per machine: sent, received, received before
+        self._timer_allowance = gossip + probes
+        # Per host: packets sent, packets received, and packets received one tick earlier.
+        self._before: dict[int, tuple[int, int, int]] = {}
 
     def ticked(self, now: float) -> None:
-        """Count each node's packets in the last second: an answer comes at most a second after its cause."""
+        """Check how many packets each node sent during the last second.
+
+        A reply is sent at most one second after its request arrived, so the allowance for replies is based on
+        the packets received during the last two seconds.
+        """
         for host in self._cluster.hosts.values():
             sent, received, earlier = self._before.get(host.number, (0, 0, 0))
             self._before[host.number] = (host.packets_sent, host.packets_received, received)
-            allowed = self._own + 2 * (host.packets_received - earlier)
+            allowed = self._timer_allowance + 2 * (host.packets_received - earlier)
             if host.packets_sent - sent > allowed:
                 detail = f"{host.name} sent {host.packets_sent - sent} packets in a second, {allowed} allowed"
                 raise RuleBrokenError("no broadcast storms", detail, now)

@@ -1,8 +1,12 @@
-"""A simulated cluster: many nodes, with the same core as the agent, on virtual time and from one seed.
+"""A simulated cluster: many nodes that run the agent's real protocol code on virtual time.
 
-It is a driver, like `gossip.agent.node.driver`: it passes packets, streams and time to each `SerfNode` and
-carries out the effects. One `Random` belongs to the world (latencies, losses), one to each life of each node.
-Events of processes (crash, restart, pause, leave) are handled here; links are in `gossip.sim.network`.
+`Cluster` is the interface for scenarios and tests. It creates hosts, runs commands on their nodes, and
+injects process faults such as crashes, restarts and pauses. Network faults are in `gossip.sim.network`. The
+cluster's `Driver` does the job of `gossip.agent.node.driver`: it passes packets, streams and time to each
+`SerfNode` and executes the node's effects.
+
+A run is fully determined by its seed. The cluster has one random generator for the environment (latency and
+packet loss), and every start of an agent gets a separate generator.
 """
 
 from __future__ import annotations
@@ -32,13 +36,13 @@ if TYPE_CHECKING:
 
 PORT = 7946
 RETRY_INTERVAL = 30.0
-"""Pause between attempts to join, as the agent's `retry_interval`."""
+"""Seconds between join attempts, like the agent's `retry_interval` setting."""
 TICK = 1.0
-"""Seconds between calls of the observers' `ticked`."""
+"""Seconds between calls of `Observer.ticked`."""
 WORLD = "world"
-"""The name in the trace for actions that belong to no host."""
+"""The name that the trace uses for actions that do not belong to a single host."""
 MAX_HOSTS = 60_000
-"""Machines in one run, so that their numbers fit into addresses and traces."""
+"""Maximum number of hosts in one run. Host numbers must fit into addresses and trace records."""
 LAN = Latency()
 CALM = Conditions()
 
@@ -46,7 +50,10 @@ T = TypeVar("T")
 
 
 class Cluster:
-    """Hosts by name; methods to build, command and break them; `run` lets time pass."""
+    """A set of simulated hosts, with methods to start them, send them commands and inject faults.
+
+    Simulated time only advances during `run`.
+    """
 
     def __init__(
         self,
@@ -66,22 +73,22 @@ class Cluster:
         self.trace = trace or Trace()
         self.hosts: dict[str, Host] = {}
         self.driver = Driver(self.schedule, self.network, self.trace, self.hosts, path)
-        self.observers = self.driver.observers  # add to the list before the first node starts
+        self.observers = self.driver.observers  # add observers before the first node starts
         self.retry_interval = RETRY_INTERVAL
-        self._numbers = 0
+        self._hosts_created = 0
         self._next_tick = TICK
 
     def share(self, machine: Machine) -> None:
-        """Put all agents onto one machine, whose processors they share; call it before the first starts."""
+        """Make all agents share the CPU cores of `machine`. Call this before the first agent starts."""
         if machine.cores:
-            self.driver.use(Processor(self.schedule, machine, self.driver.look_at_clock))
+            self.driver.use(Processor(self.schedule, machine, self.driver.run_due_timers))
 
     @property
     def now(self) -> float:
-        """The world's time in seconds."""
+        """The simulated time, in seconds since the start of the run."""
         return self.schedule.now
 
-    # --- building -----------------------------------------------------------------------------------------
+    # --- setup ---------------------------------------------------------------------------------------------
 
     def add(
         self,
@@ -91,17 +98,17 @@ class Cluster:
         offset: float = 0.0,
         address: Address | None = None,
     ) -> Host:
-        """Add a machine, with a fresh address unless one is given; `boot` starts its agent."""
+        """Add a host, with a new address unless `address` is given. Call `boot` to start its agent."""
         host = self._new_host(name, tags or {}, address)
         host.offset = offset
         return host
 
     def set_seeds(self, host: Host, seeds: Iterable[str]) -> None:
-        """Configure the host's seeds: names of hosts, resolved again for each attempt."""
+        """Set the names of the hosts that `host` joins. The names are resolved again on every attempt."""
         host.seeds = tuple(seeds)
 
     def boot(self, host: Host, *, remembers: bool = False) -> None:
-        """Start the agent of `host`. If it `remembers`, it starts from the snapshot of its last life."""
+        """Start the agent on `host`. With `remembers`, the agent restores its previous run's snapshot."""
         host.life += 1
         host.remembers = remembers
         now = host.local_time(self.now)
@@ -111,7 +118,8 @@ class Cluster:
             pack_address(host.address.host),
             host.address.port,
             host.tags,
-            incarnation=1 + int(self.now),  # seconds since the run began; in the agent, since 1970
+            # Seconds since the start of the run; the real agent uses Unix time.
+            incarnation=1 + int(self.now),
         )
         saved = host.saved if remembers else FIRST_START
         host.node = SerfNode(self.config, me, rng=host.rng, now=now, saved=saved)
@@ -127,7 +135,7 @@ class Cluster:
         self.driver.flush(host)
 
     def acquaint(self, hosts: Sequence[Host]) -> None:
-        """Let running agents know each other as if for a long time: same views, nothing left to send."""
+        """Put the running `hosts` into a converged state, with identical views and no queued broadcasts."""
         rows = tuple(host.node.local_state(join=False).nodes[0] for host in hosts if host.node)
         for host in hosts:
             assert host.node is not None
@@ -142,14 +150,17 @@ class Cluster:
             self.driver.flush(host)
 
     def join(self, host: Host, seeds: Iterable[str], *, replay: bool = False) -> None:
-        """Carry out a join command: push/pull with each of `seeds`, announce the first success."""
+        """Make `host` join: it does a push/pull with each of `seeds` and announces the first success."""
         names = tuple(seeds)
         self.command(host, lambda node, _: node.join(names, replay=replay), f"joins {','.join(names)}")
 
     # --- commands -----------------------------------------------------------------------------------------
 
     def command(self, host: Host, command: Callable[[SerfNode, float], T], what: str) -> T | None:
-        """Run a public command of the node on `host`; None if it is down, stalled, or refuses."""
+        """Call `command` with the node on `host` and its local time, and record `what` in the trace.
+
+        Return the command's result. Return None if the agent is down or paused, or if it rejects the command.
+        """
         if host.node is None or host.stall is not Stall.NONE:
             return None
         self.note(host.name, what)
@@ -161,18 +172,23 @@ class Cluster:
             self.driver.flush(host)
 
     def leave(self, host: Host, *, drain: float = 0.0) -> None:
-        """Make the agent leave gracefully, with `drain` seconds between leave intent and leave broadcast.
+        """Make the agent on `host` leave gracefully and then stop.
 
-        It then stops by itself. A second command does not change the first.
+        The agent waits `drain` seconds between its leave intent and its leave broadcast. Calling this method
+        again does not affect a leave that is already in progress.
         """
         if host.node is not None and host.node.status is MemberStatus.ALIVE:
             host.drain = drain
         self.command(host, lambda node, now: node.begin_leave(now), "is told to leave")
 
-    # --- faults of processes ------------------------------------------------------------------------------
+    # --- process faults ------------------------------------------------------------------------------------
 
     def crash(self, host: Host, *, machine: bool = False) -> None:
-        """Stop the agent without a leave; its machine refuses streams then, or the `machine` stops too."""
+        """Kill the agent on `host` without a graceful leave.
+
+        The host then refuses TCP connections. With `machine`, the whole host stops and does not respond at
+        all.
+        """
         if host.node is not None:
             self.note(host.name, "crashes with its machine" if machine else "crashes")
             host.is_off = machine
@@ -180,9 +196,9 @@ class Cluster:
             self.driver.stop(host, Absence.CRASHED)
 
     def restart(self, host: Host, *, snapshot: bool = False, rejoin: bool = True) -> None:
-        """Stop the agent if it is running, and start it again on the same address.
+        """Kill the agent on `host` if it is running, and start it again at the same address.
 
-        With `snapshot` it keeps its clocks and looks for the members known to its last life.
+        With `snapshot`, the agent keeps its Lamport clocks and contacts the members that it knew before.
         """
         self.crash(host)
         self.boot(host, remembers=snapshot)
@@ -190,7 +206,7 @@ class Cluster:
             self.rejoin(host)
 
     def move(self, host: Host, *, address: Address | None = None) -> Host:
-        """Replace the machine: the same name, a new address (a fresh one unless given)."""
+        """Replace `host` with a new host of the same name, at `address` or at a new address."""
         self.crash(host)
         moved = self._new_host(host.name, host.tags, address)
         moved.life, moved.seeds = host.life, host.seeds
@@ -201,7 +217,7 @@ class Cluster:
         return moved
 
     def rejoin(self, host: Host) -> None:
-        """Let a fresh agent join through its seeds until it has met a member, like the agent's retry-join."""
+        """Make the agent retry its seeds until it has reached another member, like `--retry-join`."""
         if host.seeds:
             interval = self.retry_interval
             self.command(
@@ -217,21 +233,21 @@ class Cluster:
             self.note(host.name, f"pauses: {how.value}")
 
     def resume(self, host: Host) -> None:
-        """End a pause: all that waited is handled now, either timers or messages first, at random."""
+        """End the pause of `host`. A random draw decides whether timers or queued messages come first."""
         if host.stall is Stall.NONE:
             return
         self.note(host.name, "resumes")
         self.driver.resume(host, timers_first=self.rng.random() < 0.5)
 
     def slow_down(self, host: Host, cost: float) -> None:
-        """Make the agent take `cost` seconds for each packet; 0 for none."""
+        """Make the agent on `host` take `cost` seconds per packet. A cost of 0 restores normal speed."""
         host.cost = cost
         host.busy_until = self.now
         self.driver.arm(host)
         self.note(host.name, f"takes {cost:g} s for each packet")
 
     def jump(self, host: Host, seconds: float) -> None:
-        """Make the host's clock jump forward, as after a suspended virtual machine resumes."""
+        """Move the clock of `host` forward, as happens when a suspended virtual machine resumes."""
         host.offset += seconds
         self.note(host.name, f"sees its clock leap by {seconds:g} s")
         self.driver.arm(host)
@@ -239,7 +255,7 @@ class Cluster:
     # --- time ---------------------------------------------------------------------------------------------
 
     def run(self, until: float) -> None:
-        """Let time pass; observers are called each second on the way."""
+        """Advance the simulated time to `until`, calling each observer's `ticked` once per second."""
         while self._next_tick <= until:
             self.schedule.run(self._next_tick)
             self._next_tick += TICK
@@ -252,15 +268,18 @@ class Cluster:
         return [host for host in self.hosts.values() if host.node is not None]
 
     def note(self, who: str, what: str) -> None:
-        """Add a command or a fault to the trace and tell observers; use `WORLD` if it concerns no host."""
+        """Record a command or fault in the trace and notify the observers.
+
+        `who` is the name of the affected host, or `WORLD` if the entry does not concern a single host.
+        """
         self.driver.note(who, what)
 
-    # --- parts of the above -------------------------------------------------------------------------------
+    # --- helpers -------------------------------------------------------------------------------------------
 
     def _new_host(self, name: str, tags: Mapping[str, str], address: Address | None = None) -> Host:
-        number = self._numbers
-        assert number < MAX_HOSTS, f"more than {MAX_HOSTS} machines"
-        self._numbers += 1
+        number = self._hosts_created
+        assert number < MAX_HOSTS, f"more than {MAX_HOSTS} hosts"
+        self._hosts_created += 1
         fresh = Address(f"10.{number // 250 // 250}.{number // 250 % 250}.{number % 250 + 1}", PORT)
         host = Host(name, number, address or fresh, tags)
         self.hosts[name] = host

@@ -1,7 +1,17 @@
-"""The simulator's counterpart of the agent's driver: feeds nodes, carries out effects, keeps their time.
+"""The simulator's counterpart of the agent's driver: it feeds inputs to nodes and executes their effects.
 
-Each input is one step: hand it to the core, drain the effects, set the host's alarm. Stalls and slowness of
-the process come between the network and the core, as in reality.
+A node does no I/O itself. For every input (a packet, a stream message, a timer or a command), the driver
+takes three steps:
+
+1. It passes the input to the node.
+2. It executes the effects that the node has queued, and notifies the observers (`flush`).
+3. It schedules a wake-up for the node's next deadline (`arm`).
+
+Process faults act between the network and the node, as they do on a real host. A paused agent's packets wait
+in its host's inbox and outbox. A slow agent's packets wait in a queue and are handled one at a time.
+
+Scheduled events cannot be cancelled. A callback therefore carries the value that `Host.life` had when it was
+scheduled, and does nothing if the agent has restarted since.
 """
 
 from __future__ import annotations
@@ -32,14 +42,14 @@ if TYPE_CHECKING:
     from gossip.wire.messages import PushPull
 
 DATAGRAM_OVERHEAD_BYTES = 28
-"""IP and UDP headers."""
+"""Combined size of the IP and UDP headers."""
 
 ROUNDING = 1e-6
-"""Seconds that may be lost when times are added and subtracted, above all clock offsets; with a margin."""
+"""Tolerance in seconds for floating-point errors in times, which mostly come from adding clock offsets."""
 
 
 class Driver:
-    """Connects all nodes with the simulated world."""
+    """Connects all nodes to the simulated network and clock."""
 
     def __init__(
         self,
@@ -49,12 +59,12 @@ class Driver:
         hosts: Mapping[str, Host],
         path: BytePath | None,
     ) -> None:
-        """Look seeds up in `hosts`, at the time of each look-up."""
-        self.at: dict[Address, Host] = {}  # the host at each address now
+        """Keep a reference to `hosts`, so that seed names always resolve to the current addresses."""
+        self.at: dict[Address, Host] = {}  # the host that currently has each address
         self.observers: list[Observer] = []
         self.trace = trace
-        self.packets = 0  # packets sent
-        self.processor: Processor | None = None  # without one, nothing takes time
+        self.packets = 0  # total number of packets sent
+        self.processor: Processor | None = None  # if None, the agents' work takes no simulated time
         self.streams = Streams(schedule, network, self.at.get, self.flush, path)
         self._schedule = schedule
         self._network = network
@@ -62,37 +72,38 @@ class Driver:
         self._hosts = hosts
 
     def use(self, processor: Processor) -> None:
-        """Let all agents work on this machine."""
+        """Make all agents compete for CPU time on `processor`."""
         self.processor = self.streams.processor = processor
 
     def flush(self, host: Host) -> None:
-        """Carry out the node's effects, tell observers, and set the alarm."""
+        """Execute the queued effects of the node on `host`, notify the observers, and set the timer."""
         if host.is_flushing:
-            return  # an observer gave a command: the outer call carries it out
+            return  # an observer issued a command, and the outer call will execute its effects
         host.is_flushing = True
         node = host.node
         while node is not None and (effects := node.effects()):
-            told: list[Effect] = []
+            other_effects: list[Effect] = []
             for effect in effects:
-                # Most effects are packets.
+                # Check for packets first, because they are the most common effect.
                 if type(effect) is SendPacket:
                     self._send(host, effect)
                 else:
-                    told.append(effect)
-                    self._carry_out(host, node, effect)
-            if told:
+                    other_effects.append(effect)
+                    self._execute(host, node, effect)
+            if other_effects:
                 for observer in self.observers:
-                    observer.told(host, told, self._schedule.now)
+                    observer.told(host, other_effects, self._schedule.now)
             node = host.node
         host.is_flushing = False
         self.arm(host)
 
     def arm(self, host: Host) -> None:
-        """Make sure that the agent is woken in time; a host has one valid timer entry, the earliest."""
+        """Schedule a wake-up for the node's next deadline. Only a host's earliest wake-up is valid."""
         node = host.node
         if node is None:
             return
-        # A slow agent may be busy with a packet when the alarm goes off, and gets to it after that packet.
+        # A slow agent may be busy with a packet when its timer fires, so the timer is late by one packet's
+        # cost.
         at = node.next_deadline() - host.offset + host.cost
         if at < host.wake_at:
             host.wake_at = at
@@ -100,7 +111,7 @@ class Driver:
                 self._schedule.at(at, partial(self._wake, host, host.life, at))
 
     def stop(self, host: Host, why: Absence) -> None:
-        """End the agent's process; everything queued for it is lost."""
+        """Terminate the agent on `host` and discard everything that is queued for it."""
         for observer in self.observers:
             observer.stopped(host, self._schedule.now)
         host.node = None
@@ -112,20 +123,20 @@ class Driver:
         host.work.clear()
 
     def resume(self, host: Host, *, timers_first: bool) -> None:
-        """End a pause: everything that waited is handled now, one item after the other."""
-        timers_stood_still = host.stall is Stall.ALL
+        """End the pause of `host`, and schedule everything that was postponed to run now, in order."""
+        was_frozen = host.stall is Stall.ALL
         host.stall = Stall.NONE
         waiting = [*host.outbox, *host.inbox]
         host.inbox, host.outbox = [], []
         now = self._schedule.now
-        if timers_stood_still:
+        if was_frozen:
             host.wake_at = now
             waiting.insert(0 if timers_first else len(waiting), partial(self._wake, host, host.life, now))
         for action in waiting:
             self._schedule.at(now, action)
 
     def note(self, who: str, what: str) -> None:
-        """Add a line to the trace and tell observers: a command, or a fault."""
+        """Record a command or fault in the trace and notify the observers."""
         now = self._schedule.now
         self.trace.note(now, who, what)
         for observer in self.observers:
@@ -133,16 +144,16 @@ class Driver:
 
     # --- effects ------------------------------------------------------------------------------------------
 
-    def _carry_out(self, host: Host, node: SerfNode, effect: Effect) -> None:
+    def _execute(self, host: Host, node: SerfNode, effect: Effect) -> None:
         self.trace.effect(self._schedule.now, host.name, effect)
         if isinstance(effect, OpenPushPull):
-            self._when_able(host, partial(self.streams.anti_entropy, host, effect))
+            self._run_or_postpone(host, partial(self.streams.anti_entropy, host, effect))
         elif isinstance(effect, OpenStreamPing):
-            self._when_able(host, partial(self.streams.stream_ping, host, effect))
+            self._run_or_postpone(host, partial(self.streams.stream_ping, host, effect))
         elif isinstance(effect, ResolveSeeds):
-            self._when_able(host, partial(self._resolve, host, host.life, effect))
+            self._run_or_postpone(host, partial(self._resolve, host, host.life, effect))
         elif isinstance(effect, ContactSeed):
-            self._when_able(host, partial(self._contact, host, effect))
+            self._run_or_postpone(host, partial(self._contact, host, effect))
         elif isinstance(effect, LeaveAnnounced):
             if host.drain:
                 end = partial(self._finish_leave, host, host.life)
@@ -150,23 +161,23 @@ class Driver:
             else:
                 node.finish_leave(host.local_time(self._schedule.now))
         elif isinstance(effect, LeaveFinished):
-            # Not yet: the rest of this batch must be carried out first.
-            self._schedule.at(self._schedule.now, partial(self._leave_is_over, host, host.life))
+            # Defer the stop, because the remaining effects of this batch must be executed first.
+            self._schedule.at(self._schedule.now, partial(self._stop_after_leave, host, host.life))
 
     def _resolve(self, host: Host, life: int, effect: ResolveSeeds) -> None:
-        """Answer a look-up with the hosts' current addresses."""
-        places = {name: (self._hosts[name].address,) for name in effect.seeds if name in self._hosts}
+        """Resolve the seed names in `effect` to the current addresses of those hosts."""
+        addresses = {name: (self._hosts[name].address,) for name in effect.seeds if name in self._hosts}
 
         def resolved() -> None:
             if host.life == life and host.node is not None:
                 now = host.local_time(self._schedule.now)
-                host.node.seeds_resolved(effect.attempt, places, (), now)
+                host.node.seeds_resolved(effect.attempt, addresses, (), now)
                 self.flush(host)
 
         self._schedule.at(self._schedule.now, resolved)
 
     def _contact(self, host: Host, effect: ContactSeed) -> None:
-        """Carry out the push/pull of a join, and report the result."""
+        """Run the push/pull of a join attempt, and report the result to the node."""
 
         def ended(reply: PushPull | None) -> None:
             assert host.node is not None
@@ -182,29 +193,29 @@ class Driver:
         self.streams.push_pull(host, effect.to, join=True, replay=effect.replay, on_end=ended)
 
     def _finish_leave(self, host: Host, life: int) -> None:
-        """The drain is over; a stalled agent finishes the leave once it runs again."""
+        """Finish a leave after its drain period. A paused agent does this when it resumes."""
         if host.life != life or host.node is None:
             return
         if host.stall is not Stall.NONE:
-            host.hold_back(partial(self._finish_leave, host, life))
+            host.postpone_send(partial(self._finish_leave, host, life))
             return
         self.note(host.name, "has drained")
         host.node.finish_leave(host.local_time(self._schedule.now))
         self.flush(host)
 
-    def _leave_is_over(self, host: Host, life: int) -> None:
+    def _stop_after_leave(self, host: Host, life: int) -> None:
         if host.life == life and host.node is not None:
             self.note(host.name, "has left")
-            # As in a snapshot: the clocks outlast the leave, the members do not.
+            # A real snapshot keeps the Lamport clocks after a leave, but not the members.
             host.saved = replace(host.node.saved_state(), peers=(), failed=())
             self.stop(host, Absence.LEFT)
 
-    def _when_able(self, host: Host, action: Callable[[], None]) -> None:
-        """Do something on the network now, or when the host's stall ends."""
+    def _run_or_postpone(self, host: Host, action: Callable[[], None]) -> None:
+        """Run the network operation `action` now, or postpone it if the agent is paused."""
         if host.stall is Stall.NONE:
             action()
         else:
-            host.hold_back(action)
+            host.postpone_send(action)
 
     def _send(self, host: Host, effect: SendPacket) -> None:
         self.packets += 1
@@ -217,7 +228,7 @@ class Driver:
             size = DATAGRAM_OVERHEAD_BYTES + len(parts)
         host.bytes_sent += size
         if host.stall is not Stall.NONE:
-            host.hold_back(partial(self._transmit, host, effect.to, parts, size))
+            host.postpone_send(partial(self._transmit, host, effect.to, parts, size))
             return
         self._transmit(host, effect.to, parts, size)
 
@@ -228,12 +239,12 @@ class Driver:
             self._network.send(host.name, target.name, size, arrival)
 
     def _arrive(self, target: Host, sender: Host, source: Address, parts: Sequence[bytes] | bytes) -> None:
-        """A packet reaches a machine."""
+        """Handle a packet that reaches the host. It is queued if the agent cannot process it yet."""
         node = target.node
         if node is None:
             return
         if target.stall is not Stall.NONE:
-            target.keep(partial(self._arrive, target, sender, source, parts))
+            target.postpone_receive(partial(self._arrive, target, sender, source, parts))
             return
         if self.processor is not None:
             work = partial(self._handle, target, sender, source, parts)
@@ -245,7 +256,7 @@ class Driver:
         self._handle(target, sender, source, parts)
 
     def _handle(self, target: Host, sender: Host, source: Address, parts: Sequence[bytes] | bytes) -> None:
-        """A packet reaches the agent."""
+        """Pass a packet to the node on `target`."""
         node = target.node
         if node is None:
             return
@@ -259,7 +270,7 @@ class Driver:
         self.flush(target)
 
     def _queue(self, host: Host, action: Callable[[], None]) -> None:
-        """Queue a packet for a slow agent, if there is room."""
+        """Queue a packet for a slow agent. The packet is dropped if the queue is full."""
         if host.waiting >= MAX_BACKLOG:
             return
         host.waiting += 1
@@ -269,12 +280,14 @@ class Driver:
     def _dequeue(self, host: Host, action: Callable[[], None]) -> None:
         host.waiting = max(0, host.waiting - 1)
         if host.stall is not Stall.NONE:
-            host.keep(partial(self._queue, host, action))  # it is handled, slowly, after the stall
+            host.postpone_receive(
+                partial(self._queue, host, action)
+            )  # queue the packet again when the pause ends
         else:
             action()
 
     def _wake(self, host: Host, life: int, at: float) -> None:
-        """The alarm goes off; it may have been moved, or the agent may be busy or gone."""
+        """Handle a scheduled wake-up, unless it was superseded or the agent is frozen or has stopped."""
         node = host.node
         if node is None or host.life != life or host.wake_at != at or host.stall is Stall.ALL:
             return
@@ -282,10 +295,10 @@ class Driver:
         if self.processor is not None:
             self.processor.wake(host)
         else:
-            self.look_at_clock(host)
+            self.run_due_timers(host)
 
-    def look_at_clock(self, host: Host) -> None:
-        """Let the agent handle the timers that are due."""
+    def run_due_timers(self, host: Host) -> None:
+        """Make the node on `host` handle the timers that are due."""
         node = host.node
         if node is None:
             return

@@ -1,7 +1,7 @@
-"""A machine with one agent on it: the cluster's record of each.
+"""The simulator's record of one host and the agent that runs on it.
 
-The agent comes and goes (`node` is None while it is down); name and number stay. A restart under another
-address gets a new `Host`, as a new container would.
+A `Host` keeps its name and number while its agent stops and restarts. `Host.node` is None while the agent is
+down. An agent that restarts at another address gets a new `Host`, as it would get a new container.
 """
 
 from __future__ import annotations
@@ -21,28 +21,28 @@ if TYPE_CHECKING:
     from gossip.wire.address import Address
 
 MAX_INBOX = 4096
-"""Messages that wait for a stalled agent; any more are lost, as in a full socket buffer."""
+"""Maximum number of messages queued for a paused agent. The rest are dropped, as by a full socket buffer."""
 MAX_BACKLOG = 1024
-"""Packets that wait for a slow agent."""
+"""Maximum number of packets queued for a slow agent."""
 
 
 class Stall(Enum):
-    """How much of a paused agent keeps running."""
+    """Whether an agent is paused, and which of its activities the pause stops."""
 
     NONE = "runs"
     IO = "keeps time, but neither sends nor receives"
-    """Lifeguard's anomaly (section 5.2): blocked before sending and after receiving."""
+    """Timers run, but I/O blocks before sending and after receiving (Lifeguard's anomaly, section 5.2)."""
     ALL = "stands still"
-    """As under SIGSTOP, or in a frozen virtual machine."""
+    """Timers and I/O both stop, as under SIGSTOP or in a frozen virtual machine."""
 
     @property
     def is_running_timers(self) -> bool:
-        """Whether the agent still keeps time."""
+        """Whether the agent's timers still fire."""
         return self is not Stall.ALL
 
 
 class Absence(Enum):
-    """Why there is no agent on a host."""
+    """The reason why no agent is running on a host. `NONE` means that the agent is running."""
 
     NONE = "up"
     CRASHED = "crashed"
@@ -50,7 +50,7 @@ class Absence(Enum):
 
 
 class Host:
-    """One machine and its agent."""
+    """One simulated host and its agent."""
 
     __slots__ = (
         "absence",
@@ -93,33 +93,33 @@ class Host:
         self.number = number
         self.address = address
         self.tags = tags
-        self.seeds: tuple[str, ...] = ()  # names of hosts to join through
+        self.seeds: tuple[str, ...] = ()  # names of the hosts to join
         self.node: SerfNode | None = None
         self.rng: Random | None = None
-        self.life = 0  # how often the agent was started
+        self.life = 0  # number of times that the agent has been started
         self.absence = Absence.CRASHED
-        self.saved = FIRST_START  # the snapshot of the last life
+        self.saved = FIRST_START  # the snapshot from the agent's previous run
         self.drain = 0.0  # seconds between the leave intent and the leave broadcast
-        self.is_off = False  # the machine itself is gone: it refuses nothing
-        self.remembers = False  # this life began with the snapshot of the last
+        self.is_off = False  # the whole host is down, so it does not even refuse connections
+        self.remembers = False  # the agent's current run started from the snapshot
         self.up_since = 0.0
         self.down_since = 0.0
-        # Time as this host sees it: the world's plus `offset`.
+        # The host's local time is the simulated time plus `offset`.
         self.offset = 0.0
         self.last_now = 0.0
-        self.wake_at = 0.0  # the world's time of the one valid timer entry
-        # Faults of the process.
+        self.wake_at = 0.0  # simulated time of the only valid scheduled wake-up
+        # State of process faults.
         self.stall = Stall.NONE
         self.inbox: list[Action] = []
         self.outbox: list[Action] = []
-        self.cost = 0.0  # seconds that each packet takes to handle
+        self.cost = 0.0  # seconds that the agent takes to handle each packet
         self.busy_until = 0.0
         self.waiting = 0
-        self.is_flushing = False  # while effects are being carried out
-        # On a machine whose processors are counted.
-        self.work: deque[tuple[Action, float]] = deque()  # waits for a turn
-        self.is_ready = False  # waits for a turn itself, or has one
-        # Limited and counted by the agent's driver.
+        self.is_flushing = False  # true while the driver executes the node's effects
+        # Used only when the agents share a machine (see `gossip.sim.processor`).
+        self.work: deque[tuple[Action, float]] = deque()  # pending work, with its CPU cost
+        self.is_ready = False  # the agent is waiting for a CPU core, or is running on one
+        # Open streams and traffic counters. The real agent's driver limits and counts the same things.
         self.outgoing = 0
         self.incoming = 0
         self.packets_sent = 0
@@ -128,21 +128,21 @@ class Host:
         self.streams_opened = 0
 
     def local_time(self, now: float) -> float:
-        """Return the time on this host's monotonic clock when the world's clock shows `now`."""
+        """Convert the simulated time `now` to the time on this host's monotonic clock."""
         local = now + self.offset
         self.last_now = max(self.last_now, local)
         return self.last_now
 
-    def keep(self, action: Action) -> None:
-        """Postpone an arrival until the stall ends."""
+    def postpone_receive(self, action: Action) -> None:
+        """Postpone the handling of an incoming message until the pause ends."""
         if len(self.inbox) < MAX_INBOX:
             self.inbox.append(action)
 
-    def hold_back(self, action: Action) -> None:
-        """Postpone a transmission of the agent until the stall ends."""
+    def postpone_send(self, action: Action) -> None:
+        """Postpone an outgoing transmission until the pause ends."""
         if len(self.outbox) < MAX_INBOX:
             self.outbox.append(action)
 
     def __repr__(self) -> str:
-        """Show name, address and whether the agent is up."""
+        """Show the name, the address and whether the agent is running."""
         return f"<{self.name} {self.address} {self.absence.value}>"

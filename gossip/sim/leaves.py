@@ -1,7 +1,8 @@
-"""Rules for graceful leaves, checked from outside the nodes as in `gossip.sim.checkers`.
+"""Invariants of graceful leaves, checked from outside the nodes like those in `gossip.sim.checkers`.
 
-A member that leaves gracefully must not be shown as failed by a member that had every chance to hear of the
-leave, and a member that joins during the leave must see it as leaving.
+- A node must not mark a member as failed after that member has left gracefully, provided that no fault
+  prevented the node from learning of the leave.
+- A node that joins while a member is leaving must see that member as leaving.
 """
 
 from __future__ import annotations
@@ -24,123 +25,135 @@ if TYPE_CHECKING:
     from gossip.sim.cluster import Cluster
     from gossip.sim.host import Host
 
-IN_ORDER = "a member that leaves in order has not failed"
+LEAVE_IS_NOT_FAILURE = "a graceful leave is not reported as a failure"
 
 MARGIN = 1.0
-"""Seconds between two checks of the hosts; the end of a problem may go unnoticed for that long."""
+"""Seconds between two checks for faults. The end of a fault can go unnoticed for this long."""
 
 
 class LeaveBroadcast(Struct, frozen=True):
-    """The time of a host's leave broadcast, and the life that sent it."""
+    """When a host sent its leave broadcast, and in which run of its agent (`Host.life`)."""
 
     life: int
     at: float
 
 
 class Leaves(Observer):
-    """Checks members that leave, and the views of all others.
+    """Checks what the other nodes believe about members that leave gracefully.
 
-    A host is in trouble while its agent is paused or slow, or while conditions are imposed on its links. A
-    network that always loses packets is not trouble: the protocol is made for it.
+    Hosts that are affected by a fault are exempt. A host is affected while its agent is paused or slow, or
+    while a network fault applies to its links. The network's permanent packet loss does not count as a fault,
+    because the protocol is designed to tolerate it.
     """
 
     def __init__(self, cluster: Cluster) -> None:
         self.newcomers_judged = 0
         self._cluster = cluster
         self._leave_broadcasts: dict[str, LeaveBroadcast] = {}
-        self._last_trouble: dict[str, float] = {}
-        self._known_since: dict[str, float] = {}  # per draining member: since when all others have known
+        self._last_fault_at: dict[str, float] = {}
+        # Per draining member: since when all other nodes have seen it as leaving.
+        self._known_since: dict[str, float] = {}
 
     def started(self, host: Host, now: float) -> None:
-        """A new life has sent no leave broadcast yet."""
+        """Discard the records for `host`, because the restarted agent has not begun to leave."""
         self._leave_broadcasts.pop(host.name, None)
         self._known_since.pop(host.name, None)
 
     def stopped(self, host: Host, now: float) -> None:
-        """The agent is no longer draining."""
+        """Record that the agent on `host` is no longer draining."""
         self._known_since.pop(host.name, None)
 
     def happened(self, what: str, now: float) -> None:
-        """A fault begins or ends."""
-        self._look_for_trouble(now)
+        """Record which hosts are affected by faults, because a fault may have begun or ended."""
+        self._record_faults(now)
 
     def ticked(self, now: float) -> None:
-        """Check for trouble, and whether all hosts know of each drain."""
-        self._look_for_trouble(now)
+        """Record which hosts are affected by faults, and which leaves are known to all nodes."""
+        self._record_faults(now)
         for host in self._cluster.hosts.values():
-            if host.node is not None and host.node.status is MemberStatus.LEAVING and self._is_known(host):
+            if (
+                host.node is not None
+                and host.node.status is MemberStatus.LEAVING
+                and self._is_leave_known(host)
+            ):
                 self._known_since.setdefault(host.name, now)
             else:
                 self._known_since.pop(host.name, None)
 
     def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
-        """Check a host's reports about members that leave."""
+        """Record leave broadcasts, and check the failures and push/pulls that `host` reports."""
         for effect in effects:
             if isinstance(effect, MemberLeft) and effect.member.name == host.name:
                 self._leave_broadcasts[host.name] = LeaveBroadcast(host.life, now)
                 self._known_since.pop(host.name, None)
             elif isinstance(effect, MemberFailed):
-                self._judge_failure(host, effect, now)
+                self._check_failure(host, effect, now)
             elif isinstance(effect, PushPullReceived) and effect.initiated:
-                self._judge_newcomer(host, effect, now)
+                self._check_new_member(host, effect, now)
 
     # --- failures -----------------------------------------------------------------------------------------
 
-    def _judge_failure(self, host: Host, effect: MemberFailed, now: float) -> None:
+    def _check_failure(self, host: Host, effect: MemberFailed, now: float) -> None:
         name, evidence = effect.member.name, effect.evidence
         if evidence.reporter == name:
-            raise RuleBrokenError(IN_ORDER, f"{host.name} takes {name}'s leave broadcast for a failure", now)
+            raise RuleBrokenError(
+                LEAVE_IS_NOT_FAILURE, f"{host.name} treats {name}'s leave broadcast as a failure", now
+            )
         departed = self._leave_broadcasts.get(name)
         if departed is None or evidence.reporter != host.name:
-            return  # it did not leave, or another node made this mistake
+            return  # the member did not leave, or another node declared the failure
         if evidence.suspected_at - host.offset < departed.at or host.up_since > departed.at:
-            return  # suspected before, or this life had not been told of it
+            return  # the suspicion predates the leave, or this agent started after the leave
         since = departed.at - MARGIN
-        witnesses = [other.name for other in self._cluster.up() if self._holds_left(other, name)]
-        if not any(self._is_well(each, since) for each in witnesses):
-            return  # no host could tell it
-        if self._is_well(name, since) and self._is_well(host.name, since):
+        informed = [other.name for other in self._cluster.up() if self._lists_as_left(other, name)]
+        if not any(self._is_fault_free(each, since) for each in informed):
+            return  # no unaffected host knew of the leave and could have passed it on
+        if self._is_fault_free(name, since) and self._is_fault_free(host.name, since):
             detail = f"{host.name} shows {name} failed, which sent its leave broadcast at {departed.at:.1f}"
-            raise RuleBrokenError(IN_ORDER, detail, now)
+            raise RuleBrokenError(LEAVE_IS_NOT_FAILURE, detail, now)
 
-    def _holds_left(self, host: Host, name: str) -> bool:
+    def _lists_as_left(self, host: Host, name: str) -> bool:
         member = host.node.member(name) if host.node is not None else None
         return host.name != name and member is not None and member.status is MemberStatus.LEFT
 
-    # --- newcomers ----------------------------------------------------------------------------------------
+    # --- new members ---------------------------------------------------------------------------------------
 
-    def _judge_newcomer(self, host: Host, effect: PushPullReceived, now: float) -> None:
-        """The reply may be as old as its time-out: the peer must have known for at least that long."""
-        patience = self._cluster.config.swim.stream_timeout + MARGIN
-        answering = {row.name for row in effect.nodes if row.state < MemberState.DEAD}
+    def _check_new_member(self, host: Host, effect: PushPullReceived, now: float) -> None:
+        """Check that `host` sees the draining members as leaving after it has initiated a push/pull.
+
+        The peer's reply can be as old as the stream timeout. A leave is therefore only checked if all nodes
+        have known of it for at least that long.
+        """
+        max_reply_age = self._cluster.config.swim.stream_timeout + MARGIN
+        live_members = {row.name for row in effect.nodes if row.state < MemberState.DEAD}
         for name, since in self._known_since.items():
-            if now - since < patience or name not in answering or name == host.name:
+            if now - since < max_reply_age or name not in live_members or name == host.name:
                 continue
             assert host.node is not None
             member = host.node.member(name)
             self.newcomers_judged += host.up_since > since
             if member is not None and member.status is MemberStatus.ALIVE:
-                detail = f"{host.name} holds {name} alive after a push/pull; all others hold it leaving"
-                raise RuleBrokenError("a newcomer sees who is leaving", detail, now)
+                detail = f"{host.name} lists {name} as alive after a push/pull, but all others as leaving"
+                raise RuleBrokenError("a new member sees which members are leaving", detail, now)
 
-    def _is_known(self, leaver: Host) -> bool:
-        """Tell whether all hosts that know the member consider it leaving, because of an intent."""
+    def _is_leave_known(self, leaving_host: Host) -> bool:
+        """Return whether every node that knows the member has received its leave intent."""
         for other in self._cluster.up():
             assert other.node is not None
-            member = other.node.member(leaver.name)
-            if other is leaver or member is None:
+            member = other.node.member(leaving_host.name)
+            if other is leaving_host or member is None:
                 continue
             if member.status is not MemberStatus.LEAVING or member.is_hearsay:
                 return False
         return True
 
-    # --- trouble ------------------------------------------------------------------------------------------
+    # --- faults --------------------------------------------------------------------------------------------
 
-    def _look_for_trouble(self, now: float) -> None:
+    def _record_faults(self, now: float) -> None:
         for host in self._cluster.hosts.values():
-            is_troubled = self._cluster.network.is_disturbed(host.name)
-            if is_troubled or host.stall is not Stall.NONE or host.cost:
-                self._last_trouble[host.name] = now
+            has_network_fault = self._cluster.network.is_disturbed(host.name)
+            if has_network_fault or host.stall is not Stall.NONE or host.cost:
+                self._last_fault_at[host.name] = now
 
-    def _is_well(self, name: str, since: float) -> bool:
-        return self._last_trouble.get(name, 0.0) < since
+    def _is_fault_free(self, name: str, since: float) -> bool:
+        return self._last_fault_at.get(name, 0.0) < since

@@ -1,8 +1,10 @@
-"""The network as data: how long a packet takes, whether it arrives, and in how many copies.
+"""The simulated network: it decides how long each packet takes, and whether it is lost or duplicated.
 
-A link is a pair of hosts in one direction. Every fault of the network is a set of `Conditions` imposed on
-some links for some time, so that a partition, a lossy host and a clogged link differ only in their figures.
-All choices are drawn from the world's one random generator.
+A *link* is the path from one host to another, in one direction. Every network fault is a set of `Conditions`
+that applies to some links for some time. A partition, a lossy host and a congested link therefore differ only
+in their parameters. The network also has permanent conditions, which apply to all links.
+
+All random decisions come from the cluster's random generator.
 """
 
 from __future__ import annotations
@@ -19,26 +21,28 @@ if TYPE_CHECKING:
 
 Probability = Annotated[float, Meta(ge=0.0, le=1.0)]
 LONGEST = 1e9
-"""Seconds, 30 years: longer than any run, and finite."""
+"""Upper limit for durations, in seconds (about 30 years). It is longer than any run, but finite."""
 Seconds = Annotated[float, Meta(ge=0.0, le=LONGEST)]
 Shape = Literal["constant", "uniform", "exponential", "lognormal"]
 Bytes = Annotated[int, Meta(ge=0)]
 
 MAX_HELD = 100_000
-"""Deliveries that one fault may hold back; more are lost, as in a full buffer."""
+"""Maximum number of packets that one fault can hold back. The rest are dropped, as by a full buffer."""
 
 RETRANSMIT_AFTER = 0.2
-"""TCP's first wait for a lost segment in seconds (Linux's minimum); it doubles with each further loss."""
+"""TCP's initial retransmission timeout in seconds (the Linux minimum). It doubles with each further loss."""
 RETRANSMISSIONS = 6
 
 UDP, TCP = "udp", "tcp"
 
 
 class Latency(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """How long a packet takes in one direction, in seconds: at least `low`, plus a part of `spread`.
+    """The distribution of a packet's one-way latency, in seconds. The latency is never less than `low`.
 
-    The shapes are constant (`low`), uniform (up to `low` + `spread`), exponential (mean `spread` above `low`)
-    and lognormal (median `spread` above `low`, sigma 1: a long tail).
+    - constant: always `low`.
+    - uniform: between `low` and `low` + `spread`.
+    - exponential: the mean is `low` + `spread`.
+    - lognormal: the median is `low` + `spread`. Sigma is 1, which gives a long tail.
     """
 
     shape: Shape = "uniform"
@@ -46,7 +50,7 @@ class Latency(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     spread: Seconds = 0.0008
 
     def sampler(self, rng: Random) -> Callable[[], float]:
-        """Return a function that draws a latency."""
+        """Return a function that draws a random latency from `rng`."""
         low, spread, random = self.low, self.spread, rng.random
         match self.shape:
             case "constant":
@@ -60,10 +64,11 @@ class Latency(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class Burst(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """Losses that come in bursts (Gilbert 1960, Elliott 1963): a link is good, or bad for a while.
+    """Bursty packet loss in the Gilbert-Elliott model (Gilbert 1960, Elliott 1963).
 
-    With each packet, a good link turns bad with probability `enter`, a bad one good with `leave`; a bad link
-    loses packets with probability `loss`.
+    A link is either in the good or in the bad state. With each packet, a good link turns bad with probability
+    `enter`, and a bad link turns good with probability `leave`. A bad link drops packets with probability
+    `loss`.
     """
 
     enter: Probability = 0.01
@@ -72,23 +77,24 @@ class Burst(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class Conditions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True, omit_defaults=True):
-    """The conditions for packets on a link."""
+    """The impairments that apply to packets on a link."""
 
     loss: Probability = 0.0
     burst: Burst | None = None
-    duplicate: Probability = 0.0  # datagrams only: TCP hides duplicates
-    reorder: Probability = 0.0  # to be delayed by up to `reorder_by`, so that later packets overtake
+    duplicate: Probability = 0.0  # applies only to UDP, because TCP hides duplicates
+    # Probability of an extra delay of up to `reorder_by`, which lets later packets overtake.
+    reorder: Probability = 0.0
     reorder_by: Seconds = 0.1
-    delay: Seconds = 0.0  # on top of the latency
-    hold: bool = False  # hold everything back until the conditions end
-    bandwidth: Bytes = 0  # all links out of one host together, bytes per second; 0 for no limit
-    backlog: Seconds = 0.5  # how long a queue in front of the bandwidth may grow before it drops
-    max_bytes: Bytes = 0  # longer datagrams are lost; 0 for no limit
-    only: Literal["", "udp", "tcp"] = ""  # the protocol affected; empty for both
+    delay: Seconds = 0.0  # added to the latency
+    hold: bool = False  # hold back all packets until these conditions end
+    bandwidth: Bytes = 0  # bytes per second, shared by all links from one host; 0 means no limit
+    backlog: Seconds = 0.5  # packets that would wait longer than this for bandwidth are dropped
+    max_bytes: Bytes = 0  # larger datagrams are dropped; 0 means no limit
+    only: Literal["", "udp", "tcp"] = ""  # the affected protocol; empty means both
 
 
 class Imposed:
-    """Conditions currently imposed on some links, with their state."""
+    """An active network fault: its conditions, the links that it affects, and its current state."""
 
     __slots__ = ("_bad", "_busy_until", "both_ways", "conditions", "held", "sources", "targets")
 
@@ -96,7 +102,7 @@ class Imposed:
         self, conditions: Conditions, sources: Iterable[str], targets: Iterable[str], *, both_ways: bool
     ) -> None:
         self.conditions = conditions
-        self.sources = frozenset(sources)  # only tested for membership, so the order does not matter
+        self.sources = frozenset(sources)  # never iterated, so the set's order cannot affect the run
         self.targets = frozenset(targets)
         self.both_ways = both_ways
         self.held: list[tuple[str, str, int, Action]] = []
@@ -104,13 +110,13 @@ class Imposed:
         self._busy_until: dict[str, float] = {}
 
     def covers(self, source: str, target: str) -> bool:
-        """Tell whether the link from `source` to `target` is affected."""
+        """Return whether this fault affects the link from `source` to `target`."""
         if source in self.sources and target in self.targets:
             return True
         return self.both_ways and target in self.sources and source in self.targets
 
     def loses(self, source: str, target: str, rng: Random) -> bool:
-        """Draw whether a packet is lost."""
+        """Decide at random whether a packet from `source` to `target` is lost."""
         conditions = self.conditions
         lost = conditions.loss > 0.0 and rng.random() < conditions.loss
         burst = conditions.burst
@@ -122,7 +128,7 @@ class Imposed:
         return lost
 
     def queueing(self, source: str, size: int, now: float) -> float | None:
-        """Return how long a packet waits for bandwidth, None if the queue is full."""
+        """Return how many seconds the bandwidth limit delays a packet, or None if the queue is full."""
         bandwidth = self.conditions.bandwidth
         if not bandwidth:
             return 0.0
@@ -134,58 +140,58 @@ class Imposed:
 
 
 class Network:
-    """All links between all hosts."""
+    """The links between all hosts, and the faults that currently affect them."""
 
     def __init__(self, schedule: Schedule, latency: Latency, conditions: Conditions, rng: Random) -> None:
-        self.lost = 0  # datagrams
+        self.lost = 0  # number of datagrams lost
         self.duplicated = 0
         self._schedule = schedule
         self._latency = latency.sampler(rng)
         self._rng = rng
-        self._everywhere = Imposed(conditions, (), (), both_ways=False)
-        self._is_plain = conditions == Conditions()
+        self._permanent = Imposed(conditions, (), (), both_ways=False)
+        self._is_ideal = conditions == Conditions()
         self._imposed: list[Imposed] = []
-        self._on_link: dict[tuple[str, str, str], tuple[Imposed, ...]] = {}
+        self._faults_by_link: dict[tuple[str, str, str], tuple[Imposed, ...]] = {}
 
     def impose(self, imposed: Imposed) -> None:
-        """Impose conditions."""
+        """Start the network fault `imposed`."""
         self._imposed.append(imposed)
-        self._on_link.clear()
+        self._faults_by_link.clear()
 
     def lift(self, imposed: Imposed) -> None:
-        """End imposed conditions; packets held back set out now."""
+        """End the network fault `imposed`, and send the packets that it has held back."""
         if imposed not in self._imposed:
             return
         self._imposed.remove(imposed)
-        self._on_link.clear()
+        self._faults_by_link.clear()
         held, imposed.held = imposed.held, []
         for source, target, size, delivery in held:
             self.send(source, target, size, delivery)
 
     def lift_all(self) -> None:
-        """End all imposed conditions; the network's own conditions stay."""
+        """End all network faults. The network's permanent conditions remain."""
         while self._imposed:
             self.lift(self._imposed[0])
 
-    def soften(self) -> None:
-        """End the network's own conditions as well: only latency remains."""
-        self._everywhere = Imposed(Conditions(), (), (), both_ways=False)
-        self._is_plain = True
-        self._on_link.clear()
+    def clear_permanent_conditions(self) -> None:
+        """Remove the network's permanent conditions. The latency remains."""
+        self._permanent = Imposed(Conditions(), (), (), both_ways=False)
+        self._is_ideal = True
+        self._faults_by_link.clear()
 
     def is_reachable(self, source: str, target: str, protocol: str = UDP) -> bool:
-        """Tell whether datagrams (or TCP segments) have any chance on the link at present."""
+        """Return whether a packet of `protocol` can currently get from `source` to `target` at all."""
         conditions = [imposed.conditions for imposed in self._conditions(source, target, protocol)]
         return all(each.loss < 1.0 and not each.hold for each in conditions)
 
     def is_disturbed(self, name: str) -> bool:
-        """Tell whether any conditions are imposed on links from or to `name`."""
+        """Return whether any fault affects a link from or to the host `name`."""
         return any(name in imposed.sources or name in imposed.targets for imposed in self._imposed)
 
     def send(self, source: str, target: str, size: int, delivery: Action) -> None:
         """Send a datagram of `size` bytes; `delivery` is called for each copy that arrives."""
         schedule = self._schedule
-        if self._is_plain and not self._imposed:
+        if self._is_ideal and not self._imposed:
             schedule.at(schedule.now + self._latency(), delivery)
             return
         delay, copies = self._latency(), 1
@@ -199,7 +205,7 @@ class Network:
             if queueing is None or is_too_long or imposed.loses(source, target, self._rng):
                 self.lost += 1
                 return
-            delay += queueing + self._lateness(conditions)
+            delay += queueing + self._extra_delay(conditions)
             if conditions.duplicate and self._rng.random() < conditions.duplicate:
                 self.duplicated += 1
                 copies += 1
@@ -208,9 +214,10 @@ class Network:
             delay += self._latency()
 
     def segments(self, source: str, target: str, size: int) -> float | None:
-        """Return how long `size` bytes of a TCP stream take, None if they do not get through at present.
+        """Return how long `size` bytes take over TCP, or None if they cannot currently get through.
 
-        Losses only cost time, because TCP retransmits. Packets held back or always lost do not get through.
+        Occasional packet loss only adds delay, because TCP retransmits. The data does not get through if the
+        link holds packets back, or if all retransmissions are lost too.
         """
         delay = self._latency()
         for imposed in self._conditions(source, target, TCP):
@@ -224,23 +231,23 @@ class Network:
                     return None
                 delay += wait
                 wait *= 2
-            delay += self._lateness(conditions)
+            delay += self._extra_delay(conditions)
             delay += size / conditions.bandwidth if conditions.bandwidth else 0.0
         return delay
 
     def _conditions(self, source: str, target: str, protocol: str) -> tuple[Imposed, ...]:
-        known = self._on_link.get((source, target, protocol))
+        known = self._faults_by_link.get((source, target, protocol))
         if known is None:
             known = tuple(
                 imposed
-                for imposed in (self._everywhere, *self._imposed)
-                if (imposed is self._everywhere or imposed.covers(source, target))
+                for imposed in (self._permanent, *self._imposed)
+                if (imposed is self._permanent or imposed.covers(source, target))
                 and imposed.conditions.only in ("", protocol)
             )
-            self._on_link[source, target, protocol] = known
+            self._faults_by_link[source, target, protocol] = known
         return known
 
-    def _lateness(self, conditions: Conditions) -> float:
+    def _extra_delay(self, conditions: Conditions) -> float:
         if conditions.reorder and self._rng.random() < conditions.reorder:
             return conditions.delay + conditions.reorder_by * self._rng.random()
         return conditions.delay

@@ -1,7 +1,8 @@
-"""Observers of a cluster, outside its nodes: checkers, recorders, a load balancer's logic.
+"""The interface for code that watches a simulated cluster: invariant checkers, recorders, load balancers.
 
-An observer receives what an agent's observers receive, batch by batch, and may issue a node's public commands
-through the cluster. It must not touch the run's random generators or clocks: the run is the same without it.
+An observer receives the same batches of effects as an observer of a real agent. It may run a node's public
+commands through the cluster. It must not use the run's random generators or change its clocks, so that merely
+adding an observer does not change the run.
 """
 
 from __future__ import annotations
@@ -17,31 +18,32 @@ if TYPE_CHECKING:
     from gossip.sim.host import Host
 
 
-__getattr__ = forward(__name__, {"Riders": "gossip.sim.riders"})  # its place in released versions
+# Released versions define `Riders` in this module.
+__getattr__ = forward(__name__, {"Riders": "gossip.sim.riders"})
 
 
 class Observer:
-    """Observes everything and does nothing; subclasses override the methods they need."""
+    """Base class whose callbacks do nothing. Subclasses override the callbacks that they need."""
 
     def started(self, host: Host, now: float) -> None:
-        """An agent starts on `host`."""
+        """Handle the start of the agent on `host`."""
 
     def stopped(self, host: Host, now: float) -> None:
-        """The agent on `host` is about to vanish, whether it crashed or left."""
+        """Handle the crash or leave of the agent on `host`. This is called just before the agent stops."""
 
     def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
-        """The agent on `host` gave its driver `effects` during one input; packets are left out."""
+        """Handle the `effects` that the node on `host` emitted for one input, excluding packets."""
 
     def happened(self, what: str, now: float) -> None:
-        """A command was given, or a fault began or ended."""
+        """Handle a command, or the beginning or end of a fault. `what` is the text in the trace."""
 
     def ticked(self, now: float) -> None:
-        """Another second has passed."""
+        """Handle the tick that occurs once per simulated second."""
 
 
 class Counting(Observer):
-    """An observer that counts, for reports."""
+    """An observer that keeps counters for the report of a run."""
 
     def counts(self) -> dict[str, int]:
-        """Return the counts so far, each under its description."""
+        """Return the current counters, keyed by their descriptions."""
         return {}

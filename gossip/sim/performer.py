@@ -1,4 +1,4 @@
-"""Performs the acts of a scenario in a cluster, and ends the acts that last."""
+"""Executes the actions of a scenario on a cluster, and ends each fault when its duration is over."""
 
 from __future__ import annotations
 
@@ -40,17 +40,17 @@ BLOCKED = Conditions(loss=1.0)
 
 
 class Performer:
-    """Performs acts at once."""
+    """Translates scenario actions into calls on a `Cluster`."""
 
     def __init__(self, cluster: Cluster, scenario: Scenario) -> None:
         self._cluster = cluster
         self._scenario = scenario
 
     def perform(self, act: AnyAct) -> None:
-        """Perform `act`; where it makes no sense (a crash of a host that is down), do nothing."""
+        """Execute `act` now. An action that does not apply, such as crashing a stopped agent, is ignored."""
         match act:
             case Partition() | Link():
-                self._on_links(act)
+                self._inject_network_fault(act)
             case Heal():
                 self._cluster.note(WORLD, "all links heal")
                 self._cluster.network.lift_all()
@@ -63,14 +63,14 @@ class Performer:
             case SetTags() | SendEvent() | ForceLeave() | Leave() | JoinAgain():
                 self._command(act, self._cluster.hosts[act.node])
             case _:
-                self._on_process(act, self._cluster.hosts[act.node])
+                self._inject_process_fault(act, self._cluster.hosts[act.node])
 
     def end_all(self) -> None:
-        """End every fault: of links, pauses and slowness."""
+        """End all faults: network faults, permanent packet loss, CPU load, pauses and slowdowns."""
         cluster = self._cluster
         cluster.note(WORLD, "all faults end")
         cluster.network.lift_all()
-        cluster.network.soften()
+        cluster.network.clear_permanent_conditions()
         if cluster.driver.processor is not None:
             cluster.driver.processor.end_programs()
         for host in cluster.hosts.values():
@@ -78,7 +78,7 @@ class Performer:
             if host.cost:
                 cluster.slow_down(host, 0.0)
 
-    def _on_process(self, act: Crash | Restart | Move | Pause | Slow | Jump, host: Host) -> None:
+    def _inject_process_fault(self, act: Crash | Restart | Move | Pause | Slow | Jump, host: Host) -> None:
         cluster = self._cluster
         match act:
             case Crash():
@@ -90,10 +90,10 @@ class Performer:
                 cluster.move(host, address=other.address if other else None)
             case Pause():
                 cluster.stall(host, Stall.ALL if act.freeze else Stall.IO)
-                self._later(act.lasts, partial(self._resume, host, host.life))
+                self._end_after(act.lasts, partial(self._resume, host, host.life))
             case Slow():
                 cluster.slow_down(host, act.cost)
-                self._later(act.lasts, partial(cluster.slow_down, host, 0.0))
+                self._end_after(act.lasts, partial(cluster.slow_down, host, 0.0))
             case Jump():
                 cluster.jump(host, act.seconds)
             case _:
@@ -128,20 +128,23 @@ class Performer:
             case _:
                 assert_never(act)
 
-    def _on_links(self, act: Partition | Link) -> None:
+    def _inject_network_fault(self, act: Partition | Link) -> None:
         scenario = self._scenario
         if isinstance(act, Link):
             sources, targets = scenario.expand(act.sources), scenario.expand(act.targets)
             imposed = Imposed(act.conditions, sources, targets, both_ways=act.both_ways)
-            what = f"links {_shown(sources)} to {_shown(targets)}: {_in_words(act.conditions)}"
+            conditions = _format_conditions(act.conditions)
+            what = f"links {_format_hosts(sources)} to {_format_hosts(targets)}: {conditions}"
         else:
             one = scenario.expand(act.one)
             other = scenario.expand(act.other) or tuple(n for n in scenario.names if n not in one)
             imposed = Imposed(BLOCKED, one, other, both_ways=not act.one_way)
-            what = f"partition of {_shown(one)} {'to' if act.one_way else 'from'} {_shown(other)}"
+            what = (
+                f"partition of {_format_hosts(one)} {'to' if act.one_way else 'from'} {_format_hosts(other)}"
+            )
         self._cluster.note(WORLD, f"begins: {what}")
         self._cluster.network.impose(imposed)
-        self._later(act.lasts, partial(self._lift, imposed, what))
+        self._end_after(act.lasts, partial(self._lift, imposed, what))
 
     def _compute(self, act: Compute) -> None:
         processor = self._cluster.driver.processor
@@ -162,7 +165,8 @@ class Performer:
             cluster.schedule.at(at, partial(self._start_again, host, host.life, act.snapshot))
 
     def _start_again(self, host: Host, life: int, snapshot: bool) -> None:
-        is_replaced = self._cluster.hosts[host.name] is not host  # the machine has moved since
+        # A `Move` has replaced the host in the meantime.
+        is_replaced = self._cluster.hosts[host.name] is not host
         if host.life == life and host.node is None and not is_replaced:
             self._cluster.restart(host, snapshot=snapshot)
 
@@ -174,16 +178,16 @@ class Performer:
         self._cluster.note(WORLD, f"ends: {what}")
         self._cluster.network.lift(imposed)
 
-    def _later(self, lasts: float, end: Callable[[], None]) -> None:
+    def _end_after(self, lasts: float, end: Callable[[], None]) -> None:
         if lasts:
             self._cluster.schedule.at(self._cluster.now + lasts, end)
 
 
-def _shown(names: Sequence[str]) -> str:
+def _format_hosts(names: Sequence[str]) -> str:
     return ",".join(names) if len(names) <= 8 else f"{names[0]},{names[1]}..{names[-1]} ({len(names)})"
 
 
-def _in_words(conditions: Conditions) -> str:
+def _format_conditions(conditions: Conditions) -> str:
     changed = [
         f"{field}={getattr(conditions, field)}"
         for field in conditions.__struct_fields__

@@ -1,7 +1,11 @@
-"""The processors of one machine, which the agents on it share: what they cannot do at once has to wait.
+"""CPU contention: simulates agents that share the cores of one machine.
 
-An agent is woken for everything that waits for it, and a wake-up has a price of its own: on a real machine
-its caches are cold by then. While all processors are busy, agents wait their turn, and their timers are late.
+Without this model, an agent's work takes no simulated time. With it, work such as handling a datagram is
+queued on the agent's host, and the agent joins a first-in, first-out run queue. When a core is free, the
+agent at the head of the queue gets a *turn*, in which it handles a batch of its work and then its due timers.
+
+Each turn has a fixed cost in addition to the cost of the work, because a real process wakes up with cold CPU
+caches. While all cores are busy, agents wait in the queue and their timers fire late.
 """
 
 from __future__ import annotations
@@ -20,25 +24,25 @@ if TYPE_CHECKING:
     from gossip.sim.schedule import Action, Schedule
 
 BATCH = 64
-"""Datagrams that an agent handles before its timers get a turn, as the real one does."""
+"""Maximum number of datagrams that an agent handles before it runs its timers, as in the real agent."""
 SLICE = 0.004
-"""Seconds of a processor that a busy program gets before others have their turn."""
+"""Time slice in seconds: how long a CPU-bound program runs before it goes back into the run queue."""
 
 Cost = Annotated[float, Meta(ge=0, le=1)]
 
 
 class Machine(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The machine under all agents, and what their work costs, in seconds of one processor."""
+    """The machine that all agents share, and the cost of their work in CPU seconds."""
 
-    cores: Annotated[int, Meta(ge=0, le=1024)] = 0  # 0: each agent has all the time it needs
+    cores: Annotated[int, Meta(ge=0, le=1024)] = 0  # 0 turns the model off: CPU time is unlimited
     wake: Cost = 0.0005
-    datagram: Cost = 0.0002  # received
+    datagram: Cost = 0.0002  # per datagram received
     sent: Cost = 0.0001
-    row: Cost = 0.00002  # of a state that is sent or merged
+    row: Cost = 0.00002  # per member in a push/pull state that is sent or merged
 
 
 class Program:
-    """Something else that computes: an agent's interpreter that starts, or a job beside the agents."""
+    """CPU load other than a running agent, such as an agent's interpreter start-up or an unrelated job."""
 
     def __init__(self, seconds: float, on_end: Action) -> None:
         self.seconds = seconds
@@ -46,10 +50,10 @@ class Program:
 
 
 class Processor:
-    """Runs the agents and other programs of a machine in turn."""
+    """A round-robin scheduler for the agents and the other programs on one machine."""
 
     def __init__(self, schedule: Schedule, machine: Machine, on_turn: Callable[[Host], None]) -> None:
-        """Use `machine`; `on_turn` lets an agent look at the clock."""
+        """Schedule work on `machine`. `on_turn` is called in each turn to run the agent's due timers."""
         self.machine = machine
         self._on_turn = on_turn
         self._schedule = schedule
@@ -57,44 +61,44 @@ class Processor:
         self._ready: deque[Host | Program] = deque()
 
     def give(self, host: Host, action: Action, cost: float) -> None:
-        """Let `host` do something that takes `cost` seconds, in its turn; a full backlog loses it."""
+        """Queue `action`, which takes `cost` CPU seconds, for `host`. Drop it if the backlog is full."""
         if len(host.work) < MAX_BACKLOG:
             host.work.append((action, cost))
             self.wake(host)
 
     def wake(self, host: Host) -> None:
-        """Give `host` a turn, for its work and for the timers that are due then."""
+        """Put `host` into the run queue, so that it handles its pending work and its due timers."""
         if not host.is_ready:
             host.is_ready = True
             self._ready.append(host)
-            self._next()
+            self._dispatch()
 
     def compute(self, seconds: float, on_end: Action = lambda: None) -> None:
-        """Run a program that takes `seconds` of one processor."""
+        """Start a program that needs `seconds` of CPU time, and call `on_end` when it finishes."""
         self._ready.append(Program(seconds, on_end))
-        self._next()
+        self._dispatch()
 
     def end_programs(self) -> None:
-        """End all programs that are not agents."""
+        """Make the programs in the run queue finish in their next turn. Agents are not affected."""
         for each in self._ready:
             if isinstance(each, Program):
                 each.seconds = 0.0
 
-    def _next(self) -> None:
+    def _dispatch(self) -> None:
         now = self._schedule.now
         while self._free and self._ready:
             self._free -= 1
             next_ = self._ready.popleft()
             if isinstance(next_, Program):
                 used = min(SLICE, next_.seconds)
-                self._schedule.at(now + used, partial(self._pause, next_, used))
+                self._schedule.at(now + used, partial(self._end_slice, next_, used))
                 continue
             batch = [next_.work.popleft() for _ in range(min(BATCH, len(next_.work)))]
             seconds = self.machine.wake + sum(cost for _, cost in batch)
-            self._schedule.at(now + seconds, partial(self._finish, next_, next_.life, batch))
+            self._schedule.at(now + seconds, partial(self._end_turn, next_, next_.life, batch))
 
-    def _finish(self, host: Host, life: int, batch: list[tuple[Action, float]]) -> None:
-        """The turn of `host` is over: what it did takes effect, and what it sent takes time as well."""
+    def _end_turn(self, host: Host, life: int, batch: list[tuple[Action, float]]) -> None:
+        """End the turn of `host`: apply its work, and keep the core busy for the packets that it sent."""
         sent = host.packets_sent
         host.is_ready = False
         if host.life == life and host.node is not None:
@@ -102,7 +106,7 @@ class Processor:
                 if host.stall is Stall.NONE:
                     action()
                 else:
-                    host.keep(partial(self.give, host, action, cost))
+                    host.postpone_receive(partial(self.give, host, action, cost))
             if host.stall is not Stall.ALL:
                 self._on_turn(host)
         free_at = self._schedule.now + (host.packets_sent - sent) * self.machine.sent
@@ -110,7 +114,7 @@ class Processor:
         if host.work:
             self.wake(host)
 
-    def _pause(self, program: Program, used: float) -> None:
+    def _end_slice(self, program: Program, used: float) -> None:
         program.seconds -= used
         if program.seconds > 0:
             self._ready.append(program)
@@ -120,4 +124,4 @@ class Processor:
 
     def _release(self) -> None:
         self._free += 1
-        self._next()
+        self._dispatch()

@@ -1,4 +1,4 @@
-"""What a batch of simulated runs carries besides its clusters: observers, and roles for the hosts."""
+"""The plug-in interface through which `gossip-lb sim` adds its observers and host roles to simulated runs."""
 
 from __future__ import annotations
 
@@ -13,11 +13,12 @@ if TYPE_CHECKING:
 
 
 class Riders(NamedTuple):
-    """Observers to add to every run of a batch.
+    """Extensions that apply to every run of a batch.
 
-    All fields hold module-level functions, so that worker processes can receive them.
+    All fields hold module-level functions, so that they can be pickled and sent to worker processes.
     """
 
     observers: tuple[Callable[[Cluster], Counting], ...] = ()
-    cast: Callable[[Scenario], Scenario] | None = None  # gives hosts the roles that the observers expect
-    draw: Callable[[int, int], Scenario] | None = None  # a seed's scenario with at most so many nodes
+    cast: Callable[[Scenario], Scenario] | None = None  # assigns the host roles that the observers expect
+    # Generates a scenario from a seed and a maximum number of nodes.
+    draw: Callable[[int, int], Scenario] | None = None

@@ -1,10 +1,10 @@
-"""The simulator's exception: a rule that the protocol promises to keep was broken."""
+"""The exception that the simulator raises when an invariant is violated."""
 
 from gossip.errors import GossipError
 
 
 class RuleBrokenError(GossipError):
-    """A checker found a violation, at the world's time `at`."""
+    """A checker found that the invariant `rule` was violated at the simulated time `at`."""
 
     def __init__(self, rule: str, detail: str, at: float) -> None:
         super().__init__(f"{rule}: {detail} (at {at:.6f} s)")

@@ -1,8 +1,11 @@
-"""A scenario: sizes, network and timed acts, in TOML that a person can read and a run can replay.
+"""A scenario: the cluster size, network and timed actions of a run, and their TOML file format.
 
-A run has two phases (after TigerBeetle's VOPR). In the first, `duration` seconds long, `acts` happen; only
-the rules that hold at all times are checked. Then every fault ends, and the `core` has `settle` seconds to
-agree on the truth.
+A run has two phases, as in TigerBeetle's VOPR simulator:
+
+1. The fault phase lasts `duration` seconds. The actions in `acts` are executed, and only the invariants that
+   must hold at all times are checked.
+2. Then all faults end. The hosts listed in `core` have `settle` seconds to converge on the real state of the
+   cluster.
 """
 
 from __future__ import annotations
@@ -28,35 +31,35 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
 MAX_NODES = 4096
-"""Nodes of one scenario: all of them run in one process, with all their tables."""
+"""Maximum number of nodes in a scenario. All nodes and their member tables must fit into one process."""
 
 SHORTEST_INTERVAL = 0.001
-"""Seconds; with shorter intervals, time hardly passes."""
+"""Minimum for interval parameters, in seconds. With shorter intervals, simulated time barely advances."""
 MAX_COUNT = 1000
-"""Highest multiplier, and highest number of members chosen at once."""
+"""Maximum for parameters that are multipliers, or that count the members selected at one time."""
 
 Profile = Literal["lan", "wan", "local"]
 
 _RANGE = re.compile(r"n(\d+)\.\.n(\d+)")
 _RENAMED = {"doubt_interval": "leave_recheck_interval"}
-"""Parameters of Serf's layer in files of earlier versions, with their present names."""
+"""Maps the names of Serf parameters in scenario files of earlier versions to their current names."""
 
 
 class Scenario(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True, omit_defaults=True):
-    """Everything that determines a run, apart from the seed. Hosts are called n0, n1 and so on."""
+    """All the inputs that determine a run. The hosts are named n0, n1 and so on."""
 
     name: str = ""
     seed: int = 0
     nodes: Annotated[int, Meta(ge=1, le=MAX_NODES)] = 5
     profile: Profile = "lan"
-    swim: dict[str, float] = {}  # protocol parameters that differ from the profile
-    serf: dict[str, float] = {}  # the same for Serf's layer
-    start: Literal["join", "agreed"] = "join"  # join through the seeds, or know each other already
-    spread: Seconds = 1.0  # seconds within which agents start
-    seeds: Annotated[int, Meta(ge=1)] = 1  # how many of the first hosts are seeds for the others
+    swim: dict[str, float] = {}  # SWIM parameters that override the profile
+    serf: dict[str, float] = {}  # Serf parameters that override the defaults
+    start: Literal["join", "agreed"] = "join"  # "join": through the seeds; "agreed": start converged
+    spread: Seconds = 1.0  # the agents start at random times within this many seconds
+    seeds: Annotated[int, Meta(ge=1)] = 1  # this many hosts, starting with n0, are the seeds
     retry_interval: Annotated[float, Meta(ge=SHORTEST_INTERVAL, le=LONGEST)] = 30.0
-    tags: dict[str, dict[str, str]] = {}  # tags announced by agents, by host or group of hosts
-    clocks: Seconds = 0.0  # the largest difference between hosts' clocks
+    tags: dict[str, dict[str, str]] = {}  # initial tags, keyed by host or by range of hosts
+    clocks: Seconds = 0.0  # maximum offset between the hosts' clocks
     encrypt: bool = False
     compress: bool = True
     duration: Seconds = 60.0
@@ -78,15 +81,15 @@ class Scenario(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True, om
         return self.names[: self.seeds]
 
     def config(self) -> SerfConfig:
-        """Return the nodes' configuration."""
+        """Return the protocol configuration that all nodes use."""
         base = msgspec.to_builtins(getattr(SwimConfig, self.profile)())
         base["packet_overhead"] = OVERHEAD if self.encrypt else 0
         swim = msgspec.convert(base | self.swim, SwimConfig, strict=False)
         return msgspec.structs.replace(msgspec.convert(self.serf, SerfConfig, strict=False), swim=swim)
 
     def expand(self, names: Iterable[str]) -> tuple[str, ...]:
-        """Return the hosts that `names` stands for, each once, in the scenario's order."""
-        wanted = {name: None for text in names for name in self._each(text)}
+        """Expand ranges and ``*`` in `names`. Return the host names in order and without duplicates."""
+        wanted = {name: None for text in names for name in self._expand_one(text)}
         return tuple(name for name in self.names if name in wanted)
 
     def starting_tags(self) -> dict[str, dict[str, str]]:
@@ -101,7 +104,7 @@ class Scenario(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True, om
         """Return the scenario as TOML."""
         return toml_text(msgspec.to_builtins(self))
 
-    def _each(self, text: str) -> Iterator[str]:
+    def _expand_one(self, text: str) -> Iterator[str]:
         if text == "*":
             yield from self.names
         elif (match := _RANGE.fullmatch(text)) is not None:
@@ -111,27 +114,28 @@ class Scenario(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True, om
 
 
 def read_scenario(text: str, source: str = "scenario") -> Scenario:
-    """Return the scenario in `text`, which came from `source`.
+    """Parse and validate the TOML `text`. `source` names its origin in error messages.
 
     Raises:
-        ConfigError: one line with the source, the position and the mistake.
+        ConfigError: the scenario is invalid. The one-line message gives the source, the position and the
+            problem.
     """
     try:
         scenario = msgspec.convert(parse_toml(text, source), Scenario)
     except msgspec.ValidationError as error:
         reason = str(error)
         raise ConfigError(f"{source}: {reason[:1].lower()}{reason[1:]}") from None
-    scenario = msgspec.structs.replace(scenario, serf=_present(scenario.serf))
+    scenario = msgspec.structs.replace(scenario, serf=_upgrade_serf_parameters(scenario.serf))
     _check(scenario, source)
     return scenario
 
 
-def _present(serf: Mapping[str, float]) -> dict[str, float]:
-    """Return parameters of Serf's layer, those of earlier versions included, as today's."""
+def _upgrade_serf_parameters(serf: Mapping[str, float]) -> dict[str, float]:
+    """Return the Serf parameters `serf`, with those of earlier versions converted to the current ones."""
     given = {_RENAMED.get(key, key): value for key, value in serf.items()}
     per_time = given.pop("buffered_per_time", None)
     if per_time is not None:
-        # It limited the messages of one Lamport time; today's parameter limits them all.
+        # The old parameter limited the messages per Lamport time. The current one limits their total.
         times = given.get("buffered_times", SerfConfig().buffered_times)
         given.setdefault("buffered_messages", per_time * times)
     return given
@@ -143,7 +147,7 @@ def _check(scenario: Scenario, source: str) -> None:
     _check_parameters("swim", scenario.swim, SwimConfig, source)
     _check_parameters("serf", scenario.serf, SerfConfig, source)
     known = frozenset(scenario.names)
-    for where, name in _mentioned(scenario):
+    for where, name in _host_references(scenario):
         if name not in known and name != "*" and not _RANGE.fullmatch(name):
             last = scenario.names[-1]
             raise ConfigError(f"{source}: {where} names {name!r}; hosts are n0 to {last}, n1..n3, or *")
@@ -174,7 +178,7 @@ def _check_parameters(table: str, given: Mapping[str, float], kind: type[Struct]
 
 
 def _limits(key: str) -> tuple[float, float]:
-    """Return the range of a parameter within which a run can end."""
+    """Return the range of values for the parameter `key` within which a run can finish."""
     if key.endswith("_interval"):
         return SHORTEST_INTERVAL, LONGEST
     if key.endswith(("_mult", "_checks", "_nodes", "_max")):
@@ -182,8 +186,8 @@ def _limits(key: str) -> tuple[float, float]:
     return (1 if key.startswith("max_") else 0), LONGEST
 
 
-def _mentioned(scenario: Scenario) -> Iterator[tuple[str, str]]:
-    """Yield every name in the scenario, with its position."""
+def _host_references(scenario: Scenario) -> Iterator[tuple[str, str]]:
+    """Yield (position in the scenario, host name) for every host that the scenario refers to."""
     for name in scenario.core:
         yield "core", name
     for name in scenario.tags:

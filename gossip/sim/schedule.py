@@ -1,7 +1,7 @@
-"""Virtual time: a heap of future events, served in order of time.
+"""Virtual time: a priority queue of future events, which run in chronological order.
 
-Events due at the same time happen in the order in which they were added, so that a run depends only on its
-seed. Time jumps from one event to the next; nothing ticks.
+The clock jumps directly from one event to the next. Events that are due at the same time run in the order in
+which they were added, so that a run depends only on its seed.
 """
 
 from collections.abc import Callable
@@ -12,13 +12,13 @@ Action = Callable[[], None]
 
 
 class Schedule:
-    """The world's clock, in seconds since the start of the run, and its pending events."""
+    """The simulated clock, in seconds since the start of the run, and the pending events."""
 
     __slots__ = ("_heap", "_serial", "handled", "now")
 
     def __init__(self) -> None:
         self.now = 0.0
-        self.handled = 0  # events so far
+        self.handled = 0  # number of events run so far
         self._heap: list[tuple[float, int, Action]] = []
         self._serial = 0
 
@@ -27,16 +27,16 @@ class Schedule:
         return len(self._heap)
 
     def at(self, time: float, action: Action) -> None:
-        """Schedule `action` for `time`, or for now if that has passed."""
+        """Schedule `action` for `time`, or for the current time if `time` is in the past."""
         self._serial += 1
         heappush(self._heap, (time if time > self.now else self.now, self._serial, action))
 
     def next(self) -> float:
-        """Return the time of the next event, `math.inf` if none is pending."""
+        """Return the time of the next event, or `math.inf` if no event is pending."""
         return self._heap[0][0] if self._heap else inf
 
     def run(self, until: float) -> None:
-        """Run all events that are due by `until`; the clock then shows `until`."""
+        """Run all events that are due by `until`, and then set the clock to `until`."""
         heap = self._heap
         while heap and heap[0][0] <= until:
             self.now, _, action = heappop(heap)

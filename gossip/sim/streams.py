@@ -1,8 +1,15 @@
-"""TCP between simulated agents: push/pulls and stream pings, within the limits of the agent's own driver.
+"""Simulated TCP connections between agents, which carry push/pulls and stream pings.
 
-A conversation is a handshake and one message each way. Lost segments are retransmitted after TCP's doubling
-pauses, until the opener's deadline. A machine without an agent refuses at once; an address without a machine
-stays silent. A machine whose agent is blocked accepts: its kernel does that.
+A connection consists of a handshake, one request and one reply. The host that connects is the *opener*. The
+number of concurrent connections is limited as in the real agent's driver. Lost segments are retransmitted
+with TCP's exponential backoff until the opener's deadline.
+
+What the opener sees depends on the state of the target:
+
+- If no running host has the address, nothing responds and the connection times out.
+- If the host is up but its agent is not running, the connection is refused immediately.
+- If the agent is paused, the host's kernel accepts the connection, and the reply waits until the agent
+  resumes.
 """
 
 from __future__ import annotations
@@ -27,28 +34,29 @@ if TYPE_CHECKING:
     from gossip.wire.address import Address
 
 MAX_OUTGOING = 64
-"""Streams that a node may have opened at once, as in the agent's driver."""
+"""Maximum number of concurrent outgoing streams per node, as in the real agent."""
 MAX_INCOMING = 128
-"""Streams that an agent serves at once, as in the agent."""
-SYN_AGAIN_AFTER = 1.0
-"""First pause before TCP repeats a SYN, in seconds (RFC 6298); it doubles."""
+"""Maximum number of concurrent incoming streams per node, as in the real agent."""
+SYN_RETRY_DELAY = 1.0
+"""Seconds before TCP first retransmits a SYN (RFC 6298). The delay doubles with each attempt."""
 
 CONTROL_BYTES = 40
 PING_BYTES = 100
 ROW_BYTES = 100
-"""Rough sizes of stream messages, for links with limited bandwidth."""
+"""Approximate sizes of stream messages, used on links with limited bandwidth."""
 
 Message = PushPull | Ping | Ack
 
 
 def _ignore() -> None:
-    """Do nothing about the fate of a connection: only its end matters."""
+    """Do nothing. This is the default callback for openers that only need the final result."""
 
 
-class Conversation:
-    """One stream, from the opener's side."""
+class Connection:
+    """The state of one TCP connection, as seen by its opener."""
 
     __slots__ = (
+        "backoff",
         "deadline",
         "is_over",
         "life",
@@ -56,7 +64,6 @@ class Conversation:
         "on_end",
         "on_refusal",
         "opener",
-        "pause",
         "request",
         "rows",
         "server",
@@ -75,17 +82,18 @@ class Conversation:
         self.life = opener.life
         self.to = to
         self.request: Message | bytes = request
-        self.rows = _rows(request)  # of the state that is on its way
+        self.rows = _rows(request)  # number of members in the state that is in transit
         self.on_accept: Callable[[], None] = _ignore
         self.on_refusal: Callable[[], None] = _ignore
-        self.on_end = on_end  # called once, with the reply or None, unless the opener dies first
+        self.on_end = on_end  # called once with the reply or None, unless the opener stops first
         self.deadline = deadline
         self.is_over = False
-        self.pause = SYN_AGAIN_AFTER
-        self.server: tuple[Host, int] | None = None  # the host that serves it, and in which of its lives
+        self.backoff = SYN_RETRY_DELAY
+        # The host that serves the request, and its `life` at that time.
+        self.server: tuple[Host, int] | None = None
 
     def end(self, reply: Message | None) -> None:
-        """Report the outcome, once."""
+        """Close the connection and pass `reply` to `on_end`. Further calls do nothing."""
         if self.is_over:
             return
         self.is_over = True
@@ -97,7 +105,7 @@ class Conversation:
 
 
 class Streams:
-    """All conversations in progress."""
+    """Opens and serves the TCP connections of all hosts."""
 
     def __init__(
         self,
@@ -107,9 +115,9 @@ class Streams:
         flush: Callable[[Host], None],
         path: BytePath | None,
     ) -> None:
-        self.skipped = 0  # not opened, because the node had too many open
-        self.refused = 0  # refused by agents with too many incoming streams
-        self.broken = 0  # states that a peer refused to merge
+        self.skipped = 0  # not opened, because the opener had too many outgoing streams
+        self.refused = 0  # rejected, because the target had too many incoming streams
+        self.broken = 0  # push/pull states that the receiver rejected as invalid
         self.processor: Processor | None = None
         self._schedule = schedule
         self._network = network
@@ -118,7 +126,7 @@ class Streams:
         self._path = path
 
     def anti_entropy(self, opener: Host, effect: OpenPushPull) -> None:
-        """Carry out a node's push/pull; nobody waits for the outcome."""
+        """Run the push/pull that a node requested in `effect`. The result is not reported back."""
         if self._may_open(opener):
             self.push_pull(opener, effect.to, join=effect.join, replay=True, on_end=lambda _: None)
 
@@ -131,23 +139,23 @@ class Streams:
         replay: bool,
         on_end: Callable[[PushPull | None], None],
     ) -> None:
-        """Exchange states with the agent at `to`; `on_end` receives its state, or None."""
+        """Exchange states with the agent at `to`. `on_end` receives that agent's state, or None."""
         assert opener.node is not None
 
         def merge(reply: Message | None) -> None:
             merged = isinstance(reply, PushPull) and self._merge(opener, reply, initiated=True, replay=replay)
             on_end(reply if isinstance(reply, PushPull) and merged else None)
 
-        self._call(self._new(opener, to, opener.node.local_state(join=join), merge))
+        self._connect(self._new_connection(opener, to, opener.node.local_state(join=join), merge))
 
     def stream_ping(self, opener: Host, effect: OpenStreamPing) -> None:
-        """Carry out the stream ping of a probe."""
+        """Send the TCP ping of a probe, and report its progress to the node on `opener`."""
         if not self._may_open(opener):
             return
         ping = decode(effect.ping)
         assert isinstance(ping, Ping)
 
-        def tell(what: Callable[[SerfNode, float], None]) -> None:
+        def notify(what: Callable[[SerfNode, float], None]) -> None:
             now = opener.local_time(self._schedule.now)
             if now <= effect.deadline and opener.node is not None:
                 what(opener.node, now)
@@ -155,15 +163,15 @@ class Streams:
 
         def answered(reply: Message | None) -> None:
             if isinstance(reply, Ack) and reply.seq == effect.seq:
-                tell(lambda node, now: node.stream_ping_answered(effect.seq, now))
+                notify(lambda node, now: node.stream_ping_answered(effect.seq, now))
 
         def refused(node: SerfNode, now: float) -> None:
             node.stream_ping_failed(effect.seq, "connection refused", now, refused=True)
 
-        conversation = self._new(opener, effect.to, ping, answered)
-        conversation.on_accept = lambda: tell(lambda node, now: node.stream_ping_accepted(effect.seq, now))
-        conversation.on_refusal = lambda: tell(refused)
-        self._call(conversation)
+        connection = self._new_connection(opener, effect.to, ping, answered)
+        connection.on_accept = lambda: notify(lambda node, now: node.stream_ping_accepted(effect.seq, now))
+        connection.on_refusal = lambda: notify(refused)
+        self._connect(connection)
 
     # --- the opener's side --------------------------------------------------------------------------------
 
@@ -173,135 +181,134 @@ class Streams:
             return False
         return True
 
-    def _new(
+    def _new_connection(
         self, opener: Host, to: Address, request: Message, on_end: Callable[[Message | None], None]
-    ) -> Conversation:
+    ) -> Connection:
         assert opener.node is not None
         opener.outgoing += 1
         opener.streams_opened += 1
         deadline = self._schedule.now + opener.node.config.swim.stream_timeout
-        conversation = Conversation(opener, to, request, on_end, deadline)
+        connection = Connection(opener, to, request, on_end, deadline)
         if self._path is not None:
-            conversation.request = self._path.write(request)
-        self._schedule.at(deadline, partial(self._time_out, conversation))
-        return conversation
+            connection.request = self._path.write(request)
+        self._schedule.at(deadline, partial(self._time_out, connection))
+        return connection
 
-    def _call(self, conversation: Conversation) -> None:
-        """Shake hands and send the request; retry later if it does not get through."""
-        if conversation.is_over:
+    def _connect(self, connection: Connection) -> None:
+        """Do the handshake and send the request. Retry later if the segments do not get through."""
+        if connection.is_over:
             return
-        if conversation.opener.stall is not Stall.NONE:
-            conversation.opener.hold_back(partial(self._call, conversation))
+        if connection.opener.stall is not Stall.NONE:
+            connection.opener.postpone_send(partial(self._connect, connection))
             return
-        target = self._locate(conversation.to)
+        target = self._locate(connection.to)
         if target is None or target.is_off:
-            return  # no machine has that address: silence, until the deadline
-        source, there = conversation.opener.name, target.name
+            return  # no running host has this address, so the connection will time out
+        source, destination = connection.opener.name, target.name
         legs = (
-            self._network.segments(source, there, CONTROL_BYTES),
-            self._network.segments(there, source, CONTROL_BYTES),
-            self._network.segments(source, there, _size(conversation.request)),
+            self._network.segments(source, destination, CONTROL_BYTES),
+            self._network.segments(destination, source, CONTROL_BYTES),
+            self._network.segments(source, destination, _size(connection.request)),
         )
         times = [leg for leg in legs if leg is not None]
         if len(times) < len(legs):
-            self._later(conversation, partial(self._call, conversation))
+            self._retry(connection, partial(self._connect, connection))
             return
-        if conversation.on_accept is not _ignore and target.node is not None:
-            self._schedule.at(self._schedule.now + sum(times[:2]), partial(self._accepted, conversation))
-        self._schedule.at(self._schedule.now + sum(times), partial(self._serve, conversation, target))
+        if connection.on_accept is not _ignore and target.node is not None:
+            self._schedule.at(self._schedule.now + sum(times[:2]), partial(self._accepted, connection))
+        self._schedule.at(self._schedule.now + sum(times), partial(self._serve, connection, target))
 
-    def _later(self, conversation: Conversation, again: Callable[[], None]) -> None:
-        """Retry after TCP's pause; the deadline ends the attempts."""
-        at = self._schedule.now + conversation.pause
-        conversation.pause *= 2
-        if at < conversation.deadline:
+    def _retry(self, connection: Connection, again: Callable[[], None]) -> None:
+        """Schedule `again` after the current backoff delay, unless that is past the deadline."""
+        at = self._schedule.now + connection.backoff
+        connection.backoff *= 2
+        if at < connection.deadline:
             self._schedule.at(at, again)
 
-    def _accepted(self, conversation: Conversation) -> None:
-        opener = conversation.opener
+    def _accepted(self, connection: Connection) -> None:
+        opener = connection.opener
         if opener.stall is not Stall.NONE:
-            opener.keep(partial(self._accepted, conversation))
-        elif not conversation.is_over and opener.life == conversation.life:
-            conversation.on_accept()
+            opener.postpone_receive(partial(self._accepted, connection))
+        elif not connection.is_over and opener.life == connection.life:
+            connection.on_accept()
 
-    def _refused(self, conversation: Conversation) -> None:
-        opener = conversation.opener
+    def _refused(self, connection: Connection) -> None:
+        opener = connection.opener
         if opener.stall is not Stall.NONE:
-            opener.keep(partial(self._refused, conversation))
+            opener.postpone_receive(partial(self._refused, connection))
             return
-        if not conversation.is_over and opener.life == conversation.life:
-            conversation.on_refusal()
-        conversation.end(None)
+        if not connection.is_over and opener.life == connection.life:
+            connection.on_refusal()
+        connection.end(None)
 
-    def _answered(self, conversation: Conversation, reply: Message | bytes) -> None:
-        if conversation.opener.stall is not Stall.NONE:
-            conversation.opener.keep(partial(self._answered, conversation, reply))
+    def _receive_reply(self, connection: Connection, reply: Message | bytes) -> None:
+        if connection.opener.stall is not Stall.NONE:
+            connection.opener.postpone_receive(partial(self._receive_reply, connection, reply))
             return
-        self._work(conversation.opener, lambda: conversation.end(self._read(reply)), conversation.rows)
+        self._work(connection.opener, lambda: connection.end(self._decode(reply)), connection.rows)
 
-    def _time_out(self, conversation: Conversation) -> None:
-        if conversation.opener.stall is Stall.ALL:
-            conversation.opener.keep(partial(self._time_out, conversation))
+    def _time_out(self, connection: Connection) -> None:
+        if connection.opener.stall is Stall.ALL:
+            connection.opener.postpone_receive(partial(self._time_out, connection))
             return
-        conversation.end(None)
+        connection.end(None)
 
-    # --- the other side -----------------------------------------------------------------------------------
+    # --- the server's side ---------------------------------------------------------------------------------
 
-    def _serve(self, conversation: Conversation, target: Host) -> None:
-        """The request reaches a machine; its agent answers, even if the opener has given up."""
+    def _serve(self, connection: Connection, target: Host) -> None:
+        """Handle a request that reaches `target`. The agent processes it even if the opener timed out."""
         if target.stall is not Stall.NONE:
-            target.keep(partial(self._serve, conversation, target))
+            target.postpone_receive(partial(self._serve, connection, target))
             return
         if target.node is None:
-            self._turn_away(conversation, target, self._refused)
+            self._reject(connection, target, self._refused)
             return
         if target.incoming >= MAX_INCOMING:
             self.refused += 1
-            self._turn_away(conversation, target, self._time_out)
+            self._reject(connection, target, self._time_out)
             return
-        if not conversation.is_over:
-            conversation.server = (target, target.life)
+        if not connection.is_over:
+            connection.server = (target, target.life)
             target.incoming += 1
-        self._work(target, partial(self._reply, conversation, target), conversation.rows)
+        self._work(target, partial(self._reply, connection, target), connection.rows)
 
     def _work(self, host: Host, action: Callable[[], None], rows: int) -> None:
-        """Let `host` read a state and write its own, which takes time on a machine that counts it."""
+        """Run `action` on `host`. On a shared machine, charge for reading and writing `rows` members."""
         if self.processor is None:
             action()
         else:
             self.processor.give(host, action, self.processor.machine.row * 2 * rows)
 
-    def _reply(self, conversation: Conversation, target: Host) -> None:
-        """Answer the request of a conversation that the agent has accepted."""
+    def _reply(self, connection: Connection, target: Host) -> None:
+        """Process a request that the agent on `target` has accepted, and send the reply."""
         if target.node is None:
             return
-        message = self._read(conversation.request)
+        message = self._decode(connection.request)
         if isinstance(message, Ping):
             ack = target.node.answer_stream_ping(message)
             if ack is not None:
-                self._answer(conversation, target, self._written(ack))
+                self._send_reply(connection, target, self._encode(ack))
         elif isinstance(message, PushPull):
-            # Our state goes out before theirs is merged: the reply must not contain what they have just sent.
+            # Send the local state before merging, so that the reply does not echo what the opener has just
+            # sent.
             state = target.node.local_state(join=message.join)
-            conversation.rows = _rows(state)
-            self._answer(conversation, target, self._written(state))
+            connection.rows = _rows(state)
+            self._send_reply(connection, target, self._encode(state))
             self._merge(target, message, initiated=False, replay=False)
 
-    def _answer(self, conversation: Conversation, target: Host, reply: Message | bytes) -> None:
-        if conversation.is_over:
+    def _send_reply(self, connection: Connection, target: Host, reply: Message | bytes) -> None:
+        if connection.is_over:
             return
-        delay = self._network.segments(target.name, conversation.opener.name, _size(reply))
+        delay = self._network.segments(target.name, connection.opener.name, _size(reply))
         if delay is None:
-            self._later(conversation, partial(self._answer, conversation, target, reply))
+            self._retry(connection, partial(self._send_reply, connection, target, reply))
             return
-        self._schedule.at(self._schedule.now + delay, partial(self._answered, conversation, reply))
+        self._schedule.at(self._schedule.now + delay, partial(self._receive_reply, connection, reply))
 
-    def _turn_away(
-        self, conversation: Conversation, target: Host, end: Callable[[Conversation], None]
-    ) -> None:
-        delay = self._network.segments(target.name, conversation.opener.name, CONTROL_BYTES)
+    def _reject(self, connection: Connection, target: Host, end: Callable[[Connection], None]) -> None:
+        delay = self._network.segments(target.name, connection.opener.name, CONTROL_BYTES)
         if delay is not None:
-            self._schedule.at(self._schedule.now + delay, partial(end, conversation))
+            self._schedule.at(self._schedule.now + delay, partial(end, connection))
 
     def _merge(self, host: Host, state: PushPull, *, initiated: bool, replay: bool) -> bool:
         assert host.node is not None
@@ -315,12 +322,12 @@ class Streams:
             self._flush(host)
         return True
 
-    # --- bytes --------------------------------------------------------------------------------------------
+    # --- wire encoding -------------------------------------------------------------------------------------
 
-    def _written(self, message: Message) -> Message | bytes:
+    def _encode(self, message: Message) -> Message | bytes:
         return message if self._path is None else self._path.write(message)
 
-    def _read(self, message: Message | bytes) -> Message:
+    def _decode(self, message: Message | bytes) -> Message:
         if not isinstance(message, bytes):
             return message
         assert self._path is not None

@@ -1,6 +1,6 @@
-"""`swarm(seed)`: a whole scenario drawn from a seed, like TigerBeetle's swarm testing.
+"""Generates a random scenario from a seed, in the style of TigerBeetle's swarm testing.
 
-Sizes, profiles, networks, faults and their times all come from the seed.
+The seed determines the cluster size, the timing profile, the network, and the faults with their times.
 """
 
 from __future__ import annotations
@@ -34,57 +34,62 @@ from gossip.sim.scenario import MAX_NODES, Profile, Scenario
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-LEAST_NODES = 3
+MIN_NODES = 3
 MOST_NODES = 64
-MOST_ACTS = 12
+MAX_ACTIONS = 12
 PROFILES: tuple[Profile, ...] = ("lan", "local", "wan")
 SHAPES: tuple[Shape, ...] = ("constant", "uniform", "exponential", "lognormal")
-SEEDS = 3
-"""Seed hosts at most; they belong to the core, otherwise a lone survivor might have no host to ask."""
+MAX_SEED_HOSTS = 3
+"""Maximum number of seed hosts.
 
-CALM_WAKES = 12.0
-"""How often an agent is woken in a second, at most, while nothing happens (profile `local`)."""
+The seeds are always among the hosts that must converge. Otherwise an isolated survivor might have no host to
+rejoin through.
+"""
+
+IDLE_WAKEUPS = 12.0
+"""Maximum number of wake-ups per second of an idle agent (with the profile `local`)."""
 
 SETTLE = {"local": 600.0, "lan": 600.0, "wan": 900.0}
-"""Seconds to agree: many rounds of reconnecting, each with a random outcome."""
+"""Seconds allowed for convergence. This covers many rounds of reconnecting, which succeed only by chance."""
 
 
 def swarm(seed: int, *, most_nodes: int = MOST_NODES) -> Scenario:
-    """Return the scenario of `seed`, with at most `most_nodes` nodes (at least 3).
+    """Return the scenario for `seed`. It has at least 3 nodes, and otherwise at most `most_nodes`.
 
     Raises:
-        ConfigError: no scenario may have so many nodes.
+        ConfigError: `most_nodes` exceeds the simulator's limit.
     """
     check_size(most_nodes)
-    return _Draw(seed, max(LEAST_NODES, most_nodes)).scenario()
+    return _Generator(seed, max(MIN_NODES, most_nodes)).scenario()
 
 
 def check_size(most_nodes: int) -> None:
-    """Raise ConfigError if clusters of `most_nodes` nodes are larger than what is simulated."""
+    """Raise ConfigError if `most_nodes` exceeds the largest cluster that the simulator supports."""
     if most_nodes > MAX_NODES:
         raise ConfigError(f"clusters of {most_nodes} nodes are too large: at most {MAX_NODES} are simulated")
 
 
-class _Draw:
-    """Draws one scenario."""
+class _Generator:
+    """Generates one random scenario."""
 
     def __init__(self, seed: int, most_nodes: int) -> None:
         self._seed = seed
         self._rng = rng = Random(f"swarm/{seed}")
-        # Small clusters are quick and find most bugs: sizes are spread evenly over their logarithm.
-        self._n = int(LEAST_NODES * ((most_nodes + 1) / LEAST_NODES) ** rng.random())
+        # Small clusters run quickly and find most bugs, so the size has a log-uniform distribution.
+        self._n = int(MIN_NODES * ((most_nodes + 1) / MIN_NODES) ** rng.random())
         self._names = [f"n{number}" for number in range(self._n)]
         self._profile: Profile = rng.choices(PROFILES, [5, 4, 1])[0]
-        self._slowness = 3.0 if self._profile == "wan" else 1.0
-        self._busy = Random(f"swarm/machine/{seed}")  # its own, so that scenarios of earlier seeds stay
-        self._lonely = Random(f"swarm/one seed/{seed}")  # likewise
-        self._duration = round(rng.uniform(20.0, 90.0) * self._slowness, 1)
+        self._time_scale = 3.0 if self._profile == "wan" else 1.0
+        # Separate generator, so that these draws do not change the rest of a seed's scenario.
+        self._machine_rng = Random(f"swarm/machine/{seed}")
+        self._single_seed_rng = Random(f"swarm/one seed/{seed}")  # separate for the same reason
+        self._duration = round(rng.uniform(20.0, 90.0) * self._time_scale, 1)
 
     def scenario(self) -> Scenario:
         rng = self._rng
-        acts = sorted((self._act() for _ in range(rng.randrange(MOST_ACTS + 1))), key=lambda act: act.at)
-        seeds = min(SEEDS, self._n)
-        has_one_seed = self._lonely.random() < 0.4
+        acts = sorted((self._act() for _ in range(rng.randrange(MAX_ACTIONS + 1))), key=lambda act: act.at)
+        seeds = min(MAX_SEED_HOSTS, self._n)
+        has_one_seed = self._single_seed_rng.random() < 0.4
         return Scenario(
             name=f"swarm {self._seed}",
             seed=self._seed,
@@ -112,30 +117,31 @@ class _Draw:
         )
 
     def _seed_restarts(self) -> tuple[AnyAct, ...]:
-        """Draw how the only seed, which has none itself, stops and starts again, once or several times."""
-        rng, acts = self._lonely, list[AnyAct]()
+        """Generate stops and restarts of the only seed host, which has no seed of its own to rejoin."""
+        rng, acts = self._single_seed_rng, list[AnyAct]()
         for _ in range(rng.randrange(3)):
             at = round(rng.uniform(0.0, self._duration), 2)
             back = min(self._duration, round(at + rng.choice([0.1, 3.0, 30.0]) * rng.random(), 2))
             stop = Leave(at=at, node="n0") if rng.random() < 0.7 else Crash(at=at, node="n0")
             acts += [stop, Restart(at=back, node="n0", snapshot=rng.random() < 0.2)]
-        if rng.random() < 0.7:  # at the end, so that no later loss makes the others look for it
+        # Restart last, so that no later fault prompts the other nodes to reconnect to the seed.
+        if rng.random() < 0.7:
             at = round(self._duration - rng.uniform(2.0, 15.0), 2)
             acts += [Leave(at=at, node="n0"), Restart(at=self._duration, node="n0")]
         return tuple(acts)
 
     def _machine(self) -> Machine:
-        """Draw a machine that all agents share, which they keep half busy at most while nothing happens."""
-        rng = self._busy
+        """Maybe generate a shared machine. Idle agents use at most half of its CPU time."""
+        rng = self._machine_rng
         if rng.random() < 0.7:
             return Machine()
         cores = rng.choice([1, 2, 8])
-        calm = CALM_WAKES * self._n / self._slowness
-        return Machine(cores=cores, wake=round(min(0.05, rng.choice([0.05, 0.5]) * cores / calm), 6))
+        idle_wakeups = IDLE_WAKEUPS * self._n / self._time_scale
+        return Machine(cores=cores, wake=round(min(0.05, rng.choice([0.05, 0.5]) * cores / idle_wakeups), 6))
 
     def _programs(self, machine: Machine) -> tuple[AnyAct, ...]:
-        """Draw whether other programs take the processors for a while."""
-        rng = self._busy
+        """Maybe generate an action in which other programs compete for the CPU."""
+        rng = self._machine_rng
         if not machine.cores or rng.random() < 0.5:
             return ()
         at = round(rng.uniform(0.0, self._duration), 2)
@@ -154,7 +160,7 @@ class _Draw:
         return Latency(shape=shape, low=scale, spread=round(scale * rng.uniform(0.1, 3.0), 6))
 
     def _network(self) -> Conditions:
-        """Draw the permanent conditions of the network."""
+        """Generate the permanent conditions of the network."""
         rng = self._rng
         if rng.random() < 0.3:
             return Conditions()
@@ -186,69 +192,76 @@ class _Draw:
         make = rng.choices([make for _, make in kinds], [weight for weight, _ in kinds])[0]
         return make(round(rng.uniform(0.0, self._duration), 2))
 
-    # --- processes ----------------------------------------------------------------------------------------
+    # --- process faults ------------------------------------------------------------------------------------
 
-    def _one(self) -> str:
+    def _random_host(self) -> str:
         return self._rng.choice(self._names)
 
     def _crash(self, at: float) -> AnyAct:
-        return Crash(at=at, node=self._one())
+        return Crash(at=at, node=self._random_host())
 
     def _restart(self, at: float) -> AnyAct:
-        return Restart(at=at, node=self._one(), snapshot=self._rng.random() < 0.3)
+        return Restart(at=at, node=self._random_host(), snapshot=self._rng.random() < 0.3)
 
     def _move(self, at: float) -> AnyAct:
-        return Move(at=at, node=self._one())
+        return Move(at=at, node=self._random_host())
 
     def _restart_all(self, at: float) -> AnyAct:
         within = self._rng.choice([0.0, 1.0, 5.0])
         return MassRestart(at=at, nodes=("*",), within=within, snapshot=self._rng.random() < 0.5)
 
     def _pause(self, at: float) -> AnyAct:
-        lasts = round(self._rng.choice([0.2, 2.0, 8.0, 20.0]) * self._slowness * self._rng.random() + 0.05, 2)
-        return Pause(at=at, node=self._one(), lasts=lasts, freeze=self._rng.random() < 0.5)
+        lasts = round(
+            self._rng.choice([0.2, 2.0, 8.0, 20.0]) * self._time_scale * self._rng.random() + 0.05, 2
+        )
+        return Pause(at=at, node=self._random_host(), lasts=lasts, freeze=self._rng.random() < 0.5)
 
     def _slow(self, at: float) -> AnyAct:
         cost = self._rng.choice([0.001, 0.02, 0.2])
-        return Slow(at=at, node=self._one(), cost=cost, lasts=self._some_time())
+        return Slow(at=at, node=self._random_host(), cost=cost, lasts=self._random_duration())
 
     def _jump(self, at: float) -> AnyAct:
-        return Jump(at=at, node=self._one(), seconds=self._rng.choice([0.5, 5.0, 60.0]))
+        return Jump(at=at, node=self._random_host(), seconds=self._rng.choice([0.5, 5.0, 60.0]))
 
     # --- commands -----------------------------------------------------------------------------------------
 
     def _tags(self, at: float) -> AnyAct:
-        return SetTags(at=at, node=self._one(), tags={"version": str(self._rng.randrange(100))})
+        return SetTags(at=at, node=self._random_host(), tags={"version": str(self._rng.randrange(100))})
 
     def _event(self, at: float) -> AnyAct:
-        return SendEvent(at=at, node=self._one(), name="deploy", payload=str(self._rng.randrange(100)))
+        return SendEvent(
+            at=at, node=self._random_host(), name="deploy", payload=str(self._rng.randrange(100))
+        )
 
     def _leave(self, at: float) -> AnyAct:
-        # Most leaves drain, some for so long that others come and go meanwhile.
-        longest = self._rng.choice([0.0, 2.0, 30.0, 60.0]) * self._slowness
-        return Leave(at=at, node=self._one(), drain=round(longest * self._rng.random(), 2))
+        # Most leaves include a drain. Some drains are long enough for other members to join or leave
+        # meanwhile.
+        longest = self._rng.choice([0.0, 2.0, 30.0, 60.0]) * self._time_scale
+        return Leave(at=at, node=self._random_host(), drain=round(longest * self._rng.random(), 2))
 
     def _join(self, at: float) -> AnyAct:
-        return JoinAgain(at=at, node=self._one(), to=(self._one(),))
+        return JoinAgain(at=at, node=self._random_host(), to=(self._random_host(),))
 
     def _force_leave(self, at: float) -> AnyAct:
-        return ForceLeave(at=at, node=self._one(), about=self._one(), prune=self._rng.random() < 0.3)
+        return ForceLeave(
+            at=at, node=self._random_host(), about=self._random_host(), prune=self._rng.random() < 0.3
+        )
 
-    # --- links --------------------------------------------------------------------------------------------
+    # --- network faults ------------------------------------------------------------------------------------
 
-    def _some_time(self) -> float:
-        return round(self._rng.choice([1.0, 10.0, 40.0]) * self._slowness * self._rng.random() + 0.1, 2)
+    def _random_duration(self) -> float:
+        return round(self._rng.choice([1.0, 10.0, 40.0]) * self._time_scale * self._rng.random() + 0.1, 2)
 
-    def _some_names(self) -> tuple[str, ...]:
+    def _random_hosts(self) -> tuple[str, ...]:
         rng = self._rng
         if rng.random() < 0.5:
-            return (self._one(),)
+            return (self._random_host(),)
         chosen = [name for name in self._names if rng.random() < 0.5]
-        return tuple(chosen[:-1]) if len(chosen) == self._n else tuple(chosen) or (self._one(),)
+        return tuple(chosen[:-1]) if len(chosen) == self._n else tuple(chosen) or (self._random_host(),)
 
     def _partition(self, at: float) -> AnyAct:
         return Partition(
-            at=at, one=self._some_names(), one_way=self._rng.random() < 0.4, lasts=self._some_time()
+            at=at, one=self._random_hosts(), one_way=self._rng.random() < 0.4, lasts=self._random_duration()
         )
 
     def _link(self, at: float) -> AnyAct:
@@ -266,9 +279,9 @@ class _Draw:
         ]
         return Link(
             at=at,
-            sources=self._some_names(),
-            targets=("*",) if rng.random() < 0.5 else self._some_names(),
+            sources=self._random_hosts(),
+            targets=("*",) if rng.random() < 0.5 else self._random_hosts(),
             both_ways=rng.random() < 0.5,
             conditions=rng.choice(choices),
-            lasts=self._some_time(),
+            lasts=self._random_duration(),
         )

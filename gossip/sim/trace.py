@@ -1,9 +1,13 @@
-"""The history of a run: a hash over all of it, and its last entries, which other modules turn into text.
+"""The trace of a run: a hash of everything that happened, and the most recent entries for reports.
 
-The hash covers every packet (time, sender, receiver, number of messages), every other effect of a node with
-all its fields, and every command and fault, each with its exact time. It does not cover the bytes of packets,
-so a run over the full byte path has the same hash, unless it reaches a limit on sizes (bandwidth, longest
-packet). Equal hashes mean equal runs.
+Two runs with the same hash are identical. The hash covers the following, each with its exact time:
+
+- every packet (sender, receiver and number of messages),
+- every other effect of a node, with all its fields,
+- every command and fault.
+
+The hash does not cover the bytes of packets. A run with wire encoding therefore has the same hash as a run
+without it, unless packet sizes matter because a link limits the bandwidth or the datagram size.
 """
 
 from __future__ import annotations
@@ -21,7 +25,7 @@ if TYPE_CHECKING:
     from gossip.serf.effects import Effect
 
 TAIL_ENTRIES = 200
-"""Entries kept for the report of a failure; a whole trace is kept only on request."""
+"""Number of recent entries kept for a failure report. The complete trace is only kept on request."""
 
 HASH_BYTES = 16
 
@@ -30,7 +34,7 @@ _TIME = Layout("<d").pack
 
 
 def _row_of(member: object) -> tuple[object, ...]:
-    """Return a member as its effects show it; all other fields of effects are plain values."""
+    """Convert a member to plain values for hashing. No other field of an effect needs converting."""
     assert isinstance(member, SerfMember)
     return member.alive, member.status, member.status_ltime, member.is_hearsay
 
@@ -39,15 +43,15 @@ _encode = msgspec.msgpack.Encoder(enc_hook=_row_of).encode
 
 
 class Entry(msgspec.Struct, frozen=True):
-    """One event: an effect, or the text of a command or fault."""
+    """One entry of the trace: an effect of a node, or the description of a command or fault."""
 
-    at: float  # the world's time, seconds
+    at: float  # simulated time in seconds
     who: str
     what: Effect | str
 
 
 class Trace:
-    """The history of a run in progress."""
+    """Records a run. With `keep`, all entries are retained instead of only the most recent ones."""
 
     __slots__ = ("_hash", "entries")
 
@@ -56,7 +60,7 @@ class Trace:
         self.entries: deque[Entry] = deque(maxlen=None if keep else TAIL_ENTRIES)
 
     def packet(self, at: float, source: int, target: int, messages: int) -> None:
-        """Record the arrival of a packet; hosts are given by their numbers."""
+        """Record the arrival of a packet. `source` and `target` are host numbers."""
         self._hash.update(_PACKET(at, source, target, messages))
 
     def effect(self, at: float, who: str, effect: Effect) -> None:
@@ -65,10 +69,10 @@ class Trace:
         self.entries.append(Entry(at, who, effect))
 
     def note(self, at: float, who: str, what: str) -> None:
-        """Record a command to `who`, or a fault of it."""
+        """Record a command or fault that affects the host `who`."""
         self._hash.update(_TIME(at) + f"{who} {what}\n".encode())
         self.entries.append(Entry(at, who, what))
 
     def digest(self) -> str:
-        """Return the hash of everything so far, in hexadecimal."""
+        """Return the hash of everything recorded so far, in hexadecimal."""
         return self._hash.hexdigest()

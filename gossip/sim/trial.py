@@ -1,4 +1,8 @@
-"""One run of a scenario: faults first, then none; checked throughout, with an `Outcome` at the end."""
+"""Runs one scenario from start to finish and returns its `Outcome`.
+
+A run starts the agents, executes the scenario's actions, ends all faults, and then waits for the nodes to
+converge. The invariant checkers are active throughout. The first violation ends the run.
+"""
 
 from __future__ import annotations
 
@@ -27,37 +31,37 @@ if TYPE_CHECKING:
     from gossip.sim.observer import Observer
 
 LIVENESS = "after all faults the core agrees"
-NO_EXCEPTION = "the core never raises"
-CALM_AFTER = 10.0
-"""Seconds that an agreement must last: a probe from before the end of the faults may still undo it."""
+NO_EXCEPTION = "the protocol code raises no exception"
+STABLE_FOR = 10.0
+"""Seconds for which convergence must last. A probe that began before the faults ended can still undo it."""
 STEP = 0.5
-"""Seconds between checks, in the second phase, of whether the run is over."""
-MAX_MISSING = 10
-"""Errors listed if there is no agreement."""
+"""Seconds between convergence checks after the faults have ended."""
+MAX_PROBLEMS = 10
+"""Maximum number of problems that are listed when the nodes do not converge."""
 
 
 class Failure(Struct, frozen=True):
-    """The first rule that was broken."""
+    """The first invariant violation of a run."""
 
     rule: str
     detail: str
-    at: float  # the world's time, seconds
+    at: float  # simulated time in seconds
 
 
 class Outcome(Struct, frozen=True):
-    """The result of a run. Equal scenarios with equal seeds have equal outcomes."""
+    """The result of a run. The same scenario with the same seed always has the same outcome."""
 
     scenario: Scenario
     digest: str
     failure: Failure | None
-    settled_after: float  # seconds from the end of the faults to agreement; -1 if there was none
-    ended: float  # the world's time, seconds
+    settled_after: float  # seconds from the end of the faults to convergence; -1 if the run failed
+    ended: float  # simulated time in seconds
     packets: int
-    tail: tuple[Entry, ...]  # the last entries of the trace, if it failed
+    tail: tuple[Entry, ...]  # the last entries of the trace; empty unless the run failed
 
 
 class Trial:
-    """A scenario in progress. `run` does everything; tests may go step by step."""
+    """One run of a scenario. `run` executes all of it, and tests can call the individual steps instead."""
 
     def __init__(
         self,
@@ -84,11 +88,11 @@ class Trial:
             self.cluster.observers.extend(all_checkers(self.cluster))
 
     def watch(self, make: Callable[[Cluster], Observer]) -> None:
-        """Add an observer before the run starts."""
+        """Add the observer that `make` creates for the cluster. Call this before the run starts."""
         self.cluster.observers.append(make(self.cluster))
 
     def run(self) -> Outcome:
-        """Run the whole scenario; a broken rule ends it."""
+        """Run the scenario to its end, or to the first invariant violation."""
         failure: Failure | None = None
         settled_after = -1.0
         try:
@@ -100,12 +104,12 @@ class Trial:
         except RuleBrokenError as broken:
             failure = Failure(broken.rule, broken.detail, broken.at)
         except Exception:
-            # An exception in the core counts as a broken rule, and must be reported with its seed.
+            # An exception in the protocol code is a failure too, and must be reported together with its seed.
             failure = Failure(NO_EXCEPTION, traceback.format_exc(), self.cluster.now)
         return self.outcome(failure, settled_after)
 
     def start(self) -> None:
-        """Add the machines and start their agents."""
+        """Add the hosts and start their agents."""
         scenario, cluster = self.scenario, self.cluster
         hosts = []
         for name, tags in scenario.starting_tags().items():
@@ -125,18 +129,18 @@ class Trial:
             cluster.schedule.at(scenario.spread * cluster.rng.random(), partial(self._start, host))
 
     def perform(self, act: AnyAct) -> None:
-        """Perform `act` now."""
+        """Execute the action `act` now."""
         self._performer.perform(act)
 
     def advance(self, until: float) -> None:
-        """Let time pass until `until`, in seconds since the start."""
+        """Advance the simulated time to `until`, in seconds since the start of the run."""
         self.cluster.run(until)
 
     def settle(self) -> float:
-        """End all faults; return the seconds that the core then took to agree.
+        """End all faults, wait for convergence, and return how many seconds the nodes took to converge.
 
         Raises:
-            RuleBrokenError: it did not agree in time.
+            RuleBrokenError: the nodes did not converge within the scenario's `settle` time.
         """
         cluster = self.cluster
         core = self._choose_core()
@@ -145,12 +149,12 @@ class Trial:
         cluster.observers.append(agreement)
         end = cluster.now
         deadline = end + self.scenario.settle
-        since: float | None = None  # when the current agreement began
-        while since is None or cluster.now - since < CALM_AFTER:
+        since: float | None = None  # when the nodes last became converged
+        while since is None or cluster.now - since < STABLE_FOR:
             if not (agreement.is_reached() if since is None else agreement.holds()):
                 since = None
                 if cluster.now >= deadline:
-                    missing = "; ".join(agreement.missing(MAX_MISSING))
+                    missing = "; ".join(agreement.missing(MAX_PROBLEMS))
                     detail = f"{self.scenario.settle:g} s after the last fault {missing}"
                     raise RuleBrokenError(LIVENESS, detail, cluster.now)
             elif since is None:
@@ -172,29 +176,33 @@ class Trial:
         )
 
     def _start(self, host: Host) -> None:
-        # An act may have started it already, or replaced the machine.
+        # An earlier action may already have started the agent or replaced the host.
         if host.life == 0 and self.cluster.hosts[host.name] is host:
             self.cluster.boot(host)
             self.cluster.rejoin(host)
 
     def _choose_core(self) -> list[str]:
-        """Return the nodes that must agree: all running ones, or those of the scenario; stop the others."""
+        """Return the names of the hosts that must converge.
+
+        By default these are all hosts whose agents are running and not leaving. If the scenario lists its
+        `core`, restart the listed agents that are down or leaving, and kill all unlisted agents.
+        """
         cluster = self.cluster
         if "*" in self.scenario.core:
-            return [host.name for host in cluster.hosts.values() if _is_in(host)]
+            return [host.name for host in cluster.hosts.values() if _is_active(host)]
         core = self.scenario.expand(self.scenario.core)
         for host in list(cluster.hosts.values()):
             if host.name not in core:
                 cluster.crash(host)
-            elif not _is_in(host):
+            elif not _is_active(host):
                 cluster.restart(host)
         return list(core)
 
 
-def _is_in(host: Host) -> bool:
+def _is_active(host: Host) -> bool:
     return host.node is not None and host.node.status is MemberStatus.ALIVE
 
 
 def with_seed(scenario: Scenario, seed: int) -> Scenario:
-    """Return the same scenario under another seed."""
+    """Return a copy of `scenario` with a different seed."""
     return replace(scenario, seed=seed)

@@ -1,4 +1,4 @@
-"""A simulated cluster on a test rig: built in one line, faults in a word, eyes for what members believe."""
+"""Test helpers that build a simulated cluster, inject faults and inspect the nodes' views."""
 
 import os
 import subprocess
@@ -22,10 +22,10 @@ from gossip.sim.rules import RuleBrokenError
 from gossip.swim.config import SwimConfig
 
 NEVER_HEALED = 'nodes = 3\nduration = 20\nsettle = 1\n[[acts]]\ndo = "partition"\none = ["n2"]\n'
-"""A scenario that breaks the rule that all agree in the end."""
+"""A scenario that fails, because the nodes get too little time to converge after a partition."""
 LOCAL = SerfConfig(swim=SwimConfig.local())
 PACKETS_BLOCKED = Conditions(loss=1.0, only="udp")
-"""Nothing but streams gets through."""
+"""Conditions that drop all UDP packets and let TCP through."""
 
 
 def cluster_of(
@@ -38,7 +38,10 @@ def cluster_of(
     conditions: Conditions = Conditions(),  # noqa: B008 - immutable
     path: BytePath | None = None,
 ) -> Cluster:
-    """Start `n0`, `n1` and so on, whose seed is `n0`: acquainted if `agreed`, else about to join."""
+    """Start the nodes `n0`, `n1` and so on, with `n0` as their seed.
+
+    With `agreed`, the cluster is already converged. Otherwise the nodes are about to join.
+    """
     cluster = Cluster(seed, config, conditions=conditions, path=path)
     cluster.observers.extend(watched_by(cluster))
     hosts = [cluster.add(f"n{number}") for number in range(n)]
@@ -54,12 +57,12 @@ def cluster_of(
 
 
 def advance(cluster: Cluster, seconds: float) -> None:
-    """Let virtual time pass."""
+    """Advance the simulated time by `seconds`."""
     cluster.run(cluster.now + seconds)
 
 
 def until(cluster: Cluster, condition: Callable[[], bool], within: float, step: float = 0.1) -> float:
-    """Advance until `condition` holds, looking every `step` seconds; return how many seconds it took."""
+    """Advance in steps of `step` seconds until `condition` holds, and return the elapsed seconds."""
     start = cluster.now
     while not condition():
         assert cluster.now - start < within, narrate(cluster.trace.entries)
@@ -75,29 +78,29 @@ def block(
     both_ways: bool = False,
     conditions: Conditions = BLOCKED,
 ) -> None:
-    """Let nothing pass from `sources` to `targets`, until all links heal; streams need both directions."""
+    """Drop all packets from `sources` to `targets`. TCP fails even if only one direction is blocked."""
     cluster.network.impose(Imposed(conditions, sources, targets, both_ways=both_ways))
 
 
 def statuses(cluster: Cluster, name: str) -> dict[str, MemberStatus]:
-    """Return what `name` believes of everybody."""
+    """Return the status of every member in the view of the node `name`."""
     node = cluster.hosts[name].node
     assert node is not None
     return {member.name: member.status for member in node.members()}
 
 
 def agree(cluster: Cluster, status: MemberStatus, about: str) -> bool:
-    """Tell whether all running members hold `about` in `status`."""
+    """Return whether all running nodes list the member `about` with `status`."""
     return all(statuses(cluster, host.name).get(about) is status for host in cluster.up())
 
 
 def all_agree(cluster: Cluster, expected: Mapping[str, MemberStatus]) -> bool:
-    """Tell whether every running member believes exactly this."""
+    """Return whether the view of every running node equals `expected`."""
     return all(statuses(cluster, host.name) == expected for host in cluster.up())
 
 
 class Watcher(Observer):
-    """Remembers what every node was told."""
+    """An observer that records every callback."""
 
     def __init__(self) -> None:
         self.told_effects: list[tuple[str, Effect]] = []
@@ -106,33 +109,33 @@ class Watcher(Observer):
         self.notes: list[str] = []
 
     def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
-        """Keep the effects, each with the name of the node."""
+        """Record each effect together with the name of its node."""
         self.told_effects += [(host.name, effect) for effect in effects]
 
     def started(self, host: Host, now: float) -> None:
-        """Keep that an agent came up."""
+        """Record that an agent started."""
         self.lives.append(("up", host.name))
 
     def stopped(self, host: Host, now: float) -> None:
-        """Keep that an agent went down."""
+        """Record that an agent stopped."""
         self.lives.append(("down", host.name))
 
     def ticked(self, now: float) -> None:
-        """Keep the time."""
+        """Record the time of the tick."""
         self.ticks.append(now)
 
     def happened(self, what: str, now: float) -> None:
-        """Keep what was commanded or broken."""
+        """Record the description of a command or fault."""
         self.notes.append(what)
 
 
 def breaks(rule: str) -> AbstractContextManager[object]:
-    """Expect that a checker finds `rule` broken."""
+    """Expect an invariant violation whose message matches the pattern `rule`."""
     return pytest.raises(RuleBrokenError, match=rule)
 
 
 def printed(script: str, *, hash_seed: int) -> str:
-    """Return what `script` prints in an interpreter of its own, whose sets are ordered by `hash_seed`."""
+    """Run `script` in a new interpreter with PYTHONHASHSEED set to `hash_seed`, and return its output."""
     environ = os.environ | {"PYTHONHASHSEED": str(hash_seed)}
     command = [sys.executable, "-c", script]
     return subprocess.run(command, env=environ, capture_output=True, check=True, text=True).stdout

@@ -1,4 +1,4 @@
-"""A run that is controlled step by step, and can be saved as a scenario that repeats it."""
+"""A simulated run that a test controls step by step, and that can be saved as a replayable scenario."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ if TYPE_CHECKING:
 
 
 class Session:
-    """A cluster under manual control: acts happen now, and time passes on request."""
+    """A cluster that executes each action immediately and advances time only on request."""
 
     def __init__(self, scenario: Scenario) -> None:
-        """Start the cluster that `scenario` describes; its acts and duration are ignored."""
+        """Start the cluster that `scenario` describes. The scenario's actions and duration are ignored."""
         self._trial = Trial(scenario)
         self._scenario = scenario
         self._acts: list[AnyAct] = []
@@ -26,42 +26,42 @@ class Session:
 
     @property
     def now(self) -> float:
-        """The world's time, seconds."""
+        """The simulated time in seconds."""
         return self._trial.cluster.now
 
     @property
     def digest(self) -> str:
-        """The hash of everything so far."""
+        """The hash of the trace so far."""
         return self._trial.cluster.trace.digest()
 
     def do(self, act: AnyAct) -> None:
-        """Perform `act` now, regardless of its own time.
+        """Execute `act` now, ignoring its `at` field.
 
         Raises:
-            RuleBrokenError: the act broke a rule at once.
+            RuleBrokenError: the action immediately violated an invariant.
         """
         act = replace(act, at=self.now)
         self._acts.append(act)
         self._trial.perform(act)
 
     def advance(self, seconds: float) -> None:
-        """Let time pass.
+        """Advance the simulated time by `seconds`.
 
         Raises:
-            RuleBrokenError: a rule was broken in that time.
+            RuleBrokenError: an invariant was violated during that time.
         """
         self._trial.advance(self.now + seconds)
 
     def settle(self) -> float:
-        """End all faults and wait for agreement; return how many seconds it took.
+        """End all faults, wait for convergence, and return how many seconds the nodes took to converge.
 
         Raises:
-            RuleBrokenError: the nodes did not agree in time.
+            RuleBrokenError: the nodes did not converge in time.
         """
         self._faults_ended = self.now
         return self._trial.settle()
 
     def scenario(self) -> Scenario:
-        """Return a scenario that repeats everything so far."""
+        """Return a scenario that replays the session so far."""
         duration = self.now if self._faults_ended is None else self._faults_ended
         return replace(self._scenario, duration=duration, acts=tuple(self._acts))

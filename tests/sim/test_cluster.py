@@ -1,4 +1,4 @@
-"""The cluster as a driver of cores: joins, leaves, crashes, pauses, clocks; determinism."""
+"""The simulated cluster: joins, leaves, crashes, pauses, clock jumps and determinism."""
 
 import pytest
 
@@ -14,7 +14,7 @@ from gossip.wire.address import Address
 from tests.sim.rig import LOCAL, Watcher, agree, cluster_of, printed, statuses, until
 
 
-def test_acquainted_nodes_know_each_other_and_have_nothing_to_say():
+def test_acquainted_nodes_know_each_other_and_have_no_queued_broadcasts():
     cluster = cluster_of(4)
     assert all(agree(cluster, MemberStatus.ALIVE, f"n{number}") for number in range(4))
     assert all(len(host.node.swim.queue) == 0 for host in cluster.up())
@@ -22,11 +22,11 @@ def test_acquainted_nodes_know_each_other_and_have_nothing_to_say():
 
 def test_nodes_that_join_through_a_seed_find_each_other():
     cluster = cluster_of(5, agreed=False)
-    # Whom gossip misses, which is one of eight seeds, learns the rest by push/pull.
+    # With one random seed in eight, gossip misses a node, which then catches up by push/pull.
     until(cluster, lambda: all(len(statuses(cluster, f"n{n}")) == 5 for n in range(5)), within=30)
 
 
-def test_a_join_is_repeated_until_somebody_else_answers():
+def test_join_is_retried_until_a_seed_responds():
     cluster = Cluster(1, LOCAL)
     first, second = cluster.add("n0"), cluster.add("n1")
     cluster.set_seeds(second, ["n0"])
@@ -38,7 +38,7 @@ def test_a_join_is_repeated_until_somebody_else_answers():
     until(cluster, lambda: len(second.node.members()) == 2, within=15)
 
 
-def test_a_crashed_node_is_seen_failed_and_a_restarted_one_alive():
+def test_crashed_node_is_marked_failed_and_alive_again_after_a_restart():
     cluster = cluster_of(4)
     cluster.crash(cluster.hosts["n2"])
     until(cluster, lambda: agree(cluster, MemberStatus.FAILED, "n2"), within=30)
@@ -47,7 +47,7 @@ def test_a_crashed_node_is_seen_failed_and_a_restarted_one_alive():
     assert cluster.hosts["n2"].life == 2
 
 
-def test_a_node_that_leaves_is_seen_left_and_its_process_ends():
+def test_leaving_node_is_marked_left_and_its_process_stops():
     cluster = cluster_of(4)
     cluster.leave(cluster.hosts["n2"])
     until(cluster, lambda: cluster.hosts["n2"].absence is Absence.LEFT, within=10)
@@ -62,35 +62,35 @@ def test_a_restart_with_a_snapshot_needs_no_seed():
     until(cluster, lambda: len(cluster.hosts["n2"].node.members()) == 3, within=2)
 
 
-def test_a_restart_with_a_snapshot_brings_the_events_that_were_missed_and_no_others():
+def test_restart_with_a_snapshot_delivers_only_the_missed_events():
     cluster = cluster_of(3)
     n2 = cluster.hosts["n2"]
     n2.seeds = ()
-    heard = []
+    received = []
 
-    class Hears(Observer):
+    class EventRecorder(Observer):
         def told(self, host, effects, now):
-            heard.extend(e.event.name for e in effects if host is n2 and isinstance(e, UserEventReceived))
+            received.extend(e.event.name for e in effects if host is n2 and isinstance(e, UserEventReceived))
 
-    cluster.observers.append(Hears())
+    cluster.observers.append(EventRecorder())
 
-    def say(name):
+    def send_event(name):
         send = lambda node, now: node.user_event(name, b"", coalesce=False, now=now)  # noqa: E731
         cluster.command(cluster.hosts["n0"], send, f"sends {name}")
 
-    say("before")
-    until(cluster, lambda: heard == ["before"], within=5)
+    send_event("before")
+    until(cluster, lambda: received == ["before"], within=5)
     cluster.crash(n2)
-    say("meanwhile")
+    send_event("meanwhile")
     until(cluster, lambda: agree(cluster, MemberStatus.FAILED, "n2"), within=30)
     cluster.run(cluster.now + 10.0)
     cluster.restart(n2, snapshot=True)
-    until(cluster, lambda: len(heard) == 2, within=10)
+    until(cluster, lambda: len(received) == 2, within=10)
     cluster.run(cluster.now + 10.0)
-    assert heard == ["before", "meanwhile"]
+    assert received == ["before", "meanwhile"]
 
 
-def test_a_paused_process_keeps_its_messages_and_goes_on_after():
+def test_paused_agent_handles_its_queued_messages_after_resuming():
     cluster = cluster_of(4)
     cluster.stall(cluster.hosts["n1"], Stall.ALL)
     cluster.run(1.5)
@@ -103,7 +103,7 @@ def test_a_paused_process_keeps_its_messages_and_goes_on_after():
 
 
 @pytest.mark.parametrize("how", [Stall.ALL, Stall.IO])
-def test_a_pause_longer_than_the_suspicion_fails_the_node_and_its_end_brings_it_back(how):
+def test_pause_longer_than_the_suspicion_timeout_fails_the_node_until_it_resumes(how):
     cluster = cluster_of(4)
     cluster.stall(cluster.hosts["n1"], how)
     others = [cluster.hosts[name] for name in ("n0", "n2", "n3")]
@@ -112,7 +112,7 @@ def test_a_pause_longer_than_the_suspicion_fails_the_node_and_its_end_brings_it_
     until(cluster, lambda: all(agree(cluster, MemberStatus.ALIVE, f"n{n}") for n in range(4)), within=90)
 
 
-def test_an_agent_blocked_from_the_network_keeps_time_and_one_that_stands_still_does_not():
+def test_timers_run_while_io_is_blocked_but_not_while_frozen():
     timers = {}
     for how in (Stall.ALL, Stall.IO):
         cluster = cluster_of(4)
@@ -123,15 +123,15 @@ def test_an_agent_blocked_from_the_network_keeps_time_and_one_that_stands_still_
     assert timers[Stall.IO] > 0
 
 
-def test_what_waits_for_a_stalled_agent_is_bounded():
+def test_queues_of_a_paused_agent_are_bounded():
     host = Host("x", 0, Address("10.0.0.1", 7946), {})
     for _ in range(MAX_INBOX + 1):
-        host.keep(lambda: None)
-        host.hold_back(lambda: None)
+        host.postpone_receive(lambda: None)
+        host.postpone_send(lambda: None)
     assert len(host.inbox) == len(host.outbox) == MAX_INBOX
 
 
-def test_a_slow_agent_handles_packets_one_after_the_other_and_drops_beyond_its_backlog():
+def test_slow_agent_handles_packets_serially_and_drops_them_when_its_backlog_is_full():
     cluster = cluster_of(4)
     slow = cluster.hosts["n1"]
     cluster.slow_down(slow, 0.3)
@@ -146,7 +146,7 @@ def test_a_slow_agent_handles_packets_one_after_the_other_and_drops_beyond_its_b
     assert slow.busy_until == busy_until + 1000.0
 
 
-def test_a_slow_agents_backlog_takes_its_time_after_a_second_pause_as_well():
+def test_slow_agent_stays_slow_after_repeated_pauses():
     cluster = cluster_of(4)
     slow = cluster.hosts["n1"]
     cluster.slow_down(slow, 0.3)
@@ -169,7 +169,7 @@ def test_a_slow_agent_recovers_when_it_is_fast_again():
     until(cluster, lambda: all(agree(cluster, MemberStatus.ALIVE, f"n{n}") for n in range(4)), within=90)
 
 
-def test_a_leap_of_one_clock_fails_nobody():
+def test_clock_jump_on_one_host_causes_no_failures():
     watcher = Watcher()
     cluster = Cluster(1, LOCAL)
     cluster.observers.append(watcher)
@@ -184,7 +184,7 @@ def test_a_leap_of_one_clock_fails_nobody():
     assert hosts[1].last_now == pytest.approx(1000.0 + 3600.0 + 60.0, abs=2.0)
 
 
-def test_a_moved_node_keeps_its_name_and_has_another_address():
+def test_moved_node_keeps_its_name_and_gets_a_new_address():
     cluster = cluster_of(3)
     old = cluster.hosts["n2"].address
     moved = cluster.move(cluster.hosts["n2"])
@@ -193,7 +193,7 @@ def test_a_moved_node_keeps_its_name_and_has_another_address():
     assert moved.life == 2
 
 
-def test_a_command_to_a_node_that_is_down_or_paused_or_refuses_does_nothing():
+def test_command_returns_none_if_the_node_is_down_or_paused_or_rejects_it():
     cluster = cluster_of(3)
     host = cluster.hosts["n1"]
     assert cluster.command(host, lambda node, now: node.set_tags({"k": "v" * 600}, now), "tags") is None
@@ -205,7 +205,7 @@ def test_a_command_to_a_node_that_is_down_or_paused_or_refuses_does_nothing():
     assert cluster.command(host, lambda node, now: node.name, "name") is None
 
 
-def test_observers_see_lives_effects_notes_and_seconds():
+def test_observers_receive_starts_stops_effects_notes_and_ticks():
     watcher = Watcher()
     cluster = Cluster(1, LOCAL)
     cluster.observers.append(watcher)
@@ -216,15 +216,15 @@ def test_observers_see_lives_effects_notes_and_seconds():
     cluster.command(hosts[0], lambda n, now: n.user_event("deploy", b"", coalesce=False, now=now), "event")
     cluster.run(3.5)
     cluster.crash(hosts[1])
-    heard = [name for name, effect in watcher.told_effects if isinstance(effect, UserEventReceived)]
-    assert heard == ["a", "b"]
+    received = [name for name, effect in watcher.told_effects if isinstance(effect, UserEventReceived)]
+    assert received == ["a", "b"]
     assert watcher.lives == [("up", "a"), ("up", "b"), ("down", "b")]
     assert watcher.ticks == [1.0, 2.0, 3.0]
     assert "b crashes" in watcher.notes
 
 
-def test_a_command_from_an_observer_is_carried_out_after_what_it_saw():
-    class Answering(Observer):
+def test_effects_of_an_observers_command_follow_the_effects_that_triggered_it():
+    class Responder(Observer):
         def told(self, host, effects, now):
             if host.name == "b" and any(
                 isinstance(e, UserEventReceived) and e.event.name == "ping" for e in effects
@@ -235,7 +235,7 @@ def test_a_command_from_an_observer_is_carried_out_after_what_it_saw():
 
     watcher = Watcher()
     cluster = Cluster(1, LOCAL)
-    cluster.observers.extend([Answering(), watcher])
+    cluster.observers.extend([Responder(), watcher])
     hosts = [cluster.add(name) for name in ("a", "b")]
     for host in hosts:
         cluster.boot(host)
@@ -249,7 +249,7 @@ def test_a_command_from_an_observer_is_carried_out_after_what_it_saw():
 
 
 def busy_run(*, wire, encrypt=True):
-    """A join storm, loss, a partition, a leave, a crash and a restart."""
+    """Run a cluster through a join storm, packet loss, a partition, a leave, a crash and a restart."""
     path = BytePath(5, compress=True, encrypt=encrypt) if wire else None
     cluster = cluster_of(6, seed=5, agreed=False, conditions=Conditions(loss=0.05, duplicate=0.1), path=path)
     cluster.run(3.0)
@@ -265,19 +265,19 @@ def busy_run(*, wire, encrypt=True):
     return cluster
 
 
-def test_equal_seeds_give_equal_traces_and_others_do_not():
+def test_same_seed_gives_the_same_trace_and_different_seeds_differ():
     assert busy_run(wire=False).trace.digest() == busy_run(wire=False).trace.digest()
     assert cluster_of(3, seed=1).trace.digest() != cluster_of(3, seed=2, agreed=False).trace.digest()
 
 
 @pytest.mark.parametrize("encrypt", [False, True])
-def test_the_byte_path_changes_nothing_that_happens(encrypt):
+def test_wire_encoding_does_not_change_the_trace(encrypt):
     by_reference, by_wire = busy_run(wire=False), busy_run(wire=True, encrypt=encrypt)
     assert by_wire.trace.digest() == by_reference.trace.digest(), narrate(by_wire.trace.entries)
     assert by_wire.driver.streams.broken == 0
     assert sum(host.node.rejected for host in by_wire.up()) == 0
 
 
-def test_the_hash_seed_of_the_interpreter_does_not_matter():
+def test_trace_does_not_depend_on_pythonhashseed():
     script = "from tests.sim.test_cluster import busy_run; print(busy_run(wire=False).trace.digest())"
     assert printed(script, hash_seed=0) == printed(script, hash_seed=1)

@@ -1,4 +1,4 @@
-"""How soon a cluster knows that a member is dead, and whom it must not give up early."""
+"""Failure detection is faster than memberlist's, but does not fail agents that restart or pause briefly."""
 
 from statistics import mean
 
@@ -15,15 +15,15 @@ from gossip.swim.config import SwimConfig
 from tests.sim.rig import Watcher, advance, agree, cluster_of, until
 
 LAN = SerfConfig(swim=SwimConfig.lan())
-MEMBERLISTS = SerfConfig()
+MEMBERLIST_DEFAULTS = SerfConfig()
 WARM_UP = 3.0
-"""Seconds in which each member has timed a few answers."""
+"""Seconds for each member to measure a few round-trip times."""
 
 SEEDS = 4
 
 
-def seconds_to_know(config: SerfConfig, seed: int, *, machine: bool) -> float:
-    """Return how long it takes until the last of 64 members knows that one has died."""
+def detection_time(config: SerfConfig, seed: int, *, machine: bool) -> float:
+    """Return the seconds until all nodes of a 64-node cluster have marked a crashed member as failed."""
     cluster = cluster_of(64, config, seed=seed)
     advance(cluster, WARM_UP + seed / 10)
     cluster.crash(cluster.hosts["n7"], machine=machine)
@@ -31,9 +31,9 @@ def seconds_to_know(config: SerfConfig, seed: int, *, machine: bool) -> float:
 
 
 @pytest.mark.parametrize("machine", [False, True], ids=["refusing", "silent"])
-def test_all_know_of_a_death_in_six_tenths_of_memberlists_time(machine):
-    ours = mean(seconds_to_know(LAN, seed, machine=machine) for seed in range(SEEDS))
-    theirs = mean(seconds_to_know(MEMBERLISTS, seed, machine=machine) for seed in range(SEEDS))
+def test_failure_detection_takes_at_most_60_percent_of_memberlists_time(machine):
+    ours = mean(detection_time(LAN, seed, machine=machine) for seed in range(SEEDS))
+    theirs = mean(detection_time(MEMBERLIST_DEFAULTS, seed, machine=machine) for seed in range(SEEDS))
     assert ours <= 0.6 * theirs
 
 
@@ -45,7 +45,7 @@ def test_all_know_of_a_death_in_six_tenths_of_memberlists_time(machine):
     phase=st.floats(0.0, 1.0),
     loss=st.sampled_from([0.0, 0.1]),
 )
-def test_a_process_that_restarts_within_three_seconds_never_fails(seed, nodes, down, phase, loss):
+def test_agent_that_restarts_within_three_seconds_is_never_marked_failed(seed, nodes, down, phase, loss):
     watcher = Watcher()
     cluster = cluster_of(
         nodes, seed=seed, watched_by=lambda _: [watcher], config=LAN, conditions=Conditions(loss=loss)
@@ -60,8 +60,8 @@ def test_a_process_that_restarts_within_three_seconds_never_fails(seed, nodes, d
 
 
 @pytest.mark.parametrize("how", [Stall.IO, Stall.ALL])
-def test_an_agent_that_only_stands_still_has_as_long_as_in_memberlist(how):
-    """7.2 s of suspicion, and 0.4 to hear of it."""
+def test_paused_agent_has_as_long_to_refute_as_in_memberlist(how):
+    """The agent has 7.2 s of suspicion timeout, and needs 0.4 s to learn of the suspicion."""
     for seed in range(2):
         watcher = Watcher()
         cluster = cluster_of(64, LAN, seed=seed, watched_by=lambda _, watcher=watcher: [watcher])

@@ -1,4 +1,4 @@
-"""A seed that is down when a newcomer starts: the events of the cluster's past stay in the past."""
+"""A new member does not receive old user events, even if its seed was down when it started."""
 
 import pytest
 
@@ -9,7 +9,7 @@ from tests.sim.rig import advance, cluster_of, until
 
 
 class Handlers(Observer):
-    """What the event handlers of each host get."""
+    """Records the user events that each host's event handlers would receive."""
 
     def __init__(self) -> None:
         self.events = []
@@ -19,7 +19,7 @@ class Handlers(Observer):
 
 
 def send(cluster: Cluster, name: str) -> None:
-    """Let `n1` send a user event."""
+    """Make `n1` send the user event `name`."""
     cluster.command(
         cluster.hosts["n1"],
         lambda node, now: node.user_event(name, b"", coalesce=False, now=now),
@@ -29,7 +29,7 @@ def send(cluster: Cluster, name: str) -> None:
 
 @pytest.mark.parametrize("seed", range(5))
 @pytest.mark.parametrize("downtime", [0.0, 3.0, 45.0])
-def test_a_newcomer_whose_seed_was_down_gets_no_event_from_before(downtime, seed):
+def test_new_member_whose_seed_was_down_receives_no_old_events(downtime, seed):
     handlers = Handlers()
     cluster = cluster_of(3, seed=seed, watched_by=lambda _: (handlers,))
     cluster.command(
@@ -39,13 +39,13 @@ def test_a_newcomer_whose_seed_was_down_gets_no_event_from_before(downtime, seed
     )
     advance(cluster, 5.0)
     cluster.crash(cluster.hosts["n0"])
-    newcomer = cluster.add("n3")
-    cluster.set_seeds(newcomer, ["n0"])
-    cluster.boot(newcomer)
-    cluster.rejoin(newcomer)
+    new_member = cluster.add("n3")
+    cluster.set_seeds(new_member, ["n0"])
+    cluster.boot(new_member)
+    cluster.rejoin(new_member)
     advance(cluster, downtime)
     cluster.restart(cluster.hosts["n0"], snapshot=True)
-    until(cluster, lambda: newcomer.node.count_alive() == 4, within=60.0)
+    until(cluster, lambda: new_member.node.count_alive() == 4, within=60.0)
     cluster.command(
         cluster.hosts["n1"],
         lambda node, now: node.user_event("again", b"", coalesce=False, now=now),

@@ -1,4 +1,4 @@
-"""The rules of graceful leaves are noticed when they are broken, and only then."""
+"""The checker for graceful leaves reports real violations and raises no false alarms."""
 
 import pytest
 
@@ -15,7 +15,7 @@ from gossip.swim.evidence import Evidence
 from tests.sim.rig import breaks
 
 NAMES = ("n0", "n1", "n2")
-LEAVER = "n1"
+LEAVING_MEMBER = "n1"
 
 
 def watched_cluster() -> tuple[Cluster, Leaves]:
@@ -31,28 +31,30 @@ def watched_cluster() -> tuple[Cluster, Leaves]:
 
 
 def leave(cluster: Cluster, drain: float) -> None:
-    Performer(cluster, Scenario(nodes=3)).perform(Leave(node=LEAVER, drain=drain))
+    Performer(cluster, Scenario(nodes=3)).perform(Leave(node=LEAVING_MEMBER, drain=drain))
 
 
 def status(cluster: Cluster, observer: str) -> MemberStatus:
-    return cluster.hosts[observer].node.member(LEAVER).status
+    return cluster.hosts[observer].node.member(LEAVING_MEMBER).status
 
 
-def accuse(cluster: Cluster, leaves: Leaves, reporter: str = "n0", suspected_at: float | None = None) -> None:
-    """Let n0 say that the leaver has failed."""
+def report_failure(
+    cluster: Cluster, leaves: Leaves, reporter: str = "n0", suspected_at: float | None = None
+) -> None:
+    """Make n0 report that the leaving member has failed."""
     host = cluster.hosts["n0"]
     since = cluster.now if suspected_at is None else suspected_at
     evidence = Evidence(reporter, reporter, (), since)
-    leaves.told(host, [MemberFailed(host.node.member(LEAVER), evidence)], cluster.now)
+    leaves.told(host, [MemberFailed(host.node.member(LEAVING_MEMBER), evidence)], cluster.now)
 
 
-def test_a_leaver_drains_before_its_leave_broadcast():
+def test_member_drains_before_its_leave_broadcast():
     cluster, _ = watched_cluster()
     leave(cluster, 30.0)
     cluster.run(39.0)
-    assert cluster.hosts[LEAVER].node.status is MemberStatus.LEAVING
+    assert cluster.hosts[LEAVING_MEMBER].node.status is MemberStatus.LEAVING
     cluster.run(50.0)
-    assert cluster.hosts[LEAVER].absence is Absence.LEFT
+    assert cluster.hosts[LEAVING_MEMBER].absence is Absence.LEFT
     assert {status(cluster, name) for name in ("n0", "n2")} == {MemberStatus.LEFT}
 
 
@@ -61,111 +63,111 @@ def test_a_second_leave_does_not_change_the_drain():
     leave(cluster, 30.0)
     leave(cluster, 0.0)
     cluster.run(39.0)
-    assert cluster.hosts[LEAVER].node is not None
+    assert cluster.hosts[LEAVING_MEMBER].node is not None
 
 
-def test_a_leaver_that_stands_still_at_the_end_of_its_drain_finishes_afterwards():
+def test_member_paused_at_the_end_of_its_drain_finishes_leaving_after_it_resumes():
     cluster, _ = watched_cluster()
     leave(cluster, 5.0)
     cluster.run(14.0)
-    cluster.stall(cluster.hosts[LEAVER], Stall.IO)
+    cluster.stall(cluster.hosts[LEAVING_MEMBER], Stall.IO)
     cluster.run(17.0)
-    assert cluster.hosts[LEAVER].node.status is MemberStatus.LEAVING
-    cluster.resume(cluster.hosts[LEAVER])
+    assert cluster.hosts[LEAVING_MEMBER].node.status is MemberStatus.LEAVING
+    cluster.resume(cluster.hosts[LEAVING_MEMBER])
     cluster.run(30.0)
-    assert cluster.hosts[LEAVER].absence is Absence.LEFT
+    assert cluster.hosts[LEAVING_MEMBER].absence is Absence.LEFT
 
 
-def test_a_leaver_that_crashes_while_it_drains_sends_no_leave_broadcast_in_its_next_life():
+def test_restart_during_a_drain_cancels_the_leave_broadcast():
     cluster, _ = watched_cluster()
     leave(cluster, 5.0)
     cluster.run(13.0)
-    cluster.restart(cluster.hosts[LEAVER], rejoin=False)
+    cluster.restart(cluster.hosts[LEAVING_MEMBER], rejoin=False)
     cluster.run(30.0)
-    assert cluster.hosts[LEAVER].node.status is MemberStatus.ALIVE
+    assert cluster.hosts[LEAVING_MEMBER].node.status is MemberStatus.ALIVE
 
 
-def test_a_newcomer_is_judged_and_right():
+def test_new_member_is_checked_and_sees_the_drain():
     cluster, leaves = watched_cluster()
     leave(cluster, 120.0)
     cluster.run(60.0)
-    newcomer = cluster.add("n3")
-    cluster.set_seeds(newcomer, ["n0"])
-    cluster.boot(newcomer)
-    cluster.rejoin(newcomer)
+    new_member = cluster.add("n3")
+    cluster.set_seeds(new_member, ["n0"])
+    cluster.boot(new_member)
+    cluster.rejoin(new_member)
     cluster.run(61.0)
     assert status(cluster, "n3") is MemberStatus.LEAVING
     assert leaves.newcomers_judged == 1
 
 
 @pytest.mark.parametrize("held", [MemberStatus.ALIVE, MemberStatus.LEAVING])
-def test_a_newcomer_that_takes_a_leaver_for_alive_is_noticed(held):
+def test_detects_new_member_that_lists_a_leaving_member_as_alive(held):
     cluster, leaves = watched_cluster()
     leave(cluster, 120.0)
     cluster.run(60.0)
     host = cluster.hosts["n0"]
     rows = cluster.hosts["n2"].node.local_state(join=True).nodes
-    host.node.member(LEAVER).status = held
+    host.node.member(LEAVING_MEMBER).status = held
     if held is MemberStatus.LEAVING:
         leaves.told(host, [PushPullReceived(rows, (), initiated=True)], cluster.now)
         return
     leaves.told(host, [PushPullReceived((), (), initiated=True)], cluster.now)
-    with breaks("a newcomer sees who is leaving"):
+    with breaks("a new member sees which members are leaving"):
         leaves.told(host, [PushPullReceived(rows, (), initiated=True)], cluster.now)
 
 
-def test_while_somebody_does_not_know_of_a_drain_nobody_is_judged():
+def test_new_members_are_not_checked_until_all_nodes_know_of_the_drain():
     cluster, leaves = watched_cluster()
     leave(cluster, 120.0)
     cluster.run(60.0)
     host = cluster.hosts["n0"]
-    host.node.member(LEAVER).status = MemberStatus.ALIVE
+    host.node.member(LEAVING_MEMBER).status = MemberStatus.ALIVE
     leaves.ticked(cluster.now)
     rows = cluster.hosts["n2"].node.local_state(join=True).nodes
     leaves.told(host, [PushPullReceived(rows, (), initiated=True)], cluster.now)
 
 
-def test_a_failure_after_the_leave_broadcast_is_noticed():
+def test_detects_failure_reported_after_the_leave_broadcast():
     cluster, leaves = watched_cluster()
     leave(cluster, 0.0)
     cluster.run(20.0)
-    with breaks("a member that leaves in order has not failed"):
-        accuse(cluster, leaves)
+    with breaks("a graceful leave is not reported as a failure"):
+        report_failure(cluster, leaves)
 
 
 @pytest.mark.parametrize(
     ("reporter", "suspected_at"),
     [("n2", None), ("n0", 5.0)],
 )
-def test_what_others_say_and_what_was_suspected_before_is_no_mistake_of_the_host(reporter, suspected_at):
+def test_failure_reported_by_another_node_or_suspected_before_the_leave_is_accepted(reporter, suspected_at):
     cluster, leaves = watched_cluster()
     leave(cluster, 0.0)
     cluster.run(20.0)
-    accuse(cluster, leaves, reporter, suspected_at)
+    report_failure(cluster, leaves, reporter, suspected_at)
 
 
-def test_a_leave_broadcast_that_is_taken_for_a_failure_is_noticed():
+def test_detects_leave_broadcast_treated_as_a_failure():
     cluster, leaves = watched_cluster()
-    with breaks("a member that leaves in order has not failed"):
-        accuse(cluster, leaves, LEAVER)
+    with breaks("a graceful leave is not reported as a failure"):
+        report_failure(cluster, leaves, LEAVING_MEMBER)
 
 
-def test_a_failure_without_a_leave_broadcast_is_nobodys_mistake():
+def test_failure_without_a_leave_broadcast_is_accepted():
     cluster, leaves = watched_cluster()
-    accuse(cluster, leaves)
+    report_failure(cluster, leaves)
 
 
-def test_a_failure_that_nobody_could_have_prevented_is_nobodys_mistake():
+def test_failure_is_accepted_if_no_running_node_knew_of_the_leave():
     cluster, leaves = watched_cluster()
     leave(cluster, 0.0)
     cluster.run(20.0)
     cluster.crash(cluster.hosts["n2"])
-    cluster.hosts["n0"].node.member(LEAVER).status = MemberStatus.FAILED
-    accuse(cluster, leaves)
+    cluster.hosts["n0"].node.member(LEAVING_MEMBER).status = MemberStatus.FAILED
+    report_failure(cluster, leaves)
 
 
 @pytest.mark.parametrize("trouble", ["pause", "slow", "links"])
-def test_a_host_in_trouble_may_be_wrong(trouble):
+def test_failure_reported_by_a_host_with_a_fault_is_accepted(trouble):
     cluster, leaves = watched_cluster()
     leave(cluster, 3.0)
     host = cluster.hosts["n0"]
@@ -178,4 +180,4 @@ def test_a_host_in_trouble_may_be_wrong(trouble):
     cluster.run(18.0)
     cluster.resume(host)
     cluster.run(22.0)
-    accuse(cluster, leaves)
+    report_failure(cluster, leaves)

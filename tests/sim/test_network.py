@@ -1,4 +1,4 @@
-"""Links: latency, loss, partitions, held, clogged and narrow ones."""
+"""The simulated network: latency, loss, partitions, held packets, and bandwidth and size limits."""
 
 from random import Random
 
@@ -21,7 +21,7 @@ FIXED = Latency(shape="constant", low=0.01)
 
 
 class Wire:
-    """A network between a, b and c, and when things arrive."""
+    """A network between the hosts a, b and c that records when each packet arrives."""
 
     def __init__(self, conditions=CALM, latency=FIXED):
         self.schedule = Schedule()
@@ -38,7 +38,7 @@ class Wire:
 
 
 @pytest.mark.parametrize("shape", ["constant", "uniform", "exponential", "lognormal"])
-def test_no_latency_is_below_its_least(shape):
+def test_latency_is_never_below_its_minimum(shape):
     sample = Latency(shape=shape, low=0.5, spread=0.25).sampler(Random(3))
     drawn = [sample() for _ in range(200)]
     assert min(drawn) >= 0.5
@@ -57,7 +57,7 @@ def test_a_packet_arrives_after_its_latency():
     assert wire.arrived == [("x", 0.01)]
 
 
-def test_loss_is_drawn_per_packet():
+def test_each_packet_is_lost_independently():
     wire = Wire(Conditions(loss=0.25))
     for number in range(1000):
         wire.send(number)
@@ -66,7 +66,7 @@ def test_loss_is_drawn_per_packet():
     assert wire.network.lost == 1000 - len(wire.arrived)
 
 
-def test_bursty_loss_comes_in_runs():
+def test_bursty_loss_drops_consecutive_packets():
     wire = Wire(Conditions(burst=Burst(enter=0.02, leave=0.1, loss=1.0)))
     for number in range(3000):
         wire.send(number)
@@ -120,7 +120,7 @@ def test_a_symmetric_partition_blocks_both_directions_until_it_is_lifted():
     assert [name for name, _ in wire.arrived] == ["aside", "later"]
 
 
-def test_lifting_twice_is_harmless():
+def test_lifting_a_fault_twice_is_harmless():
     wire = Wire()
     partition = wire.impose(loss=1.0)
     wire.network.lift(partition)
@@ -128,35 +128,35 @@ def test_lifting_twice_is_harmless():
     assert wire.network.is_reachable("a", "b")
 
 
-def test_held_packets_set_out_when_the_link_is_released():
+def test_held_packets_are_sent_when_the_fault_ends():
     wire = Wire()
-    clog = wire.impose(hold=True)
+    fault = wire.impose(hold=True)
     wire.send("x")
     wire.schedule.run(2.0)
     assert wire.arrived == []
     assert not wire.network.is_reachable("a", "b")
-    wire.network.lift(clog)
+    wire.network.lift(fault)
     wire.schedule.run(3.0)
     assert wire.arrived == [("x", 2.01)]
 
 
-def test_a_held_link_loses_what_exceeds_its_bound():
+def test_held_packets_beyond_the_limit_are_dropped():
     wire = Wire()
-    clog = wire.impose(hold=True)
-    clog.held = [("a", "b", 1, lambda: None)] * (MAX_HELD - 1)
+    fault = wire.impose(hold=True)
+    fault.held = [("a", "b", 1, lambda: None)] * (MAX_HELD - 1)
     wire.send("last that fits")
     assert wire.network.lost == 0
     wire.send("one too many")
     assert wire.network.lost == 1
-    assert len(clog.held) == MAX_HELD
+    assert len(fault.held) == MAX_HELD
 
 
-def test_lift_all_ends_what_was_imposed_and_soften_the_rest():
+def test_lift_all_ends_faults_but_keeps_permanent_conditions():
     wire = Wire(Conditions(loss=1.0))
     wire.impose(loss=1.0)
     wire.network.lift_all()
     assert not wire.network.is_reachable("a", "b")
-    wire.network.soften()
+    wire.network.clear_permanent_conditions()
     assert wire.network.is_reachable("a", "b")
 
 
@@ -169,7 +169,7 @@ def test_udp_may_be_blocked_while_tcp_works():
     assert wire.network.segments("a", "b", 100) == 0.01
 
 
-def test_packets_queue_for_bandwidth_and_a_full_queue_drops():
+def test_packets_queue_for_bandwidth_and_are_dropped_when_the_queue_is_full():
     wire = Wire()
     wire.impose(bandwidth=1000, backlog=0.25)
     for number in range(10):
@@ -187,7 +187,7 @@ def test_a_packet_at_the_size_limit_passes_and_one_byte_more_is_lost():
     assert [name for name, _ in wire.arrived] == ["fits"]
 
 
-def test_a_lost_segment_costs_time_and_a_dead_link_gives_up():
+def test_tcp_loss_adds_retransmission_delay_and_total_loss_fails():
     assert Wire(Conditions(loss=1.0)).network.segments("a", "b", 100) is None
     wire = Wire(Conditions(loss=0.5))
     times = {
@@ -200,7 +200,7 @@ def test_a_lost_segment_costs_time_and_a_dead_link_gives_up():
     assert len(times) > 3
 
 
-def test_segments_wait_for_delay_and_bandwidth_but_not_through_a_clog():
+def test_tcp_is_slowed_by_delay_and_bandwidth_and_blocked_by_hold():
     wire = Wire(Conditions(delay=0.5, bandwidth=1000))
     assert wire.network.segments("a", "b", 1000) == pytest.approx(1.51)
     wire.impose(hold=True)

@@ -1,7 +1,7 @@
-"""Rules that a cluster obeys only as a whole, each where nothing else would make up for its absence.
+"""Tests of single protocol mechanisms, in clusters where no other mechanism can compensate for them.
 
-The swarm does not see most of them broken: what gossip leaves undone, push/pull does later, and whoever is
-suspected for nothing refutes.
+Random scenarios miss most bugs in these mechanisms. Push/pull eventually repairs what gossip fails to
+deliver, and a wrongly suspected member refutes the suspicion.
 """
 
 from gossip.serf.config import SerfConfig
@@ -16,11 +16,11 @@ from tests.sim.rig import block, cluster_of
 
 NEVER = 1e6
 GOSSIP_ALONE = SerfConfig(swim=SwimConfig(push_pull_interval=NEVER, probe_interval=NEVER))
-"""Without probes and push/pull: what spreads is spread by gossip."""
+"""Disables probes and push/pull, so that only gossip spreads information."""
 
 
 class Suspected(Observer):
-    """Notes who is suspected."""
+    """Records the names of suspected members."""
 
     def __init__(self):
         self.names = []
@@ -33,19 +33,19 @@ def checked_cluster(n, config):
     return cluster_of(n, config, watched_by=all_checkers)
 
 
-def hear(cluster, name, message):
-    """Let a packet from nobody in particular reach `name`."""
+def inject(cluster, name, message):
+    """Inject a packet containing `message` into the node `name`."""
     host = cluster.hosts[name]
     host.node.receive_packet((encode(message),), host.address, host.local_time(cluster.now))
     cluster.driver.flush(host)
 
 
 def rows(cluster, about):
-    """Return what everybody else holds of `about`."""
+    """Return the entry for the member `about` in every other node's SWIM table."""
     return [h.node.swim.table.by_name[about] for h in cluster.up() if h.name != about]
 
 
-def test_two_who_cannot_reach_each_other_are_kept_alive_by_what_others_relay():
+def test_indirect_pings_keep_two_partitioned_nodes_alive():
     cluster = checked_cluster(6, SerfConfig())
     watcher = Suspected()
     cluster.observers.append(watcher)
@@ -55,40 +55,40 @@ def test_two_who_cannot_reach_each_other_are_kept_alive_by_what_others_relay():
     assert watcher.names == []
 
 
-def test_a_refutation_is_gossiped_to_everybody():
+def test_gossip_alone_spreads_a_refutation_to_all_nodes():
     cluster = checked_cluster(20, GOSSIP_ALONE)
-    hear(cluster, "n0", Suspect(1, "n1", "n2"))
+    inject(cluster, "n0", Suspect(1, "n1", "n2"))
     cluster.run(5.0)
     assert {row.incarnation for row in rows(cluster, "n1")} == {2}
     assert not any(host.node.is_suspect("n1") for host in cluster.up())
 
 
-def test_a_death_is_gossiped_to_everybody():
+def test_gossip_alone_spreads_a_failure_to_all_nodes():
     cluster = checked_cluster(20, GOSSIP_ALONE)
     cluster.crash(cluster.hosts["n1"])
-    hear(cluster, "n0", Dead(1, "n1", "n2"))
+    inject(cluster, "n0", Dead(1, "n1", "n2"))
     cluster.run(5.0)
     assert {host.node.member("n1").status for host in cluster.up()} == {MemberStatus.FAILED}
 
 
-def test_every_witness_that_counts_is_heard_by_everybody():
+def test_gossip_alone_spreads_every_counted_confirmation_to_all_nodes():
     cluster = checked_cluster(20, GOSSIP_ALONE)
     cluster.crash(cluster.hosts["n1"])
-    for witness in ("n2", "n3", "n4"):
-        hear(cluster, "n0", Suspect(1, "n1", witness))
+    for reporter in ("n2", "n3", "n4"):
+        inject(cluster, "n0", Suspect(1, "n1", reporter))
         cluster.run(cluster.now + 5.0)
     suspicions = [host.node.swim.view.suspicions["n1"] for host in cluster.up()]
     assert {(s.reporter, *s.confirmers) for s in suspicions} == {("n2", "n3", "n4")}
 
 
-def test_a_new_life_with_other_tags_is_believed_from_its_next_incarnation_on():
+def test_new_tags_after_a_restart_are_accepted_with_the_next_incarnation():
     cluster = checked_cluster(5, SerfConfig())
     host = cluster.hosts["n1"]
     host.tags = {"new": "life"}
     cluster.restart(host, rejoin=False)
-    # It meets others before it learns what they hold of its former life, and announces itself to them.
+    # The restarted node meets other nodes and announces itself before it learns its previous incarnation.
     for other in ("n0", "n2"):
-        hear(cluster, "n1", cluster.hosts[other].node.swim.table.me.alive)
+        inject(cluster, "n1", cluster.hosts[other].node.swim.table.me.alive)
     cluster.run(cluster.now + 2.0)
     assert {row.incarnation for row in rows(cluster, "n1")} == {1}
     assert all(other.node.member("n1").tags == {} for other in cluster.up() if other is not host)

@@ -1,4 +1,4 @@
-"""Agents on a machine that has no time for them wait longer and send less, and accuse nobody."""
+"""Agents that are starved of CPU extend their timeouts, send less, and suspect no healthy member."""
 
 import pytest
 
@@ -12,11 +12,11 @@ from tests.sim.rig import Cluster, Watcher, advance, until
 
 LAN = SerfConfig(swim=SwimConfig.lan())
 SLOW = Machine(cores=1, wake=0.02, datagram=0.002, sent=0.002)
-"""Forty agents keep it busy all the time as soon as anything else runs."""
+"""A machine that forty agents saturate as soon as any other program runs."""
 
 
-def dense(n, machine=SLOW):
-    """Start `n` acquainted agents on one machine."""
+def shared_machine_cluster(n, machine=SLOW):
+    """Start a converged cluster of `n` agents on one shared machine."""
     cluster, watcher = Cluster(1, LAN), Watcher()
     cluster.share(machine)
     cluster.observers.append(watcher)
@@ -32,30 +32,30 @@ def suspicions(watcher):
 
 
 def compete(cluster, seconds, programs=100):
-    """Let other programs take the processor for `seconds`."""
+    """Start `programs` CPU-bound programs that need `seconds` of CPU time in total."""
     for _ in range(programs):
         cluster.driver.processor.compute(seconds / programs)
 
 
-def test_nobody_is_suspected_while_other_programs_take_the_processor():
-    cluster, watcher = dense(40)
+def test_no_member_is_suspected_under_cpu_contention():
+    cluster, watcher = shared_machine_cluster(40)
     advance(cluster, 10)
     compete(cluster, 60)
     advance(cluster, 120)
     assert suspicions(watcher) == []
 
 
-def test_it_is_the_lag_of_their_own_timers_that_makes_them_patient(monkeypatch):
+def test_members_are_suspected_if_timer_lag_does_not_extend_timeouts(monkeypatch):
     monkeypatch.setattr(health, "PATIENCE", 0.0)
-    cluster, watcher = dense(40)
+    cluster, watcher = shared_machine_cluster(40)
     advance(cluster, 10)
     compete(cluster, 60)
     advance(cluster, 20)
     assert len(suspicions(watcher)) > 10
 
 
-def test_agents_that_are_late_send_less():
-    cluster, _ = dense(40)
+def test_agents_with_lagging_timers_send_fewer_packets():
+    cluster, _ = shared_machine_cluster(40)
     advance(cluster, 20)
     calm = cluster.driver.packets
     compete(cluster, 60)
@@ -65,8 +65,8 @@ def test_agents_that_are_late_send_less():
     assert cluster.driver.packets - before < 0.75 * calm
 
 
-def test_a_crash_is_noticed_on_a_busy_machine_too():
-    cluster, _ = dense(40)
+def test_crash_is_detected_under_cpu_contention():
+    cluster, _ = shared_machine_cluster(40)
     compete(cluster, 600)
     advance(cluster, 10)
     cluster.crash(cluster.hosts["n7"])
@@ -74,7 +74,7 @@ def test_a_crash_is_noticed_on_a_busy_machine_too():
 
 
 @pytest.mark.parametrize("seconds", [0.0, 0.01])
-def test_a_crowd_that_starts_at_once_becomes_a_cluster_without_a_suspicion(seconds):
+def test_many_agents_starting_at_once_converge_without_a_suspicion(seconds):
     cluster, watcher = Cluster(1, LAN), Watcher()
     cluster.retry_interval = 1.0
     cluster.share(Machine(cores=2, wake=0.004, datagram=0.002, sent=0.002, row=0.0003))

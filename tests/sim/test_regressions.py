@@ -1,4 +1,4 @@
-"""Every bug that the simulator found leaves its scenario here, with the seed that showed it."""
+"""Replays the scenario and seed of every bug that the simulator has found."""
 
 from pathlib import Path
 
@@ -12,10 +12,10 @@ SCENARIOS = sorted((Path(__file__).parent / "scenarios").glob("*.toml"))
 
 
 @pytest.mark.parametrize("path", SCENARIOS, ids=lambda path: path.stem)
-def test_what_once_failed_still_holds(path):
+def test_regression_scenario_passes(path):
     outcome = Trial(read_scenario(path.read_text(), path.name)).run()
     assert outcome.failure is None, report(outcome)
 
 
-def test_there_are_scenarios():
+def test_regression_scenarios_are_found():
     assert SCENARIOS

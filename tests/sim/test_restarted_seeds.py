@@ -1,4 +1,4 @@
-"""Seeds without a seed of their own stop and start again, in different ways: the others find them."""
+"""The other members reconnect to a restarted seed that has no seed of its own to join."""
 
 import pytest
 
@@ -8,12 +8,12 @@ from gossip.sim.cluster import Cluster
 from gossip.swim.config import SwimConfig
 from tests.sim.rig import advance, agree, until
 
-BOUND = 9.0
-"""Seconds: the longest pause between two rounds, and the round."""
+RECONNECT_LIMIT = 9.0
+"""Seconds allowed for reconnecting: the longest delay between two attempts, plus one attempt."""
 
 
 def cluster_with(seeds, n, number, profile):
-    """Return a cluster of `n` members that joined through the first `seeds`, which know no seed."""
+    """Return a cluster of `n` members. The first `seeds` members are seeds, and have no seeds themselves."""
     cluster = Cluster(number, SerfConfig(swim=getattr(SwimConfig, profile)()))
     hosts = [cluster.add(f"n{index}") for index in range(n)]
     for host in hosts:
@@ -27,7 +27,7 @@ def cluster_with(seeds, n, number, profile):
 
 
 def stop(cluster, host, how):
-    """Let the agent on `host` leave, and wait until it has stopped; or let it crash."""
+    """Crash the agent on `host`, or make it leave and wait until it has stopped."""
     if how == "leaves":
         cluster.leave(host)
         until(cluster, lambda: host.node is None, within=20.0, step=0.05)
@@ -35,45 +35,45 @@ def stop(cluster, host, how):
         cluster.crash(host)
 
 
-def everybody_is_back(cluster, names):
-    """Tell whether everybody believes that everybody is alive."""
+def all_alive(cluster, names):
+    """Return whether all running nodes list all members in `names` as alive."""
     return all(agree(cluster, MemberStatus.ALIVE, name) for name in names)
 
 
 @pytest.mark.parametrize("profile", ["local", "lan"])
 @pytest.mark.parametrize("down", [0.0, 1.0, 20.0])
 @pytest.mark.parametrize("how", ["leaves", "crashes"])
-def test_a_seed_that_starts_again_is_found(how, down, profile):
+def test_members_reconnect_to_a_restarted_seed(how, down, profile):
     for number in range(6):
         cluster = cluster_with(1, 3, number, profile)
         stop(cluster, cluster.hosts["n0"], how)
         advance(cluster, down)
         cluster.restart(cluster.hosts["n0"])
-        until(cluster, lambda: everybody_is_back(cluster, cluster.hosts), within=BOUND)  # noqa: B023
+        until(cluster, lambda: all_alive(cluster, cluster.hosts), within=RECONNECT_LIMIT)  # noqa: B023
 
 
 @pytest.mark.parametrize("how", ["leaves", "crashes"])
-def test_a_seed_that_returns_at_another_address_is_found(how):
+def test_members_reconnect_to_a_seed_at_a_new_address(how):
     for number in range(6):
         cluster = cluster_with(1, 3, number, "local")
         stop(cluster, cluster.hosts["n0"], how)
         cluster.move(cluster.hosts["n0"])
-        until(cluster, lambda: everybody_is_back(cluster, cluster.hosts), within=BOUND)  # noqa: B023
+        until(cluster, lambda: all_alive(cluster, cluster.hosts), within=RECONNECT_LIMIT)  # noqa: B023
 
 
 @pytest.mark.parametrize("how", ["leaves", "crashes"])
-def test_a_seed_that_returns_under_another_name_is_found(how):
+def test_members_reconnect_to_a_seed_with_a_new_name(how):
     for number in range(6):
         cluster = cluster_with(1, 3, number, "local")
         seed = cluster.hosts["n0"]
         stop(cluster, seed, how)
         cluster.boot(cluster.add("another", address=seed.address))
-        until(cluster, lambda: everybody_is_back(cluster, ["another", "n1", "n2"]), within=BOUND)  # noqa: B023
+        until(cluster, lambda: all_alive(cluster, ["another", "n1", "n2"]), within=RECONNECT_LIMIT)  # noqa: B023
 
 
 @pytest.mark.parametrize("down", [0.0, 5.0])
 @pytest.mark.parametrize("how", ["leaves", "crashes"])
-def test_seeds_that_all_start_again_at_once_are_found(how, down):
+def test_members_reconnect_after_all_seeds_restart_at_once(how, down):
     for number in range(6):
         cluster = cluster_with(3, 5, number, "local")
         seeds = [cluster.hosts[name] for name in ("n0", "n1", "n2")]
@@ -83,4 +83,4 @@ def test_seeds_that_all_start_again_at_once_are_found(how, down):
         advance(cluster, down)
         for seed in seeds:
             cluster.restart(seed)
-        until(cluster, lambda: everybody_is_back(cluster, cluster.hosts), within=BOUND)  # noqa: B023
+        until(cluster, lambda: all_alive(cluster, cluster.hosts), within=RECONNECT_LIMIT)  # noqa: B023

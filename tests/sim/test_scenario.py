@@ -1,4 +1,4 @@
-"""Scenarios as text: what is accepted, what is said about mistakes, and that text and value agree."""
+"""Scenario files: parsing, error messages, and the round trip between TOML and `Scenario`."""
 
 from pathlib import Path
 
@@ -45,7 +45,7 @@ freeze = true
 """
 
 
-def test_a_readable_file_becomes_a_scenario():
+def test_toml_is_parsed_into_a_scenario():
     scenario = read_scenario(EXAMPLE)
     assert scenario.nodes == 8
     assert scenario.network == Conditions(loss=0.01)
@@ -63,12 +63,12 @@ def test_parameters_override_the_profile():
     assert swim.probe_timeout == 0.2
 
 
-def test_encryption_takes_its_room_in_each_packet():
+def test_encryption_adds_packet_overhead():
     assert Scenario(encrypt=True).config().swim.packet_overhead > 0
     assert Scenario().config().swim.packet_overhead == 0
 
 
-def test_names_ranges_and_stars_stand_for_hosts():
+def test_names_ranges_and_wildcards_expand_to_hosts():
     scenario = Scenario(nodes=6)
     assert scenario.expand(["n4", "n1..n2", "n1"]) == ("n1", "n2", "n4")
     assert scenario.expand(["*"]) == scenario.names
@@ -76,12 +76,12 @@ def test_names_ranges_and_stars_stand_for_hosts():
 
 
 @given(st.integers(0, 2**32))
-def test_any_drawn_scenario_survives_its_own_text(seed):
+def test_generated_scenario_round_trips_through_toml(seed):
     scenario = swarm(seed)
     assert read_scenario(scenario.text()) == scenario
 
 
-def test_hosts_start_with_the_tags_given_to_them_and_to_many():
+def test_starting_tags_merge_wildcard_range_and_host_entries():
     scenario = read_scenario(
         'nodes = 3\n[tags."*"]\nzone = "a"\n[tags."n1..n2"]\nrole = "backend"\n[tags.n2]\nzone = "b"\n'
     )
@@ -96,14 +96,14 @@ def test_hosts_start_with_the_tags_given_to_them_and_to_many():
     assert trial.cluster.hosts["n2"].tags == {"host": "n2", "zone": "b", "role": "backend"}
 
 
-def test_all_nodes_that_fit_are_accepted_and_one_more_is_not():
+def test_node_limit_is_accepted_and_one_more_is_rejected():
     assert read_scenario(f"nodes = {MAX_NODES}").nodes == MAX_NODES
     with pytest.raises(ConfigError, match="4096"):
         read_scenario(f"nodes = {MAX_NODES + 1}")
 
 
 @pytest.mark.parametrize(
-    ("text", "complaint"),
+    ("text", "message"),
     [
         ("nodes = ", "x.toml is not valid TOML: invalid value"),
         ("nodez = 3", "x.toml: object contains unknown field `nodez`"),
@@ -139,14 +139,14 @@ def test_all_nodes_that_fit_are_accepted_and_one_more_is_not():
         ("seed = " + "9" * 5000, "x.toml is not valid TOML: a number has too many digits"),
     ],
 )
-def test_a_mistake_is_told_in_one_line(text, complaint):
+def test_invalid_scenario_gives_a_one_line_error(text, message):
     with pytest.raises(ConfigError) as caught:
         read_scenario(text, "x.toml")
-    assert str(caught.value).startswith(complaint)
+    assert str(caught.value).startswith(message)
     assert "\n" not in str(caught.value)
 
 
-def test_the_scenario_in_the_documentation_holds():
+def test_scenario_in_the_documentation_passes():
     page = (Path(__file__).parents[2] / "docs/design/simulator.md").read_text()
     text = page[page.index("```toml\n") + len("```toml\n") :]
     outcome = Trial(read_scenario(text[: text.index("```")])).run()

@@ -1,11 +1,11 @@
-"""Virtual time: order, and nothing but order."""
+"""The simulator's event queue runs events in chronological order."""
 
 from math import inf
 
 from gossip.sim.schedule import Schedule
 
 
-def test_events_happen_in_the_order_of_their_times():
+def test_events_run_in_chronological_order():
     schedule, seen = Schedule(), []
     for time in (3.0, 1.0, 2.0):
         schedule.at(time, lambda time=time: seen.append((time, schedule.now)))
@@ -14,7 +14,7 @@ def test_events_happen_in_the_order_of_their_times():
     assert schedule.now == 10.0
 
 
-def test_events_of_one_moment_happen_in_the_order_in_which_they_were_put_in():
+def test_simultaneous_events_run_in_insertion_order():
     schedule, seen = Schedule(), []
     for name in "abc":
         schedule.at(1.0, lambda name=name: seen.append(name))
@@ -22,7 +22,7 @@ def test_events_of_one_moment_happen_in_the_order_in_which_they_were_put_in():
     assert seen == ["a", "b", "c"]
 
 
-def test_what_is_due_later_waits():
+def test_event_that_is_not_due_stays_pending():
     schedule, seen = Schedule(), []
     schedule.at(2.0, lambda: seen.append("late"))
     schedule.run(1.9)
@@ -31,7 +31,7 @@ def test_what_is_due_later_waits():
     assert len(schedule) == 1
 
 
-def test_an_event_for_the_past_happens_at_once_and_time_never_goes_back():
+def test_event_in_the_past_runs_immediately_without_rewinding_the_clock():
     schedule, seen = Schedule(), []
     schedule.at(5.0, lambda: schedule.at(1.0, lambda: seen.append(schedule.now)))
     schedule.run(6.0)

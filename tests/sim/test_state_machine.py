@@ -1,6 +1,6 @@
-"""Hypothesis against a small cluster: any sequence of commands and faults, then agreement.
+"""A Hypothesis state machine: a small cluster converges after any sequence of commands and faults.
 
-What fails shrinks to a scenario file for `gossip sim run`.
+A failing sequence is shrunk and printed as a scenario file for `gossip sim run`.
 """
 
 import os
@@ -30,18 +30,18 @@ from tests.sim.session import Session
 
 NODES = 4
 NAMES = st.sampled_from([f"n{number}" for number in range(NODES)])
-LEAVERS = st.sampled_from([f"n{number}" for number in range(1, NODES)])
-"""The first seed does not leave: nobody looks for a member that has left."""
+MAY_LEAVE = st.sampled_from([f"n{number}" for number in range(1, NODES)])
+"""The first seed never leaves, because nodes do not try to reconnect to a member that has left."""
 SIDES = st.sampled_from([("n0",), ("n3",), ("n0", "n1"), ("n2", "n3"), ("n0", "n3")])
 EXAMPLES = {"dev": 50, "ci": 500, "soak": 50_000}
 STEPS = 12
 
 
 def small_cluster(seed: int, start: str) -> Scenario:
-    """Return four nodes that look for each other often, so that an example is short.
+    """Return a scenario of four nodes with short reconnect intervals, which keeps each example short.
 
-    All belong to the core: whoever is down in the end comes back and asks the seeds. Otherwise two halves
-    that only knew each other through a member that died have nobody to mend them.
+    All nodes are in the scenario's `core`, so a node that is down at the end restarts and joins through the
+    seeds. Otherwise two groups that only knew each other through a crashed member could never merge.
     """
     return Scenario(
         name="state machine",
@@ -59,7 +59,11 @@ def small_cluster(seed: int, start: str) -> Scenario:
 
 
 class ClusterMachine(RuleBasedStateMachine):
-    """Acts at random; links are cut or members leave, not both: those who left are not looked for."""
+    """Executes random actions.
+
+    An example contains either partitions or leaves, never both, because nodes do not try to reconnect to
+    members that have left.
+    """
 
     @initialize(
         seed=st.integers(0, 2**16),
@@ -67,16 +71,16 @@ class ClusterMachine(RuleBasedStateMachine):
     )
     def begin(self, seed, start):
         self.session = Session(small_cluster(seed, start))
-        self.has_cut = False
+        self.has_partitioned = False
         self.has_left = False
 
     def perform(self, act):
         try:
             self.session.do(act)
         except RuleBrokenError as broken:
-            self.give_up(broken)
+            self.fail(broken)
 
-    def give_up(self, broken):
+    def fail(self, broken):
         note(f"save as a file for `gossip sim run`:\n\n{self.session.scenario().text()}")
         raise AssertionError(str(broken)) from broken
 
@@ -85,7 +89,7 @@ class ClusterMachine(RuleBasedStateMachine):
         try:
             self.session.advance(seconds)
         except RuleBrokenError as broken:
-            self.give_up(broken)
+            self.fail(broken)
 
     @rule(node=NAMES)
     def crash(self, node):
@@ -118,21 +122,21 @@ class ClusterMachine(RuleBasedStateMachine):
     @precondition(lambda self: not self.has_left)
     @rule(one=SIDES, one_way=st.booleans())
     def partition(self, one, one_way):
-        self.has_cut = True
+        self.has_partitioned = True
         self.perform(Partition(one=one, one_way=one_way))
 
     @rule()
     def heal(self):
         self.perform(Heal())
 
-    @precondition(lambda self: not self.has_cut)
-    @rule(node=LEAVERS, drain=st.sampled_from([0.0, 5.0, 40.0]))
+    @precondition(lambda self: not self.has_partitioned)
+    @rule(node=MAY_LEAVE, drain=st.sampled_from([0.0, 5.0, 40.0]))
     def leave(self, node, drain):
         self.has_left = True
         self.perform(Leave(node=node, drain=drain))
 
-    @precondition(lambda self: not self.has_cut)
-    @rule(node=NAMES, about=LEAVERS, prune=st.booleans())
+    @precondition(lambda self: not self.has_partitioned)
+    @rule(node=NAMES, about=MAY_LEAVE, prune=st.booleans())
     def force_leave(self, node, about, prune):
         self.has_left = True
         self.perform(ForceLeave(node=node, about=about, prune=prune))
@@ -143,7 +147,7 @@ class ClusterMachine(RuleBasedStateMachine):
         try:
             self.session.settle()
         except RuleBrokenError as broken:
-            self.give_up(broken)
+            self.fail(broken)
 
 
 TestClusterMachine = ClusterMachine.TestCase
@@ -155,7 +159,7 @@ TestClusterMachine.settings = settings(
 )
 
 
-def test_a_session_written_down_does_the_same_again():
+def test_saved_session_replays_with_the_same_trace():
     session = Session(small_cluster(7, "join"))
     session.advance(2.0)
     session.do(Partition(one=("n3",)))

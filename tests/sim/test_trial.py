@@ -1,4 +1,4 @@
-"""Runs of whole scenarios: phases, outcomes, the swarm, determinism."""
+"""Complete scenario runs: their phases, outcomes, generated scenarios and determinism."""
 
 import pytest
 
@@ -11,20 +11,20 @@ from gossip.sim.trial import LIVENESS, NO_EXCEPTION, Trial
 from tests.sim.rig import printed
 
 SWARM = range(100)
-"""Seeds of small clusters that every run of the tests tries; `gossip sim swarm` tries more, and larger."""
+"""The seeds that every test run tries, on small clusters. `gossip sim swarm` tries more and larger ones."""
 
 
 def run(text, **options):
     return Trial(read_scenario(text), **options)
 
 
-def test_a_crash_is_agreed_upon_after_the_faults():
+def test_nodes_converge_after_a_crash():
     outcome = run('profile = "local"\n[[acts]]\ndo = "crash"\nnode = "n3"\nat = 59').run()
     assert outcome.failure is None
     assert 0 < outcome.settled_after < 60
 
 
-def test_whoever_is_not_in_the_core_stops_and_must_be_seen_to_be_gone():
+def test_host_outside_the_core_is_killed_and_marked_failed():
     trial = run('nodes = 4\nprofile = "local"\ncore = ["n0", "n1", "n3"]\nduration = 10')
     outcome = trial.run()
     assert outcome.failure is None
@@ -32,25 +32,25 @@ def test_whoever_is_not_in_the_core_stops_and_must_be_seen_to_be_gone():
     assert trial.cluster.hosts["n0"].node.member("n2").status is MemberStatus.FAILED
 
 
-def test_a_member_of_the_core_that_is_down_is_started_again():
+def test_stopped_core_host_is_restarted():
     trial = run('nodes = 4\nduration = 30\ncore = ["n0..n3"]\n[[acts]]\ndo = "leave"\nnode = "n2"\nat = 5')
     assert trial.run().failure is None
     assert trial.cluster.hosts["n2"].life == 2
 
 
-def test_what_is_missing_is_told_in_words():
+def test_convergence_failure_lists_the_wrong_views():
     text = 'nodes = 3\nduration = 20\nsettle = 0\n[[acts]]\ndo = "partition"\none = ["n2"]\nat = 0'
     outcome = run(text).run()
     assert outcome.failure.rule == LIVENESS
     assert outcome.failure.detail.startswith("0 s after the last fault n")
     assert "n0 has never heard of n2, up since 0." in outcome.failure.detail
-    told = report(outcome)
-    assert f"seed 0, trace {outcome.digest}" in told
-    assert read_scenario(text).text() in told
-    assert "all faults end" in told
+    printed_report = report(outcome)
+    assert f"seed 0, trace {outcome.digest}" in printed_report
+    assert read_scenario(text).text() in printed_report
+    assert "all faults end" in printed_report
 
 
-def test_an_exception_in_the_core_is_a_finding_with_a_seed():
+def test_exception_in_protocol_code_is_reported_as_a_failure():
     trial = run("nodes = 3", checks=False)
 
     class Sabotage(Observer):
@@ -64,26 +64,26 @@ def test_an_exception_in_the_core_is_a_finding_with_a_seed():
     assert "AttributeError" in outcome.failure.detail
 
 
-def test_a_run_without_checks_has_the_same_trace():
+def test_checkers_do_not_change_the_trace():
     scenario = swarm(11, most_nodes=6)
     assert Trial(scenario, checks=False).run().digest == Trial(scenario).run().digest
 
 
 @pytest.mark.parametrize("seed", SWARM)
-def test_swarm(seed):
+def test_generated_scenario_passes(seed):
     outcome = Trial(swarm(seed, most_nodes=16)).run()
     assert outcome.failure is None, report(outcome)
 
 
 @pytest.mark.parametrize("seed", [1, 0, 9])
-def test_the_byte_path_has_the_same_trace(seed):
+def test_wire_encoding_does_not_change_the_trace(seed):
     scenario = swarm(seed, most_nodes=8)
-    assert "bandwidth" not in scenario.text()  # limits on sizes see other sizes on the byte path
+    assert "bandwidth" not in scenario.text()  # size limits behave differently with wire encoding
     assert "max_bytes" not in scenario.text()
     assert Trial(scenario, wire=True).run().digest == Trial(scenario).run().digest
 
 
-def test_neither_the_hash_seed_nor_the_process_matters():
+def test_trace_does_not_depend_on_pythonhashseed_or_the_process():
     script = (
         "from gossip.sim.swarm import swarm\nfrom gossip.sim.trial import Trial\n"
         "print([Trial(swarm(seed, most_nodes=12)).run().digest for seed in (3, 5, 8, 13)])"

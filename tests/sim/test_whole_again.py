@@ -1,4 +1,4 @@
-"""After an outage the whole cluster agrees again within 30 virtual seconds."""
+"""After an outage, the cluster converges again within 30 simulated seconds."""
 
 import pytest
 from msgspec.structs import replace
@@ -7,16 +7,16 @@ from gossip.sim.acts import Crash, MassRestart, Move, Partition, Restart
 from gossip.sim.scenario import Scenario
 from gossip.sim.trial import Trial
 
-BOUND = 30.0
+CONVERGENCE_LIMIT = 30.0
 TEN_MINUTES = 600.0
-FORGOTTEN = 120.0
-"""Seconds of a partition in which each side notices the failures and forgets them, with some to spare."""
+UNTIL_REAPED = 120.0
+"""Length of a partition, in seconds, that is ample for each side to fail and reap the other's members."""
 
 
 def outages(n: int) -> dict[str, Scenario]:
-    """Return each outage in a cluster of `n`; time counts from the end of the outage."""
+    """Return the outage scenarios for `n` nodes. Convergence is timed from the end of the outage."""
     half = f"n{n // 2}..n{n - 1}"
-    common = {"nodes": n, "seeds": 2, "settle": BOUND, "start": "agreed", "core": ("*",)}
+    common = {"nodes": n, "seeds": 2, "settle": CONVERGENCE_LIMIT, "start": "agreed", "core": ("*",)}
     return {
         "partition of 10 minutes": Scenario(
             **common, duration=10.0 + TEN_MINUTES, acts=(Partition(at=10.0, one=(half,)),)
@@ -24,7 +24,7 @@ def outages(n: int) -> dict[str, Scenario]:
         "partition until members are forgotten": Scenario(
             **common,
             serf={"reconnect_timeout": 60.0, "reap_interval": 5.0},
-            duration=10.0 + FORGOTTEN,
+            duration=10.0 + UNTIL_REAPED,
             acts=(Partition(at=10.0, one=(half,)),),
         ),
         "all seeds at new addresses": Scenario(
@@ -47,8 +47,8 @@ def outages(n: int) -> dict[str, Scenario]:
     }
 
 
-def seconds(scenario: Scenario, seed: int) -> float:
-    """Return how long the cluster took to agree; raises if it took longer than the bound."""
+def convergence_time(scenario: Scenario, seed: int) -> float:
+    """Return the seconds that the cluster took to converge. Fail if it exceeded the limit."""
     outcome = Trial(replace(scenario, seed=seed)).run()
     assert outcome.failure is None, f"{outcome.failure.rule}: {outcome.failure.detail}"
     return outcome.settled_after
@@ -58,4 +58,4 @@ def seconds(scenario: Scenario, seed: int) -> float:
 @pytest.mark.parametrize("outage", outages(6))
 def test_a_cluster_is_whole_again_within_30_seconds(outage, n):
     for seed in range(2):
-        assert seconds(outages(n)[outage], seed) <= BOUND
+        assert convergence_time(outages(n)[outage], seed) <= CONVERGENCE_LIMIT

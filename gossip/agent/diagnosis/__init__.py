@@ -1,1 +1,1 @@
-"""What an agent knows about faults: `gossip doctor` and `gossip explain` ask for it."""
+"""Troubleshooting data that an agent provides for `gossip doctor`, `gossip explain` and the dashboard."""

@@ -1,7 +1,8 @@
-"""Warns of members that others cannot reach at the address that they announce.
+"""Logs a warning about members that cannot be reached at the address that they advertise.
 
-An agent behind NAT, as in a container on another host, announces the container's own address. Its packets
-arrive from the host's, so it joins; then nobody reaches it, nor the server beside it.
+An agent behind NAT, for example in a container on another host, advertises the container's private address by
+default. It can still join, because its packets arrive from the host's address. But no other member can then
+reach the agent, or the server that runs alongside it.
 """
 
 import logging
@@ -15,14 +16,14 @@ log = logging.getLogger("gossip.agent")
 
 
 class AnnouncedAddresses:
-    """Watches for suspicions of members whose pings come from elsewhere."""
+    """Warns when a suspected or failed member has sent pings from an address that it does not advertise."""
 
     def __init__(self, symptoms: Symptoms) -> None:
         self._symptoms = symptoms
         self._complaints = Complaints()
 
     def observe(self, effects: Sequence[Effect], now: float) -> None:
-        """Process a batch of the node's effects."""
+        """Check the suspicions and failures in a batch of the node's effects."""
         for effect in effects:
             if not isinstance(effect, MemberSuspected | MemberFailed):
                 continue

@@ -1,7 +1,8 @@
-"""Looks for faults between this agent and its peers, on demand, and collects the data for `diagnosis`.
+"""Runs the network checks of `gossip doctor`, and passes the results to `findings.diagnose`.
 
-The messages used are answered by every Serf peer and never reach its scripts: pings by datagram (short, and
-as long as gossip's longest) and by stream, and the query ``_serf_ping``.
+The agent sends each peer a small UDP ping, a UDP ping of the maximum gossip packet size, and a TCP ping. It
+also sends the query ``_serf_ping``. Every Serf agent responds to these messages, and none of them reaches an
+event handler.
 """
 
 from __future__ import annotations
@@ -29,15 +30,15 @@ if TYPE_CHECKING:
     from gossip.serf.members import SerfMember
 
 MAX_PEERS = MAX_PATH_CHECKS
-"""Peers examined at once, drawn at random if there are more."""
+"""Maximum number of peers to check. In a larger cluster, the peers are a random sample."""
 ROUNDS = 3
-"""Checks of a peer that does not answer in every way: one or two lost packets are not a finding."""
-ANSWER_SLACK = 1.0
-"""Seconds that a round may take beyond the core's own time limit."""
+"""Maximum number of attempts per peer, so that one or two lost packets do not cause a finding."""
+ROUND_GRACE_PERIOD = 1.0
+"""Seconds that a round of checks may take in addition to the node's own timeout for them."""
 
 
 class Doctor:
-    """Examines on demand, one examination at a time."""
+    """Checks the network paths to the peers on request. Concurrent requests run one after the other."""
 
     def __init__(self, driver: Driver, queries: Queries) -> None:
         self._driver = driver
@@ -45,7 +46,10 @@ class Doctor:
         self._busy = trio.Lock()
 
     async def examine(self) -> Diagnosis:
-        """Check the paths to the peers and return the findings; takes a few seconds if there is a fault."""
+        """Check the paths to the peers and return the findings.
+
+        This takes a few seconds if a path is broken.
+        """
         async with self._busy:
             node = self._driver.node
             alive = [
@@ -55,17 +59,19 @@ class Doctor:
             ]
             peers = alive if len(alive) <= MAX_PEERS else sample(alive, MAX_PEERS)
             acked: set[str] = set()
-            results = {member.name: [0, 0, 0, 0] for member in peers}  # tries, small, full, stream
+            # Counts: attempts, then replies to small, full-size and TCP pings.
+            results = {member.name: [0, 0, 0, 0] for member in peers}
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._ask_for_acks, {member.name for member in peers}, acked)
                 nursery.start_soon(self._check_paths, results)
-            tried = [member for member in peers if results[member.name][0]]  # otherwise gone meanwhile
+            # The other peers disappeared before they could be checked.
+            tried = [member for member in peers if results[member.name][0]]
             reports = [self._report(member, results[member.name], acked) for member in tried]
             findings = diagnose(self._observations(reports, len(alive)))
             return Diagnosis(node.name, len(tried), len(alive), tuple(findings))
 
     async def _check_paths(self, results: dict[str, list[int]]) -> None:
-        """Check all peers; check those that did not answer in every way again, up to `ROUNDS` times."""
+        """Ping all peers for up to `ROUNDS` rounds, until each has replied to every kind of ping."""
         for _ in range(ROUNDS):
             wanted = {name for name, counts in results.items() if 0 in counts}
             if not wanted:
@@ -92,20 +98,23 @@ class Doctor:
         observers.append(listen)
         try:
             for name in names:
-                if not self._begin(name):
+                if not self._start_path_check(name):
                     waiting.discard(name)
-            with trio.move_on_after(self._driver.node.config.swim.probe_interval + ANSWER_SLACK):
+            with trio.move_on_after(self._driver.node.config.swim.probe_interval + ROUND_GRACE_PERIOD):
                 if waiting:
                     await done.wait()
         finally:
             observers.remove(listen)
         return found
 
-    def _begin(self, name: str) -> bool:
+    def _start_path_check(self, name: str) -> bool:
         return self._driver.apply(lambda node, now: node.check_paths(name, now))
 
     async def _ask_for_acks(self, names: set[str], acked: set[str]) -> None:
-        """Add the members in `names` that ack a query to `acked`, until all have or its time is up."""
+        """Send a query and add each member that acks it to `acked`.
+
+        Return when all members in `names` have acked, or when the query times out.
+        """
         done = trio.Event()
 
         def listen(effect: QueryAcked | QueryAnswered | QueryFinished) -> None:
@@ -117,7 +126,7 @@ class Doctor:
         try:
             token = self._queries.ask(QueryRequest(name=PING_QUERY, wants_acks=True), listen)
         except LocalProtocolError:
-            return  # too many queries are running: only this answer is missing
+            return  # too many queries are running; the diagnosis continues without the acks
         try:
             if names:
                 await done.wait()

@@ -1,7 +1,7 @@
-"""Faults around this agent, inferred from its observations: one finding for each, with a remedy.
+"""Turns the observations of `gossip doctor` into findings, with one finding per fault.
 
-Pure: `gossip.agent.diagnosis.doctor` collects the observations. A finding names the peer, the direction in
-which packets are lost, the figures observed, and the remedy for a person.
+This module does no I/O. `gossip.agent.diagnosis.doctor` collects the observations. A finding names the peer,
+the direction in which packets are lost, the evidence, and what the operator should do.
 """
 
 from __future__ import annotations
@@ -19,21 +19,26 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
 ERROR, WARNING = "error", "warning"
-ENCRYPTION_WORDS = ("crypt", "no installed key")
-"""Words in complaints which show that the peer has another key, or that one side has none."""
+ENCRYPTION_ERROR_HINTS = ("crypt", "no installed key")
+"""Substrings of a rejection reason which show that the keys differ, or that only one side has a key."""
 MISSED_PUSH_PULLS = 10
-"""Expected anti-entropy streams from one peer that must be missing before TCP counts as blocked.
+"""Number of expected push/pulls from a peer that must be missing before inbound TCP counts as blocked.
 
-Each peer picks its partner at random: 1 in 22,000 healthy peers skips ten expected ones.
+Each peer picks its push/pull partner at random. The chance that a healthy peer skips this agent ten times in
+a row is 1 in 22,000.
 """
 
 
-SHORTEST_QUIET_TIME = 5.0
-"""Seconds of silence that prove nothing, however small the cluster is."""
+MIN_SILENCE = 5.0
+"""Minimum number of seconds without a datagram that indicates blocked UDP, even in a small cluster."""
 
 
 class PeerReport(Struct, frozen=True):
-    """The results of the checks of one peer. Counts are answers out of `tries`."""
+    """The results of checking one peer.
+
+    `small`, `full` and `stream` count the replies to small UDP pings, full-size UDP pings and TCP pings, out
+    of `tries` attempts each.
+    """
 
     name: str
     address: Address
@@ -42,32 +47,32 @@ class PeerReport(Struct, frozen=True):
     full: int
     stream: int
     query_acked: bool
-    """It acknowledged a query over UDP, by whatever route the query reached it."""
+    """Whether the peer acked a query over UDP. The query may have reached it through other members."""
     heard: float | None
-    """Seconds since a datagram last came from its address; None for never."""
+    """Seconds since the last datagram from the peer's address, or None if none has arrived."""
     elsewhere: Address | None = None
-    """The source of its pings, if that is not its address."""
+    """The source address of the peer's pings, if it differs from the advertised address."""
     refusal: str = ""
-    """Why packets to its address are not sent."""
+    """The reason why this agent does not send packets to the peer's address, or "" if it does."""
 
 
 class Observations(Struct, frozen=True):
-    """The input of a diagnosis; times are seconds."""
+    """The input of `diagnose`. All times are in seconds."""
 
     name: str
     address: Address
     now: float
     running: float
-    """How long the agent has been observing."""
+    """How long the agent has been collecting observations."""
     peers: Sequence[PeerReport]
     alive_peers: int
     streams_from: dict[str, float]
-    """When each host last opened a stream to this agent."""
+    """The time at which each host last opened a TCP connection to this agent."""
     push_pull_interval: float
     probe_interval: float
     probe_timeout: float
     packet_bytes: int
-    """Length of the full datagrams."""
+    """The size of the full-size UDP pings."""
     complaints: dict[str, Complaint]
     conflicts: dict[str, Conflict]
     delays: Sequence[Delay]
@@ -87,7 +92,7 @@ def diagnose(seen: Observations) -> list[Finding]:
     return sorted(findings, key=lambda finding: finding.severity != ERROR)
 
 
-# --- paths ------------------------------------------------------------------------------------------------
+# --- network paths -----------------------------------------------------------------------------------------
 
 
 def _paths(seen: Observations, peer: PeerReport) -> Iterator[Finding]:
@@ -103,7 +108,7 @@ def _paths(seen: Observations, peer: PeerReport) -> Iterator[Finding]:
     if peer.elsewhere is not None:
         yield _address_of_peer(
             peer,
-            f"it advertises {peer.address}, which answers no ping, but its own pings come from "
+            f"it advertises {peer.address}, which does not answer pings, but its own pings come from "
             f"{peer.elsewhere.host}",
         )
     elif peer.stream:
@@ -116,28 +121,30 @@ def _paths(seen: Observations, peer: PeerReport) -> Iterator[Finding]:
             f"{seen.name} <-> {peer.name}",
             f"{peer.address} answers neither UDP (0 of {peer.tries} pings) nor TCP (0 of {peer.tries}), "
             f"but it is in the member list; {_last_heard(peer)}",
-            f"if it is gone, its failure is about to be noticed (gossip explain {peer.name}); else check "
+            f"if it is down, it will soon be marked as failed (gossip explain {peer.name}); otherwise check "
             f"routes, firewalls and --advertise of {peer.name}",
         )
 
 
 def _udp(seen: Observations, peer: PeerReport) -> Finding:
-    """Find the direction in which UDP fails while TCP works."""
-    facts = f"UDP: 0 of {peer.tries} pings answered; TCP: {peer.stream} of {peer.tries}; {_last_heard(peer)}"
+    """Return the finding for a peer that replies over TCP but not UDP, with the blocked direction."""
+    evidence = (
+        f"UDP: 0 of {peer.tries} pings answered; TCP: {peer.stream} of {peer.tries}; {_last_heard(peer)}"
+    )
     if peer.query_acked:
-        facts += "; it acknowledged a query over UDP"
-    is_heard = peer.query_acked or (peer.heard is not None and peer.heard <= _quiet_time(seen))
+        evidence += "; it acknowledged a query over UDP"
+    is_heard = peer.query_acked or (peer.heard is not None and peer.heard <= _max_normal_silence(seen))
     sender, receiver = (seen.name, peer.name) if is_heard else (peer.name, seen.name)
     port = peer.address.port if is_heard else seen.address.port
     remedy = f"open UDP port {port} on {receiver} for {sender}: firewall, security group, port mapping"
     if not is_heard:
-        remedy += "; 'gossip doctor' there tells whether the other direction is open"
-    return Finding(ERROR, "udp", peer.name, f"{sender} -> {receiver}", facts, remedy)
+        remedy += "; run 'gossip doctor' on the peer to check the other direction"
+    return Finding(ERROR, "udp", peer.name, f"{sender} -> {receiver}", evidence, remedy)
 
 
-def _quiet_time(seen: Observations) -> float:
-    """Return how long a peer whose datagrams arrive may be silent: it probes all members in turn."""
-    return max(SHORTEST_QUIET_TIME, 2 * seen.alive_peers * seen.probe_interval)
+def _max_normal_silence(seen: Observations) -> float:
+    """Return the longest normal gap between a peer's datagrams, given that it probes all members in turn."""
+    return max(MIN_SILENCE, 2 * seen.alive_peers * seen.probe_interval)
 
 
 def _tcp_out(seen: Observations, peer: PeerReport) -> Finding:
@@ -159,24 +166,24 @@ def _mtu(seen: Observations, peer: PeerReport) -> Finding:
         f"{seen.name} -> {peer.name}",
         f"UDP: {peer.small} of {peer.tries} small pings answered, "
         f"but 0 of {peer.tries} of {seen.packet_bytes} bytes",
-        f"let datagrams of {seen.packet_bytes + 28} bytes with IP header pass: raise the MTU of the network "
-        "(VPN, overlay), or let fragments and ICMP 'fragmentation needed' through",
+        f"allow packets of {seen.packet_bytes + 28} bytes (including the IP header): raise the network's MTU "
+        "(VPN, overlay), or allow IP fragments and ICMP 'fragmentation needed'",
     )
 
 
-def _address_of_peer(peer: PeerReport, facts: str) -> Finding:
+def _address_of_peer(peer: PeerReport, evidence: str) -> Finding:
     return Finding(
         ERROR,
         "address",
         peer.name,
         "",
-        facts,
+        evidence,
         f"start {peer.name} with --advertise and an address that its peers can reach",
     )
 
 
 def _own_address(seen: Observations) -> Iterator[Finding]:
-    """Find out whether peers can reach the address that this agent advertises."""
+    """Yield a finding if peers cannot reach the address that this agent advertises."""
     if ip_address(seen.address.host).is_loopback:
         elsewhere = [peer for peer in seen.peers if not ip_address(peer.address.host).is_loopback]
         if elsewhere:
@@ -191,58 +198,64 @@ def _own_address(seen: Observations) -> Iterator[Finding]:
             )
         return
     cut_off = [peer for peer in seen.peers if peer.stream and not peer.small and not peer.query_acked]
-    nobody = all(peer.heard is None for peer in seen.peers) and not seen.streams_from
-    if cut_off and len(cut_off) == len(seen.peers) and nobody and seen.running > _quiet_time(seen):
+    nothing_received = all(peer.heard is None for peer in seen.peers) and not seen.streams_from
+    if (
+        cut_off
+        and len(cut_off) == len(seen.peers)
+        and nothing_received
+        and seen.running > _max_normal_silence(seen)
+    ):
         yield Finding(
             ERROR,
             "address",
             "",
             "peers -> " + seen.name,
-            f"nothing has ever come in at {seen.address}, which this agent advertises: no datagram and no "
+            f"nothing has ever arrived at {seen.address}, which this agent advertises: no datagram and no "
             f"stream in {seen.running:.0f} s, though {len(cut_off)} peers answer over TCP",
             "set --advertise to an address that peers can reach, or open its UDP and TCP port",
         )
 
 
 def _inbound_streams(seen: Observations) -> Iterator[Finding]:
-    """Find peers whose streams do not arrive: every peer opens one to a random member now and then."""
-    patience = MISSED_PUSH_PULLS * seen.push_pull_interval * max(1, seen.alive_peers)
+    """Yield a finding for each peer whose periodic push/pull connections do not arrive at this agent."""
+    threshold = MISSED_PUSH_PULLS * seen.push_pull_interval * max(1, seen.alive_peers)
     for peer in seen.peers:
         host = peer.address.host
         last = seen.streams_from.get(host)
         silent = seen.running if last is None else seen.now - last
-        is_alone_there = sum(other.address.host == host for other in seen.peers) == 1
-        if peer.small and is_alone_there and silent > patience:
+        is_only_peer_on_host = sum(other.address.host == host for other in seen.peers) == 1
+        if peer.small and is_only_peer_on_host and silent > threshold:
             yield Finding(
                 ERROR,
                 "tcp",
                 peer.name,
                 f"{peer.name} -> {seen.name}",
-                f"no stream from {host} in {silent:.0f} s, about {silent / patience * MISSED_PUSH_PULLS:.0f} "
-                f"were to be expected; UDP: {peer.small} of {peer.tries} pings answered",
+                f"no stream from {host} in {silent:.0f} s, "
+                f"about {silent / threshold * MISSED_PUSH_PULLS:.0f} were expected; "
+                f"UDP: {peer.small} of {peer.tries} pings answered",
                 f"open TCP port {seen.address.port} on {seen.name} for {peer.name}",
             )
 
 
-# --- everything else --------------------------------------------------------------------------------------
+# --- keys, names and delays --------------------------------------------------------------------------------
 
 
 def _keys(seen: Observations) -> Iterator[Finding]:
     names = {peer.address.host: peer.name for peer in seen.peers}
     for host, complaint in seen.complaints.items():
         who = names.get(host, host)
-        facts = f"{complaint.count} messages refused, the last {seen.now - complaint.at:.0f} s ago: "
-        facts += complaint.reason
-        if any(word in complaint.reason.lower() for word in ENCRYPTION_WORDS):
+        evidence = f"{complaint.count} messages rejected, the last {seen.now - complaint.at:.0f} s ago: "
+        evidence += complaint.reason
+        if any(word in complaint.reason.lower() for word in ENCRYPTION_ERROR_HINTS):
             remedy = (
                 f"give {who} and {seen.name} the same key (--encrypt-file or --keyring-file): compare the "
             )
-            remedy += "short names that both log at the start as key="
-            yield Finding(ERROR, "key", who, f"{who} -> {seen.name}", facts, remedy)
+            remedy += "key= values that both agents log at startup"
+            yield Finding(ERROR, "key", who, f"{who} -> {seen.name}", evidence, remedy)
         else:
             hint = "" if seen.is_encrypted else ", and whether it encrypts while this agent does not"
             remedy = f"check what runs at {host}{hint}"
-            yield Finding(WARNING, "protocol", who, f"{who} -> {seen.name}", facts, remedy)
+            yield Finding(WARNING, "protocol", who, f"{who} -> {seen.name}", evidence, remedy)
 
 
 def _names(seen: Observations) -> Iterator[Finding]:
@@ -254,7 +267,7 @@ def _names(seen: Observations) -> Iterator[Finding]:
             "",
             f"two agents use the name: {conflict.mine} and {conflict.theirs}; seen {conflict.count} times, "
             f"the last {seen.now - conflict.at:.0f} s ago",
-            "give one of them a name of its own (--node)",
+            "give one of the two agents a different name (--node)",
         )
 
 
@@ -272,11 +285,11 @@ def _delays(seen: Observations) -> Iterator[Finding]:
         f"worst: {worst.late:.1f} s, {seen.now - worst.at:.0f} s ago; "
         f"peers wait {seen.probe_timeout:g} s for an answer",
         "give the agent's process CPU time (cgroup limit, steal time, SIGSTOP, a suspended machine): "
-        "peers will suspect it, and its own suspicions are doubtful",
+        "peers will suspect it, and its own suspicions are unreliable",
     )
 
 
 def _last_heard(peer: PeerReport) -> str:
     if peer.heard is None:
-        return "no datagram ever came from its address"
+        return "no datagram has ever arrived from its address"
     return f"the last datagram from its address came {peer.heard:.1f} s ago"

@@ -1,7 +1,7 @@
-"""The recent history of members that were suspected, failed or came back, with the reporters.
+"""Records the recent suspicions, failures, leaves and returns of members, and who reported them.
 
-An observer of the driver, which only readers use: the agent decides nothing by it. A member that has only
-joined has no case, so that a large healthy cluster costs nothing.
+The history of one member is called its *case*. It exists only for display, and the agent bases no decisions
+on it. A member that has only joined has no case, so a large healthy cluster uses no memory here.
 """
 
 from collections import deque
@@ -25,9 +25,9 @@ from gossip.swim.evidence import Evidence
 from gossip.wire.address import Address
 
 MAX_ENTRIES_PER_MEMBER = 32
-"""Entries kept per member: three or four suspicions with all that followed."""
+"""Maximum number of entries per member. This is enough for three or four suspicions and their outcomes."""
 MAX_ENTRIES = 4096
-"""Entries kept for all members; the case that changed longest ago is dropped first."""
+"""Maximum number of entries for all members. The least recently updated case is dropped first."""
 
 KINDS: dict[type, str] = {
     MemberSuspected: "suspected",
@@ -39,11 +39,11 @@ KINDS: dict[type, str] = {
     MemberReaped: "reaped",
     MemberJoined: "returned",
 }
-"""The names of entries; a member that joins has returned if it has a case."""
+"""The entry kind for each type of event. A join is only recorded if the member already has a case."""
 
 
 class Entry(Struct, frozen=True, gc=False):
-    """One event in a member's case, `at` monotonic seconds."""
+    """One event in a member's history. `at` is in seconds on the monotonic clock."""
 
     kind: str
     at: float
@@ -53,7 +53,7 @@ class Entry(Struct, frozen=True, gc=False):
 
 
 class Case:
-    """The entries of one member, oldest first, and the number of older ones that were dropped."""
+    """The history of one member: its entries, oldest first, and the number of entries that were dropped."""
 
     __slots__ = ("entries", "forgotten")
 
@@ -62,7 +62,7 @@ class Case:
         self.forgotten = 0
 
     def add(self, entry: Entry) -> int:
-        """Keep `entry`; return by how much the case grew."""
+        """Append `entry`. Return 1 if the case grew, or 0 if its oldest entry was dropped to make room."""
         self.entries.append(entry)
         if len(self.entries) <= MAX_ENTRIES_PER_MEMBER:
             return 1
@@ -72,26 +72,26 @@ class Case:
 
 
 class MemberHistory:
-    """All cases, by the member's name, least recently changed first."""
+    """The cases of all members, keyed by name and ordered from least to most recently updated."""
 
     def __init__(self) -> None:
         self._cases: dict[str, Case] = {}
-        self._count = 0  # number of entries
+        self._count = 0  # total number of entries in all cases
 
     def __len__(self) -> int:
-        """Return how many entries are kept."""
+        """Return the total number of entries."""
         return self._count
 
     def __iter__(self) -> Iterator[tuple[str, Case]]:
-        """Iterate over the names and cases of members, least recently changed first."""
+        """Iterate over (member name, case) pairs, starting with the least recently updated."""
         return iter(self._cases.items())
 
     def case(self, name: str) -> Case | None:
-        """Return the case of a member, None if there is none."""
+        """Return the case of the member `name`, or None if it has no recorded history."""
         return self._cases.get(name)
 
     def observe(self, effects: Sequence[Effect], now: float) -> None:
-        """Process a batch of the node's effects."""
+        """Record the member events in a batch of the node's effects."""
         for effect in effects:
             if isinstance(effect, MemberEvent) and type(effect) in KINDS:
                 self._add(effect, now)

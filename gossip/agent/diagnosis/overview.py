@@ -1,6 +1,6 @@
-"""The cluster at one moment, as people want to see it: members, open suspicions, the latest events.
+"""Builds a snapshot of the cluster for display: the members, active suspicions and the latest events.
 
-Made on demand from what the agent has anyway; while nobody looks, it costs nothing.
+The snapshot is built on request from data that the agent keeps anyway, so it costs nothing when unused.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from heapq import nlargest
 from statistics import median
 from typing import TYPE_CHECKING
 
-from gossip.agent.diagnosis.explanation import Clock, tell_entry
+from gossip.agent.diagnosis.explanation import Clock, convert_entry
 from gossip.ipc.overview_bodies import Agreement, Happening, Overview, Standing, Suspected
 from gossip.serf.members import MemberStatus
 
@@ -24,12 +24,12 @@ if TYPE_CHECKING:
     from gossip.swim.suspicion import Suspicion
 
 LATEST_EVENTS = 50
-"""Events that an overview has."""
+"""Maximum number of events in an overview."""
 MICROSECONDS = 1_000_000
 
 
 def overview(driver: Driver, cases: MemberHistory, agreement: Agreement) -> Overview:
-    """Return the cluster as `driver`'s node sees it now."""
+    """Return the cluster as the node of `driver` currently sees it."""
     node = driver.node
     clock = Clock(driver.now(), time.time())
     return Overview(
@@ -37,19 +37,19 @@ def overview(driver: Driver, cases: MemberHistory, agreement: Agreement) -> Over
         now=clock.now,
         health=node.local_health,
         members=standings(node, clock),
-        events=_latest(node, cases, clock),
+        events=_latest_events(node, cases, clock),
         agreement=agreement,
     )
 
 
 def standings(node: SerfNode, clock: Clock) -> tuple[Standing, ...]:
-    """Return a row for each member."""
+    """Return the overview's row for each member that `node` knows."""
     suspicions = node.swim.view.suspicions
     return tuple(standing(member, suspicions.get(member.name), clock) for member in node.members())
 
 
 def standing(member: SerfMember, suspicion: Suspicion | None, clock: Clock) -> Standing:
-    """Return the row of one member."""
+    """Return the overview's row for `member`."""
     return Standing(
         name=member.name,
         address=str(member.address),
@@ -71,13 +71,16 @@ def _suspected(suspicion: Suspicion, clock: Clock) -> Suspected:
     )
 
 
-def _latest(node: SerfNode, cases: MemberHistory, clock: Clock) -> tuple[Happening, ...]:
-    found = nlargest(LATEST_EVENTS, _happenings(node, cases), key=lambda each: each[1].at)
-    return tuple(Happening(name, tell_entry(entry, clock)) for name, entry in found)
+def _latest_events(node: SerfNode, cases: MemberHistory, clock: Clock) -> tuple[Happening, ...]:
+    found = nlargest(LATEST_EVENTS, _all_events(node, cases), key=lambda each: each[1].at)
+    return tuple(Happening(name, convert_entry(entry, clock)) for name, entry in found)
 
 
-def _happenings(node: SerfNode, cases: MemberHistory) -> Iterator[tuple[str, Entry]]:
-    """Yield the entries of all cases; a member without one has only joined, which its row tells."""
+def _all_events(node: SerfNode, cases: MemberHistory) -> Iterator[tuple[str, Entry]]:
+    """Yield (member name, entry) for all recorded history entries.
+
+    A live member without a history has only joined. Its join event is derived from the member list.
+    """
     from gossip.agent.diagnosis.member_history import Entry
 
     for name, case in cases:

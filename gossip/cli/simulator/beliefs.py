@@ -1,7 +1,9 @@
-"""What each node believes over time, compared with the truth: the data of timelines and pictures.
+"""Records what each node believes during a simulated run. The timeline and the SVG image show this data.
 
-Every node has a mood at each moment: the worst error in its view. If the run is about one member, the node
-has a belief about that member instead.
+Two series are recorded for each node:
+
+- Its `Accuracy`: the most serious difference between the node's view and the agents that are really running.
+- Its `Belief` about one selected member (``--about``).
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class Belief(IntEnum):
-    """The state in which one node believes another to be."""
+    """The state that one node has for another member."""
 
     UNKNOWN = 0
     ALIVE = 1
@@ -31,113 +33,114 @@ class Belief(IntEnum):
     FAILED = 5
 
 
-class Mood(IntEnum):
-    """The worst error in a node's view, from harmless to serious; `DOWN` if there is no agent."""
+class Accuracy(IntEnum):
+    """The most serious error in a node's view, in increasing severity. `DOWN` means that no agent runs."""
 
     DOWN = 0
     RIGHT = 1
-    """It believes that all running agents are alive, and no others."""
+    """The node lists exactly the running agents as alive."""
     BEHIND = 2
-    """It does not know a member yet, or still believes that one is alive which is gone."""
+    """The node does not know a running agent yet, or has not noticed yet that an agent has stopped."""
     SUSPICIOUS = 3
-    """It suspects a running agent, or believes that it is leaving."""
+    """The node suspects a running agent, or lists it as leaving."""
     WRONG = 4
-    """It believes that a running agent has failed or left."""
+    """The node lists a running agent as failed or left."""
 
 
-_OF_STATUS = {
+_BELIEF_BY_STATUS = {
     MemberStatus.ALIVE: Belief.ALIVE,
     MemberStatus.LEAVING: Belief.LEAVING,
     MemberStatus.LEFT: Belief.LEFT,
     MemberStatus.FAILED: Belief.FAILED,
 }
-_OF_ONE_UP = {
-    Belief.UNKNOWN: Mood.BEHIND,
-    Belief.ALIVE: Mood.RIGHT,
-    Belief.SUSPECT: Mood.SUSPICIOUS,
-    Belief.LEAVING: Mood.SUSPICIOUS,
-    Belief.LEFT: Mood.WRONG,
-    Belief.FAILED: Mood.WRONG,
+_ACCURACY_IF_RUNNING = {
+    Belief.UNKNOWN: Accuracy.BEHIND,
+    Belief.ALIVE: Accuracy.RIGHT,
+    Belief.SUSPECT: Accuracy.SUSPICIOUS,
+    Belief.LEAVING: Accuracy.SUSPICIOUS,
+    Belief.LEFT: Accuracy.WRONG,
+    Belief.FAILED: Accuracy.WRONG,
 }
-_OF_ONE_DOWN = {
-    Belief.UNKNOWN: Mood.RIGHT,
-    Belief.ALIVE: Mood.BEHIND,
-    Belief.SUSPECT: Mood.BEHIND,
-    Belief.LEAVING: Mood.BEHIND,
-    Belief.LEFT: Mood.RIGHT,
-    Belief.FAILED: Mood.RIGHT,
+_ACCURACY_IF_STOPPED = {
+    Belief.UNKNOWN: Accuracy.RIGHT,
+    Belief.ALIVE: Accuracy.BEHIND,
+    Belief.SUSPECT: Accuracy.BEHIND,
+    Belief.LEAVING: Accuracy.BEHIND,
+    Belief.LEFT: Accuracy.RIGHT,
+    Belief.FAILED: Accuracy.RIGHT,
 }
 
 Changes = list[tuple[float, int]]
-"""The times of changes with the new values, in order of time."""
+"""A time series: (time, new value) pairs in chronological order."""
 
 
 class Beliefs(Observer):
-    """Records beliefs; `moods` and `about` grow during the run."""
+    """An observer that fills the time series `accuracy` and `about` during a run."""
 
     def __init__(self, about: str = "") -> None:
-        self.moods: dict[str, Changes] = {}
-        self.about: dict[str, Changes] = {}  # each node's belief about the one member in question
+        self.accuracy: dict[str, Changes] = {}
+        self.about: dict[str, Changes] = {}  # each node's belief about the selected member
         self.notes: list[tuple[float, str]] = []
         self._subject = about
-        self._held: dict[str, dict[str, Belief]] = {}  # beliefs of nodes that are up
+        self._beliefs: dict[str, dict[str, Belief]] = {}  # the current beliefs of each running node
         self._up: dict[str, None] = {}
-        self._counts: dict[str, list[int]] = {}  # per node, the number of members that cause each mood
+        # Per node: how many members contribute to each accuracy level.
+        self._counts: dict[str, list[int]] = {}
 
     def started(self, host: Host, now: float) -> None:
-        """A new node knows no members, and the others do not know that it is up."""
-        self._turn(host.name, now, is_up=True)
+        """Record that the agent on `host` is running and does not know any members yet."""
+        self._set_running(host.name, now, is_up=True)
 
     def stopped(self, host: Host, now: float) -> None:
-        """A node that is down has no beliefs."""
-        self._turn(host.name, now, is_up=False)
+        """Record that the agent on `host` has stopped, and discard its beliefs."""
+        self._set_running(host.name, now, is_up=False)
 
     def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
-        """Record each change of a belief."""
+        """Update the beliefs of `host` from the member events in `effects`."""
         for effect in effects:
             if isinstance(effect, MemberEvent):
-                self._believe(host.name, effect.member.name, _belief_after(effect), now)
+                self._set_belief(host.name, effect.member.name, _belief_after(effect), now)
 
     def happened(self, what: str, now: float) -> None:
         """Record a command or a fault."""
         self.notes.append((now, what))
 
-    def _turn(self, name: str, now: float, *, is_up: bool) -> None:
-        for observer, held in self._held.items():
-            belief = held.get(name, Belief.UNKNOWN)
+    def _set_running(self, name: str, now: float, *, is_up: bool) -> None:
+        for observer, beliefs in self._beliefs.items():
+            belief = beliefs.get(name, Belief.UNKNOWN)
             counts = self._counts[observer]
-            counts[self._mood(name, belief)] -= 1
-            counts[(_OF_ONE_UP if is_up else _OF_ONE_DOWN)[belief]] += 1
+            counts[self._accuracy(name, belief)] -= 1
+            counts[(_ACCURACY_IF_RUNNING if is_up else _ACCURACY_IF_STOPPED)[belief]] += 1
         if is_up:
             self._up[name] = None
-            self._held[name] = {}
-            self._counts[name] = counts = [0] * len(Mood)
-            counts[Mood.BEHIND] = len(self._up)
+            self._beliefs[name] = {}
+            self._counts[name] = counts = [0] * len(Accuracy)
+            counts[Accuracy.BEHIND] = len(self._up)
         else:
             self._up.pop(name, None)
-            self._held.pop(name, None)
+            self._beliefs.pop(name, None)
             self._counts.pop(name, None)
-            _change(self.about.setdefault(name, []), now, -1)
-            _change(self.moods.setdefault(name, []), now, Mood.DOWN)
-        for observer in self._held:
-            self._look(observer, now)
+            _append_if_changed(self.about.setdefault(name, []), now, -1)
+            _append_if_changed(self.accuracy.setdefault(name, []), now, Accuracy.DOWN)
+        for observer in self._beliefs:
+            self._record(observer, now)
 
-    def _believe(self, observer: str, name: str, belief: Belief, now: float) -> None:
-        held, counts = self._held[observer], self._counts[observer]
-        counts[self._mood(name, held.get(name, Belief.UNKNOWN))] -= 1
-        counts[self._mood(name, belief)] += 1
-        held[name] = belief
-        self._look(observer, now)
+    def _set_belief(self, observer: str, name: str, belief: Belief, now: float) -> None:
+        beliefs, counts = self._beliefs[observer], self._counts[observer]
+        counts[self._accuracy(name, beliefs.get(name, Belief.UNKNOWN))] -= 1
+        counts[self._accuracy(name, belief)] += 1
+        beliefs[name] = belief
+        self._record(observer, now)
 
-    def _mood(self, name: str, belief: Belief) -> Mood:
-        return (_OF_ONE_UP if name in self._up else _OF_ONE_DOWN)[belief]
+    def _accuracy(self, name: str, belief: Belief) -> Accuracy:
+        return (_ACCURACY_IF_RUNNING if name in self._up else _ACCURACY_IF_STOPPED)[belief]
 
-    def _look(self, observer: str, now: float) -> None:
+    def _record(self, observer: str, now: float) -> None:
         counts = self._counts[observer]
-        worst = max((mood for mood in Mood if counts[mood] > 0), default=Mood.RIGHT)
-        _change(self.moods.setdefault(observer, []), now, worst)
-        belief = self._held[observer].get(self._subject, Belief.UNKNOWN)
-        _change(self.about.setdefault(observer, []), now, belief)
+        worst = max((level for level in Accuracy if counts[level] > 0), default=Accuracy.RIGHT)
+        _append_if_changed(self.accuracy.setdefault(observer, []), now, worst)
+        belief = self._beliefs[observer].get(self._subject, Belief.UNKNOWN)
+        _append_if_changed(self.about.setdefault(observer, []), now, belief)
 
 
 def _belief_after(effect: MemberEvent) -> Belief:
@@ -145,9 +148,9 @@ def _belief_after(effect: MemberEvent) -> Belief:
         return Belief.SUSPECT
     if isinstance(effect, MemberReaped):
         return Belief.UNKNOWN
-    return _OF_STATUS[effect.member.status]
+    return _BELIEF_BY_STATUS[effect.member.status]
 
 
-def _change(changes: Changes, now: float, value: int) -> None:
+def _append_if_changed(changes: Changes, now: float, value: int) -> None:
     if not changes or changes[-1][1] != value:
         changes.append((now, value))

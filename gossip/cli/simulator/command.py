@@ -1,7 +1,7 @@
-"""The commands that run, search and replay simulated clusters, without any agent.
+"""The ``sim`` commands, which run, search and replay simulated clusters. They need no running agent.
 
-A program can add observers to each run (`Riders`); their counts are printed for each run and in total.
-``gossip sim`` adds none, ``gossip-lb sim`` adds load balancers.
+A program can add its own observers to every run through `Riders`. The observers' counters are printed for
+each run and as a total. ``gossip sim`` adds no observers. ``gossip-lb sim`` adds simulated load balancers.
 """
 
 from __future__ import annotations
@@ -31,14 +31,14 @@ if TYPE_CHECKING:
     from gossip.sim.trial import Outcome, Trial
 
 LABEL_WIDTH = 8
-LEAST_WIDTH = 20
+MIN_WIDTH = 20
 MAX_SEEDS = 1_000_000
 MAX_JOBS = 256
 _SEEDS = re.compile(r"(\d{1,18})(?:\.\.(\d{1,18}))?", re.ASCII)
 
 
-class Work(NamedTuple):
-    """A seed to run."""
+class SeedJob(NamedTuple):
+    """One seed of a swarm, with the options that a worker process needs to run it."""
 
     seed: int
     most_nodes: int | None
@@ -46,8 +46,8 @@ class Work(NamedTuple):
     riders: Riders
 
 
-class Wanted(NamedTuple):
-    """How to run a scenario, and what to show of it."""
+class RunOptions(NamedTuple):
+    """The options that control how a single scenario runs and what is printed."""
 
     wire: bool
     trace: bool
@@ -56,8 +56,8 @@ class Wanted(NamedTuple):
     svg: Path | None
 
 
-class Ride(NamedTuple):
-    """The outcome of a run, and the counts of its observers."""
+class RunResult(NamedTuple):
+    """The outcome of a run, and the counters of its observers."""
 
     outcome: Outcome
     counts: dict[str, int]
@@ -69,11 +69,14 @@ def sim_commands(
     group: type[click.Group] = click.Group,
     command: type[click.Command] = click.Command,
 ) -> click.Group:
-    """Return the group ``sim`` of the given classes; `load_riders` is called when a command runs."""
+    """Return the ``sim`` command group, built from the click classes `group` and `command`.
+
+    `load_riders` is not called until one of the commands runs.
+    """
 
     @click.group(cls=group, no_args_is_help=False)
     def sim() -> None:
-        """Simulate clusters: virtual time, the agent's own core, every fault, all from a seed."""
+        """Simulate clusters on virtual time, with the agent's protocol code and reproducible faults."""
 
     for function in (run, replay, swarm):
         sim.command(cls=command)(_with_riders(function, load_riders))
@@ -89,10 +92,10 @@ def _with_riders(function: Callable[..., None], load_riders: Callable[[], Riders
 
 
 def run_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Add the flags for how to run and what to show; they are passed as `wanted`."""
+    """Add the flags that `run` and `replay` share. The command receives them as its `options` argument."""
 
     @wraps(command)
-    def with_wanted(
+    def with_options(
         riders: Riders,
         *,
         wire: bool,
@@ -102,30 +105,30 @@ def run_options(command: Callable[..., None]) -> Callable[..., None]:
         svg: Path | None,
         **rest: object,
     ) -> None:
-        command(riders, wanted=Wanted(wire, trace, timeline, about, svg), **rest)
+        command(riders, options=RunOptions(wire, trace, timeline, about, svg), **rest)
 
-    options = [
-        click.option("--wire", is_flag=True, help="Encode, seal and parse every message."),
-        click.option("--trace", is_flag=True, help="Print everything that happened."),
+    decorators = [
+        click.option("--wire", is_flag=True, help="Encode and decode every message as on a real network."),
+        click.option("--trace", is_flag=True, help="Print every event of the run."),
         click.option("--timeline", is_flag=True, help="Show what each node believes over time."),
         click.option("--about", metavar="NODE", default="", help="Show what each node believes about NODE."),
         click.option(
             "--svg",
             type=OutputFile(),
-            help="Write the timeline as a picture to this file.",
+            help="Write the timeline to this file as an SVG image.",
         ),
     ]
-    result: Callable[..., None] = with_wanted
-    for option in reversed(options):
+    result: Callable[..., None] = with_options
+    for option in reversed(decorators):
         result = option(result)
     return result
 
 
 @click.argument("scenario", type=click.Path(exists=True, dir_okay=False, path_type=Path))
-@click.option("--seed", type=click.IntRange(min=0), help="Seed to use instead of the file's.")
+@click.option("--seed", type=click.IntRange(min=0), help="Random seed to use instead of the one in the file.")
 @run_options
-def run(riders: Riders, *, scenario: Path, seed: int | None, wanted: Wanted) -> None:
-    """Run a scenario from a file (TOML)."""
+def run(riders: Riders, *, scenario: Path, seed: int | None, options: RunOptions) -> None:
+    """Run the scenario in a TOML file."""
     from gossip.sim.scenario import read_scenario
     from gossip.sim.trial import with_seed
     from gossip.toml_file import read_text
@@ -133,58 +136,66 @@ def run(riders: Riders, *, scenario: Path, seed: int | None, wanted: Wanted) -> 
     chosen = read_scenario(read_text(scenario, "scenario"), str(scenario))
     if seed is not None:
         chosen = with_seed(chosen, seed)
-    _show(_cast(chosen, riders), riders, wanted)
+    _run_and_print(_assign_roles(chosen, riders), riders, options)
 
 
 @click.argument("seed", type=click.IntRange(min=0))
 @click.option(
-    "--most-nodes", type=click.IntRange(min=3), help="Largest cluster, as it was given to the swarm."
+    "--most-nodes", type=click.IntRange(min=3), help="Maximum cluster size; must match the swarm command."
 )
-@click.option("--print", "print_only", is_flag=True, help="Only print the scenario, to be saved in a file.")
+@click.option("--print", "print_only", is_flag=True, help="Print the scenario as TOML instead of running it.")
 @run_options
-def replay(riders: Riders, *, seed: int, most_nodes: int | None, print_only: bool, wanted: Wanted) -> None:
-    """Run the scenario that the swarm draws from SEED."""
-    chosen = _drawn(seed, most_nodes, riders)
+def replay(
+    riders: Riders, *, seed: int, most_nodes: int | None, print_only: bool, options: RunOptions
+) -> None:
+    """Run the scenario that the swarm command generates from SEED."""
+    chosen = _generate(seed, most_nodes, riders)
     if print_only:
         click.echo(chosen.text(), nl=False)
         return
-    _show(chosen, riders, wanted)
+    _run_and_print(chosen, riders, options)
 
 
 @click.option(
-    "--seeds", metavar="A..B", default="0..99", show_default=True, help="Seeds to try, both ends included."
+    "--seeds", metavar="A..B", default="0..99", show_default=True, help="Inclusive range of seeds to run."
 )
-@click.option("--jobs", type=click.IntRange(1, MAX_JOBS), default=1, show_default=True, help="Processes.")
-@click.option("--most-nodes", type=click.IntRange(min=3), help="Nodes of the largest cluster.  [64]")
-@click.option("--wire", is_flag=True, help="Encode, seal and parse every message.")
+@click.option(
+    "--jobs",
+    type=click.IntRange(1, MAX_JOBS),
+    default=1,
+    show_default=True,
+    help="Number of worker processes.",
+)
+@click.option("--most-nodes", type=click.IntRange(min=3), help="Maximum number of nodes per cluster.  [64]")
+@click.option("--wire", is_flag=True, help="Encode and decode every message as on a real network.")
 @click.option("--digests", is_flag=True, help="Print the trace hash of each seed.")
 def swarm(
     riders: Riders, *, seeds: str, jobs: int, most_nodes: int | None, wire: bool, digests: bool
 ) -> None:
-    """Run a scenario drawn from each seed, and tell the first rule that each broke."""
+    """Run one generated scenario per seed, and report the first invariant violation of each."""
     first, last = _seed_range(seeds)
     failed = []
     total: Counter[str] = Counter()
-    work = [Work(seed, most_nodes, wire, riders) for seed in range(first, last + 1)]
-    with closing(_rides(work, jobs)) as rides:
-        for ride in _with_progress(rides, len(work)):
-            outcome = ride.outcome
+    work = [SeedJob(seed, most_nodes, wire, riders) for seed in range(first, last + 1)]
+    with closing(_run_seeds(work, jobs)) as results:
+        for result in _with_progress(results, len(work)):
+            outcome = result.outcome
             if digests:
                 click.echo(f"{outcome.scenario.seed} {outcome.digest}")
-            if ride.counts:
-                click.echo(f"seed {outcome.scenario.seed}: {_in_words(ride.counts)}")
-                total.update(ride.counts)
+            if result.counts:
+                click.echo(f"seed {outcome.scenario.seed}: {_format_counts(result.counts)}")
+                total.update(result.counts)
             if outcome.failure is not None:
                 from gossip.cli.simulator.narration import report
 
                 failed.append(outcome.scenario.seed)
                 click.echo(report(outcome))
-                click.echo(f"repeat it with: {_replay_command(outcome.scenario.seed, most_nodes)}")
+                click.echo(f"reproduce it with: {_replay_command(outcome.scenario.seed, most_nodes)}")
     if total:
-        click.echo(f"in total: {_in_words(total)}")
+        click.echo(f"in total: {_format_counts(total)}")
     if failed:
         shown = ", ".join(map(str, failed))
-        raise CommandFailedError(f"{len(failed)} of {len(work)} seeds broke a rule: {shown}")
+        raise CommandFailedError(f"{len(failed)} of {len(work)} seeds violated an invariant: {shown}")
     click.echo(f"{len(work)} seeds: every rule held, every core agreed")
 
 
@@ -203,38 +214,38 @@ def _seed_range(text: str) -> tuple[int, int]:
     return first, last
 
 
-def _drawn(seed: int, most_nodes: int | None, riders: Riders) -> Scenario:
+def _generate(seed: int, most_nodes: int | None, riders: Riders) -> Scenario:
     from gossip.sim.swarm import MOST_NODES, swarm
 
     nodes = most_nodes or MOST_NODES
-    return riders.draw(seed, nodes) if riders.draw else _cast(swarm(seed, most_nodes=nodes), riders)
+    return riders.draw(seed, nodes) if riders.draw else _assign_roles(swarm(seed, most_nodes=nodes), riders)
 
 
-def _cast(scenario: Scenario, riders: Riders) -> Scenario:
+def _assign_roles(scenario: Scenario, riders: Riders) -> Scenario:
     return riders.cast(scenario) if riders.cast else scenario
 
 
-def _rides(work: list[Work], jobs: int) -> Generator[Ride, None, None]:
-    """Yield the result of each seed, in the order of the seeds."""
+def _run_seeds(work: list[SeedJob], jobs: int) -> Generator[RunResult, None, None]:
+    """Run `work` in `jobs` processes, and yield the results in the order of the seeds."""
     if jobs == 1:
-        yield from map(_try_one, work)
+        yield from map(_run_seed, work)
         return
     from concurrent.futures import ProcessPoolExecutor
 
     with ProcessPoolExecutor(jobs) as pool:
-        yield from pool.map(_try_one, work, chunksize=4)
+        yield from pool.map(_run_seed, work, chunksize=4)
 
 
-def _try_one(work: Work) -> Ride:
+def _run_seed(work: SeedJob) -> RunResult:
     from gossip.sim.trial import Trial
 
-    trial = Trial(_drawn(work.seed, work.most_nodes, work.riders), wire=work.wire)
-    counting = _board(trial, work.riders)
+    trial = Trial(_generate(work.seed, work.most_nodes, work.riders), wire=work.wire)
+    counting = _add_observers(trial, work.riders)
     outcome = trial.run()
-    return Ride(outcome, _counts(counting))
+    return RunResult(outcome, _counts(counting))
 
 
-def _board(trial: Trial, riders: Riders) -> list[Counting]:
+def _add_observers(trial: Trial, riders: Riders) -> list[Counting]:
     counting = [make(trial.cluster) for make in riders.observers]
     trial.cluster.observers.extend(counting)
     return counting
@@ -244,43 +255,43 @@ def _counts(counting: list[Counting]) -> dict[str, int]:
     return {label: number for observer in counting for label, number in observer.counts().items()}
 
 
-def _in_words(counts: Mapping[str, int]) -> str:
+def _format_counts(counts: Mapping[str, int]) -> str:
     return ", ".join(f"{label} {number}" for label, number in counts.items())
 
 
-def _with_progress(rides: Iterator[Ride], length: int) -> Iterator[Ride]:
+def _with_progress(results: Iterator[RunResult], length: int) -> Iterator[RunResult]:
     if not sys.stderr.isatty():
-        yield from rides
+        yield from results
         return
-    with click.progressbar(rides, length=length, label="swarm", file=sys.stderr) as bar:
+    with click.progressbar(results, length=length, label="swarm", file=sys.stderr) as bar:
         yield from bar
 
 
-def _show(scenario: Scenario, riders: Riders, wanted: Wanted) -> None:
-    """Run `scenario` and print the requested output; a broken rule is a failure."""
+def _run_and_print(scenario: Scenario, riders: Riders, options: RunOptions) -> None:
+    """Run `scenario` and print the requested output. Raise CommandFailedError if the run fails."""
     from gossip.cli.simulator.beliefs import Beliefs
     from gossip.cli.simulator.narration import narrate, report
     from gossip.sim.trial import Trial
 
-    about = wanted.about
+    about = options.about
     if about and about not in scenario.names:
         raise click.UsageError(f"there is no node {about!r}: the nodes are n0 to {scenario.names[-1]}")
-    trial = Trial(scenario, wire=wanted.wire, keep_trace=wanted.trace)
+    trial = Trial(scenario, wire=options.wire, keep_trace=options.trace)
     beliefs = Beliefs(about)
     trial.watch(lambda _: beliefs)
-    counting = _board(trial, riders)
+    counting = _add_observers(trial, riders)
     outcome = trial.run()
-    if wanted.trace:
+    if options.trace:
         click.echo(narrate(trial.cluster.trace.entries))
-    if wanted.timeline or about:
+    if options.timeline or about:
         _show_timeline(beliefs, about, outcome.ended)
-    if wanted.svg is not None:
-        _write_picture(wanted.svg, scenario, beliefs, about, outcome.ended)
+    if options.svg is not None:
+        _write_picture(options.svg, scenario, beliefs, about, outcome.ended)
     click.echo(
         f"seed {scenario.seed}, trace {outcome.digest}, {outcome.packets} packets, {outcome.ended:g} s"
     )
     if counting:
-        click.echo(_in_words(_counts(counting)))
+        click.echo(_format_counts(_counts(counting)))
     if outcome.failure is not None:
         click.echo(report(outcome))
         raise CommandFailedError(f"broken rule: {outcome.failure.rule}")
@@ -291,7 +302,7 @@ def _show_timeline(beliefs: Beliefs, about: str, ended: float) -> None:
     from gossip.cli.simulator.timeline import rows_of, timeline
 
     changes, keys = rows_of(beliefs, about)
-    width = max(LEAST_WIDTH, shutil.get_terminal_size().columns - LABEL_WIDTH - 1)
+    width = max(MIN_WIDTH, shutil.get_terminal_size().columns - LABEL_WIDTH - 1)
     for name, cells in timeline(changes, keys, ended, width).items():
         click.echo(f"{name:>{LABEL_WIDTH}} " + "".join(click.style(c.letter, fg=c.style) for c in cells))
     for key in keys.values():
@@ -303,7 +314,7 @@ def _write_picture(path: Path, scenario: Scenario, beliefs: Beliefs, about: str,
     from gossip.cli.simulator.timeline import rows_of
 
     changes, keys = rows_of(beliefs, about)
-    subject = f"what each node believes about {about}" if about else "what is wrong with each view"
+    subject = f"what each node believes about {about}" if about else "errors in each node's view"
     title = f"{scenario.name or 'scenario'}, seed {scenario.seed}: {subject}"
     try:
         path.write_text(picture(title, changes, keys, beliefs.notes, ended), encoding="utf-8")

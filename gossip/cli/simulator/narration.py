@@ -1,4 +1,4 @@
-"""A run in words: one line for each effect, command and fault, and the report of a run that broke a rule."""
+"""Formats a simulated run as text: one line per effect, command or fault, and the report of a failed run."""
 
 from __future__ import annotations
 
@@ -46,9 +46,9 @@ if TYPE_CHECKING:
 
 
 def report(outcome: Outcome) -> str:
-    """Return what is needed to reproduce a failed run: the broken rule, the seed, the scenario, the trace."""
+    """Return the report of a failed run: the violated invariant, the seed, the scenario and the trace."""
     failure = outcome.failure
-    assert failure is not None, "the run broke no rule"
+    assert failure is not None, "the run did not fail"
     return (
         f"{failure.rule}: {failure.detail} (at {failure.at:.3f} s)\n"
         f"seed {outcome.scenario.seed}, trace {outcome.digest}\n\n"
@@ -57,21 +57,21 @@ def report(outcome: Outcome) -> str:
 
 
 def narrate(entries: Iterable[Entry]) -> str:
-    """Return the entries of a trace, one line each: time in seconds, host, event."""
-    return "\n".join(f"{entry.at:12.6f}  {entry.who}  {_in_words(entry.what)}" for entry in entries)
+    """Format trace entries with one line each, containing the time in seconds, the host and the event."""
+    return "\n".join(f"{entry.at:12.6f}  {entry.who}  {_format_entry(entry.what)}" for entry in entries)
 
 
 def describe(effect: Effect) -> str:
-    """Return `effect` in words."""
-    return _WORDS[type(effect)](effect)
+    """Return a one-line description of `effect`."""
+    return _FORMATTERS[type(effect)](effect)
 
 
-def _in_words(what: Effect | str) -> str:
+def _format_entry(what: Effect | str) -> str:
     return what if isinstance(what, str) else describe(what)
 
 
 def _suspected(effect: MemberSuspected) -> str:
-    return f"suspects {effect.member.name} on the word of {effect.reporter or 'a push/pull'}"
+    return f"suspects {effect.member.name}, as reported by {effect.reporter or 'a push/pull'}"
 
 
 def _event(effect: UserEventReceived) -> str:
@@ -79,15 +79,15 @@ def _event(effect: UserEventReceived) -> str:
 
 
 def _merged(effect: PushPullReceived) -> str:
-    side = "called" if effect.initiated else "was called"
-    return f"{side}: merges {len(effect.nodes)} rows, {len(effect.left)} left"
+    side = "outgoing" if effect.initiated else "incoming"
+    return f"{side} push/pull: merges {len(effect.nodes)} members, {len(effect.left)} left"
 
 
 def _conflict(effect: NameConflict) -> str:
     return f"knows {effect.name} at {effect.mine}, not at {effect.theirs}"
 
 
-_WORDS: dict[type[Effect], Callable[..., str]] = {
+_FORMATTERS: dict[type[Effect], Callable[..., str]] = {
     MemberJoined: lambda effect: f"sees {effect.member.name} alive",
     MemberUpdated: lambda effect: f"sees new tags of {effect.member.name}",
     MemberSuspected: _suspected,
@@ -99,20 +99,20 @@ _WORDS: dict[type[Effect], Callable[..., str]] = {
     MemberReaped: lambda effect: f"forgets {effect.member.name}",
     UserEventReceived: _event,
     QueryReceived: lambda effect: f"receives query {effect.query.name!r} from {effect.query.source_node}",
-    QueryAcked: lambda effect: f"has the ack of {effect.origin} to query {effect.token}",
-    QueryAnswered: lambda effect: f"has the answer of {effect.origin} to query {effect.token}",
-    QueryFinished: lambda effect: f"stops waiting for answers to query {effect.token}",
+    QueryAcked: lambda effect: f"receives an ack from {effect.origin} for query {effect.token}",
+    QueryAnswered: lambda effect: f"receives a response from {effect.origin} to query {effect.token}",
+    QueryFinished: lambda effect: f"stops waiting for responses to query {effect.token}",
     QueueDeep: lambda effect: f"has {effect.depth} broadcasts in its {effect.queue} queue",
     PushPullReceived: _merged,
     ResolveSeeds: lambda effect: f"looks up {len(effect.seeds)} seeds",
-    ContactSeed: lambda effect: f"asks {effect.to} to join",
+    ContactSeed: lambda effect: f"tries to join through {effect.to}",
     JoinEnded: lambda effect: f"has joined through {effect.contacted} addresses",
     LeaveAnnounced: lambda _: "has announced its leave",
     LeaveFinished: lambda _: "has finished its leave",
     SendPacket: lambda effect: f"sends {len(effect.parts)} messages to {effect.to}",
     OpenPushPull: lambda effect: f"opens push/pull with {effect.node}",
-    OpenStreamPing: lambda effect: f"pings {effect.node} over a stream",
-    BroadcastFinished: lambda effect: f"has spread broadcast {effect.token}",
+    OpenStreamPing: lambda effect: f"pings {effect.node} over TCP",
+    BroadcastFinished: lambda effect: f"has finished sending broadcast {effect.token}",
     MessageRejected: lambda effect: f"rejects a message from {effect.source}: {effect.reason}",
     NameConflict: _conflict,
     PingFromElsewhere: lambda effect: f"is pinged by {effect.node} from {effect.source}",

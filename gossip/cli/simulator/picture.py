@@ -1,4 +1,4 @@
-"""A run as an SVG picture: nodes by time, coloured by their beliefs, with commands and faults marked."""
+"""Draws a run as an SVG timeline, with a coloured bar per node and a mark per command or fault."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ if TYPE_CHECKING:
 WIDTH = 1200
 LEFT = 90
 TOP = 60
-TALLEST_ROW = 18
-MOST_HEIGHT = 1600
+MAX_ROW_HEIGHT = 18
+MAX_HEIGHT = 1600
 TICKS = 10
 LEGEND_STEP = 190
 
@@ -27,8 +27,8 @@ def picture(
     notes: Sequence[tuple[float, str]],
     ended: float,
 ) -> str:
-    """Return the picture; hovering over a mark shows the command or fault, over a bar its meaning."""
-    row = min(TALLEST_ROW, MOST_HEIGHT / max(1, len(changes)))
+    """Return the SVG document. Tooltips show the meaning of each bar and the text of each mark."""
+    row = min(MAX_ROW_HEIGHT, MAX_HEIGHT / max(1, len(changes)))
     height = TOP + row * len(changes) + 40
     scale = (WIDTH - LEFT - 20) / max(ended, 1e-9)
     lines = [
@@ -46,8 +46,8 @@ def picture(
 
 
 def _legend(keys: Mapping[int, Key]) -> Iterator[str]:
-    for place, key in enumerate(keys.values()):
-        x = LEFT + place * min(LEGEND_STEP, (WIDTH - LEFT) / len(keys))
+    for index, key in enumerate(keys.values()):
+        x = LEFT + index * min(LEGEND_STEP, (WIDTH - LEFT) / len(keys))
         yield f'<rect x="{x:.0f}" y="28" width="10" height="10" fill="{key.colour}" stroke="#999"/>'
         yield f'<text x="{x + 14:.0f}" y="37">{escape(key.meaning)}</text>'
 
@@ -55,8 +55,8 @@ def _legend(keys: Mapping[int, Key]) -> Iterator[str]:
 def _rows(
     changes: Mapping[str, Changes], keys: Mapping[int, Key], row: float, scale: float, ended: float
 ) -> Iterator[str]:
-    for place, (name, each) in enumerate(changes.items()):
-        y = TOP + place * row
+    for index, (name, each) in enumerate(changes.items()):
+        y = TOP + index * row
         if row >= 8:
             yield f'<text x="{LEFT - 6}" y="{y + row * 0.75:.1f}" text-anchor="end">{escape(name)}</text>'
         ends = [at for at, _ in each[1:]] + [ended]

@@ -1,4 +1,4 @@
-"""A run as lines of text, nodes by time: one letter for each node's belief in each slice of time."""
+"""Draws a run as a text timeline, with one row per node and one character per time slice."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from gossip.cli.simulator.beliefs import Belief, Mood
+from gossip.cli.simulator.beliefs import Accuracy, Belief
 
 if TYPE_CHECKING:
     from gossip.cli.simulator.beliefs import Beliefs, Changes
 
 
 class Key(Struct, frozen=True):
-    """The presentation of a value: a letter, a terminal colour, a picture colour, and its meaning."""
+    """A legend entry: the character, terminal colour, SVG colour and description of one value."""
 
     letter: str
     style: str
@@ -22,12 +22,12 @@ class Key(Struct, frozen=True):
     meaning: str
 
 
-MOOD_KEYS: Mapping[int, Key] = {
-    Mood.DOWN: Key(" ", "bright_black", "#d8d8d8", "no agent"),
-    Mood.RIGHT: Key("·", "green", "#4caf50", "correct about everybody"),
-    Mood.BEHIND: Key("o", "blue", "#5b8def", "behind: has missed a change"),
-    Mood.SUSPICIOUS: Key("?", "yellow", "#f0b400", "suspects a running agent"),
-    Mood.WRONG: Key("X", "red", "#d93025", "holds a running agent failed or left"),
+ACCURACY_KEYS: Mapping[int, Key] = {
+    Accuracy.DOWN: Key(" ", "bright_black", "#d8d8d8", "no agent"),
+    Accuracy.RIGHT: Key("·", "green", "#4caf50", "view is correct"),
+    Accuracy.BEHIND: Key("o", "blue", "#5b8def", "behind: has missed a change"),
+    Accuracy.SUSPICIOUS: Key("?", "yellow", "#f0b400", "suspects a running agent"),
+    Accuracy.WRONG: Key("X", "red", "#d93025", "lists a running agent as failed or left"),
 }
 BELIEF_KEYS: Mapping[int, Key] = {
     -1: Key(" ", "bright_black", "#d8d8d8", "no agent"),
@@ -41,15 +41,15 @@ BELIEF_KEYS: Mapping[int, Key] = {
 
 
 class Cell(Struct, frozen=True):
-    """One letter of the timeline, with its colour."""
+    """One character of the timeline, with its terminal colour."""
 
     letter: str
     style: str
 
 
 def rows_of(beliefs: Beliefs, about: str) -> tuple[Mapping[str, Changes], Mapping[int, Key]]:
-    """Return the changes to show, per node in order of name, and the key to their values."""
-    changes, keys = (beliefs.about, BELIEF_KEYS) if about else (beliefs.moods, MOOD_KEYS)
+    """Return the time series to show for each node, sorted by node name, and their legend."""
+    changes, keys = (beliefs.about, BELIEF_KEYS) if about else (beliefs.accuracy, ACCURACY_KEYS)
     names = sorted(changes, key=lambda name: (len(name), name))
     return {name: changes[name] for name in names}, keys
 
@@ -57,7 +57,7 @@ def rows_of(beliefs: Beliefs, about: str) -> tuple[Mapping[str, Changes], Mappin
 def timeline(
     changes: Mapping[str, Changes], keys: Mapping[int, Key], ended: float, width: int
 ) -> dict[str, list[Cell]]:
-    """Return a row of `width` cells for each node; a cell shows the worst value in its slice of time."""
+    """Return `width` cells for each node. A cell shows the most serious value in its time slice."""
     cells = {value: Cell(key.letter, key.style) for value, key in keys.items()}
     slices = {name: _slices(each, ended, width) for name, each in changes.items()}
     return {name: [cells[value] for value in values] for name, values in slices.items()}

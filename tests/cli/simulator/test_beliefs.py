@@ -1,12 +1,12 @@
-"""Beliefs and moods over time, and how they are drawn."""
+"""Recording the nodes' views during a run, and drawing them as a text timeline and an SVG image."""
 
 from xml.etree import ElementTree
 
 import pytest
 
-from gossip.cli.simulator.beliefs import Belief, Beliefs, Mood
+from gossip.cli.simulator.beliefs import Accuracy, Belief, Beliefs
 from gossip.cli.simulator.picture import picture
-from gossip.cli.simulator.timeline import MOOD_KEYS, rows_of, timeline
+from gossip.cli.simulator.timeline import ACCURACY_KEYS, rows_of, timeline
 from gossip.sim.scenario import read_scenario
 from gossip.sim.trial import Trial
 
@@ -39,12 +39,12 @@ def values(changes):
 
 def test_a_node_is_behind_until_it_notices_a_crash():
     beliefs, _ = watched(CRASH)
-    assert values(beliefs.moods["n0"])[-2:] == [Mood.BEHIND, Mood.RIGHT]
-    assert beliefs.moods["n0"][-2][0] == 5.0
-    assert values(beliefs.moods["n1"])[-1] == Mood.DOWN
+    assert values(beliefs.accuracy["n0"])[-2:] == [Accuracy.BEHIND, Accuracy.RIGHT]
+    assert beliefs.accuracy["n0"][-2][0] == 5.0
+    assert values(beliefs.accuracy["n1"])[-1] == Accuracy.DOWN
 
 
-def test_what_is_believed_of_one_member_is_followed():
+def test_belief_about_the_selected_member_is_recorded():
     beliefs, _ = watched(CRASH, about="n1")
     assert values(beliefs.about["n0"]) == [Belief.UNKNOWN, Belief.ALIVE, Belief.SUSPECT, Belief.FAILED]
     assert values(beliefs.about["n1"]) == [Belief.UNKNOWN, Belief.ALIVE, -1]
@@ -53,34 +53,34 @@ def test_what_is_believed_of_one_member_is_followed():
 def test_a_partition_makes_both_sides_wrong_until_it_ends():
     beliefs, _ = watched(PARTITION)
     for name in ("n0", "n1"):
-        assert Mood.WRONG in values(beliefs.moods[name])
-        assert values(beliefs.moods[name])[-1] == Mood.RIGHT
+        assert Accuracy.WRONG in values(beliefs.accuracy[name])
+        assert values(beliefs.accuracy[name])[-1] == Accuracy.RIGHT
 
 
-def test_notes_tell_what_was_done():
+def test_notes_record_commands_and_faults():
     beliefs, _ = watched(CRASH)
     assert (5.0, "n1 crashes") in beliefs.notes
 
 
-def test_a_cell_shows_the_worst_of_its_slice():
+def test_cell_shows_the_most_serious_value_in_its_time_slice():
     changes = {"n0": [(0.0, 1), (2.0, 4), (2.1, 1), (9.0, 0)]}
-    cells = timeline(changes, MOOD_KEYS, 10.0, 5)["n0"]
+    cells = timeline(changes, ACCURACY_KEYS, 10.0, 5)["n0"]
     assert "".join(cell.letter for cell in cells) == "·X·· "
 
 
-def test_before_its_first_change_a_node_is_not_there():
-    cells = timeline({"n0": [(5.0, 1)]}, MOOD_KEYS, 10.0, 4)["n0"]
+def test_node_is_shown_as_down_before_its_first_change():
+    cells = timeline({"n0": [(5.0, 1)]}, ACCURACY_KEYS, 10.0, 4)["n0"]
     assert "".join(cell.letter for cell in cells) == "  ··"
 
 
-def test_rows_stand_in_the_order_of_the_names():
+def test_rows_are_sorted_by_node_number():
     beliefs = Beliefs()
-    beliefs.moods = {"n10": [], "n2": [], "n1": []}
+    beliefs.accuracy = {"n10": [], "n2": [], "n1": []}
     assert list(rows_of(beliefs, "")[0]) == ["n1", "n2", "n10"]
 
 
 @pytest.mark.parametrize("about", ["", "n1"])
-def test_the_picture_is_well_formed_and_has_a_row_per_node(about):
+def test_svg_is_well_formed_and_has_a_row_per_node(about):
     beliefs, ended = watched(CRASH, about)
     changes, keys = rows_of(beliefs, about)
     svg = ElementTree.fromstring(picture("a <title> & more", changes, keys, beliefs.notes, ended))

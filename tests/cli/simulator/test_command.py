@@ -1,4 +1,4 @@
-"""``gossip sim`` as a person uses it: what it prints, which exit code it has."""
+"""The output and exit codes of ``gossip sim``."""
 
 import subprocess
 import sys
@@ -12,12 +12,12 @@ from tests.sim.rig import NEVER_HEALED
 GOOD = 'nodes = 4\nprofile = "local"\nduration = 10\n[[acts]]\ndo = "crash"\nnode = "n1"\nat = 2\n'
 
 
-def test_a_scenario_that_holds_ends_well(scenario, capsys):
+def test_passing_scenario_exits_with_success(scenario, capsys):
     assert run(["sim", "run", scenario(GOOD)]) == DONE
     assert "agreed" in capsys.readouterr().out
 
 
-def test_a_broken_rule_prints_seed_scenario_trace_and_rule(scenario, capsys):
+def test_failing_scenario_prints_invariant_seed_scenario_and_trace(scenario, capsys):
     assert run(["sim", "run", scenario(NEVER_HEALED), "--seed", "5"]) == FAILED
     captured = capsys.readouterr()
     assert "after all faults the core agrees: 1 s after the last fault" in captured.out
@@ -26,7 +26,7 @@ def test_a_broken_rule_prints_seed_scenario_trace_and_rule(scenario, capsys):
     assert "broken rule: after all faults the core agrees" in captured.err
 
 
-def test_another_seed_is_another_run(scenario, capsys):
+def test_different_seeds_give_different_traces(scenario, capsys):
     digests = set()
     for seed in ("1", "2"):
         run(["sim", "run", scenario(GOOD), "-seed", seed])
@@ -34,18 +34,18 @@ def test_another_seed_is_another_run(scenario, capsys):
     assert len(digests) == 2
 
 
-def test_the_byte_path_prints_the_same_trace(scenario, capsys):
+def test_wire_flag_does_not_change_the_output(scenario, capsys):
     run(["sim", "run", scenario(GOOD)])
     by_reference = capsys.readouterr().out
     run(["sim", "run", scenario(GOOD), "--wire"])
     assert capsys.readouterr().out == by_reference
 
 
-def test_a_timeline_has_a_line_per_node_and_a_key(scenario, capsys):
+def test_timeline_has_a_line_per_node_and_a_legend(scenario, capsys):
     assert run(["sim", "run", scenario(GOOD), "--timeline"]) == DONE
     lines = capsys.readouterr().out.splitlines()
     assert [line.split()[0] for line in lines[:4]] == ["n0", "n1", "n2", "n3"]
-    assert any("holds a running agent failed or left" in line for line in lines)
+    assert any("lists a running agent as failed or left" in line for line in lines)
 
 
 def test_a_timeline_about_one_node_shows_beliefs(scenario, capsys):
@@ -53,25 +53,25 @@ def test_a_timeline_about_one_node_shows_beliefs(scenario, capsys):
     assert "suspect" in capsys.readouterr().out
 
 
-def test_a_picture_is_written(scenario, tmp_path):
+def test_svg_flag_writes_an_image(scenario, tmp_path):
     target = tmp_path / "run.svg"
     assert run(["sim", "run", scenario(GOOD), "--svg", str(target)]) == DONE
     assert target.read_text().startswith("<svg")
 
 
-def test_the_whole_trace_is_printed_on_request(scenario, capsys):
+def test_trace_flag_prints_the_whole_trace(scenario, capsys):
     run(["sim", "run", scenario(GOOD), "--trace"])
     assert "n1  crashes" in capsys.readouterr().out
 
 
-def test_replay_runs_what_the_swarm_drew(capsys):
+def test_replay_reproduces_the_swarm_run(capsys):
     assert run(["sim", "swarm", "--seeds", "3..3", "--most-nodes", "6", "--digests"]) == DONE
     digest = capsys.readouterr().out.split()[1]
     assert run(["sim", "replay", "3", "--most-nodes", "6"]) == DONE
     assert digest in capsys.readouterr().out
 
 
-def test_replay_prints_a_scenario_that_run_takes(scenario, capsys):
+def test_replay_prints_a_scenario_that_run_accepts(scenario, capsys):
     run(["sim", "replay", "3", "--most-nodes", "6"])
     replayed = capsys.readouterr().out
     run(["sim", "replay", "3", "--most-nodes", "6", "--print"])
@@ -80,7 +80,7 @@ def test_replay_prints_a_scenario_that_run_takes(scenario, capsys):
     assert capsys.readouterr().out == replayed
 
 
-def test_jobs_share_the_seeds_and_change_nothing(capsys):
+def test_number_of_jobs_does_not_change_the_output(capsys):
     outputs = []
     for jobs in ("1", "2"):
         assert (
@@ -92,7 +92,7 @@ def test_jobs_share_the_seeds_and_change_nothing(capsys):
 
 
 @pytest.mark.parametrize(
-    ("args", "complaint"),
+    ("args", "message"),
     [
         (["swarm", "--seeds", "9..3"], "seeds '9..3' are not A..B"),
         (["swarm", "--seeds", "some"], "seeds 'some' are not A..B"),
@@ -101,24 +101,24 @@ def test_jobs_share_the_seeds_and_change_nothing(capsys):
         (["replay", "3", "--about", "n99"], "there is no node 'n99'"),
     ],
 )
-def test_misuse_is_told_in_one_line(args, complaint, capsys):
+def test_usage_error_is_one_line(args, message, capsys):
     assert run(["sim", *args]) == MISUSED
     error = capsys.readouterr().err
-    assert complaint in error
+    assert message in error
     assert error.count("\n") == 1
 
 
-def test_a_broken_file_is_told_in_one_line(scenario, capsys):
+def test_invalid_scenario_file_is_a_usage_error(scenario, capsys):
     assert run(["sim", "run", scenario("nodez = 3")]) == MISUSED
     assert "object contains unknown field `nodez`" in capsys.readouterr().err
 
 
-def test_a_picture_that_cannot_be_written_is_a_failure(scenario, capsys):
+def test_unwritable_svg_file_is_reported_as_a_failure(scenario, capsys):
     assert run(["sim", "run", scenario(GOOD), "--svg", "/dev/full"]) == FAILED
     assert "cannot write /dev/full: no space left on device" in capsys.readouterr().err
 
 
-def test_the_simulator_needs_no_trio():
+def test_simulator_does_not_import_trio():
     script = (
         "import sys\nfrom gossip.cli.main import run\n"
         "code = run(['sim', 'replay', '3', '--most-nodes', '4'])\n"
