@@ -1,7 +1,7 @@
-"""``python -m benchmarks.failing_hosts``: what requests notice when many hosts fail at once.
+"""``python -m benchmarks.failing_hosts``: measure how requests are affected when many hosts fail at once.
 
-As in the load balancer experiment of Suresh et al. (USENIX ATC 2018), with real programs: HAProxy, gossip-lb,
-some agents, and nginx. All of it runs in a network namespace.
+This repeats the load balancer experiment of Suresh et al. (USENIX ATC 2018) with real programs: HAProxy,
+gossip-lb, several agents and nginx. Everything runs in one network namespace.
 """
 
 import argparse
@@ -11,42 +11,44 @@ from pathlib import Path
 from tests.accept_lb.failing import Case, Fault, Victims, run_alone
 
 SIZES = {50: 10, 100: 20}
-"""Hosts, and how many of them fail."""
+"""Maps the number of hosts to the number of them that fail."""
 
 AGENTS = 10
-"""Hosts with real agents, which look for failures; those of the others only answer."""
+"""Number of hosts with real agents that detect failures. The other hosts' agents only respond to probes."""
 
 
 def main() -> None:
     """Print a row for each fault and size."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--faults", default="kill", help="of kill, freeze, vanish [default: %(default)s]")
+    parser.add_argument(
+        "--faults", default="kill", help="comma-separated: kill, freeze, vanish [default: %(default)s]"
+    )
     parser.add_argument("--hosts", default="50,100", help="[default: %(default)s]")
     parser.add_argument(
         "--rate", type=float, default=1000.0, help="requests per second [default: %(default)s]"
     )
-    parser.add_argument("--after", type=float, default=60.0, help="seconds of load afterwards")
+    parser.add_argument("--after", type=float, default=60.0, help="seconds of load after the fault")
     parser.add_argument(
         "--victims", type=Victims, choices=Victims, default=Victims.ANY, help="[default: %(default)s]"
     )
     parser.add_argument("--version", default="", help="the commit of an earlier gossip-lb")
-    chosen = parser.parse_args()
+    options = parser.parse_args()
     print("| fault | hosts | sent | failed | changes, reloads | p99.9 before | after | slowest |")
     print("|---|--:|--:|--:|--:|--:|--:|--:|")
-    for fault in map(Fault, chosen.faults.split(",")):
-        for hosts in map(int, chosen.hosts.split(",")):
+    for fault in map(Fault, options.faults.split(",")):
+        for hosts in map(int, options.hosts.split(",")):
             failing = SIZES.get(hosts, max(1, hosts // 5))
             case = Case(
                 fault=fault,
                 hosts=hosts,
                 failing=failing,
-                rate=chosen.rate,
+                rate=options.rate,
                 delay="-",
                 agents=AGENTS,
-                before=chosen.after / 2,
-                after=chosen.after,
-                victims=chosen.victims,
-                version=chosen.version,
+                before=options.after / 2,
+                after=options.after,
+                victims=options.victims,
+                version=options.version,
             )
             with tempfile.TemporaryDirectory() as folder:
                 found = run_alone(case, Path(folder))

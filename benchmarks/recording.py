@@ -1,6 +1,7 @@
-"""What the flight recorder costs: time per input with and without it, and what its ring takes.
+"""Measures the cost of the flight recorder: CPU time per input, and the memory of its ring buffer.
 
-Each figure is CPU time and the median of several rounds, both sides in turn; the ratio is what counts.
+Each time is the median CPU time of several rounds, alternating with and without the recorder. The ratio
+between the two is the figure that matters.
 """
 
 import gc
@@ -32,13 +33,13 @@ ROUNDS = 7
 INPUTS = 2000
 AGENT_ROUNDS = 3
 PINGS = 30_000
-"""More than a window and a half of inputs: the ring is renewed on the way."""
+"""More than 1.5 times the recorder's window, so that the ring buffer is renewed during the measurement."""
 BLOCK = "127.2.91"
 PEER = Address("10.0.0.9", PORT)
 
 
 def node_of(members: int) -> SerfNode:
-    """Return a node that knows so many others and has nothing left to say."""
+    """Return a node that knows `members` members, including itself, and has no queued broadcasts."""
     node = SerfNode(SerfConfig(), LocalMember("me", bytes(4), PORT), rng=Random(1), now=0.0)
     for number in range(members - 1):
         node.receive_packet([alive(number)], PEER, 1.0)
@@ -49,24 +50,24 @@ def node_of(members: int) -> SerfNode:
 
 
 def alive(number: int) -> bytes:
-    """Return a member's announcement."""
+    """Return the encoded alive message of the member with the index `number`."""
     addr = (0x0A000000 + number).to_bytes(4, "big")
     meta = encode_tags({"role": "web", "port": "8001", "zone": "a"})
     return encode(Alive(1, f"node-{number}", addr, PORT, meta, PROTOCOL_VERSIONS))
 
 
 def pings(node: SerfNode) -> float:
-    """Return the microseconds that one ping takes, its ack included."""
+    """Return the microseconds needed to handle one ping and produce its ack."""
     return per_packet(node, [encode(Ping(7, "me"))])
 
 
 def known_gossip(node: SerfNode) -> float:
-    """Return the microseconds that one packet of ten announcements takes that are all known."""
+    """Return the microseconds needed to handle a packet of ten alive messages that are already known."""
     return per_packet(node, [alive(number) for number in range(10)])
 
 
 def per_packet(node: SerfNode, parts: list[bytes]) -> float:
-    """Return the microseconds that one packet of `parts` takes, as a driver handles it."""
+    """Return the microseconds needed to handle one packet of `parts`, with the calls that a driver makes."""
     start = time.process_time()
     for number in range(INPUTS):
         node.receive_packet(parts, PEER, 2.0 + number * 1e-6)
@@ -76,7 +77,7 @@ def per_packet(node: SerfNode, parts: list[bytes]) -> float:
 
 
 def push_pulls(node: SerfNode) -> float:
-    """Return the microseconds that merging a state of all members takes that is all known."""
+    """Return the microseconds needed to merge a full push/pull state that contains nothing new."""
     remote = node.local_state(join=False)
     start = time.process_time()
     for _ in range(10):
@@ -87,16 +88,16 @@ def push_pulls(node: SerfNode) -> float:
 
 
 def compare(title: str, measure: Callable[[SerfNode], float], members: int) -> None:
-    """Print a figure without and with the recorder."""
+    """Print the result of `measure` without and with the recorder, and their ratio."""
     bare, recorded = node_of(members), node_of(members)
     held = record(recorded, Recorder(recorded, max_inputs=10**9, max_bytes=10**9))
     pairs = [(measure(bare), measure(held)) for _ in range(ROUNDS)]
-    without, with_it = (median(column) for column in zip(*pairs, strict=True))
-    print(f"{title:44} {without:10.1f} {with_it:10.1f} {with_it / without:8.2f} x")
+    without, with_recorder = (median(column) for column in zip(*pairs, strict=True))
+    print(f"{title:44} {without:10.1f} {with_recorder:10.1f} {with_recorder / without:8.2f} x")
 
 
 def checkpoint(members: int) -> None:
-    """Print what a checkpoint takes."""
+    """Print the time and size of a checkpoint."""
     node = node_of(members)
     times = []
     for _ in range(ROUNDS):
@@ -111,7 +112,7 @@ def checkpoint(members: int) -> None:
 
 
 def ring(members: int) -> None:
-    """Print what a ring takes that is full, and a dump of it."""
+    """Print the memory use of a full ring buffer, and the size and duration of a dump."""
     node = node_of(members)
     parts = [alive(number) for number in range(10)]
     gc.collect()
@@ -134,33 +135,33 @@ def ring(members: int) -> None:
 
 
 def agents() -> None:
-    """Print what a ping takes in an agent's process, and its memory, without and with the recorder."""
+    """Print a real agent's CPU time per ping and its memory, without and with the recorder."""
     with TemporaryDirectory() as folder:
         flags = (("without", ()), ("with", ("--record", f"--record-dir={folder}")))
-        figures = {name: [ask_agent(f"{BLOCK}.{number}", *extra) for _ in range(AGENT_ROUNDS)]
+        figures = {name: [measure_agent(f"{BLOCK}.{number}", *extra) for _ in range(AGENT_ROUNDS)]
                    for number, (name, extra) in enumerate(flags, 1)}  # fmt: skip
     for name, measured in figures.items():
         cpu, rss = (median(column) for column in zip(*measured, strict=True))
         print(f"an agent {name:7} the recorder: {cpu:6.1f} microseconds of CPU per ping, RSS {rss:.1f} MB")
 
 
-def ask_agent(host: str, *flags: str) -> tuple[float, float]:
-    """Return microseconds of CPU per ping answered, and the resident megabytes after all of them."""
+def measure_agent(host: str, *flags: str) -> tuple[float, float]:
+    """Ping a new agent many times. Return its CPU microseconds per ping and its final resident megabytes."""
     command = [sys.executable, "-m", "gossip", "agent", "--node=me", f"--bind={host}", "--rpc-addr="]
     quiet = {"stdout": subprocess.PIPE, "stderr": subprocess.DEVNULL}
     with (
         subprocess.Popen([*command, "--ready-fd=1", *flags], **quiet) as agent,
-        socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asking,
+        socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client,
     ):
         assert agent.stdout is not None
         agent.stdout.readline()
-        asking.settimeout(5.0)
-        asking.connect((host, PORT))
+        client.settimeout(5.0)
+        client.connect((host, PORT))
         ping = encode(Ping(7, "me"))
         before = cpu_seconds(agent.pid)
         for _ in range(PINGS):
-            asking.send(ping)
-            asking.recv(2048)
+            client.send(ping)
+            client.recv(2048)
         used = cpu_seconds(agent.pid) - before
         pages = int(Path(f"/proc/{agent.pid}/statm").read_text().split()[1])
         agent.kill()
@@ -168,7 +169,7 @@ def ask_agent(host: str, *flags: str) -> tuple[float, float]:
 
 
 def cpu_seconds(pid: int) -> float:
-    """Return the CPU time of a process, in the system and outside of it."""
+    """Return the user and system CPU time of a process, in seconds."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 

@@ -1,9 +1,13 @@
-"""How fast the simulator runs the core: virtual seconds per CPU second of one core, and the memory for it.
+"""Measures the simulator's speed, in simulated seconds per CPU second, and its memory use.
 
-Three experiments, each in a process of its own: a calm cluster of a thousand in which one member crashes, a
-thousand that join through three seeds at once, and 128 that join and go on. CPU seconds of the process are
-counted, not wall time, so that other work on the machine moves the figures less. `--profile` says where the
-time goes instead, by module.
+There are three experiments, each in its own process:
+
+- calm: a converged cluster of 1,000 nodes in which one member crashes.
+- storm: 1,000 nodes join through three seeds at nearly the same time.
+- joining: 128 nodes join and then keep running.
+
+The benchmark measures CPU time instead of wall time, so that other load on the machine matters less. With
+`--profile` it shows the time spent in each module instead.
 """
 
 from __future__ import annotations
@@ -31,16 +35,16 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 STORM_DEADLINE = 600.0
-"""Virtual seconds after which a join storm is given up."""
+"""Simulated seconds after which a join storm that has not converged is aborted."""
 TIMEOUT = 3600.0
-"""Wall seconds that one experiment may take."""
+"""Time limit for one experiment, in wall-clock seconds."""
 TOP_MODULES = 12
 
 
 class Figures(NamedTuple):
-    """What one run took; times in seconds."""
+    """The measurements of one run. All times are in seconds."""
 
-    setup: float  # CPU before the measurement
+    setup: float  # CPU time spent before the measurement began
     virtual: float
     cpu: float
     packets: int
@@ -50,14 +54,14 @@ class Figures(NamedTuple):
 
 
 class CountingTrace(Trace):
-    """Counts the messages that nodes receive, besides its own work."""
+    """A trace that also counts the messages that nodes receive."""
 
     def __init__(self) -> None:
         super().__init__()
         self.messages = 0
 
     def packet(self, now: float, sender: int, target: int, parts: int) -> None:
-        """See `Trace`."""
+        """Count the packet's messages, and record it as usual."""
         self.messages += parts
         super().packet(now, sender, target, parts)
 
@@ -69,7 +73,7 @@ def _counted(trial: Trial) -> CountingTrace:
 
 
 def calm(nodes: int) -> Figures:
-    """Agreed views, LAN profile, 60 s with one crash."""
+    """Simulate 60 s of a converged cluster with the LAN profile and one crash."""
     scenario = Scenario(
         seed=1, nodes=nodes, start="agreed", duration=60.0, acts=(Crash(at=10.0, node="n17"),)
     )
@@ -77,12 +81,12 @@ def calm(nodes: int) -> Figures:
 
 
 def joining(nodes: int) -> Figures:
-    """A join storm through three seeds and what follows, 60 s in all."""
+    """Simulate the first 60 s of a cluster whose nodes all join through three seeds within one second."""
     return _run(Scenario(seed=1, nodes=nodes, seeds=3, spread=1.0, duration=60.0), 60.0)
 
 
 def storm(nodes: int) -> Figures:
-    """A join storm within ten seconds through three seeds, until all views agree."""
+    """Simulate nodes that join through three seeds within ten seconds, until all views have converged."""
     scenario = Scenario(seed=1, nodes=nodes, seeds=3, spread=10.0)
     trial = Trial(scenario, checks=False)
     counter = _counted(trial)
@@ -128,8 +132,8 @@ def _peak_mib() -> float:
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
 
 
-def _alone(name: str, nodes: int) -> Figures:
-    """Run one experiment in a process of its own, so that its memory is its own."""
+def _run_in_subprocess(name: str, nodes: int) -> Figures:
+    """Run one experiment in a separate process, so that its peak memory can be measured in isolation."""
     command = [sys.executable, "-m", "benchmarks.simulator_speed", "--only", name, "--nodes", str(nodes)]
     done = subprocess.run(command, check=True, stdout=subprocess.PIPE, timeout=TIMEOUT)
     return Figures(*json.loads(done.stdout))
@@ -140,7 +144,7 @@ def _table() -> None:
     print("|---|--:|--:|--:|--:|--:|--:|--:|")
     notes = []
     for name, (title, _, nodes) in EXPERIMENTS.items():
-        f = _alone(name, nodes)
+        f = _run_in_subprocess(name, nodes)
         print(
             f"| {title} | {nodes} | {f.virtual:g} | {f.cpu:.1f} | {f.virtual / f.cpu:.1f} "
             f"| {f.packets:,} | {f.parts:,} | {f.peak_mib:.0f} |",
@@ -154,7 +158,7 @@ def _table() -> None:
 
 
 def _profile(name: str, nodes: int) -> None:
-    """Print each module's own share of the time."""
+    """Print the share of the time that is spent in each module's own code."""
     profile = cProfile.Profile()
     profile.runcall(EXPERIMENTS[name][1], nodes)
     shares: Counter[str] = Counter()
@@ -171,17 +175,17 @@ def _profile(name: str, nodes: int) -> None:
 def main() -> None:
     """Print the table, or one experiment's figures or profile."""
     parser = argparse.ArgumentParser(prog="simulator_speed", description=__doc__)
-    parser.add_argument("--only", choices=EXPERIMENTS, help="one experiment, its figures as JSON")
-    parser.add_argument("--profile", choices=EXPERIMENTS, help="where the time goes in one experiment")
-    parser.add_argument("--nodes", type=int, help="another size")
-    chosen = parser.parse_args()
-    name = chosen.only or chosen.profile
+    parser.add_argument("--only", choices=EXPERIMENTS, help="run one experiment and print JSON")
+    parser.add_argument("--profile", choices=EXPERIMENTS, help="profile one experiment by module")
+    parser.add_argument("--nodes", type=int, help="override the number of nodes")
+    options = parser.parse_args()
+    name = options.only or options.profile
     if name is None:
         _table()
-    elif chosen.profile:
-        _profile(name, chosen.nodes or EXPERIMENTS[name][2])
+    elif options.profile:
+        _profile(name, options.nodes or EXPERIMENTS[name][2])
     else:
-        print(json.dumps(EXPERIMENTS[name][1](chosen.nodes or EXPERIMENTS[name][2])))
+        print(json.dumps(EXPERIMENTS[name][1](options.nodes or EXPERIMENTS[name][2])))
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
-"""``python -m benchmarks.start``: what the start of the package's agent costs, beside an empty Trio program.
+"""``python -m benchmarks.start``: compare the packaged agent's start-up cost with an empty Trio program.
 
-Both run in turn on the interpreter that `make package` has staged.
+The two programs run alternately, on the interpreter that `make package` has staged.
 """
 
 import os
@@ -30,13 +30,16 @@ trio.run(main)
 
 
 def cost(*arguments: str) -> tuple[float, float]:
-    """Return the ms of CPU and the private MB of a program; it gets a descriptor to say that it is ready."""
+    """Start a program and return its CPU milliseconds and private megabytes once it is ready.
+
+    The program's last argument is a file descriptor, to which it writes when it is ready.
+    """
     reading, writing = os.pipe()
     command = (*PYTHON, *arguments, str(writing))
     with subprocess.Popen(command, pass_fds=[writing], stderr=subprocess.DEVNULL) as process:
         os.close(writing)
         try:
-            assert os.read(reading, 1), f"it ended: {command}"
+            assert os.read(reading, 1), f"exited before it was ready: {command}"
             seconds = cpu_seconds(process.pid)
             time.sleep(REST)
             return 1000 * seconds, memory(process.pid).private / 1e6
@@ -47,7 +50,7 @@ def cost(*arguments: str) -> tuple[float, float]:
 
 def main() -> None:
     """Print the medians."""
-    os.sync()  # pages of files that were just written count as private until they are on the disk
+    os.sync()  # pages of newly written files count as private until they are flushed to disk
     host = f"{free_block()}.1"
     agent = (str(STAGED / "bin/gossip"), "agent", f"--bind={host}", f"--rpc-addr={host}:7373", "--ready-fd")
     programs = {"the agent": agent, "an empty Trio program": ("-c", EMPTY, host)}

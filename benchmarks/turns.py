@@ -1,7 +1,8 @@
-"""How long one input keeps an agent from everything else: ``python -m benchmarks.turns``.
+"""Measures how long one input blocks an agent's event loop: ``python -m benchmarks.turns``.
 
-The agent runs in this process, where Trio tells how long each step of its tasks took, in CPU time. *late* is
-the longest delay of a task that wants a turn every millisecond: threads and other programs count there, too.
+The agent runs in this process, and a Trio instrument records the CPU time of each task step. The column
+*late* is the longest delay of a task that wakes every millisecond. Unlike the step time, it includes delays
+that are caused by threads and other programs.
 """
 
 import socket
@@ -35,22 +36,22 @@ SETTLING = 0.3
 
 
 class Steps(trio.abc.Instrument):
-    """The longest step of any task."""
+    """Records the longest step of any task, and the longest delay of the `tick` task."""
 
     def __init__(self) -> None:
         self.longest = self.late = 0.0
         self._began = time.thread_time()
 
     def before_task_step(self, task: trio.lowlevel.Task) -> None:
-        """Start the clock."""
+        """Start timing the step."""
         self._began = time.thread_time()
 
     def after_task_step(self, task: trio.lowlevel.Task) -> None:
-        """Stop it."""
+        """Stop timing the step, and record it if it is the longest so far."""
         self.longest = max(self.longest, time.thread_time() - self._began)
 
     async def tick(self) -> None:
-        """Want a turn again and again."""
+        """Wake up every `TICK` seconds, and record how late each wake-up is."""
         while True:
             due = time.perf_counter() + TICK
             await trio.sleep(TICK)
@@ -58,14 +59,14 @@ class Steps(trio.abc.Instrument):
 
 
 def filled(most: int, make: Callable[[int], bytes]) -> bytes:
-    """Return one datagram with as many different messages as fit."""
+    """Return a datagram filled with as many messages from `make` as fit, up to `most`."""
     parts: list[bytes] = []
     while len(parts) < most and len(compound([*parts, make(len(parts))])) <= DATAGRAM_BYTES:
         parts.append(make(len(parts)))
     return compound(parts)
 
 
-def question(number: int, pattern: str) -> bytes:
+def role_query(number: int, pattern: str) -> bytes:
     """Return a query for members whose role matches `pattern`."""
     filters = (encode_filter(TagFilter("role", pattern)),)
     query = Query(9, number, pack_address(PEER), 7946, "peer", filters, 0, 0, 10**9, "uptime", b"")
@@ -73,9 +74,11 @@ def question(number: int, pattern: str) -> bytes:
 
 
 def datagrams() -> dict[str, bytes]:
-    """Return full datagrams by name."""
+    """Return the datagrams to measure, keyed by name."""
     addr = pack_address(PEER)
-    dear = {f"{name}, compressed": data for name, data in hostile().items() if len(data) <= DATAGRAM_BYTES}
+    expensive = {
+        f"{name}, compressed": data for name, data in hostile().items() if len(data) <= DATAGRAM_BYTES
+    }
     serf: Callable[[object], bytes] = lambda message: encode(UserMessage(encode_serf(message)))  # type: ignore[arg-type]  # noqa: E731
     return {
         "pings": filled(255, lambda n: encode(Ping(n, "", addr, 7946))),
@@ -83,32 +86,32 @@ def datagrams() -> dict[str, bytes]:
         "announcements": filled(255, lambda n: encode(Alive(1, f"x{n}", addr, 9, b"", PROTOCOL_VERSIONS))),
         "join intents": filled(255, lambda n: serf(JoinIntent(n, f"g{n}"))),
         "events": filled(255, lambda n: serf(UserEvent(n, f"e{n}"))),
-        "the first query with a pattern": question(1, "^we.*$"),
-        "queries with patterns": filled(255, lambda n: question(n + 2, f"^(a|b){{{n}}}w.*$")),
-        "a query with a large pattern": question(999, "(" + "[a-z]{99}" * 10 + "){9}w"),
-        **dear,
+        "the first query with a pattern": role_query(1, "^we.*$"),
+        "queries with patterns": filled(255, lambda n: role_query(n + 2, f"^(a|b){{{n}}}w.*$")),
+        "a query with a large pattern": role_query(999, "(" + "[a-z]{99}" * 10 + "){9}w"),
+        **expensive,
     }
 
 
 @contextmanager
 def measured(steps: Steps, name: str) -> Iterator[None]:
-    """Print what the block took."""
+    """Print a table row with the longest step and delay during the `with` block."""
     steps.longest = steps.late = 0.0
     yield
     print(f"| {name} | {steps.longest * 1e3:.1f} | {steps.late * 1e3:.1f} |", flush=True)
 
 
 def exchange(to: tuple[str, int], state: bytes) -> int:
-    """Send a push/pull and return how many bytes came back; blocks."""
-    with socket.socket() as talk:
-        talk.bind((PEER, 0))
-        talk.connect(to)
-        talk.sendall(state)
-        return sum(map(len, iter(partial(talk.recv, 1 << 20), b"")))
+    """Send a push/pull with a blocking socket, and return the size of the reply in bytes."""
+    with socket.socket() as connection:
+        connection.bind((PEER, 0))
+        connection.connect(to)
+        connection.sendall(state)
+        return sum(map(len, iter(partial(connection.recv, 1 << 20), b"")))
 
 
 def states() -> dict[str, bytes]:
-    """Return push/pulls by name: a full one, and one of a member that learns all that the agent knows."""
+    """Return two push/pulls by name: a very large one, and a small one that requests the full state."""
     times = {row.name: 1 for row in rows(MEMBERS)}
     past = tuple(
         PastEvents(at, tuple(PastEvent(f"e{n}", b"") for n in range(EVENTS_A_TIME)))
@@ -149,7 +152,7 @@ async def main() -> None:
     async with open_agent(config) as agent, trio.open_nursery() as nursery:
         trio.lowlevel.add_instrument(steps)
         nursery.start_soon(steps.tick)
-        await trio.lowlevel.checkpoint()  # this step began unnoticed
+        await trio.lowlevel.checkpoint()  # the current step began before the instrument was added
         await measure(agent, steps, packets, ready)
         nursery.cancel_scope.cancel()
         agent.stop()

@@ -1,1 +1,1 @@
-"""Attacks on an agent, on loopback and bounded: what they cost it, and whether its peers notice."""
+"""Time-limited floods against a local agent: what they cost the agent, and whether its peers notice."""

@@ -1,11 +1,14 @@
-"""Attack an agent with two peers, and print what it cost: ``python -m benchmarks.attacks``.
+"""Flood an agent in a three-node cluster and print the cost: ``python -m benchmarks.attacks``.
 
-Everything stays on 127.77.x.y and is bounded in time. ``--python`` names the interpreter of another
-checkout's environment, to measure that one. Times depend on the machine; ratios and memory hardly do.
+All traffic stays on the loopback addresses 127.77.x.y, and every attack has a time limit. To measure another
+checkout, pass the interpreter of its environment with ``--python``. The times depend on the machine, but the
+ratios and the memory figures barely do.
 
-A third member pings the agent fifty times a second: *longest* and *lost* are about these answers. *To a third
-party* are bytes that reach an address that occurs only in forged messages. *Seen failed* tells whether a peer
-ever listed the agent as anything but alive.
+The table has these columns, among others:
+
+- *longest* and *lost* describe the acks to a measuring member that pings the agent fifty times a second.
+- *to a third party* counts the bytes that reach an address which appears only in forged messages.
+- *seen failed* shows whether a peer ever listed the agent as anything other than alive.
 """
 
 import argparse
@@ -25,11 +28,11 @@ from gossip.errors import GossipError
 
 TOKEN_FLAGS = ("-rpc-auth=secret",)
 REST = 3.0
-"""Seconds before and after an attack."""
+"""Seconds to wait before and after an attack."""
 
 
 class Outcome(NamedTuple):
-    """What an attack did."""
+    """The measurements from one attack."""
 
     name: str
     offered: int
@@ -44,7 +47,7 @@ class Outcome(NamedTuple):
 
 
 class ThirdParty(threading.Thread):
-    """Counts what arrives where nobody asked for anything."""
+    """Counts the bytes that arrive at the address named in forged messages."""
 
     def __init__(self) -> None:
         super().__init__(daemon=True)
@@ -55,13 +58,13 @@ class ThirdParty(threading.Thread):
         self.start()
 
     def run(self) -> None:
-        """Receive until the process ends."""
+        """Receive datagrams until the process exits."""
         while True:
             self.received += len(self._socket.recv(65_535))
 
 
 def measure(python: str, name: str, attack: attackers.Attack, seconds: float, third: ThirdParty) -> Outcome:
-    """Run `attack` on a fresh cluster."""
+    """Run `attack` against a new cluster and return the measurements."""
     flags = TOKEN_FLAGS if "token" in name else ()
     with cluster(python, *flags) as (victim, peer, _other):
         meter = Meter()
@@ -97,7 +100,7 @@ def measure(python: str, name: str, attack: attackers.Attack, seconds: float, th
 
 
 def watch(peer: Agent, failed: threading.Event, stop: threading.Event) -> None:
-    """Note whether `peer` ever believes that the victim is not alive."""
+    """Set `failed` if `peer` ever lists the victim as not alive. Poll until `stop` is set."""
     while not stop.wait(0.3):
         with suppress(OSError, GossipError):
             if peer.statuses().get(VICTIM) != "alive":
@@ -105,7 +108,7 @@ def watch(peer: Agent, failed: threading.Event, stop: threading.Event) -> None:
 
 
 def show_costs(python: str) -> None:
-    """Print what single datagrams cost."""
+    """Print the table of CPU time and replies for single datagrams."""
     script = Path(datagrams.__file__)
     run = subprocess.run([python, str(script)], check=True, capture_output=True, text=True, env=environment())
     print("| datagram | bytes | ms | answers |\n|---|--:|--:|--:|")
@@ -115,7 +118,7 @@ def show_costs(python: str) -> None:
 
 
 def show(outcome: Outcome) -> None:
-    """Print one row."""
+    """Print the table row for one attack."""
     start, peak, end = outcome.memory
     print(
         f"| {outcome.name} | {outcome.offered:,} | {outcome.third:,} | {outcome.cpu:.0%} "
@@ -127,11 +130,11 @@ def show(outcome: Outcome) -> None:
 
 
 def main() -> None:
-    """Print both tables."""
+    """Print the table of single datagrams, and then the table of attacks."""
     parser = argparse.ArgumentParser(description="Attack an agent on loopback and print what it costs.")
     parser.add_argument("--python", default=sys.executable, help="interpreter of the agent's environment")
-    parser.add_argument("--seconds", type=float, default=10.0, help="length of each attack")
-    parser.add_argument("--only", default="", help="attacks whose name contains this")
+    parser.add_argument("--seconds", type=float, default=10.0, help="duration of each attack")
+    parser.add_argument("--only", default="", help="run only the attacks whose name contains this text")
     arguments = parser.parse_args()
     if not arguments.only:
         show_costs(arguments.python)
@@ -145,7 +148,7 @@ def main() -> None:
             show(measure(arguments.python, name, attack, arguments.seconds, third))
 
 
-assert all(host.startswith("127.") for host in PEERS), "nothing leaves this machine"
+assert all(host.startswith("127.") for host in PEERS), "all traffic must stay on loopback"
 
 if __name__ == "__main__":
     main()

@@ -1,4 +1,4 @@
-"""What is done to the victim: floods of datagrams, streams, IPC clients. Each returns the bytes it sent."""
+"""The attacks: datagram floods, TCP streams and IPC clients. Each attack returns the bytes that it sent."""
 
 import multiprocessing
 import os
@@ -32,10 +32,10 @@ SLOW_CONNECTIONS = 1000
 CONCURRENT_STREAMS = 64
 IPC_CLIENTS = 128
 TABLE = 4000
-"""Members that an IPC client which does not read asks for."""
+"""Size of the member list that is requested by the IPC clients that never read."""
 
 Attack = Callable[[float], int]
-"""Attack for so many seconds; return the bytes sent."""
+"""A function that attacks for the given number of seconds and returns the number of bytes sent."""
 
 
 def _send(
@@ -59,7 +59,7 @@ def _send(
 
 
 def flood(rate: int, datagrams: Sequence[bytes]) -> Attack:
-    """Return an attack that sends `rate` datagrams a second, in turn."""
+    """Return an attack that cycles through `datagrams`, sending `rate` of them per second."""
 
     def attack(seconds: float) -> int:
         sent = multiprocessing.Value("q", 0)
@@ -72,7 +72,7 @@ def flood(rate: int, datagrams: Sequence[bytes]) -> Attack:
 
 
 def slowloris(seconds: float) -> int:
-    """Keep a thousand streams open that say one byte; those that are closed are opened again."""
+    """Hold a thousand TCP connections open that send one byte each, and reopen any that are closed."""
     end, held = time.monotonic() + seconds, []
     opened = 0
     while time.monotonic() < end:
@@ -106,7 +106,7 @@ def slowloris(seconds: float) -> int:
 
 
 def rows(count: int, name: str = "m{:06d}", meta: bytes = b"") -> tuple[NodeState, ...]:
-    """Return rows of a push/pull."""
+    """Return `count` member entries for a push/pull."""
     return tuple(
         NodeState(
             name.format(n),
@@ -122,7 +122,7 @@ def rows(count: int, name: str = "m{:06d}", meta: bytes = b"") -> tuple[NodeStat
 
 
 def push_pulls(message: bytes, *, reads: bool = True) -> Attack:
-    """Return an attack of many push/pulls at once, again and again."""
+    """Return an attack that repeatedly sends the push/pull `message` over many concurrent connections."""
 
     def attack(seconds: float) -> int:
         end, sent = time.monotonic() + seconds, [0]
@@ -151,19 +151,19 @@ def push_pulls(message: bytes, *, reads: bool = True) -> Attack:
 
 
 def state(*, compress: bool, count: int, meta: bytes = b"") -> bytes:
-    """Return a push/pull as it goes over a stream."""
+    """Return the bytes of a push/pull with `count` members, as sent over TCP."""
     message = encode_push_pull(PushPull(False, rows(count, meta=meta), b""))
     return seal_stream(message, compress=compress, encryption=None, nonce=b"")
 
 
 def short_rows() -> bytes:
-    """Return a push/pull of rows that are short on the wire, without its end."""
+    """Return a truncated push/pull whose member entries are as small as possible."""
     row = msgpack.packb({"Addr": pack_address("127.77.9.9"), "Name": "x"}, use_bin_type=False)
     header = {"Join": False, "Nodes": 2**15, "UserStateLen": 1}
     return b"\x06" + msgpack.packb(header) + row * 2**15
 
 
-def _ipc_clients(seconds: float, say: bytes) -> int:
+def _ipc_clients(seconds: float, payload: bytes) -> int:
     clients = []
     for _ in range(IPC_CLIENTS):
         sock = socket.socket()
@@ -171,16 +171,16 @@ def _ipc_clients(seconds: float, say: bytes) -> int:
         sock.settimeout(2)
         with suppress(OSError):
             sock.connect((VICTIM, RPC_PORT))
-            sock.sendall(say)
+            sock.sendall(payload)
         clients.append(sock)
     time.sleep(seconds)
     for sock in clients:
         sock.close()
-    return IPC_CLIENTS * len(say)
+    return IPC_CLIENTS * len(payload)
 
 
 def request(command: str, seq: int, *body: object) -> bytes:
-    """Return an IPC request."""
+    """Return an encoded IPC request."""
     return b"".join(msgpack.packb(each) for each in ({"Command": command, "Seq": seq}, *body))
 
 
@@ -188,12 +188,12 @@ HANDSHAKE = request("handshake", 1, {"Version": 1})
 
 
 def silent_clients(seconds: float) -> int:
-    """Open as many IPC clients as there are places, and say nothing."""
+    """Open as many IPC connections as the agent allows, and send nothing."""
     return _ipc_clients(seconds, b"")
 
 
 def clients_that_do_not_read(seconds: float) -> int:
-    """Ask for thousands of members, over and over, and read no answer."""
+    """Request a list of thousands of members repeatedly, and never read the responses."""
     table = state(compress=True, count=TABLE, meta=b"m" * 100)
     with socket.create_connection((VICTIM, PORT)) as sock:
         sock.sendall(table)
@@ -203,7 +203,7 @@ def clients_that_do_not_read(seconds: float) -> int:
 
 
 def token_guesses(seconds: float) -> int:
-    """Guess tokens over one connection; return how many were answered."""
+    """Send wrong auth tokens over one connection, and return the number of responses."""
     answered, end = 0, time.monotonic() + seconds
     unpacker = msgpack.Unpacker()
     with socket.create_connection((VICTIM, RPC_PORT)) as sock, suppress(OSError):
@@ -222,7 +222,7 @@ def token_guesses(seconds: float) -> int:
 
 
 def floods() -> dict[str, Attack]:
-    """Return the floods of datagrams by name."""
+    """Return the datagram floods, keyed by name."""
     noise = [os.urandom(100) for _ in range(1000)]
     intents = [b"\x08" + encode_serf(JoinIntent(n, f"ghost{n}")) for n in range(50_000)]
     return {
@@ -239,7 +239,7 @@ def floods() -> dict[str, Attack]:
 
 
 def streams() -> dict[str, Attack]:
-    """Return the attacks over streams by name."""
+    """Return the TCP attacks, keyed by name."""
     large = state(compress=True, count=100_000, meta=Random(1).randbytes(60))
     return {
         "1,000 silent streams": slowloris,
@@ -253,7 +253,7 @@ def streams() -> dict[str, Attack]:
 
 
 def clients() -> dict[str, Attack]:
-    """Return the attacks on the IPC by name."""
+    """Return the IPC attacks, keyed by name."""
     return {
         "128 silent IPC clients": silent_clients,
         "128 IPC clients that do not read": clients_that_do_not_read,
@@ -261,4 +261,4 @@ def clients() -> dict[str, Attack]:
     }
 
 
-assert THIRD.host.startswith("127."), "nothing leaves this machine"
+assert THIRD.host.startswith("127."), "all traffic must stay on loopback"

@@ -1,7 +1,7 @@
-"""Datagrams that are dear for their size, and what each costs an agent. Run as a script: the table as JSON.
+"""Datagrams that are expensive to process for their size, and a measurement of what each one costs.
 
-As a script it imports only what every version has, so that one checkout can measure another:
-``OTHER/.venv/bin/python benchmarks/attacks/datagrams.py``.
+Run as a script, the module prints its results as JSON. It imports only names that exist in every version, so
+that one checkout can measure another: ``OTHER/.venv/bin/python benchmarks/attacks/datagrams.py``.
 """
 
 import json
@@ -27,47 +27,47 @@ from gossip.wire.serf_codec import encode_serf
 from gossip.wire.serf_messages import JoinIntent, UserEvent
 
 THIRD = Address("127.77.0.99", 9999)
-"""Who is named in forged pings; the harness listens there."""
+"""The third-party address that forged pings name. The benchmark listens at this address."""
 REPEATS = 5
 MAX_BYTES = 65_000
 
 
 def compound(parts: list[bytes]) -> bytes:
-    """Return `parts`, up to 255, as one message."""
+    """Pack up to 255 messages into one compound message."""
     lengths = b"".join(struct.pack(">H", len(part)) for part in parts)
     return b"\x07" + bytes((len(parts),)) + lengths + b"".join(parts)
 
 
 def nested(parts: list[bytes]) -> bytes:
-    """Return any number of parts, as a compound of compounds, compressed."""
+    """Pack any number of messages into a compressed compound of compound messages."""
     return pack_compressed(compound([compound(parts[at : at + 250]) for at in range(0, len(parts), 250)]))
 
 
 def failing(size: int) -> bytes:
-    """Return a compound of expansions that fail at their end, compressed."""
+    """Return a compressed compound of zero-filled compressed parts that fail late in decompression."""
     part = b"\x09" + packb({"Algo": 0, "Buf": bytes(size)}, use_bin_type=False)
     return pack_compressed(compound([part] * min(255, MAX_BYTES // (len(part) + 2))))
 
 
 def failing_noise(size: int) -> bytes:
-    """Return the same with contents that do not repeat."""
+    """Return a datagram like that of `failing`, but with random content that does not compress."""
     raw = compress(Random(size).randbytes(size))[:-2]
     part = b"\x09" + packb({"Algo": 0, "Buf": raw}, use_bin_type=False)
     return pack_compressed(compound([part] * min(255, 40_000 // (len(part) + 2))))
 
 
 def forged_ping(seq: int = 1) -> bytes:
-    """Return a ping whose answer goes to the third party."""
+    """Return a ping whose ack is addressed to the third party."""
     return encode(Ping(seq, "", pack_address(THIRD.host), THIRD.port))
 
 
 def forged_indirect_ping(seq: int = 1) -> bytes:
-    """Return a request to ping the third party."""
+    """Return an indirect ping request whose target is the third party."""
     return encode(IndirectPing(seq, pack_address(THIRD.host), THIRD.port, "", False))
 
 
 def hostile() -> dict[str, bytes]:
-    """Return the datagrams by name."""
+    """Return the expensive datagrams, keyed by name."""
     addr = pack_address("127.77.9.9")
     alive = [encode(Alive(1, f"{n:x}", addr, 1, b"", PROTOCOL_VERSIONS)) for n in range(700)]
     return {
@@ -92,7 +92,7 @@ def hostile() -> dict[str, bytes]:
 
 
 def cost(datagram: bytes) -> tuple[float, int]:
-    """Return the seconds that a node takes for `datagram`, the answers sealed, and how many it makes."""
+    """Return the CPU seconds needed to handle `datagram` and encode the replies, and the reply count."""
     best, answers = float("inf"), 0
     for _ in range(REPEATS):
         node = SerfNode(
@@ -110,7 +110,7 @@ def cost(datagram: bytes) -> tuple[float, int]:
 
 
 def bounded(parts: list[bytes]) -> list[bytes]:
-    """Return what of `parts` an agent of the installed version hands to its node."""
+    """Return the messages in `parts` that an agent of the installed version would pass to its node."""
     try:
         from gossip.agent.node.admission import Admission
     except ImportError:
@@ -119,7 +119,7 @@ def bounded(parts: list[bytes]) -> list[bytes]:
 
 
 def main() -> None:
-    """Print name, bytes, milliseconds and answers of each datagram."""
+    """Print the name, size, CPU milliseconds and reply count of each datagram as JSON."""
     rows = []
     for name, datagram in hostile().items():
         if len(datagram) > 65_507:

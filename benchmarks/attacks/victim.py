@@ -1,4 +1,4 @@
-"""The agent under attack and its peers, as processes, and a member of ours that measures it from outside."""
+"""The processes of the attacked agent and its peers, and a minimal member that measures its latency."""
 
 import os
 import socket
@@ -20,18 +20,18 @@ from gossip.wire.packet import seal, unseal
 PORT, RPC_PORT = 7946, 7373
 VICTIM, PEERS = "127.77.1.1", ("127.77.1.2", "127.77.1.3")
 METER = "127.77.1.100"
-PATIENCE = 30.0
-PERIOD = 0.02
-"""Seconds between two pings of the meter."""
+JOIN_TIMEOUT = 30.0
+PING_INTERVAL = 0.02
+"""Seconds between two pings from the `Meter`."""
 
 
 def environment() -> dict[str, str]:
-    """Return the environment of what is measured: its own packages, not the harness's."""
+    """Return the environment for an agent. It omits PYTHONPATH, so the agent uses its own packages."""
     return {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
 
 
 class Agent:
-    """One agent."""
+    """One agent process."""
 
     def __init__(self, python: str, host: str, log: Path, *flags: str) -> None:
         command = [str(Path(python).with_name("gossip")), "agent", f"-node={host}", f"-bind={host}:{PORT}"]
@@ -44,7 +44,7 @@ class Agent:
             )
 
     def memory(self, key: str = "VmRSS") -> float:
-        """Return resident megabytes: now, or with ``VmHWM`` at most so far."""
+        """Return the resident memory in megabytes: the current value, or the peak if `key` is ``VmHWM``."""
         text = Path(f"/proc/{self.process.pid}/status").read_text()
         return int(text.split(f"{key}:")[1].split()[0]) / 1024
 
@@ -59,14 +59,14 @@ class Agent:
             return {member.name: member.status for member in client.members()}
 
     def stop(self) -> None:
-        """End the process."""
+        """Kill the process and wait for it to exit."""
         self.process.kill()
         self.process.wait()
 
 
 @contextmanager
 def cluster(python: str, *flags: str) -> Iterator[list[Agent]]:
-    """Run the victim and its peers until they know each other."""
+    """Start the victim and its peers, yield them once they know each other, and then stop them."""
     with tempfile.TemporaryDirectory() as scratch:
         agents = []
         try:
@@ -81,7 +81,7 @@ def cluster(python: str, *flags: str) -> Iterator[list[Agent]]:
 
 
 def alive(agent: Agent) -> int:
-    """Return how many members `agent` believes to be alive; 0 if it does not say."""
+    """Return how many members `agent` lists as alive, or 0 if it does not respond."""
     with suppress(OSError, GossipError):
         return list(agent.statuses().values()).count("alive")
     return 0
@@ -89,7 +89,7 @@ def alive(agent: Agent) -> int:
 
 def wait(condition: Callable[[], bool]) -> None:
     """Wait until `condition` holds."""
-    end = time.monotonic() + PATIENCE
+    end = time.monotonic() + JOIN_TIMEOUT
     while not condition():
         if time.monotonic() > end:
             raise SystemExit("the agents did not find each other")
@@ -97,32 +97,32 @@ def wait(condition: Callable[[], bool]) -> None:
 
 
 class Meter(threading.Thread):
-    """A member that pings the victim all the time, answers its pings, and keeps how long each answer took."""
+    """A minimal member that keeps pinging the victim, acks its pings, and records the round-trip times."""
 
     def __init__(self) -> None:
         super().__init__(daemon=True)
         self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self._socket.bind((METER, PORT))
         self._socket.settimeout(0.005)
-        self._runs = True
+        self._is_running = True
         self.sent: dict[int, float] = {}
         self.answers: list[float] = []
 
     def run(self) -> None:
-        """Ping and listen until stopped."""
-        self._say(encode(Alive(1, "meter", pack_address(METER), PORT, b"", PROTOCOL_VERSIONS)))
+        """Send pings and handle incoming packets until `stop` is called."""
+        self._send(encode(Alive(1, "meter", pack_address(METER), PORT, b"", PROTOCOL_VERSIONS)))
         seq, due = 10_000_000, time.monotonic()
-        while self._runs:
+        while self._is_running:
             if time.monotonic() >= due:
-                seq, due = seq + 1, max(due + PERIOD, time.monotonic())
+                seq, due = seq + 1, max(due + PING_INTERVAL, time.monotonic())
                 self.sent[seq] = time.monotonic()
-                self._say(encode(Ping(seq, VICTIM, pack_address(METER), PORT, "meter")))
+                self._send(encode(Ping(seq, VICTIM, pack_address(METER), PORT, "meter")))
             with suppress(OSError, GossipError):
                 data, source = self._socket.recvfrom(65_535)
                 for part in unseal(data, encryption=None):
-                    self._hear(part, source)
+                    self._receive(part, source)
 
-    def _hear(self, part: bytes, source: tuple[str, int]) -> None:
+    def _receive(self, part: bytes, source: tuple[str, int]) -> None:
         if part[0] > 2:
             return
         message = decode(part)
@@ -131,17 +131,17 @@ class Meter(threading.Thread):
         elif isinstance(message, Ack) and (sent := self.sent.pop(message.seq, None)):
             self.answers.append(time.monotonic() - sent)
 
-    def _say(self, part: bytes) -> None:
+    def _send(self, part: bytes) -> None:
         datagram = seal([part], compress=False, crc=False, encryption=None, nonce=b"")
         with suppress(OSError):
             self._socket.sendto(datagram, (VICTIM, PORT))
 
     def reset(self) -> None:
-        """Forget what was measured so far."""
+        """Discard the measurements so far."""
         self.sent, self.answers = {}, []
 
     def stop(self) -> None:
         """Stop pinging."""
-        self._runs = False
+        self._is_running = False
         self.join()
         self._socket.close()

@@ -1,1 +1,1 @@
-"""Real agents beside Serf's on loopback: how fast they are, and what they cost."""
+"""Compares the speed and resource use of real `gossip` agents with Serf agents, on loopback."""

@@ -1,10 +1,10 @@
-"""Run trials, ours and Serf's in turn, print the medians, and write them where they belong.
+"""Run each trial with our agent and with Serf, print the medians, and update the results page.
 
-    python -m benchmarks.comparison bench            # as `make bench`: 15 minutes at most
-    python -m benchmarks.comparison bench --kept     # measure nothing: write what the last run has left
+    python -m benchmarks.comparison bench            # same as `make bench`; takes at most 15 minutes
+    python -m benchmarks.comparison bench --kept     # publish the previous run's samples without measuring
     python -m benchmarks.comparison --agents 8 --acts "together calm rest" --against ../other/.venv/bin/gossip
 
-Needs Serf on the PATH, and a user that may make network namespaces.
+This needs `serf` on the PATH, and permission to create network namespaces.
 """
 
 import argparse
@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from types import FrameType
 
 from benchmarks.comparison import baseline, page
-from benchmarks.comparison.acts import ACTS
+from benchmarks.comparison.actions import ACTS
 from benchmarks.comparison.cluster import TrialFailedError
 from benchmarks.comparison.contender import OURS, SERF, Contender
 from benchmarks.comparison.figures import FIGURES
@@ -26,55 +26,55 @@ from benchmarks.comparison.results import ROOT, Origin, Results
 from benchmarks.comparison.trial import Sample, Trial
 
 MINUTES = 14.5
-"""A turn that would end later is left out; one that does is cut short."""
-KEPT = ROOT / "build"
+"""Default time limit. A trial that is expected to exceed it is skipped, and one that does is aborted."""
+SAMPLE_DIRECTORY = ROOT / "build"
 
 
 class Run:
-    """Trials in turn, within a time; prints each figure as it comes and adds it to `results`."""
+    """Runs trials within a time limit. Each sample is printed immediately and added to `results`."""
 
     def __init__(self, results: Results, isolate: Sequence[str], minutes: float) -> None:
-        self.failed = 0  # trials
+        self.failed = 0  # number of failed trials
         self._results = results
         self._isolate = isolate
         self._began = time.monotonic()
         self._seconds = minutes * 60.0
 
     def measure(self, plan: Sequence[Turn], peer: Contender) -> None:
-        """Run `plan` as far as it fits into the time."""
+        """Run the trials of `plan`, skipping those that do not fit into the remaining time."""
         for _ in ONE.trial.run(OURS, self._isolate, self._seconds):
-            pass  # fills the bytecode cache and the disk's
+            pass  # warm up the bytecode cache and the disk cache
         took = dict.fromkeys(plan, 0.0)
         for each in plan:
-            start = self._passed()
+            start = self._elapsed()
             if start + took[each] > self._seconds:
                 print(f"no time left for {each.trial}", flush=True)
                 continue
-            self._try(each.trial, "ours", OURS)
+            self._run_trial(each.trial, "ours", OURS)
             if not each.only_ours:
-                self._try(each.trial, self._results.peer, peer)
-            took[each] = self._passed() - start
+                self._run_trial(each.trial, self._results.peer, peer)
+            took[each] = self._elapsed() - start
 
-    def _try(self, trial: Trial, name: str, contender: Contender) -> None:
+    def _run_trial(self, trial: Trial, name: str, contender: Contender) -> None:
         try:
-            for sample in trial.run(contender, self._isolate, self._seconds - self._passed()):
+            for sample in trial.run(contender, self._isolate, self._seconds - self._elapsed()):
                 self._results.add(name, sample)
                 self._show(name, sample)
         except TrialFailedError as error:
             self.failed += 1
-            print(f"{self._passed():4.0f} s  {name}: {error}", flush=True)
+            print(f"{self._elapsed():4.0f} s  {name}: {error}", flush=True)
 
     def _show(self, name: str, sample: Sample) -> None:
         figure = FIGURES[sample.figure]
         text = f"{figure.label}: {figure.unit.text(sample.value)} {figure.unit.name}"
-        print(f"{self._passed():4.0f} s  {name}, {sample.agents}: {text}", flush=True)
+        print(f"{self._elapsed():4.0f} s  {name}, {sample.agents}: {text}", flush=True)
 
-    def _passed(self) -> float:
+    def _elapsed(self) -> float:
         return time.monotonic() - self._began
 
 
 def stop_on_signals() -> None:
-    """Let SIGTERM and Ctrl-C raise SystemExit: on the way out all that was started is ended."""
+    """Make SIGTERM and Ctrl-C raise SystemExit, so that the cleanup code stops all child processes."""
 
     def stop(_number: int, _frame: FrameType | None) -> None:
         raise SystemExit("stopped")
@@ -83,53 +83,60 @@ def stop_on_signals() -> None:
     signal.signal(signal.SIGINT, stop)
 
 
-def parsed(arguments: Sequence[str]) -> tuple[argparse.Namespace, Sequence[Turn]]:
-    """Return what is wanted, and the plan for it; exits with 2 if it cannot be done."""
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.comparison", description="ours beside Serf")
-    parser.add_argument("plan", nargs="?", choices=PLANS, help="what `make` measures under this name")
-    parser.add_argument("--kept", action="store_true", help="measure nothing: use what the last run has left")
-    parser.add_argument("--accept", action="store_true", help="bench-guard: make this the baseline")
-    parser.add_argument("--agents", type=int, default=8, help="without a plan: agents of each cluster [8]")
+def parse_arguments(arguments: Sequence[str]) -> tuple[argparse.Namespace, Sequence[Turn]]:
+    """Return the parsed arguments and the plan that they select. Exit with code 2 on a usage error."""
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.comparison", description="compare with Serf")
+    parser.add_argument("plan", nargs="?", choices=PLANS, help="the plan of the make target with this name")
+    parser.add_argument("--kept", action="store_true", help="reuse the previous run's samples")
+    parser.add_argument("--accept", action="store_true", help="bench-guard: save the ratios as the baseline")
+    parser.add_argument("--agents", type=int, default=8, help="without a plan: agents per cluster [8]")
     parser.add_argument("--acts", default="together", help=f"without a plan: {', '.join(ACTS)} [together]")
-    parser.add_argument("--trials", type=int, default=1, help="without a plan: trials of each [1]")
-    parser.add_argument("--against", default=SERF.program, help="another program than serf, such as our own")
+    parser.add_argument("--trials", type=int, default=1, help="without a plan: trials per program [1]")
     parser.add_argument(
-        "--minutes", type=float, default=MINUTES, help=f"the most that it may take [{MINUTES}]"
+        "--against", default=SERF.program, help="the program to compare with, instead of serf"
     )
-    wanted = parser.parse_args(arguments)
-    if unknown := set(wanted.acts.split()) - set(ACTS):
-        parser.error(f"there is no act {', '.join(unknown)}; choose from {', '.join(ACTS)}")
-    if not wanted.kept and shutil.which(wanted.against) is None:
-        parser.error(f"{wanted.against} is not installed (serf in Debian: apt-get install serf)")
-    return wanted, PLANS.get(wanted.plan) or [turn(wanted.agents, wanted.acts)] * wanted.trials
+    parser.add_argument("--minutes", type=float, default=MINUTES, help=f"time limit in minutes [{MINUTES}]")
+    options = parser.parse_args(arguments)
+    if unknown := set(options.acts.split()) - set(ACTS):
+        parser.error(f"unknown action {', '.join(unknown)}; choose from {', '.join(ACTS)}")
+    if not options.kept and shutil.which(options.against) is None:
+        parser.error(f"{options.against} is not installed (serf in Debian: apt-get install serf)")
+    return options, PLANS.get(options.plan) or [turn(options.agents, options.acts)] * options.trials
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Return 0 if all is measured and nothing is worse than the baseline, 1 if not, 2 if it cannot run."""
-    wanted, plan = parsed(arguments)
-    file, failed = KEPT / f"{wanted.plan or 'trials'}.jsonl", 0
-    if wanted.kept:
+    """Run the benchmark and return the exit code.
+
+    The code is 0 on success, 1 if a trial failed or a ratio is worse than the baseline, and 2 if the
+    benchmark cannot run.
+    """
+    options, plan = parse_arguments(arguments)
+    file, failed = SAMPLE_DIRECTORY / f"{options.plan or 'trials'}.jsonl", 0
+    if options.kept:
         results = Results.kept(file)
     else:
         isolate = isolating_command()
         if not isolate:
-            print("it needs network namespaces: run as root", file=sys.stderr)
+            print("cannot create network namespaces: run as root", file=sys.stderr)
             return 2
-        command = f"make {wanted.plan}" if wanted.plan else "python -m benchmarks.comparison"
-        peer = Contender(wanted.against)
+        command = f"make {options.plan}" if options.plan else "python -m benchmarks.comparison"
+        peer = Contender(options.against)
         results = Results(Origin.here(), "Serf" if peer.is_serf else "other", file)
         stop_on_signals()
-        run = Run(results, isolate, wanted.minutes)
+        run = Run(results, isolate, options.minutes)
         try:
             run.measure(plan, peer)
         finally:
             print("", page.text(command, results), sep="\n")
         failed = run.failed
-    return 1 if publish(wanted.plan, results, accept=wanted.accept) or failed else 0
+    return 1 if publish(options.plan, results, accept=options.accept) or failed else 0
 
 
 def publish(plan: str | None, results: Results, *, accept: bool) -> bool:
-    """Write what a plan is for, or compare it with the baseline; return whether something is worse."""
+    """Update the results page or the baseline, or compare with the baseline, depending on `plan`.
+
+    Return True if a ratio is worse than the baseline.
+    """
     if plan == "bench-guard":
         if accept:
             baseline.write(results)

@@ -1,4 +1,4 @@
-"""What an agent's log says of the other members, read as it is written: watching costs the agents nothing."""
+"""Tracks an agent's view of the members by reading its log, which puts no extra load on the agent."""
 
 import threading
 import time
@@ -12,17 +12,17 @@ IMPORT = b"import time:"
 
 
 class AgentLog:
-    """Reads the log of the agent `name` from a pipe, in a thread of its own, until it ends."""
+    """Reads the log of the agent `name` from a pipe, in a background thread, until the pipe closes."""
 
     def __init__(self, contender: Contender, name: str, pipe: IO[bytes]) -> None:
         self.alive: set[str] = set()
-        """The other members that the agent calls alive."""
+        """The names of the other members that the agent lists as alive."""
         self.changed_at = 0.0
-        """When `alive` last changed, on the monotonic clock."""
+        """The monotonic time at which `alive` last changed."""
         self.failures: list[str] = []
-        """Members that it called failed, once for each time."""
+        """The member name from each failure that the agent has logged."""
         self.imports: list[str] = []
-        """Modules that Python has reported, if it was asked to."""
+        """The modules that Python reported importing, if PYTHONPROFILEIMPORTTIME is set."""
         self._contender = contender
         self._name = name
         self._since: dict[tuple[str, str], float] = {}
@@ -32,33 +32,33 @@ class AgentLog:
 
     @property
     def tail(self) -> str:
-        """The last lines, to explain why an agent ended."""
+        """The last lines of the log, which explain why an agent exited."""
         return b"".join(self._last_lines).decode(errors="replace").strip()
 
     def since(self, member: str, state: str) -> float | None:
-        """Return when the agent last said that `member` joined, left and so on; None if it never did."""
+        """Return when the agent last logged that `member` entered `state`, or None if it never did."""
         return self._since.get((member, state))
 
     def close(self) -> None:
-        """Wait until all is read; the agent has ended."""
+        """Wait until the whole log has been read. Call this after the agent has exited."""
         self._thread.join()
 
     def _read(self, pipe: IO[bytes]) -> None:
         with pipe:
             for line in pipe:
-                self.take(line, time.monotonic())
+                self.parse_line(line, time.monotonic())
 
-    def take(self, line: bytes, now: float) -> None:
-        """Learn from one line."""
+    def parse_line(self, line: bytes, now: float) -> None:
+        """Update the recorded state from one log line."""
         if line.startswith(IMPORT):
             self.imports.append(line.rpartition(b"|")[2].decode().strip())
             return
         self._last_lines.append(line)
-        news = self._contender.news(line)
-        if news is None or news[0] == self._name:
+        event = self._contender.parse_event(line)
+        if event is None or event[0] == self._name:
             return
-        member, state = news
-        self._since[news] = now
+        member, state = event
+        self._since[event] = now
         if (member in self.alive) != (state in {ALIVE, UPDATED}):
             self.alive ^= {member}
             self.changed_at = now

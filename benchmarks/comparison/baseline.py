@@ -1,4 +1,4 @@
-"""The ratios to Serf that a change must not make worse: a committed file, and the comparison with it."""
+"""The performance baseline: a committed file of ratios to Serf that a change must not make worse."""
 
 import tomllib
 from collections.abc import Iterator
@@ -17,27 +17,28 @@ TOLERANCES = {
     "together": 1.0,
     "leave": 0.5,
 }
-"""What is compared, and how much worse it may be; times depend on what else the machine does."""
+"""The guarded figures, and the fraction by which each may get worse. Times vary with the machine's load."""
 HEAD = """\
-# Ratios to Serf's agents in one run, medians. `make bench-guard` measures them anew and fails if one is worse
-# by more than its tolerance (0.1 is a tenth). `make bench-accept` writes this file and keeps the tolerances.
+# Each ratio is our agent's median divided by Serf's median in the same run. `make bench-guard` measures the
+# ratios again, and fails if one is worse by more than its tolerance (0.1 means 10 %).
+# `make bench-accept` rewrites this file and keeps the tolerances.
 # Measured {origin}.
 """
 
 
 def worse(results: Results, file: Path = FILE) -> Iterator[str]:
-    """Yield a line for each ratio that is worse than in `file`, or was not measured."""
-    for name, wanted in tomllib.loads(file.read_text()).items():
-        label, most = FIGURES[name].label, wanted["ratio"] * (1 + wanted["tolerance"])
-        ratio = results.ratio(name, wanted["agents"])
+    """Yield a message for each ratio that exceeds its baseline in `file` or was not measured."""
+    for name, entry in tomllib.loads(file.read_text()).items():
+        label, limit = FIGURES[name].label, entry["ratio"] * (1 + entry["tolerance"])
+        ratio = results.ratio(name, entry["agents"])
         if ratio is None:
             yield f"{label}: not measured"
-        elif ratio > most:
-            yield f"{label}: {ratio:.2f} times Serf's, was {wanted['ratio']:.2f}, at most {most:.2f}"
+        elif ratio > limit:
+            yield f"{label}: {ratio:.2f} times Serf's, was {entry['ratio']:.2f}, at most {limit:.2f}"
 
 
 def write(results: Results, file: Path = FILE) -> None:
-    """Make the ratios of `results` the ones to compare with."""
+    """Save the ratios in `results` as the new baseline, keeping the tolerances that `file` already has."""
     before = tomllib.loads(file.read_text()) if file.exists() else {}
     text = HEAD.format(origin=results.origin)
     for name, agents in results.measured():

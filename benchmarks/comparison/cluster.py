@@ -1,4 +1,4 @@
-"""A cluster of agents as processes, each on a loopback address of its own."""
+"""A cluster of agent processes, each with its own loopback address."""
 
 import subprocess
 import time
@@ -14,22 +14,22 @@ BLOCK = "127.9"
 MAX_AGENTS = 1000
 HOSTS_PER_BLOCK = 250
 RETRY_INTERVAL = "1s"
-"""Both retry a join this often; Serf's default of 30 s would be most of the figure."""
+"""The join retry interval for both programs. Serf's default of 30 s would dominate the measurement."""
 START_LIMIT = 60.0
-"""Seconds until an agent must answer."""
-CONNECT_PAUSE = 0.002
-"""Seconds between two attempts to reach an agent that is starting: the resolution of that figure."""
-LOOK = 0.1
-"""Seconds between two looks at what the logs have said; each line has its own time."""
+"""Seconds to wait for a starting agent to respond."""
+CONNECT_RETRY_DELAY = 0.002
+"""Seconds between attempts to connect to a starting agent. This is the resolution of the start time."""
+POLL_INTERVAL = 0.1
+"""Seconds between polls of the parsed logs. Each line has its own timestamp, so precision is unaffected."""
 REAP_LIMIT = 60.0
 
 
 class TrialFailedError(Exception):
-    """A trial cannot go on; the text says why, and for which agents."""
+    """A trial cannot continue. The message gives the reason and the affected agents."""
 
 
 class TooLateError(TrialFailedError):
-    """Something has not happened in time."""
+    """An expected change did not happen within its time limit."""
 
 
 class Agent:
@@ -51,11 +51,11 @@ class Agent:
 
     @property
     def pid(self) -> int:
-        """Its process."""
+        """The agent's process ID."""
         return self.process.pid
 
     def connect(self) -> Client:
-        """Return a connection as soon as the agent lists its members."""
+        """Return an IPC connection as soon as the agent responds to a `members` request."""
         deadline = time.monotonic() + START_LIMIT
         while True:
             try:
@@ -64,19 +64,19 @@ class Agent:
             except AgentUnreachableError as error:
                 if time.monotonic() > deadline or self.process.poll() is not None:
                     raise TrialFailedError(f"{self.name} does not answer: {error}; {self.log.tail}") from None
-                time.sleep(CONNECT_PAUSE)
+                time.sleep(CONNECT_RETRY_DELAY)
             else:
                 return client
 
     def end(self) -> None:
-        """End the process without a chance to say goodbye, and reap it."""
+        """Kill the process without a graceful leave, and wait for it to exit."""
         self.process.kill()
         self.process.wait(REAP_LIMIT)
         self.log.close()
 
 
 class Cluster:
-    """Up to `size` agents of one contender; leaving the `with` block ends them."""
+    """Up to `size` agents of one program. Leaving the `with` block kills them."""
 
     def __init__(self, contender: Contender, size: int) -> None:
         assert 0 < size <= MAX_AGENTS
@@ -85,20 +85,23 @@ class Cluster:
         self.agents: list[Agent] = []
 
     def __enter__(self) -> Self:
-        """Return the cluster; nothing runs yet."""
+        """Return the cluster. No agents are running yet."""
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Kill all agents, then reap them: one by one takes minutes on an overloaded machine."""
+        """Kill all agents before waiting for any, because doing it one by one takes minutes under load."""
         for agent in self.agents:
             agent.process.kill()
         for agent in self.agents:
             agent.end()
 
     def start(self, per_second: float = 0.0) -> float:
-        """Start all agents, at once or so many a second; all join the first. Return when it was started."""
+        """Start all agents, at once or at the rate `per_second`, and return the time of the first start.
+
+        All agents join the first agent.
+        """
         began = time.monotonic()
         for number in range(self.size):
             if per_second:
@@ -107,51 +110,51 @@ class Cluster:
         return began
 
     def restart(self, agent: Agent) -> None:
-        """End `agent` and start it anew under its name and address."""
+        """Kill `agent` and start it again with the same name and address."""
         agent.end()
         number = self.agents.index(agent)
         self.agents[number] = self.launch(number)
 
     def launch(self, number: int) -> Agent:
-        """Start agent `number`, counted from 0."""
+        """Start the agent with the zero-based index `number`."""
         block, host = divmod(number, HOSTS_PER_BLOCK)
         return Agent(self.contender, f"n{number + 1}", f"{BLOCK}.{block + 1}.{host + 1}", f"{BLOCK}.1.1")
 
     def sees_all(self, agent: Agent) -> float | None:
-        """Return since when `agent` calls all others alive; None if it does not."""
+        """Return the time since which `agent` lists all others as alive, or None if it does not."""
         return agent.log.changed_at if len(agent.log.alive) == len(self.agents) - 1 else None
 
-    def last_knows(self, member: str, state: str, since: float, limit: float) -> float:
-        """Return how long after `since` the last agent says that `member` got into `state`."""
+    def propagation_time(self, member: str, state: str, since: float, limit: float) -> float:
+        """Return the seconds from `since` until the last agent has logged that `member` is in `state`."""
 
-        def told(agent: Agent) -> float | None:
+        def logged_at(agent: Agent) -> float | None:
             at = agent.log.since(member, state)
             return at if at is not None and at >= since else None
 
-        witnesses = [agent for agent in self.agents if agent.name != member]
-        return max(self.until(f"{member} {state}", told, limit, witnesses)) - since
+        observers = [agent for agent in self.agents if agent.name != member]
+        return max(self.until(f"{member} {state}", logged_at, limit, observers)) - since
 
     def until(
         self,
         what: str,
         when: Callable[[Agent], float | None],
         limit: float,
-        witnesses: Sequence[Agent] | None = None,
+        observers: Sequence[Agent] | None = None,
     ) -> list[float]:
-        """Wait until `when` returns a time for each of `witnesses` (all agents), and return these times.
+        """Wait until `when` returns a time for each of `observers` (default: all agents). Return the times.
 
         Raises:
-            TooLateError: it does not for some within `limit` seconds.
-            TrialFailedError: an agent has ended.
+            TooLateError: `when` still returns None for some agents after `limit` seconds.
+            TrialFailedError: an agent has exited.
         """
         deadline = time.monotonic() + limit
         while True:
-            times = {agent.name: when(agent) for agent in witnesses or self.agents}
+            times = {agent.name: when(agent) for agent in observers or self.agents}
             missing = [name for name, at in times.items() if at is None]
             if not missing:
                 return [at for at in times.values() if at is not None]
             if ended := [agent for agent in self.agents if agent.process.poll() is not None]:
-                raise TrialFailedError(f"{ended[0].name} has ended: {ended[0].log.tail}")
+                raise TrialFailedError(f"{ended[0].name} has exited: {ended[0].log.tail}")
             if time.monotonic() > deadline:
                 raise TooLateError(f"{what}: not within {limit:g} s for {', '.join(missing)}")
-            time.sleep(LOOK)
+            time.sleep(POLL_INTERVAL)

@@ -1,4 +1,4 @@
-"""The programs that are compared: how each is started, and how its log speaks of members."""
+"""The programs under comparison: how to start each one, and how to parse the member events in its log."""
 
 import os
 import re
@@ -18,8 +18,8 @@ STATES = {
     b"Leave": LEFT,
     b"Failed": FAILED,
 }
-OUR_NEWS = re.compile(rb'msg="member (joined|updated|left|failed)" member=(\S+)')
-SERF_NEWS = re.compile(rb"EventMember(Join|Update|Leave|Failed)(?: \(forced\))?: (\S+)")
+OUR_EVENT = re.compile(rb'msg="member (joined|updated|left|failed)" member=(\S+)')
+SERF_EVENT = re.compile(rb"EventMember(Join|Update|Leave|Failed)(?: \(forced\))?: (\S+)")
 
 
 @dataclass(frozen=True)
@@ -30,21 +30,21 @@ class Contender:
 
     @property
     def is_serf(self) -> bool:
-        """Whether it is Serf's; otherwise it is ours, perhaps another version of it."""
+        """Whether the program is Serf. Otherwise it is some version of `gossip`."""
         return Path(self.program).name == "serf"
 
     def agent(self, node: str, host: str, *options: str) -> list[str]:
-        """Return the command line of an agent `node` whose gossip and IPC live on the address `host`."""
+        """Return the command line for an agent named `node` that listens for gossip and IPC on `host`."""
         listen = (f"-node={node}", f"-bind={host}:7946", f"-rpc-addr={host}:7373", "-profile=lan")
         return [self.program, "agent", *listen, *options]
 
     def members(self, host: str) -> list[str]:
-        """Return the command that lists the members that the agent on `host` knows."""
+        """Return the command line that lists the members known to the agent on `host`."""
         return [self.program, "members", f"-rpc-addr={host}:7373"]
 
-    def news(self, line: bytes) -> tuple[str, str] | None:
-        """Return the member of which a line of the log tells, and what happened to it."""
-        found = (SERF_NEWS if self.is_serf else OUR_NEWS).search(line)
+    def parse_event(self, line: bytes) -> tuple[str, str] | None:
+        """Return (member name, new state) if the log line `line` reports a member event, else None."""
+        found = (SERF_EVENT if self.is_serf else OUR_EVENT).search(line)
         return (found[2].decode(), STATES[found[1]]) if found else None
 
 
@@ -53,8 +53,8 @@ SERF = Contender("serf")
 
 
 def environment() -> Mapping[str, str]:
-    """Return this process's environment without what would keep Python from caching its bytecode.
+    """Return this process's environment without the variable that disables Python's bytecode cache.
 
-    An agent that compiles its own source at every start is not what anybody installs.
+    An installed agent does not compile its source at every start, so the benchmark should not either.
     """
     return {key: value for key, value in os.environ.items() if key != "PYTHONDONTWRITEBYTECODE"}

@@ -1,18 +1,18 @@
-"""The figures that acts yield: what each means, how it is written, and what is wanted of it."""
+"""The figures that the benchmark measures, with the label, unit and target of each."""
 
 from dataclasses import dataclass
 
 
 @dataclass(frozen=True)
 class Unit:
-    """How a value is written; values are in seconds and bytes."""
+    """How to format a value. Raw values are in seconds or bytes, and are multiplied by `scale`."""
 
     name: str
     scale: float = 1.0
     decimals: int = 2
 
     def text(self, value: float) -> str:
-        """Return `value` without the unit."""
+        """Format `value` without the name of the unit."""
         return "never" if value == float("inf") else f"{value * self.scale:.{self.decimals}f}"
 
 
@@ -28,12 +28,12 @@ INSTRUMENT = "instrument"
 
 @dataclass(frozen=True)
 class Figure:
-    """One row of a table; less is better."""
+    """One row of the results table. Lower values are better."""
 
     label: str
     unit: Unit
     goal: str = ""
-    """What is wanted: a bare number is the most that the ratio to Serf may be."""
+    """The target. A number without a unit is the maximum ratio to Serf."""
 
 
 FIGURES = {
@@ -58,4 +58,4 @@ FIGURES = {
     "hogged_failures": Figure("failures that all agents reported meanwhile", COUNT),
     INSTRUMENT: Figure("the measuring process's CPU time as a share of the agents'", PERCENT),
 }
-"""In the order of the tables."""
+"""All figures, in the order in which the tables list them."""

@@ -1,6 +1,6 @@
-"""A network namespace for each trial, so that its counters know nobody else's packets (unshare(1)).
+"""Runs each trial in its own network namespace, so that traffic counters see only that trial (unshare(1)).
 
-The trial also has its own process ids: when it ends, in whatever way, the kernel ends all that it started.
+The trial also gets its own PID namespace. However the trial ends, the kernel then kills all its processes.
 """
 
 import fcntl
@@ -13,15 +13,15 @@ SIOCSIFFLAGS = 0x8914
 IFF_UP = 1
 ISOLATE = ["--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
 ATTEMPTS = (["unshare", *ISOLATE], ["unshare", "--map-root-user", *ISOLATE])
-"""As root, then as anybody where the kernel lets everybody make user namespaces."""
-WITH_ITS_PARENT = ["setpriv", "--pdeathsig", "KILL", "--"]
+"""The commands to try: first as root, then unprivileged, if the kernel allows user namespaces."""
+DIE_WITH_PARENT = ["setpriv", "--pdeathsig", "KILL", "--"]
 ATTEMPT_LIMIT = 10.0
 
 
 def isolating_command() -> Sequence[str]:
-    """Return what, put before a command, runs it in namespaces of its own; empty if that cannot be done."""
+    """Return the command prefix that runs a program in new namespaces, or () if that is not possible."""
     for attempt in ATTEMPTS:
-        command = [*WITH_ITS_PARENT, *attempt]
+        command = [*DIE_WITH_PARENT, *attempt]
         try:
             done = subprocess.run([*command, "true"], capture_output=True, timeout=ATTEMPT_LIMIT, check=False)
         except FileNotFoundError:
@@ -32,6 +32,6 @@ def isolating_command() -> Sequence[str]:
 
 
 def raise_loopback() -> None:
-    """Switch on the loopback interface of a new namespace."""
+    """Bring up the loopback interface of a new network namespace."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as control:
         fcntl.ioctl(control, SIOCSIFFLAGS, struct.pack("16sh", b"lo", IFF_UP))

@@ -1,4 +1,4 @@
-"""The parts of the results page that a run writes: what stands between two comments."""
+"""Rewrites the generated sections of docs/results.md. Each section lies between two marker comments."""
 
 import textwrap
 from pathlib import Path
@@ -11,20 +11,20 @@ BEGIN, END = "<!-- `{}` writes from here -->\n", "<!-- to here -->\n"
 
 
 def write(command: str, results: Results, page: Path = PAGE) -> None:
-    """Replace the part of `page` that belongs to `command`.
+    """Replace the section of `page` that belongs to `command`.
 
     Raises:
-        ValueError: there is no such part.
+        ValueError: the page has no such section.
     """
     before, begin, rest = page.read_text().partition(BEGIN.format(command))
     _, end, after = rest.partition(END)
     if not end:
-        raise ValueError(f"{page} has no part that `{command}` writes: {BEGIN.format(command).strip()}")
+        raise ValueError(f"{page} has no section that `{command}` writes: {BEGIN.format(command).strip()}")
     page.write_text(f"{before}{begin}{text(command, results)}{end}{after}")
 
 
 def text(command: str, results: Results) -> str:
-    """Return the part that `command` writes."""
+    """Return the text of the section for `command`: a caption and the results table."""
     caption = f"`{command}`, {results.origin}."
     if found := results.instrument():
         shares = ", ".join(f"{share:.1%} with {agents}" for agents, share in found.items())

@@ -1,4 +1,4 @@
-"""What is measured in one run, in which order: ours and the other contender take turns in each trial."""
+"""The plans: which trials each make target runs, and in which order. The two programs alternate."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -7,14 +7,14 @@ from benchmarks.comparison.trial import Trial
 
 
 class Turn(NamedTuple):
-    """A trial of both contenders, or only of ours."""
+    """A trial that is run for both programs, or only for ours."""
 
     trial: Trial
     only_ours: bool = False
 
 
 def turn(agents: int, acts: str, *, only_ours: bool = False) -> Turn:
-    """Return the turn of a trial; its `acts` are words."""
+    """Return a `Turn` with `agents` agents. `acts` is a space-separated list of action names."""
     return Turn(Trial(agents, tuple(acts.split())), only_ours)
 
 
@@ -27,8 +27,8 @@ QUICK = turn(8, "together calm rest rest busy busy leave leave leave")
 HOGGED = turn(100, "gently calm hogged")
 
 BENCH = [ONE] * 5 + [IMPORTS, LIFE, BUSY, START, *[ONE] * 5, LIFE, BUSY, START, START]
-"""What matters comes first, so that a run that is cut short has it."""
+"""The most important trials come first, so that an aborted run still includes them."""
 DENSE = [turn(200, "crowd"), turn(300, "crowd", only_ours=True), HOGGED]
-"""Three hundred of Serf's agents keep two cores busy for minutes."""
+"""Serf is not run with 300 agents, because that would keep two cores busy for minutes."""
 GUARD = [*[ONE] * 5, QUICK]
 PLANS: dict[str, Sequence[Turn]] = {"bench": BENCH, "bench-dense": DENSE, "bench-guard": GUARD}

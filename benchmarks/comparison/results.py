@@ -1,4 +1,4 @@
-"""What one run has measured: samples of each contender, with date, commit and machine, kept in a file."""
+"""The samples of one benchmark run, with its date, commit and machine, and their storage in a file."""
 
 import json
 import os
@@ -17,7 +17,7 @@ HEAD = ("| | agents | ours | {peer} | ratio | goal | samples |", "|---|--:|--:|-
 
 
 class Origin(NamedTuple):
-    """Where the samples come from."""
+    """When, at which commit and on which machine the samples were measured."""
 
     date: str
     commit: str
@@ -25,21 +25,21 @@ class Origin(NamedTuple):
 
     @classmethod
     def here(cls) -> Self:
-        """Return today, the commit that is checked out, and this machine."""
+        """Return the origin for today, the checked-out commit and this machine."""
         changed = "and changes" if _git("status", "--porcelain", "--", "gossip") else ""
         commit = " ".join(filter(None, (_git("rev-parse", "--short", "HEAD"), changed)))
         return cls(time.strftime("%Y-%m-%d", time.gmtime()), commit, machine())
 
     def __str__(self) -> str:
-        """Return it for a table's caption."""
+        """Format the origin for a table caption."""
         return ", ".join(self)
 
 
 class Results:
-    """The samples of one run; each is written to `file` at once, so that a stopped run leaves them."""
+    """The samples of one run. Each is appended to `file` immediately, so an aborted run loses none."""
 
     def __init__(self, origin: Origin, peer: str, file: Path | None = None) -> None:
-        """Begin without samples, and `file` anew."""
+        """Start with no samples, and overwrite `file`."""
         self.origin = origin
         self.peer = peer
         self._samples: list[tuple[str, Sample]] = []
@@ -50,7 +50,7 @@ class Results:
 
     @classmethod
     def kept(cls, file: Path) -> Self:
-        """Return what an earlier run has left in `file`, complete or not."""
+        """Load the samples that an earlier run wrote to `file`, even if that run was aborted."""
         head, *rows = (json.loads(line) for line in file.read_text().splitlines())
         results = cls(Origin(*head[0]), head[1])
         for contender, sample in rows:
@@ -65,22 +65,22 @@ class Results:
                 file.write(json.dumps((contender, sample)) + "\n")
 
     def of(self, contender: str, figure: str, agents: int) -> list[float]:
-        """Return all values of one figure."""
+        """Return the values of `figure` that were measured for `contender` with `agents` agents."""
         return [s.value for name, s in self._samples if (name, *s[:2]) == (contender, figure, agents)]
 
     def measured(self) -> list[tuple[str, int]]:
-        """Return which figures there are, and of how many agents, in the order of the tables."""
+        """Return the measured (figure, number of agents) pairs, in table order."""
         found = {sample[:2] for _, sample in self._samples if sample.figure != INSTRUMENT}
         order = list(FIGURES)
         return sorted(found, key=lambda each: (order.index(each[0]), each[1]))
 
     def ratio(self, figure: str, agents: int) -> float | None:
-        """Return our median as a multiple of the peer's; None if there is none."""
+        """Return our median divided by the peer's median, or None if the ratio is undefined."""
         ours, theirs = (self.of(name, figure, agents) for name in ("ours", self.peer))
         return median(ours) / median(theirs) if ours and theirs and median(theirs) else None
 
     def table(self) -> str:
-        """Return the medians as Markdown."""
+        """Return the medians as a Markdown table."""
         rows = [line.format(peer=self.peer) for line in HEAD]
         for name, agents in self.measured():
             figure, ratio = FIGURES[name], self.ratio(name, agents)
@@ -92,7 +92,7 @@ class Results:
         return "\n".join(rows)
 
     def instrument(self) -> dict[int, float]:
-        """Return what the measuring process used, as a share of the agents' CPU time: the most, by agents."""
+        """Return, per cluster size, the measuring process's highest CPU time as a share of the agents'."""
         shares: dict[int, float] = {}
         for _, (figure, agents, value) in self._samples:
             if figure == INSTRUMENT:
@@ -101,7 +101,7 @@ class Results:
 
 
 def machine() -> str:
-    """Return the class of this machine, and how busy it is."""
+    """Describe this machine: its CPU, Python version and current load."""
     lines = Path("/proc/cpuinfo").read_text().splitlines()
     models = [line.partition(":")[2].strip() for line in lines if line.startswith("model name")]
     cores = f"{os.cpu_count()} cores ({models[0] if models else platform.machine()})"

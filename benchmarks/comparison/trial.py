@@ -1,4 +1,4 @@
-"""One trial: a cluster of one contender, in a process and namespaces of its own, and what it yields."""
+"""One trial: runs a list of actions on a cluster of one program, in a separate process and namespaces."""
 
 import json
 import resource
@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from benchmarks.comparison.acts import ACTS
+from benchmarks.comparison.actions import ACTS
 from benchmarks.comparison.cluster import Cluster, TrialFailedError
 from benchmarks.comparison.contender import Contender, environment
 from benchmarks.comparison.figures import INSTRUMENT
@@ -29,20 +29,20 @@ class Sample(NamedTuple):
 
 @dataclass(frozen=True)
 class Trial:
-    """What is done with how many agents, in order."""
+    """A cluster size, and the names of the actions to perform in order."""
 
     agents: int
     acts: tuple[str, ...]
 
     def __str__(self) -> str:
-        """Return it for a message."""
+        """Describe the trial for an error message."""
         return f"the trial of {self.agents} agents ({' '.join(self.acts)})"
 
     def run(self, contender: Contender, isolate: Sequence[str], limit: float) -> Iterator[Sample]:
-        """Yield the figures as they are found, for at most `limit` seconds.
+        """Yield the samples as they are measured. Abort the trial after `limit` seconds.
 
         Raises:
-            TrialFailedError: the trial did not come to its end; the reason stands on standard error.
+            TrialFailedError: the trial ended early. The reason is printed on standard error.
         """
         command = [*isolate, sys.executable, "-m", "benchmarks.comparison.trial"]
         command += [contender.program, str(self.agents), *self.acts]
@@ -55,15 +55,15 @@ class Trial:
                     figure, value = json.loads(line)
                     yield Sample(figure, self.agents, value)
                 if process.wait():
-                    raise TrialFailedError(f"{self} ended early, with {process.returncode}")
+                    raise TrialFailedError(f"{self} ended early with exit code {process.returncode}")
             finally:
                 watchdog.cancel()
-                process.kill()  # the kernel ends all that it started
+                process.kill()  # the kernel then kills all processes in the trial's PID namespace
 
 
 def main(program: str, agents: str, *acts: str) -> int:
-    """Do `acts` with a cluster and print their figures, each as a line of JSON."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # whoever wanted the trial ends it
+    """Perform the actions `acts` on a cluster, and print each sample as a line of JSON."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # on Ctrl-C, the parent process kills the trial
     raise_loopback()
     own = time.process_time()
     try:

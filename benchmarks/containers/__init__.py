@@ -1,1 +1,1 @@
-"""A site of containers under load: ours, real Serf with scripts, HAProxy with DNS alone."""
+"""Compares ways to keep HAProxy in sync with containers under load: gossip, Serf with scripts, and DNS."""

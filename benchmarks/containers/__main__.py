@@ -1,10 +1,10 @@
-"""``python -m benchmarks.containers``: a table of all contenders, one after the other on one engine."""
+"""``python -m benchmarks.containers``: measure each setup in turn on one Docker daemon, and print a table."""
 
 import argparse
 import time
 
 from benchmarks.containers.contender import Contender, build
-from benchmarks.containers.trial import Row, memory, right_after, rows
+from benchmarks.containers.trial import Row, memory, rows, wait_until_serving
 from tests.containers.engine import Images, docker
 from tests.containers.site import names
 
@@ -13,15 +13,15 @@ RATE = 200.0
 
 
 def main() -> None:
-    """Build, try out, print."""
+    """Build the images, measure each setup, and print the tables."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rate", type=float, default=RATE, help="requests per second [default: %(default)s]")
-    parser.add_argument("--only", default="", help="names of contenders, with commas  [default: all]")
+    parser.add_argument("--only", default="", help="comma-separated names of setups  [default: all]")
     parser.add_argument("--quick", action="store_true", help="only scale up and down")
-    wanted = parser.parse_args()
-    rate = wanted.rate
+    options = parser.parse_args()
+    rate = options.rate
     images = Images(PREFIX)
-    chosen = wanted.only.split(",") if wanted.only else None
+    chosen = options.only.split(",") if options.only else None
     contenders = [each for each in build(images) if chosen is None or each.name in chosen]
     print("| image | size |\n|---|---|")
     for image in (
@@ -32,34 +32,34 @@ def main() -> None:
         print(f"| {image.removeprefix(PREFIX + '-')} | {size:.0f} MB |")
     print("\n| | | right after | failed | slowest | reloads |\n|---|---|---|---|---|---|")
     for contender in contenders:
-        try_contender(contender, images, rate, is_quick=wanted.quick)
+        measure_contender(contender, images, rate, is_quick=options.quick)
 
 
-def try_contender(contender: Contender, images: Images, rate: float, *, is_quick: bool = False) -> None:
-    """Print one row of the table after the other."""
-    with contender.site(f"{PREFIX}-{contenders_name(contender)}", images) as site:
+def measure_contender(contender: Contender, images: Images, rate: float, *, is_quick: bool = False) -> None:
+    """Measure one setup, and print each table row as soon as it is available."""
+    with contender.site(f"{PREFIX}-{project_name(contender)}", images) as site:
         began = time.monotonic()
         site.up(web=5)
-        right_after(site, lambda: names(site))
+        wait_until_serving(site, lambda: names(site))
         print(f"| {contender.name} | `up` with five | {time.monotonic() - began:.1f} s | | | |", flush=True)
         time.sleep(5)
         web, balancer = memory(site.containers("web")), memory(site.containers("haproxy"))
         print(f"| {contender.name} | memory: web, balancer | {web:.1f}, {balancer:.1f} MiB | | | |")
         site.up(web=2)
-        right_after(site, lambda: names(site))
+        wait_until_serving(site, lambda: names(site))
         for row in rows(site, rate):
-            print(shown(contender, row), flush=True)
+            print(format_row(contender, row), flush=True)
             if is_quick and row.what.startswith("scale 10"):
                 return
 
 
-def contenders_name(contender: Contender) -> str:
-    """Return a name that can be that of a project."""
+def project_name(contender: Contender) -> str:
+    """Return the setup's name in a form that is valid as a Compose project name."""
     return "".join(letter for letter in contender.name.lower() if letter.isalnum())
 
 
-def shown(contender: Contender, row: Row) -> str:
-    """Return one row of the table."""
+def format_row(contender: Contender, row: Row) -> str:
+    """Format one row of the table."""
     right = "not in 90 s" if row.right is None else f"{row.right:.1f} s"
     failed = f"{row.failed} of {row.sent:,} | {row.slowest:.2f} s"
     return f"| {contender.name} | {row.what} | {right} | {failed} | {row.reloads} |"

@@ -1,4 +1,4 @@
-"""The ways to keep HAProxy in step with containers that are compared, each as a pair of images."""
+"""The setups under comparison. Each keeps HAProxy in sync with the containers in a different way."""
 
 from msgspec import Struct
 
@@ -8,7 +8,7 @@ DIRECTORY = "benchmarks/containers"
 
 
 class Contender(Struct, frozen=True):
-    """One way: what it is called, the images of its web server and its balancer, and further files."""
+    """One setup: its name, its web server and load balancer images, and its additional Compose files."""
 
     name: str
     web: str
@@ -16,7 +16,7 @@ class Contender(Struct, frozen=True):
     files: tuple[str, ...] = ()
 
     def site(self, project: str, images: Images) -> "Site":
-        """Return a site of this contender; nothing is started yet."""
+        """Return the Compose project for this setup, without starting it."""
         files = [f"{DIRECTORY}/{name}" for name in ("compose.yaml", *self.files)]
         site = Site(project, images, files)
         site.environment |= {"WEB_IMAGE": self.web, "HAPROXY_IMAGE": self.haproxy}
@@ -25,7 +25,10 @@ class Contender(Struct, frozen=True):
 
 
 def build(images: Images) -> list[Contender]:
-    """Build all images; the rivals' are ours with another agent, or with none."""
+    """Build all images and return the setups.
+
+    The images of the alternatives are derived from ours, with the agent replaced by Serf or removed.
+    """
     images.bootstrap()
     web, haproxy, _ = images.build("web"), images.build("haproxy"), images.build("agent")
     options = ("--build-arg", f"WEB={web}", "--build-arg", f"HAPROXY={haproxy}")

@@ -1,4 +1,4 @@
-# The application alone: its image has an agent, which does not start.
+# Runs only the application. The agent in its image is not started.
 services:
   web:
     entrypoint: [python3, /srv/app/app.py]

@@ -1,4 +1,4 @@
-"""One row: do something to a site under load, and wait until exactly the right containers serve."""
+"""Changes the containers under load, and measures the time until exactly the right ones get requests."""
 
 import re
 import time
@@ -15,7 +15,10 @@ LIMIT = 90.0
 
 
 class Row(Struct, frozen=True):
-    """What was seen. Times in seconds; `right` is None where it was not right within the limit."""
+    """The measurements for one change. All times are in seconds.
+
+    `right` is the time until exactly the right containers served requests, or None if that took too long.
+    """
 
     what: str
     right: float | None
@@ -26,36 +29,39 @@ class Row(Struct, frozen=True):
 
 
 def reloads(site: Site) -> int:
-    """Return how often HAProxy has been reloaded, by its own log."""
+    """Return the number of reloads in HAProxy's log."""
     return site.container("haproxy").logs.count("Reloading HAProxy")
 
 
-def right_after(site: Site, expected: Callable[[], set[str]]) -> float | None:
-    """Wait until exactly `expected` serve."""
+def wait_until_serving(site: Site, expected: Callable[[], set[str]]) -> float | None:
+    """Return the seconds until exactly the `expected` containers serve requests, or None on timeout."""
     try:
-        return wait_until(lambda: is_served_by(site, expected()), "the right ones serve", LIMIT)
+        return wait_until(lambda: is_served_by(site, expected()), "the expected containers serve", LIMIT)
     except AssertionError:
         return None
 
 
-def try_out(
+def measure_change(
     site: Site, what: str, rate: float, act: Callable[[], object], lost: Callable[[], set[str]] = set
 ) -> Row:
-    """Put `rate` requests per second on the site, `act`, and wait; `lost` run but must not serve."""
+    """Call `act` while sending `rate` requests per second, and measure the effect.
+
+    `lost` returns the containers that are still running afterwards but must not receive requests.
+    """
     before = reloads(site)
     with requests(site.address(), rate) as tally:
         time.sleep(SETTLE)
         began = time.monotonic()
         act()
         acted = time.monotonic() - began
-        waited = right_after(site, lambda: names(site) - lost())
+        waited = wait_until_serving(site, lambda: names(site) - lost())
         time.sleep(SETTLE)
     right = None if waited is None else acted + waited
     return Row(what, right, tally.sent, tally.failed, tally.slowest, reloads(site) - before)
 
 
 def rows(site: Site, rate: float) -> Iterator[Row]:
-    """Go through all rows on a site that is up with two web containers."""
+    """Yield the measurements for each change. `site` must be running with two web containers."""
 
     def scale(count: int) -> Callable[[], object]:
         return lambda: site.up(web=count)
@@ -63,26 +69,26 @@ def rows(site: Site, rate: float) -> Iterator[Row]:
     def some(count: int) -> list[Container]:
         return site.containers("web")[:count]
 
-    yield try_out(site, "scale 2 → 10", rate, scale(10))
-    yield try_out(site, "scale 10 → 3", rate, scale(3))
+    yield measure_change(site, "scale 2 → 10", rate, scale(10))
+    yield measure_change(site, "scale 10 → 3", rate, scale(3))
     site.up(web=8)
-    right_after(site, lambda: names(site))
-    yield try_out(site, "`docker stop` of one", rate, some(1)[0].stop)
+    wait_until_serving(site, lambda: names(site))
+    yield measure_change(site, "`docker stop` of one", rate, some(1)[0].stop)
     five = [container.id for container in some(5)]
-    yield try_out(site, "`docker stop` of five", rate, lambda: docker("stop", *five))
+    yield measure_change(site, "`docker stop` of five", rate, lambda: docker("stop", *five))
     site.start_stopped()
-    right_after(site, lambda: names(site))
+    wait_until_serving(site, lambda: names(site))
     two = [container.id for container in some(2)]
-    yield try_out(site, "`kill -9` of two", rate, lambda: docker("kill", "-s", "KILL", *two))
+    yield measure_change(site, "`kill -9` of two", rate, lambda: docker("kill", "-s", "KILL", *two))
     site.start_stopped()
-    right_after(site, lambda: names(site))
+    wait_until_serving(site, lambda: names(site))
     (one,) = some(1)
     paused = {one.id}
-    yield try_out(site, "pause of one", rate, lambda: docker("pause", one.id), lambda: paused)
+    yield measure_change(site, "pause of one", rate, lambda: docker("pause", one.id), lambda: paused)
     docker("unpause", one.id)
-    right_after(site, lambda: names(site))
+    wait_until_serving(site, lambda: names(site))
     (network,) = one.inspect()["NetworkSettings"]["Networks"]
-    yield try_out(
+    yield measure_change(
         site,
         "network disconnect of one",
         rate,
@@ -90,13 +96,13 @@ def rows(site: Site, rate: float) -> Iterator[Row]:
         lambda: paused,
     )
     docker("network", "connect", "--alias", "gossip", "--alias", "web", network, one.id)
-    right_after(site, lambda: names(site))
+    wait_until_serving(site, lambda: names(site))
     balancer = site.container("haproxy")
-    yield try_out(site, "restart of the balancer", rate, lambda: docker("restart", balancer.id))
+    yield measure_change(site, "restart of the balancer", rate, lambda: docker("restart", balancer.id))
 
 
 def memory(containers: list[Container]) -> float:
-    """Return the mean memory per container in MiB, by the engine's count."""
+    """Return the mean memory per container in MiB, as reported by `docker stats`."""
     text = docker("stats", "--no-stream", "--format", "{{.MemUsage}}", *(one.id for one in containers))
     return sum(_mebibytes(line.split(" / ")[0]) for line in text.splitlines()) / len(containers)
 

@@ -1,1 +1,1 @@
-"""How many broadcasts miss somebody: our choice of gossip targets beside memberlist's."""
+"""Measures how many broadcasts miss a member, with our choice of gossip targets and with memberlist's."""

@@ -1,17 +1,17 @@
-"""Run the simulator's part and print its table; `benchmarks.dissemination.agents` is the other part.
+"""Run the simulated dissemination experiment and print its table.
 
-python -m benchmarks.dissemination --keep DIRECTORY    # a quarter of an hour of one core
+    python -m benchmarks.dissemination --keep DIRECTORY    # takes about 15 minutes on one core
 
-Times are those of broadcasts that missed no member. Datagrams are those sent in addition to
-probes, on which some broadcasts travel.
+The times only cover broadcasts that reached every member. The datagram counts exclude probes, although some
+broadcasts are piggybacked on probes. `benchmarks.dissemination.agents` measures real agents instead.
 """
 
 import sys
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
-from benchmarks.dissemination.experiment import Found, Run, perform, runs
-from benchmarks.papers.command import flags, measure, understand
+from benchmarks.dissemination.experiment import Measurement, Run, perform, runs
+from benchmarks.papers.command import flags, measure, parse_options
 from benchmarks.papers.confidence import proportion, quantile
 from benchmarks.papers.table import markdown
 
@@ -29,22 +29,24 @@ HEAD = (
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Return 0 when the table is printed; 2 if the flags make no sense."""
-    parser = flags("dissemination", "broadcasts that miss somebody, by memberlist's rule and by ours")
-    wanted = understand(parser, arguments)
-    print(table(measure("dissemination", perform, runs(), Found, wanted)))
+    """Print the table and return 0. Invalid flags exit with code 2."""
+    parser = flags("dissemination", "broadcasts that miss a member, with memberlist's rule and with ours")
+    options = parse_options(parser, arguments)
+    print(table(measure("dissemination", perform, runs(), Measurement, options)))
     return 0
 
 
-def table(results: Iterable[tuple[Run, Found]]) -> str:
-    """Return a row for each size, loss and rule; runs that differ only in the seed are one measurement."""
-    cells: dict[tuple[int, float, str], list[tuple[Run, Found]]] = defaultdict(list)
+def table(results: Iterable[tuple[Run, Measurement]]) -> str:
+    """Return a table with a row per size, loss and rule. Runs that differ only in their seed are pooled."""
+    cells: dict[tuple[int, float, str], list[tuple[Run, Measurement]]] = defaultdict(list)
     for run, found in results:
         cells[run.members, run.loss, run.rule].append((run, found))
     return markdown(HEAD, (_row(*key, pairs) for key, pairs in cells.items()))
 
 
-def _row(members: int, loss: float, rule: str, pairs: Sequence[tuple[Run, Found]]) -> tuple[object, ...]:
+def _row(
+    members: int, loss: float, rule: str, pairs: Sequence[tuple[Run, Measurement]]
+) -> tuple[object, ...]:
     broadcasts = sum(run.broadcasts for run, _ in pairs)
     missed = sum(found.missed for _, found in pairs)
     lasts = sorted(last for _, found in pairs for last in found.lasts)

@@ -1,8 +1,9 @@
-"""Tag changes in a simulated cluster without push/pull: whom does gossip miss, and when does the last hear?
+"""Measures how many members gossip misses, and how long it takes, in a simulation without push/pull.
 
-The agent's own core on the simulator's LAN, probes and their piggyback included. Members know each other from
-the start. Every broadcast starts at a random member, at a random moment, when the one before is forgotten
-everywhere; a member that it missed is told by hand afterwards.
+The nodes run the agent's protocol code on the simulator's LAN, including probes and piggybacking. The cluster
+starts converged. Each broadcast is a tag change by a random member at a random time. It starts only after the
+previous broadcast has left all queues. If a broadcast misses a member, the experiment delivers it directly
+afterwards.
 """
 
 from __future__ import annotations
@@ -28,63 +29,63 @@ if TYPE_CHECKING:
 
 NEVER = 1e6
 REST = 20.0
-"""Seconds without any broadcast in which the datagrams of probes are counted."""
-LOOK_EVERY = 0.2
-PATIENCE = 10.0
-"""Seconds after which a broadcast must be forgotten; the longest takes about three."""
+"""Seconds without broadcasts at the start of a run, used to measure the datagram rate of probes alone."""
+POLL_INTERVAL = 0.2
+SPREAD_TIMEOUT = 10.0
+"""Seconds within which a broadcast must have left all queues. The slowest take about three."""
 
 RULES = {"memberlist's rule": True, "ours": False}
 LOSSES = (0.0, 0.01, 0.05)
 BROADCASTS = {3: 4000, 5: 4000, 8: 10_000, 16: 6000, 32: 4000, 64: 4000, 128: 800, 512: 100}
-"""By size: as many as one core performs in some minutes, for each rule and loss."""
-PIECE = 500
-"""Broadcasts of one run at most, so that an interrupted measurement goes on."""
+"""Number of broadcasts per cluster size, for each rule and loss. Each takes one core a few minutes."""
+BROADCASTS_PER_RUN = 500
+"""Maximum number of broadcasts per run. Short runs let an interrupted measurement resume."""
 
 
 class Run(msgspec.Struct, frozen=True, kw_only=True):
-    """All that decides what happens in one run."""
+    """The parameters that fully determine one run."""
 
     members: int
-    loss: float  # share of datagrams
+    loss: float  # fraction of datagrams that are lost
     rule: str
     broadcasts: int
     seed: int
 
 
-class Found(msgspec.Struct, frozen=True, kw_only=True):
-    """What one run showed."""
+class Measurement(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of one run."""
 
-    missed: int  # broadcasts that somebody did not hear of
-    unaware: int  # members that did not hear of a broadcast, over all
-    lasts: tuple[float, ...]  # seconds until the last member heard, of broadcasts that missed nobody
-    datagrams: float  # sent by a member for a broadcast, beyond those of its probes
+    missed: int  # broadcasts that missed at least one member
+    unaware: int  # missed members, summed over all broadcasts
+    lasts: tuple[float, ...]  # seconds until the last member received each broadcast that missed none
+    datagrams: float  # datagrams per member and broadcast, in addition to those of probes
 
 
 def runs() -> Iterator[Run]:
-    """Yield all runs; both rules meet the same seeds."""
+    """Yield all runs. Both rules use the same seeds."""
     for members, broadcasts in BROADCASTS.items():
         for loss in LOSSES:
             for rule in RULES:
-                for start in range(0, broadcasts, PIECE):
-                    wanted = min(PIECE, broadcasts - start)
+                for start in range(0, broadcasts, BROADCASTS_PER_RUN):
+                    wanted = min(BROADCASTS_PER_RUN, broadcasts - start)
                     yield Run(members=members, loss=loss, rule=rule, broadcasts=wanted, seed=start)
 
 
 class Listener(Observer):
-    """Notes who hears of new tags, and when."""
+    """Records when each node receives a tag change."""
 
     def __init__(self) -> None:
         self.heard: dict[str, float] = {}
 
     def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
-        """See `Observer`."""
+        """Record the time at which `host` sees updated tags."""
         for effect in effects:
             if isinstance(effect, MemberUpdated):
                 self.heard[host.name] = now
 
 
-def perform(run: Run) -> Found:
-    """Do one run."""
+def perform(run: Run) -> Measurement:
+    """Execute one run and return its result."""
     swim = SwimConfig(push_pull_interval=NEVER, memberlist_gossip=RULES[run.rule])
     conditions = Conditions(loss=run.loss, only="udp")
     cluster = Cluster(run.seed, SerfConfig(swim=swim), conditions=conditions, trace=Trace())
@@ -106,15 +107,15 @@ def perform(run: Run) -> Found:
         listener.heard.clear()
         origin, start = cluster.rng.choice(hosts), cluster.now
         _change_tags(cluster, origin, str(number))
-        _let_it_spread(cluster, hosts)
+        _run_until_queues_are_empty(cluster, hosts)
         missed = [host for host in hosts if host is not origin and host.name not in listener.heard]
         if missed:
             unaware += len(missed)
-            _tell(cluster, origin, missed)
+            _deliver_directly(cluster, origin, missed)
         else:
             lasts.append(max(listener.heard.values()) - start)
     extra = _sent(hosts) - before - at_rest * (cluster.now - began)
-    return Found(
+    return Measurement(
         missed=run.broadcasts - len(lasts),
         unaware=unaware,
         lasts=tuple(lasts),
@@ -126,20 +127,20 @@ def _change_tags(cluster: Cluster, host: Host, value: str) -> None:
     cluster.command(host, lambda node, now: node.set_tags({"value": value}, now), "changes its tags")
 
 
-def _let_it_spread(cluster: Cluster, hosts: Sequence[Host]) -> None:
-    give_up = cluster.now + PATIENCE
+def _run_until_queues_are_empty(cluster: Cluster, hosts: Sequence[Host]) -> None:
+    deadline = cluster.now + SPREAD_TIMEOUT
     while any(host.node is not None and len(host.node.swim.queue) for host in hosts):
-        assert cluster.now < give_up, "a broadcast is not forgotten"
-        cluster.run(cluster.now + LOOK_EVERY)
+        assert cluster.now < deadline, "a broadcast is still queued after the timeout"
+        cluster.run(cluster.now + POLL_INTERVAL)
 
 
-def _tell(cluster: Cluster, origin: Host, missed: Sequence[Host]) -> None:
-    """Hand the news to those that it missed, and do not let them pass it on."""
+def _deliver_directly(cluster: Cluster, origin: Host, missed: Sequence[Host]) -> None:
+    """Deliver the broadcast directly to the members that it missed, without letting them forward it."""
     assert origin.node is not None
-    news = encode(origin.node.swim.table.me.alive)
+    message = encode(origin.node.swim.table.me.alive)
     for host in missed:
         assert host.node is not None
-        host.node.receive_packet((news,), origin.address, host.local_time(cluster.now))
+        host.node.receive_packet((message,), origin.address, host.local_time(cluster.now))
         while len(host.node.swim.queue):
             host.node.swim.queue.take(budget=1 << 30, limit=1)
         cluster.driver.flush(host)

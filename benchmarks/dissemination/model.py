@@ -1,9 +1,10 @@
-"""The rules alone, without protocol, probes or queues: a broadcast is passed on tick by tick.
+"""A minimal model of gossip, without probes or queues, that forwards one broadcast tick by tick.
 
-python -m benchmarks.dissemination.model [--broadcasts 20000]    # a few minutes
+    python -m benchmarks.dissemination.model [--broadcasts 20000]    # takes a few minutes
 
-Fast enough to compare parts of a rule that `SwimConfig` does not offer one by one: random targets or a ring,
-how often, and whether the member from whom a broadcast came is left out.
+The model is fast, and can vary three choices that `SwimConfig` does not offer separately: whether targets are
+random or taken from a ring, how often a broadcast is sent, and whether the member that it came from is
+skipped.
 """
 
 import sys
@@ -26,7 +27,7 @@ BROADCASTS_PER_SHUFFLE = 3
 
 
 class Rule(msgspec.Struct, frozen=True):
-    """How targets are chosen, and how often a broadcast is sent beyond memberlist's number."""
+    """How targets are chosen, and how many more transmissions than memberlist a broadcast gets."""
 
     is_ring: bool
     further: int
@@ -34,34 +35,35 @@ class Rule(msgspec.Struct, frozen=True):
 
 
 def missed(rule: Rule, members: int, loss: float, broadcasts: int, rng: Random) -> int:
-    """Return how many of the broadcasts miss somebody."""
+    """Return how many of the broadcasts miss at least one member."""
     limit = retransmit_limit(SwimConfig().retransmit_mult, members) + rule.further
     rings = [[other for other in range(members) if other != me] for me in range(members)]
-    places = [0] * members
+    positions = [0] * members
     count = 0
     for number in range(broadcasts):
-        if number % BROADCASTS_PER_SHUFFLE == 0:  # the round of probes shuffles it now and then
+        # In the real protocol, each round of probes reshuffles the ring.
+        if number % BROADCASTS_PER_SHUFFLE == 0:
             for ring in rings:
                 rng.shuffle(ring)
-        count += _spread(rule, limit, loss, rings, places, rng) < members
+        count += _spread(rule, limit, loss, rings, positions, rng) < members
     return count
 
 
 def _spread(
-    rule: Rule, limit: int, loss: float, rings: list[list[int]], places: list[int], rng: Random
+    rule: Rule, limit: int, loss: float, rings: list[list[int]], positions: list[int], rng: Random
 ) -> int:
-    """Let one broadcast of member 0 spread; return how many have it in the end."""
+    """Spread one broadcast from member 0, and return how many members receive it."""
     phases = [rng.random() * INTERVAL for _ in rings]
     source = {0: -1}
     sent = [0] * len(rings)
     ticks = [(phases[0], 0)]
     while ticks:
         now, me = heappop(ticks)
-        for target in _targets(rule, rings[me], places, me, source[me], rng):
+        for target in _targets(rule, rings[me], positions, me, source[me], rng):
             if sent[me] >= limit:
                 break
             sent[me] += 1
-            places[me] += rule.is_ring
+            positions[me] += rule.is_ring
             if target not in source and not (loss and rng.random() < loss):
                 source[target] = me
                 behind = ceil((now + LATENCY - phases[target]) / INTERVAL)
@@ -72,10 +74,10 @@ def _spread(
 
 
 def _targets(
-    rule: Rule, ring: list[int], places: list[int], me: int, source: int, rng: Random
+    rule: Rule, ring: list[int], positions: list[int], me: int, source: int, rng: Random
 ) -> Sequence[int]:
     if rule.is_ring:
-        start = places[me] % len(ring)
+        start = positions[me] % len(ring)
         order = ring[start:] + ring[:start]
     else:
         order = rng.sample(ring, min(FANOUT + 1, len(ring)))
@@ -85,14 +87,18 @@ def _targets(
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Print a table; return 0."""
-    parser = ArgumentParser(prog="python -m benchmarks.dissemination.model", description="parts of the rule")
-    parser.add_argument("--broadcasts", type=int, default=20_000, help="of 8 members; fewer of more [20000]")
-    wanted = parser.parse_args(arguments)
+    """Print the table and return 0."""
+    parser = ArgumentParser(
+        prog="python -m benchmarks.dissemination.model", description="compare gossip rules"
+    )
+    parser.add_argument(
+        "--broadcasts", type=int, default=20_000, help="for 8 members; larger clusters get fewer [20000]"
+    )
+    options = parser.parse_args(arguments)
     rows = []
     for members in SIZES:
         ours = transmissions(SwimConfig(), members) - retransmit_limit(SwimConfig().retransmit_mult, members)
-        broadcasts = max(1, wanted.broadcasts * SIZES[0] // members)
+        broadcasts = max(1, options.broadcasts * SIZES[0] // members)
         for rule in (
             Rule(is_ring=False, further=0),
             Rule(is_ring=False, further=ours),

@@ -1,1 +1,1 @@
-"""Are the tests good enough? Bugs are put into the core on purpose, and what notices them is listed."""
+"""Mutation testing: injects bugs into the code and reports which tests detect them."""

@@ -1,8 +1,10 @@
-"""An interpreter that has imported whatever the tests import, except the project, and forks for each run.
+"""A fork server: an interpreter that preloads the tests' dependencies and forks once per test run.
 
-Starting an interpreter and importing pytest, Hypothesis and Trio takes longer than most mutants live.
-`ForkServer` stands in the process that asks; `serve` is what the interpreter runs, with the standard library
-alone.
+Starting an interpreter and importing pytest, Hypothesis and Trio takes longer than killing most mutants. The
+project's own modules are not preloaded, because they change between runs.
+
+`ForkServer` is the client, used in the benchmark's process. `serve` runs in the server's interpreter, and
+needs only the standard library.
 """
 
 import contextlib
@@ -18,7 +20,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 MEMORY_LIMIT = 3 << 30
-"""Bytes of address space: a mutant may allocate for ever."""
+"""Limit on a run's address space in bytes, because a mutant may allocate memory without end."""
 
 PRELOADED = (
     "pytest",
@@ -36,23 +38,24 @@ PRELOADED = (
     "click",
     "cryptography.hazmat.primitives.ciphers.aead",
 )
-"""What the tests import of others; a name that is gone only costs time."""
+"""Third-party modules that the tests import. A missing module is skipped, which only costs time."""
 
 
 @dataclass(frozen=True)
-class Ended:
-    """A run that has ended, or was stopped at its time limit."""
+class RunResult:
+    """The exit code and output of a run that has finished or was killed at its time limit."""
 
-    code: int | None  # None: stopped
+    code: int | None  # None if the run was killed at its time limit
     output: str
 
 
 class ForkServer:
-    """Runs code in children of an interpreter that stands ready in `folder`."""
+    """Starts the server in `folder`, and runs code in processes that the server forks."""
 
     def __init__(self, python: str, folder: Path) -> None:
-        # Byte code is told apart by the second and the length: too coarse for mutants. And the project that
-        # the environment may know must come after the copy.
+        # Disable the bytecode cache: it compares only the source's length and its modification time in
+        # seconds, which is too coarse for mutants. PYTHONPATH makes the copy take precedence over an
+        # installed version of the project.
         environment = {
             **os.environ,
             "PYTHONDONTWRITEBYTECODE": "1",
@@ -68,7 +71,7 @@ class ForkServer:
             text=True,
         )
 
-    def run(self, code: str, arguments: tuple[str, ...], limit: float) -> Ended:
+    def run(self, code: str, arguments: tuple[str, ...], limit: float) -> RunResult:
         """Run `code` with `arguments` in `sys.argv` for at most `limit` seconds."""
         assert self._server.stdin is not None
         assert self._server.stdout is not None
@@ -76,16 +79,16 @@ class ForkServer:
         self._server.stdin.flush()
         answer = self._server.stdout.readline()
         if not answer:
-            raise RuntimeError(f"cannot run {arguments}: the interpreter that forks has ended; see above why")
-        return Ended(*json.loads(answer))
+            raise RuntimeError(f"cannot run {arguments}: the fork server has exited; see its output above")
+        return RunResult(*json.loads(answer))
 
     def close(self) -> None:
-        """End the interpreter."""
+        """Stop the server and wait for it to exit."""
         self._server.communicate()
 
 
 def serve() -> None:
-    """Answer requests until there are no more."""
+    """Handle requests from standard input until it is closed."""
     for name in PRELOADED:
         with contextlib.suppress(ImportError):
             importlib.import_module(name)
@@ -94,14 +97,14 @@ def serve() -> None:
         code, arguments, limit = json.loads(line)
         child = os.fork()
         if not child:
-            _hatch(code, arguments, output)
+            _run_child(code, arguments, output)
         status = _wait(child, limit)
         print(json.dumps((status, output.read_text(errors="replace"))), flush=True)
         output.unlink()
 
 
-def _hatch(code: str, arguments: list[str], output: Path) -> None:
-    """Be the child: never return."""
+def _run_child(code: str, arguments: list[str], output: Path) -> None:
+    """Run `code` in the forked child, and exit. This function never returns."""
     os.setsid()
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY_LIMIT, MEMORY_LIMIT))
     file = os.open(output, os.O_CREAT | os.O_TRUNC | os.O_WRONLY | os.O_APPEND)
@@ -126,7 +129,7 @@ def _hatch(code: str, arguments: list[str], output: Path) -> None:
 
 
 def _wait(child: int, limit: float) -> int | None:
-    """Return the child's exit code, None if it had to be stopped; whatever it started ends with it."""
+    """Return the child's exit code, or None if it timed out. Kill all processes that it started."""
     end = time.monotonic() + limit
     status = None
     while time.monotonic() < end:

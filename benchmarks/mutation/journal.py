@@ -1,4 +1,4 @@
-"""What has been found so far, a line of JSON each: a long run can be stopped and taken up again."""
+"""Stores results as one JSON line each, so that a long run can be interrupted and resumed."""
 
 import json
 from dataclasses import asdict, dataclass
@@ -7,23 +7,23 @@ from pathlib import Path
 
 @dataclass(frozen=True)
 class Finding:
-    """What became of one bug or mutant."""
+    """The result for one deliberate bug or mutant."""
 
     commit: str
     name: str
     before: str
     after: str
-    caught: dict[str, tuple[str, ...]]  # by witness: by what; nothing if it was not noticed
+    caught: dict[str, tuple[str, ...]]  # per detector: its failures, or () if it passed
     seconds: float
 
     @property
     def killer(self) -> str | None:
-        """The first witness who noticed it."""
-        return next((witness for witness, by in self.caught.items() if by), None)
+        """The name of the first detector that caught the bug, or None if none did."""
+        return next((detector for detector, by in self.caught.items() if by), None)
 
 
 class Journal:
-    """Findings in a file, or in memory alone."""
+    """The findings so far. They are saved in a file, or kept only in memory if `path` is None."""
 
     def __init__(self, path: Path | None) -> None:
         self._path = path
@@ -33,11 +33,11 @@ class Journal:
                 self._keep(Finding(**json.loads(line)))
 
     def get(self, commit: str, name: str) -> Finding | None:
-        """Return what is known of `name` at `commit`."""
+        """Return the finding for the bug `name` at `commit`, or None if there is none yet."""
         return self._by_key.get((commit, name))
 
     def add(self, finding: Finding) -> None:
-        """Write down a finding at once."""
+        """Record `finding`, and append it to the file immediately."""
         self._keep(finding)
         if self._path is not None:
             with self._path.open("a") as file:

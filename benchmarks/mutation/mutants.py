@@ -1,7 +1,8 @@
-"""Random mutants of the core, by Cosmic Ray's operators (numbers, comparisons, arithmetic, conditions).
+"""Generates random mutants with Cosmic Ray's operators (numbers, comparisons, arithmetic, conditions).
 
-A place in the code is drawn first and then one of its mutants: drawn evenly, most would be one of the dozen
-replacements of each plus and each less-than. What no run looks at is not drawn: annotations.
+A source location is chosen first, and then one of its mutations. With a uniform choice among all mutations,
+most would be one of the dozen replacements for each ``+`` or ``<``. Mutations that have no effect at run
+time, such as changes to annotations, are skipped.
 """
 
 import ast
@@ -14,27 +15,27 @@ from benchmarks.mutation.tree import Tree
 
 @dataclass(frozen=True, order=True)
 class Candidate:
-    """One way to change a module at one place."""
+    """One possible mutation at one location in a module."""
 
     module: str
-    start: tuple[int, int]  # line, from 1, and column
+    start: tuple[int, int]  # line (starting at 1) and column
     end: tuple[int, int]
     operator: str
     occurrence: int
 
     @property
-    def place(self) -> tuple[str, tuple[int, int], tuple[int, int]]:
-        """Where it is."""
+    def location(self) -> tuple[str, tuple[int, int], tuple[int, int]]:
+        """The module, start and end of the mutated code."""
         return self.module, self.start, self.end
 
     def __str__(self) -> str:
-        """Return a name that is the same in each run over the same commit."""
+        """Return a name that is stable across runs on the same commit."""
         return f"{self.module}:{self.start[0]}:{self.start[1]} {self.operator} {self.occurrence}"
 
 
 @dataclass(frozen=True)
 class Mutant:
-    """A candidate that was drawn: the module's text, and the lines in which it differs."""
+    """An applied mutation: the module's new text, and the changed lines before and after."""
 
     candidate: Candidate
     text: str
@@ -43,7 +44,7 @@ class Mutant:
 
 
 def candidates(tree: Tree, package: str) -> list[Candidate]:
-    """Return every way to change the modules of `package`, in order. Needs Cosmic Ray."""
+    """Return all possible mutations of the modules in `package`, sorted. This needs Cosmic Ray."""
     from cosmic_ray.ast import ast_nodes, get_ast
     from cosmic_ray.plugins import get_operator, operator_names
 
@@ -53,36 +54,36 @@ def candidates(tree: Tree, package: str) -> list[Candidate]:
     for module in tree.modules(package):
         nodes = list(ast_nodes(get_ast(tree.read(module))))
         for name, operator in operators:
-            places = [place for node in nodes for place in operator.mutation_positions(node)]
+            locations = [location for node in nodes for location in operator.mutation_positions(node)]
             found += [
-                Candidate(module, start, end, name, number) for number, (start, end) in enumerate(places)
+                Candidate(module, start, end, name, number) for number, (start, end) in enumerate(locations)
             ]
     return sorted(found)
 
 
 def in_random_order(found: Sequence[Candidate], rng: Random) -> Iterator[Candidate]:
-    """Yield all candidates: one of each place first, then a second one of each that has one, and so on."""
-    by_place: dict[tuple[str, tuple[int, int], tuple[int, int]], list[Candidate]] = {}
+    """Yield all candidates in random order, in rounds that take one candidate from each location."""
+    by_location: dict[tuple[str, tuple[int, int], tuple[int, int]], list[Candidate]] = {}
     for candidate in found:
-        by_place.setdefault(candidate.place, []).append(candidate)
-    for at_one_place in by_place.values():
-        rng.shuffle(at_one_place)
-    while by_place:
-        places = list(by_place)
-        rng.shuffle(places)
-        for place in places:
-            yield by_place[place].pop()
-            if not by_place[place]:
-                del by_place[place]
+        by_location.setdefault(candidate.location, []).append(candidate)
+    for at_location in by_location.values():
+        rng.shuffle(at_location)
+    while by_location:
+        locations = list(by_location)
+        rng.shuffle(locations)
+        for location in locations:
+            yield by_location[location].pop()
+            if not by_location[location]:
+                del by_location[location]
 
 
 def draw(tree: Tree, package: str, count: int, seed: int) -> list[Mutant]:
-    """Return `count` mutants of `package`, the same for the same commit, seed and release of Cosmic Ray."""
+    """Return `count` mutants of `package`. The commit, seed and Cosmic Ray version determine which."""
     from cosmic_ray.mutating import mutate_code
     from cosmic_ray.plugins import get_operator
 
     drawn: list[Mutant] = []
-    seen: set[tuple[str, str]] = set()  # two operators may do the same
+    seen: set[tuple[str, str]] = set()  # two operators can produce the same text
     for candidate in in_random_order(candidates(tree, package), Random(seed)):
         if len(drawn) == count:
             break
@@ -96,12 +97,12 @@ def draw(tree: Tree, package: str, count: int, seed: int) -> list[Mutant]:
 
 
 def can_matter(original: str, mutant: str) -> bool:
-    """Tell whether the two differ in anything but annotations and names of types."""
-    return _essence(original) != _essence(mutant)
+    """Return whether the two sources differ in anything other than annotations and type aliases."""
+    return _without_types(original) != _without_types(mutant)
 
 
 def changed_lines(original: str, mutant: str) -> tuple[str, str]:
-    """Return the lines that differ, before and after, without the indentation."""
+    """Return the differing lines of `original` and of `mutant`, without indentation."""
     before, after = original.splitlines(), mutant.splitlines()
     while before and after and before[0] == after[0]:
         del before[0], after[0]
@@ -110,8 +111,8 @@ def changed_lines(original: str, mutant: str) -> tuple[str, str]:
     return tuple(" ".join(line.strip() for line in lines) for lines in (before, after))
 
 
-class _Essence(ast.NodeTransformer):
-    """Drops what no run looks at."""
+class _StripTypes(ast.NodeTransformer):
+    """Removes the parts of a syntax tree that only matter to the type checker."""
 
     def visit_arg(self, node: ast.arg) -> ast.arg:
         node.annotation = None
@@ -123,7 +124,7 @@ class _Essence(ast.NodeTransformer):
         return node
 
     def visit_AnnAssign(self, node: ast.AnnAssign) -> ast.AST:
-        # A field of a struct keeps its name; what type it has is checked by mypy alone.
+        # Keep the name of a struct field. Only mypy checks its type.
         node.annotation = ast.Constant(None)
         self.generic_visit(node)
         return node
@@ -132,19 +133,19 @@ class _Essence(ast.NodeTransformer):
         return None if _is_alias(node.value) else self.generic_visit(node)
 
     def visit_If(self, node: ast.If) -> ast.AST | None:
-        is_for_types = "TYPE_CHECKING" in ast.dump(node.test)  # negated, too
+        is_for_types = "TYPE_CHECKING" in ast.dump(node.test)  # this also matches the negated condition
         return None if is_for_types else self.generic_visit(node)
 
 
-def _essence(text: str) -> str:
+def _without_types(text: str) -> str:
     try:
-        return ast.dump(_Essence().visit(ast.parse(text)))
+        return ast.dump(_StripTypes().visit(ast.parse(text)))
     except SyntaxError:
         return text
 
 
 def _is_alias(value: ast.expr) -> bool:
-    """Tell whether `value` is a union of names, as in `Message = Ping | Ack`."""
+    """Return whether `value` is a union of type names, as in `Message = Ping | Ack`."""
     if isinstance(value, ast.BinOp):
         return _is_alias(value.left) and _is_alias(value.right)
     return isinstance(value, ast.Name) and value.id[:1].isupper() and not value.id.isupper()

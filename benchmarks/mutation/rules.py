@@ -1,4 +1,4 @@
-"""The balancer's rules, each with the change that switches it off."""
+"""Loads rules.toml, which lists the load balancer's rules and the source change that disables each one."""
 
 import tomllib
 from dataclasses import dataclass
@@ -9,7 +9,7 @@ from benchmarks.mutation.bugs import Bug
 
 @dataclass(frozen=True)
 class Rule(Bug):
-    """A rule that is switched off; without `tests`, simulated sites are asked whether it is missed."""
+    """A change that disables one rule. `tests` should then fail, or the simulator if `tests` is empty."""
 
     tests: str = ""
 

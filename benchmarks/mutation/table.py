@@ -1,4 +1,4 @@
-"""The tables that the commands print, in Markdown."""
+"""Formats the results of mutation testing as Markdown tables."""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -8,7 +8,7 @@ from benchmarks.mutation.journal import Finding
 
 
 def deliberate_lines(findings: Sequence[Finding], tests: Sequence[str], swarm: str) -> Iterator[str]:
-    """Yield a row for each deliberate bug: how many tests fail, the first one, what the swarm says."""
+    """Yield a row per deliberate bug: the failing test counts, the first failure and the swarm's result."""
     yield f"| bug | {' | '.join(tests)} | first test | {swarm} |"
     yield "|---|" + "--:|" * len(tests) + "---|---|"
     for finding in findings:
@@ -19,9 +19,10 @@ def deliberate_lines(findings: Sequence[Finding], tests: Sequence[str], swarm: s
 
 
 def random_lines(findings: Sequence[Finding]) -> Iterator[str]:
-    """Yield who killed how many, the share, the survivors, and what killed each of the others.
+    """Yield the report for random mutants: kills per detector, the score, the survivors and the kills.
 
-    An unexplained survivor is a hole in the tests, or an equivalent that `why_equivalent` does not recognise.
+    An *unexplained* survivor is either a gap in the tests or an equivalent mutant that `why_equivalent` does
+    not recognise.
     """
     killers = Counter(finding.killer for finding in findings)
     survivors = [finding for finding in findings if finding.killer is None]
@@ -29,9 +30,9 @@ def random_lines(findings: Sequence[Finding]) -> Iterator[str]:
     equivalent = sum(why is not None for why in reasons.values())
     yield "| killed by | mutants |"
     yield "|---|--:|"
-    for witness, count in killers.items():
-        if witness is not None:
-            yield f"| {witness} | {count} |"
+    for detector, count in killers.items():
+        if detector is not None:
+            yield f"| {detector} | {count} |"
     yield f"| nobody: equivalent | {equivalent} |"
     yield f"| nobody: unexplained | {len(survivors) - equivalent} |"
     yield ""
@@ -47,7 +48,7 @@ def random_lines(findings: Sequence[Finding]) -> Iterator[str]:
     for finding in findings:
         if finding.killer is not None:
             by = finding.caught[finding.killer][0]
-            yield f"| {_place(finding)} | {_code(finding.before)} | {_code(finding.after)} | {_code(by)} |"
+            yield f"| {_location(finding)} | {_code(finding.before)} | {_code(finding.after)} | {_code(by)} |"
 
 
 def _by_module(findings: Sequence[Finding]) -> Iterator[str]:
@@ -65,11 +66,11 @@ def _survivors(survivors: Sequence[Finding], reasons: Mapping[str, str | None]) 
     for finding in survivors:
         why = reasons[finding.name]
         verdict = f"equivalent: {why}" if why is not None else "**unexplained**"
-        yield f"| {_place(finding)} | {_code(finding.before)} | {_code(finding.after)} | {verdict} |"
+        yield f"| {_location(finding)} | {_code(finding.before)} | {_code(finding.after)} | {verdict} |"
 
 
 def share(drawn: int, survived: int, equivalent: int) -> str:
-    """Return the figures in a sentence: of all mutants, and of those that can be killed."""
+    """Return a sentence with the share of killed mutants, among all and among the non-equivalent ones."""
     killed = drawn - survived
     of_all = f"{killed} of {drawn} mutants killed ({100 * killed / drawn:.1f} %)"
     if equivalent in (0, drawn):
@@ -78,13 +79,13 @@ def share(drawn: int, survived: int, equivalent: int) -> str:
     return f"{of_all}; of the {able} not known to be equivalent {100 * killed / able:.1f} %."
 
 
-def _place(finding: Finding) -> str:
-    """Return module and line."""
+def _location(finding: Finding) -> str:
+    """Return the mutant's file name and line number."""
     return finding.name.split(" ")[0].rpartition(":")[0].rpartition("/")[2]
 
 
 def _module(finding: Finding) -> str:
-    return _place(finding).partition(":")[0]
+    return _location(finding).partition(":")[0]
 
 
 def _is_named(caught_by: Sequence[str]) -> bool:
@@ -92,7 +93,7 @@ def _is_named(caught_by: Sequence[str]) -> bool:
 
 
 def _count(caught_by: Sequence[str]) -> str:
-    """Return how many tests; where there are no names, it is the reason."""
+    """Return the number of failing tests, or the error text if the run hung or crashed."""
     return str(len(caught_by)) if _is_named(caught_by) or not caught_by else caught_by[0]
 
 

@@ -1,4 +1,4 @@
-"""A copy of one commit, in which modules are changed and tests run; the repository is never touched."""
+"""A temporary copy of one commit, in which modules are mutated and tested. The repository is not changed."""
 
 import shutil
 import subprocess
@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from benchmarks.mutation.fork_server import Ended, ForkServer
+from benchmarks.mutation.fork_server import ForkServer, RunResult
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -17,7 +17,7 @@ def commit_of(revision: str) -> str:
 
 
 class Tree:
-    """The files of `commit` in `folder`, and the interpreter that runs them."""
+    """The files of `commit`, extracted into `folder`, and the fork server that runs them."""
 
     def __init__(self, commit: str, folder: Path, python: str) -> None:
         self.commit = commit
@@ -26,16 +26,16 @@ class Tree:
         self._server = ForkServer(python, folder)
 
     def read(self, module: str) -> str:
-        """Return the text of `module`, a path from the root."""
+        """Return the source of `module`, which is a path relative to the repository root."""
         return (self._folder / module).read_text()
 
     def modules(self, package: str) -> list[str]:
-        """Return the paths of all modules right in `package`, in order."""
+        """Return the sorted paths of the modules in `package`, excluding subpackages."""
         return sorted(str(path.relative_to(self._folder)) for path in (self._folder / package).glob("*.py"))
 
     @contextmanager
     def changed(self, module: str, text: str) -> Iterator[None]:
-        """Let `module` be `text` for a while."""
+        """Replace the source of `module` with `text` for the duration of the `with` block."""
         path = self._folder / module
         before = path.read_text()
         path.write_text(text)
@@ -44,18 +44,18 @@ class Tree:
         finally:
             path.write_text(before)
 
-    def run(self, code: str, arguments: tuple[str, ...], limit: float) -> Ended:
+    def run(self, code: str, arguments: tuple[str, ...], limit: float) -> RunResult:
         """Run `code` in the copy with `arguments` in `sys.argv`, for at most `limit` seconds."""
-        # What Hypothesis found in one mutant must not help with the next.
+        # Clear Hypothesis's example database, so that one mutant's failures do not help to kill the next.
         shutil.rmtree(self._folder / ".hypothesis", ignore_errors=True)
         return self._server.run(code, arguments, limit)
 
     def has(self, path: str) -> bool:
-        """Tell whether there is such a file."""
+        """Return whether `path` exists in the copy."""
         return (self._folder / path).exists()
 
     def close(self) -> None:
-        """Stop the interpreter."""
+        """Stop the fork server."""
         self._server.close()
 
 

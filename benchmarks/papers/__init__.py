@@ -1,1 +1,1 @@
-"""The tables and plots of the field's papers, measured on the core that ships, in the simulator."""
+"""Reproduces the tables and plots of published papers by running our protocol code in the simulator."""

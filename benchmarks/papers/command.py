@@ -1,4 +1,4 @@
-"""What the commands of all papers have in common: flags, progress, where results and plots go."""
+"""Command-line support that all paper reproductions share: flags, progress, saved results and plots."""
 
 from __future__ import annotations
 
@@ -9,71 +9,74 @@ from time import monotonic
 from typing import TYPE_CHECKING
 
 from benchmarks.papers.plot import draw, is_available
-from benchmarks.papers.pool import MOST_JOBS, Journal, Result, Work, gather
+from benchmarks.papers.pool import MAX_JOBS, Journal, Result, Work, gather
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
     from benchmarks.papers.plot import Panel
 
-SAY_EVERY = 10.0
-"""Seconds between two words of progress, on standard error."""
+PROGRESS_INTERVAL = 10.0
+"""Seconds between progress messages on standard error."""
 
 
 def flags(paper: str, description: str) -> ArgumentParser:
     """Return a parser with the flags that all papers share."""
     parser = ArgumentParser(prog=f"python -m benchmarks.papers.{paper}", description=description)
-    parser.add_argument("--jobs", type=int, default=1, help=f"processes, at most {MOST_JOBS} [1]")
+    parser.add_argument("--jobs", type=int, default=1, help=f"processes, at most {MAX_JOBS} [1]")
     parser.add_argument(
         "--keep",
         type=Path,
         metavar="DIRECTORY",
-        help="keep the results of single runs; those kept are not redone",
+        help="save each run's result here, and skip runs that are already saved",
     )
-    parser.add_argument("--kept-only", action="store_true", help="no new runs: the tables of what is kept")
-    parser.add_argument("--svg", type=Path, metavar="FILE", help="write the plots there (needs matplotlib)")
+    parser.add_argument("--kept-only", action="store_true", help="use only saved results; run nothing")
+    parser.add_argument("--svg", type=Path, metavar="FILE", help="write the plots to FILE (needs matplotlib)")
     return parser
 
 
-def understand(parser: ArgumentParser, arguments: Sequence[str]) -> Namespace:
-    """Return the arguments; a flag that cannot be honoured ends the program with code 2."""
-    wanted = parser.parse_args(arguments)
-    if not 1 <= wanted.jobs <= MOST_JOBS:
-        parser.error(f"--jobs must be from 1 to {MOST_JOBS}, not {wanted.jobs}")
-    if wanted.svg is not None and not is_available():
+def parse_options(parser: ArgumentParser, arguments: Sequence[str]) -> Namespace:
+    """Parse and validate `arguments`. Exit with code 2 if a flag is invalid."""
+    options = parser.parse_args(arguments)
+    if not 1 <= options.jobs <= MAX_JOBS:
+        parser.error(f"--jobs must be from 1 to {MAX_JOBS}, not {options.jobs}")
+    if options.svg is not None and not is_available():
         parser.error("--svg needs matplotlib: pip install --require-hashes -r requirements-bench.lock")
-    if wanted.kept_only and wanted.keep is None:
-        parser.error("--kept-only needs --keep DIRECTORY, where the results are")
-    if wanted.keep is not None:
+    if options.kept_only and options.keep is None:
+        parser.error("--kept-only needs --keep with the directory of the saved results")
+    if options.keep is not None:
         try:
-            wanted.keep.mkdir(parents=True, exist_ok=True)
+            options.keep.mkdir(parents=True, exist_ok=True)
         except OSError as error:
-            parser.error(f"cannot keep results in {wanted.keep}: {error}")
-    return wanted
+            parser.error(f"cannot save results in {options.keep}: {error}")
+    return options
 
 
 def measure(
-    name: str, task: Callable[[Work], Result], work: Iterable[Work], result: type[Result], wanted: Namespace
+    name: str, task: Callable[[Work], Result], work: Iterable[Work], result: type[Result], options: Namespace
 ) -> list[tuple[Work, Result]]:
-    """Do all the work of the experiment `name`, tell how far it is, and return what was found.
+    """Run `task` for each item of `work`, print progress, and return the (item, result) pairs.
 
-    With `kept_only` in the arguments nothing is done: what is kept is returned.
+    `name` identifies the experiment in progress messages and in the name of its results file. With
+    ``--kept-only``, nothing is run, and only the saved results are returned.
     """
-    path = None if wanted.keep is None else wanted.keep / f"{name}.jsonl"
+    path = None if options.keep is None else options.keep / f"{name}.jsonl"
     journal: Journal[Work, Result] = Journal(path, result)
-    pieces = [piece for piece in work if not wanted.kept_only or journal.get(piece) is not None]
+    items = [item for item in work if not options.kept_only or journal.get(item) is not None]
     found = []
-    began = said = monotonic()
-    for pair in gather(task, pieces, jobs=wanted.jobs, journal=journal):
+    began = reported = monotonic()
+    for pair in gather(task, items, jobs=options.jobs, journal=journal):
         found.append(pair)
-        if monotonic() - said >= SAY_EVERY:
-            said = monotonic()
-            print(f"{name}: {len(found)} of {len(pieces)}, {said - began:.0f} s", file=sys.stderr, flush=True)
+        if monotonic() - reported >= PROGRESS_INTERVAL:
+            reported = monotonic()
+            print(
+                f"{name}: {len(found)} of {len(items)}, {reported - began:.0f} s", file=sys.stderr, flush=True
+            )
     return found
 
 
-def picture(wanted: Namespace, panels: Sequence[Panel]) -> None:
-    """Draw the panels if that was asked for."""
-    if wanted.svg is not None:
-        draw(wanted.svg, panels)
-        print(f"plots: {wanted.svg}", file=sys.stderr)
+def write_plots(options: Namespace, panels: Sequence[Panel]) -> None:
+    """Draw `panels` into the SVG file, if ``--svg`` was given."""
+    if options.svg is not None:
+        draw(options.svg, panels)
+        print(f"plots: {options.svg}", file=sys.stderr)

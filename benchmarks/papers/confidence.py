@@ -1,7 +1,7 @@
-"""Confidence intervals of 95 %: Student for means, Wilson for proportions, bootstrap for the rest.
+"""95 % confidence intervals: Student's t for means, Wilson for proportions, and bootstrap for the rest.
 
-The bootstrap (Efron 1979, percentiles of resampled statistics) draws from a generator of its own with a fixed
-seed, so that the same measurement always prints the same interval.
+The bootstrap is Efron's percentile method (1979). It uses its own random generator with a fixed seed, so the
+same measurements always give the same interval.
 """
 
 from __future__ import annotations
@@ -24,25 +24,28 @@ T = TypeVar("T")
 
 
 class Estimate(msgspec.Struct, frozen=True):
-    """A figure and the interval in which the true one lies with the confidence `LEVEL`."""
+    """A point estimate and its confidence interval at the level `LEVEL`."""
 
     value: float
     low: float
     high: float
 
     def text(self, decimals: int = 2) -> str:
-        """Return the figure with its interval, as in ``1.58 [1.49, 1.67]``."""
+        """Format the value with its interval, as in ``1.58 [1.49, 1.67]``."""
         if self.low == -inf or self.high == inf:
             return f"{self.value:.{decimals}f} [too few]"
         return f"{self.value:.{decimals}f} [{self.low:.{decimals}f}, {self.high:.{decimals}f}]"
 
     def scaled(self, factor: float) -> Estimate:
-        """Return the same in another unit; `factor` is positive."""
+        """Return the estimate multiplied by `factor`, which must be positive."""
         return Estimate(self.value * factor, self.low * factor, self.high * factor)
 
 
 def mean(values: Sequence[float]) -> Estimate:
-    """Return the mean of at least one value, with Student's interval; under three values it is unbounded."""
+    """Return the mean of `values` with Student's t interval.
+
+    `values` must not be empty. With fewer than three values, the interval is unbounded.
+    """
     centre = fmean(values)
     if len(values) < 3:
         return Estimate(centre, -inf, inf)
@@ -51,7 +54,7 @@ def mean(values: Sequence[float]) -> Estimate:
 
 
 def proportion(hits: int, tries: int) -> Estimate:
-    """Return the share of hits among at least one try, with the interval of Wilson (1927)."""
+    """Return `hits` / `tries` with Wilson's score interval (1927). `tries` must be at least 1."""
     z = NormalDist().inv_cdf(0.5 + LEVEL / 2)
     share = hits / tries
     scale = 1 + z * z / tries
@@ -61,9 +64,10 @@ def proportion(hits: int, tries: int) -> Estimate:
 
 
 def bootstrap(samples: Sequence[T], statistic: Callable[[Sequence[T]], float]) -> Estimate:
-    """Return `statistic` of the samples, with the percentiles of what it says of resampled ones.
+    """Return `statistic` of `samples`, with a bootstrap percentile interval.
 
-    A sample is what is independent of the others: a whole run with all it measured, not each measurement.
+    The samples must be independent of each other. Pass whole runs, not the individual measurements within a
+    run.
     """
     rng = Random(SEED)
     resampled = sorted(statistic(rng.choices(samples, k=len(samples))) for _ in range(RESAMPLES))
@@ -72,21 +76,22 @@ def bootstrap(samples: Sequence[T], statistic: Callable[[Sequence[T]], float]) -
 
 
 def median(values: Sequence[float]) -> Estimate:
-    """Return the median of independent values with its interval."""
+    """Return the median of independent values, with a bootstrap interval."""
     return bootstrap(values, lambda some: quantile(sorted(some), 0.5))
 
 
 def quantile(ordered: Sequence[float], share: float) -> float:
-    """Return the value under which `share` of the ascending values lie, interpolated between two of them."""
-    place = share * (len(ordered) - 1)
-    below, above = floor(place), ceil(place)
-    return ordered[below] + (place - below) * (ordered[above] - ordered[below])
+    """Return the `share` quantile of the ascending values `ordered`, with linear interpolation."""
+    position = share * (len(ordered) - 1)
+    below, above = floor(position), ceil(position)
+    return ordered[below] + (position - below) * (ordered[above] - ordered[below])
 
 
 def student_quantile(freedom: int) -> float:
     """Return the two-sided 95 % quantile of Student's t, for at least 2 degrees of freedom.
 
-    Cornish-Fisher expansion (Abramowitz and Stegun 26.7.5): within 1 % for 2, 0.1 % from 4 on.
+    This uses the Cornish-Fisher expansion (Abramowitz and Stegun 26.7.5). The error is below 1 % for 2
+    degrees of freedom, and below 0.1 % for 4 or more.
     """
     x = NormalDist().inv_cdf(0.5 + LEVEL / 2)
     terms: tuple[float, ...] = (

@@ -1,4 +1,4 @@
-"""Results of one kind of run beside each other."""
+"""Groups the results of runs by a key."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ K = TypeVar("K")
 
 
 def grouped(results: Iterable[tuple[R, F]], kind: Callable[[R], K]) -> dict[K, list[F]]:
-    """Return what was found in the runs of each `kind`, in the order of the first run of each."""
+    """Group the results by the key `kind(run)`. The groups are in order of first appearance."""
     groups: dict[K, list[F]] = {}
     for run, found in results:
         groups.setdefault(kind(run), []).append(found)

@@ -1,7 +1,8 @@
-"""Plots as SVG: lines with error bars, ours and a paper's; needs matplotlib (dependency group `bench`).
+"""Draws our results and a paper's as SVG plots with error bars.
 
-Nothing else imports matplotlib, and this module does so only when it draws: figures need no pictures. The
-same data give the same file: no date, no random identifiers.
+This needs matplotlib (dependency group `bench`). Only this module imports it, and only when it draws, so the
+tables work without it. The same data always gives the same file, because the output contains no date and no
+random identifiers.
 """
 
 from __future__ import annotations
@@ -22,18 +23,18 @@ PANEL_INCHES = (4.8, 3.4)
 
 
 class Series(msgspec.Struct, frozen=True):
-    """One line: ours has intervals; what was read off a paper has none, and stands as crosses."""
+    """One data series. Our results have error bars. A paper's values have none, and are drawn as crosses."""
 
     name: str
     xs: Sequence[float]
     ys: Sequence[float | Estimate]
     is_paper: bool = False
-    marks: bool = True  # the points
-    line: bool = True  # between them
+    marks: bool = True  # draw a marker at each point
+    line: bool = True  # connect the points
 
 
 class Panel(msgspec.Struct, frozen=True, kw_only=True):
-    """One pair of axes."""
+    """One plot, with its axes and series."""
 
     title: str
     x: str
@@ -44,7 +45,7 @@ class Panel(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def is_available() -> bool:
-    """Tell whether matplotlib is there."""
+    """Return whether matplotlib is installed."""
     try:
         import matplotlib  # noqa: F401
     except ImportError:
@@ -53,11 +54,11 @@ def is_available() -> bool:
 
 
 def draw(path: Path, panels: Sequence[Panel], columns: int = 2) -> None:
-    """Write the panels, `columns` in a row, to the SVG file `path`.
+    """Write `panels` to the SVG file `path`, with `columns` panels per row.
 
     Raises:
         OSError: the file cannot be written.
-        ImportError: matplotlib is missing.
+        ImportError: matplotlib is not installed.
     """
     import matplotlib as mpl
     from matplotlib.figure import Figure

@@ -1,7 +1,7 @@
-"""Runs independent pieces of work in a bounded number of processes, and keeps what was found.
+"""Runs independent work items in a bounded process pool, and saves their results.
 
-A piece of work is a `msgspec.Struct` that holds all that decides its result, its seed included: equal work
-has an equal result, so that an interrupted measurement goes on where it stopped.
+A work item is a `msgspec.Struct` that contains everything that determines its result, including the seed.
+Equal items have equal results, so an interrupted measurement can resume from the saved results.
 """
 
 from __future__ import annotations
@@ -16,23 +16,23 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
     from pathlib import Path
 
-MOST_JOBS = 64
+MAX_JOBS = 64
 PENDING_PER_JOB = 4
-"""Pieces of work handed to the pool ahead of time, for each process, so that results do not pile up."""
+"""Number of items per process that are submitted in advance. The limit keeps results from piling up."""
 
 Work = TypeVar("Work", bound=msgspec.Struct)
 Result = TypeVar("Result", bound=msgspec.Struct)
 
 
 class Journal(Generic[Work, Result]):
-    """Results by work, one JSON line each in a file that only grows; without a path, in memory alone."""
+    """Stores each item's result as a JSON line in an append-only file, or only in memory without a path."""
 
     def __init__(self, path: Path | None, result: type[Result]) -> None:
-        """Read what earlier measurements left.
+        """Load the results of earlier measurements. A truncated last line is discarded.
 
         Raises:
             OSError: the file cannot be read.
-            ValueError: a line in it is no result of this kind (the last line may be cut off: it is ignored).
+            ValueError: a line does not contain a result of the type `result`.
         """
         self._found: dict[str, Result] = {}
         self._path = path
@@ -47,14 +47,14 @@ class Journal(Generic[Work, Result]):
                 work, found = msgspec.json.decode(line, type=tuple[msgspec.Raw, msgspec.Raw])
                 self._found[bytes(work).decode()] = msgspec.json.decode(found, type=result)
             except msgspec.ValidationError as error:
-                raise ValueError(f"{path}:{number}: no result of this measurement: {error}") from None
+                raise ValueError(f"{path}:{number}: not a result of this measurement: {error}") from None
 
     def get(self, work: Work) -> Result | None:
-        """Return the result of `work`, None if it has not been done."""
+        """Return the saved result of `work`, or None if there is none."""
         return self._found.get(_key(work))
 
     def keep(self, work: Work, found: Result) -> None:
-        """Remember a result, on disk at once."""
+        """Save a result, and append it to the file immediately."""
         self._found[_key(work)] = found
         if self._path is not None:
             with self._path.open("a", encoding="utf-8") as file:
@@ -68,35 +68,35 @@ def gather(
     jobs: int = 1,
     journal: Journal[Work, Result] | None = None,
 ) -> Iterator[tuple[Work, Result]]:
-    """Yield each piece of work with what `task` made of it, in order, from at most `jobs` processes.
+    """Yield (item, result of `task`) for each item of `work`, in order, using at most `jobs` processes.
 
-    `task` is a function of a module, so that other processes can import it. What `journal` knows is not done
-    again. With one job everything happens in this process.
+    `task` must be a module-level function, so that worker processes can import it. Items that `journal`
+    already has a result for are not run again. With one job, everything runs in this process.
     """
-    if not 1 <= jobs <= MOST_JOBS:
-        raise ValueError(f"jobs must be from 1 to {MOST_JOBS}, not {jobs}")
-    pieces = list(work)
-    known = {} if journal is None else {i: done for i, w in enumerate(pieces) if (done := journal.get(w))}
-    fresh = _computed(task, [piece for i, piece in enumerate(pieces) if i not in known], jobs)
-    for number, piece in enumerate(pieces):
+    if not 1 <= jobs <= MAX_JOBS:
+        raise ValueError(f"jobs must be from 1 to {MAX_JOBS}, not {jobs}")
+    items = list(work)
+    known = {} if journal is None else {i: done for i, w in enumerate(items) if (done := journal.get(w))}
+    fresh = _computed(task, [item for i, item in enumerate(items) if i not in known], jobs)
+    for number, item in enumerate(items):
         found = known.get(number)
         if found is None:
             found = next(fresh)
             if journal is not None:
-                journal.keep(piece, found)
-        yield piece, found
+                journal.keep(item, found)
+        yield item, found
 
 
-def _computed(task: Callable[[Work], Result], pieces: list[Work], jobs: int) -> Iterator[Result]:
+def _computed(task: Callable[[Work], Result], items: list[Work], jobs: int) -> Iterator[Result]:
     if jobs == 1:
-        yield from map(task, pieces)
+        yield from map(task, items)
         return
     with ProcessPoolExecutor(jobs) as pool:
-        waiting = iter(pieces)
-        pending = [pool.submit(task, piece) for piece in islice(waiting, PENDING_PER_JOB * jobs)]
+        waiting = iter(items)
+        pending = [pool.submit(task, item) for item in islice(waiting, PENDING_PER_JOB * jobs)]
         while pending:
             yield pending.pop(0).result()
-            pending.extend(pool.submit(task, piece) for piece in islice(waiting, 1))
+            pending.extend(pool.submit(task, item) for item in islice(waiting, 1))
 
 
 def _key(work: msgspec.Struct) -> str:

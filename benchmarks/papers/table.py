@@ -1,4 +1,4 @@
-"""Tables as markdown, ready for a page of results."""
+"""Formats Markdown tables for the results page."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ if TYPE_CHECKING:
 
 
 def markdown(head: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
-    """Return a table: the first column is text, the others are figures and stand to the right.
+    """Return a Markdown table. The first column is left-aligned, and the others are right-aligned.
 
     Raises:
-        ValueError: a row has not as many cells as the head.
+        ValueError: a row does not have as many cells as the header.
     """
     lines = [_line(head), "|---|" + "--:|" * (len(head) - 1)]
     for row in rows:
         if len(row) != len(head):
-            raise ValueError(f"a row has {len(row)} cells under {len(head)} heads: {row}")
+            raise ValueError(f"a row has {len(row)} cells, but the header has {len(head)}: {row}")
         lines.append(_line(row))
     return "\n".join(lines) + "\n"
 

@@ -1,4 +1,4 @@
-"""What real agents' benchmarks make of logs and samples; the agents themselves run in `make bench`."""
+"""Log parsing and result handling of the Serf comparison. The full benchmark only runs in `make bench`."""
 
 import tomllib
 from io import BytesIO
@@ -35,9 +35,9 @@ def log_of(program: str, *lines: str) -> AgentLog:
         ("serf", SERFS_LINE, "Join", "Failed", "Leave"),
     ],
 )
-def test_a_log_tells_who_is_alive_and_who_was_called_failed(program, line, joined, failed, left):
-    news = [(joined, "n1"), (joined, "n2"), (joined, "n3"), (joined, "n4"), (failed, "n2"), (left, "n3")]
-    log = log_of(program, "starting", *(line.format(*each) for each in news), line.format(joined, "n2"))
+def test_log_parser_tracks_alive_members_and_failures(program, line, joined, failed, left):
+    events = [(joined, "n1"), (joined, "n2"), (joined, "n3"), (joined, "n4"), (failed, "n2"), (left, "n3")]
+    log = log_of(program, "starting", *(line.format(*each) for each in events), line.format(joined, "n2"))
     assert log.alive == {"n2", "n4"}
     assert log.failures == ["n2"]
     failed_at, back_at = log.since("n2", FAILED), log.since("n2", ALIVE)
@@ -45,13 +45,13 @@ def test_a_log_tells_who_is_alive_and_who_was_called_failed(program, line, joine
     assert log.since("n4", FAILED) is None
 
 
-def test_the_last_lines_explain_why_an_agent_ended():
+def test_log_tail_keeps_the_last_lines():
     assert log_of("gossip", "a", "b", "c", "address in use").tail == "b\nc\naddress in use"
 
 
 @pytest.mark.serf
 @pytest.mark.parametrize("contender", [OURS, SERF], ids=["ours", "serf"])
-def test_real_agents_write_what_a_trial_reads(contender):
+def test_trial_can_parse_the_logs_of_real_agents(contender):
     isolate = isolating_command()
     if not isolate:
         pytest.skip("network namespaces need root")
@@ -60,7 +60,7 @@ def test_real_agents_write_what_a_trial_reads(contender):
 
 
 def results(**ratios: float) -> Results:
-    """Return results in which Serf needs 1, 2 and 9 seconds for everything."""
+    """Return results in which Serf's samples are 1, 2 and 9, and ours are these multiplied by `ratios`."""
     found = Results(ORIGIN, "Serf")
     for figure, ratio in ratios.items():
         for value in (1.0, 9.0, 2.0):
@@ -78,14 +78,14 @@ def test_the_table_has_medians_and_their_ratio():
     ]
 
 
-def test_a_run_that_was_stopped_leaves_its_samples(tmp_path):
+def test_samples_of_an_aborted_run_can_be_loaded(tmp_path):
     file = tmp_path / "build" / "bench.jsonl"
     Results(ORIGIN, "Serf", file).add("ours", Sample("crowd", 300, float("inf")))
     kept = Results.kept(file)
     assert (kept.origin, kept.peer, kept.of("ours", "crowd", 300)) == (ORIGIN, "Serf", [float("inf")])
 
 
-def test_only_a_ratio_beyond_its_tolerance_is_worse(tmp_path):
+def test_only_a_ratio_beyond_its_tolerance_counts_as_worse(tmp_path):
     file = tmp_path / "baseline.toml"
     baseline.write(results(leave=1.0, rest=0.5, start=9.0), file)
     assert list(baseline.worse(results(leave=1.4, rest=0.1, start=9.0), file)) == []
@@ -95,7 +95,7 @@ def test_only_a_ratio_beyond_its_tolerance_is_worse(tmp_path):
     ]
 
 
-def test_a_new_baseline_keeps_the_tolerances_that_a_person_has_set(tmp_path):
+def test_new_baseline_keeps_manually_edited_tolerances(tmp_path):
     file = tmp_path / "baseline.toml"
     baseline.write(results(leave=1.0), file)
     file.write_text(file.read_text().replace("tolerance = 0.5", "tolerance = 0.9"))
@@ -103,18 +103,18 @@ def test_a_new_baseline_keeps_the_tolerances_that_a_person_has_set(tmp_path):
     assert list(baseline.worse(results(leave=3.7), file)) == []
 
 
-def test_the_committed_baseline_is_what_the_guard_measures():
+def test_committed_baseline_matches_the_guard_plan():
     (agents,) = {turn.trial.agents for turn in PLANS["bench-guard"]} - {1}
     wanted = tomllib.loads(baseline.FILE.read_text())
     assert set(wanted) <= set(FIGURES)
     assert {each["agents"] for each in wanted.values()} == {1, agents}
 
 
-def test_only_our_agents_are_started_by_the_three_hundred():
+def test_serf_is_never_run_with_more_than_200_agents():
     assert all(turn.only_ours for plan in PLANS.values() for turn in plan if turn.trial.agents > 200)
 
 
-def test_a_run_rewrites_its_own_part_of_the_page(tmp_path):
+def test_run_rewrites_only_its_own_section_of_the_results_page(tmp_path):
     copy = tmp_path / "results.md"
     copy.write_text(page.PAGE.read_text())
     for name in ("make bench", "make bench-dense"):

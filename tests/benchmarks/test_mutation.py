@@ -1,17 +1,17 @@
-"""The pure parts of the mutation check; the runs themselves are started by hand."""
+"""The parts of the mutation tester that run no tests. Complete mutation runs are started manually."""
 
 from random import Random
 
 import pytest
 
 from benchmarks.mutation.bugs import BUGS, Bug, BugGoneError
+from benchmarks.mutation.detectors import failed_tests, is_named, last_line
 from benchmarks.mutation.equivalents import why_equivalent
 from benchmarks.mutation.journal import Finding, Journal
 from benchmarks.mutation.mutants import Candidate, can_matter, changed_lines, in_random_order
 from benchmarks.mutation.rules import RULES
 from benchmarks.mutation.table import deliberate_lines, random_lines, share
 from benchmarks.mutation.tree import ROOT
-from benchmarks.mutation.witness import failed_tests, is_named, last_line
 
 PYTEST_OUTPUT = """\
 .F.
@@ -31,7 +31,7 @@ def finding(name="gossip/swim/view.py:1:2 op 0", before="a < b", after="a <= b",
 # --- deliberate bugs --------------------------------------------------------------------------------------
 
 
-def test_at_least_eight_bugs_each_with_a_name_of_its_own():
+def test_there_are_at_least_eight_bugs_with_unique_names():
     assert len({bug.name for bug in BUGS}) == len(BUGS) >= 8
 
 
@@ -41,7 +41,7 @@ def test_each_rule_of_the_balancer_can_be_switched_off(rule):
 
 
 @pytest.mark.parametrize(("text", "times"), [("x = 2", 0), ("x = 1; x = 1", 2)])
-def test_a_bug_whose_place_has_changed_says_so(text, times):
+def test_bug_raises_an_error_unless_its_code_occurs_exactly_once(text, times):
     bug = Bug("one more", "some/module.py", "x = 1", "x = 2")
     with pytest.raises(BugGoneError, match=rf"'one more' into some/module.py.*{times} times"):
         bug.put_into(text)
@@ -59,7 +59,7 @@ def test_a_bug_whose_place_has_changed_says_so(text, times):
         ("if a is not Stage.IN and b is Stage.OUT:", "if a is not Stage.IN and b == Stage.OUT:"),
     ],
 )
-def test_a_change_without_an_effect_has_a_reason(before, after):
+def test_equivalent_mutant_is_recognised(before, after):
     assert why_equivalent(before, after)
 
 
@@ -74,7 +74,7 @@ def test_a_change_without_an_effect_has_a_reason(before, after):
         ("if a < b:", "if a <= b:"),
     ],
 )
-def test_a_change_that_may_have_an_effect_has_no_reason(before, after):
+def test_mutant_that_may_change_behaviour_is_not_called_equivalent(before, after):
     assert why_equivalent(before, after) is None
 
 
@@ -89,14 +89,14 @@ def candidates(*places_and_counts):
     ]
 
 
-def test_each_place_has_its_turn_before_any_has_a_second():
+def test_every_location_is_used_once_before_any_is_used_twice():
     drawn = list(in_random_order(candidates((1, 12), (2, 1), (3, 2)), Random(7)))
     assert {c.start[0] for c in drawn[:3]} == {1, 2, 3}
     assert {c.start[0] for c in drawn[3:5]} == {1, 3}
     assert sorted(drawn) == candidates((1, 12), (2, 1), (3, 2))
 
 
-def test_the_same_seed_draws_the_same_and_another_draws_others():
+def test_order_of_mutants_depends_only_on_the_seed():
     found = candidates(*((line, 3) for line in range(50)))
     first, again, other = (list(in_random_order(found, Random(seed))) for seed in (1, 1, 2))
     assert first == again != other
@@ -111,7 +111,7 @@ def test_the_same_seed_draws_the_same_and_another_draws_others():
         ("if TYPE_CHECKING:\n    import a", "if not TYPE_CHECKING:\n    import a"),
     ],
 )
-def test_what_no_run_looks_at_cannot_matter(original, mutant):
+def test_type_only_changes_are_skipped(original, mutant):
     assert not can_matter(original, mutant)
 
 
@@ -125,7 +125,7 @@ def test_what_no_run_looks_at_cannot_matter(original, mutant):
         ("x = 1", "x = = 1"),
     ],
 )
-def test_what_runs_can_matter(original, mutant):
+def test_changes_to_executed_code_are_kept(original, mutant):
     assert can_matter(original, mutant)
 
 
@@ -134,10 +134,10 @@ def test_only_lines_that_differ_are_shown():
     assert changed_lines("a\n  b\nc\n", "a\nc\n") == ("b", "")
 
 
-# --- what they say ----------------------------------------------------------------------------------------
+# --- detector output ---------------------------------------------------------------------------------------
 
 
-def test_failed_tests_are_named_once_however_many_cases_they_have():
+def test_parametrized_failures_are_listed_once():
     assert failed_tests(PYTEST_OUTPUT) == (
         "tests/swim/test_view.py::test_one",
         "tests/swim/test_view.py::test_many",
@@ -145,7 +145,7 @@ def test_failed_tests_are_named_once_however_many_cases_they_have():
     )
 
 
-def test_no_failure_in_the_summary_is_no_name():
+def test_summary_without_failures_gives_no_test_names():
     assert failed_tests("3 passed") == ()
 
 
@@ -158,11 +158,11 @@ def test_no_failure_in_the_summary_is_no_name():
         ("no end within 9 s", False),
     ],
 )
-def test_tests_and_seeds_are_names_and_what_may_be_the_machines_doing_is_none(by, named):
+def test_is_named_accepts_tests_and_seeds_but_not_hangs_or_crashes(by, named):
     assert is_named(by) is named
 
 
-def test_the_last_line_is_the_last_that_says_something():
+def test_last_line_skips_blank_lines():
     assert last_line("Traceback\nValueError: x\n\n") == "ValueError: x"
     assert last_line("") == "no output"
 
@@ -170,7 +170,7 @@ def test_the_last_line_is_the_last_that_says_something():
 # --- journal ----------------------------------------------------------------------------------------------
 
 
-def test_findings_outlive_the_run_for_their_commit_alone(tmp_path):
+def test_findings_are_persisted_per_commit(tmp_path):
     path = tmp_path / "journal"
     known = finding(swim=("t",), serf=())
     Journal(path).add(known)
@@ -189,7 +189,7 @@ def test_without_a_file_findings_are_kept_in_memory():
 # --- tables -----------------------------------------------------------------------------------------------
 
 
-def test_a_deliberate_bug_shows_how_many_tests_caught_it_and_what_the_swarm_said():
+def test_deliberate_bug_row_shows_test_counts_and_swarm_result():
     rows = list(
         deliberate_lines(
             [
@@ -220,14 +220,14 @@ def test_survivors_are_listed_and_counted_as_unexplained():
     assert rows[-1] == "| view.py:1 | `a < b` | `a <= b` | `tests/t` |"
 
 
-def test_a_survivor_with_a_reason_is_explained():
+def test_equivalent_survivor_is_listed_with_its_reason():
     rows = list(random_lines([finding(before="gc=False", after="gc=True", swim=())]))
     assert "| nobody: equivalent | 1 |" in rows
     assert "| nobody: unexplained | 0 |" in rows
     assert any("equivalent: the garbage collector" in row for row in rows)
 
 
-def test_no_survivor_is_no_table_of_survivors():
+def test_survivor_table_is_omitted_without_survivors():
     assert not any("survivor" in row for row in random_lines([finding(swim=("tests/t",))]))
 
 
@@ -235,5 +235,5 @@ def test_equivalents_are_not_counted_as_killed():
     assert share(10, 2, 1) == "8 of 10 mutants killed (80.0 %); of the 9 not known to be equivalent 88.9 %."
 
 
-def test_where_all_are_equivalent_there_is_nothing_to_divide_by():
+def test_share_avoids_division_by_zero_if_all_mutants_are_equivalent():
     assert share(2, 2, 2) == "0 of 2 mutants killed (0.0 %)."

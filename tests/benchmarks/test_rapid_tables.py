@@ -1,10 +1,18 @@
-"""Rapid's experiments: what is counted, and what the tables make of it."""
+"""The Rapid reproduction: what its experiments count, and how its tables present the results."""
 
 import pytest
 
 from benchmarks.papers.rapid import tables
 from benchmarks.papers.rapid.__main__ import plan
-from benchmarks.papers.rapid.experiment import BALANCER, FAULT_AT, VICTIMS, Found, Run, perform, scenario_of
+from benchmarks.papers.rapid.experiment import (
+    BALANCER,
+    FAULT_AT,
+    VICTIMS,
+    Measurement,
+    Run,
+    perform,
+    scenario_of,
+)
 from benchmarks.papers.rapid.views import Second, Views
 from gossip.sim.scenario import Scenario, read_scenario
 from gossip.sim.trial import Trial
@@ -28,10 +36,10 @@ def found(**figures):
         "sent_p99": 6000.0,
         "sent_max": 8000.0,
     }
-    return Found(**plain | figures)
+    return Measurement(**plain | figures)
 
 
-def test_ten_crashes_are_ten_removals_from_each_view_and_one_swap():
+def test_ten_crashes_cause_ten_removals_per_view_and_one_config_update():
     one = perform(Run(fault="crash", nodes=51, seed=0))
     assert one.removals == VICTIMS
     assert (one.returns, one.wrong_removals, one.undone, one.emptied) == (0.0, 0.0, 0, 0)
@@ -46,7 +54,7 @@ def test_equal_runs_have_equal_results():
     assert perform(run) == perform(run)
 
 
-def test_a_bootstrap_ends_when_all_report_all():
+def test_bootstrap_ends_when_all_members_report_the_full_size():
     one = perform(Run(fault="bootstrap", nodes=20, seed=1))
     assert one.seconds[-1].low == 20
     assert 2 <= one.unique <= 20
@@ -62,7 +70,7 @@ def test_victims_are_backends_and_the_scenario_can_be_replayed_from_its_text(fau
     assert read_scenario(scenario.text()) == scenario
 
 
-def test_sizes_that_are_counted_are_those_of_the_tables():
+def test_tracked_sizes_match_the_member_lists():
     trial = Trial(Scenario(nodes=5, start="agreed"), checks=False)
     views = Views(trial.cluster, {"n4"}, since=2.0)
     trial.cluster.observers.append(views)
@@ -76,14 +84,14 @@ def test_sizes_that_are_counted_are_those_of_the_tables():
     assert (views.removals, views.returns, views.wrong_removals) == (4, 0, 0)
 
 
-def test_the_plan_asks_for_each_run_once():
+def test_plan_has_no_duplicate_runs():
     runs = plan(3, 6, small=False)
     assert len(set(runs)) == len(runs)
     assert {run.nodes for run in plan(3, 6, small=True)} == {51}
 
 
-def test_tables_stand_ours_beside_the_papers():
-    results = tables.sort_out(
+def test_tables_show_our_results_next_to_the_papers():
+    results = tables.group_results(
         [
             (Run(fault="crash", nodes=1000, seed=0), found()),
             (Run(fault="ingress", nodes=1000, seed=0), found(removals=30.0, returns=20.0, undone=1)),

@@ -1,15 +1,15 @@
-"""Run the sampled grid, or all of it, and print the tables.
+"""Run a sample of the paper's parameter grid, or the whole grid, and print the tables.
 
-python -m benchmarks.papers.lifeguard --keep DIRECTORY    # interrupted, it goes on where it stopped
+python -m benchmarks.papers.lifeguard --keep DIRECTORY    # resumes after an interruption
 python -m benchmarks.papers.lifeguard --full --jobs 16
 """
 
 import sys
 from collections.abc import Sequence
 
-from benchmarks.papers.command import flags, measure, picture, understand
+from benchmarks.papers.command import flags, measure, parse_options, write_plots
 from benchmarks.papers.lifeguard import pictures, tables
-from benchmarks.papers.lifeguard.experiment import Found, perform
+from benchmarks.papers.lifeguard.experiment import Measurement, perform
 from benchmarks.papers.lifeguard.grid import sampled, whole
 
 TABLES = {
@@ -25,17 +25,17 @@ TABLES = {
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Return 0 when the tables are printed; 2 if the flags make no sense."""
-    parser = flags("lifeguard", "Lifeguard's tables IV to VII on our core")
-    parser.add_argument("--full", action="store_true", help="the paper's whole grid: a week of one core")
-    wanted = understand(parser, arguments)
-    runs = whole() if wanted.full else sampled()
-    results = measure("lifeguard", perform, runs, Found, wanted)
+    """Print the tables and return 0. Invalid flags exit with code 2."""
+    parser = flags("lifeguard", "reproduce tables IV to VII of the Lifeguard paper")
+    parser.add_argument("--full", action="store_true", help="run the paper's whole grid (a week on one core)")
+    options = parse_options(parser, arguments)
+    runs = whole() if options.full else sampled()
+    results = measure("lifeguard", perform, runs, Measurement, options)
     if not tables.main_cells(results):
         parser.error("no cell of the interval experiment is complete yet: nothing to compare")
     for title, table in TABLES.items():
         print(f"{title}\n\n{table(results)}")
-    picture(wanted, pictures.panels(results))
+    write_plots(options, pictures.panels(results))
     return 0
 
 

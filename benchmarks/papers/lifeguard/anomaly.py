@@ -1,10 +1,12 @@
-"""Lifeguard's anomaly (section 5.2): an agent blocks before it sends and after it received, then is released.
+"""The anomaly from section 5.2 of the Lifeguard paper: an agent temporarily blocks on network I/O.
 
-The simulator's pause blocks packets and streams and lets all timers run (`Anomaly`). An agent made of loops,
-such as the paper's, does less meanwhile, because a loop that blocks in sending does not go on: its prober
-does not probe one member after the other in vain, and its gossiper does not use up its transmissions. Only
-time-outs of suspicions, which send nothing themselves, run on. That is `BlockedLoops`: what would send waits
-for the release, except that a probe may begin, to block in its ping.
+The agent blocks just before it sends a message and just after it receives one. There are two models of this:
+
+- `Anomaly` uses the simulator's pause. Packets and streams are blocked, but all timers keep running.
+- `BlockedLoops` imitates the paper's agent, which consists of loops that stop when a send blocks. Its probe
+  loop does not fail one probe after another, and its gossip loop does not use up its retransmissions. Timers
+  that would send a message are therefore postponed until the anomaly ends. A probe may still begin, and then
+  blocks in its ping. Suspicion timeouts keep running, because they send nothing themselves.
 """
 
 from __future__ import annotations
@@ -25,57 +27,58 @@ if TYPE_CHECKING:
 
 DIRECT, END = PROBE_TIMEOUT, VERDICT
 LOOPS = (GOSSIP, PUSH_PULL)
-LOOK_EVERY = 0.1
-"""How often blocked agents are looked at, in seconds: sooner than a probe that began could go on."""
+POLL_INTERVAL = 0.1
+"""Seconds between checks of the blocked agents. This is shorter than the first step of a new probe."""
 
 
 class Anomaly:
-    """Strikes several agents at once."""
+    """Blocks the I/O of several agents at the same time."""
 
     def __init__(self, cluster: Cluster, hosts: Sequence[Host]) -> None:
         self._cluster = cluster
         self._hosts = hosts
 
-    def strike(self, seconds: float) -> None:
-        """Block the agents for so long; time passes meanwhile."""
+    def block(self, seconds: float) -> None:
+        """Block the agents, advance the simulation by `seconds`, and then unblock them."""
         for host in self._hosts:
             self._cluster.stall(host, Stall.IO)
-        self._endure(self._cluster.now + seconds)
+        self._run_blocked(self._cluster.now + seconds)
         for host in self._hosts:
             self._cluster.resume(host)
 
-    def _endure(self, until: float) -> None:
+    def _run_blocked(self, until: float) -> None:
         self._cluster.run(until)
 
 
 class BlockedLoops(Anomaly):
-    """The same, on agents whose loops block."""
+    """An anomaly that also postpones the timers that an agent with blocking loops could not run."""
 
-    def _endure(self, until: float) -> None:
+    def _run_blocked(self, until: float) -> None:
         pinging = {host.name: host.node.swim.deadlines.when(DIRECT) for host in self._hosts if host.node}
         while self._cluster.now < until:
             for host in self._hosts:
-                self._hold(host, until, is_blocked_in_ping=pinging[host.name] == inf)
-            self._cluster.run(min(until, self._cluster.now + LOOK_EVERY))
+                self._postpone_timers(host, until, is_blocked_in_ping=pinging[host.name] == inf)
+            self._cluster.run(min(until, self._cluster.now + POLL_INTERVAL))
 
-    def _hold(self, host: Host, until: float, *, is_blocked_in_ping: bool) -> None:
+    def _postpone_timers(self, host: Host, until: float, *, is_blocked_in_ping: bool) -> None:
         assert host.node is not None
         deadlines = host.node.swim.deadlines
         if deadlines.when(DIRECT) < until:
-            # The prober goes on when its ping or its first request to a relay is out. After the ping it
-            # waits for an ack as long as ever, but not beyond the end of the cycle as it was meant to be.
+            # The probe loop continues once its ping, or its first indirect ping request, has been sent. After
+            # a blocked ping it waits the usual time for an ack, but not beyond the planned end of the probe
+            # cycle.
             end = max(until, deadlines.when(END))
             wait = host.node.config.swim.probe_timeout if is_blocked_in_ping else 0.0
             deadlines.set(DIRECT, min(until + wait, end))
             deadlines.set(END, end)
         elif deadlines.when(END) < until:
             deadlines.set(END, until)
-        for check in host.node.swim.detector.checks:  # each would be a loop of its own
+        for check in host.node.swim.detector.checks:  # each check would run in its own loop
             if deadlines.when(VerdictDue(check)) < until:
                 deadlines.set(VerdictDue(check), until)
             if deadlines.when(PingLate(check)) < until:
                 deadlines.set(PingLate(check), until)
         for loop in LOOPS:
             if deadlines.when(loop) <= until:
-                deadlines.set(loop, until)  # after the verdict, which it may carry
+                deadlines.set(loop, until)  # set this last, so that the gossip can include the probe's result
         self._cluster.driver.arm(host)

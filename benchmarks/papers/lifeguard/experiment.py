@@ -1,8 +1,11 @@
-"""One run of Lifeguard's two experiments (section 5): anomalies strike some of 128 members, in lock-step.
+"""One run of an experiment from section 5 of the Lifeguard paper.
 
-*Threshold*: one anomaly; the run ends when all see each other healthy again, or after two minutes. It
-measures latency. *Interval*: anomalies and pauses alternate for two minutes, to the end of an anomaly. It
-counts false positives and load.
+Some of the 128 members suffer anomalies, all at the same time. There are two experiments:
+
+- *Threshold* measures detection latency. There is one anomaly. The run ends when all members see each other
+  as healthy again, or after two minutes.
+- *Interval* counts false positives and message load. Anomalies alternate with pauses of normal operation. The
+  run ends with the first anomaly that finishes after two minutes.
 """
 
 from __future__ import annotations
@@ -29,24 +32,25 @@ if TYPE_CHECKING:
     from gossip.sim.host import Host
 
 MEMBERS = 128
-QUIET = 5.0
-"""Seconds before the first anomaly; the paper waits 15, but its members have to find each other first."""
+WARM_UP = 5.0
+"""Seconds before the first anomaly. The paper waits 15 s, but its members first have to join."""
 LASTS = 120.0
 LOOPBACK = Latency(low=0.00005, spread=0.00005)
-"""The paper's agents share one machine."""
+"""Loopback latency, because the paper's agents all run on one machine."""
 CONFIRMATIONS = 3
-"""The paper's K, for every alpha; ours and memberlist's is alpha - 2."""
+"""The paper's K, which is the same for every alpha. Our default, like memberlist's, is alpha - 2."""
 MESSAGE_COST = 0.0001
-"""Seconds that a message takes: Serf's CPU time for a ping and its ack (`make bench`).
+"""Seconds needed to handle a message: Serf's CPU time for a ping and its ack (`make bench`).
 
-Without any, whoever is released for a millisecond handles all that waited in it, and is up to date again.
+Without this cost, an agent that is unblocked for one millisecond would process its whole backlog and be up to
+date again.
 """
-LOOK_EVERY = 0.5
-"""How often the threshold experiment looks whether it is over, in seconds."""
+POLL_INTERVAL = 0.5
+"""Seconds between checks of whether the threshold experiment is over."""
 
 
 class Parts(msgspec.Struct, frozen=True):
-    """Which parts of Lifeguard are on."""
+    """Which components of Lifeguard are enabled."""
 
     local_health: bool = False
     suspicion: bool = False
@@ -63,23 +67,23 @@ CONFIGURATIONS = {
 
 
 class Run(msgspec.Struct, frozen=True, kw_only=True):
-    """All that decides what happens in one run."""
+    """The parameters that fully determine one run."""
 
     experiment: Literal["threshold", "interval"]
     configuration: str
-    anomalous: int  # the paper's C
-    anomaly: float  # D, seconds
-    pause: float = 0.0  # I, seconds
+    anomalous: int  # the paper's C: number of members with anomalies
+    anomaly: float  # the paper's D: duration of an anomaly in seconds
+    pause: float = 0.0  # the paper's I: seconds between anomalies
     alpha: int = 5
-    beta: int = 6  # matters only where suspicion shrinks
+    beta: int = 6  # only used if LHA-Suspicion is enabled
     seed: int = 0
     cost: float = MESSAGE_COST
-    free_timers: bool = False  # see `anomaly`
-    verified: bool = True  # whether Lifeguard has our `verification` on top, which the paper's has not
+    free_timers: bool = False  # use `Anomaly` instead of `BlockedLoops`
+    verified: bool = True  # add our `verification` to Lifeguard; the paper has no such step
 
     @property
     def config(self) -> SwimConfig:
-        """The protocol's parameters: memberlist's LAN profile, with the paper's time-outs."""
+        """The protocol parameters: memberlist's LAN profile with the paper's timeouts."""
         parts = CONFIGURATIONS[self.configuration]
         return SwimConfig(
             suspicion_mult=self.alpha,
@@ -92,33 +96,33 @@ class Run(msgspec.Struct, frozen=True, kw_only=True):
         )
 
 
-class Found(msgspec.Struct, frozen=True, kw_only=True):
-    """What one run showed."""
+class Measurement(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of one run."""
 
-    false_positives: int  # failures of members that were healthy, reported by anybody
-    at_healthy: int  # those reported by healthy members: the paper's FP-
-    first: tuple[float, ...]  # seconds from the anomaly to the first report by a healthy member
-    full: tuple[float, ...]  # and to the last of all healthy members'
+    false_positives: int  # failures of healthy members, reported by any member
+    at_healthy: int  # the false positives that healthy members reported (the paper's FP-)
+    first: tuple[float, ...]  # seconds from the anomaly until the first healthy member reported the failure
+    full: tuple[float, ...]  # seconds from the anomaly until all healthy members had reported the failure
     messages: int  # datagrams sent
-    size: int  # their bytes, headers included
-    seconds: float  # from the first anomaly to the end
+    size: int  # bytes sent in datagrams, including headers
+    seconds: float  # time from the first anomaly to the end of the run
 
 
 class Failures(Observer):
-    """Keeps who reported whose failure, and when."""
+    """Records each failure report as (time, reporter, failed member)."""
 
     def __init__(self) -> None:
         self.reports: list[tuple[float, str, str]] = []
 
     def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
-        """See `Observer`."""
+        """Record the failures that `host` reports."""
         for effect in effects:
             if isinstance(effect, MemberFailed):
                 self.reports.append((now, host.name, effect.member.name))
 
 
-def perform(run: Run) -> Found:
-    """Do one run."""
+def perform(run: Run) -> Measurement:
+    """Execute one run and return its result."""
     cluster = Cluster(
         run.seed,
         SerfConfig(swim=run.config, disable_coordinates=True),
@@ -133,22 +137,22 @@ def perform(run: Run) -> Found:
     cluster.acquaint(hosts)
     for host in hosts:
         cluster.slow_down(host, run.cost)
-    # The same members in all configurations, so that runs can be compared in pairs.
+    # Choose the same members in all configurations, so that runs can be compared pairwise.
     chosen = Random(f"{run.seed}/{run.anomalous}").sample(hosts, run.anomalous)
     anomaly = (Anomaly if run.free_timers else BlockedLoops)(cluster, chosen)
-    cluster.run(QUIET)
+    cluster.run(WARM_UP)
     before = _sent(hosts)
     if run.experiment == "threshold":
-        anomaly.strike(run.anomaly)
-        while cluster.now < QUIET + LASTS and not _is_healthy(cluster):
-            cluster.run(cluster.now + LOOK_EVERY)
+        anomaly.block(run.anomaly)
+        while cluster.now < WARM_UP + LASTS and not _is_healthy(cluster):
+            cluster.run(cluster.now + POLL_INTERVAL)
     else:
-        anomaly.strike(run.anomaly)
-        while cluster.now < QUIET + LASTS:
+        anomaly.block(run.anomaly)
+        while cluster.now < WARM_UP + LASTS:
             cluster.run(cluster.now + run.pause)
-            anomaly.strike(run.anomaly)
+            anomaly.block(run.anomaly)
     messages, size = (now - then for now, then in zip(_sent(hosts), before, strict=True))
-    return _evaluated(failures, {host.name for host in chosen}, messages, size, cluster.now - QUIET)
+    return _evaluated(failures, {host.name for host in chosen}, messages, size, cluster.now - WARM_UP)
 
 
 def _sent(hosts: Sequence[Host]) -> tuple[int, int]:
@@ -162,14 +166,16 @@ def _is_healthy(cluster: Cluster) -> bool:
     )
 
 
-def _evaluated(failures: Failures, anomalous: set[str], messages: int, size: int, seconds: float) -> Found:
+def _evaluated(
+    failures: Failures, anomalous: set[str], messages: int, size: int, seconds: float
+) -> Measurement:
     wrong = [reporter for _, reporter, about in failures.reports if about not in anomalous]
     heard: dict[str, dict[str, float]] = {}
     for at, reporter, about in failures.reports:
         if about in anomalous and reporter not in anomalous:
-            heard.setdefault(about, {}).setdefault(reporter, at - QUIET)
+            heard.setdefault(about, {}).setdefault(reporter, at - WARM_UP)
     healthy = MEMBERS - len(anomalous)
-    return Found(
+    return Measurement(
         false_positives=len(wrong),
         at_healthy=sum(reporter not in anomalous for reporter in wrong),
         first=tuple(min(times.values()) for times in heard.values()),

@@ -1,6 +1,7 @@
-"""Which runs to do: the paper's whole grid, or a sample of it in the order of worth.
+"""Lists the runs to execute: the paper's whole parameter grid, or a sample with the most useful runs first.
 
-The same cell has the same seed in every configuration: they meet the same anomalies in the same phases.
+A *cell* is one combination of experiment parameters. A cell has the same seed in every configuration, so all
+configurations experience the same anomalies at the same points of their probe cycles.
 """
 
 from __future__ import annotations
@@ -21,25 +22,25 @@ ANOMALIES = (0.128, 0.512, 2.048, 8.192, 16.384, 32.768)
 PAUSES = (0.001, 0.004, 0.016, 0.064, 0.256, 1.024, 4.096, 16.384)
 REPEATS = 10
 TUNINGS = tuple(product((2, 4, 5), (2, 4, 6)))
-"""The paper's alpha and beta of table VII."""
+"""The (alpha, beta) pairs in table VII of the paper."""
 BASE = (5, 6)
 
 SAMPLED_ANOMALOUS = (4, 16, 32)
 SAMPLED_ANOMALIES = ANOMALIES[2:]
 SAMPLED_PAUSES = PAUSES[:5]
-"""Shorter anomalies and longer pauses let refutations in: a few cells are there to show that."""
+"""Shorter anomalies and longer pauses give refutations time to spread. A few extra cells confirm that."""
 CHECKED_PAUSE = PAUSES[6]
 TUNED = ((16.384, 0.001), (16.384, 0.016), (8.192, 0.001), (2.048, 0.001))
 LATENCY_ANOMALOUS = (4, 16, 32)
 LATENCY_REPEATS = 2
 LONG = (16.384, 32.768)
-"""Longer than the fixed time-out of 10.5 s: nobody can be found failed in a shorter one."""
+"""The anomalies that outlast the fixed timeout of 10.5 s. A shorter one cannot cause a failure."""
 LONG_ENOUGH_FOR_TWO = (8.192, *LONG)
-"""The same for alpha = 2, 4.2 s."""
+"""The anomalies that outlast the timeout of 4.2 s for alpha = 2."""
 
 
 def whole() -> Iterator[Run]:
-    """Yield the paper's grid: 540 + 4,320 runs for each configuration, as many for each further tuning."""
+    """Yield the paper's whole grid: 540 + 4,320 runs for each configuration and each additional tuning."""
     for repeat, c, d in product(range(REPEATS), ANOMALOUS, ANOMALIES):
         cells = [_cell("threshold", c, d, 0.0, repeat)]
         cells += [_cell("interval", c, d, pause, repeat) for pause in PAUSES]
@@ -49,7 +50,7 @@ def whole() -> Iterator[Run]:
 
 
 def sampled() -> Iterator[Run]:
-    """Yield a sample: what the paper's claims rest on first, then what completes the tables."""
+    """Yield a sample of the grid: first the runs for the paper's main claims, then the remaining cells."""
     for repeat, c, d in product(range(LATENCY_REPEATS), LATENCY_ANOMALOUS, LONG):
         yield from _all_configurations(_cell("threshold", c, d, 0.0, repeat))
     for c, pause, d in product(SAMPLED_ANOMALOUS, SAMPLED_PAUSES, SAMPLED_ANOMALIES):

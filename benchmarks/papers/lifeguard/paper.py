@@ -1,7 +1,10 @@
-"""What the paper found (arXiv 1707.00788v2): tables IV to VII as printed, figure 2 read off its log axis."""
+"""The results published in the Lifeguard paper (arXiv 1707.00788v2).
+
+Tables IV to VII are copied as printed. The values of figure 2 are read off its logarithmic axis.
+"""
 
 RUNS_PER_C = 480
-"""Interval runs of each configuration with one number of anomalous members: 6 lengths, 8 pauses, 10 times."""
+"""Interval runs per configuration and number of anomalous members: 6 durations x 8 pauses x 10 repeats."""
 
 FALSE_POSITIVES = {
     "SWIM": (100.0, 100.0),
@@ -10,7 +13,7 @@ FALSE_POSITIVES = {
     "Buddy System": (94.08, 44.57),
     "Lifeguard": (1.53, 1.89),
 }
-"""Table IV: FP and FP-, per cent of SWIM's 339,002 and 1,326."""
+"""Table IV: FP and FP-, as percentages of SWIM's counts of 339,002 and 1,326."""
 
 LATENCY = {
     "SWIM": (12.44, 16.96, 19.40, 12.90, 16.93, 20.17),
@@ -19,7 +22,7 @@ LATENCY = {
     "Buddy System": (12.45, 17.12, 19.16, 12.92, 17.18, 19.81),
     "Lifeguard": (12.45, 17.90, 21.20, 12.91, 18.05, 21.68),
 }
-"""Table V, seconds: first detection (median, 99 %, 99.9 %), then full dissemination."""
+"""Table V, in seconds: median, 99 % and 99.9 % for first detection, then the same for full dissemination."""
 
 LOAD = {
     "SWIM": (100.0, 100.0),
@@ -28,7 +31,7 @@ LOAD = {
     "Buddy System": (100.07, 99.01),
     "Lifeguard": (110.59, 97.97),
 }
-"""Table VI: messages and bytes, per cent of SWIM's."""
+"""Table VI: messages and bytes, as percentages of SWIM's."""
 
 TUNINGS = {
     "median first": (53.14, 54.10, 54.34, 82.96, 83.04, 83.12, 99.76, 99.52, 100.08),
@@ -40,7 +43,7 @@ TUNINGS = {
     "FP": (98.37, 43.64, 24.16, 37.72, 8.04, 3.18, 26.61, 5.43, 1.53),
     "FP-": (31.15, 22.47, 13.65, 20.29, 9.50, 4.83, 15.38, 5.05, 1.89),
 }
-"""Table VII: Lifeguard in per cent of SWIM; alpha 2, 4, 5, and for each beta 2, 4, 6."""
+"""Table VII: Lifeguard as a percentage of SWIM. The columns are alpha 2, 4, 5, each with beta 2, 4, 6."""
 
 BY_ANOMALOUS = {
     "SWIM": {
@@ -57,4 +60,4 @@ BY_ANOMALOUS = {
     "LHA-Suspicion": {1: 50, 4: 310, 8: 140, 12: 580, 16: 1350, 20: 1120, 24: 1760, 28: 2900, 32: 1960},
     "Lifeguard": {1: 18, 4: 145, 8: 110, 12: 225, 16: 570, 20: 750, 24: 840, 28: 1330, 32: 1190},
 }
-"""Figure 2: all false positives of a configuration by the number of anomalous members."""
+"""Figure 2: the total false positives of each configuration, by number of anomalous members."""

@@ -1,4 +1,4 @@
-"""The tables as plots."""
+"""Plots of the Lifeguard results."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 def panels(results: Results) -> list[Panel]:
-    """Return false positives by anomalous members, latencies as a distribution, and the trade-off."""
+    """Return three plots: false positives, the latency distribution, and the trade-off between them."""
     return [_by_anomalous(results), _latencies(results), _trade_off(results)]
 
 

@@ -1,7 +1,7 @@
-"""Tables IV to VII, ours beside the paper's, with intervals from resampled runs.
+"""Formats tables IV to VII with our results next to the paper's, including bootstrap intervals.
 
-Counts are compared in pairs: a cell of the grid meets the same anomalies in every configuration, and what is
-resampled is the cell with all its configurations.
+Counts are compared pairwise. A cell of the grid experiences the same anomalies in every configuration, so the
+bootstrap resamples whole cells with all their configurations.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from benchmarks.papers.confidence import Estimate, bootstrap, quantile
 from benchmarks.papers.lifeguard import paper
-from benchmarks.papers.lifeguard.experiment import CONFIGURATIONS, LASTS, MEMBERS, Found, Run
+from benchmarks.papers.lifeguard.experiment import CONFIGURATIONS, LASTS, MEMBERS, Measurement, Run
 from benchmarks.papers.lifeguard.grid import (
     ANOMALIES,
     BASE,
@@ -25,20 +25,20 @@ from benchmarks.papers.table import markdown
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
-Results = list[tuple[Run, Found]]
-Cell = dict[str, Found]
-"""One cell of the grid by configuration."""
+Results = list[tuple[Run, Measurement]]
+Cell = dict[str, Measurement]
+"""The results of one grid cell, keyed by configuration."""
 Count = str
-"""What is counted: a field of `Found`."""
+"""The name of the field of `Measurement` to count."""
 
 SWIM, LIFEGUARD = "SWIM", "Lifeguard"
 SHARES = (0.5, 0.99, 0.999)
 SAMPLED_SHARE = len(SAMPLED_ANOMALIES) * len(SAMPLED_PAUSES) / (len(ANOMALIES) * len(PAUSES))
-"""The part of the paper's grid that the sampled cells are; in the rest hardly anybody is mistaken."""
+"""The sampled cells as a fraction of the paper's grid. The other cells have almost no false positives."""
 
 
 def latency_table(results: Results) -> str:
-    """Return table V: seconds to the first report and to the last of all healthy members'."""
+    """Return table V: the seconds until the first healthy member, and until all, report a failure."""
     head = ("seconds", "members found", *(f"{what} {_name(s)}" for what in ("first", "full") for s in SHARES))
     rows = []
     for name in CONFIGURATIONS:
@@ -51,7 +51,7 @@ def latency_table(results: Results) -> str:
 
 
 def false_positive_table(results: Results) -> str:
-    """Return table IV: failures of healthy members, in per cent of SWIM's."""
+    """Return table IV: false failures of healthy members, as a percentage of SWIM's."""
     cells = list(main_cells(results).values())
     head = ("configuration", "FP / run", "FP %", "paper", "FP- / run", "FP- %", "paper")
     rows = []
@@ -66,10 +66,10 @@ def false_positive_table(results: Results) -> str:
 
 
 def by_anomalous_table(results: Results) -> str:
-    """Return false positives of a run by the number of anomalous members (the paper's figures 2 and 3).
+    """Return the false positives per run by number of anomalous members (the paper's figures 2 and 3).
 
-    The paper's means are over anomalies of six lengths and pauses of eight. Ours are four and five of
-    them; the others give none or few, and count as none.
+    The paper averages over six anomaly durations and eight pause durations. We run four and five of them. The
+    other combinations produce few false positives or none, and are counted as zero.
     """
     cells = main_cells(results)
     columns = [(name, paper.BY_ANOMALOUS.get(name, {})) for name in CONFIGURATIONS]
@@ -89,17 +89,17 @@ def by_anomalous_table(results: Results) -> str:
 
 
 def by_anomaly_table(results: Results) -> str:
-    """Return FP and, after the stroke, FP- of all runs together, by the length of the anomalies."""
+    """Return the totals "FP / FP-" over all runs, by anomaly duration."""
     return _sums_by("D", 1, _cells(results))
 
 
 def by_pause_table(results: Results) -> str:
-    """Return the same by the length of the pauses."""
+    """Return the totals "FP / FP-" over all runs, by pause duration."""
     return _sums_by("I", 2, _cells(results))
 
 
 def load_table(results: Results) -> str:
-    """Return table VI: messages and bytes, in per cent of SWIM's and for one agent and two minutes."""
+    """Return table VI: messages and bytes, as a percentage of SWIM's and per agent in two minutes."""
     cells = list(main_cells(results).values())
     head = ("configuration", "messages %", "paper", "bytes %", "paper", "messages / agent", "kB / agent")
     rows = []
@@ -120,7 +120,7 @@ def load_table(results: Results) -> str:
 
 
 def tuning_table(results: Results) -> str:
-    """Return table VII: Lifeguard under other alpha and beta, in per cent of SWIM with alpha = 5."""
+    """Return table VII: Lifeguard for each alpha and beta, as a percentage of SWIM with alpha = 5."""
     head = ("% of SWIM; alpha, beta", *(f"{alpha}, {beta}" for alpha, beta in TUNINGS))
     rows: list[list[str]] = []
     for what in ("first", "full"):
@@ -140,17 +140,18 @@ def tuning_table(results: Results) -> str:
 
 
 def order_table(results: Results) -> str:
-    """Return every pair of configurations with the paper's ratio of counts, and whether ours goes its way."""
+    """Return a table that shows, for each pair of configurations, whether we rank them as the paper does."""
     cells = list(main_cells(results).values())
     head = ("pair", "count", "paper's ratio", "ours", "")
     names = list(CONFIGURATIONS)
     rows = []
     for number, (count, title) in enumerate((("false_positives", "FP"), ("at_healthy", "FP-"))):
-        for place, one in enumerate(names):
-            for other in names[place + 1 :]:
+        for index, one in enumerate(names):
+            for other in names[index + 1 :]:
                 theirs = paper.FALSE_POSITIVES[other][number] / paper.FALSE_POSITIVES[one][number]
                 if not all(sum(getattr(cell[name], count) for cell in cells) for name in (one, other)):
-                    # Resampling zeros gives zeros: an interval would claim what was not seen.
+                    # Resampling zeros only gives zeros, so an interval would suggest a certainty that we do
+                    # not have.
                     rows.append((f"{other} / {one}", title, f"{theirs:.3f}", "one has 0", "open"))
                     continue
                 ours = bootstrap(cells, _ratio_of(other, one, count))
@@ -159,7 +160,7 @@ def order_table(results: Results) -> str:
 
 
 def main_cells(results: Results) -> dict[tuple[int, float, float], Cell]:
-    """Return the cells of the sample, where all configurations were run."""
+    """Return the sampled cells for which all configurations have been run."""
     return {
         (c, anomaly, pause): cell
         for (c, anomaly, pause), cell in _cells(results).items()
@@ -167,8 +168,10 @@ def main_cells(results: Results) -> dict[tuple[int, float, float], Cell]:
     }
 
 
-def tuning_latencies(results: Results, tuning: tuple[int, int]) -> tuple[list[Found], list[Found]]:
-    """Return Lifeguard's runs under `tuning`, and SWIM's, of the cells that all tunings were run in."""
+def tuning_latencies(
+    results: Results, tuning: tuple[int, int]
+) -> tuple[list[Measurement], list[Measurement]]:
+    """Return the runs of Lifeguard with `tuning` and of SWIM, for the cells that have all tunings."""
     runs = [(run, found) for run, found in results if run.experiment == "threshold" and run.anomaly in LONG]
     seeds = [{run.seed for run, _ in runs if _is(run, "threshold", LIFEGUARD, each)} for each in TUNINGS]
     shared = set.intersection(*seeds)
@@ -178,7 +181,7 @@ def tuning_latencies(results: Results, tuning: tuple[int, int]) -> tuple[list[Fo
 
 
 def tuning_cells(results: Results, tuning: tuple[int, int]) -> list[Cell]:
-    """Return the cells that were run with SWIM and with Lifeguard under `tuning`, where all tunings were."""
+    """Return the cells that have all tunings, with the results of SWIM and of Lifeguard with `tuning`."""
     swim = {_key(run): found for run, found in results if _is(run, "interval", SWIM, BASE)}
     tuned = [
         {_key(run): found for run, found in results if _is(run, "interval", LIFEGUARD, each)}
@@ -189,10 +192,10 @@ def tuning_cells(results: Results, tuning: tuple[int, int]) -> list[Cell]:
     return [{SWIM: swim[key], LIFEGUARD: wanted[key]} for key in shared]
 
 
-def _sums_by(what: str, place: int, cells: Mapping[tuple[int, float, float], Cell]) -> str:
+def _sums_by(what: str, index: int, cells: Mapping[tuple[int, float, float], Cell]) -> str:
     rows = []
-    for value in sorted({key[place] for key in cells}):
-        chosen = [cell for key, cell in cells.items() if key[place] == value]
+    for value in sorted({key[index] for key in cells}):
+        chosen = [cell for key, cell in cells.items() if key[index] == value]
         counts = [
             f"{sum(c[name].false_positives for c in chosen)} / {sum(c[name].at_healthy for c in chosen)}"
             for name in CONFIGURATIONS
@@ -202,7 +205,7 @@ def _sums_by(what: str, place: int, cells: Mapping[tuple[int, float, float], Cel
 
 
 def verdict(ours: Estimate, theirs: float) -> str:
-    """Say whether our order is the paper's, or the paper's gap is too small for our interval to tell."""
+    """Describe whether our ratio confirms the paper's ranking, contradicts it, or is inconclusive."""
     if (ours.high < 1 and theirs < 1) or (ours.low > 1 and theirs > 1):
         return "the paper's order"
     if ours.low <= theirs <= ours.high or ours.low <= 1 <= ours.high:
@@ -226,7 +229,7 @@ def _is(run: Run, experiment: str, configuration: str, tuning: tuple[int, int]) 
     return (run.experiment, run.configuration, run.alpha, run.beta) == (experiment, configuration, *tuning)
 
 
-def _of(results: Results, experiment: str, configuration: str, tuning: tuple[int, int]) -> list[Found]:
+def _of(results: Results, experiment: str, configuration: str, tuning: tuple[int, int]) -> list[Measurement]:
     return [found for run, found in results if _is(run, experiment, configuration, tuning)]
 
 
@@ -234,16 +237,16 @@ def _name(share: float) -> str:
     return "median" if share == 0.5 else f"{share:.1%}".replace(".0%", "%").replace("%", " %")
 
 
-def _pooled(runs: Iterable[Found], what: str) -> list[float]:
+def _pooled(runs: Iterable[Measurement], what: str) -> list[float]:
     return sorted(each for run in runs for each in (run.first if what == "first" else run.full))
 
 
-def _latency(runs: Sequence[Found], what: str, share: float) -> Estimate:
+def _latency(runs: Sequence[Measurement], what: str, share: float) -> Estimate:
     return bootstrap(runs, lambda some: _quantile(_pooled(some, what), share))
 
 
-def _ratio(ours: Sequence[Found], swim: Sequence[Found], what: str, share: float) -> str:
-    """Return a quantile in per cent of SWIM's; the interval is that of ours, SWIM's sample taken as it is."""
+def _ratio(ours: Sequence[Measurement], swim: Sequence[Measurement], what: str, share: float) -> str:
+    """Format a latency quantile as a percentage of SWIM's. The interval treats SWIM's value as exact."""
     base = _quantile(_pooled(swim, what), share)
     return _latency(ours, what, share).scaled(100 / base).text(1) if base else ""
 
@@ -257,7 +260,10 @@ def _mean_of(name: str, count: Count) -> Callable[[Sequence[Cell]], float]:
 
 
 def _rate_of(name: str, count: Count) -> Callable[[Sequence[Cell]], float]:
-    """For one agent and 120 seconds: runs differ in length, as they end with an anomaly."""
+    """Return a statistic for `count` per agent and 120 seconds.
+
+    The count is normalised because runs end with an anomaly, and therefore differ in length.
+    """
     return lambda cells: (
         sum(getattr(cell[name], count) / cell[name].seconds for cell in cells) / len(cells) * LASTS / MEMBERS
     )

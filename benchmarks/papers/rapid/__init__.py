@@ -1,1 +1,1 @@
-"""Rapid's experiments (Suresh et al., USENIX ATC'18) with memberlist's rules: the baseline to beat."""
+"""Reproduces the memberlist baseline of the Rapid paper's experiments (Suresh et al., USENIX ATC'18)."""

@@ -1,16 +1,16 @@
 """Run all experiments and print the tables.
 
-python -m benchmarks.papers.rapid --keep DIRECTORY       # interrupted, it goes on where it stopped
-python -m benchmarks.papers.rapid --small --seeds 2      # a look: 51 members only, a minute
+python -m benchmarks.papers.rapid --keep DIRECTORY       # resumes after an interruption
+python -m benchmarks.papers.rapid --small --seeds 2      # quick check with 51 members: one minute
 """
 
 import sys
 from collections.abc import Sequence
 from functools import partial
 
-from benchmarks.papers.command import flags, measure, picture, understand
+from benchmarks.papers.command import flags, measure, parse_options, write_plots
 from benchmarks.papers.rapid import tables
-from benchmarks.papers.rapid.experiment import Found, Run, perform
+from benchmarks.papers.rapid.experiment import Measurement, Run, perform
 
 SEEDS = 3
 SMALL_SEEDS = 6
@@ -19,7 +19,7 @@ BOOT_SIZES = (200, 500)
 
 
 def plan(seeds: int, small_seeds: int, *, small: bool) -> list[Run]:
-    """Return all runs, those first whose absence would hurt most."""
+    """Return all runs, with the most important ones first."""
     runs = [
         Run(fault=fault, nodes=SERVICE, seed=seed)
         for seed in range(small_seeds)
@@ -39,19 +39,21 @@ def plan(seeds: int, small_seeds: int, *, small: bool) -> list[Run]:
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Return 0 when the tables are printed; 2 if the flags make no sense."""
-    parser = flags("rapid", "Rapid's experiments with memberlist's rules, on our core")
+    """Print the tables and return 0. Invalid flags exit with code 2."""
+    parser = flags("rapid", "reproduce the Rapid paper's experiments with memberlist's rules")
     parser.add_argument("--seeds", type=int, default=SEEDS, help=f"runs of each kind [{SEEDS}]")
-    parser.add_argument("--small-seeds", type=int, default=SMALL_SEEDS, help=f"of 51 members [{SMALL_SEEDS}]")
+    parser.add_argument(
+        "--small-seeds", type=int, default=SMALL_SEEDS, help=f"runs with 51 members [{SMALL_SEEDS}]"
+    )
     parser.add_argument("--small", action="store_true", help="only the runs with 51 members")
-    wanted = understand(parser, arguments)
-    runs = plan(wanted.seeds, wanted.small_seeds, small=wanted.small)
-    results = tables.sort_out(measure("rapid", perform, runs, Found, wanted))
+    options = parse_options(parser, arguments)
+    runs = plan(options.seeds, options.small_seeds, small=options.small)
+    results = tables.group_results(measure("rapid", perform, runs, Measurement, options))
     print("What healthy members see\n\n" + tables.views_table(results))
     print("What the balancer does\n\n" + tables.balancer_table(results))
     print("Figure 8\n\n" + tables.crash_table(results))
     print("Figure 5 and Table 1\n\n" + tables.bootstrap_table(results))
-    picture(wanted, tables.panels(results))
+    write_plots(options, tables.panels(results))
     return 0
 
 

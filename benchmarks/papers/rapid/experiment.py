@@ -1,8 +1,10 @@
-"""One run of one of Rapid's experiments: a cluster of memberlist's rules, a fault, a balancer that watches.
+"""One run of an experiment from the Rapid paper: a cluster with memberlist's rules suffers one fault.
 
-The LAN profile is used as it is. Serf's own attempts to reach members that have failed (every 30 s) are not
-among memberlist's rules and are off, unless a run says otherwise. Member n0 has a load balancer beside it; 50
-others are its backends, and those whom the fault strikes are among them.
+The nodes use the unmodified LAN profile. Serf's attempts to reconnect to failed members (every 30 s) are not
+part of memberlist, so they are disabled unless the run enables them.
+
+A load balancer runs alongside the member n0, and 50 other members are its backend servers. The members that
+the fault affects, called the *victims*, are among those 50.
 """
 
 from __future__ import annotations
@@ -37,49 +39,49 @@ BACKENDS = 50
 VICTIMS = 10
 FAULT_AT = 30.0
 LASTS = {"crash": 120.0, "ingress": 300.0, "loss": 300.0, "loss-in": 300.0, "loss-out": 300.0}
-"""Seconds from the beginning of the fault to the end of the run."""
+"""Seconds from the start of each fault to the end of the run."""
 FLIP = 20.0
-"""One-way loss lasts so long, then pauses as long (figure 9)."""
+"""The ingress fault alternates between this many seconds on and this many seconds off (figure 9)."""
 LOSS = 0.8
 NEVER = 1e6
-"""Seconds: Serf's reconnect interval in a cluster of memberlist's rules."""
+"""A reconnect interval, in seconds, that is long enough to disable Serf's reconnecting."""
 SEED_ALONE = 10.0
-"""The first member is up for so long before the others start (section 7)."""
+"""Seconds for which the first member runs alone before the others start (section 7)."""
 START_WITHIN = 1.0
 BOOT_RETRY = 1.0
 BOOT_GIVE_UP = 300.0
 
 
 class Run(msgspec.Struct, frozen=True, kw_only=True):
-    """All that decides what happens in one run."""
+    """The parameters that fully determine one run."""
 
     fault: Fault
     nodes: int
     seed: int
-    reconnect: bool = False  # Serf's
+    reconnect: bool = False  # enable Serf's reconnecting to failed members
 
 
-class Found(msgspec.Struct, frozen=True, kw_only=True):
-    """What one run showed; times in seconds since the beginning of the fault, -1 for never."""
+class Measurement(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of one run. Times are in seconds since the start of the fault, or -1 for never."""
 
-    seconds: list[Second]  # of the world's time
-    first: float  # removal of a victim from a healthy view
+    seconds: list[Second]  # the reported cluster sizes for each simulated second
+    first: float  # first removal of a victim from a healthy member's view
     last: float
-    removals: float  # of victims, per healthy view
+    removals: float  # removals of victims, averaged over the healthy members
     returns: float
     wrong_removals: float
-    unique: int  # sizes reported by anybody at any time
-    member_events: int  # about backends, at the balancer: what runs a script with Serf
-    swaps: list[float]  # of the balancer
+    unique: int  # number of distinct cluster sizes that any member ever reported
+    member_events: int  # events about backends at the balancer; with Serf, each would run a script
+    swaps: list[float]  # times of the load balancer's configuration updates
     undone: int
     emptied: int
-    sent_mean: float  # bytes of datagrams per member and second, headers included
-    sent_p99: float  # over all members and seconds
+    sent_mean: float  # datagram bytes per member and second, including headers
+    sent_p99: float  # taken over all members and seconds
     sent_max: float
 
 
 class Traffic(Observer):
-    """Counts the bytes of datagrams that each member sends in each second."""
+    """Counts the datagram bytes that each member sends in each second."""
 
     def __init__(self, cluster: Cluster, since: float) -> None:
         self.sent: list[int] = []
@@ -88,15 +90,15 @@ class Traffic(Observer):
         self._before: dict[str, int] = {}
 
     def ticked(self, now: float) -> None:
-        """See `Observer`."""
+        """Record the bytes that each member sent during the last second."""
         for host in self._cluster.up():
             if now > self._since:
                 self.sent.append(host.bytes_sent - self._before.get(host.name, 0))
             self._before[host.name] = host.bytes_sent
 
 
-class Script(Observer):
-    """Counts what would start a script that is run for each member event about a backend."""
+class HandlerCalls(Observer):
+    """Counts the member events about backends that would run an event handler on the load balancer."""
 
     def __init__(self, backends: Sequence[str], since: float) -> None:
         self.events = 0
@@ -104,7 +106,7 @@ class Script(Observer):
         self._since = since
 
     def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
-        """See `Observer`."""
+        """Count the joins and failures of backends that the load balancer's node sees."""
         if host.name == BALANCER and now >= self._since:
             self.events += sum(
                 isinstance(effect, MemberFailed | MemberJoined) and effect.member.name in self._backends
@@ -113,7 +115,7 @@ class Script(Observer):
 
 
 def scenario_of(run: Run) -> tuple[Scenario, list[str], list[str]]:
-    """Return the scenario, its backends, and the victims among them: the first ten."""
+    """Return the scenario, the names of its backends, and the victims, which are the first ten backends."""
     rng = Random(f"rapid/{run.seed}")
     backends = rng.sample([f"n{number}" for number in range(1, run.nodes)], min(BACKENDS, run.nodes - 1))
     victims = [] if run.fault == "bootstrap" else backends[:VICTIMS]
@@ -134,17 +136,17 @@ def scenario_of(run: Run) -> tuple[Scenario, list[str], list[str]]:
     return scenario, backends, victims
 
 
-def perform(run: Run) -> Found:
-    """Do one run."""
+def perform(run: Run) -> Measurement:
+    """Execute one run and return its result."""
     scenario, backends, victims = scenario_of(run)
     boots = run.fault == "bootstrap"
     began = SEED_ALONE if boots else FAULT_AT
     trial = Trial(scenario, checks=False)
     cluster = trial.cluster
-    views, script = Views(cluster, victims, began), Script(backends, began)
+    views, handler_calls = Views(cluster, victims, began), HandlerCalls(backends, began)
     balancers = Balancers(cluster)
     traffic = Traffic(cluster, began)
-    cluster.observers.extend((views, script, balancers, traffic))
+    cluster.observers.extend((views, handler_calls, balancers, traffic))
     if boots:
         _boot(trial, views)
     else:
@@ -157,7 +159,7 @@ def perform(run: Run) -> Found:
     healthy = run.nodes - len(victims)
     history = balancers.by_host[BALANCER].history
     undone = sum(history.swaps[index].at >= began for index in history.undone)
-    return Found(
+    return Measurement(
         seconds=views.seconds,
         first=views.first - began if views.first >= 0 else -1.0,
         last=views.last - began if views.last >= 0 else -1.0,
@@ -165,7 +167,7 @@ def perform(run: Run) -> Found:
         returns=views.returns / healthy,
         wrong_removals=views.wrong_removals / healthy,
         unique=len(views.unique),
-        member_events=script.events,
+        member_events=handler_calls.events,
         swaps=[swap.at - began for swap in history.swaps if swap.at >= began],
         undone=undone,
         emptied=history.emptied,
@@ -186,8 +188,8 @@ def _acts(run: Run, victims: Sequence[str]) -> Iterator[AnyAct]:
                 at = FAULT_AT + flip * 2 * FLIP
                 yield Link(at=at, lasts=FLIP, targets=names, conditions=Conditions(loss=1.0))
         case "loss" | "loss-in" | "loss-out":
-            lossy, everybody = Conditions(loss=LOSS), ("*",)
-            sources, targets = (everybody, names) if run.fault == "loss-in" else (names, everybody)
+            lossy, all_hosts = Conditions(loss=LOSS), ("*",)
+            sources, targets = (all_hosts, names) if run.fault == "loss-in" else (names, all_hosts)
             both_ways = run.fault == "loss"
             yield Link(at=FAULT_AT, sources=sources, targets=targets, both_ways=both_ways, conditions=lossy)
         case "bootstrap":
@@ -195,7 +197,7 @@ def _acts(run: Run, victims: Sequence[str]) -> Iterator[AnyAct]:
 
 
 def _boot(trial: Trial, views: Views) -> None:
-    """Start the first member, the others ten seconds later; go on until all report the full size."""
+    """Start the first member, and the others ten seconds later. Run until all report the full size."""
     cluster, scenario = trial.cluster, trial.scenario
     for name, tags in scenario.starting_tags().items():
         cluster.add(name, tags=tags)

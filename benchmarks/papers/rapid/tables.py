@@ -1,8 +1,11 @@
-"""What was found, beside what the paper says: three tables, and the sizes over time.
+"""Formats our results next to the Rapid paper's, as tables and as plots of the cluster size over time.
 
-All figures are means over the views of healthy members. *Removals* and *returns* are those of the ten members
-with the fault, *wrongly removed* are others. A *member event* would run a script of `serf agent
--event-handler`; `lb.sim.history` defines a swap, and when it is undone.
+All figures are means over the views of the healthy members. The tables use these terms:
+
+- *Removals* and *returns* concern the ten members with the fault. *Wrongly removed* counts other members.
+- A *member event* is an event that would run a script of `serf agent -event-handler`.
+- A *swap* is a configuration update of the load balancer. `lb.sim.history` defines when a swap counts as
+  *undone*.
 """
 
 from __future__ import annotations
@@ -14,7 +17,7 @@ import msgspec
 
 from benchmarks.papers.confidence import mean
 from benchmarks.papers.plot import Panel, Series
-from benchmarks.papers.rapid.experiment import FAULT_AT, SEED_ALONE, VICTIMS, Found, Run
+from benchmarks.papers.rapid.experiment import FAULT_AT, SEED_ALONE, VICTIMS, Measurement, Run
 from benchmarks.papers.table import markdown
 
 if TYPE_CHECKING:
@@ -22,11 +25,11 @@ if TYPE_CHECKING:
 
     from benchmarks.papers.rapid.views import Second
 
-NOT_SAID = ""
+NOT_REPORTED = ""
 
 
 class Kind(msgspec.Struct, frozen=True):
-    """One experiment at one size."""
+    """One experiment at one cluster size."""
 
     fault: str
     nodes: int
@@ -34,12 +37,12 @@ class Kind(msgspec.Struct, frozen=True):
 
     @property
     def title(self) -> str:
-        """Return what it is, for a table."""
+        """The experiment's label in tables and plots."""
         extra = ", with Serf's reconnecting" if self.reconnect else ""
         return f"{TITLES[self.fault]}, N = {self.nodes}{extra}"
 
 
-Results = dict[Kind, list[Found]]
+Results = dict[Kind, list[Measurement]]
 TITLES = {
     "crash": "10 crash",
     "ingress": "10 hear nothing for 20 s of each 40",
@@ -54,14 +57,14 @@ PAPER_VIEWS = {
     "loss": "992 to 998, never all 10 (Figs. 1, 10)",
 }
 PAPER_BOOTSTRAP = {1000: ("≈ 46", "901")}
-"""Mean seconds (Fig. 5, read off) and unique sizes (Table 1)."""
+"""The paper's mean seconds (read off figure 5) and number of unique sizes (table 1)."""
 PAPER_FIRST, PAPER_AGREED = "≈ 10 before Rapid", "views differ from ≈ 10 to ≈ 75 s (read off)"
 PAPER_SENT = ("0.64", "6.40", "8.04")
-"""KB per second: mean, 99th percentile and most (Table 2)."""
+"""The paper's KB per second: mean, 99th percentile and maximum (table 2)."""
 
 
-def sort_out(found: Iterable[tuple[Run, Found]]) -> Results:
-    """Return the results by experiment and size."""
+def group_results(found: Iterable[tuple[Run, Measurement]]) -> Results:
+    """Group the results by experiment and cluster size."""
     results: Results = defaultdict(list)
     for run, each in found:
         results[Kind(run.fault, run.nodes, run.reconnect)].append(each)
@@ -74,7 +77,7 @@ def sort_out(found: Iterable[tuple[Run, Found]]) -> Results:
 
 
 def views_table(results: Results) -> str:
-    """Return what the healthy members saw."""
+    """Return the table of membership changes in the healthy members' views."""
     head = ["experiment", "runs", "removals", "returns", "wrongly removed", "sizes"]
     head += ["seconds in which views differ", "seconds without all 10", "paper, memberlist"]
     rows = []
@@ -91,14 +94,14 @@ def views_table(results: Results) -> str:
                 f"{min(lows)} to {max(highs)}",
                 _mean(found, lambda one: _share(one, lambda second: second.distinct > 1), 0, " %"),
                 _mean(found, _share_without_victims(kind.nodes), 0, " %"),
-                PAPER_VIEWS.get(kind.fault, NOT_SAID) if kind.nodes == 1000 else NOT_SAID,
+                PAPER_VIEWS.get(kind.fault, NOT_REPORTED) if kind.nodes == 1000 else NOT_REPORTED,
             )
         )
     return markdown(head, rows)
 
 
 def balancer_table(results: Results) -> str:
-    """Return what the load balancer on a healthy member did."""
+    """Return the table of updates by the load balancer, which runs on a healthy member."""
     head = ("experiment", "member events about its 50 backends", "swaps", "of which later undone", "emptied")
     rows = []
     for kind, found in results.items():
@@ -115,14 +118,14 @@ def balancer_table(results: Results) -> str:
 
 
 def crash_table(results: Results) -> str:
-    """Return times of the crashes, and the traffic in those runs."""
+    """Return the table of detection times and traffic for the crash experiment."""
     head = ("10 crash", "N = 51", "N = 1000", "paper, memberlist, N = 1000")
     small, large = (results.get(Kind("crash", nodes, reconnect=False), []) for nodes in (51, 1000))
-    kinds: list[tuple[str, Callable[[Found], float], int, str]] = [
+    kinds: list[tuple[str, Callable[[Measurement], float], int, str]] = [
         ("first removal from a view, s", lambda one: one.first, 1, PAPER_FIRST),
         ("last removal: all views agree, s", lambda one: one.last, 1, PAPER_AGREED),
         ("between the two, s", lambda one: one.last - one.first, 1, "≈ 65"),
-        ("the balancer's last swap, s", lambda one: one.swaps[-1], 1, NOT_SAID),
+        ("the balancer's last swap, s", lambda one: one.swaps[-1], 1, NOT_REPORTED),
         ("datagrams sent per member, KB/s, mean", lambda one: one.sent_mean / 1000, 2, PAPER_SENT[0]),
         ("the same, 99th percentile", lambda one: one.sent_p99 / 1000, 2, PAPER_SENT[1]),
         ("the same, most", lambda one: one.sent_max / 1000, 2, PAPER_SENT[2]),
@@ -135,12 +138,12 @@ def crash_table(results: Results) -> str:
 
 
 def bootstrap_table(results: Results) -> str:
-    """Return how long it takes until all see all, and how many sizes were reported on the way."""
+    """Return the table of bootstrap times, and of the number of distinct sizes reported meanwhile."""
     head = ("N", "runs", "until all report N, s", "paper", "unique sizes", "paper", "swaps", "undone")
     rows = []
     for kind, found in results.items():
         if kind.fault == "bootstrap":
-            time, unique = PAPER_BOOTSTRAP.get(kind.nodes, (NOT_SAID, NOT_SAID))
+            time, unique = PAPER_BOOTSTRAP.get(kind.nodes, (NOT_REPORTED, NOT_REPORTED))
             rows.append(
                 (
                     kind.nodes,
@@ -157,7 +160,7 @@ def bootstrap_table(results: Results) -> str:
 
 
 def panels(results: Results) -> list[Panel]:
-    """Return how many members are missing from healthy views over time, and sizes while bootstrapping."""
+    """Return plots of the members missing from healthy views, and of the sizes during a bootstrap."""
     drawn = []
     for fault in ("crash", "ingress", "loss", "bootstrap"):
         sizes = [kind for kind in results if kind.fault == fault and not kind.reconnect]
@@ -168,7 +171,7 @@ def panels(results: Results) -> list[Panel]:
     return drawn
 
 
-def _missing(kind: Kind, one: Found) -> Panel:
+def _missing(kind: Kind, one: Measurement) -> Panel:
     corners = _corners(_during(one))
     xs = [each.at - FAULT_AT for each in corners]
     most = [kind.nodes - each.low for each in corners]
@@ -185,7 +188,7 @@ def _missing(kind: Kind, one: Found) -> Panel:
     )
 
 
-def _bootstrap(kind: Kind, one: Found) -> Panel:
+def _bootstrap(kind: Kind, one: Measurement) -> Panel:
     seconds = _corners([each for each in one.seconds if each.at > SEED_ALONE])
     xs = [each.at - SEED_ALONE for each in seconds]
     return Panel(
@@ -199,16 +202,16 @@ def _bootstrap(kind: Kind, one: Found) -> Panel:
     )
 
 
-def _faults(results: Results) -> Iterable[tuple[Kind, list[Found]]]:
+def _faults(results: Results) -> Iterable[tuple[Kind, list[Measurement]]]:
     return ((kind, found) for kind, found in results.items() if kind.fault != "bootstrap")
 
 
-def _during(one: Found) -> list[Second]:
+def _during(one: Measurement) -> list[Second]:
     return [each for each in one.seconds if each.at > FAULT_AT]
 
 
 def _corners(seconds: Sequence[Second]) -> list[Second]:
-    """Return the seconds next to a change, the first and the last: the line through them is the same."""
+    """Return only the points needed to draw the line: the first, the last, and those next to a change."""
     return [
         each
         for i, each in enumerate(seconds)
@@ -217,19 +220,21 @@ def _corners(seconds: Sequence[Second]) -> list[Second]:
     ]
 
 
-def _share(one: Found, holds: Callable[[Second], bool]) -> float:
+def _share(one: Measurement, holds: Callable[[Second], bool]) -> float:
     seconds = _during(one)
     return 100.0 * sum(map(holds, seconds)) / len(seconds)
 
 
-def _share_without_victims(nodes: int) -> Callable[[Found], float]:
+def _share_without_victims(nodes: int) -> Callable[[Measurement], float]:
     return lambda one: _share(one, lambda second: second.high <= nodes - VICTIMS)
 
 
-def _mean(found: Sequence[Found], figure: Callable[[Found], float], decimals: int = 1, unit: str = "") -> str:
-    """Return the mean with its interval; without one if there are too few runs, or all say the same."""
+def _mean(
+    found: Sequence[Measurement], figure: Callable[[Measurement], float], decimals: int = 1, unit: str = ""
+) -> str:
+    """Format the mean with its interval. Omit the interval for fewer than three runs or equal values."""
     if not found:
-        return NOT_SAID
+        return NOT_REPORTED
     values = [figure(one) for one in found]
     if len(values) < 3 or len(set(values)) == 1:
         return f"{mean(values).value:.{decimals}f}{unit}"

@@ -1,7 +1,7 @@
-"""What every member believes of the cluster's size, second by second, as Rapid's authors log it (section 7).
+"""Records the cluster size that each member reports every second, as in section 7 of the Rapid paper.
 
-A size counts the members that are alive or suspected, oneself included. *Healthy* are those whom the fault
-does not strike; the others' views are not looked at.
+A member's reported size counts the members that it lists as alive or suspect, including itself. A member is
+*healthy* if the fault does not affect it. The statistics are about the views of healthy members.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 class Second(msgspec.Struct, frozen=True, array_like=True):
-    """The sizes that healthy members report in one second."""
+    """The smallest and largest size that healthy members report in one second, and how many sizes differ."""
 
     at: float
     low: int
@@ -31,30 +31,30 @@ class Second(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Views(Observer):
-    """Follows all views; what is counted begins at `since`, when the faults do."""
+    """Tracks the views of all members. `since` is the time at which the fault begins."""
 
     def __init__(self, cluster: Cluster, victims: Collection[str], since: float) -> None:
         self.seconds: list[Second] = []
-        self.unique: set[int] = set()  # sizes reported by anybody
-        self.removals = 0  # of victims, from views of healthy members
+        self.unique: set[int] = set()  # all sizes that any member has reported
+        self.removals = 0  # removals of victims from healthy members' views
         self.returns = 0
-        self.wrong_removals = 0  # of healthy members, from views of healthy members
-        self.first = self.last = -1.0  # removal of a victim by a healthy member
+        self.wrong_removals = 0  # removals of healthy members from healthy members' views
+        self.first = self.last = -1.0  # times of the first and last removal of a victim by a healthy member
         self._cluster = cluster
         self._victims = frozenset(victims)
         self._since = since
         self._sizes: dict[str, int] = {}
 
     def started(self, host: Host, now: float) -> None:
-        """See `Observer`."""
+        """Start tracking the size that `host` reports."""
         self._sizes[host.name] = 0
 
     def stopped(self, host: Host, now: float) -> None:
-        """See `Observer`."""
+        """Stop tracking the size that `host` reports."""
         del self._sizes[host.name]
 
     def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
-        """See `Observer`."""
+        """Update the size that `host` reports, and count removals and returns."""
         for effect in effects:
             if isinstance(effect, MemberJoined):
                 self._sizes[host.name] += 1
@@ -70,14 +70,14 @@ class Views(Observer):
                     self.wrong_removals += 1
 
     def ticked(self, now: float) -> None:
-        """See `Observer`."""
+        """Record the sizes for this second."""
         sizes = {size for name, size in self._sizes.items() if name not in self._victims}
         self.unique.update(self._sizes.values())
         if sizes:
             self.seconds.append(Second(now, min(sizes), max(sizes), len(sizes)))
 
     def check(self) -> None:
-        """Compare the sizes counted here with the tables of all nodes; a difference is a bug here."""
+        """Assert that the tracked sizes match the nodes' member lists. A mismatch is a bug in this class."""
         for host in self._cluster.up():
             assert host.node is not None
             alive = sum(member.status is member.status.ALIVE for member in host.node.members())

@@ -1,1 +1,1 @@
-"""SWIM's figures 2 to 4 (Das, Gupta, Motivala: DSN 2002) on the core that ships."""
+"""Reproduces figures 2 to 4 of the SWIM paper (Das, Gupta, Motivala: DSN 2002)."""

@@ -1,4 +1,7 @@
-"""Figure 3: a member crashes; when is it first probed, suspected, declared, and when do all know?"""
+"""Figure 3 of the SWIM paper: how long it takes to probe, suspect and declare a crashed member failed.
+
+In the paper's terms, a member is *infected* once it has learned of the suspicion.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ import msgspec
 from benchmarks.papers.confidence import mean, median
 from benchmarks.papers.grouping import grouped
 from benchmarks.papers.plot import Panel, Series
-from benchmarks.papers.swim.group import PERIOD, SIZES, form_group, overhear, rounds
+from benchmarks.papers.swim.group import PERIOD, SIZES, form_group, on_datagram_sent, rounds
 from benchmarks.papers.table import markdown
 from gossip.serf.effects import MemberFailed, MemberSuspected
 from gossip.sim.observer import Observer
@@ -26,8 +29,8 @@ if TYPE_CHECKING:
 SEEDS = 200
 QUIET_PERIODS = 4
 JUST_BEFORE = 0.01
-"""How long before a round the crash is, in seconds: whatever was under way has arrived."""
-MOST_PERIODS = 60
+"""Seconds between the crash and the next probe round. Packets in flight arrive within this time."""
+MAX_PERIODS = 60
 LARGEST_STEP = 0.5
 PAPER_FIRST: Mapping[float, float] = {10: 1.1, 14.5: 3.3, 19: 2.0, 23.5: 1.25, 28: 2.1, 32: 1.4, 37: 1.2}
 PAPER_INFECTION: Mapping[float, float] = {
@@ -42,30 +45,33 @@ PAPER_INFECTION: Mapping[float, float] = {
 }
 PAPER_TIMEOUT: Mapping[float, float] = {8: 9, 19: 9, 20: 12, 53: 12, 54: 15}
 ANALYTIC = 1.582
-"""e/(e-1) periods to the first detection (section 3.1)."""
+"""The paper's expected number of periods until the first detection, e/(e-1) (section 3.1)."""
 
 
 class Run(msgspec.Struct, frozen=True):
-    """One crash."""
+    """The parameters of one run, in which one member crashes."""
 
     members: int
-    in_step: bool  # all probe at the same moments; the crash is just before a round
+    in_step: bool  # all members probe at the same times, and the crash happens just before a round
     seed: int
 
 
-class Found(msgspec.Struct, frozen=True):
-    """Periods since the crash, or since the first suspicion or declaration; -1 if it was not waited for."""
+class Measurement(msgspec.Struct, frozen=True):
+    """The result of one run, in protocol periods. A value of -1 means that it was not measured.
+
+    `probed` and `suspected` are the times from the crash to the first probe and the first suspicion.
+    """
 
     probed: float
     suspected: float
-    timeout: float = -1.0  # of the suspicion: from the first suspicion to the first declaration
-    infected: float = -1.0  # from the first suspicion to that of the median member
-    all_infected: float = -1.0  # and to the last's
-    all_declared: float = -1.0  # from the first declaration to the last
+    timeout: float = -1.0  # from the first suspicion to the first declaration of failure
+    infected: float = -1.0  # from the first suspicion until half of the members suspect the victim
+    all_infected: float = -1.0  # from the first suspicion until the last member suspects the victim
+    all_declared: float = -1.0  # from the first declaration of failure to the last
 
 
 class Reports(Observer):
-    """Keeps when each member first suspected the victim, and when it first declared it failed."""
+    """Records when each member first suspected the victim, and when it first declared the victim failed."""
 
     def __init__(self, victim: str) -> None:
         self._victim = victim
@@ -73,7 +79,7 @@ class Reports(Observer):
         self.declared: dict[str, float] = {}
 
     def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
-        """See `Observer`."""
+        """Record the suspicions and failures of the victim that `host` reports."""
         for effect in effects:
             if isinstance(effect, MemberSuspected) and effect.member.name == self._victim:
                 self.suspected.setdefault(host.name, now)
@@ -88,29 +94,29 @@ def runs(seeds: int) -> Iterator[Run]:
             yield from (Run(size, in_step, seed) for seed in range(min(seeds, SEEDS)))
 
 
-def perform(run: Run) -> Found:
-    """Crash a member and follow the news."""
+def perform(run: Run) -> Measurement:
+    """Crash one member, and measure how the other members detect it."""
     cluster, hosts = form_group(run.seed, run.members, in_step=run.in_step)
-    chance = Random(f"crash/{run.seed}/{run.members}")
-    victim = chance.choice(hosts)
+    rng = Random(f"crash/{run.seed}/{run.members}")
+    victim = rng.choice(hosts)
     reports = Reports(victim.name)
     cluster.observers.append(reports)
-    at = 1.0 + QUIET_PERIODS * PERIOD + (-JUST_BEFORE if run.in_step else chance.random() * PERIOD)
+    at = 1.0 + QUIET_PERIODS * PERIOD + (-JUST_BEFORE if run.in_step else rng.random() * PERIOD)
     cluster.run(at)
     probes: list[float] = []
-    overhear(cluster, lambda target: probes.append(cluster.now) if target == victim.name else None)
+    on_datagram_sent(cluster, lambda target: probes.append(cluster.now) if target == victim.name else None)
     cluster.crash(victim)
     _run_until(cluster, lambda: bool(reports.suspected))
     first = min(reports.suspected.values())
     began = at + JUST_BEFORE if run.in_step else at
     probed, suspected = (probes[0] - began) / PERIOD, (first - began) / PERIOD
     if run.in_step:
-        return Found(probed, suspected)
+        return Measurement(probed, suspected)
     _run_until(cluster, lambda: len(reports.declared) == run.members - 1)
     declared = reports.declared.values()
-    # Who hears of the death before the suspicion was not infected by the latter.
+    # Members that learned of the failure without ever suspecting the victim do not count as infected.
     infected = [when - first for when in reports.suspected.values()]
-    return Found(
+    return Measurement(
         probed,
         suspected,
         timeout=(min(declared) - first) / PERIOD,
@@ -121,39 +127,39 @@ def perform(run: Run) -> Found:
 
 
 def _run_until(cluster: Cluster, is_over: Callable[[], bool]) -> None:
-    end = cluster.now + MOST_PERIODS * PERIOD
+    end = cluster.now + MAX_PERIODS * PERIOD
     while not is_over():
         assert cluster.now < end, "the crash was not noticed"
         cluster.run(cluster.now + LARGEST_STEP)
 
 
-Groups = dict[tuple[bool, int], list[Found]]
-"""Results by mode (in step or not) and size."""
+Groups = dict[tuple[bool, int], list[Measurement]]
+"""Results keyed by (`in_step`, number of members)."""
 
 
-def sort_out(results: Iterable[tuple[Run, Found]]) -> Groups:
-    """Return the results by mode and size."""
+def group_results(results: Iterable[tuple[Run, Measurement]]) -> Groups:
+    """Group the results by `in_step` and number of members."""
     return grouped(results, lambda run: (run.in_step, run.members))
 
 
 def expected_rounds(members: int) -> float:
-    """Return the rounds to the first detection when all probe round robin, in step.
+    """Return the expected rounds until the first detection, if all members probe round-robin in step.
 
-    The paper's e/(e-1) is for choices with replacement, and many members. Round robin, a survivor has the
-    victim in one of n-1 rounds, each as likely; that none of n-1 has it in the first k has probability
-    (1 - k/(n-1))^(n-1), and the sum over k is the mean.
+    The paper's e/(e-1) assumes random choice with replacement and a large group. With round-robin, each
+    survivor probes the victim in one of n-1 rounds, all equally likely. The probability that none of the n-1
+    survivors does so in the first k rounds is (1 - k/(n-1))^(n-1). The sum of this over k is the mean.
     """
     others = members - 1
     return sum(float((1 - k / others) ** others) for k in range(others))
 
 
-def pooled(groups: Groups, *, in_step: bool, least: int) -> list[Found]:
-    """Return all results of a mode from groups of at least `least` members."""
+def pooled(groups: Groups, *, in_step: bool, least: int) -> list[Measurement]:
+    """Return all results with the given `in_step` from groups of at least `least` members."""
     return [each for (mode, n), found in groups.items() if mode is in_step and n >= least for each in found]
 
 
 def detection_table(groups: Groups, least: int = 16) -> str:
-    """Return figure 3a as a table, and below it all sizes from `least` on together."""
+    """Return figure 3a as a table. Its last row pools all groups of at least `least` members."""
     head = (
         "members",
         "runs",
@@ -235,7 +241,7 @@ def panels(groups: Groups) -> list[Panel]:
 
 
 def _detection(
-    step: Sequence[Found], free: Sequence[Found], size: str, expected: str, paper: str
+    step: Sequence[Measurement], free: Sequence[Measurement], size: str, expected: str, paper: str
 ) -> tuple[str, ...]:
     return (
         size,
@@ -253,6 +259,6 @@ def _paper(points: Mapping[float, float]) -> Series:
 
 
 def _near(points: Mapping[float, float], size: int, within: float = 2.0) -> str:
-    """Return what the paper has for about this size, empty if it has nothing."""
+    """Return the paper's value for approximately `size` members, or "" if the paper has none."""
     closest = min(points, key=lambda each: abs(each - size))
     return f"{points[closest]:g}" if abs(closest - size) <= within else ""

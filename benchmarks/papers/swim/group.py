@@ -1,8 +1,8 @@
-"""A group of members under the paper's protocol: what of ours is switched off, and how tickers are aligned.
+"""Builds a simulated cluster that runs the original protocol of the SWIM paper.
 
-The paper's SWIM has a period of 2 s, one indirect probe, updates on pings and acks alone, each sent
-3 ceil(ln(N+1)) times, and suspicions of as many periods. So ours goes without its gossip ticks, push/pulls,
-probes over TCP and all parts of Lifeguard.
+In the paper, the protocol period is 2 s and there is one indirect probe. Updates are only piggybacked on
+pings and acks. Each update is sent 3 ceil(ln(N+1)) times, and a suspicion lasts the same number of periods.
+To match this, the cluster runs without gossip ticks, push/pull, TCP probes and all components of Lifeguard.
 """
 
 from __future__ import annotations
@@ -24,21 +24,21 @@ if TYPE_CHECKING:
     from gossip.sim.host import Host
 
 PERIOD = 2.0
-"""The paper's T', seconds."""
+"""The protocol period in seconds (T' in the paper)."""
 PING_TIMEOUT = 0.5
 LAMBDA = 3
 NEVER = 1e9
 SIZES = (6, 8, 13, 16, 20, 28, 35, 43, 52, 56)
-"""Where the paper has points, and 8 and 16 for our own claims."""
+"""The group sizes in the paper's figures, plus 8 and 16, which our own documentation refers to."""
 
 
 def rounds(members: int) -> int:
-    """Return the paper's 3 ceil(ln(N+1)): transmissions of an update, and periods of a suspicion."""
+    """Return the paper's 3 ceil(ln(N+1)): the transmissions per update, and the periods per suspicion."""
     return LAMBDA * ceil(log(members + 1))
 
 
 def paper_config(members: int) -> SwimConfig:
-    """Return our parameters that make the paper's protocol in a group of this size."""
+    """Return the configuration that reproduces the paper's protocol in a group of `members`."""
     base = SwimConfig(
         probe_interval=PERIOD,
         probe_timeout=PING_TIMEOUT,
@@ -51,7 +51,7 @@ def paper_config(members: int) -> SwimConfig:
         awareness_max=1,
         tell_suspects=False,
     )
-    # Ours scale with the decimal logarithm; the multipliers that give the paper's figures are fractions.
+    # Our limits scale with the base-10 logarithm, so matching the paper needs fractional multipliers.
     return replace(
         base,
         retransmit_mult=rounds(members) / retransmit_limit(1, members),
@@ -60,7 +60,7 @@ def paper_config(members: int) -> SwimConfig:
 
 
 def form_group(seed: int, members: int, *, in_step: bool = False) -> tuple[Cluster, list[Host]]:
-    """Return a cluster whose members all know each other; `in_step`, they all begin to probe at 1 s."""
+    """Return a converged cluster and its hosts. With `in_step`, all members start probing at 1 s."""
     cluster = Cluster(seed, SerfConfig(swim=paper_config(members), disable_coordinates=True))
     hosts = [cluster.add(f"n{number}") for number in range(members)]
     block_streams(cluster, hosts)
@@ -76,17 +76,17 @@ def form_group(seed: int, members: int, *, in_step: bool = False) -> tuple[Clust
 
 
 def block_streams(cluster: Cluster, hosts: Sequence[Host]) -> None:
-    """Let TCP fail: the paper's protocol has none."""
+    """Block all TCP traffic, because the paper's protocol does not use TCP."""
     names = [host.name for host in hosts]
     cluster.network.impose(Imposed(Conditions(loss=1.0, only="tcp"), names, names, both_ways=False))
 
 
-def overhear(cluster: Cluster, heard: Callable[[str], None]) -> None:
-    """Call `heard` with the target of every datagram that sets out."""
+def on_datagram_sent(cluster: Cluster, callback: Callable[[str], None]) -> None:
+    """Call `callback` with the target of every datagram that is sent."""
     send = cluster.network.send
 
-    def listening(source: str, target: str, size: int, delivery: Callable[[], None]) -> None:
-        heard(target)
+    def send_and_report(source: str, target: str, size: int, delivery: Callable[[], None]) -> None:
+        callback(target)
         send(source, target, size, delivery)
 
-    cluster.network.send = listening  # type: ignore[method-assign]
+    cluster.network.send = send_and_report  # type: ignore[method-assign]

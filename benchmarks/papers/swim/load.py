@@ -1,4 +1,4 @@
-"""Figure 2: messages that a member sends and receives in one period while nothing happens."""
+"""Figure 2 of the SWIM paper: the messages sent and received per member and period in an idle group."""
 
 from __future__ import annotations
 
@@ -19,39 +19,39 @@ LARGER = (64, 128, 256, 512)
 PERIODS = 20
 QUIET = 5 * PERIOD
 FEW = 5
-"""The paper: at 28 members, a member sends fewer than this many in 99 % of its periods."""
+"""The paper reports that in a group of 28, a member sends fewer messages than this in 99 % of periods."""
 SEEDS = 40
 SEEDS_LARGER = 5
 PAPER_SENT = 2.05
 
 
 class Run(msgspec.Struct, frozen=True):
-    """A group at rest."""
+    """The parameters of one run of an idle group."""
 
     members: int
     seed: int
 
 
-class Found(msgspec.Struct, frozen=True):
-    """Messages of all members in all periods."""
+class Measurement(msgspec.Struct, frozen=True):
+    """Message counts, taken over all members and periods."""
 
-    sent: float  # per member and period
+    sent: float  # mean per member and period
     received: float
-    spread: float  # standard deviation of those sent by one member in one period
-    few: int  # of so many
+    spread: float  # standard deviation of the messages sent per member and period
+    few: int  # how many of the `samples` were below `FEW`
     samples: int
 
 
 def runs(seeds: int) -> Iterator[Run]:
-    """Yield all runs; beyond the paper's sizes each has many members, and fewer seeds do."""
+    """Yield all runs. Groups larger than the paper's provide many samples each, so they need fewer seeds."""
     for size in SIZES:
         yield from (Run(size, seed) for seed in range(min(seeds, SEEDS)))
     for size in LARGER:
         yield from (Run(size, seed) for seed in range(min(seeds, SEEDS_LARGER)))
 
 
-def perform(run: Run) -> Found:
-    """Count for some periods."""
+def perform(run: Run) -> Measurement:
+    """Count the messages of an idle group for `PERIODS` periods."""
     cluster, hosts = form_group(run.seed, run.members)
     cluster.run(QUIET)
     sent: list[int] = []
@@ -64,15 +64,15 @@ def perform(run: Run) -> Found:
     centre = sum(sent) / len(sent)
     variance = sum((count - centre) ** 2 for count in sent) / (len(sent) - 1)
     few = sum(count < FEW for count in sent)
-    return Found(centre, arrived / len(sent), variance**0.5, few, len(sent))
+    return Measurement(centre, arrived / len(sent), variance**0.5, few, len(sent))
 
 
-def by_size(results: Iterable[tuple[Run, Found]]) -> dict[int, list[Found]]:
-    """Return the results of each size."""
+def by_size(results: Iterable[tuple[Run, Measurement]]) -> dict[int, list[Measurement]]:
+    """Group the results by number of members."""
     return grouped(results, lambda run: run.members)
 
 
-def table(results: Mapping[int, Sequence[Found]]) -> str:
+def table(results: Mapping[int, Sequence[Measurement]]) -> str:
     """Return figure 2 as a table."""
     rows = []
     for size, found in results.items():
@@ -85,7 +85,7 @@ def table(results: Mapping[int, Sequence[Found]]) -> str:
     return markdown(head, rows)
 
 
-def panel(results: Mapping[int, Sequence[Found]]) -> Panel:
+def panel(results: Mapping[int, Sequence[Measurement]]) -> Panel:
     """Return figure 2 as a plot."""
     sizes = list(results)
     ours = Series("ours, sent", sizes, [_sent(found) for found in results.values()])
@@ -99,9 +99,9 @@ def panel(results: Mapping[int, Sequence[Found]]) -> Panel:
     )
 
 
-def _sent(found: Sequence[Found]) -> Estimate:
+def _sent(found: Sequence[Measurement]) -> Estimate:
     return mean([each.sent for each in found])
 
 
-def _received(found: Sequence[Found]) -> Estimate:
+def _received(found: Sequence[Measurement]) -> Estimate:
     return mean([each.received for each in found])

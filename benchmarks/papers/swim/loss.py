@@ -1,7 +1,8 @@
-"""Figure 4: members join one after another while every receiver loses one packet in ten.
+"""Figure 4 of the SWIM paper: members join one by one while 10 % of all packets are lost.
 
-With and without suspicion, whoever is declared failed by mistake is out for good, as in the paper's
-prototype; or, by our rule, it may hear of it and come back.
+There are three variants. The first two run with and without the suspicion mechanism. In both, a member that
+is wrongly declared failed is removed permanently, as in the paper's prototype. The third variant has no
+suspicion but follows our rule: a member that learns of its own failure can refute it and return.
 """
 
 from __future__ import annotations
@@ -32,8 +33,8 @@ if TYPE_CHECKING:
 
 MEMBERS = 17
 LOSS = 0.1
-EVERY = 5.0
-"""Seconds from one join to the next, and from one look at the group to the next."""
+SAMPLE_INTERVAL = 5.0
+"""Seconds between two joins, and between two samples of the group size."""
 SAMPLES = 35
 SEEDS = 200
 Rule = Literal["suspicion", "no suspicion", "no suspicion, back"]
@@ -44,25 +45,28 @@ NAMES = {
     "no suspicion, back": "no suspicion, may come back",
 }
 PAPER = {"suspicion": ("12", "14"), "no suspicion": ("4", "8"), "no suspicion, back": ("", "")}
-"""Stable and highest size of the group."""
+"""The stable and the maximum group size that the paper reports."""
 
 
 class Run(msgspec.Struct, frozen=True):
-    """One group."""
+    """The parameters of one run."""
 
     rule: Rule
     seed: int
 
 
-class Found(msgspec.Struct, frozen=True):
-    """What became of it."""
+class Measurement(msgspec.Struct, frozen=True):
+    """The result of one run."""
 
-    sizes: tuple[float, ...]  # of the group, as its members see it, at each sample
-    mistakes: int  # living members declared failed, once per incarnation
+    sizes: tuple[float, ...]  # the mean group size in the members' views, at each sample
+    mistakes: int  # live members that were declared failed, counted once per incarnation
 
 
-class Mistakes(Observer):
-    """Notes who is declared failed, and puts it out if that is the rule; nobody crashes here by itself."""
+class FalsePositives(Observer):
+    """Records members that are declared failed, and stops them if `for_good` is set.
+
+    No member crashes by itself in this experiment, so every declared failure is a false positive.
+    """
 
     def __init__(self, cluster: Cluster, *, for_good: bool) -> None:
         self._cluster = cluster
@@ -70,7 +74,7 @@ class Mistakes(Observer):
         self.declared: set[tuple[str, int]] = set()
 
     def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
-        """See `Observer`."""
+        """Record the failures that `host` reports."""
         for effect in effects:
             if isinstance(effect, MemberFailed):
                 self.declared.add((effect.member.name, effect.member.alive.incarnation))
@@ -85,8 +89,8 @@ def runs(seeds: int) -> Iterator[Run]:
         yield from (Run(rule, seed) for seed in range(min(seeds, SEEDS)))
 
 
-def perform(run: Run) -> Found:
-    """Let all join, and look at the group again and again."""
+def perform(run: Run) -> Measurement:
+    """Join the members one by one, and sample the group size at regular intervals."""
     config = paper_config(MEMBERS)
     if run.rule != "suspicion":
         config = replace(config, suspicion_mult=0)
@@ -94,23 +98,23 @@ def perform(run: Run) -> Found:
     cluster = Cluster(run.seed, serf, conditions=Conditions(loss=LOSS, only="udp"))
     hosts = [cluster.add(f"n{number}") for number in range(MEMBERS)]
     block_streams(cluster, hosts)
-    mistakes = Mistakes(cluster, for_good=run.rule != "no suspicion, back")
+    mistakes = FalsePositives(cluster, for_good=run.rule != "no suspicion, back")
     cluster.observers.append(mistakes)
     sizes, waiting = [], list(hosts)
     for _ in range(SAMPLES):
         if waiting:
             _join(cluster, waiting.pop(0))
-        cluster.run(cluster.now + EVERY)
+        cluster.run(cluster.now + SAMPLE_INTERVAL)
         sizes.append(_size(cluster))
-    return Found(tuple(sizes), len(mistakes.declared))
+    return Measurement(tuple(sizes), len(mistakes.declared))
 
 
-def by_rule(results: Iterable[tuple[Run, Found]]) -> dict[Rule, list[Found]]:
-    """Return the results of each rule."""
+def by_rule(results: Iterable[tuple[Run, Measurement]]) -> dict[Rule, list[Measurement]]:
+    """Group the results by variant."""
     return grouped(results, lambda run: run.rule)
 
 
-def table(results: Mapping[Rule, Sequence[Found]]) -> str:
+def table(results: Mapping[Rule, Sequence[Measurement]]) -> str:
     """Return figure 4 as a table."""
     head = ("rule", "runs", "size at the end", "paper", "highest size", "paper", "mistakes per run")
     rows = []
@@ -124,19 +128,19 @@ def table(results: Mapping[Rule, Sequence[Found]]) -> str:
     return markdown(head, rows)
 
 
-def panel(results: Mapping[Rule, Sequence[Found]]) -> Panel:
+def panel(results: Mapping[Rule, Sequence[Measurement]]) -> Panel:
     """Return figure 4 as a plot."""
-    times = [EVERY * (number + 1) for number in range(SAMPLES)]
+    times = [SAMPLE_INTERVAL * (number + 1) for number in range(SAMPLES)]
     series = [Series(NAMES[rule], times, _sizes(found)) for rule, found in results.items()]
     return Panel(title="Figure 4: 10 % loss, 17 join", x="seconds", y="size of the group", series=series)
 
 
-def _sizes(found: Sequence[Found]) -> list[Estimate]:
+def _sizes(found: Sequence[Measurement]) -> list[Estimate]:
     return [mean([each.sizes[number] for each in found]) for number in range(SAMPLES)]
 
 
 def _join(cluster: Cluster, host: Host) -> None:
-    """Let an agent start and exchange states with one that is up; the paper's members join by multicast."""
+    """Start an agent and exchange states with a running one. This replaces the paper's multicast join."""
     others = cluster.up()
     cluster.boot(host)
     assert host.node is not None
@@ -151,7 +155,7 @@ def _join(cluster: Cluster, host: Host) -> None:
 
 
 def _size(cluster: Cluster) -> float:
-    """Return how many members are alive in the views of those that are in, on average; 0 if nobody is."""
+    """Return the mean number of alive members in the running members' views, or 0 if none is running."""
     views = [host.node.members() for host in cluster.up() if host.node is not None]
     alive = sum(member.status is MemberStatus.ALIVE for view in views for member in view)
     return alive / len(views) if views else 0.0

@@ -1,4 +1,4 @@
-"""Those who may notice a bug: groups of tests, and the simulator's swarm."""
+"""The detectors that can catch an injected bug: groups of tests, and the simulator's swarm."""
 
 import re
 from dataclasses import dataclass
@@ -8,14 +8,14 @@ from typing import Protocol
 from benchmarks.mutation.tree import Tree
 
 TEST_LIMIT = 180.0
-"""Seconds for one group of tests, which takes a tenth of that. What hangs has been noticed, too."""
+"""Time limit in seconds for a group of tests, about ten times the normal duration. A hang is a kill."""
 SWARM_LIMIT = 900.0
-"""Seconds for the swarm: seeds without agreement take long, because their second phase does."""
+"""Time limit in seconds for the swarm. Seeds that do not converge run until their timeout, which is slow."""
 
 PYTEST = "import sys; import pytest; sys.exit(pytest.main(sys.argv[1:]))"
 OPTIONS = (
     *("-q", "--tb=no", "--no-header", "-rfE", "-p", "no:cacheprovider", "--hypothesis-seed=0"),
-    "--assert=plain",  # nobody reads why; and pytest's plugins are loaded already
+    "--assert=plain",  # assertion details are not needed, and pytest's plugins are already imported
 )
 _FAILED = re.compile(r"^(?:FAILED|ERROR) (tests/[^\s\[]+)", re.MULTILINE)
 
@@ -45,27 +45,27 @@ for seed in (*FOUND, *range(int(sys.argv[1]) + 1)):
         print(f"seed {seed}: {failure.rule}")
         sys.exit(1)
 """
-"""Those that once broke a rule come first."""
+"""Simulates clusters with load balancers, starting with the seeds that have found bugs before."""
 
 
-class Witness(Protocol):
-    """Anybody who can be asked about the bug in a tree."""
+class Detector(Protocol):
+    """A check that can be run against the mutated copy of the code."""
 
     name: str
 
-    def ask(self, tree: Tree, module: str, *, only_first: bool) -> tuple[str, ...]:
-        """Return what caught the bug in `module`, `only_first` or all; nothing if it was not noticed."""
+    def run(self, tree: Tree, module: str, *, only_first: bool) -> tuple[str, ...]:
+        """Return the failures, or () if the check passed. With `only_first`, stop at the first failure."""
 
 
 @dataclass(frozen=True)
 class Tests:
-    """Folders of tests that run together."""
+    """Test directories that run together in one pytest process."""
 
     name: str
     folders: tuple[str, ...]
 
-    def ask(self, tree: Tree, module: str, *, only_first: bool) -> tuple[str, ...]:
-        """Return the tests that fail. If the first will do, those of the module itself are the likeliest."""
+    def run(self, tree: Tree, module: str, *, only_first: bool) -> tuple[str, ...]:
+        """Return the failing tests. With `only_first`, try the module's own tests first, as the likeliest."""
         if only_first:
             own = f"{self.folders[0]}/test_{Path(module).name}"
             if tree.has(own) and (failed := _run(tree, ("-x", own))):
@@ -75,14 +75,14 @@ class Tests:
 
 @dataclass(frozen=True)
 class Swarm:
-    """The simulator's swarm over the seeds from 0 to `last`; it ends with the first broken rule."""
+    """Runs the simulator with the seeds from 0 to `last`, and stops at the first invariant violation."""
 
     name: str
     last: int
     program: str = SWARM
 
-    def ask(self, tree: Tree, module: str, *, only_first: bool) -> tuple[str, ...]:
-        """Return the first seed that breaks a rule, and which."""
+    def run(self, tree: Tree, module: str, *, only_first: bool) -> tuple[str, ...]:
+        """Return the first failing seed and its violated invariant, or () if all seeds pass."""
         ended = tree.run(self.program, (str(self.last),), SWARM_LIMIT)
         if ended.code is None:
             return (f"no end within {SWARM_LIMIT:g} s",)
@@ -97,15 +97,15 @@ def _run(tree: Tree, arguments: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def failed_tests(output: str) -> tuple[str, ...]:
-    """Return the tests, or modules of tests, that pytest's summary says have failed, each once."""
+    """Return the failed tests and test modules in pytest's summary, without duplicates."""
     return tuple(dict.fromkeys(match[1] for match in _FAILED.finditer(output)))
 
 
 def is_named(caught_by: str) -> bool:
-    """Tell whether a test or a seed noticed the bug, and not only that something went wrong."""
+    """Return whether `caught_by` names a failing test or seed, as opposed to a hang or crash."""
     return caught_by.startswith(("tests/", "seed "))
 
 
 def last_line(output: str) -> str:
-    """Return the last line that says something."""
+    """Return the last line of `output` that is not blank."""
     return next((line for line in reversed(output.splitlines()) if line.strip()), "no output")
