@@ -5,6 +5,7 @@ Each balancer keeps all of them in a file, so they outlast its own restarts and 
 
 from __future__ import annotations
 
+import logging
 import time
 from typing import TYPE_CHECKING
 
@@ -18,6 +19,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from lb.deploy.config_file import ConfigFile
+
+log = logging.getLogger("lb")
 
 DRAINS_NAME = ".lb.drains"
 MAX_DRAINS = 200
@@ -76,17 +79,27 @@ class Drains:
         """Let `words` count if they are later than the known ones; return whether any is.
 
         Raises:
-            FullError: so many members are drained that there is no room for another one.
+            FullError: so many members are drained that there is no room for another one. All of
+                `words` that have room count nevertheless.
         """
         has_news = False
-        for word in words:
+        rejected: list[str] = []
+        # Undrains first: they make room.
+        for word in sorted(words, key=lambda word: word.is_on):
             known = self._words.get(word.name)
             if known is not None and known.at >= word.at:
                 continue
-            if known is None:
-                self._make_room()
+            if known is None and not self._make_room():
+                rejected.append(word.member)
+                continue
             self._words[word.name] = word
             has_news = True
+        if rejected:
+            raise FullError(
+                f"{MAX_DRAINS} servers are drained already, so there is no room for {rejected[0]!r}"
+                + (f" and {len(rejected) - 1} more" if len(rejected) > 1 else "")
+                + "; end a drain with 'gossip-lb undrain'"
+            )
         return has_news
 
     def load(self) -> None:
@@ -97,7 +110,7 @@ class Drains:
         """
         content = self._file.read_beside(DRAINS_NAME)
         if content is not None:
-            self.merge(decode(content, tuple[Drain, ...])[:MAX_DRAINS])
+            self.merge(decode(content, tuple[Drain, ...]))
 
     def save(self, words: Sequence[Drain]) -> None:
         """Keep `words` for the next run; blocks.
@@ -107,13 +120,16 @@ class Drains:
         """
         self._file.write_beside(DRAINS_NAME, msgspec.json.encode(words) + b"\n")
 
-    def _make_room(self) -> None:
+    def _make_room(self) -> bool:
+        """Return whether there is room for another record, if need be after dropping the oldest undrain."""
         if len(self._words) < MAX_DRAINS:
-            return
-        ended = [drain for drain in self.words if not drain.is_on]
-        if not ended:
-            raise FullError(f"{MAX_DRAINS} servers are drained already")
-        del self._words[ended[0].name]
+            return True
+        oldest = next((drain for drain in self.words if not drain.is_on), None)
+        if oldest is None:
+            return False
+        del self._words[oldest.name]
+        log.info("oldest undrain record dropped", extra={"member": oldest.member, "limit": MAX_DRAINS})
+        return True
 
 
 def read_words(payload: bytes) -> tuple[Drain, ...]:

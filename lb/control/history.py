@@ -38,6 +38,7 @@ MAX_FILES = 50
 MAX_FILES_BYTES = 10 * 1024 * 1024
 """as long as they fit in here; the newest always is."""
 MAX_REASON = 500
+ELLIPSIS = "..."
 _FILE = re.compile(r"[0-9a-f]{64}")
 _OURS = re.compile(r"[0-9a-f]{64}|new\..*\.tmp")
 """Files that may be removed: a crash leaves some of the second kind."""
@@ -76,7 +77,7 @@ class History:
         if self._last is not None and self._last.digest == digest and not again:
             return
         number = self._last.id + 1 if self._last else 1
-        entry = Entry(number, round(time.time() * 1000), reason[:MAX_REASON], digest)
+        entry = Entry(number, round(time.time() * 1000), _shortened(reason), digest)
         self._folder.mkdir(0o700, exist_ok=True)
         if not (self._folder / digest).exists():
             replace_file(self._folder / digest, content, prefix="new.")
@@ -84,8 +85,8 @@ class History:
         self._last = entry
         self._forget()
 
-    async def witness(self, content: bytes, reason: str, is_new: bool) -> None:
-        """Do what `note` does, beside the balancer's work; without a history, that goes on."""
+    async def witness(self, content: bytes, reason: str, is_new: bool) -> int:
+        """Call `note` in a thread; return the ID of the change in the history, 0 if it cannot be written."""
         try:
             await trio.to_thread.run_sync(lambda: self.note(content, reason, again=is_new))
         except OSError as error:
@@ -93,8 +94,9 @@ class History:
                 extra = {"folder": self._folder, "reason": os_reason(error)}
                 log.warning("cannot write the history", extra=extra)
             self._is_lost = True
-        else:
-            self._is_lost = False
+            return 0
+        self._is_lost = False
+        return self._last.id if self._last else 0
 
     def entries(self) -> list[Entry]:
         """Return all changes that can be read, oldest first."""
@@ -142,6 +144,10 @@ class History:
                 break
             kept.add(digest)
         return kept
+
+
+def _shortened(reason: str) -> str:
+    return reason if len(reason) <= MAX_REASON else reason[: MAX_REASON - len(ELLIPSIS)] + ELLIPSIS
 
 
 def _line(entry: Entry) -> bytes:

@@ -6,6 +6,7 @@ counts. Servers that a plan no longer has are drained until the reload that remo
 
 import logging
 from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
 
 from gossip.errors import ConfigError
 from lb.deploy.deployer import Deployment
@@ -21,7 +22,8 @@ from lb.render.renderer import Renders
 log = logging.getLogger("lb")
 
 MAX_REMEMBERED_DRAINS = 1000
-"""Servers that stay drained although they are no longer in the plan, until the reload that removes them."""
+"""Removed servers that are remembered as drained after HAProxy has lost them, in case a reload restores them.
+Removed servers that HAProxy still has stay drained, however many they are."""
 
 
 class HAProxyBalancer:
@@ -45,11 +47,19 @@ class HAProxyBalancer:
         """Request the file for `plan`; one that cannot be rendered leaves the current one in force."""
         present = _names(plan.servers)
         known = dict.fromkeys((*self._leaving, *_names(self._plan.servers)))
-        leaving = [name for name in known if name not in present]
-        self._leaving = tuple(leaving[-MAX_REMEMBERED_DRAINS:])
+        self._leaving = tuple(name for name in known if name not in present)
         self._plan = plan
         self._request_drains()
         self._request(plan)
+        if len(self._leaving) > MAX_REMEMBERED_DRAINS:
+            await self._forget_absent_leavers()
+
+    async def _forget_absent_leavers(self) -> None:
+        with suppress(HAProxyError):  # the next plan tries again
+            running = await self._runtime.statistics()
+            recent = set(self._leaving[-MAX_REMEMBERED_DRAINS:])
+            self._leaving = tuple(name for name in self._leaving if name in running or name in recent)
+            self._request_drains()
 
     async def drain(self, servers: Collection[Server]) -> None:
         """Drain `servers` in the running worker, and in each later one."""

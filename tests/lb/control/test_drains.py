@@ -62,3 +62,18 @@ def test_the_oldest_ended_drain_makes_room_and_no_other(kept, monkeypatch):
 def test_a_message_that_is_none_is_refused(payload):
     with pytest.raises(DamagedError):
         read_words(payload)
+
+
+def test_a_drain_without_room_does_not_discard_the_rest_of_its_message(kept, monkeypatch):
+    monkeypatch.setattr(drains, "MAX_DRAINS", 2)
+    kept.merge([Drain(b"a", True, 1), Drain(b"b", True, 2)])
+    with pytest.raises(FullError, match="no room for 'd'"):
+        kept.merge([Drain(b"c", True, 3), Drain(b"d", True, 4), Drain(b"a", False, 5)])
+    assert kept.members.keys() == {"b", "c"}
+
+
+def test_a_file_with_too_many_drains_is_reported(kept, monkeypatch):
+    monkeypatch.setattr(drains, "MAX_DRAINS", 1)
+    kept.save([Drain(b"a", True, 1), Drain(b"b", True, 2)])
+    with pytest.raises(FullError, match="no room for 'b'"):
+        kept.load()

@@ -82,4 +82,5 @@ def test_large_files_leave_room_for_fewer_but_the_newest_stays(tmp_path, monkeyp
 
 def test_the_longest_reason_is_cut(tmp_path):
     History(tmp_path).note(b"", "x" * (history.MAX_REASON + 1), again=True)
-    assert json.loads((tmp_path / history.LOG_NAME).read_bytes())["reason"] == "x" * history.MAX_REASON
+    reason = json.loads((tmp_path / history.LOG_NAME).read_bytes())["reason"]
+    assert reason == "x" * (history.MAX_REASON - 3) + "..."
