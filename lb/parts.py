@@ -20,6 +20,7 @@ from lb.control.drift_watch import DriftWatch
 from lb.control.history import FOLDER_NAME, History
 from lb.control.listener import SOCKET_NAME, serve
 from lb.control.orders import Orders
+from lb.control.outcome import Outcomes
 from lb.control.use_report import UseReport
 from lb.controller import Controller
 from lb.deploy.bootstrap import Inheritance, inherit
@@ -269,8 +270,9 @@ class Parts:
         overview.drained = lambda: self._drains.members
         overview.obstacle = lambda: self._rescue.obstacle
         overview.advice = self._advise
-        exchange = DrainExchange(agent, self._drains, self._controller)
-        orders = Orders(agent, self._balancer, self._deployment, self._history, self._drains, exchange)
+        outcomes = Outcomes(agent, self._controller, self._deployment, runtime, overview)
+        exchange = DrainExchange(agent, self._drains, self._controller, outcomes)
+        orders = Orders(self._balancer, self._deployment, self._history, self._drains, exchange, outcomes)
         self._drift = self._watch_drift(agent, exchange.peers)
         if (running := await trio.to_thread.run_sync(self._file.read_good)) is not None:
             self._drift.note(running)

@@ -89,6 +89,10 @@ class Desk:
         except HAProxyError:
             return ""
 
+    async def _runs(self, content: bytes) -> bool:
+        """Return whether the worker runs `content`; the file has it earlier, while a reload is delayed."""
+        return await self._running(content) == file_digest(content)
+
     def _verdict(self, told: dict[str, object], digests: dict[str, str]) -> str:
         if self._deployment.pause.freeze is not None:
             return HELD
@@ -117,11 +121,12 @@ class Desk:
             content = self._balancer.preview(plan)
         except ConfigError as error:
             return refusal(HTTPStatus.CONFLICT, f"cannot render the next file: {error}")
-        is_undone = goal is not None and goal.content != present
+        is_undone = goal is not None and (goal.content != present or not await self._runs(goal.content))
         return as_json(
             {
                 "changes": changes,
                 "seconds": round(seconds, 1),
+                "frozen": self._deployment.pause.freeze is not None,
                 "decided": goal.reason if goal is not None and is_undone else "",
                 "problem": self._deployment.pause.words or self._overview.lasting_problem(),
                 "diff": await trio.to_thread.run_sync(unified, present, content, ("now", "next")),

@@ -3,6 +3,9 @@
 A balancer is a member with the same ``role`` as this one. A new word goes to all of them as one query, which
 each answers. One that comes (back) asks each of the others once, by a message without words: they may not
 have noticed that it was away.
+
+After a command, a second query asks each balancer what its HAProxy now does with the member's servers. It is
+a separate query because released versions accept only the exact response ``done`` to the first.
 """
 
 from __future__ import annotations
@@ -14,12 +17,14 @@ from typing import TYPE_CHECKING
 
 import msgspec
 import trio
+from msgspec import Struct
 
 from gossip.errors import LocalProtocolError
-from gossip.serf.effects import MemberJoined
+from gossip.serf.effects import MemberJoined, QueryAnswered, QueryFinished
 from gossip.serf.members import MemberStatus
 from gossip.serf.queries import QueryRequest
 from lb.control.drains import Drain, Drains, FullError, read_words
+from lb.control.outcome import SEE_STATUS, SETTLE_TIMEOUT, Outcome
 from lb.deploy.directory import SwapError
 from lb.stored import DamagedError
 
@@ -30,11 +35,13 @@ if TYPE_CHECKING:
     from gossip.serf.effects import Effect
     from gossip.serf.members import SerfMember
     from gossip.serf.queries import IncomingQuery
+    from lb.control.outcome import Outcomes
     from lb.controller import Controller
 
 log = logging.getLogger("lb")
 
 QUERY = "lb-word"
+OUTCOME_QUERY = "lb-outcome"
 ROLE = "role"
 PATIENCE = 3.0
 """Seconds that the others have to answer."""
@@ -43,15 +50,27 @@ TRIES = 3
 WORDS_PER_QUERY = 3
 """With the longest names, they fit into half of a query."""
 DONE, REFUSED = b"done", b"refused"
+MAX_OUTCOME_QUERIES = 32
+"""Queries about outcomes that are answered at the same time; the sender of another reports "unknown"."""
+
+
+class Delivery(Struct, frozen=True):
+    """The balancers that accepted a drain or undrain, this one first, and the alive ones that did not."""
+
+    accepted: list[str]
+    silent: list[str]
+    rejected: list[str]
 
 
 class DrainExchange:
     """Keeps `drains` in step with the other balancers, and `controller` in step with `drains`."""
 
-    def __init__(self, agent: Agent, drains: Drains, controller: Controller) -> None:
+    def __init__(self, agent: Agent, drains: Drains, controller: Controller, outcomes: Outcomes) -> None:
         self._agent = agent
         self._drains = drains
         self._controller = controller
+        self._outcomes = outcomes
+        self._outcome_asked, self._outcome_queries = trio.open_memory_channel["IncomingQuery"](0)
         self._newcomers: set[str] = set()
         self._asked: set[str] = set()  # balancers that were asked for their words
         self._wake = trio.Event()
@@ -61,8 +80,17 @@ class DrainExchange:
         """Return the other balancers that are alive."""
         return [member.name for member in self._agent.members()[1:] if self._is_peer(member)]
 
-    async def tell(self, word: Drain) -> tuple[list[str], list[str]]:
-        """Carry out a person's word here and at all balancers; return those that did, and the others.
+    def knows(self, member: str) -> bool:
+        """Return whether `member` is in the cluster or has been drained before."""
+        return self._agent.driver.node.member(member) is not None or self._drains.is_known(member)
+
+    def failed_peers(self) -> list[str]:
+        """Return the other balancers that have failed; their HAProxy may still be serving."""
+        members = self._agent.members()[1:]
+        return [member.name for member in members if self._is_peer(member, MemberStatus.FAILED)]
+
+    async def tell(self, word: Drain) -> Delivery:
+        """Apply a drain or undrain here, and send it to all other balancers.
 
         Raises:
             FullError: there is no room for it; nothing has changed.
@@ -72,23 +100,70 @@ class DrainExchange:
         self._take((word,), self._agent.name)
         await trio.to_thread.run_sync(self._drains.save, self._drains.words)
         peers, me = self.peers(), self._agent.name
-        if not peers:
-            return [me], []
-        role = re.escape(self._agent.members()[0].tags[ROLE])
-        payload = msgspec.msgpack.encode((word,))
-        request = QueryRequest(
-            name=QUERY, payload=payload, tags={ROLE: f"^{role}$"}, wants_acks=False, timeout=PATIENCE
+        responses = await self._ask(peers, QUERY, msgspec.msgpack.encode((word,)), PATIENCE)
+        silent = [peer for peer in peers if peer not in responses]
+        self._newcomers.update(silent)  # if only the message was lost, no join will prompt a repetition
+        self._wake.set()
+        return Delivery(
+            [me, *(peer for peer in peers if responses.get(peer) == DONE)],
+            silent,
+            [peer for peer in peers if responses.get(peer, DONE) != DONE],
         )
-        # Our own answer comes as well.
-        answers = await self._agent.queries.collect(request, len(peers) + 1)
-        done = {answer.origin for answer in answers if answer.payload == DONE}
-        return [me, *(peer for peer in peers if peer in done)], [peer for peer in peers if peer not in done]
+
+    async def outcomes(self, word: Drain, balancers: Sequence[str]) -> dict[str, Outcome]:
+        """Return what HAProxy does with the member's servers at each of `balancers`."""
+        me = self._agent.name
+        unknown = Outcome(
+            unknown=f"it accepted the command but sent no result, as older versions do; {SEE_STATUS}"
+        )
+        found = dict.fromkeys(balancers, unknown)
+
+        async def read_own() -> None:
+            found[me] = await self._outcomes.of_member(word.member)
+
+        peers = [name for name in balancers if name != me]
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(read_own)
+            with suppress(LocalProtocolError):
+                responses = await self._ask(peers, OUTCOME_QUERY, word.name, SETTLE_TIMEOUT + PATIENCE)
+                found.update({peer: Outcome.decode(responses[peer]) for peer in peers if peer in responses})
+        return found
+
+    async def _ask(self, peers: Sequence[str], name: str, payload: bytes, seconds: float) -> dict[str, bytes]:
+        """Query all balancers; return the responses when all `peers` have responded, or after `seconds`.
+
+        Raises:
+            LocalProtocolError: the query cannot be sent now.
+        """
+        if not peers:
+            return {}
+        role = re.escape(self._agent.members()[0].tags[ROLE])
+        request = QueryRequest(
+            name=name, payload=payload, tags={ROLE: f"^{role}$"}, wants_acks=False, timeout=seconds
+        )
+        responses: dict[str, bytes] = {}
+        done = trio.Event()
+
+        def listen(effect: Effect) -> None:
+            if isinstance(effect, QueryAnswered):
+                responses[effect.origin] = effect.payload
+            if isinstance(effect, QueryFinished) or responses.keys() >= set(peers):
+                done.set()
+
+        token = self._agent.queries.ask(request, listen)
+        try:
+            await done.wait()
+        finally:
+            self._agent.queries.forget(token)
+        return responses
 
     async def run(self) -> None:
         """Listen, and tell newcomers, until cancelled."""
         with self._listening():
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._keep)
+                for _ in range(MAX_OUTCOME_QUERIES):
+                    nursery.start_soon(self._report_outcomes)
                 while True:
                     while self._newcomers:
                         await self._tell_all(self._newcomers.pop())
@@ -107,9 +182,9 @@ class DrainExchange:
             driver.observers.remove(self._observe)
             queries.respondents.remove(self._answer)
 
-    def _is_peer(self, member: SerfMember) -> bool:
+    def _is_peer(self, member: SerfMember, status: MemberStatus = MemberStatus.ALIVE) -> bool:
         role = self._agent.members()[0].tags.get(ROLE)
-        return role is not None and member.tags.get(ROLE) == role and member.status is MemberStatus.ALIVE
+        return role is not None and member.tags.get(ROLE) == role and member.status is status
 
     def _observe(self, effects: Sequence[Effect], _now: float) -> None:
         for effect in effects:
@@ -118,6 +193,9 @@ class DrainExchange:
                 self._wake.set()
 
     def _answer(self, query: IncomingQuery) -> None:
+        if query.name == OUTCOME_QUERY and query.source_node != self._agent.name:
+            with suppress(trio.WouldBlock):  # all `MAX_OUTCOME_QUERIES` tasks are busy
+                self._outcome_asked.send_nowait(query)
         if query.name != QUERY:
             return
         try:
@@ -133,15 +211,26 @@ class DrainExchange:
         with suppress(LocalProtocolError):  # too late: the person has been told that we are silent
             self._agent.queries.respond(query, answer)
 
+    async def _report_outcomes(self) -> None:
+        """Answer the other balancers' queries about outcomes until cancelled."""
+        async for query in self._outcome_queries:
+            outcome = await self._outcomes.of_member(query.payload.decode("utf-8", "surrogateescape"))
+            with suppress(LocalProtocolError):  # too late: the sender reports the outcome as unknown
+                self._agent.queries.respond(query, outcome.encode())
+
     def _take(self, words: Sequence[Drain], said_at: str) -> None:
-        if self._drains.merge(words):
-            drained = ",".join(self._drains.members)
-            log.warning(
-                "servers drained by a person",
-                extra={"event": "lb.command", "said_at": said_at, "members": drained},
-            )
-            self._controller.drain(self._drains.members)
-            self._save.set()
+        before = self._drains.words
+        try:
+            self._drains.merge(words)
+        finally:  # the records that had room count even if others had none
+            if self._drains.words != before:
+                drained = ",".join(self._drains.members)
+                log.warning(
+                    "servers drained by a person",
+                    extra={"event": "lb.command", "said_at": said_at, "members": drained},
+                )
+                self._controller.drain(self._drains.members)
+                self._save.set()
 
     async def _keep(self) -> None:
         """Write the drains to the disk after each change."""
@@ -168,6 +257,10 @@ class DrainExchange:
                 for _ in range(TRIES):
                     if await self._agent.queries.collect(request, 1):
                         break
+                else:
+                    if message:
+                        extra = {"member": peer, "reason": f"no response to {TRIES} attempts"}
+                        log.warning("cannot tell a balancer the drains", extra=extra)
             except LocalProtocolError as error:
                 log.warning("cannot tell a balancer the drains", extra={"member": peer, "reason": str(error)})
                 return

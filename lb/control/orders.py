@@ -8,21 +8,23 @@ from typing import TYPE_CHECKING
 from urllib.parse import unquote_to_bytes
 
 import trio
+from msgspec import to_builtins
 
 from gossip.agent.http.message import Request, Response, as_json, refusal
 from gossip.errors import LocalProtocolError, os_reason
 from lb.control.drains import FullError
 from lb.deploy.directory import SwapError
 from lb.deploy.goal import Goal
+from lb.show.overview import GRACE
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from gossip.agent.handle import Agent
     from gossip.agent.http.message import Routes
     from lb.control.drain_exchange import DrainExchange
     from lb.control.drains import Drains
     from lb.control.history import Entry, History
+    from lb.control.outcome import Outcomes
     from lb.deploy.deployer import Deployment
     from lb.deploy.haproxy_balancer import HAProxyBalancer
 
@@ -42,14 +44,14 @@ class Orders:
 
     def __init__(
         self,
-        agent: Agent,
         balancer: HAProxyBalancer,
         deployment: Deployment,
         history: History,
         drains: Drains,
         exchange: DrainExchange,
+        outcomes: Outcomes,
     ) -> None:
-        self._agent = agent
+        self._outcomes = outcomes
         self._drains = drains
         self._exchange = exchange
         self._balancer = balancer
@@ -74,7 +76,7 @@ class Orders:
             return refusal(HTTPStatus.CONFLICT, f"cannot freeze: {error}")
         self._deployment.retry()
         log.warning("frozen by a person", extra=EVENT)
-        return as_json({"frozen": True})
+        return as_json({"frozen": True, **await self._outcomes.of_backends()})
 
     async def _release(self, _request: Request) -> Response:
         was_frozen = self._deployment.pause.freeze is not None
@@ -85,7 +87,27 @@ class Orders:
         self._deployment.retry()
         if was_frozen:
             log.warning("released by a person", extra=EVENT)
-        return as_json({"frozen": False, "was_frozen": was_frozen})
+        problem = await self._wait_for_goal()
+        return as_json(
+            {
+                "frozen": False,
+                "was_frozen": was_frozen,
+                "problem": problem,
+                **await self._outcomes.of_backends(),
+            }
+        )
+
+    async def _wait_for_goal(self) -> str:
+        """Wait until HAProxy runs the desired configuration; return why it does not, "" if it does."""
+        deployment = self._deployment
+        earlier_refusal = deployment.refusal  # `retry` gives that configuration another attempt
+        with trio.move_on_after(GRACE):
+            while True:
+                await deployment.pause.wait_turn()
+                is_blocked = deployment.is_degraded or deployment.is_held or deployment.refused_edit
+                if not deployment.problem or is_blocked or deployment.refusal not in (None, earlier_refusal):
+                    break
+        return deployment.refused_edit or deployment.problem
 
     async def _roll_back(self, request: Request) -> Response:
         if self._deployment.custody.is_shared:
@@ -103,29 +125,45 @@ class Orders:
             return refusal(HTTPStatus.GONE, f"the file of change {entry.id} is no longer kept")
         reason = f"a person went back to change {entry.id}"
         log.warning("rolled back by a person", extra={**EVENT, "id": entry.id})
-        self._balancer.forget_leavers()
         try:
             problem = await self._put_back(Goal(content, reason))
         except SwapError as error:
-            problem = str(error)
+            return refusal(HTTPStatus.CONFLICT, f"cannot roll back, and nothing has changed: {error}")
         if problem:
             words = f"change {entry.id} is not in effect: {problem} (everything is frozen now)"
             return refusal(HTTPStatus.CONFLICT, words)
-        return as_json({"frozen": True, "id": entry.id, "at": entry.at, "reason": entry.reason})
+        change = {"id": entry.id, "at": entry.at, "reason": entry.reason}
+        return as_json({"frozen": True, **change, **await self._outcomes.of_backends()})
 
     async def _drain(self, request: Request) -> Response:
         """Take a member's server out of service at all balancers, or bring it back."""
         is_on = request.path.startswith(DRAIN)
         word = request.path.removeprefix(DRAIN if is_on else UNDRAIN)
         member = unquote_to_bytes(word).decode("utf-8", "surrogateescape")
-        if self._agent.driver.node.member(member) is None and not self._drains.is_known(member):
+        if not self._exchange.knows(member):
             reason = f"no member is called {member!r}: see the first column of 'gossip-lb status'"
             return refusal(HTTPStatus.NOT_FOUND, reason)
+        record = self._drains.say(member, is_on=is_on)
         try:
-            done, silent = await self._exchange.tell(self._drains.say(member, is_on=is_on))
-        except (FullError, SwapError, LocalProtocolError) as error:
-            return refusal(HTTPStatus.CONFLICT, f"cannot do so at all balancers: {error}")
-        return as_json({"member": member, "drained": is_on, "at": done, "silent": silent})
+            delivery = await self._exchange.tell(record)
+        except FullError as error:
+            return refusal(HTTPStatus.CONFLICT, f"nothing has changed: {error}")
+        except (SwapError, LocalProtocolError) as error:
+            until = ", and only until it restarts" if isinstance(error, SwapError) else ""
+            reason = f"the command applies only at this balancer{until}: {error}; fix that and repeat it"
+            return refusal(HTTPStatus.CONFLICT, reason)
+        outcomes = await self._exchange.outcomes(record, delivery.accepted)
+        return as_json(
+            {
+                "member": member,
+                "drained": is_on,
+                "at": delivery.accepted,
+                "silent": delivery.silent + delivery.rejected,
+                "rejected": delivery.rejected,
+                "failed": self._exchange.failed_peers(),
+                "balancers": [{"name": name, **to_builtins(each)} for name, each in outcomes.items()],
+            }
+        )
 
     async def _put_back(self, earlier: Goal) -> str:
         """Freeze, and bring an earlier file into effect; return why it is not, "" if it is.
@@ -135,6 +173,7 @@ class Orders:
         """
         deployment, pause = self._deployment, self._deployment.pause
         await pause.begin(earlier.reason)
+        self._balancer.forget_leavers()
         pause.earlier = earlier
         deployment.retry()
         known = deployment.refusal

@@ -12,11 +12,12 @@ def tell_plan(told: dict[str, Any]) -> str:
     """Return the next change: why, when and what."""
     lines = paragraph(f"not in effect yet: {told['decided']}") if told["decided"] else []
     lines += paragraph(f"problem: {told['problem']}") if told["problem"] else []
+    when = "after 'gossip-lb release'" if told.get("frozen") else f"in about {told['seconds']:g} s"
     for change in told["changes"]:
         successor = f" by {change['successor']}" if change["successor"] else ""
-        lines += paragraph(
-            f"in about {told['seconds']:g} s: {change['member']} {change['reason']}{successor}"
-        )
+        lines += paragraph(f"{when}: {change['member']} {change['reason']}{successor}")
+    if not told["diff"] and told["decided"]:
+        return "\n".join([*lines, "haproxy.cfg has this change, but HAProxy does not run it yet"])
     if not told["diff"]:
         return "\n".join([*lines, "no change is due: 'gossip-lb status' names what is waited for"])
     return "\n".join([*lines, _plain(told["diff"])])
@@ -37,21 +38,6 @@ def tell_history(told: dict[str, Any]) -> str:
 def tell_diff(told: dict[str, Any]) -> str:
     """Return the difference, "" if there is none."""
     return _plain(told["diff"])
-
-
-def tell_rollback(told: dict[str, Any], go_on: str) -> str:
-    """Return what HAProxy runs again, and how to go on."""
-    words = f"HAProxy runs the file of change {told['id']} again ({clock(told['at'])}, {told['reason']})"
-    return "\n".join([*paragraph(words), *paragraph(f"frozen: {go_on}")])
-
-
-def tell_drain(told: dict[str, Any]) -> str:
-    """Return which balancers have done it."""
-    words = "gets no new requests" if told["drained"] else "gets requests again"
-    lines = paragraph(f"{told['member']} {words} at {', '.join(told['at'])}")
-    if told["silent"]:
-        lines += paragraph(f"no answer, told when they are back: {', '.join(told['silent'])}")
-    return "\n".join(lines)
 
 
 def _plain(text: str) -> str:

@@ -19,7 +19,6 @@ from gossip.cli.program import DONE
 from gossip.cli.settings_flags import SettingsCommand, setting_flags
 
 HELD, BROKEN = 3, 4
-GO_ON = "'gossip-lb release' goes on with the members as they are then"
 _CODES = {"held": HELD, "broken": BROKEN}
 
 _lb_file = click.option(
@@ -92,7 +91,9 @@ def freeze(output_format: str, lb_config_file: Path | None, **flags: object) -> 
 
     Servers that leave are still drained. A restart of gossip-lb does not end it.
     """
-    _show("/v1/freeze", lambda _: f"frozen: {GO_ON}", output_format, lb_config_file, flags, "POST")
+    from lb.operator.outcome_text import format_freeze
+
+    _show("/v1/freeze", format_freeze, output_format, lb_config_file, flags, "POST")
 
 
 @click.command(cls=SettingsCommand, settings=_socket_flags)
@@ -100,14 +101,9 @@ def freeze(output_format: str, lb_config_file: Path | None, **flags: object) -> 
 @_lb_file
 def release(output_format: str, lb_config_file: Path | None, **flags: object) -> None:
     """End 'freeze' or 'rollback': HAProxy gets the members as they are now."""
-    _show(
-        "/v1/release",
-        lambda told: "released" if told["was_frozen"] else "it was not frozen",
-        output_format,
-        lb_config_file,
-        flags,
-        "POST",
-    )
+    from lb.operator.outcome_text import format_release
+
+    _show("/v1/release", format_release, output_format, lb_config_file, flags, "POST")
 
 
 @click.command(cls=SettingsCommand, settings=_socket_flags)
@@ -116,10 +112,10 @@ def release(output_format: str, lb_config_file: Path | None, **flags: object) ->
 @_lb_file
 def rollback(change: int | None, output_format: str, lb_config_file: Path | None, **flags: object) -> None:
     """Go back to the file of the change ID (default: the last other one), and freeze."""
-    from lb.operator.change_text import tell_rollback
+    from lb.operator.outcome_text import format_rollback
 
     path = f"/v1/rollback/{change or 'last'}"
-    _show(path, lambda told: tell_rollback(told, GO_ON), output_format, lb_config_file, flags, "POST")
+    _show(path, format_rollback, output_format, lb_config_file, flags, "POST")
 
 
 @click.command(cls=SettingsCommand, settings=_socket_flags)
@@ -130,7 +126,8 @@ def drain(name: str, output_format: str, lb_config_file: Path | None, **flags: o
     """Send no new requests to the server of member NAME, at every balancer, until 'undrain'.
 
     This outlasts restarts of balancers and of the server. The last server of a backend serves until there is
-    another one. Exit code 3: a balancer does not answer; it will be told when it is back.
+    another one. The output says what HAProxy does at each balancer. Exit code 3: a balancer does not answer;
+    it will be told when it is back.
     """
     return _set_drained("drain", name, output_format, lb_config_file, flags)
 
@@ -140,17 +137,17 @@ def drain(name: str, output_format: str, lb_config_file: Path | None, **flags: o
 @format_option
 @_lb_file
 def undrain(name: str, output_format: str, lb_config_file: Path | None, **flags: object) -> int:
-    """End 'drain' for the server of member NAME, at every balancer."""
+    """End 'drain' for the server of member NAME, at every balancer, and say whether it gets requests."""
     return _set_drained("undrain", name, output_format, lb_config_file, flags)
 
 
 def _set_drained(
     verb: str, name: str, output_format: str, lb_config_file: Path | None, flags: dict[str, object]
 ) -> int:
-    from lb.operator.change_text import tell_drain
+    from lb.operator.outcome_text import format_drain
 
     path = f"/v1/{verb}/{quote(os.fsencode(name), safe='')}"
-    told = _show(path, tell_drain, output_format, lb_config_file, flags, "POST")
+    told = _show(path, format_drain, output_format, lb_config_file, flags, "POST")
     return HELD if told["silent"] else DONE
 
 

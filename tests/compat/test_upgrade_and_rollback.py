@@ -169,7 +169,8 @@ def test_a_balancer_is_upgraded_and_rolled_back_under_load(
 def test_balancers_of_two_versions_drain_a_server_together(version: str, tmp_path: Path) -> None:
     folder = tmp_path / "site"
     folder.mkdir()
-    with balanced_site(folder, program_of(version, tmp_path / "released", "lb")) as site:
+    released = program_of(version, tmp_path / "released", "lb")
+    with balanced_site(folder, released) as site:
         for name in ("web-1", "web-2"):
             site.start(name)
         site.program = BALANCER
@@ -179,7 +180,13 @@ def test_balancers_of_two_versions_drain_a_server_together(version: str, tmp_pat
 
         def is_done_by_both() -> bool:
             done = forked.run(drain, 60)
-            return done.stdout == "web-2 gets no new requests at lb-2, lb-1\n"
+            both = "web-2 gets no new requests at lb-2\nthe result for web-2 is unknown at lb-1: it accepted"
+            return done.returncode == 0 and done.stdout.startswith(both)
 
         eventually(is_done_by_both, PATIENCE, "the newcomer to answer, and to know the other")
         eventually(lambda: site.in_haproxy() == {"web-1": "UP", "web-2": "DRAIN"}, PATIENCE, "the drain")
+
+        done = forked.run([*released, "undrain", "web-2", f"--config-path={folder / 'haproxy.cfg'}"], 60)
+        assert (done.returncode, done.stdout) == (0, "web-2 gets requests again at lb-1, lb-2\n")
+        status = [*BALANCER, "status", f"--config-path={config}"]
+        eventually(lambda: "DRAIN" not in forked.run(status, 60).stdout, PATIENCE, "the undrain at lb-2")

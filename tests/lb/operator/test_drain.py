@@ -1,5 +1,8 @@
 """``gossip-lb drain`` and ``undrain``: at all balancers, and over restarts of everything."""
 
+import socket
+from pathlib import Path
+
 import pytest
 
 from tests.agents import eventually
@@ -46,3 +49,39 @@ def test_a_drained_server_stays_so_at_all_balancers_until_a_person_ends_it(tmp_p
         site.restart_balancer()
         eventually(lambda: first.in_haproxy().get("web-2") == "UP", PATIENCE, "the word that lb-1 missed")
         assert "no member is called 'web-9'" in first.say("drain", "web-9", code=2)
+
+
+def send(admin_socket: Path, command: str) -> None:
+    with socket.socket(socket.AF_UNIX) as admin:
+        admin.connect(str(admin_socket))
+        admin.sendall(f"{command}\n".encode())
+        assert admin.recv(100) == b"\n"
+
+
+@pytest.mark.haproxy
+def test_commands_report_what_haproxy_does_at_each_balancer(tmp_path, capsys):
+    with balanced_site(tmp_path) as site:
+        first, second = Person(tmp_path / "haproxy.cfg", capsys), Person(site.add_balancer(), capsys)
+        site.add("web-1")
+        site.add("web-2")
+        both_up = {"web-1": "UP", "web-2": "UP"}
+        eventually(lambda: first.in_haproxy() == second.in_haproxy() == both_up, PATIENCE, "both servers")
+
+        def say(*words: str, code: int = 0) -> str:
+            return " ".join(first.say(*words, code=code).split())
+
+        send(tmp_path / "lb-2" / "a", "set weight web/web-2 0")
+        assert say("drain", "web-1").startswith(
+            "web-1 gets no new requests at lb-1 web-1 still gets requests at lb-2: its backend"
+        )
+        assert (first.in_haproxy()["web-1"], second.in_haproxy()["web-1"]) == ("DRAIN", "UP")
+        assert "at lb-1 web-2 gets no requests at lb-2: its weight is 0" in say("undrain", "web-2")
+
+        send(tmp_path / "a", "set server web/web-1 state maint")
+        assert "send 'set server web/web-1 state ready'" in say("undrain", "web-1")
+        send(tmp_path / "a", "set weight web/web-2 0")
+        assert "NO SERVER" in say("status", code=3)
+        frozen = say("freeze")
+        assert "no requests for web/web-1: it is in maintenance" in frozen
+        assert "NO SERVER" in frozen
+        assert say("drain", "lb-2").startswith("lb-2 has no server at lb-1, lb-2")
