@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from lb.deploy.config_file import ConfigFile
 from lb.deploy.ownership import Origin, find
-from lb.haproxy.config_text import configured_servers, weights
+from lb.haproxy.config_text import configured_servers, sections, weights
 from lb.haproxy.marks import has_marks, only_marked
 from lb.policy.allowlist import is_server_name
 from lb.policy.plan import Claim, Key, PlanConfig
@@ -38,19 +38,30 @@ def inherit(file: ConfigFile, config: PlanConfig) -> Inheritance:
 def listed_claims(content: bytes, config: PlanConfig) -> tuple[Claim, ...]:
     """Return the servers of a file as claims; each member has the name of its server.
 
-    Where no tag names a backend, all members are in the first one, so a backend that has another name now
-    keeps its servers.
+    The servers of a backend that is no longer configured are left out, unless the backend was renamed.
     """
     ours = only_marked(content) if has_marks(content) else content
     weight_of = weights(ours)
+    old_name = _former_name(ours, config)
     claims: dict[Key, Claim] = {}
     for place in configured_servers(ours):
-        name, backend = place.name, place.name.backend
-        if backend and backend not in config.backends and config.backend_tag is None:
-            backend = config.backends[0]
+        name = place.name
+        member, _, instance = name.server.partition(":")
+        # A server with an instance belongs to a service, and a service names its backend itself.
+        backend = config.backends[0] if name.backend == old_name and not instance else name.backend
         is_eligible = backend in config.backends and name.server not in config.reserved_names
         if is_eligible and is_server_name(name.server) and place.host is not None and place.port:
-            member, _, instance = name.server.partition(":")
             claim = Claim(backend, member, place.host, place.port, weight_of[name], instance)
             claims[claim.key] = claim
     return tuple(claims.values())
+
+
+def _former_name(content: bytes, config: PlanConfig) -> str | None:
+    """Return the name that the only backend had in `content`, or None if a rename is not certain.
+
+    With several backends before or after, a backend that is missing may have been removed. Its servers run
+    another application, and must not get the requests of the remaining backend.
+    """
+    names = [section.name for section in sections(content) if section.keyword == "backend" and section.lines]
+    is_only_backend = len(names) == len(config.backends) == 1 and config.backend_tag is None
+    return (names[0] or None) if is_only_backend else None

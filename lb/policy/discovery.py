@@ -22,7 +22,7 @@ from gossip.serf.effects import (
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.swim.evidence import Evidence
 from lb.policy.endpoint import Sighting
-from lb.policy.plan import MemberFact, PlanConfig, Rejection, offered, read_claims
+from lb.policy.plan import MemberFact, PlanConfig, Rejection, offered, read_claims, service_addresses
 
 MAX_WITNESSES = 5
 _ABOUT_A_MEMBER = (MemberJoined, MemberUpdated, MemberLeaving, MemberLeft)
@@ -48,7 +48,8 @@ class Membership:
             self._complain(rejection)
         used = claims if whole is fact else read_claims(fact, self._config)[0]
         out = frozenset(claim.backend for claim in claims if claim not in used)
-        return Sighting(member.name, member.status, tuple(claims), out=out)
+        addresses = service_addresses(whole, self._config)
+        return Sighting(member.name, member.status, tuple(claims), out=out, service_addresses=addresses)
 
     def read(
         self, effects: Sequence[Effect], is_member: Callable[[str], bool]

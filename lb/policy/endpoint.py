@@ -16,6 +16,16 @@ class Sighting(Struct, frozen=True):
     claims: tuple[Claim, ...] = ()
     said_by: tuple[str, ...] = ()  # the reporters, if not the member itself
     out: frozenset[str] = frozenset()  # backends in which it wants no requests for now, although it is alive
+    service_addresses: frozenset[tuple[str, int]] = frozenset()  # includes services without a backend here
+
+    def disowns(self, line: Claim) -> bool:
+        """Return whether the member reports that the application of `line` is no longer at that address.
+
+        That is the case if the member withdraws a container, because the container engine gives the address
+        to the next container. It is also the case if the member now advertises another service there.
+        """
+        is_withdrawn = self.status is MemberStatus.ALIVE and all(c.key != line.key for c in self.claims)
+        return is_withdrawn and (bool(line.instance) or line.address in self.service_addresses)
 
     def status_of(self, backend: str, status: MemberStatus) -> MemberStatus:
         """Return the status of its server in `backend`, if the member's own is `status`.
@@ -34,6 +44,7 @@ class Endpoint:
         "agreed_since",
         "changed_at",
         "claim",
+        "is_disowned",
         "key",
         "listed",
         "listed_at",
@@ -48,6 +59,7 @@ class Endpoint:
         self.status = MemberStatus.NONE  # in an old file, but not mentioned by gossip yet
         self.claim = listed  # what the member asked for last, None if it is no longer a server
         self.listed = listed  # its line in the file
+        self.is_disowned = False  # see `Sighting.disowns`; lasts until the member advertises the server again
         self.listed_at = -math.inf  # when it got this place in the file
         self.returned_at = -math.inf if listed else now  # when its member came, or came back
         self.released_until = -math.inf  # until when it is expected to stop, because it was told that it may
@@ -57,6 +69,8 @@ class Endpoint:
 
     def see(self, status: MemberStatus, claim: Claim | None, said_by: tuple[str, ...], now: float) -> bool:
         """Process a sighting at `now` and return whether it changes anything."""
+        if status is MemberStatus.ALIVE and claim is not None:
+            self.is_disowned = False
         if status is not MemberStatus.ALIVE:
             claim = self.claim  # only an alive member speaks for itself; of others, gossip repeats old words
         if (status, claim) == (self.status, self.claim):
@@ -87,12 +101,19 @@ class Endpoint:
     @property
     def is_gone(self) -> bool:
         """Whether its member left, or announced that this is no longer a server."""
-        return self.status is MemberStatus.LEFT or (self.status is MemberStatus.ALIVE and self.claim is None)
+        is_withdrawn = self.status is MemberStatus.ALIVE and self.claim is None
+        return is_withdrawn or self.is_disowned or self.status is MemberStatus.LEFT
 
     @property
     def is_missing(self) -> bool:
         """Whether it is in the file and its member failed without a leave, or was never seen at all."""
-        return self.listed is not None and self.status in (MemberStatus.FAILED, MemberStatus.NONE)
+        is_silent = self.status in (MemberStatus.FAILED, MemberStatus.NONE)
+        return self.listed is not None and is_silent and not self.is_disowned
+
+    @property
+    def has_weight(self) -> bool:
+        """Whether the server has a weight above 0. The load balancer sends no requests to the others."""
+        return self.listed is not None and self.listed.weight > 0
 
     @property
     def is_moving(self) -> bool:

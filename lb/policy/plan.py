@@ -116,6 +116,11 @@ class Claim(Struct, frozen=True, order=True):
         """The part that only one server can have: backend, host and port."""
         return self.backend, self.host, self.port
 
+    @property
+    def address(self) -> tuple[str, int]:
+        """The host and the port."""
+        return self.host, self.port
+
 
 class Rejection(Struct, frozen=True, order=True):
     """A member that asked to be a server and was refused, or one of its services."""
@@ -218,6 +223,13 @@ def read_claims(fact: MemberFact, config: PlanConfig) -> tuple[list[Claim], list
         found.append(single)
     claims = [each for each in found if isinstance(each, Claim)]
     return claims, [each for each in found if isinstance(each, Rejection)]
+
+
+def service_addresses(fact: MemberFact, config: PlanConfig) -> frozenset[tuple[str, int]]:
+    """Return the addresses of all services that a member advertises, also of those without a backend here."""
+    values = (value for tag, value in fact.tags.items() if tag.startswith(SERVICE))
+    found = (_read_place(*service_place(word, fact.host), config) for text in values for word in text.split())
+    return frozenset(address for address in found if not isinstance(address, str))
 
 
 def offered(fact: MemberFact) -> MemberFact:

@@ -18,7 +18,16 @@ from lb.policy.decision import Account, Change, Decision, Note, Phase, Reason, S
 from lb.policy.endpoint import Endpoint, Sighting
 from lb.policy.places import Places, assign
 from lb.policy.plan import Claim, Key
-from lb.policy.standing import Stop, Wait, certain_at, count_serving, doubt, keep_last, reason_to_stop
+from lb.policy.standing import (
+    Stop,
+    Wait,
+    certain_at,
+    count_serving,
+    doubt,
+    is_abandoned,
+    keep_last,
+    reason_to_stop,
+)
 from lb.policy.view import View
 
 RECHECK = 0.25
@@ -27,8 +36,6 @@ SLOW_RECHECK = 1.0
 """and the same once it has waited for `SURPRISE`."""
 SURPRISE = 5.0
 """Seconds for which the balancer may lag behind gossip until a person is warned: its checks take a moment."""
-AWAY_TIME = 30.0
-"""Seconds after a leave for which a server that is DOWN may come back in a backend that has too few."""
 INSTANCE_SHARE = 0.2
 """Part of the time between two changes that an instance of a service waits: its agent collects them, too."""
 RIVAL_MEMORY = 600.0
@@ -113,6 +120,7 @@ class ServerSet:
                 known[sighting.member].append(self._servers[key])
             for server in known[sighting.member]:
                 now_said = said.get(server.key, status)
+                server.is_disowned |= server.listed is not None and sighting.disowns(server.listed)
                 if server.see(now_said, claims.get(server.key), sighting.said_by, now):
                     self._deadline = min(self._deadline, now)
 
@@ -222,6 +230,7 @@ class ServerSet:
         ]
         blocked = {server.key for server in staying if server.is_moving and not _may_move(server, view)}
         self._replaced = self._find_replaced([s for s in staying if s.key not in blocked], view)
+        blocked -= self._replaced.keys()
         backends: dict[str, list[Endpoint]] = defaultdict(list)
         for server in self._listed():
             if server.key not in self._replaced:
@@ -243,17 +252,28 @@ class ServerSet:
         return draining
 
     def _find_replaced(self, staying: list[Endpoint], view: View) -> dict[Key, str]:
-        """Return the servers whose address another member has now, and its name.
+        """Return the servers whose address now belongs to another server, with the name of the new owner.
 
-        They may answer, with somebody else's pages: no check can tell. Containers reuse addresses.
+        The new owner may be in any backend. It passes the old server's health check, because containers reuse
+        addresses and ports.
         """
-        heirs = {s.claim.place: s.member for s in staying if s.claim and (s.listed is None or s.is_moving)}
+        owners: dict[tuple[str, int], list[Endpoint]] = defaultdict(list)
+        for server in staying:
+            assert server.claim is not None, "a server that stays without a claim"
+            owners[server.claim.address].append(server)
         replaced: dict[Key, str] = {}
         for server in self._listed():
             line = server.listed
-            if line is not None and (view.is_displaced(server.member, line.host) or not server.is_staying):
-                heir = heirs.get(line.place) or view.successors.get((server.member, line.host))
-                replaced |= {server.key: heir} if heir else {}
+            assert line is not None, "a listed server without a line"
+            if view.is_displaced(server.member, line.host) or not server.is_staying:
+                others = (other.member for other in owners[line.address] if not _shares(server, other))
+                owner = next(others, None) or view.successors.get((server.member, line.host))
+            elif server.is_moving:
+                new = (o for o in owners[line.address] if o.listed is None or o.is_moving)
+                owner = next((other.member for other in new if other.backend != server.backend), None)
+            else:
+                owner = None
+            replaced |= {server.key: owner} if owner else {}
         return replaced
 
     def _due(self, view: View) -> float:
@@ -372,16 +392,20 @@ class ServerSet:
         return Wait.LAST
 
 
+def _shares(server: Endpoint, other: Endpoint) -> bool:
+    """Return whether one process serves both backends, and its member has drained only that of `server`."""
+    return server.member == other.member and server.status is MemberStatus.LEAVING
+
+
 def _keeps_line(server: Endpoint, view: View, now: float, lacking: int) -> bool:
     """Return whether a server whose member is not alive stays in the file for now.
 
     Where servers are `lacking`, no failure removes any: if HAProxy does not check them, all may run on beside
-    agents that have died. And who has left may be needed again: its agent may have restarted alone, or its
-    server may be back before the agent is.
+    agents that have died. A server whose member left stays in reserve for as long as its process runs,
+    because its agent may have restarted alone.
     """
     if server.is_gone:
-        is_away = view.health(server.key).is_down and now >= server.changed_at + AWAY_TIME
-        return lacking > 0 and not is_away
+        return lacking > 0 and not is_abandoned(server, view)
     return lacking > 0 or server.agreed_since is None or certain_at(server, view) > now
 
 

@@ -88,7 +88,17 @@ def reason_to_stop(server: Endpoint, view: View) -> Stop | None:
 
 def serves(server: Endpoint, view: View, now: float) -> bool:
     """Return whether `server` gets requests and answers them, as far as anybody can know."""
-    return not view.health(server.key).is_drained and answers(server, view, now)
+    return server.has_weight and not view.health(server.key).is_drained and answers(server, view, now)
+
+
+def is_abandoned(server: Endpoint, view: View) -> bool:
+    """Return whether another application may be the next to answer at the address of `server`.
+
+    A health check cannot tell two applications apart. So an abandoned server never serves again, not even as
+    the last server of its backend: a 503 is better than a response from the wrong application.
+    """
+    has_stopped = server.is_gone and view.healths.get(server.key, Health.UNKNOWN).is_down
+    return server.is_disowned or has_stopped
 
 
 def answers(server: Endpoint, view: View, now: float) -> bool:
@@ -122,9 +132,10 @@ def keep_last(
         now: monotonic seconds.
     """
     stops = {server: reason for server in servers if (reason := reason_to_stop(server, view)) is not None}
-    able = [s for s in stops if not (s.is_gone and view.healths.get(s.key, Health.UNKNOWN).is_down)]
+    able = [server for server in stops if server.has_weight and not is_abandoned(server, view)]
     # One that HAProxy has, but has not checked since a reload, gets requests: better than one that stops.
-    if any(s.is_staying and s not in stops and view.healths.get(s.key) is Health.UNKNOWN for s in servers):
+    wanted = (s for s in servers if s.is_staying and s.has_weight and s not in stops)
+    if any(view.healths.get(server.key) is Health.UNKNOWN for server in wanted):
         able = [server for server in able if not _may_stop(server, stops[server], now)]
     able.sort(key=lambda server: _preference(server, stops[server], view, now))
     last = frozenset(server.key for server in able[:lacking])

@@ -10,7 +10,7 @@ request.
 from __future__ import annotations
 
 from collections import deque
-from functools import partial
+from functools import lru_cache, partial
 from math import inf
 from random import Random
 from typing import TYPE_CHECKING
@@ -25,11 +25,12 @@ from lb.policy.health import Health
 from lb.policy.plan import Claim, MemberFact, PlanConfig, read_claims
 from lb.policy.reconciler import Reconciler
 from lb.policy.server_set import ServerSet, SettleConfig
-from lb.sim.cast import POOL, POOLS
+from lb.sim.cast import CONTAINER_POOLS, POOL, POOLS, is_container_host
 from lb.sim.clients import Clients
 from lb.sim.haproxy import HAProxy
 from lb.sim.history import History, Process
 from lb.sim.promise import Promise, Standing
+from lb.sim.routing import RoutingCheck
 from lb.sim.rules import check_step
 from lb.sim.servers import Servers
 from lb.sim.web import Web
@@ -44,10 +45,11 @@ if TYPE_CHECKING:
     from lb.policy.health import Healths
     from lb.policy.plan import Key, MappedName, Plan, Rejection, Server
     from lb.policy.reconciler import Step
+    from lb.sim.haproxy import Request
     from lb.sim.leave import Leave
     from lb.sim.web import Place
 
-PLAN = PlanConfig(backends=POOLS, backend_tag=POOL)
+PLAN = PlanConfig(backends=(*POOLS, *CONTAINER_POOLS), backend_tag=POOL)
 SETTLE = SettleConfig()
 FROZEN_RECHECK = 0.25
 """Seconds between two checks whether a frozen balancer runs again."""
@@ -88,8 +90,9 @@ class SimulatedBalancer:
         schedule = cluster.schedule
         self.haproxy = HAProxy(schedule, Random(f"haproxy/{seed}"), partial(servers.connect, host))
         self.haproxy.on_worker = self._watch
-        promises = {pool: Promise(host.name, partial(self._able, pool)) for pool in POOLS}
-        self.clients = Clients(seed, schedule, self.haproxy.send, promises, log)
+        promises = {pool: Promise(host.name, partial(self._able, pool)) for pool in PLAN.backends}
+        self._routing = RoutingCheck(PLAN)
+        self.clients = Clients(seed, schedule, self.haproxy.send, promises, self._is_misrouted, log)
         self.clients.start()
 
     def start(self, host: Host) -> None:
@@ -104,6 +107,7 @@ class SimulatedBalancer:
         self._departures = Departures(self.reconciler.plan.servers, self._cluster.now)
         self.reconciler.begin(host.node, now)
         self._told = (None, frozenset())
+        self._routing.interrupt(self._cluster.now)
         self._wake_at = inf
         self.look()
 
@@ -136,6 +140,7 @@ class SimulatedBalancer:
     def observe(self, host: Host, effects: Sequence[Effect]) -> None:
         """Process the agent's effects; the consequences follow after the agent's own work."""
         assert self.reconciler is not None, "effects of an agent that is down"
+        self._routing.observe(effects, self._cluster.now)
         if self.reconciler.observe(effects, self._local_time(host)):
             self.look()
 
@@ -174,6 +179,7 @@ class SimulatedBalancer:
             return
         self._wake_at = inf
         if host.stall is Stall.ALL:
+            self._routing.interrupt(self._cluster.now + FROZEN_RECHECK)
             self._arm(self._cluster.now + FROZEN_RECHECK)
             return
         now = self._local_time(host)
@@ -188,7 +194,7 @@ class SimulatedBalancer:
         return self._clock
 
     def _decide(self, lb: Reconciler, healths: Healths, host: Host, now: float) -> None:
-        there = [(c.host, c.port) for c in lb.moves if self._answers(c)]
+        there = [(c.host, c.port) for c in lb.moves if self._accepts(c)]
         step = lb.handle_timeout(healths, now, there)
         if step is not None:
             self._log.append(f"{self._cluster.now:9.3f}  {host.name} {_in_words(step)}")
@@ -211,6 +217,7 @@ class SimulatedBalancer:
 
     def _watch(self) -> None:
         """HAProxy has a new worker: it knows of no drain."""
+        self._routing.interrupt(self._cluster.now)
         self._cluster.schedule.at(self._cluster.now + WATCH_INTERVAL, self._drain_again)
 
     def _drain_again(self) -> None:
@@ -219,8 +226,20 @@ class SimulatedBalancer:
 
     # --- the truth
 
-    def _answers(self, server: Server | Claim) -> bool:
-        return isinstance(self._servers.connect(self._host, (server.host, server.port)), Web)
+    def _answers(self, server: Server) -> bool:
+        web = self._servers.connect(self._host, (server.host, server.port))
+        return isinstance(web, Web) and web.backend == server.backend
+
+    def _accepts(self, claim: Claim) -> bool:
+        return isinstance(self._servers.connect(self._host, (claim.host, claim.port)), Web)
+
+    def _is_misrouted(self, request: Request) -> bool:
+        node = self._host.node
+        assert request.sent_to is not None, "a response to a request that was sent nowhere"
+        assert request.web is not None, "a response from no process"
+        if node is None or self._host.stall is not Stall.NONE:
+            return False
+        return self._routing.is_broken(request.sent_to, request.web, node.members(), request.since)
 
     def _is_up(self, server: Server) -> bool:
         """Tell what HAProxy says."""
@@ -231,18 +250,23 @@ class SimulatedBalancer:
         return {
             place: (web, self._standing(place, web))
             for place, web in self._servers.of(pool)
-            if self._servers.connect(self._host, place) is web
+            if self._servers.connect(self._host, place) is web and not self._is_withdrawn(place, web)
         }
+
+    def _is_withdrawn(self, place: Place, web: Web) -> bool:
+        """Return whether `web` is a container that its agent has withdrawn, as far as this host knows."""
+        member = self._host.node.member(web.owner) if self._host.node is not None else None
+        if member is None or not is_container_host(member.tags):
+            return False
+        return (web.backend, *place) not in _advertised(member.address.host, tuple(member.tags.items()))
 
     def _standing(self, place: Place, web: Web) -> Standing:
         host = self._host
         member = host.node.member(web.owner) if host.node is not None and host.stall is Stall.NONE else None
-        is_there = member is not None and (member.address.host, member.tags.get("port")) == (
-            place[0],
-            str(place[1]),
-        )
-        if is_there and member is not None and member.status is MemberStatus.ALIVE:
-            return Standing.UNWANTED if web.owner in self.drained else Standing.WANTED
+        if member is not None and member.status is MemberStatus.ALIVE:
+            advertised = _advertised(member.address.host, tuple(member.tags.items()))
+            if (web.backend, *place) in advertised:
+                return Standing.UNWANTED if web.owner in self.drained else Standing.WANTED
         return Standing.UNWANTED if self.haproxy.lists(web.backend, place) else Standing.UNKNOWN
 
     def _process(self, member: str) -> Process:
@@ -254,6 +278,13 @@ class SimulatedBalancer:
         return Process(host.life, fact.status, next(iter(claims), None))
 
 
+@lru_cache(maxsize=1024)  # the clients ask for every server before every request
+def _advertised(host: str, tags: tuple[tuple[str, str], ...]) -> frozenset[tuple[str, str, int]]:
+    """Return the backend, host and port of each server that a member with these tags advertises."""
+    claims, _ = read_claims(MemberFact("", MemberStatus.ALIVE, host, dict(tags)), PLAN)
+    return frozenset(claim.place for claim in claims)
+
+
 def _in_words(step: Step) -> str:
     changes = [f"{each.member} {each.reason}" for each in step.decision.changes]
     draining = [f"{key[0]} ({why.value})" for key, why in step.decision.draining.items()]
@@ -261,7 +292,7 @@ def _in_words(step: Step) -> str:
 
 
 def _claim(server: Server) -> Claim:
-    return Claim(server.backend, server.member, server.host, server.port, server.weight)
+    return Claim(server.backend, server.member, server.host, server.port, server.weight, server.instance)
 
 
 def _ignore(_oddity: Rejection | MappedName) -> None:

@@ -77,6 +77,7 @@ class Balancers(Counting):
             "backends emptied by failures alone": sum(history.emptied for history in histories),
             "requests": sum(balancer.clients.sent for balancer in self.by_host.values()),
             "failed for lack of a server": sum(b.clients.failed for b in self.by_host.values()),
+            "answered by the wrong service": sum(b.clients.wrong for b in self.by_host.values()),
         }
 
 

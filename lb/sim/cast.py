@@ -16,8 +16,14 @@ BALANCER = {"role": "lb"}
 BACKEND = {"role": "backend", "port": "8000"}
 POOL, POOLS = "pool", ("web", "api")
 """The tag that names a server's backend, and the backends; without the tag, it is the first."""
+CONTAINER_POOLS = ("shop", "admin")
+"""Backends whose servers are containers (see `lb.sim.containers`)."""
+UNLABELLED = "unlabelled"
+"""The service of an application that no agent advertises."""
 OUTLIVES = {"outlives": "agent"}
 """The tag of a host whose server keeps answering when its agent is gone, like one beside a sidecar."""
+CONTAINER_HOST = {"role": "containers"} | OUTLIVES
+"""The tags of a host whose agent advertises containers."""
 MANY_OUTLIVE = 0.3
 """Probability that the server of a backend does so."""
 MOST_BACKENDS = 8
@@ -44,6 +50,11 @@ def cast(scenario: Scenario) -> Scenario:
 def is_balancer(tags: dict[str, str]) -> bool:
     """Tell whether a host that starts with `tags` has a balancer beside its agent."""
     return tags.get("role") == BALANCER["role"]
+
+
+def is_container_host(tags: Mapping[str, str]) -> bool:
+    """Return whether the agent of a host with `tags` advertises containers."""
+    return tags.get("role") == CONTAINER_HOST["role"]
 
 
 def outlives(tags: Mapping[str, str]) -> bool:

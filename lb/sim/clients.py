@@ -7,8 +7,9 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from gossip.sim.rules import RuleBrokenError
-from lb.sim.haproxy import Request
+from lb.sim.haproxy import WRONG, Request
 from lb.sim.promise import PROMISE
+from lb.sim.routing import RIGHT_SERVICE
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
@@ -32,10 +33,16 @@ class Clients:
         schedule: Schedule,
         send: Callable[[Request], None],
         promises: Mapping[str, Promise],
+        is_misrouted: Callable[[Request], bool],
         history: Iterable[str],
     ) -> None:
-        """Check the promise for each backend; `history` has lines that explain a failure."""
-        self.sent = self.failed = 0
+        """Check the availability invariant for each backend, and the routing invariant.
+
+        `is_misrouted` returns whether a response from the wrong service could have been prevented. `history`
+        has the lines that explain a broken invariant.
+        """
+        self.sent = self.failed = self.wrong = 0
+        self._is_misrouted = is_misrouted
         self._rng = Random(f"clients/{seed}")
         self._schedule = schedule
         self._send = send
@@ -71,10 +78,15 @@ class Clients:
     def _ended(self, request: Request, reason: str) -> None:
         if not reason:
             return
-        self.failed += 1
         now = self._schedule.now
-        if self._promises[request.backend].is_broken_by(request, reason, now):
+        if reason == WRONG:
+            self.wrong += 1
+            rule = RIGHT_SERVICE if self._is_misrouted(request) else None
+        else:
+            self.failed += 1
+            rule = PROMISE if self._promises[request.backend].is_broken_by(request, reason, now) else None
+        if rule is not None:
             kind = "GET" if request.is_repeatable else "POST"
             server = request.web.owner if request.web is not None else "nobody"
             detail = f"{kind} to {request.backend} of {request.since:.3f} s, last at {server}: {reason}"
-            raise RuleBrokenError(PROMISE, "\n".join((detail, *self._history)), now)
+            raise RuleBrokenError(rule, "\n".join((detail, *self._history)), now)

@@ -51,6 +51,7 @@ class Request:
         "number",
         "on_end",
         "retries",
+        "sent_to",
         "server",
         "since",
         "takes",
@@ -78,6 +79,7 @@ class Request:
         self.tries = 0
         self.server: Listed | None = None  # the one that has it, or had it last
         self.web: Web | None = None  # its process
+        self.sent_to: Server | None = None  # the line of that server when HAProxy connected to it
         self.is_stray = False  # sent by a worker that did not know yet who leaves
 
 
@@ -91,15 +93,15 @@ class Listed:
         "is_drained",
         "is_fresh",
         "is_up",
+        "line",
         "name",
         "open",
-        "place",
         "streak",
     )
 
     def __init__(self, server: Server, *, is_up: bool) -> None:
         self.name = ServerName(server.backend, server.name)
-        self.place: Place = (server.host, server.port)
+        self.line = server
         self.is_up = is_up
         self.is_fresh = is_up  # up without a check: it falls at the first failure
         self.is_drained = False
@@ -108,6 +110,11 @@ class Listed:
         self.errors = 0  # failed connections in a row
         self.open = 0
         self.answers = 0
+
+    @property
+    def place(self) -> Place:
+        """The host and the port of the server."""
+        return self.line.host, self.line.port
 
     @property
     def gets_requests(self) -> bool:
@@ -218,7 +225,7 @@ class HAProxy:
         serving = {listed.name.backend for listed in worker.servers.values() if listed.gets_requests}
         for key, server in servers.items():
             if key in worker.servers:
-                worker.servers[key].place = (server.host, server.port)
+                worker.servers[key].line = server
             else:
                 worker.servers[key] = listed = Listed(server, is_up=server.backend not in serving)
                 self._check(worker, key, listed)
@@ -302,6 +309,7 @@ class HAProxy:
         web = self._connect(place)
         if isinstance(web, Web):
             server.errors, request.web = 0, web
+            request.sent_to = server.line
             request.is_stray = not worker.is_informed
             web.on_death[request] = partial(self._lost, request, worker, server, request.tries)
             finish = partial(self._finish, request, worker, server, web, place, request.tries)

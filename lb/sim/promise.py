@@ -13,8 +13,8 @@ from enum import Enum
 from math import inf
 from typing import TYPE_CHECKING
 
-from gossip.serf.balancers import DRAINED
-from lb.sim.haproxy import CUT_OFF, STOPPED, WRONG
+from gossip.serf.balancers import DRAINED, LAST
+from lb.sim.haproxy import CUT_OFF, STOPPED
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -93,6 +93,10 @@ class Promise:
             self._balancer not in each.web.released or (each.web.is_running and each.web not in answering)
             for each in gone
         )
+        # If the leaves of all servers ran out of time together, the balancer cannot know which one survives.
+        has_died |= bool(gone) and all(
+            e.web.released.get(self._balancer) == LAST for e in self._able.values()
+        )
         self._died_at = now if has_died else self._died_at
         for place, each in self._able.items():
             if has_died and not each.serves(now):
@@ -104,9 +108,6 @@ class Promise:
     def is_broken_by(self, request: Request, reason: str, now: float) -> bool:
         """Return whether `request`, which failed for `reason`, could have been answered."""
         self.look(now)
-        web = request.web
-        if reason == WRONG and web is not None and request.since < web.since + ARRIVAL:
-            return False  # it took the address of another one a moment ago
         if reason == STOPPED or (reason == CUT_OFF and not self._was_avoidable(request)):
             return False
         is_calm = request.since >= self._died_at + REACTION

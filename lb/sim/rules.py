@@ -42,7 +42,9 @@ def check_step(
         if is_removed and answers(server) and is_up(server):
             raise RuleBrokenError(TWO_WITNESSES, _explained(f"{server.member} {reason}", history), at)
     for before, now in zip(step.before.backends, step.after.backends, strict=True):
-        if before == now or not any(answers(server) and is_up(server) for server in before.servers):
+        # A container that its agent has withdrawn must go, even if its successor answers at the address.
+        ours = (s for s in before.servers if not (s.instance and reasons.get(s.key) is Reason.WITHDRAWN))
+        if before == now or not any(answers(server) and is_up(server) for server in ours):
             continue
         if not any(answers(server) or is_up(server) for server in now.servers):
             raise RuleBrokenError(LAST_SERVER, _explained(before.name, history), at)

@@ -13,7 +13,8 @@ from gossip.agent.drain import BUDGET, LEAVE_TIME, TRIES
 from gossip.serf.effects import LeaveAnnounced, MemberFailed, MemberLeaving, MemberLeft
 from gossip.serf.members import MemberStatus
 from gossip.sim.cluster import WORLD
-from lb.sim.cast import POOL, is_balancer
+from lb.sim.cast import POOL, UNLABELLED, is_balancer
+from lb.sim.containers import start_container, stop_container
 from lb.sim.leave import Leave
 
 if TYPE_CHECKING:
@@ -57,6 +58,10 @@ class Site:
             "upgrade": partial(self._each, self._restart_agent),
             "replace": self._replace,
             "port": self._port,
+            "switch": self._switch,
+            "reuse": self._reuse,
+            "start-container": self._start_container,
+            "stop-container": self._stop_container,
             "drain": self._drain,
             "undrain": self._undrain,
             "reload": self._reload,
@@ -150,14 +155,44 @@ class Site:
         old, tags = host.tags["port"], {**host.tags, "port": port}
         if host.node is None or old == port:
             return
-        self._cluster.command(host, lambda node, now: node.set_tags(tags, now), f"announces tags {tags}")
-        host.tags = tags
+        self._servers.set_tags(host, tags)
         yield float(late)
         life = host.life
         self._servers.listen(host)
         yield OVERLAP
         if host.life == life:
             self._servers.stop(host, int(old))
+
+    def _switch(self, name: str, backend: str, down: str) -> Script:
+        """Replace the application of a host with another one on the same port."""
+        host = self._host(name)
+        life = host.life
+        self._servers.need(host)
+        self._servers.stop(host)
+        yield float(down)
+        if host.life == life and host.node is not None and host.node.status is MemberStatus.ALIVE:
+            self._servers.stop(host)
+            self._servers.set_tags(host, {**host.tags, POOL: backend})
+            self._servers.listen(host)
+
+    def _reuse(self, name: str, down: str, lasts: str) -> Script:
+        """Stop a host's agent and server, and let an application without an agent use the address."""
+        host = self._host(name)
+        self._leave(name)
+        yield name
+        yield float(down)
+        if host.node is None and self._cluster.driver.at[host.address] is host:
+            self._servers.listen(host, service=UNLABELLED)
+        yield float(lasts)
+        self._start(name, "0")
+
+    def _start_container(self, name: str, port: str, service: str) -> Script:
+        start_container(self._servers, self._host(name), int(port), service)
+        yield from ()
+
+    def _stop_container(self, name: str, port: str) -> Script:
+        stop_container(self._servers, self._host(name), int(port))
+        yield from ()
 
     def _drain(self, name: str) -> Script:
         self.drained = self.drained | {name: int(self._cluster.now)}

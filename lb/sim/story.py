@@ -5,11 +5,13 @@ from __future__ import annotations
 from random import Random
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from gossip.sim.acts import Link, Order, Partition, Pause
 from gossip.sim.network import Conditions
 from gossip.sim.scenario import Scenario
 from gossip.sim.swarm import check_size
-from lb.sim.cast import BACKEND, BALANCER, POOL, POOLS
+from lb.sim.cast import BACKEND, BALANCER, CONTAINER_HOST, CONTAINER_POOLS, POOL, POOLS, UNLABELLED
 
 if TYPE_CHECKING:
     from gossip.sim.acts import AnyAct
@@ -26,12 +28,58 @@ MOST_STEPS = 10
 PAUSES = (0.0, 0.5, 3.0, 10.0)
 """The longest pauses before the next step."""
 PORTS = ("8000", "8001")
+REUSE_SHARE = 0.5
+"""The share of sites in which addresses and ports change hands."""
+CONTAINER_PORTS = ("32768", "32769", "32770")
 
 
 def draw(seed: int, most_nodes: int) -> Scenario:
     """Return the site of `seed`, with at most `most_nodes` hosts."""
     check_size(most_nodes)
-    return _Story(seed, most_nodes).scenario()
+    scenario = _Story(seed, most_nodes).scenario()
+    rng = Random(f"reuse/{seed}")
+    if scenario.nodes < most_nodes and rng.random() < REUSE_SHARE:
+        return _with_reuse(scenario, rng)
+    return scenario
+
+
+def _with_reuse(scenario: Scenario, rng: Random) -> Scenario:
+    """Return `scenario` with a container host, and with actions that give an address to another service."""
+    container_host = f"n{scenario.nodes}"
+    servers = [name for name, tags in scenario.tags.items() if POOL in tags]
+    last = scenario.duration - END
+    acts = [*scenario.acts, *_recreate(container_host, 1.0, rng)]
+    for _ in range(rng.randint(1, 3)):
+        at, down = round(rng.uniform(BEGIN, last), 2), _seconds(rng)
+        orders = {
+            "switch": f"switch {rng.choice(servers)} {rng.choice(POOLS)} {down}",
+            "reuse": f"reuse {rng.choice(servers)} {down} {_seconds(rng)}",
+            "agent": f"{rng.choice(('restart-agent', 'kill-agent'))} {container_host} {down}",
+        }
+        kind = rng.choice(("recreate", "recreate", *orders))
+        acts += (
+            _recreate(container_host, at, rng) if kind == "recreate" else [Order(at=at, what=orders[kind])]
+        )
+    return replace(
+        scenario,
+        nodes=scenario.nodes + 1,
+        tags=scenario.tags | {container_host: CONTAINER_HOST},
+        acts=tuple(sorted(acts, key=lambda act: act.at)),
+    )
+
+
+def _recreate(host: str, at: float, rng: Random) -> list[Order]:
+    """Return the actions of ``compose down; compose up``: any service may get any port afterwards."""
+    services = rng.choices((*CONTAINER_POOLS, UNLABELLED), k=len(CONTAINER_PORTS))
+    up_at = round(at + _seconds(rng), 2)
+    return [Order(at=at, what=f"stop-container {host} {port}") for port in CONTAINER_PORTS] + [
+        Order(at=up_at, what=f"start-container {host} {port} {service}")
+        for port, service in zip(CONTAINER_PORTS, services, strict=True)
+    ]
+
+
+def _seconds(rng: Random) -> float:
+    return round(rng.choice(PAUSES) * rng.random(), 2)
 
 
 class _Story:
@@ -76,7 +124,7 @@ class _Story:
             "balancer": 2, "fault": 3,
         }  # fmt: skip
         verb = rng.choices(list(kinds), list(kinds.values()))[0]
-        host, down, warm = rng.choice(self._servers), self._seconds(), self._seconds()
+        host, down, warm = rng.choice(self._servers), _seconds(rng), _seconds(rng)
         balancer = rng.choice(self._balancers)
         match verb:
             case "fault":
@@ -96,20 +144,17 @@ class _Story:
             case "reload" | "restart-haproxy":
                 words = balancer
             case "drain":
-                later = round(at + self._seconds() * 5, 2)
+                later = round(at + _seconds(rng) * 5, 2)
                 return [Order(at=at, what=f"drain {host}"), Order(at=later, what=f"undrain {host}")]
             case _:
                 words = f"{host} {down}"
         return [Order(at=at, what=f"{verb} {words}")]
 
-    def _seconds(self) -> float:
-        return round(self._rng.choice(PAUSES) * self._rng.random(), 2)
-
     def _fault(self, at: float) -> AnyAct:
         rng = self._rng
         host, lasts = (
             rng.choice([*self._servers, *self._balancers]),
-            0.1 + self._seconds() * rng.choice((1, 4)),
+            0.1 + _seconds(rng) * rng.choice((1, 4)),
         )
         kind = rng.choice(("freeze", "partition", "gossip", "loss"))
         if kind == "freeze":

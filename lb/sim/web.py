@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from enum import Enum
+from math import inf
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -22,13 +23,14 @@ class Refusal(Enum):
 class Web:
     """One process that listens; it has one life."""
 
-    __slots__ = ("backend", "is_running", "on_death", "owner", "released", "since")
+    __slots__ = ("backend", "is_running", "on_death", "owner", "released", "since", "vacant_since")
 
-    def __init__(self, owner: str, backend: str, since: float) -> None:
+    def __init__(self, owner: str, backend: str, since: float, vacant_since: float = -inf) -> None:
         self.owner = owner  # the member
         self.backend = backend  # whose pages it has
         self.released: dict[str, bytes] = {}  # the balancers that let it stop, and their words
         self.since = since
+        self.vacant_since = vacant_since  # when the previous process at this address stopped
         self.is_running = True
         self.on_death: dict[Hashable, Callable[[], None]] = {}  # the requests in progress
 

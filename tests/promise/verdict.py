@@ -11,7 +11,7 @@ from math import inf
 
 import msgspec
 
-from tests.promise.visitors import Failure
+from tests.promise.visitors import WRONG_SERVICE, Failure
 
 REACTION = 4.0
 """Seconds in which the product may notice what nobody announced: a death, or a server that has just come."""
@@ -75,6 +75,8 @@ class Record:
 
     def excuse(self, failure: Failure) -> str:
         """Return why the product could not have prevented `failure`; empty if it could."""
+        if failure.problem.startswith(WRONG_SERVICE):
+            return ""
         pool = pool_of(failure)
         start, end = failure.start, failure.end
         silent = SILENCE if failure.server else 0.0

@@ -56,6 +56,10 @@ SOCKETS = 4
 UPLOAD = (16, 0.2)
 """How many chunks of an upload there are, and the seconds between them."""
 
+WRONG_SERVICE = "answered by the wrong service"
+SERVES_ALL = "web-3"
+"""The one server that runs every service, because scenarios move it between backends."""
+
 
 class Failure(msgspec.Struct):
     """One request that failed. `start` and `end` are times of `time.monotonic`."""
@@ -78,6 +82,12 @@ class Tally(msgspec.Struct):
 def tell(what: Failure | Tally) -> None:
     sys.stdout.write(msgspec.json.encode(what).decode() + "\n")
     sys.stdout.flush()
+
+
+def check_service(server: str, service: str) -> None:
+    """Raise `LostError` unless `server` runs `service`. A server's name begins with its service."""
+    if not server.startswith((f"{service}-", SERVES_ALL)):
+        raise LostError(f"{WRONG_SERVICE}: {server}")
 
 
 class Pooled:
@@ -207,7 +217,7 @@ class Visitors:
                 await trio.sleep(pause)
                 await pooled.stream.send_all(http.send(h11.Data(data=chunk)))
             http.send(h11.EndOfMessage())
-            status = 0
+            status, server = 0, ""
             while not isinstance(event := http.next_event(), h11.EndOfMessage):
                 if event is h11.NEED_DATA:
                     chunk = await pooled.stream.receive_some(CHUNK)
@@ -215,9 +225,10 @@ class Visitors:
                         raise LostError("connection closed instead of an answer")
                     http.receive_data(chunk)
                 elif isinstance(event, h11.Response):
-                    status = event.status_code
+                    status, server = event.status_code, dict(event.headers).get(b"server", b"").decode()
             if status != 200:
                 raise LostError(f"status {status}")
+            check_service(server, "web")
             keeps = http.our_state is h11.DONE and http.their_state is h11.DONE
         finally:
             await self._put_back(HTTP, pooled, keeps)
@@ -239,6 +250,7 @@ class Visitors:
                 if not chunk:
                     raise LostError("connection closed instead of an answer")
                 answer += chunk
+            check_service(answer.decode(), "db")
             pooled.server, keeps = answer.decode().strip(), True
         except (LostError, trio.BrokenResourceError) as error:
             error.server = pooled.server  # type: ignore[union-attr] # `_judge` reads it
@@ -277,6 +289,7 @@ class Visitors:
                 continue
             if answer.headers.get(":status") != "200":
                 raise LostError(f"status {answer.headers.get(':status')}")
+            check_service(answer.headers["server"], "rpc" if port == RPC else "web")
             if port == RPC and answer.trailers.get("grpc-status") != "0":
                 raise LostError(
                     f"grpc-status {answer.trailers.get('grpc-status') or answer.headers.get('grpc-status')}"
@@ -325,6 +338,7 @@ class Socket(Pooled):
         if isinstance(event, CloseConnection):
             raise LostError("web socket closed")
         assert isinstance(event, TextMessage), event
+        check_service(event.data, "web")
         self.server = event.data
 
     def close(self) -> None:

@@ -73,6 +73,20 @@ def test_a_backend_that_was_renamed_keeps_its_servers() -> None:
 
 
 @pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("backend web\n balance first\nbackend admin\n server c 10.0.0.2:80\n", ("web",)),
+        ("backend web\n balance first\nbackend admin\n server c 10.0.0.2:80\n", ("blog", "web")),
+        ("backend admin\n server c 10.0.0.2:80\n", ("web", "api")),
+        ("backend admin\n server c:80 10.0.0.2:80\n", ("web",)),
+    ],
+    ids=["removed", "replaced", "one of two", "a container"],
+)
+def test_servers_of_a_removed_backend_are_not_restored_into_another_backend(old, new) -> None:
+    assert listed_claims(old.encode(), PlanConfig(backends=new)) == ()
+
+
+@pytest.mark.parametrize(
     "line",
     [
         "server",

@@ -102,6 +102,88 @@ def test_a_member_that_returns_before_anybody_else_came_keeps_its_server():
     assert lb.swaps == []
 
 
+# --- another application at the address of the last server
+
+
+def container(member, port, backend="web"):
+    return replace(claim(member, port, backend=backend), instance=str(port))
+
+
+def test_a_withdrawn_container_is_drained_and_removed_although_it_is_the_last_server():
+    lb = Balancer()
+    lb.see("host", ALIVE, container("host", 1))
+    lb.advance(5.0)
+    lb.see("host", ALIVE, None)
+    assert lb.draining == set(lb.servers)
+    lb.advance(1.0)
+    assert lb.servers == []
+
+
+@pytest.mark.parametrize("status", [FAILED, LEFT])
+def test_a_withdrawn_container_does_not_serve_again_when_its_agent_stops(status):
+    lb = Balancer()
+    lb.up = {"host"}
+    lb.see("host", ALIVE, container("host", 1))
+    lb.advance(5.0)
+    lb.see("host", ALIVE, None)
+    lb.see("host", status, None)
+    assert lb.draining == set(lb.servers)
+    lb.advance(1.0)
+    assert lb.servers == []
+
+
+def test_a_container_that_is_advertised_again_serves_again():
+    lb = Balancer()
+    for advertised in (container("host", 1), None, container("host", 1)):
+        lb.see("host", ALIVE, advertised)
+    lb.advance(5.0)
+    assert (lb.servers, lb.draining) == (["host"], set())
+
+
+def test_the_last_server_is_removed_when_its_port_is_advertised_for_a_service_without_a_backend():
+    lb = Balancer("web-1")
+    lb.set.observe([Sighting("web-1", ALIVE, service_addresses=frozenset({("10.0.0.1", 1)}))], lb.now)
+    lb.advance(1.0)
+    assert lb.servers == []
+
+
+@pytest.mark.parametrize("status", [FAILED, LEFT, LEAVING])
+@pytest.mark.parametrize("is_first", [False, True])
+def test_the_last_server_is_removed_when_another_backend_has_its_address(status, is_first):
+    lb = Balancer("web-1")
+    lb.up = {"web-1", "api-1"}
+    news = [("web-1", status), ("api-1", ALIVE, claim("api-1", backend="api"))]
+    for each in reversed(news) if is_first else news:
+        lb.see(*each)
+        lb.advance(1.0)
+    assert lb.servers == ["api-1"]
+
+
+def test_a_process_that_serves_two_backends_keeps_both_servers_while_one_service_is_drained():
+    both = (claim("web-1", backend="api"), claim("web-1"))
+    lb = Balancer()
+    lb.see("web-1", ALIVE, *both)
+    lb.set.observe([Sighting("web-1", ALIVE, both, out=frozenset({"web"}))], lb.now)
+    lb.advance(5.0)
+    assert lb.set.lines == both
+
+
+def test_a_server_moves_at_once_when_another_backend_takes_its_old_port():
+    lb = Balancer("web-1")
+    moved = (claim("web-1", backend="api"), claim("web-1", 9))
+    lb.see("web-1", ALIVE, *moved)
+    assert lb.set.lines == moved
+
+
+def test_the_last_server_of_a_member_that_left_does_not_return_after_its_process_has_stopped():
+    lb = Balancer("web-1")
+    lb.see("web-1", LEFT)
+    lb.advance(1.0)
+    lb.up = {"web-1"}  # another application listens at the address now
+    lb.advance(1.0)
+    assert lb.servers == []
+
+
 # --- two alive members that announce one address
 
 

@@ -9,7 +9,6 @@ from gossip.serf.members import MemberStatus
 from lb.policy.decision import Note, Topic
 from lb.policy.endpoint import Sighting
 from lb.policy.plan import Claim
-from lb.policy.server_set import AWAY_TIME
 from tests.lb.policy.settling import ALIVE, FAILED, LEAVING, LEFT, Balancer, changes, claim, seeded
 
 
@@ -263,7 +262,7 @@ def test_a_server_that_changes_its_backend_needs_room_there():
     assert dict(lb.set.full) == {"web": 1}
     lb.up = set()
     lb.see("web-1", LEFT)
-    lb.advance(AWAY_TIME + 1.0)
+    lb.advance(1.0)
     assert lb.set.lines == (claim("api-2"),)
 
 

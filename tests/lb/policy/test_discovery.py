@@ -52,7 +52,7 @@ def test_backend_is_seen_with_its_claim() -> None:
 @pytest.mark.parametrize("tags", [{"out:role": "backend", "port": "80"}, {"out.web": "80"}])
 def test_a_server_that_its_member_has_taken_out_keeps_its_claim(tags: dict[str, str]) -> None:
     seen = reading().sight(member(**tags))
-    assert seen == Sighting("a", MemberStatus.ALIVE, (CLAIM,), out=frozenset(["web"]))
+    assert (seen.status, seen.claims, seen.out) == (MemberStatus.ALIVE, (CLAIM,), {"web"})
     assert seen.status_of("web", seen.status) is MemberStatus.LEAVING
     assert seen.status_of("web", MemberStatus.FAILED) is MemberStatus.LEFT
 

@@ -7,7 +7,7 @@ import pytest
 from lb.policy.decision import Change, Note, Reason, Topic
 from lb.policy.endpoint import Sighting
 from lb.policy.health import Health
-from lb.policy.server_set import AWAY_TIME, SLOW_RECHECK, SURPRISE
+from lb.policy.server_set import SLOW_RECHECK, SURPRISE
 from lb.policy.standing import AGREED_FOR
 from tests.lb.policy.settling import ALIVE, FAILED, LEAVING, LEFT, Balancer, Q, changes, claim, seeded
 
@@ -269,7 +269,7 @@ def test_a_last_server_may_leave_after_its_failure():
     lb.see("web-2", FAILED)
     lb.advance(5.0)
     lb.see("web-1", LEFT)
-    lb.advance(AWAY_TIME + 1.0)
+    lb.advance(1.0)
     assert changes(lb.swaps[0][1]) == [("web-1", "left")]
     assert lb.state == "held(min_backends)"
 

@@ -5,7 +5,7 @@ import pytest
 from lb.policy.decision import Change, Note, Reason, Topic
 from lb.policy.endpoint import Sighting
 from lb.policy.health import Health
-from lb.policy.server_set import AWAY_TIME, RECHECK, RIVAL_MEMORY
+from lb.policy.server_set import RECHECK, RIVAL_MEMORY
 from lb.policy.standing import CHECK_TIME, RETURN_TIME, Stop
 from tests.lb.policy.settling import ALIVE, FAILED, LEAVING, LEFT, Balancer, changes, claim
 
@@ -89,9 +89,7 @@ def test_every_server_may_leave():
     lb = Balancer("web-1", "web-2")
     lb.see("web-1", LEFT)
     lb.see("web-2", LEFT)
-    lb.advance(AWAY_TIME - 1.0)
-    assert lb.servers == ["web-1", "web-2"], "one may be back before its agent"
-    lb.advance(2.0)
+    lb.advance(1.0)
     assert lb.servers == []
 
 
@@ -212,7 +210,7 @@ def test_who_is_drained_by_a_person_is_a_better_last_server_than_who_leaves():
 
 def test_a_server_of_another_backend_replaces_nobody():
     lb = Balancer("web-1")
-    lb.see("api-1", ALIVE, claim("api-1", backend="api"))
+    lb.see("api-1", ALIVE, claim("api-1", 2, backend="api"))
     lb.advance(5.0)
     lb.decisions.clear()
     lb.see("web-1", LEAVING)
@@ -241,8 +239,6 @@ def test_a_server_whose_agent_restarted_alone_takes_over_when_the_last_one_has_l
     lb.up = {"web-1"}
     lb.see("web-2", LEFT)
     lb.advance(2.0)
-    assert (lb.servers, lb.draining) == (["web-1", "web-2"], {"web-2"}), "it may be back before its agent"
-    lb.advance(AWAY_TIME)
     assert (lb.servers, lb.draining) == (["web-1"], set())
 
 
@@ -435,7 +431,7 @@ def test_a_spared_server_goes_when_its_process_is_gone():
     lb.see("web-1", LEFT)
     lb.advance(5.0)
     lb.up = set()
-    lb.advance(AWAY_TIME)
+    lb.advance(2.0)
     assert lb.servers == []
 
 
@@ -497,20 +493,6 @@ def test_a_rolling_release_drains_leavers_and_takes_newcomers_without_a_hold():
     assert len(lb.swaps) == 6
 
 
-def test_a_server_that_is_back_before_its_agent_takes_over_from_the_last_one():
-    lb = Balancer("web-1", "web-2")
-    lb.see("web-1", LEAVING)
-    lb.up = {"web-2"}
-    lb.see("web-1", LEFT)
-    lb.see("web-2", LEAVING)  # another deploy, of the only server that is left
-    lb.advance(3.0)
-    assert lb.servers == ["web-1", "web-2"]
-    lb.up = {"web-1"}  # its process is back, its agent is not; web-2 has stopped
-    lb.see("web-2", LEFT)
-    lb.advance(1.0)
-    assert "web-1" not in lb.draining
-
-
 @pytest.mark.parametrize("word", [Health.DRAINED, Health.IDLE])
 def test_a_server_that_is_still_drained_in_haproxy_is_no_successor(word):
     lb = Balancer("web-1", "web-2")
@@ -570,3 +552,22 @@ def test_of_two_drained_servers_one_that_has_just_returned_serves_before_one_tha
     lb.up = {"web-1"}
     lb.see("web-1", ALIVE)
     assert lb.draining == {"web-2"}
+
+
+# --- servers of weight 0
+
+
+def test_a_server_of_weight_zero_does_not_replace_the_last_server():
+    lb = Balancer("web-1")
+    lb.see("web-2", ALIVE, claim("web-2", weight=0))
+    lb.advance(10.0)
+    lb.drain("web-1")
+    assert lb.draining == set()
+
+
+def test_a_server_of_weight_zero_is_not_kept_as_the_last_server():
+    lb = Balancer("web-2")
+    lb.see("web-1", ALIVE, claim("web-1", weight=0))
+    lb.advance(10.0)
+    lb.drain("web-1", "web-2")
+    assert lb.draining == {"web-1"}

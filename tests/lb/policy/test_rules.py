@@ -9,7 +9,7 @@ from gossip.serf.members import MemberStatus
 from lb.policy.decision import Reason, Topic
 from lb.policy.health import Health
 from lb.policy.plan import PlanConfig, make_plan
-from lb.policy.server_set import AWAY_TIME, SLOW_RECHECK, SettleConfig
+from lb.policy.server_set import SLOW_RECHECK, SettleConfig
 from lb.policy.standing import AGREED_FOR, CHECK_TIME, STOP_TIME
 from tests.lb.policy.settling import ALIVE, FAILED, LEAVING, LEFT, Balancer, claim
 
@@ -188,7 +188,7 @@ class Watched(Balancer):
         self.up, self.healths, self.drained, self.lost, self.successors = None, {}, {}, 0, {}
         self.answering = {("10.0.0.1", port) for port in range(10)}
         self.advance(5.0)
-        self.now += AWAY_TIME  # a late look is a look
+        self.now += max(AGREED_FOR.values())  # a late look is a look
         self.poll()
         self.advance(5.0)
 

@@ -61,6 +61,7 @@ def test_a_crash_is_one_swap_after_the_detector_has_converged():
         "later undone": 0,
         "backends emptied by failures alone": 0,
         "failed for lack of a server": 0,
+        "answered by the wrong service": 0,
     }
 
 

@@ -5,18 +5,19 @@ import pytest
 from gossip.sim.acts import Order, Partition
 from gossip.sim.scenario import Scenario, read_scenario
 from gossip.sim.trial import Trial
-from lb.policy import server_set
+from lb.policy import server_set, standing
 from lb.policy.standing import reason_to_stop
 from lb.sim.balancers import Balancers
-from lb.sim.cast import BACKEND, BALANCER, POOL
+from lb.sim.cast import BACKEND, BALANCER, CONTAINER_HOST, POOL
 from lb.sim.haproxy import Request
 from lb.sim.promise import PROMISE, Promise, Standing
+from lb.sim.routing import RIGHT_SERVICE
 from lb.sim.rules import LAST_SERVER
 from lb.sim.story import draw
 from lb.sim.web import Web
 
 SEEDS = range(9)
-FOUND = (122, 160, 203, 282, 365, 754, 835, 970, 1128, 1398, 1679)
+FOUND = (17, 26, 122, 160, 203, 282, 365, 754, 835, 970, 1128, 1398, 1679)
 """Seeds that once broke the promise, or do so without one of the rules."""
 
 
@@ -60,6 +61,36 @@ def test_no_other_backend_answers_where_a_container_gets_the_address_of_one_that
     )
     failure, _ = play(site)
     assert failure is None, failure.detail
+
+
+REUSES = {
+    "container, labelled": ("stop-container n2 32768", "start-container n2 32768 admin"),
+    "container, unlabelled": ("stop-container n2 32768", "start-container n2 32768 unlabelled"),
+    "another application on the port": ("switch n1 api 1",),
+    "no agent at the address": ("reuse n1 3 10",),
+}
+
+
+def site_with(orders):
+    acts = [Order(at=1.0, what="start-container n2 32768 shop")]
+    acts += [Order(at=10.0 + number, what=what) for number, what in enumerate(orders)]
+    tags = {"n0": BALANCER, "n1": BACKEND | {POOL: "web"}, "n2": CONTAINER_HOST}
+    return Scenario(nodes=3, start="agreed", duration=25.0, tags=tags, acts=tuple(acts))
+
+
+@pytest.mark.parametrize("orders", REUSES.values(), ids=REUSES)
+def test_the_last_server_gets_no_requests_after_another_service_took_its_address(orders):
+    failure, _ = play(site_with(orders))
+    assert failure is None, failure.detail
+
+
+@pytest.mark.parametrize("orders", REUSES.values(), ids=REUSES)
+def test_the_routing_invariant_fails_if_the_last_server_is_kept_at_a_reused_address(orders, monkeypatch):
+    for module in (server_set, standing):
+        monkeypatch.setattr(module, "is_abandoned", lambda *_: False)
+    monkeypatch.setattr(server_set.ServerSet, "_find_replaced", lambda *_: {})
+    failure, _ = play(site_with(orders))
+    assert failure.rule == RIGHT_SERVICE
 
 
 def test_who_returns_to_the_file_has_time_to_take_over_from_one_that_is_killed():

@@ -1,0 +1,89 @@
+"""The routing invariant: a request is only ever answered by the service that it was routed to.
+
+An address can change hands between two health checks, and no load balancer can act on news that has not
+arrived. So a response from the wrong service breaks the invariant once the load balancer has had the evidence
+for `REACTION_TIME`. Each of these facts is evidence:
+
+- The agent that advertised a container at the address is alive and has withdrawn the container.
+- A live member advertises the address for another service, and no live member does for this service.
+- The member that advertised the address has left, and the address was closed for `VACANCY_TIME` afterwards.
+
+Without evidence, the load balancer cannot tell a new application from a restarted one. That is the case if
+an agent crashes and an application that nobody advertises takes over the address.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import TYPE_CHECKING
+
+from gossip.serf.effects import MemberFailed, MemberJoined, MemberLeaving, MemberLeft, MemberUpdated
+from gossip.serf.members import MemberStatus
+from lb.policy.discovery import fact_of
+from lb.policy.plan import read_claims
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from gossip.serf.effects import Effect
+    from gossip.serf.members import SerfMember
+    from lb.policy.plan import PlanConfig, Server
+    from lb.sim.web import Web
+
+RIGHT_SERVICE = "a request is only ever answered by the service that it was routed to"
+REACTION_TIME = 0.75
+"""Seconds that the load balancer may take to act on evidence. It batches changes for half a second."""
+VACANCY_TIME = 2.5
+"""Seconds for which an address must be closed so that a health check fails and the result is polled."""
+
+
+class RoutingCheck:
+    """Tracks since when one load balancer has known the current state of each member."""
+
+    def __init__(self, config: PlanConfig) -> None:
+        self._config = config
+        self._updated_at: dict[str, float] = {}
+        self._interrupted_at = -inf
+
+    def observe(self, effects: Iterable[Effect], now: float) -> None:
+        """Record the membership changes that the load balancer's agent has just reported."""
+        for effect in effects:
+            if isinstance(effect, MemberJoined | MemberUpdated | MemberLeaving | MemberLeft | MemberFailed):
+                self._updated_at[effect.member.name] = now
+
+    def interrupt(self, now: float) -> None:
+        """Record that the load balancer cannot act: it is stopped or hung, or HAProxy is being replaced."""
+        self._interrupted_at = now
+
+    def is_broken(self, server: Server, web: Web, members: Iterable[SerfMember], sent_at: float) -> bool:
+        """Return whether the load balancer should have kept a request away from the wrong application.
+
+        Args:
+            server: the HAProxy server that the request was sent to.
+            web: the application that answered at the address of `server`.
+            members: the member list of the load balancer's agent.
+            sent_at: when HAProxy accepted the request. An old worker retries with the servers that it had.
+        """
+        known_since = min(self._evidence(server, web, list(members)), default=inf)
+        return sent_at >= max(known_since, self._interrupted_at) + REACTION_TIME
+
+    def _evidence(self, server: Server, web: Web, members: list[SerfMember]) -> Iterator[float]:
+        """Yield the time at which each piece of evidence against `server` arrived."""
+        advertisers = [
+            (member.name, claim.backend)
+            for member in members
+            if member.status is MemberStatus.ALIVE
+            for claim in read_claims(fact_of(member), self._config)[0]
+            if (claim.host, claim.port) == (server.host, server.port)
+        ]
+        if any(backend == server.backend for _, backend in advertisers):
+            return
+        owner_changed_at = self._updated_at.get(server.member, -inf)
+        for name, _ in advertisers:
+            yield max(owner_changed_at, self._updated_at.get(name, -inf))
+        status = next((member.status for member in members if member.name == server.member), None)
+        if status is MemberStatus.ALIVE and server.instance:
+            yield owner_changed_at
+        watched_since = max(owner_changed_at, self._interrupted_at, web.vacant_since)
+        if status is MemberStatus.LEFT and web.since >= watched_since + VACANCY_TIME:
+            yield web.since - REACTION_TIME
