@@ -6,6 +6,8 @@ ARG PYTHON_BASE=python:3.11-slim-bookworm
 
 # /opt/gossip: libraries, programs and service directories, for any image with the same Python on its path. The programs
 # ask for that version, because an application may bring another python3.
+# /opt/gossip-haproxy is the same tree with HAProxy's service directories. The two are merged here because a COPY over an
+# existing file is lost on some storage drivers if size and modification time are equal.
 FROM ${PYTHON_BASE} AS gossip
 COPY images/requirements.lock /tmp/
 RUN pip install --no-cache-dir --disable-pip-version-check --no-compile --only-binary :all: --require-hashes \
@@ -17,7 +19,8 @@ RUN cd /tmp/source \
  && mv /tmp/version.txt gossip/ \
  && mv gossip lb /opt/gossip/lib/ && mv images/gossip/* /opt/gossip/ \
  && sed -i "1s/python3$/$(python3 -c 'import sys; print("python%d.%d" % sys.version_info[:2])')/" /opt/gossip/bin/* \
- && python3 -X no_debug_ranges deploy/package/bytecode.py /opt/gossip/lib
+ && python3 -X no_debug_ranges deploy/package/bytecode.py /opt/gossip/lib \
+ && cp -a /opt/gossip /opt/gossip-haproxy && cp -R images/haproxy/s6 /opt/gossip-haproxy/
 
 # Python's own images come without a compiled standard library, which each agent would compile again as it starts: hence
 # the imports below.
@@ -40,8 +43,7 @@ CMD ["python3", "/srv/app/app.py"]
 FROM ${BASE} AS haproxy
 RUN apt-get update && apt-get install -y --no-install-recommends haproxy python3 s6 \
  && rm -rf /var/lib/apt/lists/* && chmod 1777 /run && install -d -o 1000 -g 1000 /run/haproxy
-COPY --from=gossip /opt/gossip /opt/gossip
-COPY images/haproxy/s6 /opt/gossip/s6
+COPY --from=gossip /opt/gossip-haproxy /opt/gossip
 ENV PATH=/opt/gossip/bin:$PATH PYTHONDONTWRITEBYTECODE=1 \
     GOSSIP_LB_CONFIG_PATH=/run/haproxy/haproxy.cfg GOSSIP_LB_LISTEN=:8080 GOSSIP_LB_MIN_RELOAD_INTERVAL=1s \
     GOSSIP_RETRY_JOIN=gossip GOSSIP_RETRY_INTERVAL=1s
