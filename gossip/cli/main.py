@@ -4,7 +4,7 @@ import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from gossip.cli.process import INTERRUPTED, run_in_process
+from gossip.cli.process import INTERRUPTED, run_in_process, run_on_linux
 from gossip.forwarding import forward
 
 if TYPE_CHECKING:
@@ -19,7 +19,9 @@ __getattr__ = forward(__name__, dict.fromkeys(("COMMANDS", "cli"), "gossip.cli.c
 
 def main() -> int:
     """Run the command line of this process and return its exit code."""
-    return run_in_process(_run_agent if sys.argv[1:2] == ["agent"] else _run_command)
+    if sys.argv[1:2] == ["agent"]:
+        return run_in_process(lambda: run_on_linux(f"{PROGRAM} agent", _run_agent))
+    return run_in_process(_run_command)
 
 
 def run(args: Sequence[str]) -> int:

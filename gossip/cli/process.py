@@ -1,13 +1,17 @@
 """A process that runs a command line: its descriptors, its output, and a quick end."""
 
+import errno
 import gc
 import os
+import select
 import sys
 from collections.abc import Callable
 from io import TextIOWrapper
 
 INTERRUPTED = 130
 """Exit code after Ctrl-C."""
+UNSUPPORTED_SYSTEM = 2
+"""Exit code on a system that cannot run the program. As after a wrong setting, a restart does not help."""
 
 
 def run_in_process(run: Callable[[], int]) -> int:
@@ -21,6 +25,28 @@ def run_in_process(run: Callable[[], int]) -> int:
     # Otherwise the interpreter's last collections walk every module: an eighth of a short command's time.
     gc.freeze()
     return code
+
+
+def run_on_linux(program: str, run: Callable[[], int]) -> int:
+    """Call `run` and return its exit code; on a system without epoll or eventfd, print one line instead."""
+    if _has_linux_calls():
+        return run()
+    sys.stderr.write(
+        f"{program}: this system ({sys.platform}) lacks epoll or eventfd: "
+        "run the program on Linux, for example in a container\n"
+    )
+    return UNSUPPORTED_SYSTEM
+
+
+def _has_linux_calls() -> bool:
+    try:
+        select.epoll().close()
+        os.close(os.eventfd(0))
+    except AttributeError:
+        return False
+    except OSError as error:
+        return error.errno != errno.ENOSYS  # other errors are reported where they matter
+    return True
 
 
 def _fill_closed_descriptors() -> None:
