@@ -45,6 +45,8 @@ FILTER_SLICE = 0.02
 """Seconds after which a long filter run lets other tasks run."""
 TAGS_TOO_LONG = f"Encoded length of tags exceeds limit of {MAX_META_BYTES} bytes"
 """Serf's text, which clients know."""
+KEY_COMMANDS = (Command.INSTALL_KEY, Command.USE_KEY, Command.REMOVE_KEY, Command.LIST_KEYS)
+"""The commands that reveal or change the cluster's keys."""
 _GO_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
@@ -256,10 +258,7 @@ COMMANDS: dict[str, Callable[[Agent, Request], Awaitable[ResponseBody | None]]] 
     Command.TAGS: change_tags,
     Command.STATS: show_stats,
     Command.EVENT: send_event,
-    Command.INSTALL_KEY: change_keys,
-    Command.USE_KEY: change_keys,
-    Command.REMOVE_KEY: change_keys,
-    Command.LIST_KEYS: change_keys,
+    **dict.fromkeys(KEY_COMMANDS, change_keys),
     Command.EXPLAIN: explain,
     Command.GET_COORDINATE: get_coordinate,
     Command.DOCTOR: examine,

@@ -5,6 +5,7 @@ come in between, each written as a whole.
 """
 
 import hmac
+import os
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from math import inf
@@ -12,7 +13,8 @@ from math import inf
 import trio
 
 from gossip.agent.handle import Agent
-from gossip.agent.ipc.commands import COMMANDS, CommandError
+from gossip.agent.ipc.commands import COMMANDS, KEY_COMMANDS, CommandError
+from gossip.agent.ipc.peer_user import peer_uid
 from gossip.agent.ipc.subscriptions import EventFeed, EventStream, Monitor, QuerySubscription, Subscription
 from gossip.agent.node.connection_limits import ConnectionLimits, Place
 from gossip.errors import GossipError, LocalProtocolError, RemoteProtocolError
@@ -38,7 +40,7 @@ from gossip.ipc.protocol import (
     RequestReader,
     encode_response,
 )
-from gossip.ipc.query_bodies import SendQuery, SendResponse
+from gossip.ipc.query_bodies import KeyReport, SendQuery, SendResponse
 from gossip.serf.queries import INTERNAL_PREFIX, IncomingQuery, QueryRequest
 from gossip.serf.query_exchange import PING_QUERY
 from gossip.wire.object_reader import CHUNK_BYTES
@@ -55,6 +57,10 @@ WRITE_TIMEOUT = 60.0
 """Seconds that a client may take to read one answer or record before its connection is closed."""
 LEAVE_ANSWER_TIMEOUT = 2.0
 """Seconds that a client may take to read the answer to `leave`; then the agent stops."""
+KEYS_DENIED = (
+    "permission denied: key operations need root or the agent's user on the agent's host (try sudo), "
+    "or an agent with an RPC token"
+)
 
 
 class Connection:
@@ -176,10 +182,18 @@ class Connection:
             self._agent.stop()
 
     async def _carry_out(self, request: Request) -> bytes:
+        if request.command in KEY_COMMANDS and not await self._may_manage_keys():
+            return encode_response(request, error=KEYS_DENIED, body=KeyReport())  # Serf's client reads a body
         try:
             return encode_response(request, body=await COMMANDS[request.command](self._agent, request))
         except CommandError as error:
             return encode_response(request, error=str(error), body=error.body)
+
+    async def _may_manage_keys(self) -> bool:
+        """Return whether the client has presented the token, or runs as root or as the agent's user."""
+        if self._agent.config.rpc_auth:
+            return self._is_authenticated
+        return await peer_uid(self._stream.socket) in (0, os.geteuid())
 
     def _denial(self, request: Request) -> str | None:
         """Return why `request` is refused unexamined."""
