@@ -62,9 +62,11 @@ def main() -> None:
         path.rename(place)
     DIST.mkdir(exist_ok=True)
     for package in (GOSSIP, BALANCER):
-        pack(package, version)
+        set_modes(package)
     files = [argument for package in (GOSSIP, BALANCER) for argument in ("-C", package, "usr", "etc")]
     run("tar", "-czf", DIST / f"gossip_{version}_amd64.tar.gz", "--owner=0", "--group=0", *files)
+    for package in (GOSSIP, BALANCER):
+        pack(package, version)
 
 
 def run(*command: str | Path, **variables: str) -> str:
@@ -111,12 +113,23 @@ def add_licences(documents: Path) -> None:
             shutil.copytree(licences, documents / "licences" / part)
 
 
-def pack(package: Path, version: str) -> None:
-    """Fill in what only the result tells, and write the package."""
+def set_modes(package: Path) -> None:
+    """Make every file readable by all users, except the settings file, which may contain passwords."""
     run("chmod", "-R", "u=rwX,go=rX", package)
     (settings,) = (package / "etc").rglob("*.env")
-    settings.chmod(0o640)  # passwords may stand there
-    write(package / "DEBIAN/conffiles", f"/{settings.relative_to(package)}\n")
+    settings.chmod(0o640)
+
+
+def pack(package: Path, version: str) -> None:
+    """Write the Debian package. Its settings file becomes a template, which postinst copies to /etc."""
+    (settings,) = (package / "etc").rglob("*.env")
+    templates = package / "usr/share/gossip"
+    templates.mkdir()
+    templates.chmod(0o755)
+    settings.rename(templates / settings.name).chmod(0o644)
+    for name in ("postinst", "prerm", "postrm"):
+        script = package / "DEBIAN" / name
+        script.write_text(script.read_text().replace("#SERVICES#", (HERE / "services.sh").read_text()))
     size = sum(path.lstat().st_size for path in package.rglob("*") if path.is_file()) // 1024
     control = package / "DEBIAN/control"
     control.write_text(control.read_text().replace("@VERSION@", version).replace("@SIZE@", str(size)))
