@@ -4,13 +4,13 @@ import logging
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import cached_property
-from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
 import trio
 
 from gossip.agent.background_task import keep_running
 from gossip.agent.config.settings import AgentConfig
+from gossip.agent.config.systemd_unit import saved_keyring_path
 from gossip.agent.diagnosis.member_history import MemberHistory
 from gossip.agent.drain import BUDGET, Drain
 from gossip.agent.keys import Keys
@@ -77,8 +77,7 @@ class Agent:
         self.site: Sections | None = None  # the page, API and metrics, if there is a setting `http`
         self.queries = Queries(driver)
         self.cases = MemberHistory()
-        key_files = (Path(name) if name else None for name in (config.keyring_file, config.encrypt_file))
-        self.keys = Keys(driver, self.queries, *key_files)
+        self.keys = Keys(driver, self.queries, config, saved_keyring_path(self.environ))
         self.event_scripts: EventScripts | None = None  # until the first handler is configured
         self._has_handlers = trio.Event()
         self._use_handlers(config.event_handlers, known=())

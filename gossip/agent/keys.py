@@ -1,7 +1,7 @@
 """The gossip keys of a running agent: carries out the changes that Serf's key queries request.
 
-Serf's `internal_query.go` (serf-wire 5.7). Each member writes its ring to its key file, if it has one;
-`gossip.agent.ipc.commands` requests changes from all members.
+Serf's `internal_query.go` (serf-wire 5.7). Each member writes its ring to its key file, if it has one, and
+to the state directory of its systemd unit. `gossip.agent.ipc.commands` requests changes from all members.
 """
 
 import base64
@@ -9,7 +9,9 @@ import logging
 from collections.abc import Callable
 from pathlib import Path
 
-from gossip.agent.files.key_file import write_key_file, write_single_key
+from gossip.agent.config.settings import AgentConfig
+from gossip.agent.files.key_file import read_key_file, write_key_file, write_single_key
+from gossip.agent.files.saved_keyring import save_keyring
 from gossip.agent.node.driver import Driver
 from gossip.agent.queries import Queries
 from gossip.errors import GossipError, LocalProtocolError, os_reason
@@ -25,18 +27,30 @@ NOTHING_TO_LIST = "Keyring is empty (encryption not enabled)"
 log = logging.getLogger("gossip.agent")
 
 
+def configured_keys(config: AgentConfig) -> tuple[bytes, ...]:
+    """Return the keys that the settings name, the primary key first.
+
+    Raises:
+        ConfigError: the keyring file cannot be used.
+    """
+    if config.keyring_file:
+        return read_key_file(Path(config.keyring_file)).keys
+    return (config.secret_key,) if config.secret_key else ()
+
+
 class Keys:
-    """The key ring of this agent, its file, and its part in key changes of the cluster."""
+    """The key ring of this agent, its files, and its part in key changes of the cluster."""
 
     def __init__(
-        self, driver: Driver, desk: Queries, keyring_file: Path | None, encrypt_file: Path | None
+        self, driver: Driver, desk: Queries, config: AgentConfig, saved_keyring: Path | None
     ) -> None:
-        """Take part in changes; one of the files may hold the keys for the next start."""
+        """Take part in changes; write them to the key file of `config` and to `saved_keyring`, if given."""
         self._ring = driver.envelope.keyring
         self._desk = desk
-        self._keyring_file = keyring_file
-        self._encrypt_file = encrypt_file
-        self._stored = self._ring.keys[0] if self._ring is not None else b""
+        self._keyring_file = config.keyring_file
+        self._encrypt_file = config.encrypt_file
+        self._saved_keyring = saved_keyring
+        self._configured = configured_keys(config)  # what the next start will find in the settings
         desk.agents_own.append(self._answer)
 
     def _answer(self, query: IncomingQuery) -> None:
@@ -105,22 +119,32 @@ class Keys:
 
     def _store(self, ring: Keyring) -> str:
         """Write the keys to where the next start reads them; return why it will find old ones, if so."""
-        primary = ring.keys[0]
         file = self._keyring_file or self._encrypt_file
-        if file is None or (file is self._encrypt_file and primary == self._stored):
-            return ""  # without a file, the answer is Serf's
+        failure: tuple[str, OSError] | None = None
         try:
-            if file is self._keyring_file:
-                write_key_file(file, ring)
-            else:
-                write_single_key(file, primary)
+            self._write_configured_file(ring)
         except OSError as error:
-            reason = os_reason(error)
-            log.warning("cannot write the key file", extra={"file": str(file), "reason": reason})
-            old = f"{file} still holds the old key: " if primary != self._stored else ""
-            return f"{old}cannot write the key file: {reason}"
-        self._stored = primary
-        return ""
+            failure = (file, error)
+        if self._saved_keyring is not None:
+            try:
+                save_keyring(self._saved_keyring, ring, self._configured)
+                failure = None  # the configured file is normally read-only under a unit
+            except OSError as error:
+                failure = (str(self._saved_keyring), error)
+        if failure is None:
+            return ""  # also without any file, as in Serf
+        file, reason = failure[0], os_reason(failure[1])
+        log.warning("cannot write the key file", extra={"file": file, "reason": reason})
+        old = f"{file} still holds the old key: " if ring.keys[0] != self._configured[0] else ""
+        return f"{old}cannot write the key file: {reason}"
+
+    def _write_configured_file(self, ring: Keyring) -> None:
+        if self._keyring_file:
+            write_key_file(Path(self._keyring_file), ring)
+            self._configured = ring.keys
+        elif self._encrypt_file and ring.keys[:1] != self._configured:
+            write_single_key(Path(self._encrypt_file), ring.keys[0])
+            self._configured = ring.keys[:1]
 
     def _list(self, _key: bytes) -> KeyResponse:
         ring = self._ring

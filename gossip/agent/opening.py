@@ -3,6 +3,7 @@
 Everything is open or nothing is: a failure leaves no socket behind.
 """
 
+from collections.abc import Mapping
 from contextlib import ExitStack
 from pathlib import Path
 from random import Random
@@ -14,13 +15,15 @@ from msgspec.structs import replace
 
 from gossip.agent.config.endpoint import HTTP_PORT, parse_listener
 from gossip.agent.config.settings import AgentConfig
-from gossip.agent.files.key_file import read_key_file
+from gossip.agent.config.systemd_unit import saved_keyring_path
+from gossip.agent.files.saved_keyring import restore_keyring
 from gossip.agent.ipc.listener import (
     RpcListener,
     open_rpc_listener,
     open_tcp_listener,
     open_unix_listener,
 )
+from gossip.agent.keys import configured_keys
 from gossip.agent.node.driver import Driver
 from gossip.agent.node.envelope import Envelope
 from gossip.agent.node.interfaces import (
@@ -57,14 +60,14 @@ class Opened(NamedTuple):
     snapshot: "SnapshotFile | None"
 
 
-async def open_agent_parts(config: AgentConfig) -> Opened:
-    """Open all files and sockets, and create the node.
+async def open_agent_parts(config: AgentConfig, environ: Mapping[str, str] = {}) -> Opened:
+    """Open all files and sockets, and create the node. A systemd unit names a saved keyring in `environ`.
 
     Raises:
         ConfigError, StartError: one of them cannot be opened; none is left open.
     """
     rpc = control = http = snapshot = None
-    envelope = _envelope(config)
+    envelope = _envelope(config, _keyring(config, saved_keyring_path(environ)))
     with ExitStack() as opened:
         if config.snapshot_path:
             from gossip.agent.files.snapshot import open_snapshot  # most agents have none
@@ -122,19 +125,20 @@ def serf_config(config: AgentConfig, packet_overhead: int) -> SerfConfig:
     )
 
 
-def _envelope(config: AgentConfig) -> Envelope:
+def _envelope(config: AgentConfig, keyring: Keyring | None) -> Envelope:
     return Envelope(
         compress=config.profile == "wan" and not config.disable_compression,  # a lan is faster than LZW
-        keyring=_keyring(config),
+        keyring=keyring,
         label=config.label_bytes,
         check_label=not config.skip_inbound_label_check,
     )
 
 
-def _keyring(config: AgentConfig) -> Keyring | None:
-    if config.keyring_file:
-        return read_key_file(Path(config.keyring_file))
-    return Keyring([config.secret_key]) if config.secret_key else None
+def _keyring(config: AgentConfig, saved: Path | None) -> Keyring | None:
+    keys = configured_keys(config)
+    if saved is not None and (restored := restore_keyring(saved, keys)) is not None:
+        return restored
+    return Keyring(keys) if keys else None
 
 
 async def _open_gossip(config: AgentConfig) -> tuple[Transport, LocalMember]:

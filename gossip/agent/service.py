@@ -111,7 +111,7 @@ async def run(
     """
     own_process()
     with LogRing(config.log_level) as ring:
-        opened = await open_agent_parts(config)
+        opened = await open_agent_parts(config, os.environ)
         opened.driver.observers.extend(observers)
         agent = Agent(config, opened.driver, ring, opened.flight_recorder, os.environ)
         signals = partial(obey_signals, agent, reload) if handle_signals else None

@@ -8,6 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from gossip.agent.config.settings import AgentConfig
+from gossip.agent.config.systemd_unit import UNIT_PREFIX
 from gossip.agent.files.key_file import read_key_file
 from gossip.errors import ConfigError, LocalProtocolError
 from gossip.serf.tags import SERVICE, encode_tags
@@ -17,8 +18,8 @@ from gossip.settings.typed_text import holds_other_tag
 from gossip.wire.messages import MAX_NAME_BYTES
 
 ENVIRONMENT_PREFIX = "GOSSIP_"
-OTHER_PREFIXES = ("GOSSIP_LB_",)
-"""Prefixes of the load balancer's variables, which the agent ignores."""
+OTHER_PREFIXES = ("GOSSIP_LB_", UNIT_PREFIX)
+"""Prefixes of variables that are not settings of the agent: the load balancer's and the systemd units'."""
 FOREIGN_VARIABLE = "environment variable {} sets nothing here (see --help for the settings)"
 MAX_DNS_LABEL = 63
 _UNDECODABLE = re.compile("[\udc80-\udcff]")

@@ -12,6 +12,7 @@ import msgspec
 
 from gossip.agent.config.check import ENVIRONMENT_PREFIX, OTHER_PREFIXES, check_config
 from gossip.agent.config.settings import AgentConfig
+from gossip.agent.config.systemd_unit import KEY_FILE, check_skipped_key_file, key_credential
 from gossip.agent.files.tags_file import read_tags_file
 from gossip.errors import ConfigError
 from gossip.host_port import parse_port
@@ -66,7 +67,9 @@ def explained_config(
         config = msgspec.structs.replace(
             config, tags=config.tags | _service_tags(config.services), services={}
         )
-    if config.encrypt_file:
+    if _uses_unit_key(config, environ):
+        config = _with_unit_key(config, environ)
+    elif config.encrypt_file:
         config = _with_key_from_file(config)
     check_config(config)
     return Merged(config, origins)
@@ -114,6 +117,22 @@ def _has_places(value: str) -> bool:
     """Return whether `value` may be that of a service's tag."""
     places = [service_place(place, "this agent's") for place in value.split(" ")]
     return all(host and parse_port(port) for host, port in places)
+
+
+def _uses_unit_key(config: AgentConfig, environ: Mapping[str, str]) -> bool:
+    """Return whether the key file of a systemd unit applies: the settings name that file, or no key."""
+    if KEY_FILE not in environ:
+        return False
+    if config.encrypt_file:
+        return Path(config.encrypt_file) == Path(environ[KEY_FILE])
+    return not (config.encrypt_key or config.keyring_file)
+
+
+def _with_unit_key(config: AgentConfig, environ: Mapping[str, str]) -> AgentConfig:
+    keyed = _with_key_from_file(msgspec.structs.replace(config, encrypt_file=str(key_credential(environ))))
+    if not keyed.encrypt_key:
+        check_skipped_key_file(environ, is_required=bool(config.encrypt_file))
+    return keyed
 
 
 def _with_key_from_file(config: AgentConfig) -> AgentConfig:

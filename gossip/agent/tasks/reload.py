@@ -4,6 +4,7 @@ Files are read in a thread: a disk that hangs must neither stop gossip nor delay
 """
 
 import logging
+import os
 from base64 import b64encode
 from collections.abc import Callable
 from typing import TYPE_CHECKING
@@ -11,7 +12,9 @@ from typing import TYPE_CHECKING
 import msgspec
 import trio
 
+from gossip.agent.config.check import ENVIRONMENT_PREFIX
 from gossip.agent.config.settings import AgentConfig
+from gossip.agent.config.systemd_unit import key_file_version, refresh_variables
 from gossip.errors import ConfigError, LocalProtocolError
 from gossip.serf.balancers import out_name
 from gossip.settings.setting import live_settings
@@ -33,6 +36,7 @@ class Reloader:
         self._load = load
         self._wanted = trio.Event()
         self._thread = trio.CapacityLimiter(1)
+        self._key_file_version = key_file_version(os.environ)
 
     def request(self) -> None:
         """Reload soon; returns at once. Further requests before that count as the same one."""
@@ -49,6 +53,7 @@ class Reloader:
     async def _reload(self, load: Callable[[], AgentConfig]) -> None:
         agent = self._agent
         try:
+            refresh_variables(os.environ, ENVIRONMENT_PREFIX)  # reads from /run, which is in memory
             fresh = await trio.to_thread.run_sync(load, abandon_on_cancel=True, limiter=self._thread)
             changed = changed_keys(agent.config, fresh)
             agent.use_handlers(fresh.event_handlers)
@@ -66,7 +71,14 @@ class Reloader:
         applied = [key for key in changed if key in RELOADED]
         log.info("configuration reloaded", extra={"changed": ",".join(applied), "log_level": fresh.log_level})
         known = {*RELOADED, "encrypt_key"} if self._is_in_use(fresh.encrypt_key) else RELOADED
-        if needs_restart := [key for key in changed if key not in known]:
+        needs_restart = [key for key in changed if key not in known]
+        # systemd copies the unit's key file only at a start, so `fresh` does not show a new key.
+        version = await trio.to_thread.run_sync(
+            key_file_version, os.environ, abandon_on_cancel=True, limiter=self._thread
+        )
+        if version != self._key_file_version and "encrypt_file" not in needs_restart:
+            needs_restart.append("encrypt_file")
+        if needs_restart:
             log.warning("configuration changed: restart to apply", extra={"keys": ",".join(needs_restart)})
 
     def _is_in_use(self, key: str) -> bool:
