@@ -40,6 +40,20 @@ class Host(Container):
         """Run a script as root."""
         return docker("exec", self.id, "sh", "-ec", script, timeout=timeout)
 
+    def attempt(self, script: str) -> tuple[int, str]:
+        """Run a script as root that may fail; return its exit code, and its output with errors."""
+        *output, code = self.sh(f"set +e; ({script}) 2>&1; echo $?").splitlines()
+        return int(code), "\n".join(output)
+
+    def reboot(self) -> None:
+        """Shut the host down, start it, and wait until it takes commands."""
+        docker("restart", "-t", "60", self.id, timeout=120)
+        wait_until(lambda: is_up(self), "the host is up")
+
+    def log(self, unit: str) -> str:
+        """Return what a unit has logged."""
+        return self.sh(f"journalctl -o cat -u {unit}")
+
     def write(self, path: str, text: str) -> None:
         """Write a file."""
         self.sh(f"mkdir -p $(dirname {path}); printf '%s' '{text}' >{path}")

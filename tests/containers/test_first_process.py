@@ -4,14 +4,27 @@ These measure nothing and wait for conditions, so they run beside other tests.
 """
 
 import re
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
-from tests.containers.engine import Standalone, docker, wait_until
+from tests.containers.engine import ROOT, Standalone, docker, wait_until
 from tests.containers.test_supervision import is_ready
 
 NO_PORT = ("-e", "GOSSIP_TAGS=", "-e", "PORT=")
 """Such an application is ready as soon as it runs."""
+GET = """import http.client, sys
+connection = http.client.HTTPConnection("slow-lb", 8080, timeout=10)
+connection.request("GET", "/?delay=" + sys.argv[1])
+print(connection.getresponse().status)"""
+REQUESTS_AT_SERVERS = """python3 -c 'import socket
+master = socket.socket(socket.AF_UNIX)
+master.connect("/run/haproxy/master.sock")
+master.sendall(b"@1 show stat -1 4 -1\\n")
+master.shutdown(socket.SHUT_WR)
+print(sum(int(row.split(",")[4]) for row in master.makefile() if "," in row and row[0] != "#"))'"""
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(600)]
 
@@ -71,3 +84,25 @@ def test_log_lines_of_a_stop_carry_times(standalone: Standalone) -> None:
             container.logs,
             re.MULTILINE,
         )
+
+
+def test_balancer_image_has_every_service_file_of_its_source(starter: Callable[[str], Standalone]) -> None:
+    source = ROOT / "images/haproxy/s6"
+    with starter("haproxy").start("60", options=("--entrypoint", "sleep")) as container:
+        for file in filter(Path.is_file, source.rglob("*")):
+            built = container.execute("cat", f"/opt/gossip/s6/{file.relative_to(source)}")
+            assert built == file.read_text().strip(), file
+
+
+@pytest.mark.soak
+def test_stopped_balancer_finishes_a_slow_request(starter: Callable[[str], Standalone]) -> None:
+    with (
+        starter("haproxy").start(options=("--network-alias", "slow-lb")) as balancer,
+        starter("web").start(options=("-e", "GOSSIP_RETRY_JOIN=slow-lb")) as web,
+        ThreadPoolExecutor(1) as pool,
+    ):
+        wait_until(lambda: web.execute("python3", "-c", GET, "0") == "200", "the site serves", 60)
+        status = pool.submit(web.execute, "python3", "-c", GET, "4")
+        wait_until(lambda: balancer.execute("sh", "-c", REQUESTS_AT_SERVERS) == "1", "the request has begun")
+        balancer.stop()
+        assert status.result() == "200"
