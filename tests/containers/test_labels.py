@@ -90,7 +90,7 @@ def test_a_mistake_in_a_label_is_named_and_harms_no_other_container(agent: Agent
         wait_for(agent, good)
         name = bad.inspect()["Name"].removeprefix("/")
         (line,) = [line for line in agent.log.read_text().splitlines() if "labels do not fit" in line]
-        assert f"container={name} reason=\"'web:80:80' is no service" in line
+        assert f"container={name} reason=\"service 'web': 80:80 is a port mapping" in line
 
 
 def test_what_is_announced_outlives_the_engine_and_is_read_again(

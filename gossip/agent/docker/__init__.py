@@ -1,1 +1,1 @@
-"""The containers of this host's engine, announced as services of the agent."""
+"""Announce the labelled Docker or Podman containers of this host as services; start with `watcher`."""

@@ -1,4 +1,4 @@
-"""Whether somebody listens at a place: for containers without a health check."""
+"""A TCP readiness probe for containers that have no health check."""
 
 from collections.abc import Iterable
 
@@ -7,24 +7,24 @@ import trio
 from gossip.host_port import split_host_port
 
 CONNECT_TIMEOUT = 1.0
-PROXY_PAUSE = 0.1
-"""Seconds to wait for the end: Docker's own proxy accepts for every published port, and closes if in vain."""
+PROXY_CLOSE_TIMEOUT = 0.1
+"""Seconds that a connection must stay open. Docker's proxy accepts it even if the container does not."""
 
 
-async def accepts(place: str, agent_hosts: Iterable[str]) -> bool:
-    """Tell whether a connection to `place` is accepted and kept; ``:PORT`` is at one of the agent's hosts."""
-    host, port = split_host_port(place) or ("", None)
-    for address in (host,) if host else agent_hosts:
-        if await _keeps(address, int(port or 0)):
+async def accepts_connections(address: str, local_hosts: Iterable[str]) -> bool:
+    """Return whether `address` accepts a connection. ``:PORT`` is tried at each of `local_hosts`."""
+    host, port = split_host_port(address) or ("", None)
+    for candidate in (host,) if host else local_hosts:
+        if await _stays_open(candidate, int(port or 0)):
             return True
     return False
 
 
-async def _keeps(host: str, port: int) -> bool:
+async def _stays_open(host: str, port: int) -> bool:
     with trio.move_on_after(CONNECT_TIMEOUT):
         try:
             async with await trio.open_tcp_stream(host, port) as stream:
-                with trio.move_on_after(PROXY_PAUSE):
+                with trio.move_on_after(PROXY_CLOSE_TIMEOUT):
                     return await stream.receive_some(1) != b""
                 return True
         except (OSError, trio.BrokenResourceError):

@@ -1,151 +1,250 @@
-"""Which containers take requests: what the engine said of them, and what has happened to them since."""
+"""The state of the labelled containers, and the rules for which of them take traffic. No I/O.
+
+Only an inspection can make a container eligible. An event can only withdraw one; see `watcher`.
+"""
 
 import re
 import signal
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
-from enum import Enum, auto
 from typing import NamedTuple
 
-from gossip.agent.docker.facts import SERVICE_LABEL, Event, Facts
+from gossip.agent.docker.labels import Endpoint
+from gossip.agent.docker.models import SERVICE_LABEL, Details, Event, Health, Summary
 
 MAX_CONTAINERS = 1024
-"""Labelled containers that are followed; far more than the tags of an agent can name."""
-_REAL_TIME = re.compile(r"(RTMIN|RTMAX)([+-]\d+)")
+"""Labelled containers that are tracked; far more than fit into the tags of an agent."""
+EXIT_ACTIONS = ("die", "died", "stop", "destroy", "remove")
+SHUTDOWN_SIGNALS = (signal.SIGINT, signal.SIGQUIT, signal.SIGTERM)
+"""Signals that usually end a process, and so are likely to come from ``docker stop --signal``."""
+DEFAULT_STOP_TIMEOUT = 10
+"""Seconds after which ``docker stop`` sends SIGKILL, unless the container has its own stop timeout."""
+STOP_MARGIN = 5.0
+"""Seconds added to the stop timeout before a container counts as having survived a shutdown signal."""
+DEFAULT_HEALTH_INTERVAL = 30.0
+"""Seconds between health checks if the container does not set an interval."""
+_REAL_TIME_SIGNAL = re.compile(r"(RTMIN|RTMAX)([+-]\d+)")
 
 
-class Next(Enum):
-    """What an event asks for, besides another look at what is announced."""
+class Server(NamedTuple):
+    """An endpoint that takes traffic. Servers sort by their container's start time, oldest first."""
 
-    NOTHING = auto()
-    INSPECT = auto()
-    """The engine has to be asked about the container."""
-    FORGET = auto()
-    """The container has ended."""
-
-
-class Found(NamedTuple):
-    """A place of a service; `since` is when its container started, in the engine's form."""
-
-    since: str
+    started_at: str
     service: str
-    place: str
+    address: str
 
 
 @dataclass(slots=True)
-class _Container:
-    """A labelled container that was started; without facts until it has been inspected."""
+class Container:
+    """One run of a labelled container. Times are seconds on the caller's monotonic clock."""
 
-    since: str = ""
-    places: Mapping[str, str] = field(default_factory=dict)
-    stop_signal: int = signal.SIGTERM
-    signals: set[int] = field(default_factory=set)
+    tracked_since: float
+    details: Details | None = None
+    """The result of the latest inspection; None before the first."""
+    inspected_at: float = 0.0
+    endpoints: frozenset[Endpoint] = frozenset()
+    network_owner_id: str = ""
+    """The container whose network namespace has the endpoints."""
+    fingerprint: tuple[str, str] | None = None
+    """The `Summary.fingerprint` from the latest container list."""
+    signals: dict[int, float] = field(default_factory=dict)
+    """When each signal was last sent to the container."""
     is_paused: bool = False
     is_ready: bool = False
+    """Whether the container passed its health check or, without one, the TCP probe."""
+    reported_reason: str | None = None
+    """The last logged reason why the container is not announced."""
 
     @property
-    def serves(self) -> bool:
-        """Whether it is up, and nobody has asked it to stop."""
-        return self.is_ready and not self.is_paused and not self.signals & {self.stop_signal, signal.SIGKILL}
+    def health(self) -> Health | None:
+        """The result of the health check, or None if the container has no health check."""
+        health = self.details and self.details.state.health
+        return health if health and health.status not in ("", "none") else None
+
+    @property
+    def health_interval(self) -> float:
+        """Seconds between two runs of the health check."""
+        check = self.details and self.details.config.healthcheck
+        return check.interval / 1e9 if check and check.interval else DEFAULT_HEALTH_INTERVAL
+
+    @property
+    def awaits_health_check(self) -> bool:
+        """Whether the health status does not come from a check: after a start, and after a pause."""
+        return self.health is not None and _health_result(self.health) is None
+
+    @property
+    def needs_probe(self) -> bool:
+        """Whether the container has no health check and its ports have not accepted a connection yet."""
+        return bool(self.endpoints) and self.health is None and not self.is_ready
+
+    def stopping_signal(self, now: float) -> int | None:
+        """Return the signal that is presumably shutting the container down, if any.
+
+        The stop signal counts until the next start. The event of ``docker stop --signal INT`` is the same as
+        that of ``docker kill --signal INT``, so other signals count only until a stop would have finished.
+        """
+        if self.details is None:
+            return None
+        config = self.details.config
+        final = (parse_signal(config.stop_signal) or signal.SIGTERM, signal.SIGKILL)
+        timeout = max(config.stop_timeout or 0, DEFAULT_STOP_TIMEOUT) + STOP_MARGIN
+        for number, sent_at in self.signals.items():
+            if number in final or (number in SHUTDOWN_SIGNALS and now < sent_at + timeout):
+                return number
+        return None
+
+    def blocked_reason(self, now: float) -> str | None:
+        """Return why the container's endpoints must not take traffic, or None if they may."""
+        if number := self.stopping_signal(now):
+            return f"the container received signal {number} and is stopping"
+        if self.is_paused:
+            return "the container is paused"
+        if self.is_ready:
+            return None
+        if self.health is None:
+            addresses = ", ".join(sorted({endpoint.address for endpoint in self.endpoints}))
+            return f"waiting for the container to accept connections at {addresses}"
+        if self.awaits_health_check:
+            return f"waiting for the container's health check, which runs every {self.health_interval:g} s"
+        return "the container's health check is failing"
 
 
 class Containers:
-    """The labelled containers of an engine that run."""
+    """The running labelled containers of one engine, by ID."""
 
     def __init__(self) -> None:
-        self._all: dict[str, _Container] = {}
+        self._by_id: dict[str, Container] = {}
 
-    def __len__(self) -> int:
-        """Return how many are followed."""
-        return len(self._all)
+    def snapshot(self) -> dict[str, Container]:
+        """Return the containers that are tracked now."""
+        return dict(self._by_id)
 
-    def __contains__(self, identity: str) -> bool:
-        """Tell whether a container is followed."""
-        return identity in self._all
+    def get(self, container_id: str) -> Container | None:
+        """Return a tracked container, or None."""
+        return self._by_id.get(container_id)
 
-    def handle_event(self, event: Event) -> Next:
-        """Process an event of the engine."""
-        identity, action = event.container, event.action
-        if event.type == "network":
-            return Next.INSPECT if identity in self._all else Next.NOTHING
-        if action == "start":
-            if event.attribute(SERVICE_LABEL) is None or not self._has_room(identity):
-                return Next.NOTHING
-            self._all[identity] = _Container()
-            return Next.INSPECT
-        container = self._all.get(identity)
-        if container is None:
-            return Next.NOTHING
-        match action:
-            case "die" | "stop" | "destroy":
-                del self._all[identity]
-                return Next.FORGET
-            case "pause" | "unpause":
-                container.is_paused = action == "pause"
-            case "kill":
-                container.signals.add(signal_number(event.attribute("signal") or ""))
-            case "health_status: healthy" | "health_status: unhealthy":
-                container.is_ready = action.endswith(": healthy")
-        return Next.NOTHING
+    def handle_event(self, event: Event, now: float) -> list[str]:
+        """Apply the withdrawals that an event implies, and return the IDs of all containers it affects."""
+        container_id = event.container_id
+        action = event.action if event.type == "container" else ""
+        if action in EXIT_ACTIONS or action == "start":
+            return self._end_run(event, now)
+        if container := self._by_id.get(container_id):
+            if action == "pause":
+                container.is_paused = True
+            elif action == "kill":  # Podman does not say which signal it sent
+                container.signals[parse_signal(event.attribute("signal") or "")] = now
+            elif event.reports_unhealthy:
+                container.is_ready = False
+        sharing = self._sharing_network_of(container_id) if event.type == "network" else []
+        return [container_id, *sharing] if container else sharing
 
-    def keep(self, identities: Iterable[str]) -> list[str]:
-        """Follow the running containers that the engine lists, and no others; return those to inspect."""
-        listed = set(identities)
-        self._all = {identity: one for identity, one in self._all.items() if identity in listed}
-        return [identity for identity in sorted(listed) if self._has_room(identity)]
+    def _end_run(self, event: Event, now: float) -> list[str]:
+        """Withdraw all addresses of a container's previous run. A start implies that this run has ended."""
+        container_id = event.container_id
+        affected = self._sharing_network_of(container_id)
+        for other in affected:
+            self._by_id[other].endpoints = frozenset()
+        was_tracked = self._by_id.pop(container_id, None) is not None
+        if event.action == "start" and event.attribute(SERVICE_LABEL) is not None:
+            self._track(container_id, now)
+        return [container_id, *affected] if was_tracked or container_id in self._by_id else affected
 
-    def _has_room(self, identity: str) -> bool:
-        return identity in self._all or len(self._all) < MAX_CONTAINERS
+    def _sharing_network_of(self, owner_id: str) -> list[str]:
+        return [key for key, other in self._by_id.items() if other.network_owner_id == owner_id != key]
 
-    def learn(self, facts: Facts, places: Mapping[str, str]) -> bool:
-        """Take over what the engine knows of a container; return whether its ports have to be tried."""
-        state = facts.state
-        if not state.running:
-            self.forget(facts.id)
-            return False
-        before = self._all.get(facts.id, _Container())
-        is_same = before.since == state.started_at and before.places == places
-        container = self._all[facts.id] = _Container(
-            since=state.started_at,
-            places=places,
-            stop_signal=signal_number(facts.config.stop_signal) or signal.SIGTERM,
-            signals=before.signals if before.since in ("", state.started_at) else set(),
-            is_paused=state.paused,
-        )
-        health = state.health
-        if health is None or health.status in ("", "none"):
-            container.is_ready = is_same and before.is_ready
-            return not container.is_ready
-        if health.status == "starting":  # also when the engine was restarted, and the container was not
-            container.is_ready = is_same and before.is_ready
-        else:
-            # A pause makes the engine call a container unhealthy until the next check, without a failed one.
-            container.is_ready = health.status != "unhealthy" or not health.failing_streak
-        return False
+    def _track(self, container_id: str, now: float) -> Container | None:
+        """Return the container, which is added if it is new; None if `MAX_CONTAINERS` is reached."""
+        if container_id not in self._by_id and len(self._by_id) < MAX_CONTAINERS:
+            self._by_id[container_id] = Container(tracked_since=now)
+        return self._by_id.get(container_id)
 
-    def accept(self, identity: str) -> None:
-        """Note that a container without a health check accepts connections."""
-        if identity in self._all:
-            self._all[identity].is_ready = True
+    def handle_list(self, rows: Sequence[Summary], requested_at: float, now: float) -> set[str]:
+        """Compare with the engine's container list; return the IDs that are gone, new or changed.
 
-    def forget(self, identity: str) -> None:
-        """Stop to follow a container."""
-        self._all.pop(identity, None)
+        A container that started after `requested_at` is kept, because the list may be too old to have it.
+        """
+        listed = {row.id for row in rows}
+        changed = {
+            key
+            for key, known in self._by_id.items()
+            if key not in listed and known.tracked_since <= requested_at
+        }
+        for container_id in changed:
+            del self._by_id[container_id]
+        for row in rows:
+            container = self._track(row.id, now)
+            if container is not None and container.fingerprint != row.fingerprint:
+                container.fingerprint = row.fingerprint
+                changed.add(row.id)
+        return changed
 
-    def serving(self) -> Iterator[Found]:
-        """Yield the places that take requests."""
-        for container in self._all.values():
-            if container.serves:
-                for service, place in container.places.items():
-                    yield Found(container.since, service, place)
+    def due_for_inspection(self, busy: Collection[str]) -> set[str]:
+        """Return the containers to inspect at a resync even if the list shows no change, except `busy` ones.
+
+        These are the containers whose state can change without an event, and the one that has gone longest
+        without an inspection. That rotation finds every other difference at a constant cost per resync.
+        """
+        idle = {key: container for key, container in self._by_id.items() if key not in busy}
+        due = {key for key, container in idle.items() if container.awaits_health_check}
+        if others := idle.keys() - due:
+            due.add(min(others, key=lambda key: idle[key].inspected_at))
+        return due
+
+    def handle_inspection(
+        self, details: Details, endpoints: frozenset[Endpoint], network_owner_id: str, now: float
+    ) -> Container | None:
+        """Store the result of an inspection. Return the container, or None if it is no longer tracked."""
+        container = self._by_id.get(details.id)
+        if container is None or not details.is_running:
+            self.remove(details.id)
+            return None
+        previous = container.details
+        if previous is not None and previous.state.started_at != details.state.started_at:
+            container = self._by_id[details.id] = Container(tracked_since=now)
+            previous = None
+        if endpoints != container.endpoints:
+            container.is_ready = False
+        container.details, container.inspected_at = details, now
+        container.endpoints, container.network_owner_id = endpoints, network_owner_id
+        container.is_paused = details.state.paused
+        if (health := container.health) is not None:
+            if (result := _health_result(health)) is not None:
+                container.is_ready = result
+            elif previous is None:
+                # The result from before the pause is lost. A restart of the agent must not withdraw a server.
+                container.is_ready = health.status != "starting"
+        return container
+
+    def remove(self, container_id: str) -> None:
+        """Stop tracking a container."""
+        self._by_id.pop(container_id, None)
+
+    def servers(self, now: float) -> Iterator[Server]:
+        """Yield the endpoints that take traffic."""
+        for container in self._by_id.values():
+            if container.details is not None and container.blocked_reason(now) is None:
+                for service, address in container.endpoints:
+                    yield Server(container.details.state.started_at, service, address)
 
 
-def signal_number(text: str) -> int:
-    """Return the number of a signal in the engine's forms: ``15``, ``TERM``, ``SIGRTMIN+3``; 0 if unknown."""
+def _health_result(health: Health) -> bool | None:
+    """Return whether a container is healthy, or None if its status is not the result of a check.
+
+    The status is "starting" after the container or Docker has started. After a pause, Podman reports "reset",
+    and Docker reports "unhealthy" although no check has failed.
+    """
+    if health.status == "healthy":
+        return True
+    return False if health.status == "unhealthy" and health.failing_streak else None
+
+
+def parse_signal(text: str) -> int:
+    """Return the number of a signal such as ``15``, ``TERM`` or ``SIGRTMIN+3``, or 0 if it is unknown."""
     name = text.strip().upper().removeprefix("SIG")
     if name.isascii() and name.isdigit():
         return int(name) if len(name) <= 2 else 0
-    if match := _REAL_TIME.fullmatch(name):
+    if match := _REAL_TIME_SIGNAL.fullmatch(name):
         return signal.Signals[f"SIG{match[1]}"] + int(match[2])
     known = signal.Signals.__members__.get(f"SIG{name}")
     return 0 if known is None else int(known)

@@ -1,4 +1,4 @@
-"""An agent that cannot, or may not, read an engine's socket; tests/containers has a real engine."""
+"""An agent that cannot or must not use the engine's socket. tests/containers uses real engines."""
 
 import pytest
 import trio
@@ -7,7 +7,7 @@ from gossip.errors import ConfigError
 from tests.agent.harness import eventually, running
 
 
-async def test_an_agent_without_an_engine_serves_and_says_why_it_announces_nothing(tmp_path, caplog):
+async def test_an_agent_without_an_engine_runs_and_logs_the_reason(tmp_path, caplog):
     path = str(tmp_path / "none")
     async with running("a", "127.1.78.1", docker=True, docker_socket=path, tags={"a": "1"}) as a:
         assert a.driver.node.tags == {"a": "1"}
@@ -15,7 +15,7 @@ async def test_an_agent_without_an_engine_serves_and_says_why_it_announces_nothi
         assert (line.socket, line.reason) == (path, "no such file or directory")
 
 
-async def test_an_agent_with_a_balancer_beside_it_leaves_the_socket_alone(tmp_path, caplog):
+async def test_an_agent_inside_a_balancer_does_not_open_the_socket(tmp_path, caplog):
     async def balancer(_agent):
         await trio.sleep_forever()
 
@@ -31,11 +31,9 @@ async def test_an_agent_with_a_balancer_beside_it_leaves_the_socket_alone(tmp_pa
     sock.close()
 
 
-async def test_an_engine_on_another_host_is_a_wrong_configuration(monkeypatch):
+async def test_a_remote_docker_host_is_a_configuration_error(monkeypatch):
     monkeypatch.setenv("DOCKER_HOST", "tcp://10.0.0.1:2375")
     with pytest.raises((ConfigError, ExceptionGroup)) as caught:
         async with running("a", "127.1.78.3", docker=True):
             pass
-    assert caught.group_contains(
-        ConfigError, match="DOCKER_HOST: 'tcp://10.0.0.1:2375' is no socket of this host"
-    )
+    assert caught.group_contains(ConfigError, match="DOCKER_HOST: 'tcp://10.0.0.1:2375'")

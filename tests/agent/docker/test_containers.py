@@ -1,252 +1,194 @@
-"""Which containers are announced, and where: with what a real engine said of them (API 1.41)."""
+"""Which containers take traffic, given inspections, events and container lists."""
 
-from pathlib import Path
-
-import msgspec
 import pytest
 
-from gossip.agent.docker.containers import MAX_CONTAINERS, Containers, Next, signal_number
-from gossip.agent.docker.facts import Event, Facts
-from gossip.agent.docker.places import LabelError, places
-
-HERE = Path(__file__).parent
-RECORDED = msgspec.json.decode((HERE / "containers.json").read_bytes(), type=dict[str, msgspec.Raw])
-EVENTS = msgspec.json.Decoder(Event).decode_lines((HERE / "events.ndjson").read_bytes())
-HOST = "10.0.0.5"
+from gossip.agent.docker.containers import MAX_CONTAINERS, Containers, parse_signal
+from gossip.agent.docker.labels import Endpoint
+from gossip.agent.docker.models import Actor, Event, Summary
+from tests.agent.docker.recorded import EVENTS, details, events
 
 
-def facts(name, **labels):
-    """Return a recorded container, with labels as a person might have written them."""
-    plain = msgspec.json.decode(RECORDED[name])
-    plain["Config"]["Labels"] |= {f"gossip.{key}": text for key, text in labels.items()}
-    return msgspec.convert(plain, Facts)
+def inspect(containers, found, address=":1", owner_id=None, now=0.0):
+    return containers.handle_inspection(
+        found, frozenset({Endpoint("web", address)}), owner_id or found.id, now
+    )
 
 
-def events(name, *actions):
-    """Return the recorded events of a container, of these kinds."""
-    found = [event for event in EVENTS if event.attribute("name") == name]
-    return [event for event in found if event.action in actions or not actions]
+def tracking(name, owner_id=None):
+    """Return a set with one inspected container, which has passed the probe if it needs one, and its ID."""
+    found, containers = details(name), Containers()
+    assert containers.handle_list([Summary(found.id)], 0.0, 0.0) == {found.id}
+    container = inspect(containers, found, owner_id=owner_id)
+    if container and container.needs_probe:
+        container.is_ready = True
+    return containers, found.id
 
 
-def following(name, **labels):
-    """Return containers of which one has been inspected, and its id."""
-    one = facts(name, **labels)
-    made = Containers()
-    assert made.keep([one.id]) == [one.id]
-    if made.learn(one, {"web": ":1"}):
-        made.accept(one.id)
-    return made, one.id
+def serves(containers, now=0.0):
+    return [server.address for server in containers.servers(now)] == [":1"]
 
 
-def is_served(containers):
-    return [found.place for found in containers.serving()] == [":1"]
+def event(container_id, action, health_status="", **attributes):
+    return Event("container", action, Actor(container_id, attributes), health_status)
+
+
+def with_health(status, failing_streak=0):
+    return details("healthy", {"State.Health": {"Status": status, "FailingStreak": failing_streak}})
 
 
 @pytest.mark.parametrize(
-    ("name", "labels", "found"),
+    ("state", "expected"),
     [
-        ("published", {}, {"web": ":32768"}),
-        ("published", {"service": "web:8000"}, {"web": ":32768"}),
-        ("published", {"service": " web, api:8000 "}, {"web": ":32768", "api": ":32768"}),
-        ("two-ports", {"service": "web:8000 api:9000"}, {"web": ":32771", "api": ":32770"}),
-        ("on-host", {}, {"web": ":8000"}),
-        ("healthy", {"network": "shop_default"}, {"web": "172.19.0.2:8000"}),
-        ("healthy", {"network": "default"}, {"web": "172.19.0.2:8000"}),
-        ("published", {"network": "bridge", "service": "web:9"}, {"web": "172.17.0.2:9"}),
+        *(("healthy", True), ("resumed", True)),
+        *(("starting", False), ("unhealthy", False), ("paused", False), ("stopped", False)),
     ],
 )
-def test_a_service_is_at_its_published_port_or_at_the_containers_own_address(name, labels, found):
-    assert places(facts(name, **labels), "", HOST) == found
+def test_a_container_with_a_health_check_serves_while_it_is_healthy(state, expected):
+    assert serves(tracking(state)[0]) is expected
 
 
-def test_a_port_is_that_of_the_family_of_the_agents_address():
-    label = {"service": "web:8000"}
-    assert places(facts("two-ports", **label), "", HOST) == {"web": ":32771"}
-    assert places(facts("two-ports", **label), "", "fd00::5") == {"web": ":32770"}
+@pytest.mark.parametrize("status", ["unhealthy", "reset", "starting"])
+@pytest.mark.parametrize("before", ["healthy", "starting", "unhealthy"])
+def test_a_health_status_without_a_check_keeps_the_previous_result(before, status):
+    containers, container_id = tracking(before)
+    inspect(containers, with_health(status))
+    assert serves(containers) is (before == "healthy")
+    assert containers.get(container_id).awaits_health_check
 
 
-def test_an_ipv6_address_stands_in_brackets():
-    one = facts("healthy", network="shop_default")
-    endpoint = one.network_settings.networks["shop_default"]
-    one.network_settings.networks["shop_default"] = msgspec.structs.replace(endpoint, ipv4="", ipv6="fd00::2")
-    assert places(one) == {"web": "[fd00::2]:8000"}
+def test_failing_checks_withdraw_a_container_without_an_event():
+    containers, _ = tracking("resumed")
+    inspect(containers, with_health("unhealthy", failing_streak=1))
+    assert not serves(containers)
 
 
-def test_the_network_of_the_setting_is_for_containers_without_a_label():
-    assert places(facts("healthy"), "shop_default") == {"web": "172.19.0.2:8000"}
-    assert places(facts("published", network="bridge"), "site") == {"web": "172.17.0.2:8000"}
-    assert places(facts("published", network=""), "site", HOST) == {"web": ":32768"}
-    assert places(facts("on-host"), "site", HOST) == {"web": ":8000"}
+def test_a_restart_without_events_discards_the_previous_health_result():
+    containers, _ = tracking("healthy")
+    inspect(containers, details("starting", {"State.StartedAt": "2026-12-24T01:00:00Z"}))
+    assert not serves(containers)
+
+
+def test_a_container_that_waits_for_its_restart_does_not_serve():
+    containers, _ = tracking("published")
+    inspect(containers, details("published", {"State.Restarting": True}))
+    assert not serves(containers)
+
+
+def test_a_slow_health_check_is_named_as_the_reason():
+    containers, _ = tracking("starting")
+    slow = details("starting", {"Config.Healthcheck": {"Interval": 300 * 10**9}})
+    assert inspect(containers, slow).blocked_reason(0.0).endswith("health check, which runs every 300 s")
+
+
+def test_a_container_without_a_health_check_is_probed_once_per_address():
+    containers, _ = tracking("published")
+    assert not inspect(containers, details("published")).needs_probe
+    assert serves(containers)
+    assert inspect(containers, details("published"), ":2").needs_probe
+    assert not list(containers.servers(0.0))
 
 
 @pytest.mark.parametrize(
-    ("name", "labels", "reason"),
+    ("action", "health_status"),
     [
-        ("published", {"service": ""}, "it is empty: write NAME or NAME:PORT"),
-        ("published", {"service": "web:80x"}, "'web:80x' is no service: write NAME or NAME:PORT"),
-        ("published", {"service": "web:0"}, "'web:0' is no service: write NAME or NAME:PORT"),
-        ("published", {"service": "web:65536"}, "'web:65536' is no service: write NAME or NAME:PORT"),
-        ("published", {"service": "$(id)"}, "'$(id)' is no service: write NAME or NAME:PORT"),
-        ("published", {"service": "wéb"}, "'wéb' is no service: write NAME or NAME:PORT"),
-        ("published", {"service": "web web"}, "it names the service web twice"),
-        (
-            "published",
-            {"service": "web:81"},
-            "port 81 is not published on the host: publish it, or name a network in gossip.network",
-        ),
-        (
-            "unpublished",
-            {},
-            "no port is published on the host: publish it, or name a network in gossip.network",
-        ),
-        ("two-ports", {}, "the container has the ports 8000, 9000: write web:PORT"),
-        ("on-loopback", {}, "port 8000 is published on 127.0.0.1 only, which no other host reaches"),
-        (
-            "healthy",
-            {"network": "site"},
-            "the container has no address in the network 'site', only in: shop_default",
-        ),
-        (
-            "unpublished",
-            {"network": "default"},
-            "the container has no address in the network 'default', only in: bridge",
-        ),
+        *((action, "") for action in ("pause", "die", "died", "stop", "destroy", "remove", "start")),
+        ("health_status: unhealthy", ""),
+        ("health_status", "unhealthy"),
     ],
 )
-def test_a_label_that_does_not_fit_is_explained(name, labels, reason):
-    with pytest.raises(LabelError) as caught:
-        places(facts(name, **labels), "", HOST)
-    assert str(caught.value) == reason
+def test_an_event_withdraws_a_container_before_the_inspection(action, health_status):
+    containers, container_id = tracking("healthy")
+    assert containers.handle_event(event(container_id, action, health_status), 0.0) == [container_id]
+    assert not serves(containers)
 
 
-def test_a_port_on_loopback_serves_an_agent_on_loopback():
-    assert places(facts("on-loopback"), "", "127.0.5.1") == {"web": "127.0.0.1:32769"}
-    assert places(facts("on-loopback"), "", "127.0.0.1") == {"web": ":32769"}
+def test_events_alone_never_announce_a_container():
+    containers, _ = tracking("starting")
+    for recorded in events("checked"):
+        containers.handle_event(recorded, 0.0)
+        assert not serves(containers)
+    assert not containers.snapshot()
 
 
 @pytest.mark.parametrize(
-    ("state", "served"),
-    [("healthy", True), ("starting", False), ("unhealthy", False), ("paused", False), ("stopped", False)],
+    ("number", "at_once", "a_minute_later"),
+    [
+        ("15", False, False),
+        ("9", False, False),
+        ("2", False, True),
+        ("3", False, True),
+        ("1", True, True),
+        ("", True, True),
+    ],
 )
-def test_a_container_with_a_health_check_is_announced_while_it_is_healthy(state, served):
-    assert is_served(following(state)[0]) is served
+def test_a_stop_signal_is_final_and_other_shutdown_signals_expire(number, at_once, a_minute_later):
+    containers, container_id = tracking("published")
+    containers.handle_event(event(container_id, "kill", signal=number), 0.0)
+    inspect(containers, details("published"))
+    assert (serves(containers), serves(containers, 60.0)) == (at_once, a_minute_later)
 
 
-def test_a_container_that_was_resumed_serves_before_its_next_health_check():
-    assert is_served(following("resumed")[0])
-    containers, _ = following("healthy")
-    pause, unpause = events("checked", "pause", "unpause")
-    containers.handle_event(pause)
-    assert not is_served(containers)
-    containers.handle_event(unpause)
-    assert is_served(containers)
+def test_a_passing_health_check_does_not_undo_the_stop_signal():
+    containers, _ = tracking("healthy")
+    containers.handle_event(events("checked", "kill")[0], 0.0)
+    inspect(containers, details("healthy"))
+    assert not serves(containers, 3600.0)
 
 
-def test_an_engine_that_restarts_under_a_container_and_checks_it_anew_does_not_withdraw_it():
-    containers, identity = following("healthy")
-    again = facts("starting")
-    assert again.id == identity
-    containers.learn(again, {"web": ":1"})
-    assert is_served(containers)
-    state = msgspec.structs.replace(again.state, started_at="2026-12-24T01:00:00Z")
-    containers.learn(msgspec.structs.replace(again, state=state), {"web": ":1"})  # the container, too
-    assert not is_served(containers)
+def test_a_shared_address_is_withdrawn_when_its_owner_exits():
+    containers, container_id = tracking("published", owner_id="owner")
+    assert containers.handle_event(event("owner", "die"), 0.0) == [container_id]
+    assert not serves(containers)
 
 
-def test_a_container_without_a_health_check_waits_for_its_port():
-    one, containers = facts("published"), Containers()
-    assert containers.learn(one, {"web": ":1"})
-    assert not is_served(containers)
-    containers.accept(one.id)
-    assert is_served(containers)
-    assert not containers.learn(one, {"web": ":1"})  # as after a lost connection to the engine
-    assert is_served(containers)
-    assert containers.learn(one, {"web": ":2"})
+def test_network_events_affect_only_tracked_containers():
+    containers, container_id = tracking("published")
+    changes = [each for each in EVENTS if each.type == "network" and each.container_id == container_id]
+    assert {tuple(containers.handle_event(each, 0.0)) for each in changes} == {(container_id,)}
+    assert not any(Containers().handle_event(each, 0.0) for each in changes)
 
 
-def test_a_container_goes_at_its_stop_signal_and_not_at_others():
-    containers, _ = following("published")
-    hangup, kill = events("published", "kill")
-    containers.handle_event(hangup)
-    assert is_served(containers)
-    containers.handle_event(kill)
-    assert not is_served(containers)
+def test_a_list_removes_missing_containers_unless_they_started_after_the_request():
+    containers, container_id = tracking("published")
+    containers.handle_event(event("new", "start", **{"gossip.service": "web"}), 2.0)
+    assert containers.handle_list([], 1.0, 3.0) == {container_id}
+    assert list(containers.snapshot()) == ["new"]
 
 
-def test_a_health_check_after_the_stop_signal_does_not_bring_a_container_back():
-    containers, _ = following("healthy")
-    quit_signal, *_ = events("checked", "kill")
-    healthy = events("checked", "health_status: healthy")[0]
-    containers.handle_event(quit_signal)
-    containers.handle_event(healthy)
-    assert not is_served(containers)
-    containers.learn(facts("healthy"), {"web": ":1"})  # nor does a new connection to the engine
-    assert not is_served(containers)
-
-
-def test_the_whole_life_of_a_container_asks_for_an_inspection_at_each_start():
-    containers, seen = Containers(), []
-    for event in events("checked"):
-        todo = containers.handle_event(event)
-        if todo is Next.INSPECT:
-            containers.learn(facts("starting"), {"web": ":1"})
-        seen.append((event.action, is_served(containers)))
-    assert seen == [
-        ("start", False),
-        ("health_status: unhealthy", False),
-        ("health_status: healthy", True),
-        ("pause", False),
-        ("unpause", True),
-        ("health_status: healthy", True),
-        ("kill", False),
-        ("kill", False),
-        ("die", False),
-        ("stop", False),
-        ("start", False),
-        ("health_status: healthy", True),
-        ("kill", False),
-        ("die", False),
-        ("destroy", False),
-    ]
-    assert len(containers) == 0
-
-
-def test_only_followed_containers_are_inspected_when_their_networks_change():
-    containers, identity = following("published")
-    changes = [event for event in EVENTS if event.type == "network" and event.container == identity]
-    assert {containers.handle_event(event) for event in changes} == {Next.INSPECT}
-    assert {Containers().handle_event(event) for event in changes} == {Next.NOTHING}
-
-
-def test_containers_that_are_listed_no_more_are_gone():
-    containers, _ = following("published")
-    assert containers.keep([]) == []
-    assert not is_served(containers)
-
-
-def test_no_more_containers_than_the_limit_are_followed():
+def test_a_list_reports_a_change_of_health_but_not_of_uptime():
     containers = Containers()
-    (start,) = events("published", "start")
+    statuses = ("Up 1 second (healthy)", "Up 2 minutes (healthy)", "Up 3 minutes (unhealthy)")
+    changed = [containers.handle_list([Summary("a", "running", status)], 0.0, 0.0) for status in statuses]
+    assert changed == [{"a"}, set(), {"a"}]
+
+
+def test_each_resync_inspects_one_steady_container_in_rotation():
+    containers, order = Containers(), []
+    containers.handle_list([Summary(name) for name in "abc"], 0.0, 0.0)
+    for now, name in enumerate("abc"):
+        inspect(containers, details("healthy", {"Id": name}), now=now)
+    for now in range(3, 9):
+        (name,) = containers.due_for_inspection(busy=())
+        inspect(containers, details("healthy", {"Id": name}), now=now)
+        order.append(name)
+    assert "".join(order) == "abcabc"
+
+
+def test_no_more_containers_than_the_limit_are_tracked():
+    containers = Containers()
     for number in range(MAX_CONTAINERS + 1):
-        actor = msgspec.structs.replace(start.actor, id=f"{number}")
-        todo = containers.handle_event(msgspec.structs.replace(start, actor=actor))
-        assert todo is (Next.INSPECT if number < MAX_CONTAINERS else Next.NOTHING)
-    assert len(containers) == MAX_CONTAINERS
-    assert containers.keep(["0", "more"]) == ["0", "more"]
+        affected = containers.handle_event(event(f"{number}", "start", **{"gossip.service": "web"}), 0.0)
+        assert bool(affected) is (number < MAX_CONTAINERS)
+    containers.handle_list([Summary("0"), Summary("more")], 1.0, 1.0)
+    assert list(containers.snapshot()) == ["0", "more"]
 
 
 @pytest.mark.parametrize(
     ("text", "number"),
     [
-        ("SIGTERM", 15),
-        ("quit", 3),
-        ("15", 15),
-        ("SIGRTMIN+3", 37),
-        ("rtmax-1", 63),
-        ("", 0),
-        ("x", 0),
-        ("1" * 9, 0),
+        *(("SIGTERM", 15), ("quit", 3), ("15", 15), ("SIGRTMIN+3", 37), ("rtmax-1", 63)),
+        *(("", 0), ("x", 0), ("1" * 9, 0)),
     ],
 )
-def test_signals_are_read_in_all_forms_of_the_engine(text, number):
-    assert signal_number(text) == number
+def test_signals_are_parsed_in_all_forms_that_engines_use(text, number):
+    assert parse_signal(text) == number

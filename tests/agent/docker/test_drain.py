@@ -1,11 +1,11 @@
-"""A service of containers that is out for a deploy stays out, with the containers that it has meanwhile."""
+"""A drained service stays drained while its containers change."""
 
 from functools import partial
 
 import msgspec
 import trio
 
-from gossip.agent.docker.announcer import tell_balancers
+from gossip.agent.docker.announcer import notify_balancers
 from gossip.agent.tasks.reload import Reloader
 from gossip.ipc.client import Client
 from gossip.serf.balancers import BALANCER, ROLE
@@ -13,24 +13,24 @@ from gossip.swim.config import SwimConfig
 from tests.agent.harness import eventually, join, running
 
 
-async def test_a_deploy_takes_out_what_containers_serve_and_brings_back_what_they_serve_then(tmp_path):
-    places = {"svc.web": ":32768 :32769"}
+async def test_undrain_announces_the_current_containers(tmp_path):
+    addresses = {"svc.web": ":32768 :32769"}
     file = tmp_path / "tags"
     async with running("a", "127.1.78.9", tags_file=str(file), rpc_addr=f"unix:{tmp_path}/rpc") as agent:
-        agent.find_tags = lambda own, out: {tag: places[tag] for tag in places if tag not in own}
+        agent.find_tags = lambda own, out: {tag: addresses[tag] for tag in addresses if tag not in own}
         agent.set_tags({"dc": "eu"})
 
-        def ask(tags, deleted):
+        def send(tags, deleted):
             with Client(f"unix:{tmp_path}/rpc") as client:
                 client.change_tags(tags, delete=deleted)
 
         async def change(tags, *deleted):
-            await trio.to_thread.run_sync(ask, tags, deleted)
+            await trio.to_thread.run_sync(send, tags, deleted)
             return dict(agent.driver.node.tags)
 
         def follow(**new):
-            places.clear()
-            places.update({f"svc.{name}": value for name, value in new.items()})
+            addresses.clear()
+            addresses.update({f"svc.{name}": value for name, value in new.items()})
             agent.set_tags(agent.driver.node.tags)  # as the announcer does
             return dict(agent.driver.node.tags)
 
@@ -44,7 +44,7 @@ async def test_a_deploy_takes_out_what_containers_serve_and_brings_back_what_the
         assert "svc" not in file.read_text()
 
 
-async def test_a_reload_does_not_bring_back_what_is_out():
+async def test_a_reload_keeps_a_service_drained():
     async with running("a", "127.1.78.10", tags={"dc": "eu"}) as agent:
         agent.find_tags = lambda own, out: {"svc.web": ":32768"}
         agent.set_tags({"dc": "eu"})
@@ -59,7 +59,7 @@ async def test_a_reload_does_not_bring_back_what_is_out():
         assert agent.driver.node.tags == {"dc": "us", "out.web": ":32768"}
 
 
-async def test_balancers_hear_of_a_withdrawal_before_the_next_round_of_gossip(monkeypatch):
+async def test_balancers_learn_of_a_withdrawal_before_the_next_round_of_gossip(monkeypatch):
     an_hour = partial(SwimConfig, gossip_interval=3600.0, probe_interval=3600.0)
     monkeypatch.setattr(SwimConfig, "local", an_hour)
     balancer = {ROLE: BALANCER}
@@ -67,5 +67,5 @@ async def test_balancers_hear_of_a_withdrawal_before_the_next_round_of_gossip(mo
         await join(a, lb)
         await eventually(lambda: len(a.members()) == 2, "the balancer")
         a.set_tags({"svc.web": ":32768"})
-        tell_balancers(a)
+        notify_balancers(a)
         await eventually(lambda: lb.driver.node.member("a").tags == {"svc.web": ":32768"}, "the new tags")

@@ -1,0 +1,63 @@
+"""Fit the containers' services into the 512 bytes that all tags of a member share."""
+
+from collections.abc import Collection, Iterable, Mapping
+from typing import NamedTuple
+
+from gossip.agent.docker.containers import Server
+from gossip.serf.balancers import out_name
+from gossip.serf.tags import SERVICE, encode_tags
+from gossip.wire.messages import MAX_META_BYTES
+
+HEADER_BYTES = 3
+"""Largest MessagePack header before the map, a name or a value in the encoded tags."""
+
+
+class Allocation(NamedTuple):
+    """The tags to announce, the number of addresses that did not fit, and the services that were skipped."""
+
+    tags: dict[str, str]
+    omitted: int
+    conflicts: tuple[str, ...]
+
+
+def allocate(
+    servers: Iterable[Server], own_tags: Mapping[str, str], drained_tags: Collection[str] = ()
+) -> Allocation:
+    """Return service tags with as many of the servers as fit next to the agent's `own_tags`.
+
+    Every service gets its oldest server first, then its second oldest, and so on. A large service therefore
+    cannot crowd out a small one, and a new container does not displace one that is already announced.
+    A service that is in `own_tags` was configured by the operator, so its containers are skipped.
+
+    The services in `drained_tags` keep their tag even without a server. The tag records the drain, and a
+    deploy may replace all containers of a service before it undrains the service.
+    """
+    drained = [tag.removeprefix(SERVICE) for tag in drained_tags]
+    addresses: dict[str, dict[str, None]] = {service: {} for service in drained}
+    for _, service, address in sorted(servers):
+        addresses.setdefault(service, {})[address] = None
+    conflicts = {name for name in addresses if own_tags.keys() & {SERVICE + name, out_name(SERVICE + name)}}
+    chosen: dict[str, list[str]] = {service: [] for service in drained if service not in conflicts}
+    free = MAX_META_BYTES - len(encode_tags(own_tags)) - HEADER_BYTES - sum(map(_tag_overhead, chosen))
+    omitted = 0
+    queue = sorted(
+        (rank, service, address)
+        for service in addresses.keys() - conflicts
+        for rank, address in enumerate(addresses[service])
+    )
+    for _, service, address in queue:
+        size = len(" ") + len(address)
+        if service not in chosen:
+            size += _tag_overhead(service)
+        if size <= free:
+            free -= size
+            chosen.setdefault(service, []).append(address)
+        else:
+            omitted += 1
+    tags = {SERVICE + service: " ".join(sorted(selected)) for service, selected in chosen.items()}
+    return Allocation(tags, omitted, tuple(sorted(conflicts)))
+
+
+def _tag_overhead(service: str) -> int:
+    """Return the most bytes that a service's tag needs in addition to its addresses."""
+    return HEADER_BYTES + len(SERVICE + service) + HEADER_BYTES
