@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from gossip.sim.acts import Crash
-from gossip.sim.agreement import Agreement
+from gossip.sim.agreement import ConvergenceCheck
 from gossip.sim.scenario import Scenario
 from gossip.sim.trace import Trace
 from gossip.sim.trial import Trial
@@ -93,14 +93,14 @@ def storm(nodes: int) -> Figures:
     start = time.process_time()
     trial.start()
     cluster = trial.cluster
-    agreement = Agreement(cluster, scenario.names)
-    cluster.observers.append(agreement)
-    while not agreement.holds():
+    convergence = ConvergenceCheck(cluster, scenario.names)
+    cluster.observers.append(convergence)
+    while not convergence.holds():
         if cluster.now >= STORM_DEADLINE:
-            sys.exit(f"simulator_speed: no agreement after {STORM_DEADLINE:g} s: {agreement.missing(3)}")
+            sys.exit(f"simulator_speed: no agreement after {STORM_DEADLINE:g} s: {convergence.missing(3)}")
         trial.advance(cluster.now + 1.0)
     cpu, agreed, parts = time.process_time() - start, cluster.now, counter.messages
-    while agreement.missing(1):
+    while convergence.missing(1):
         trial.advance(cluster.now + 5.0)
     drained = time.process_time() - start
     spent = f"{drained:.0f} CPU s and {counter.messages:,} messages"
@@ -153,7 +153,7 @@ def _table() -> None:
         if f.note:
             notes.append(f"{title}: {f.note}")
         if f.setup > 1.0:
-            notes.append(f"{title}: acquainting {nodes} nodes beforehand took {f.setup:.1f} CPU s")
+            notes.append(f"{title}: setting up {nodes} converged nodes took {f.setup:.1f} CPU s")
     print("\n" + "\n".join(notes))
 
 

@@ -94,7 +94,7 @@ def perform(run: Run) -> Measurement:
     hosts = [cluster.add(f"n{number}") for number in range(run.members)]
     for host in hosts:
         cluster.boot(host)
-    cluster.acquaint(hosts)
+    cluster.make_converged(hosts)
     cluster.run(1.0)
     before, began = _sent(hosts), cluster.now
     cluster.run(cluster.now + REST)

@@ -23,7 +23,7 @@ class Act(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True, omit_de
     at: Seconds = 0.0
 
 
-class Lasting(Act, frozen=True, forbid_unknown_fields=True, kw_only=True, omit_defaults=True):
+class ActWithDuration(Act, frozen=True, forbid_unknown_fields=True, kw_only=True, omit_defaults=True):
     """Base class of the actions that end automatically after a duration."""
 
     lasts: Seconds = field(default=0.0, name="for")
@@ -92,28 +92,28 @@ class SendEvent(Act, frozen=True, tag="event"):
     payload: str = ""
 
 
-class JoinAgain(Act, frozen=True, tag="join"):
+class JoinHosts(Act, frozen=True, tag="join"):
     """Make `node` join the hosts in `to`."""
 
     node: str
     to: Names
 
 
-class Pause(Lasting, frozen=True, tag="pause"):
+class Pause(ActWithDuration, frozen=True, tag="pause"):
     """Stop the agent on `node` from sending and receiving. With `freeze`, its timers stop as well."""
 
     node: str
     freeze: bool = False
 
 
-class Slow(Lasting, frozen=True, tag="slow"):
+class Slow(ActWithDuration, frozen=True, tag="slow"):
     """Make the agent on `node` take `cost` seconds to handle each packet."""
 
     node: str
     cost: Seconds = 0.05
 
 
-class Compute(Lasting, frozen=True, tag="compute"):
+class Compute(ActWithDuration, frozen=True, tag="compute"):
     """Start CPU-bound programs that compete with the agents for the scenario's shared `machine`."""
 
     programs: Annotated[int, Meta(ge=1, le=10_000)] = 100
@@ -126,7 +126,7 @@ class Jump(Act, frozen=True, tag="clock-jump"):
     seconds: Seconds
 
 
-class Partition(Lasting, frozen=True, tag="partition"):
+class Partition(ActWithDuration, frozen=True, tag="partition"):
     """Drop all packets between the hosts in `one` and the hosts in `other`.
 
     By default, `other` is every host that is not in `one`. With `one_way`, only packets from `one` to `other`
@@ -138,7 +138,7 @@ class Partition(Lasting, frozen=True, tag="partition"):
     one_way: bool = False
 
 
-class Link(Lasting, frozen=True, tag="link"):
+class Link(ActWithDuration, frozen=True, tag="link"):
     """Apply `conditions`, such as packet loss or delay, to the links from `sources` to `targets`."""
 
     sources: Names = field(default=("*",), name="from")
@@ -166,7 +166,7 @@ AnyAct = (
     | ForceLeave
     | SetTags
     | SendEvent
-    | JoinAgain
+    | JoinHosts
     | Pause
     | Slow
     | Compute

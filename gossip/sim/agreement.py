@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 GONE = (MemberStatus.FAILED, MemberStatus.LEFT)
 
 
-class Agreement(Observer):
+class ConvergenceCheck(Observer):
     """Compares the views of the hosts in `core` with the real state of the cluster.
 
     Add the instance to the cluster's observers, so that it learns when its cached results become invalid.
@@ -154,4 +154,4 @@ def _entry_error(host: Host, owner: SerfNode, member: SerfMember | None) -> str:
 
 
 def _describe_stop(host: Host) -> str:
-    return f"{host.absence.value} at {host.down_since:.1f}"
+    return f"{host.stop_reason.value} at {host.down_since:.1f}"

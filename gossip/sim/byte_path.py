@@ -1,4 +1,4 @@
-"""Optional wire encoding: encodes and decodes simulated messages exactly as the real agent does.
+"""Optional wire encoding, which encodes and decodes simulated messages exactly as the real agent does.
 
 By default, the simulator passes messages and push/pull states between nodes by reference, because encoding
 and decoding them takes four to five times as much CPU time as the protocol itself.
@@ -29,7 +29,7 @@ KEY_BYTES = 16
 MAX_CHUNK_BYTES = 4096
 
 
-class BytePath:
+class WireCodec:
     """Converts messages to bytes and back, like an agent with the given compression and encryption."""
 
     __slots__ = ("_compress", "_keyring", "_rng", "bytes_sealed", "datagrams", "streams")

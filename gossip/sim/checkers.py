@@ -30,8 +30,8 @@ from gossip.serf.effects import (
 )
 from gossip.serf.members import MemberStatus
 from gossip.sim.driver import ROUNDING
-from gossip.sim.leaves import Leaves
-from gossip.sim.moves import Moves
+from gossip.sim.leaves import LeaveChecker
+from gossip.sim.moves import AddressChangeChecker
 from gossip.sim.observer import Observer
 from gossip.sim.rules import RuleBrokenError
 from gossip.swim.detector import MAX_CHECKS
@@ -69,16 +69,16 @@ OVERDUE = 1.0
 def all_checkers(cluster: Cluster) -> list[Observer]:
     """Return one instance of every invariant checker for `cluster`."""
     return [
-        Precedence(cluster),
-        Moves(cluster),
-        LamportOrder(cluster),
-        OnceEach(),
-        Bounds(cluster),
-        Consistency(cluster),
-        Suspicions(cluster),
-        Persistence(cluster),
-        NoStorm(cluster),
-        Leaves(cluster),
+        PrecedenceChecker(cluster),
+        AddressChangeChecker(cluster),
+        LamportChecker(cluster),
+        EventDeliveryChecker(),
+        LimitChecker(cluster),
+        TableConsistencyChecker(cluster),
+        SuspicionChecker(cluster),
+        RetransmitLimitChecker(cluster),
+        PacketRateChecker(cluster),
+        LeaveChecker(cluster),
     ]
 
 
@@ -96,7 +96,7 @@ class Row(Struct, frozen=True):
         return f"{self.state.name.lower()} at incarnation {self.incarnation} and {self.address}"
 
 
-class Precedence(Observer):
+class PrecedenceChecker(Observer):
     """Checks SWIM's precedence rules in every node's member table.
 
     - Within one incarnation, a member's state only advances from alive to suspect to dead.
@@ -170,7 +170,7 @@ def _has_consistent_metadata(before: Row, after: Row) -> bool:
     return before.incarnation != after.incarnation or before.meta == after.meta
 
 
-class LamportOrder(Observer):
+class LamportChecker(Observer):
     """Checks that Lamport clocks, and the Lamport time of each member's status, never decrease.
 
     An agent that restarts from a snapshot keeps its clocks. Without a snapshot, its clocks start over.
@@ -183,7 +183,7 @@ class LamportOrder(Observer):
 
     def started(self, host: Host, now: float) -> None:
         """Discard the values recorded for `host`, except for clocks that a snapshot restores."""
-        if not host.remembers:
+        if not host.from_snapshot:
             self._clocks.pop(host.name, None)
         for key in [key for key in self._statuses if key[0] == host.name]:
             del self._statuses[key]
@@ -214,7 +214,7 @@ class LamportOrder(Observer):
             self._clocks[host.name] = clocks
 
 
-class OnceEach(Observer):
+class EventDeliveryChecker(Observer):
     """Checks that a node delivers each user event at most once, even across restarts from a snapshot."""
 
     def __init__(self) -> None:
@@ -222,7 +222,7 @@ class OnceEach(Observer):
 
     def started(self, host: Host, now: float) -> None:
         """Discard the events recorded for `host`, unless its agent starts from a snapshot."""
-        if not host.remembers or host.name not in self._delivered:
+        if not host.from_snapshot or host.name not in self._delivered:
             self._delivered[host.name] = set()
 
     def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
@@ -236,7 +236,7 @@ class OnceEach(Observer):
                 self._delivered[host.name].add(event)
 
 
-class Bounds(Observer):
+class LimitChecker(Observer):
     """Checks that every queue, table and timer heap stays within its limit and no deadline is overdue."""
 
     def __init__(self, cluster: Cluster) -> None:
@@ -289,7 +289,7 @@ def _sizes(node: SerfNode) -> list[tuple[str, int, int]]:
     ]
 
 
-class Consistency(Observer):
+class TableConsistencyChecker(Observer):
     """Checks that a node's SWIM table, suspicion timers and Serf member list are consistent."""
 
     def __init__(self, cluster: Cluster) -> None:
@@ -315,7 +315,7 @@ class Consistency(Observer):
                 raise RuleBrokenError("SWIM and Serf agree on which members are gone", detail, now)
 
 
-class Suspicions(Observer):
+class SuspicionChecker(Observer):
     """Checks how suspicions count their confirmations.
 
     Each member may confirm a suspicion only once. Once a suspicion has all `k` confirmations, its timeout
@@ -340,7 +340,7 @@ class Suspicions(Observer):
                     raise RuleBrokenError("a fully confirmed suspicion has the minimum timeout", detail, now)
 
 
-class Persistence(Observer):
+class RetransmitLimitChecker(Observer):
     """Checks that the retransmit limit matches the cluster size (3 times its logarithm on a LAN)."""
 
     def __init__(self, cluster: Cluster) -> None:
@@ -370,7 +370,7 @@ def _is_correct_limit(limit: int, rows: int, config: SwimConfig) -> bool:
     return exp(step * (limit - 1)) < rows + 1 <= exp(step * limit) * (1 + ROUNDING)
 
 
-class NoStorm(Observer):
+class PacketRateChecker(Observer):
     """Checks that a node sends no more packets per second than its timers and its replies account for."""
 
     def __init__(self, cluster: Cluster) -> None:

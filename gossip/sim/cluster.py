@@ -20,7 +20,7 @@ from gossip.serf.members import MemberStatus
 from gossip.serf.node import LocalMember, SerfNode
 from gossip.serf.saved_state import FIRST_START
 from gossip.sim.driver import Driver
-from gossip.sim.host import Absence, Host, Stall
+from gossip.sim.host import Host, Stall, StopReason
 from gossip.sim.network import Conditions, Latency, Network
 from gossip.sim.processor import Machine, Processor
 from gossip.sim.schedule import Schedule
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from gossip.serf.config import SerfConfig
-    from gossip.sim.byte_path import BytePath
+    from gossip.sim.byte_path import WireCodec
 
 PORT = 7946
 RETRY_INTERVAL = 30.0
@@ -62,7 +62,7 @@ class Cluster:
         *,
         latency: Latency = LAN,
         conditions: Conditions = CALM,
-        path: BytePath | None = None,
+        path: WireCodec | None = None,
         trace: Trace | None = None,
     ) -> None:
         self.seed = seed
@@ -107,10 +107,10 @@ class Cluster:
         """Set the names of the hosts that `host` joins. The names are resolved again on every attempt."""
         host.seeds = tuple(seeds)
 
-    def boot(self, host: Host, *, remembers: bool = False) -> None:
-        """Start the agent on `host`. With `remembers`, the agent restores its previous run's snapshot."""
+    def boot(self, host: Host, *, from_snapshot: bool = False) -> None:
+        """Start the agent on `host`. With `from_snapshot`, the agent restores its previous run's snapshot."""
         host.life += 1
-        host.remembers = remembers
+        host.from_snapshot = from_snapshot
         now = host.local_time(self.now)
         host.rng = Random(f"{self.seed}/{host.name}/{host.life}")
         me = LocalMember(
@@ -121,9 +121,9 @@ class Cluster:
             # Seconds since the start of the run; the real agent uses Unix time.
             incarnation=1 + int(self.now),
         )
-        saved = host.saved if remembers else FIRST_START
+        saved = host.saved if from_snapshot else FIRST_START
         host.node = SerfNode(self.config, me, rng=host.rng, now=now, saved=saved)
-        host.absence = Absence.NONE
+        host.stop_reason = StopReason.NONE
         host.is_off = False
         host.up_since = self.now
         host.wake_at = inf
@@ -134,7 +134,7 @@ class Cluster:
             observer.started(host, self.now)
         self.driver.flush(host)
 
-    def acquaint(self, hosts: Sequence[Host]) -> None:
+    def make_converged(self, hosts: Sequence[Host]) -> None:
         """Put the running `hosts` into a converged state, with identical views and no queued broadcasts."""
         rows = tuple(host.node.local_state(join=False).nodes[0] for host in hosts if host.node)
         for host in hosts:
@@ -193,7 +193,7 @@ class Cluster:
             self.note(host.name, "crashes with its machine" if machine else "crashes")
             host.is_off = machine
             host.saved = host.node.saved_state()
-            self.driver.stop(host, Absence.CRASHED)
+            self.driver.stop(host, StopReason.CRASHED)
 
     def restart(self, host: Host, *, snapshot: bool = False, rejoin: bool = True) -> None:
         """Kill the agent on `host` if it is running, and start it again at the same address.
@@ -201,7 +201,7 @@ class Cluster:
         With `snapshot`, the agent keeps its Lamport clocks and contacts the members that it knew before.
         """
         self.crash(host)
-        self.boot(host, remembers=snapshot)
+        self.boot(host, from_snapshot=snapshot)
         if rejoin:
             self.rejoin(host)
 

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from gossip.serf.effects import ContactSeed, LeaveAnnounced, LeaveFinished, ResolveSeeds
-from gossip.sim.host import MAX_BACKLOG, Absence, Host, Stall
+from gossip.sim.host import MAX_BACKLOG, Host, Stall, StopReason
 from gossip.sim.streams import Streams
 from gossip.swim.effects import OpenPushPull, OpenStreamPing, SendPacket
 
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
     from gossip.serf.effects import Effect
     from gossip.serf.node import SerfNode
-    from gossip.sim.byte_path import BytePath
+    from gossip.sim.byte_path import WireCodec
     from gossip.sim.network import Network
     from gossip.sim.observer import Observer
     from gossip.sim.processor import Processor
@@ -57,7 +57,7 @@ class Driver:
         network: Network,
         trace: Trace,
         hosts: Mapping[str, Host],
-        path: BytePath | None,
+        path: WireCodec | None,
     ) -> None:
         """Keep a reference to `hosts`, so that seed names always resolve to the current addresses."""
         self.at: dict[Address, Host] = {}  # the host that currently has each address
@@ -110,12 +110,12 @@ class Driver:
             if at != inf:
                 self._schedule.at(at, partial(self._wake, host, host.life, at))
 
-    def stop(self, host: Host, why: Absence) -> None:
+    def stop(self, host: Host, why: StopReason) -> None:
         """Terminate the agent on `host` and discard everything that is queued for it."""
         for observer in self.observers:
             observer.stopped(host, self._schedule.now)
         host.node = None
-        host.absence = why
+        host.stop_reason = why
         host.down_since = self._schedule.now
         host.stall = Stall.NONE
         host.inbox, host.outbox = [], []
@@ -208,7 +208,7 @@ class Driver:
             self.note(host.name, "has left")
             # A real snapshot keeps the Lamport clocks after a leave, but not the members.
             host.saved = replace(host.node.saved_state(), peers=(), failed=())
-            self.stop(host, Absence.LEFT)
+            self.stop(host, StopReason.LEFT)
 
     def _run_or_postpone(self, host: Host, action: Callable[[], None]) -> None:
         """Run the network operation `action` now, or postpone it if the agent is paused."""

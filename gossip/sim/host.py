@@ -41,7 +41,7 @@ class Stall(Enum):
         return self is not Stall.ALL
 
 
-class Absence(Enum):
+class StopReason(Enum):
     """The reason why no agent is running on a host. `NONE` means that the agent is running."""
 
     NONE = "up"
@@ -53,13 +53,13 @@ class Host:
     """One simulated host and its agent."""
 
     __slots__ = (
-        "absence",
         "address",
         "busy_until",
         "bytes_sent",
         "cost",
         "down_since",
         "drain",
+        "from_snapshot",
         "inbox",
         "incoming",
         "is_flushing",
@@ -75,11 +75,11 @@ class Host:
         "outgoing",
         "packets_received",
         "packets_sent",
-        "remembers",
         "rng",
         "saved",
         "seeds",
         "stall",
+        "stop_reason",
         "streams_opened",
         "tags",
         "up_since",
@@ -97,11 +97,11 @@ class Host:
         self.node: SerfNode | None = None
         self.rng: Random | None = None
         self.life = 0  # number of times that the agent has been started
-        self.absence = Absence.CRASHED
+        self.stop_reason = StopReason.CRASHED
         self.saved = FIRST_START  # the snapshot from the agent's previous run
         self.drain = 0.0  # seconds between the leave intent and the leave broadcast
         self.is_off = False  # the whole host is down, so it does not even refuse connections
-        self.remembers = False  # the agent's current run started from the snapshot
+        self.from_snapshot = False  # the agent's current run started from the snapshot
         self.up_since = 0.0
         self.down_since = 0.0
         # The host's local time is the simulated time plus `offset`.
@@ -113,8 +113,8 @@ class Host:
         self.inbox: list[Action] = []
         self.outbox: list[Action] = []
         self.cost = 0.0  # seconds that the agent takes to handle each packet
-        self.busy_until = 0.0
-        self.waiting = 0
+        self.busy_until = 0.0  # when a slow agent will have handled its queued packets
+        self.waiting = 0  # number of packets queued for a slow agent
         self.is_flushing = False  # true while the driver executes the node's effects
         # Used only when the agents share a machine (see `gossip.sim.processor`).
         self.work: deque[tuple[Action, float]] = deque()  # pending work, with its CPU cost
@@ -145,4 +145,4 @@ class Host:
 
     def __repr__(self) -> str:
         """Show the name, the address and whether the agent is running."""
-        return f"<{self.name} {self.address} {self.absence.value}>"
+        return f"<{self.name} {self.address} {self.stop_reason.value}>"

@@ -38,7 +38,7 @@ class LeaveBroadcast(Struct, frozen=True):
     at: float
 
 
-class Leaves(Observer):
+class LeaveChecker(Observer):
     """Checks what the other nodes believe about members that leave gracefully.
 
     Hosts that are affected by a fault are exempt. A host is affected while its agent is paused or slow, or
@@ -47,7 +47,7 @@ class Leaves(Observer):
     """
 
     def __init__(self, cluster: Cluster) -> None:
-        self.newcomers_judged = 0
+        self.new_members_checked = 0
         self._cluster = cluster
         self._leave_broadcasts: dict[str, LeaveBroadcast] = {}
         self._last_fault_at: dict[str, float] = {}
@@ -131,7 +131,7 @@ class Leaves(Observer):
                 continue
             assert host.node is not None
             member = host.node.member(name)
-            self.newcomers_judged += host.up_since > since
+            self.new_members_checked += host.up_since > since
             if member is not None and member.status is MemberStatus.ALIVE:
                 detail = f"{host.name} lists {name} as alive after a push/pull, but all others as leaving"
                 raise RuleBrokenError("a new member sees which members are leaving", detail, now)

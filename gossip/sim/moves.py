@@ -56,7 +56,7 @@ class AddressRecord(Struct, frozen=True):
     is_gone: bool
 
 
-class Moves(Observer):
+class AddressChangeChecker(Observer):
     """Checks that a name moves only to a newer agent with that name, and only after pings have expired."""
 
     def __init__(self, cluster: Cluster) -> None:

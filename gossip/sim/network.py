@@ -93,7 +93,7 @@ class Conditions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True, 
     only: Literal["", "udp", "tcp"] = ""  # the affected protocol; empty means both
 
 
-class Imposed:
+class NetworkFault:
     """An active network fault: its conditions, the links that it affects, and its current state."""
 
     __slots__ = ("_bad", "_busy_until", "both_ways", "conditions", "held", "sources", "targets")
@@ -148,61 +148,61 @@ class Network:
         self._schedule = schedule
         self._latency = latency.sampler(rng)
         self._rng = rng
-        self._permanent = Imposed(conditions, (), (), both_ways=False)
+        self._permanent = NetworkFault(conditions, (), (), both_ways=False)
         self._is_ideal = conditions == Conditions()
-        self._imposed: list[Imposed] = []
-        self._faults_by_link: dict[tuple[str, str, str], tuple[Imposed, ...]] = {}
+        self._faults: list[NetworkFault] = []
+        self._faults_by_link: dict[tuple[str, str, str], tuple[NetworkFault, ...]] = {}
 
-    def impose(self, imposed: Imposed) -> None:
-        """Start the network fault `imposed`."""
-        self._imposed.append(imposed)
+    def impose(self, fault: NetworkFault) -> None:
+        """Start the network fault `fault`."""
+        self._faults.append(fault)
         self._faults_by_link.clear()
 
-    def lift(self, imposed: Imposed) -> None:
-        """End the network fault `imposed`, and send the packets that it has held back."""
-        if imposed not in self._imposed:
+    def lift(self, fault: NetworkFault) -> None:
+        """End the network fault `fault`, and send the packets that it has held back."""
+        if fault not in self._faults:
             return
-        self._imposed.remove(imposed)
+        self._faults.remove(fault)
         self._faults_by_link.clear()
-        held, imposed.held = imposed.held, []
+        held, fault.held = fault.held, []
         for source, target, size, delivery in held:
             self.send(source, target, size, delivery)
 
     def lift_all(self) -> None:
         """End all network faults. The network's permanent conditions remain."""
-        while self._imposed:
-            self.lift(self._imposed[0])
+        while self._faults:
+            self.lift(self._faults[0])
 
     def clear_permanent_conditions(self) -> None:
         """Remove the network's permanent conditions. The latency remains."""
-        self._permanent = Imposed(Conditions(), (), (), both_ways=False)
+        self._permanent = NetworkFault(Conditions(), (), (), both_ways=False)
         self._is_ideal = True
         self._faults_by_link.clear()
 
     def is_reachable(self, source: str, target: str, protocol: str = UDP) -> bool:
         """Return whether a packet of `protocol` can currently get from `source` to `target` at all."""
-        conditions = [imposed.conditions for imposed in self._conditions(source, target, protocol)]
+        conditions = [fault.conditions for fault in self._conditions(source, target, protocol)]
         return all(each.loss < 1.0 and not each.hold for each in conditions)
 
     def is_disturbed(self, name: str) -> bool:
         """Return whether any fault affects a link from or to the host `name`."""
-        return any(name in imposed.sources or name in imposed.targets for imposed in self._imposed)
+        return any(name in fault.sources or name in fault.targets for fault in self._faults)
 
     def send(self, source: str, target: str, size: int, delivery: Action) -> None:
         """Send a datagram of `size` bytes; `delivery` is called for each copy that arrives."""
         schedule = self._schedule
-        if self._is_ideal and not self._imposed:
+        if self._is_ideal and not self._faults:
             schedule.at(schedule.now + self._latency(), delivery)
             return
         delay, copies = self._latency(), 1
-        for imposed in self._conditions(source, target, UDP):
-            conditions = imposed.conditions
+        for fault in self._conditions(source, target, UDP):
+            conditions = fault.conditions
             if conditions.hold:
-                self._hold(imposed, source, target, size, delivery)
+                self._hold(fault, source, target, size, delivery)
                 return
-            queueing = imposed.queueing(source, size, schedule.now)
+            queueing = fault.queueing(source, size, schedule.now)
             is_too_long = 0 < conditions.max_bytes < size
-            if queueing is None or is_too_long or imposed.loses(source, target, self._rng):
+            if queueing is None or is_too_long or fault.loses(source, target, self._rng):
                 self.lost += 1
                 return
             delay += queueing + self._extra_delay(conditions)
@@ -220,12 +220,12 @@ class Network:
         link holds packets back, or if all retransmissions are lost too.
         """
         delay = self._latency()
-        for imposed in self._conditions(source, target, TCP):
-            conditions = imposed.conditions
+        for fault in self._conditions(source, target, TCP):
+            conditions = fault.conditions
             if conditions.hold:
                 return None
             wait, tries = RETRANSMIT_AFTER, 0
-            while imposed.loses(source, target, self._rng):
+            while fault.loses(source, target, self._rng):
                 tries += 1
                 if tries > RETRANSMISSIONS:
                     return None
@@ -235,14 +235,14 @@ class Network:
             delay += size / conditions.bandwidth if conditions.bandwidth else 0.0
         return delay
 
-    def _conditions(self, source: str, target: str, protocol: str) -> tuple[Imposed, ...]:
+    def _conditions(self, source: str, target: str, protocol: str) -> tuple[NetworkFault, ...]:
         known = self._faults_by_link.get((source, target, protocol))
         if known is None:
             known = tuple(
-                imposed
-                for imposed in (self._permanent, *self._imposed)
-                if (imposed is self._permanent or imposed.covers(source, target))
-                and imposed.conditions.only in ("", protocol)
+                fault
+                for fault in (self._permanent, *self._faults)
+                if (fault is self._permanent or fault.covers(source, target))
+                and fault.conditions.only in ("", protocol)
             )
             self._faults_by_link[source, target, protocol] = known
         return known
@@ -252,8 +252,8 @@ class Network:
             return conditions.delay + conditions.reorder_by * self._rng.random()
         return conditions.delay
 
-    def _hold(self, imposed: Imposed, source: str, target: str, size: int, delivery: Action) -> None:
-        if len(imposed.held) < MAX_HELD:
-            imposed.held.append((source, target, size, delivery))
+    def _hold(self, fault: NetworkFault, source: str, target: str, size: int, delivery: Action) -> None:
+        if len(fault.held) < MAX_HELD:
+            fault.held.append((source, target, size, delivery))
         else:
             self.lost += 1

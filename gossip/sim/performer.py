@@ -11,7 +11,7 @@ from gossip.sim.acts import (
     Crash,
     ForceLeave,
     Heal,
-    JoinAgain,
+    JoinHosts,
     Jump,
     Leave,
     Link,
@@ -27,7 +27,7 @@ from gossip.sim.acts import (
 )
 from gossip.sim.cluster import WORLD
 from gossip.sim.host import Stall
-from gossip.sim.network import Conditions, Imposed
+from gossip.sim.network import Conditions, NetworkFault
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 BLOCKED = Conditions(loss=1.0)
 
 
-class Performer:
+class ActionExecutor:
     """Translates scenario actions into calls on a `Cluster`."""
 
     def __init__(self, cluster: Cluster, scenario: Scenario) -> None:
@@ -60,7 +60,7 @@ class Performer:
                 self._restart_all(act)
             case Compute():
                 self._compute(act)
-            case SetTags() | SendEvent() | ForceLeave() | Leave() | JoinAgain():
+            case SetTags() | SendEvent() | ForceLeave() | Leave() | JoinHosts():
                 self._command(act, self._cluster.hosts[act.node])
             case _:
                 self._inject_process_fault(act, self._cluster.hosts[act.node])
@@ -99,7 +99,7 @@ class Performer:
             case _:
                 assert_never(act)
 
-    def _command(self, act: SetTags | SendEvent | ForceLeave | Leave | JoinAgain, host: Host) -> None:
+    def _command(self, act: SetTags | SendEvent | ForceLeave | Leave | JoinHosts, host: Host) -> None:
         cluster = self._cluster
         match act:
             case SetTags():
@@ -122,7 +122,7 @@ class Performer:
                 )
             case Leave():
                 cluster.leave(host, drain=act.drain)
-            case JoinAgain():
+            case JoinHosts():
                 names = self._scenario.expand(act.to)
                 cluster.join(host, names)
             case _:
@@ -132,19 +132,19 @@ class Performer:
         scenario = self._scenario
         if isinstance(act, Link):
             sources, targets = scenario.expand(act.sources), scenario.expand(act.targets)
-            imposed = Imposed(act.conditions, sources, targets, both_ways=act.both_ways)
+            fault = NetworkFault(act.conditions, sources, targets, both_ways=act.both_ways)
             conditions = _format_conditions(act.conditions)
             what = f"links {_format_hosts(sources)} to {_format_hosts(targets)}: {conditions}"
         else:
             one = scenario.expand(act.one)
             other = scenario.expand(act.other) or tuple(n for n in scenario.names if n not in one)
-            imposed = Imposed(BLOCKED, one, other, both_ways=not act.one_way)
+            fault = NetworkFault(BLOCKED, one, other, both_ways=not act.one_way)
             what = (
                 f"partition of {_format_hosts(one)} {'to' if act.one_way else 'from'} {_format_hosts(other)}"
             )
         self._cluster.note(WORLD, f"begins: {what}")
-        self._cluster.network.impose(imposed)
-        self._end_after(act.lasts, partial(self._lift, imposed, what))
+        self._cluster.network.impose(fault)
+        self._end_after(act.lasts, partial(self._lift, fault, what))
 
     def _compute(self, act: Compute) -> None:
         processor = self._cluster.driver.processor
@@ -174,9 +174,9 @@ class Performer:
         if host.life == life:
             self._cluster.resume(host)
 
-    def _lift(self, imposed: Imposed, what: str) -> None:
+    def _lift(self, fault: NetworkFault, what: str) -> None:
         self._cluster.note(WORLD, f"ends: {what}")
-        self._cluster.network.lift(imposed)
+        self._cluster.network.lift(fault)
 
     def _end_after(self, lasts: float, end: Callable[[], None]) -> None:
         if lasts:

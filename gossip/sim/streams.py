@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from gossip.serf.node import SerfNode
-    from gossip.sim.byte_path import BytePath
+    from gossip.sim.byte_path import WireCodec
     from gossip.sim.network import Network
     from gossip.sim.processor import Processor
     from gossip.sim.schedule import Schedule
@@ -52,8 +52,8 @@ def _ignore() -> None:
     """Do nothing. This is the default callback for openers that only need the final result."""
 
 
-class Connection:
-    """The state of one TCP connection, as seen by its opener."""
+class TcpExchange:
+    """One TCP connection with its request and reply, as seen by the opener."""
 
     __slots__ = (
         "backoff",
@@ -113,7 +113,7 @@ class Streams:
         network: Network,
         locate: Callable[[Address], Host | None],
         flush: Callable[[Host], None],
-        path: BytePath | None,
+        path: WireCodec | None,
     ) -> None:
         self.skipped = 0  # not opened, because the opener had too many outgoing streams
         self.refused = 0  # rejected, because the target had too many incoming streams
@@ -146,7 +146,7 @@ class Streams:
             merged = isinstance(reply, PushPull) and self._merge(opener, reply, initiated=True, replay=replay)
             on_end(reply if isinstance(reply, PushPull) and merged else None)
 
-        self._connect(self._new_connection(opener, to, opener.node.local_state(join=join), merge))
+        self._connect(self._new_exchange(opener, to, opener.node.local_state(join=join), merge))
 
     def stream_ping(self, opener: Host, effect: OpenStreamPing) -> None:
         """Send the TCP ping of a probe, and report its progress to the node on `opener`."""
@@ -168,10 +168,10 @@ class Streams:
         def refused(node: SerfNode, now: float) -> None:
             node.stream_ping_failed(effect.seq, "connection refused", now, refused=True)
 
-        connection = self._new_connection(opener, effect.to, ping, answered)
-        connection.on_accept = lambda: notify(lambda node, now: node.stream_ping_accepted(effect.seq, now))
-        connection.on_refusal = lambda: notify(refused)
-        self._connect(connection)
+        exchange = self._new_exchange(opener, effect.to, ping, answered)
+        exchange.on_accept = lambda: notify(lambda node, now: node.stream_ping_accepted(effect.seq, now))
+        exchange.on_refusal = lambda: notify(refused)
+        self._connect(exchange)
 
     # --- the opener's side --------------------------------------------------------------------------------
 
@@ -181,96 +181,96 @@ class Streams:
             return False
         return True
 
-    def _new_connection(
+    def _new_exchange(
         self, opener: Host, to: Address, request: Message, on_end: Callable[[Message | None], None]
-    ) -> Connection:
+    ) -> TcpExchange:
         assert opener.node is not None
         opener.outgoing += 1
         opener.streams_opened += 1
         deadline = self._schedule.now + opener.node.config.swim.stream_timeout
-        connection = Connection(opener, to, request, on_end, deadline)
+        exchange = TcpExchange(opener, to, request, on_end, deadline)
         if self._path is not None:
-            connection.request = self._path.write(request)
-        self._schedule.at(deadline, partial(self._time_out, connection))
-        return connection
+            exchange.request = self._path.write(request)
+        self._schedule.at(deadline, partial(self._time_out, exchange))
+        return exchange
 
-    def _connect(self, connection: Connection) -> None:
+    def _connect(self, exchange: TcpExchange) -> None:
         """Do the handshake and send the request. Retry later if the segments do not get through."""
-        if connection.is_over:
+        if exchange.is_over:
             return
-        if connection.opener.stall is not Stall.NONE:
-            connection.opener.postpone_send(partial(self._connect, connection))
+        if exchange.opener.stall is not Stall.NONE:
+            exchange.opener.postpone_send(partial(self._connect, exchange))
             return
-        target = self._locate(connection.to)
+        target = self._locate(exchange.to)
         if target is None or target.is_off:
             return  # no running host has this address, so the connection will time out
-        source, destination = connection.opener.name, target.name
+        source, destination = exchange.opener.name, target.name
         legs = (
             self._network.segments(source, destination, CONTROL_BYTES),
             self._network.segments(destination, source, CONTROL_BYTES),
-            self._network.segments(source, destination, _size(connection.request)),
+            self._network.segments(source, destination, _size(exchange.request)),
         )
         times = [leg for leg in legs if leg is not None]
         if len(times) < len(legs):
-            self._retry(connection, partial(self._connect, connection))
+            self._retry(exchange, partial(self._connect, exchange))
             return
-        if connection.on_accept is not _ignore and target.node is not None:
-            self._schedule.at(self._schedule.now + sum(times[:2]), partial(self._accepted, connection))
-        self._schedule.at(self._schedule.now + sum(times), partial(self._serve, connection, target))
+        if exchange.on_accept is not _ignore and target.node is not None:
+            self._schedule.at(self._schedule.now + sum(times[:2]), partial(self._accepted, exchange))
+        self._schedule.at(self._schedule.now + sum(times), partial(self._serve, exchange, target))
 
-    def _retry(self, connection: Connection, again: Callable[[], None]) -> None:
+    def _retry(self, exchange: TcpExchange, again: Callable[[], None]) -> None:
         """Schedule `again` after the current backoff delay, unless that is past the deadline."""
-        at = self._schedule.now + connection.backoff
-        connection.backoff *= 2
-        if at < connection.deadline:
+        at = self._schedule.now + exchange.backoff
+        exchange.backoff *= 2
+        if at < exchange.deadline:
             self._schedule.at(at, again)
 
-    def _accepted(self, connection: Connection) -> None:
-        opener = connection.opener
+    def _accepted(self, exchange: TcpExchange) -> None:
+        opener = exchange.opener
         if opener.stall is not Stall.NONE:
-            opener.postpone_receive(partial(self._accepted, connection))
-        elif not connection.is_over and opener.life == connection.life:
-            connection.on_accept()
+            opener.postpone_receive(partial(self._accepted, exchange))
+        elif not exchange.is_over and opener.life == exchange.life:
+            exchange.on_accept()
 
-    def _refused(self, connection: Connection) -> None:
-        opener = connection.opener
+    def _refused(self, exchange: TcpExchange) -> None:
+        opener = exchange.opener
         if opener.stall is not Stall.NONE:
-            opener.postpone_receive(partial(self._refused, connection))
+            opener.postpone_receive(partial(self._refused, exchange))
             return
-        if not connection.is_over and opener.life == connection.life:
-            connection.on_refusal()
-        connection.end(None)
+        if not exchange.is_over and opener.life == exchange.life:
+            exchange.on_refusal()
+        exchange.end(None)
 
-    def _receive_reply(self, connection: Connection, reply: Message | bytes) -> None:
-        if connection.opener.stall is not Stall.NONE:
-            connection.opener.postpone_receive(partial(self._receive_reply, connection, reply))
+    def _receive_reply(self, exchange: TcpExchange, reply: Message | bytes) -> None:
+        if exchange.opener.stall is not Stall.NONE:
+            exchange.opener.postpone_receive(partial(self._receive_reply, exchange, reply))
             return
-        self._work(connection.opener, lambda: connection.end(self._decode(reply)), connection.rows)
+        self._work(exchange.opener, lambda: exchange.end(self._decode(reply)), exchange.rows)
 
-    def _time_out(self, connection: Connection) -> None:
-        if connection.opener.stall is Stall.ALL:
-            connection.opener.postpone_receive(partial(self._time_out, connection))
+    def _time_out(self, exchange: TcpExchange) -> None:
+        if exchange.opener.stall is Stall.ALL:
+            exchange.opener.postpone_receive(partial(self._time_out, exchange))
             return
-        connection.end(None)
+        exchange.end(None)
 
     # --- the server's side ---------------------------------------------------------------------------------
 
-    def _serve(self, connection: Connection, target: Host) -> None:
+    def _serve(self, exchange: TcpExchange, target: Host) -> None:
         """Handle a request that reaches `target`. The agent processes it even if the opener timed out."""
         if target.stall is not Stall.NONE:
-            target.postpone_receive(partial(self._serve, connection, target))
+            target.postpone_receive(partial(self._serve, exchange, target))
             return
         if target.node is None:
-            self._reject(connection, target, self._refused)
+            self._reject(exchange, target, self._refused)
             return
         if target.incoming >= MAX_INCOMING:
             self.refused += 1
-            self._reject(connection, target, self._time_out)
+            self._reject(exchange, target, self._time_out)
             return
-        if not connection.is_over:
-            connection.server = (target, target.life)
+        if not exchange.is_over:
+            exchange.server = (target, target.life)
             target.incoming += 1
-        self._work(target, partial(self._reply, connection, target), connection.rows)
+        self._work(target, partial(self._reply, exchange, target), exchange.rows)
 
     def _work(self, host: Host, action: Callable[[], None], rows: int) -> None:
         """Run `action` on `host`. On a shared machine, charge for reading and writing `rows` members."""
@@ -279,36 +279,36 @@ class Streams:
         else:
             self.processor.give(host, action, self.processor.machine.row * 2 * rows)
 
-    def _reply(self, connection: Connection, target: Host) -> None:
+    def _reply(self, exchange: TcpExchange, target: Host) -> None:
         """Process a request that the agent on `target` has accepted, and send the reply."""
         if target.node is None:
             return
-        message = self._decode(connection.request)
+        message = self._decode(exchange.request)
         if isinstance(message, Ping):
             ack = target.node.answer_stream_ping(message)
             if ack is not None:
-                self._send_reply(connection, target, self._encode(ack))
+                self._send_reply(exchange, target, self._encode(ack))
         elif isinstance(message, PushPull):
             # Send the local state before merging, so that the reply does not echo what the opener has just
             # sent.
             state = target.node.local_state(join=message.join)
-            connection.rows = _rows(state)
-            self._send_reply(connection, target, self._encode(state))
+            exchange.rows = _rows(state)
+            self._send_reply(exchange, target, self._encode(state))
             self._merge(target, message, initiated=False, replay=False)
 
-    def _send_reply(self, connection: Connection, target: Host, reply: Message | bytes) -> None:
-        if connection.is_over:
+    def _send_reply(self, exchange: TcpExchange, target: Host, reply: Message | bytes) -> None:
+        if exchange.is_over:
             return
-        delay = self._network.segments(target.name, connection.opener.name, _size(reply))
+        delay = self._network.segments(target.name, exchange.opener.name, _size(reply))
         if delay is None:
-            self._retry(connection, partial(self._send_reply, connection, target, reply))
+            self._retry(exchange, partial(self._send_reply, exchange, target, reply))
             return
-        self._schedule.at(self._schedule.now + delay, partial(self._receive_reply, connection, reply))
+        self._schedule.at(self._schedule.now + delay, partial(self._receive_reply, exchange, reply))
 
-    def _reject(self, connection: Connection, target: Host, end: Callable[[Connection], None]) -> None:
-        delay = self._network.segments(target.name, connection.opener.name, CONTROL_BYTES)
+    def _reject(self, exchange: TcpExchange, target: Host, end: Callable[[TcpExchange], None]) -> None:
+        delay = self._network.segments(target.name, exchange.opener.name, CONTROL_BYTES)
         if delay is not None:
-            self._schedule.at(self._schedule.now + delay, partial(end, connection))
+            self._schedule.at(self._schedule.now + delay, partial(end, exchange))
 
     def _merge(self, host: Host, state: PushPull, *, initiated: bool, replay: bool) -> bool:
         assert host.node is not None

@@ -14,7 +14,7 @@ from gossip.sim.acts import (
     Compute,
     Crash,
     ForceLeave,
-    JoinAgain,
+    JoinHosts,
     Jump,
     Leave,
     Link,
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 MIN_NODES = 3
-MOST_NODES = 64
+DEFAULT_MAX_NODES = 64
 MAX_ACTIONS = 12
 PROFILES: tuple[Profile, ...] = ("lan", "local", "wan")
 SHAPES: tuple[Shape, ...] = ("constant", "uniform", "exponential", "lognormal")
@@ -53,7 +53,7 @@ SETTLE = {"local": 600.0, "lan": 600.0, "wan": 900.0}
 """Seconds allowed for convergence. This covers many rounds of reconnecting, which succeed only by chance."""
 
 
-def swarm(seed: int, *, most_nodes: int = MOST_NODES) -> Scenario:
+def swarm(seed: int, *, most_nodes: int = DEFAULT_MAX_NODES) -> Scenario:
     """Return the scenario for `seed`. It has at least 3 nodes, and otherwise at most `most_nodes`.
 
     Raises:
@@ -240,7 +240,7 @@ class _Generator:
         return Leave(at=at, node=self._random_host(), drain=round(longest * self._rng.random(), 2))
 
     def _join(self, at: float) -> AnyAct:
-        return JoinAgain(at=at, node=self._random_host(), to=(self._random_host(),))
+        return JoinHosts(at=at, node=self._random_host(), to=(self._random_host(),))
 
     def _force_leave(self, at: float) -> AnyAct:
         return ForceLeave(

@@ -42,7 +42,7 @@ def _row_of(member: object) -> tuple[object, ...]:
 _encode = msgspec.msgpack.Encoder(enc_hook=_row_of).encode
 
 
-class Entry(msgspec.Struct, frozen=True):
+class TraceEntry(msgspec.Struct, frozen=True):
     """One entry of the trace: an effect of a node, or the description of a command or fault."""
 
     at: float  # simulated time in seconds
@@ -57,7 +57,7 @@ class Trace:
 
     def __init__(self, *, keep: bool = False) -> None:
         self._hash = blake2b(digest_size=HASH_BYTES)
-        self.entries: deque[Entry] = deque(maxlen=None if keep else TAIL_ENTRIES)
+        self.entries: deque[TraceEntry] = deque(maxlen=None if keep else TAIL_ENTRIES)
 
     def packet(self, at: float, source: int, target: int, messages: int) -> None:
         """Record the arrival of a packet. `source` and `target` are host numbers."""
@@ -66,12 +66,12 @@ class Trace:
     def effect(self, at: float, who: str, effect: Effect) -> None:
         """Record an effect of the node `who`."""
         self._hash.update(_TIME(at) + f"{who} {type(effect).__name__} ".encode() + _encode(effect))
-        self.entries.append(Entry(at, who, effect))
+        self.entries.append(TraceEntry(at, who, effect))
 
     def note(self, at: float, who: str, what: str) -> None:
         """Record a command or fault that affects the host `who`."""
         self._hash.update(_TIME(at) + f"{who} {what}\n".encode())
-        self.entries.append(Entry(at, who, what))
+        self.entries.append(TraceEntry(at, who, what))
 
     def digest(self) -> str:
         """Return the hash of everything recorded so far, in hexadecimal."""

@@ -14,14 +14,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.serf.members import MemberStatus
-from gossip.sim.agreement import Agreement
-from gossip.sim.byte_path import BytePath
+from gossip.sim.agreement import ConvergenceCheck
+from gossip.sim.byte_path import WireCodec
 from gossip.sim.checkers import all_checkers
 from gossip.sim.cluster import Cluster
-from gossip.sim.performer import Performer
+from gossip.sim.performer import ActionExecutor
 from gossip.sim.rules import RuleBrokenError
 from gossip.sim.scenario import Scenario
-from gossip.sim.trace import Entry, Trace
+from gossip.sim.trace import Trace, TraceEntry
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -57,7 +57,7 @@ class Outcome(Struct, frozen=True):
     settled_after: float  # seconds from the end of the faults to convergence; -1 if the run failed
     ended: float  # simulated time in seconds
     packets: int
-    tail: tuple[Entry, ...]  # the last entries of the trace; empty unless the run failed
+    tail: tuple[TraceEntry, ...]  # the last entries of the trace; empty unless the run failed
 
 
 class Trial:
@@ -72,7 +72,7 @@ class Trial:
         keep_trace: bool = False,
     ) -> None:
         self.scenario = scenario
-        path = BytePath(scenario.seed, compress=scenario.compress, encrypt=scenario.encrypt)
+        path = WireCodec(scenario.seed, compress=scenario.compress, encrypt=scenario.encrypt)
         self.cluster = Cluster(
             scenario.seed,
             scenario.config(),
@@ -83,7 +83,7 @@ class Trial:
         )
         self.cluster.retry_interval = scenario.retry_interval
         self.cluster.share(scenario.machine)
-        self._performer = Performer(self.cluster, scenario)
+        self._executor = ActionExecutor(self.cluster, scenario)
         if checks:
             self.cluster.observers.extend(all_checkers(self.cluster))
 
@@ -120,7 +120,7 @@ class Trial:
         if scenario.start == "agreed":
             for host in hosts:
                 cluster.boot(host)
-            cluster.acquaint(hosts)
+            cluster.make_converged(hosts)
             for host in hosts:
                 assert host.node is not None
                 host.node.remember_seeds(host.seeds)
@@ -130,7 +130,7 @@ class Trial:
 
     def perform(self, act: AnyAct) -> None:
         """Execute the action `act` now."""
-        self._performer.perform(act)
+        self._executor.perform(act)
 
     def advance(self, until: float) -> None:
         """Advance the simulated time to `until`, in seconds since the start of the run."""
@@ -144,17 +144,17 @@ class Trial:
         """
         cluster = self.cluster
         core = self._choose_core()
-        self._performer.end_all()
-        agreement = Agreement(cluster, core)
-        cluster.observers.append(agreement)
+        self._executor.end_all()
+        convergence = ConvergenceCheck(cluster, core)
+        cluster.observers.append(convergence)
         end = cluster.now
         deadline = end + self.scenario.settle
         since: float | None = None  # when the nodes last became converged
         while since is None or cluster.now - since < STABLE_FOR:
-            if not (agreement.is_reached() if since is None else agreement.holds()):
+            if not (convergence.is_reached() if since is None else convergence.holds()):
                 since = None
                 if cluster.now >= deadline:
-                    missing = "; ".join(agreement.missing(MAX_PROBLEMS))
+                    missing = "; ".join(convergence.missing(MAX_PROBLEMS))
                     detail = f"{self.scenario.settle:g} s after the last fault {missing}"
                     raise RuleBrokenError(LIVENESS, detail, cluster.now)
             elif since is None:

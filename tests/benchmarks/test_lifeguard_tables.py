@@ -21,7 +21,7 @@ def group(configuration, members=8):
     hosts = [cluster.add(f"n{number}") for number in range(members)]
     for host in hosts:
         cluster.boot(host)
-    cluster.acquaint(hosts)
+    cluster.make_converged(hosts)
     return cluster, hosts
 
 

@@ -8,14 +8,14 @@ from contextlib import AbstractContextManager
 
 import pytest
 
-from gossip.cli.simulator.narration import narrate
+from gossip.cli.simulator.narration import format_trace
 from gossip.serf.config import SerfConfig
 from gossip.serf.effects import Effect
 from gossip.serf.members import MemberStatus
-from gossip.sim.byte_path import BytePath
+from gossip.sim.byte_path import WireCodec
 from gossip.sim.cluster import Cluster
 from gossip.sim.host import Host
-from gossip.sim.network import Conditions, Imposed
+from gossip.sim.network import Conditions, NetworkFault
 from gossip.sim.observer import Observer
 from gossip.sim.performer import BLOCKED
 from gossip.sim.rules import RuleBrokenError
@@ -36,7 +36,7 @@ def cluster_of(
     agreed: bool = True,
     watched_by: Callable[[Cluster], Iterable[Observer]] = lambda _: (),
     conditions: Conditions = Conditions(),  # noqa: B008 - immutable
-    path: BytePath | None = None,
+    path: WireCodec | None = None,
 ) -> Cluster:
     """Start the nodes `n0`, `n1` and so on, with `n0` as their seed.
 
@@ -49,7 +49,7 @@ def cluster_of(
         cluster.set_seeds(host, ["n0"])
         cluster.boot(host)
     if agreed:
-        cluster.acquaint(hosts)
+        cluster.make_converged(hosts)
     else:
         for host in hosts[1:]:
             cluster.rejoin(host)
@@ -65,7 +65,7 @@ def until(cluster: Cluster, condition: Callable[[], bool], within: float, step: 
     """Advance in steps of `step` seconds until `condition` holds, and return the elapsed seconds."""
     start = cluster.now
     while not condition():
-        assert cluster.now - start < within, narrate(cluster.trace.entries)
+        assert cluster.now - start < within, format_trace(cluster.trace.entries)
         advance(cluster, step)
     return cluster.now - start
 
@@ -79,7 +79,7 @@ def block(
     conditions: Conditions = BLOCKED,
 ) -> None:
     """Drop all packets from `sources` to `targets`. TCP fails even if only one direction is blocked."""
-    cluster.network.impose(Imposed(conditions, sources, targets, both_ways=both_ways))
+    cluster.network.impose(NetworkFault(conditions, sources, targets, both_ways=both_ways))
 
 
 def statuses(cluster: Cluster, name: str) -> dict[str, MemberStatus]:

@@ -23,7 +23,7 @@ def checked_cluster(n=3):
     hosts = [cluster.add(f"n{number}") for number in range(n)]
     for host in hosts:
         cluster.boot(host)
-    cluster.acquaint(hosts)
+    cluster.make_converged(hosts)
     cluster.run(2.0)
     return cluster
 

@@ -2,19 +2,19 @@
 
 import pytest
 
-from gossip.cli.simulator.narration import narrate
+from gossip.cli.simulator.narration import format_trace
 from gossip.serf.effects import MemberFailed, UserEventReceived
 from gossip.serf.members import MemberStatus
-from gossip.sim.byte_path import BytePath
+from gossip.sim.byte_path import WireCodec
 from gossip.sim.cluster import Cluster
-from gossip.sim.host import MAX_BACKLOG, MAX_INBOX, Absence, Host, Stall
-from gossip.sim.network import Conditions, Imposed
+from gossip.sim.host import MAX_BACKLOG, MAX_INBOX, Host, Stall, StopReason
+from gossip.sim.network import Conditions, NetworkFault
 from gossip.sim.observer import Observer
 from gossip.wire.address import Address
 from tests.sim.rig import LOCAL, Watcher, agree, cluster_of, printed, statuses, until
 
 
-def test_acquainted_nodes_know_each_other_and_have_no_queued_broadcasts():
+def test_converged_nodes_know_each_other_and_have_no_queued_broadcasts():
     cluster = cluster_of(4)
     assert all(agree(cluster, MemberStatus.ALIVE, f"n{number}") for number in range(4))
     assert all(len(host.node.swim.queue) == 0 for host in cluster.up())
@@ -50,7 +50,7 @@ def test_crashed_node_is_marked_failed_and_alive_again_after_a_restart():
 def test_leaving_node_is_marked_left_and_its_process_stops():
     cluster = cluster_of(4)
     cluster.leave(cluster.hosts["n2"])
-    until(cluster, lambda: cluster.hosts["n2"].absence is Absence.LEFT, within=10)
+    until(cluster, lambda: cluster.hosts["n2"].stop_reason is StopReason.LEFT, within=10)
     until(cluster, lambda: agree(cluster, MemberStatus.LEFT, "n2"), within=5)
 
 
@@ -176,7 +176,7 @@ def test_clock_jump_on_one_host_causes_no_failures():
     hosts = [cluster.add(f"n{number}", offset=1000.0 * number) for number in range(4)]
     for host in hosts:
         cluster.boot(host)
-    cluster.acquaint(hosts)
+    cluster.make_converged(hosts)
     cluster.run(5.3)
     cluster.jump(hosts[1], 3600.0)
     cluster.run(60.0)
@@ -212,7 +212,7 @@ def test_observers_receive_starts_stops_effects_notes_and_ticks():
     hosts = [cluster.add(name) for name in ("a", "b")]
     for host in hosts:
         cluster.boot(host)
-    cluster.acquaint(hosts)
+    cluster.make_converged(hosts)
     cluster.command(hosts[0], lambda n, now: n.user_event("deploy", b"", coalesce=False, now=now), "event")
     cluster.run(3.5)
     cluster.crash(hosts[1])
@@ -239,7 +239,7 @@ def test_effects_of_an_observers_command_follow_the_effects_that_triggered_it():
     hosts = [cluster.add(name) for name in ("a", "b")]
     for host in hosts:
         cluster.boot(host)
-    cluster.acquaint(hosts)
+    cluster.make_converged(hosts)
     cluster.command(hosts[0], lambda n, now: n.user_event("ping", b"", coalesce=False, now=now), "ping")
     cluster.run(3.0)
     at_b = [
@@ -250,10 +250,10 @@ def test_effects_of_an_observers_command_follow_the_effects_that_triggered_it():
 
 def busy_run(*, wire, encrypt=True):
     """Run a cluster through a join storm, packet loss, a partition, a leave, a crash and a restart."""
-    path = BytePath(5, compress=True, encrypt=encrypt) if wire else None
+    path = WireCodec(5, compress=True, encrypt=encrypt) if wire else None
     cluster = cluster_of(6, seed=5, agreed=False, conditions=Conditions(loss=0.05, duplicate=0.1), path=path)
     cluster.run(3.0)
-    partition = Imposed(Conditions(loss=1.0), ["n1", "n2"], ["n0", "n3", "n4", "n5"], both_ways=True)
+    partition = NetworkFault(Conditions(loss=1.0), ["n1", "n2"], ["n0", "n3", "n4", "n5"], both_ways=True)
     cluster.network.impose(partition)
     cluster.run(8.0)
     cluster.network.lift(partition)
@@ -273,7 +273,7 @@ def test_same_seed_gives_the_same_trace_and_different_seeds_differ():
 @pytest.mark.parametrize("encrypt", [False, True])
 def test_wire_encoding_does_not_change_the_trace(encrypt):
     by_reference, by_wire = busy_run(wire=False), busy_run(wire=True, encrypt=encrypt)
-    assert by_wire.trace.digest() == by_reference.trace.digest(), narrate(by_wire.trace.entries)
+    assert by_wire.trace.digest() == by_reference.trace.digest(), format_trace(by_wire.trace.entries)
     assert by_wire.driver.streams.broken == 0
     assert sum(host.node.rejected for host in by_wire.up()) == 0
 

@@ -6,10 +6,10 @@ from gossip.serf.effects import MemberFailed, PushPullReceived
 from gossip.serf.members import MemberStatus
 from gossip.sim.acts import Leave
 from gossip.sim.cluster import Cluster
-from gossip.sim.host import Absence, Stall
-from gossip.sim.leaves import Leaves
-from gossip.sim.network import Conditions, Imposed
-from gossip.sim.performer import Performer
+from gossip.sim.host import Stall, StopReason
+from gossip.sim.leaves import LeaveChecker
+from gossip.sim.network import Conditions, NetworkFault
+from gossip.sim.performer import ActionExecutor
 from gossip.sim.scenario import Scenario
 from gossip.swim.evidence import Evidence
 from tests.sim.rig import breaks
@@ -18,20 +18,20 @@ NAMES = ("n0", "n1", "n2")
 LEAVING_MEMBER = "n1"
 
 
-def watched_cluster() -> tuple[Cluster, Leaves]:
+def watched_cluster() -> tuple[Cluster, LeaveChecker]:
     cluster = Cluster(1, Scenario(profile="local").config())
-    leaves = Leaves(cluster)
+    leaves = LeaveChecker(cluster)
     cluster.observers.append(leaves)
     hosts = [cluster.add(name) for name in NAMES]
     for host in hosts:
         cluster.boot(host)
-    cluster.acquaint(hosts)
+    cluster.make_converged(hosts)
     cluster.run(10.0)
     return cluster, leaves
 
 
 def leave(cluster: Cluster, drain: float) -> None:
-    Performer(cluster, Scenario(nodes=3)).perform(Leave(node=LEAVING_MEMBER, drain=drain))
+    ActionExecutor(cluster, Scenario(nodes=3)).perform(Leave(node=LEAVING_MEMBER, drain=drain))
 
 
 def status(cluster: Cluster, observer: str) -> MemberStatus:
@@ -39,7 +39,7 @@ def status(cluster: Cluster, observer: str) -> MemberStatus:
 
 
 def report_failure(
-    cluster: Cluster, leaves: Leaves, reporter: str = "n0", suspected_at: float | None = None
+    cluster: Cluster, leaves: LeaveChecker, reporter: str = "n0", suspected_at: float | None = None
 ) -> None:
     """Make n0 report that the leaving member has failed."""
     host = cluster.hosts["n0"]
@@ -54,7 +54,7 @@ def test_member_drains_before_its_leave_broadcast():
     cluster.run(39.0)
     assert cluster.hosts[LEAVING_MEMBER].node.status is MemberStatus.LEAVING
     cluster.run(50.0)
-    assert cluster.hosts[LEAVING_MEMBER].absence is Absence.LEFT
+    assert cluster.hosts[LEAVING_MEMBER].stop_reason is StopReason.LEFT
     assert {status(cluster, name) for name in ("n0", "n2")} == {MemberStatus.LEFT}
 
 
@@ -75,7 +75,7 @@ def test_member_paused_at_the_end_of_its_drain_finishes_leaving_after_it_resumes
     assert cluster.hosts[LEAVING_MEMBER].node.status is MemberStatus.LEAVING
     cluster.resume(cluster.hosts[LEAVING_MEMBER])
     cluster.run(30.0)
-    assert cluster.hosts[LEAVING_MEMBER].absence is Absence.LEFT
+    assert cluster.hosts[LEAVING_MEMBER].stop_reason is StopReason.LEFT
 
 
 def test_restart_during_a_drain_cancels_the_leave_broadcast():
@@ -97,7 +97,7 @@ def test_new_member_is_checked_and_sees_the_drain():
     cluster.rejoin(new_member)
     cluster.run(61.0)
     assert status(cluster, "n3") is MemberStatus.LEAVING
-    assert leaves.newcomers_judged == 1
+    assert leaves.new_members_checked == 1
 
 
 @pytest.mark.parametrize("held", [MemberStatus.ALIVE, MemberStatus.LEAVING])
@@ -176,7 +176,7 @@ def test_failure_reported_by_a_host_with_a_fault_is_accepted(trouble):
     elif trouble == "slow":
         cluster.slow_down(host, 0.01)
     else:
-        cluster.network.impose(Imposed(Conditions(loss=0.5), ["n2"], ["n0"], both_ways=False))
+        cluster.network.impose(NetworkFault(Conditions(loss=0.5), ["n2"], ["n0"], both_ways=False))
     cluster.run(18.0)
     cluster.resume(host)
     cluster.run(22.0)

@@ -10,9 +10,9 @@ from gossip.sim.network import (
     RETRANSMIT_AFTER,
     Burst,
     Conditions,
-    Imposed,
     Latency,
     Network,
+    NetworkFault,
 )
 from gossip.sim.schedule import Schedule
 
@@ -32,9 +32,9 @@ class Wire:
         self.network.send(source, target, size, lambda: self.arrived.append((name, self.schedule.now)))
 
     def impose(self, *, sources="a", targets="b", both_ways=False, **conditions):
-        imposed = Imposed(Conditions(**conditions), sources, targets, both_ways=both_ways)
-        self.network.impose(imposed)
-        return imposed
+        fault = NetworkFault(Conditions(**conditions), sources, targets, both_ways=both_ways)
+        self.network.impose(fault)
+        return fault
 
 
 @pytest.mark.parametrize("shape", ["constant", "uniform", "exponential", "lognormal"])

@@ -23,7 +23,7 @@ def shared_machine_cluster(n, machine=SLOW):
     hosts = [cluster.add(f"n{number}") for number in range(n)]
     for host in hosts:
         cluster.boot(host)
-    cluster.acquaint(hosts)
+    cluster.make_converged(hosts)
     return cluster, watcher
 
 

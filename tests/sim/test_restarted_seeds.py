@@ -19,7 +19,7 @@ def cluster_with(seeds, n, number, profile):
     for host in hosts:
         cluster.set_seeds(host, [seed.name for seed in hosts[:seeds] if host not in hosts[:seeds]])
         cluster.boot(host)
-    cluster.acquaint(hosts)
+    cluster.make_converged(hosts)
     for host in hosts:
         host.node.remember_seeds(host.seeds)
     advance(cluster, 2.0)

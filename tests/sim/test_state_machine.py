@@ -13,7 +13,7 @@ from gossip.sim.acts import (
     Crash,
     ForceLeave,
     Heal,
-    JoinAgain,
+    JoinHosts,
     Leave,
     Link,
     Partition,
@@ -101,7 +101,7 @@ class ClusterMachine(RuleBasedStateMachine):
 
     @rule(node=NAMES, to=NAMES)
     def join(self, node, to):
-        self.perform(JoinAgain(node=node, to=(to,)))
+        self.perform(JoinHosts(node=node, to=(to,)))
 
     @rule(node=NAMES, lasts=st.sampled_from([0.3, 2.0, 9.0]), freeze=st.booleans())
     def pause(self, node, lasts, freeze):

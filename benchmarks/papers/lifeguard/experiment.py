@@ -134,7 +134,7 @@ def perform(run: Run) -> Measurement:
     hosts = [cluster.add(f"n{number}") for number in range(MEMBERS)]
     for host in hosts:
         cluster.boot(host)
-    cluster.acquaint(hosts)
+    cluster.make_converged(hosts)
     for host in hosts:
         cluster.slow_down(host, run.cost)
     # Choose the same members in all configurations, so that runs can be compared pairwise.

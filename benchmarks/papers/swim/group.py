@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from gossip.serf.config import SerfConfig
 from gossip.sim.cluster import Cluster
-from gossip.sim.network import Conditions, Imposed
+from gossip.sim.network import Conditions, NetworkFault
 from gossip.swim.config import SwimConfig, retransmit_limit, suspicion_minimum
 from gossip.swim.detector import PROBE
 
@@ -66,7 +66,7 @@ def form_group(seed: int, members: int, *, in_step: bool = False) -> tuple[Clust
     block_streams(cluster, hosts)
     for host in hosts:
         cluster.boot(host)
-    cluster.acquaint(hosts)
+    cluster.make_converged(hosts)
     if in_step:
         for host in hosts:
             assert host.node is not None
@@ -78,7 +78,7 @@ def form_group(seed: int, members: int, *, in_step: bool = False) -> tuple[Clust
 def block_streams(cluster: Cluster, hosts: Sequence[Host]) -> None:
     """Block all TCP traffic, because the paper's protocol does not use TCP."""
     names = [host.name for host in hosts]
-    cluster.network.impose(Imposed(Conditions(loss=1.0, only="tcp"), names, names, both_ways=False))
+    cluster.network.impose(NetworkFault(Conditions(loss=1.0, only="tcp"), names, names, both_ways=False))
 
 
 def on_datagram_sent(cluster: Cluster, callback: Callable[[str], None]) -> None:

@@ -36,13 +36,13 @@ def overview(driver: Driver, cases: MemberHistory, agreement: Agreement) -> Over
         observer=node.name,
         now=clock.now,
         health=node.local_health,
-        members=standings(node, clock),
+        members=member_rows(node, clock),
         events=_latest_events(node, cases, clock),
         agreement=agreement,
     )
 
 
-def standings(node: SerfNode, clock: Clock) -> tuple[Standing, ...]:
+def member_rows(node: SerfNode, clock: Clock) -> tuple[Standing, ...]:
     """Return the overview's row for each member that `node` knows."""
     suspicions = node.swim.view.suspicions
     return tuple(standing(member, suspicions.get(member.name), clock) for member in node.members())

@@ -215,9 +215,9 @@ def _seed_range(text: str) -> tuple[int, int]:
 
 
 def _generate(seed: int, most_nodes: int | None, riders: Riders) -> Scenario:
-    from gossip.sim.swarm import MOST_NODES, swarm
+    from gossip.sim.swarm import DEFAULT_MAX_NODES, swarm
 
-    nodes = most_nodes or MOST_NODES
+    nodes = most_nodes or DEFAULT_MAX_NODES
     return riders.draw(seed, nodes) if riders.draw else _assign_roles(swarm(seed, most_nodes=nodes), riders)
 
 
@@ -270,7 +270,7 @@ def _with_progress(results: Iterator[RunResult], length: int) -> Iterator[RunRes
 def _run_and_print(scenario: Scenario, riders: Riders, options: RunOptions) -> None:
     """Run `scenario` and print the requested output. Raise CommandFailedError if the run fails."""
     from gossip.cli.simulator.beliefs import Beliefs
-    from gossip.cli.simulator.narration import narrate, report
+    from gossip.cli.simulator.narration import format_trace, report
     from gossip.sim.trial import Trial
 
     about = options.about
@@ -282,7 +282,7 @@ def _run_and_print(scenario: Scenario, riders: Riders, options: RunOptions) -> N
     counting = _add_observers(trial, riders)
     outcome = trial.run()
     if options.trace:
-        click.echo(narrate(trial.cluster.trace.entries))
+        click.echo(format_trace(trial.cluster.trace.entries))
     if options.timeline or about:
         _show_timeline(beliefs, about, outcome.ended)
     if options.svg is not None:

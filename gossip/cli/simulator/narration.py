@@ -41,7 +41,7 @@ from gossip.swim.effects import (
 
 if TYPE_CHECKING:
     from gossip.serf.effects import Effect
-    from gossip.sim.trace import Entry
+    from gossip.sim.trace import TraceEntry
     from gossip.sim.trial import Outcome
 
 
@@ -52,11 +52,11 @@ def report(outcome: Outcome) -> str:
     return (
         f"{failure.rule}: {failure.detail} (at {failure.at:.3f} s)\n"
         f"seed {outcome.scenario.seed}, trace {outcome.digest}\n\n"
-        f"{outcome.scenario.text()}\n{narrate(outcome.tail)}\n"
+        f"{outcome.scenario.text()}\n{format_trace(outcome.tail)}\n"
     )
 
 
-def narrate(entries: Iterable[Entry]) -> str:
+def format_trace(entries: Iterable[TraceEntry]) -> str:
     """Format trace entries with one line each, containing the time in seconds, the host and the event."""
     return "\n".join(f"{entry.at:12.6f}  {entry.who}  {_format_entry(entry.what)}" for entry in entries)
 

@@ -4,7 +4,7 @@ from typing import get_args
 
 import pytest
 
-from gossip.cli.simulator.narration import _FORMATTERS, describe, narrate
+from gossip.cli.simulator.narration import _FORMATTERS, describe, format_trace
 from gossip.serf.effects import Effect, QueryAcked, QueryAnswered, QueryFinished, QueryReceived
 from gossip.serf.queries import IncomingQuery
 from gossip.sim.trace import Trace
@@ -33,7 +33,7 @@ def test_trace_line_has_time_host_and_event():
     trace = Trace()
     trace.note(1.5, "n0", "crashes")
     trace.effect(2.0, "n1", QueryFinished(3))
-    assert narrate(trace.entries) == (
+    assert format_trace(trace.entries) == (
         "    1.500000  n0  crashes\n    2.000000  n1  stops waiting for responses to query 3"
     )
 
