@@ -3,15 +3,17 @@
 PYTHON ?= $(shell /usr/bin/python3 -c 'import tomllib' 2>/dev/null && echo /usr/bin/python3 || echo python3)
 VENV := .venv
 BIN := $(VENV)/bin
-SUDO := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
+INSTALL := tests/tools/apt_install.sh
+UNPACK := tests/tools/unpack_peer.sh .peers
+export PATH := $(PATH):$(CURDIR)/.peers/usr/sbin:$(CURDIR)/.peers/usr/bin
 export PYTHONDONTWRITEBYTECODE =
 
-.PHONY: help demo test check unit programs pure images sites haproxy-versions haproxy-all peers soak accept-lb accept-containers accept-page bench bench-dense bench-guard bench-accept fuzz papers package lock clean
+.PHONY: help demo test quick check unit programs pure images sites haproxy-versions haproxy-all peers soak accept-lb accept-containers accept-page bench bench-dense bench-guard bench-accept fuzz papers package lock clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*##/\t/' | expand -t 14
 
-demo: $(VENV)/ready peers  ## watch HAProxy follow a real gossip cluster (90 s at most)
+demo: $(VENV)/ready .peers/ready  ## watch HAProxy follow a real gossip cluster (90 s at most)
 	$(BIN)/gossip-lb demo
 
 PACKAGE := $(if $(shell command -v micromamba),package)
@@ -84,8 +86,8 @@ accept-containers: $(VENV)/ready peers  ## long: sites of containers under load 
 	$(BIN)/python -m pytest -q -m soak tests/containers --timeout 3600 -o log_cli=true --log-cli-level=INFO
 
 accept-page: $(VENV)/ready peers  ## the page in Chromium, the metrics in Prometheus (3 min)
-	@command -v chromium >/dev/null && command -v prometheus >/dev/null || \
-	  { $(SUDO) apt-get update -qq && $(SUDO) apt-get install -y -qq --no-install-recommends chromium prometheus; }
+	@command -v chromium >/dev/null || $(INSTALL) chromium
+	@command -v prometheus >/dev/null || $(UNPACK) prometheus
 	$(BIN)/pip install -q --require-hashes -r requirements-page.lock
 	$(BIN)/python -m pytest -q tests/page
 
@@ -112,22 +114,21 @@ papers: $(VENV)/ready  ## long: the tables of the papers, in the simulator (an h
 	$(BIN)/python -m benchmarks.papers.lifeguard --svg docs/results/lifeguard.svg
 	$(BIN)/python -m benchmarks.papers.rapid --svg docs/results/rapid.svg
 
-peers: .peers/usr/sbin/nginx  ## the real programs that tests and demo talk to
-	@(for program in haproxy serf strace patchelf; do command -v $$program >/dev/null || exit 1; done) || \
-	  { $(SUDO) apt-get update -qq && $(SUDO) apt-get install -y -qq --no-install-recommends haproxy serf strace patchelf; }
-	@[ ! -S /var/run/docker.sock ] || { command -v debootstrap && { docker compose version || docker-compose version; }; } >/dev/null 2>&1 || \
-	  { $(SUDO) apt-get update -qq && $(SUDO) apt-get install -y -qq --no-install-recommends debootstrap docker-compose; }
+peers: .peers/ready  ## the real programs that the tests talk to; no service is installed
+	@$(INSTALL) strace patchelf
+	@[ ! -S /var/run/docker.sock ] || $(INSTALL) debootstrap
+	@[ ! -S /var/run/docker.sock ] || { docker compose version || docker-compose version; } >/dev/null 2>&1 || $(INSTALL) docker-compose
 
-# Only unpacked: once installed, it would serve on port 80.
-.peers/usr/sbin/nginx:
-	$(SUDO) apt-get update -qq
-	mkdir -p .peers && cd .peers && apt-get download -qq nginx && dpkg -x nginx_*.deb . && rm nginx_*.deb
+.peers/ready:
+	@$(UNPACK) haproxy serf nginx
+	@touch $@
 
 $(VENV)/ready: requirements.lock pyproject.toml
-	$(PYTHON) -m venv --clear $(VENV) || { $(SUDO) apt-get update -qq && $(SUDO) apt-get install -y -qq python3-venv && $(PYTHON) -m venv --clear $(VENV); }
-	$(BIN)/pip install -q --no-compile --require-hashes -r requirements.lock
-	$(BIN)/pip install -q --no-deps -e .
-	touch $@
+	@echo "Installing Python packages into $(VENV) ..."
+	@$(PYTHON) -m venv --clear $(VENV) >/dev/null 2>&1 || { $(INSTALL) python3-venv && $(PYTHON) -m venv --clear $(VENV); }
+	@$(BIN)/pip install -q --no-compile --use-pep517 --require-hashes -r requirements.lock
+	@$(BIN)/pip install -q --no-deps -e .
+	@touch $@
 
 # Built anew after a change of what is in them, and after a commit, which gives them a version of its own.
 PACKAGED = $(wildcard $(shell git ls-files gossip lb deploy/package images/requirements.lock pyproject.toml 2>/dev/null))
@@ -137,7 +138,7 @@ package: $(PACKAGES)  ## Debian packages and an archive with an interpreter of t
 	@ls -sh dist/*_$$($(BIN)/gossip --version | head -1)_amd64.*
 
 $(PACKAGES): $(VENV)/ready build/interpreter/bin/python3 $(PACKAGED)
-	@command -v strip >/dev/null || { $(SUDO) apt-get update -qq && $(SUDO) apt-get install -y -qq --no-install-recommends binutils; }
+	@command -v strip >/dev/null || $(INSTALL) binutils
 	nice $(BIN)/python deploy/package/build.py
 	touch $@
 

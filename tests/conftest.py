@@ -16,6 +16,10 @@ if TYPE_CHECKING:
     from tests.agents import Agents
     from tests.netns import Namespaces
 
+PEERS = Path(__file__).resolve().parents[1] / ".peers"
+"""Where ``make peers`` unpacks HAProxy, Serf and nginx. A program that is already on the PATH comes first."""
+os.environ["PATH"] += f":{PEERS}/usr/sbin:{PEERS}/usr/bin"
+
 settings.register_profile("dev", max_examples=50, deadline=None)
 settings.register_profile(
     "ci",
@@ -48,7 +52,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         for program in ("serf", "haproxy"):
             if item.get_closest_marker(program) and not shutil.which(program):
                 item.add_marker(
-                    pytest.mark.skip(reason=f"{program} IS NOT INSTALLED: apt-get install {program}")
+                    pytest.mark.skip(reason=f"{program} IS NOT INSTALLED: run make peers")
                 )
         if lacks_engine and item.get_closest_marker("docker"):
             item.add_marker(pytest.mark.skip(reason=lacks_engine))

@@ -1,0 +1,20 @@
+#!/bin/sh
+# Usage: apt_install.sh [--update] [PACKAGE...]
+# Installs the Debian packages that are missing, and prints apt's output only if apt fails.
+# Use it only for packages without a service; see unpack_peer.sh for the others.
+set -eu
+sudo=$([ "$(id -u)" = 0 ] || echo sudo)
+quietly() { output=$($sudo env DEBIAN_FRONTEND=noninteractive "$@" 2>&1) || { echo "$output" >&2; exit 1; }; }
+update= missing=
+for package; do
+    if [ "$package" = --update ]; then
+        update=yes
+    elif ! dpkg-query -W -f '${Status}\n' "$package" 2>/dev/null | grep -q 'ok installed'; then
+        missing="$missing $package"
+    fi
+done
+[ -z "$update$missing" ] || quietly apt-get update -qq
+[ -n "$missing" ] || exit 0
+echo "Installing$missing ..."
+# shellcheck disable=SC2086 - a list of names
+quietly apt-get install -y -qq -o DPkg::Lock::Timeout=300 --no-install-recommends $missing

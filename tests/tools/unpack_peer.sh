@@ -1,0 +1,17 @@
+#!/bin/sh
+# Usage: unpack_peer.sh FOLDER PACKAGE...
+# Unpacks Debian packages into FOLDER. Installing them would enable their services: Serf's listens on every
+# address without a key, and nginx's takes port 80. Only the shared libraries that they need are installed.
+set -eu
+folder=$1
+shift
+echo "Unpacking $* into $folder ..."
+here=$(dirname "$0")
+"$here/apt_install.sh" --update
+# shellcheck disable=SC2046 - a list of names
+"$here/apt_install.sh" $(apt-cache depends --important "$@" | awk '$1 ~ /Depends:/ && $2 ~ /^(lib|zlib)/ {print $2}')
+downloads=$(mktemp -d)
+trap 'rm -rf "$downloads"' EXIT
+(cd "$downloads" && apt-get download -qq -o APT::Sandbox::User= "$@")
+mkdir -p "$folder"
+for package in "$downloads"/*.deb; do dpkg-deb -x "$package" "$folder"; done
