@@ -34,12 +34,13 @@ async def _try(places: Iterable[Place], patience: float) -> dict[Place, OSError 
     ended: dict[Place, OSError | None] = {}
 
     async def connect(place: Place) -> None:
-        with trio.socket.socket(AF_INET6 if ":" in place[0] else AF_INET) as socket:
-            try:
+        try:
+            # Creating the socket fails, too: without IPv6, or at the limit of open files.
+            with trio.socket.socket(AF_INET6 if ":" in place[0] else AF_INET) as socket:
                 await socket.connect(place)
-                ended[place] = None
-            except OSError as error:
-                ended[place] = error
+            ended[place] = None
+        except OSError as error:
+            ended[place] = error
 
     with trio.move_on_after(patience):
         async with trio.open_nursery() as nursery:

@@ -3,6 +3,7 @@
 A query is delivered at most once, and an answer may get lost, so it is repeated in rounds.
 """
 
+import re
 import time
 from collections.abc import Callable, Iterable, Iterator
 
@@ -24,8 +25,14 @@ def balancers(members: Iterable[Member], *, answer_use: bool = False) -> set[str
     return {
         member.name
         for member in members
-        if member.status in PRESENT and member.tags.get(TAG, "") >= (ANSWERS_USE if answer_use else "0")
+        if member.status in PRESENT and _version(member) >= (int(ANSWERS_USE) if answer_use else 0)
     }
+
+
+def _version(member: Member) -> int:
+    """Return the version of the drain protocol that `member` announces; -1 if it announces none."""
+    digits = re.match(r"[0-9]+", member.tags.get(TAG, ""))
+    return int(digits[0]) if digits else -1
 
 
 def returning(client: Client) -> set[str]:

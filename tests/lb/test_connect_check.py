@@ -1,5 +1,6 @@
 """Who takes a connection, and who refuses it, on loopback."""
 
+import resource
 import socket
 
 import pytest
@@ -21,6 +22,17 @@ async def test_more_places_than_the_limit_are_left_for_later() -> None:
         closed = [(HOST, free_port())] * MAX_CONNECTS
         assert await find_answering([*closed, (HOST, ports["a"])]) == frozenset()
         assert await find_answering([*closed[1:], (HOST, ports["a"])]) == {(HOST, ports["a"])}
+
+
+async def test_socket_that_cannot_be_created_is_neither_an_answer_nor_a_refusal() -> None:
+    closed = [(HOST, free_port())]
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
+    try:
+        found = await find_answering(closed), await find_refusing(closed)
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+    assert found == (frozenset(), frozenset())
 
 
 async def test_closed_ports_refuse_and_listeners_do_not() -> None:
