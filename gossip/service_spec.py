@@ -31,7 +31,7 @@ _ASSIGNMENT = re.compile(r" ?= ?| ?: ")
 def parse_services(value: object) -> dict[str, str]:
     """Return the value of each service's tag by service name, such as ``{"web": "8001 8003"}``.
 
-    `value` is a text, a list of texts, or a table of endpoints by name. A repeated name adds endpoints.
+    `value` is a string, a list of strings, or a table of endpoints by name. A repeated name adds endpoints.
     """
     endpoints: dict[str, list[str]] = {}
     for name, token in _entries(value):

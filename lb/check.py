@@ -9,6 +9,7 @@ import os
 import shutil
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import TypeVar
 
@@ -17,7 +18,7 @@ from msgspec import Struct
 
 from gossip.errors import GossipError
 from lb.config import LbConfig
-from lb.config_sources import load_lb_config
+from lb.config_sources import conflict_warnings, load_lb_config
 from lb.deploy.adoption import Adoption, adopt
 from lb.deploy.config_file import ConfigFile
 from lb.deploy.foreign_edit import OnForeignEdit
@@ -67,7 +68,8 @@ def check_all(
     """
     config = load_lb_config(overrides, config_file)
     code = PASSED
-    for finding in _look(config):
+    conflicts = [Finding(warning, is_doubtful=True) for warning in conflict_warnings(overrides, config_file)]
+    for finding in chain(conflicts, _look(config)):
         if finding.problem:
             code = FAILED
             echo(f"FAIL  {finding.what}: {finding.problem}")

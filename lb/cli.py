@@ -17,6 +17,7 @@ from gossip.cli.settings_flags import (
     setting_flags,
 )
 from gossip.cli.simulator.command import sim_commands
+from gossip.printable import one_line
 from gossip.version import build
 from lb.operator.commands import COMMANDS
 
@@ -149,13 +150,16 @@ def _print_config(
     lb_config_file: Path | None,
 ) -> int:
     """Print both parts; each can be used as a file."""
+    from gossip.agent.config.printed import explain_agent
     from gossip.settings.explanation import explain
-    from lb.config_sources import explained_agent_config, explained_lb_config
+    from lb.config_sources import conflict_warnings, explained_agent_config, explained_lb_config
 
-    agent = explained_agent_config(overrides, config_files)
+    agent = explain_agent(explained_agent_config(overrides, config_files), overrides, config_files)
     balancer = explained_lb_config(lb_overrides, lb_config_file)
-    for line in ("# --config-file", *explain(agent), "", "# --lb-config", "[lb]", *explain(balancer)):
+    for line in ("# --config-file", *agent, "", "# --lb-config", "[lb]", *explain(balancer)):
         click.echo(line)
+    for warning in conflict_warnings(lb_overrides, lb_config_file):
+        click.echo(f"# warning: {one_line(warning)}")
     return DONE
 
 

@@ -14,9 +14,10 @@ from msgspec import Struct
 
 from gossip.errors import ConfigError
 from gossip.settings.duration import Seconds
-from gossip.settings.setting import Setting, Words
+from gossip.settings.setting import Implied, Setting, Words
 from gossip.toml_file import read_bounded, read_text
 from lb.deploy.adoption import Carried
+from lb.deploy.config_file import MAX_CONFIG_BYTES
 from lb.deploy.deployer import DeploymentConfig
 from lb.deploy.foreign_edit import OnForeignEdit
 from lb.deploy.last_view import VIEW_NAME
@@ -30,7 +31,7 @@ from lb.policy.allowlist import parse_networks
 from lb.policy.plan import PlanConfig
 from lb.policy.server_set import SettleConfig
 from lb.render.renderer import Frontend, RenderConfig, with_routes
-from lb.render.routes import parse_routes
+from lb.render.routes import parse_route_table, parse_routes
 
 MAX_SOCKET_PATH = 91
 """A Unix socket's path has 107 bytes, and HAProxy appends its process id and ``.tmp`` while it binds."""
@@ -42,17 +43,11 @@ MASTER_SOCKETS = (Path("/run/haproxy/master.sock"), Path("/run/haproxy-master.so
 """Our path, and that of Debian's systemd unit."""
 
 
-BACKENDS = ("web",)
+BACKENDS = Implied(("web",))
 _JINJA = re.compile(
     rb"\{\{|\{%[-+]?\s*(if|for|set|macro|include|import|from|block|extends|raw|with|call|filter)\b"
 )
 """HAProxy's own formats have ``%{...}``, and ``{`` around conditions."""
-
-
-class Routed(tuple[str, ...]):
-    """Backends that follow from routes: nobody named them."""
-
-    __slots__ = ()
 
 
 class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -231,6 +226,7 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
             "--route",
             "HOST[/PATH]=BACKEND",
             is_live=True,
+            parse=parse_route_table,
         ),
     ] = {}
     allowed_networks: Annotated[
@@ -257,8 +253,8 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
     @property
     def names_backend(self) -> bool:
-        """Whether somebody gave the backends, be it the default's name: only then is his file touched."""
-        return self.backends is not BACKENDS and not isinstance(self.backends, Routed)
+        """Whether the user set `backends`, which permits edits of a user-managed haproxy.cfg."""
+        return not isinstance(self.backends, Implied)
 
     @property
     def sockets(self) -> Sockets:
@@ -367,7 +363,7 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
         path = Path(self.template)
         if path.resolve() == self.target:
             raise ConfigError(f"--template and --config-path are the same file {path}: leave out --template")
-        content = read_bounded(path, "template")
+        content = read_bounded(path, "template", MAX_CONFIG_BYTES)
         is_plain = any(section.keyword for section in sections(content)) and not _JINJA.search(content)
         return content if is_plain else None
 

@@ -11,10 +11,11 @@ from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.sources import explained_config
 from gossip.errors import ConfigError
 from gossip.serf.balancers import ANSWERS_USE, TAG
-from gossip.settings.merge import Merged, merge
+from gossip.settings.merge import Merged, merge, replacement_warnings
+from gossip.settings.setting import Implied
 from gossip.settings.source import Source, environment_source, flag_source, foreign_variables, toml_source
 from gossip.toml_file import read_text
-from lb.config import MAX_SOCKET_PATH, LbConfig, Routed
+from lb.config import MAX_SOCKET_PATH, LbConfig
 from lb.haproxy.config_check import FILE_PLACEHOLDER
 from lb.render.renderer import Frontend, check_backends
 from lb.render.routes import ALL, backends_of
@@ -91,13 +92,39 @@ def lb_warnings(
     return [*config_warnings(overrides, config, environ), *map(FOREIGN_VARIABLE.format, foreign)]
 
 
-def _merged(
+def conflict_warnings(
+    overrides: Mapping[str, object], config_file: Path | None, environ: Mapping[str, str] | None = None
+) -> list[str]:
+    """Return a warning for each part of the settings that is ignored because another setting replaces it.
+
+    Raises:
+        ConfigError: as for `load_lb_config`.
+    """
+    sources = _sources(overrides, config_file, environ)
+    config, origins = merge(LbConfig, sources)
+    warnings = list(replacement_warnings(LbConfig, sources))
+    if config.listen and config.haproxy.frontends != (Frontend(),):
+        binds = ", ".join(bind.partition(" ")[0] for each in config.haproxy.frontends for bind in each.binds)
+        warnings.append(
+            f"{origins['listen'][-1]} replaces [[lb.haproxy.frontends]] in {config_file}, so these frontends "
+            f"({binds}) are ignored: remove the listen setting to use them"
+        )
+    return warnings
+
+
+def _sources(
     overrides: Mapping[str, object], config_file: Path | None, environ: Mapping[str, str] | None
-) -> Merged[LbConfig]:
+) -> list[Source]:
     environ = os.environ if environ is None else environ
     files = [] if config_file is None else [_read_file(config_file)]
     environment = environment_source(LbConfig, environ, ENVIRONMENT_PREFIX)
-    return merge(LbConfig, [*files, environment, flag_source(LbConfig, overrides)])
+    return [*files, environment, flag_source(LbConfig, overrides)]
+
+
+def _merged(
+    overrides: Mapping[str, object], config_file: Path | None, environ: Mapping[str, str] | None
+) -> Merged[LbConfig]:
+    return merge(LbConfig, _sources(overrides, config_file, environ))
 
 
 def _with_routed_backends(merged: Merged[LbConfig]) -> Merged[LbConfig]:
@@ -105,16 +132,13 @@ def _with_routed_backends(merged: Merged[LbConfig]) -> Merged[LbConfig]:
     config, origins = merged
     if not config.routes or "backends" in origins:
         return merged
-    config = msgspec.structs.replace(config, backends=Routed(backends_of(config.routes)))
+    config = msgspec.structs.replace(config, backends=Implied(backends_of(config.routes)))
     return Merged(config, {**origins, "backends": origins["routes"]})
 
 
 def _read_file(path: Path) -> Source:
     source = toml_source(LbConfig, path, read_text(path, "configuration"), TABLE)
-    routes, haproxy = source.values.get("routes"), source.values.get("haproxy")
-    for name, value in routes.items() if isinstance(routes, dict) else ():
-        if isinstance(value, dict):  # TOML takes dots for tables
-            raise ConfigError(f'{path}: write hosts in [lb.routes] in quotes: "{name}.…"')
+    haproxy = source.values.get("haproxy")
     for key in _RENDER_ONLY:
         if isinstance(haproxy, dict) and key in haproxy:
             raise ConfigError(f"{path}: set {key} in [lb], not in [lb.haproxy]")

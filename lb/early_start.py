@@ -8,7 +8,6 @@ HAProxy, with a digest of all that may change this; the supervisor then adopts t
 import logging
 import os
 import stat
-import tomllib
 from collections.abc import Mapping
 from contextlib import suppress
 from hashlib import sha256
@@ -17,14 +16,15 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from gossip.errors import GossipError
+from gossip.errors import ConfigError, GossipError
+from gossip.toml_file import read_bounded
 from gossip.whole_file import ANYBODY_WRITES, replace_file
+from lb.config import LbConfig
+from lb.config_sources import ENVIRONMENT_PREFIX, load_surroundings
 from lb.stored import load
 
 START_NAME = ".lb.start"
 MAX_START_BYTES = 64 * 1024
-DEFAULT_CONFIG = "/etc/haproxy/haproxy.cfg"
-PREFIX = "GOSSIP_LB_"
 
 
 class Start(Struct, frozen=True):
@@ -40,11 +40,12 @@ class Start(Struct, frozen=True):
 
 def digest_settings(flags: Mapping[str, object], config_file: Path | None) -> str:
     """Return the digest of the settings' sources, and of who and where we are; "" if one cannot be read."""
-    variables = sorted((key, value) for key, value in os.environ.items() if key.startswith((PREFIX, "PATH")))
+    prefixes = (ENVIRONMENT_PREFIX, "PATH")
+    variables = sorted((key, value) for key, value in os.environ.items() if key.startswith(prefixes))
     try:
-        text = config_file.read_bytes() if config_file else b""
+        text = read_bounded(config_file, "configuration") if config_file else b""
         sources = (sorted(flags.items()), variables, text, Path.cwd(), os.geteuid())
-    except OSError:
+    except (OSError, ConfigError):
         return ""
     return sha256(repr(sources).encode("utf-8", "backslashreplace")).hexdigest()
 
@@ -61,7 +62,8 @@ def start_early(flags: Mapping[str, object], config_file: Path | None) -> None:
     Whatever is in the way is left to the run itself, which reports it.
     """
     with suppress(OSError, ValueError, GossipError):
-        target = Path(os.path.realpath(_config_path(flags, config_file)))
+        lb_flags = {name: value for name, value in flags.items() if name in LbConfig.__struct_fields__}
+        target = load_surroundings(lb_flags, config_file).target
         start = read_start(target.with_name(START_NAME))
         if start is not None and start.settings == digest_settings(flags, config_file):
             logging.disable()
@@ -76,13 +78,6 @@ def read_start(path: Path) -> Start | None:
     found = path.lstat()
     is_ours = found.st_uid == os.geteuid() and not found.st_mode & ANYBODY_WRITES & ~stat.S_IWUSR
     return load(path, Start, MAX_START_BYTES) if is_ours else None
-
-
-def _config_path(flags: Mapping[str, object], config_file: Path | None) -> str:
-    """Return the path of HAProxy's file; if it is another one after all, there is no matching start."""
-    table = tomllib.loads(config_file.read_text("utf-8")).get("lb", {}) if config_file else {}
-    given = (flags.get("config_path"), os.environ.get(f"{PREFIX}CONFIG_PATH"), table.get("config_path"))
-    return str(next(filter(None, given), DEFAULT_CONFIG))
 
 
 def _start(start: Start, target: Path) -> None:

@@ -25,7 +25,13 @@ from gossip.errors import ConfigError, GossipError
 from gossip.printable import one_line
 from lb.beside import beside
 from lb.config import LbConfig
-from lb.config_sources import explained_agent_config, lb_warnings, load_lb_config, load_surroundings
+from lb.config_sources import (
+    conflict_warnings,
+    explained_agent_config,
+    lb_warnings,
+    load_lb_config,
+    load_surroundings,
+)
 from lb.deploy.config_file import ConfigFile
 from lb.deploy.last_view import read_view, seeds
 from lb.deploy.lock import DirectoryLock, LockedError
@@ -170,6 +176,11 @@ def stop(
     return EXIT_LEFT
 
 
+def _log_warnings(warnings: Sequence[str]) -> None:
+    for warning in warnings:
+        log.warning(warning)
+
+
 @surviving_early_reloads()
 def main(
     overrides: Mapping[str, object],
@@ -186,15 +197,16 @@ def main(
         agent_config = load()
         check_ready_fd(agent_config.ready_fd)
         config = load_lb_config(lb_overrides, lb_config_file, os.environ)
+        conflicts = conflict_warnings(lb_overrides, lb_config_file)
     except ConfigError as error:
         return service.refuse(PROGRAM, error)
     with logging_to_stderr(agent_config.log_format, agent_config.log_level) as handler:
-        for warning in lb_warnings(overrides, agent_config):
-            log.warning(warning)
+        _log_warnings([*lb_warnings(overrides, agent_config), *conflicts])
 
         def reload(balancer: Parts) -> AgentConfig:
             fresh = load()
             fresh_lb = load_lb_config(lb_overrides, lb_config_file, os.environ)
+            _log_warnings(conflict_warnings(lb_overrides, lb_config_file))
             renderer = balancer.renderer_for(fresh_lb)
             trio.from_thread.run_sync(balancer.reconfigure, fresh_lb, renderer)
             handler.setLevel(LEVELS[fresh.log_level])

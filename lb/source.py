@@ -5,6 +5,7 @@ only marked lines are ours, or a template, whose result is wholly ours.
 """
 
 import os
+import re
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -23,6 +24,10 @@ from lb.policy.allowlist import WILDCARDS
 from lb.policy.plan import PlanConfig, make_plan
 from lb.render.marked_renderer import MarkedRenderer
 from lb.render.renderer import Renderer, Renders
+from lb.render.routes import PATH_VARIABLE
+
+_ROUTE_SAMPLE = re.compile(r"\{ \S+(?= -m (?:str|end|beg) )")
+"""The start of a route's condition, up to the end of its sample expression."""
 
 
 class Source(Struct, frozen=True):
@@ -94,17 +99,20 @@ def lost_frontends(config: LbConfig, found: Found) -> tuple[str, ...]:
     if found.content is None or found.is_somebodys or config.template:
         return ()
     renderer = find_source(config, found).renderer
-    kept = _for_clients(renderer.render(make_plan((), config.plan()).plan).content)
-    return tuple(line for line in _for_clients(found.content) if line not in kept)
+    kept = _frontend_lines(renderer.render(make_plan((), config.plan()).plan).content)
+    return tuple(line for key, line in _frontend_lines(found.content).items() if key not in kept)
 
 
-def _for_clients(content: bytes) -> dict[str, None]:
-    return {
-        f"{section}: {' '.join(line.words)}": None
+def _frontend_lines(content: bytes) -> dict[str, str]:
+    """Return the lines of all frontends, by a key that ignores how each version implements routes."""
+    lines = (
+        f"{section}: {' '.join(line.words)}"
         for section in sections(content)
         if section.keyword in ("frontend", "listen")
         for line in section.lines
-    }
+        if line.words[:1] != ("http-request",) or PATH_VARIABLE not in "".join(line.words)
+    )
+    return {_ROUTE_SAMPLE.sub("{", line): line for line in lines}
 
 
 def backends_by_service(config: LbConfig) -> tuple[tuple[str, ...], str]:

@@ -20,10 +20,10 @@ def _flags() -> Iterable[click.Parameter]:
 
 
 def _print_config(flags: Mapping[str, object], config_files: tuple[Path, ...]) -> int:
+    from gossip.agent.config.printed import explain_agent
     from gossip.agent.config.sources import explained_config
-    from gossip.settings.explanation import explain
 
-    for line in explain(explained_config(flags, config_files)):
+    for line in explain_agent(explained_config(flags, config_files), flags, config_files):
         click.echo(line)
     return 0
 
@@ -44,6 +44,4 @@ def agent(*, config_files: tuple[Path, ...], print_config: bool, **flags: object
     import_trio()
     from gossip.agent.service import main
 
-    if flags["role"]:
-        click.echo("Deprecation warning: '--role' has been replaced with '--tag role=ROLE'", err=True)
     return main(flags, config_files)

@@ -1,6 +1,6 @@
 """Reads the usual command lines of ``gossip agent`` without click, which an agent would carry all its life.
 
-What is unusual goes to `gossip.cli.agent`: a request for help, a mistake, and whatever deserves a warning.
+What is unusual goes to `gossip.cli.agent`: a request for help, or a mistake.
 """
 
 from collections.abc import Mapping, Sequence
@@ -13,7 +13,6 @@ from gossip.cli.spelling import long_flag
 from gossip.settings.setting import settings_of
 
 CONFIG_FILES = ("--config-file", "--config-dir")
-DEPRECATED = ("role",)
 
 
 class Takes(Enum):
@@ -69,7 +68,7 @@ def _known_flags() -> dict[str, tuple[str, Takes]]:
         flag = item.setting.flag
         if item.is_switch:
             known |= {flag: (name, Takes.NOTHING), item.off_flag: (name, Takes.NOTHING_OFF)}
-        elif name not in DEPRECATED:
+        else:
             known[flag] = name, Takes.TEXTS if item.is_repeatable else Takes.TEXT
     known.pop("", None)
     return known

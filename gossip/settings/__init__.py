@@ -1,1 +1,1 @@
-"""Settings of both programs: declared once, read from files, the environment and flags, explained."""
+"""Declare the settings of both programs once, and read them from files, variables and flags."""

@@ -1,8 +1,7 @@
-"""Configuration files, each of which is a source of settings: our own TOML, and Serf's JSON.
+"""Read settings files, in TOML or in Serf's JSON format. Each file is one source.
 
-A directory stands for the files in it that end in ``.json`` or ``.toml``, in the order of their names, like
-``serf agent -config-dir`` for JSON (serf-wire 8.1). A file is JSON if its name says so or if it begins
-with a brace, which TOML never does.
+A directory stands for its ``.json`` and ``.toml`` files, sorted by name, as with ``serf agent -config-dir``
+(serf-wire 8.1). A file is read as JSON if its name ends in ``.json`` or its content begins with a brace.
 """
 
 from collections.abc import Iterable, Iterator
@@ -16,11 +15,11 @@ from gossip.toml_file import read_text
 
 JSON, TOML = ".json", ".toml"
 MAX_FILES = 1000
-"""Configuration files in one directory."""
+"""The most settings files that one directory may contain."""
 
 
 def read_config_files(kind: type[Struct], paths: Iterable[Path]) -> list[Source]:
-    """Return one source for each file at `paths`, or in directories there, in order.
+    """Return one source for each file at `paths`, in order; a directory stands for its files.
 
     Raises:
         ConfigError: a file cannot be read, or has unknown keys.

@@ -1,4 +1,4 @@
-"""JSON written by a person, or by Serf for a person: configuration, tags file, key file."""
+"""Parse JSON files that users may edit (settings, tags, keys), with one-line error messages."""
 
 import json
 
@@ -7,10 +7,10 @@ from gossip.toml_file import found_at
 
 
 def parse_json(text: str, source: str) -> object:
-    """Return the value in `text`; `source` names it in errors.
+    """Return the value in `text`; `source` names the file in error messages.
 
     Raises:
-        ConfigError: it is not JSON, is nested too deeply, or has a number of thousands of digits.
+        ConfigError: the text is not JSON, is nested too deeply, or has a number with thousands of digits.
     """
     if not text.strip():
         raise ConfigError(f"{source} is not valid JSON: it is empty")

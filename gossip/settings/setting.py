@@ -1,8 +1,8 @@
-"""The declaration of a setting: its meaning, and its name in each source.
+"""Declare a setting: its meaning, and its name in each source.
 
-The settings of a program are the fields of a Struct. A field gives the name, the type and the default; the
-`Setting` in its annotation gives the rest. Flags, file reading, the environment, help texts and the reference
-in the documentation are all made from these declarations.
+The settings of a program are the fields of a Struct. A field gives the name, the type and the default. The
+`Setting` in its annotation gives everything else. Flags, variables, file keys, help texts and the settings
+reference are all generated from these declarations.
 """
 
 from collections.abc import Callable, Mapping
@@ -18,7 +18,7 @@ from gossip.settings.duration import Seconds, duration_text
 
 
 class Serf(Enum):
-    """The names of a setting in ``serf agent`` (serf-wire 8.1, 8.2)."""
+    """How ``serf agent`` offers the same setting (serf-wire 8.1, 8.2)."""
 
     NOT = "not at all"
     KEY = "as a key of its files"
@@ -26,40 +26,45 @@ class Serf(Enum):
 
 
 class Words(Enum):
-    """How a list is written in one line of text."""
+    """How the items of a list are separated in a single string."""
 
     COMMAS = "separated by commas"
     LINES = "one a line"
     SHELL = "split like a shell command"
 
 
-class Setting(Struct, frozen=True):
-    """The meaning and names of a setting; the name of the field is its key in our own files.
+class Implied(tuple[str, ...]):
+    """The value of a list setting that the user did not set, where setting it would have a further effect."""
 
-    `default` describes a default that the value itself does not show. `is_live` settings are applied when a
-    running program reloads its configuration; the others need a restart.
-    """
+    __slots__ = ()
+
+
+class Setting(Struct, frozen=True):
+    """The meaning and the names of a setting. The name of the annotated field is its key in TOML files."""
 
     help: str
-    flag: str = ""  # such as "--node"; empty if it has none
+    flag: str = ""  # such as "--node"; empty if the setting has no flag
     metavar: str = ""
     serf: Serf = Serf.NOT
-    off_flag: str = ""  # the flag that switches it off; empty for "--no-" and the flag
-    default: str = ""
-    serf_opposite: str = ""  # Serf's key, if that has the opposite meaning
-    serf_name: str = ""  # Serf's key, if that has another name: small letters, with a dot before a key inside
+    off_flag: str = ""  # the flag that turns a switch off; by default the flag with "--no-"
+    default: str = ""  # describes the default where the default value does not explain itself
+    serf_opposite: str = ""  # Serf's key, if that key has the opposite meaning
+    serf_name: str = ""  # Serf's key, if its name differs: lowercase, with a dot before a nested key
     words: Words = Words.COMMAS
     adds: bool = False  # extends the value of earlier sources instead of replacing it
-    is_table: bool = False  # in files only: neither flag nor variable
-    may_be_empty: bool = False  # an empty text is a value of its own; elsewhere it means "not set"
+    is_table: bool = False  # can be set only in files, not by a flag or a variable
+    may_be_empty: bool = False  # an empty string is a value; for other settings it means "not set"
     is_secret: bool = False
-    is_live: bool = False
+    is_live: bool = False  # a reload applies it; other settings need a restart
+    allows_setting_names: bool = False  # a key of this table may have the name of a setting
     at_least: float | None = None
     at_most: float | None = None
     above: float | None = None
     choices: tuple[str, ...] = ()
     refine: Callable[[str], str] | None = None
-    """Returns a text, or each text of a list, in its final spelling; raises ValueError with the reason."""
+    """Returns the canonical spelling of a string, or of each string in a list. Raises ValueError."""
+    parse: Callable[[object], object] | None = None
+    """Replaces the default conversion: returns the value for any source's raw value. Raises ValueError."""
 
 
 class Declared(NamedTuple):
@@ -72,50 +77,50 @@ class Declared(NamedTuple):
 
     @property
     def serf_key(self) -> str:
-        """The key in Serf's files; empty if Serf has none."""
+        """The key in Serf's files; empty if Serf lacks the setting."""
         setting = self.setting
-        own = "" if setting.serf is Serf.NOT else self.name
-        return setting.serf_opposite or setting.serf_name or own
+        same_key = "" if setting.serf is Serf.NOT else self.name
+        return setting.serf_opposite or setting.serf_name or same_key
 
     @property
     def is_switch(self) -> bool:
-        """Whether it is on or off."""
+        """Whether the setting is a boolean."""
         return self.kind is bool
 
     @property
     def is_list(self) -> bool:
-        """Whether it has any number of values."""
+        """Whether the setting is a list."""
         return get_origin(self.kind) is tuple
 
     @property
     def is_map(self) -> bool:
-        """Whether its values have names."""
+        """Whether the setting is a table of keys and values."""
         return get_origin(self.kind) is dict
 
     @property
     def is_repeatable(self) -> bool:
-        """Whether each repetition of its flag adds a value."""
+        """Whether each repetition of the setting's flag adds a value."""
         return self.is_map or (self.is_list and self.setting.words is not Words.SHELL)
 
     @property
     def is_duration(self) -> bool:
-        """Whether it is a length of time."""
+        """Whether the setting is a duration."""
         return self.kind is Seconds
 
     @property
     def is_number(self) -> bool:
-        """Whether it is a whole number, possibly None."""
+        """Whether the setting is an integer, or an optional integer."""
         return self.kind is int or (isinstance(self.kind, UnionType) and int in get_args(self.kind))
 
     @property
     def off_flag(self) -> str:
-        """The flag that switches it off; empty if the setting is not a switch."""
+        """The flag that turns the setting off; empty if the setting is not a switch."""
         flag = self.setting.flag
         return self.setting.off_flag or f"--no-{flag.removeprefix('--')}" if self.is_switch and flag else ""
 
     @property
     def default_text(self) -> str:
-        """The default in words; empty if there is none to mention."""
+        """The default as shown in help texts; empty if there is nothing to show."""
         if self.setting.default:
             return self.setting.default
         match self.default:
@@ -138,10 +143,10 @@ def settings_of(kind: type[Struct]) -> Mapping[str, Declared]:
     hints: Mapping[str, object] = get_type_hints(kind, include_extras=True)
     declared = {}
     for field in msgspec.structs.fields(kind):
-        kind_of_value, setting = get_args(hints[field.name])
+        value_type, setting = get_args(hints[field.name])
         assert isinstance(setting, Setting), field.name
         default = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
-        declared[field.name] = Declared(field.name, kind_of_value, default, setting)
+        declared[field.name] = Declared(field.name, value_type, default, setting)
     return declared
 
 

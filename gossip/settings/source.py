@@ -1,6 +1,7 @@
-"""The sources of settings: files, the environment, flags. Each has the values it sets and their location.
+"""Read raw values from the sources of settings: TOML files, environment variables and flags.
 
-A source only finds values and gives them the names of settings; `gossip.settings.conversion` reads them.
+A source finds values, assigns them to settings and records their origin. `gossip.settings.conversion` parses
+and validates the values.
 """
 
 import re
@@ -12,6 +13,7 @@ from msgspec import Struct
 
 from gossip.errors import ConfigError
 from gossip.settings.absent import absent_key
+from gossip.settings.conversion import convert
 from gossip.settings.setting import Declared, Words, settings_of
 from gossip.settings.typed_text import bare, has_comment
 from gossip.toml_file import parse_toml
@@ -19,17 +21,17 @@ from gossip.toml_file import parse_toml
 _SERVICE_LINK = re.compile(r"_SERVICE_(HOST|PORT(_\w+)?)$|_PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?$")
 """Suffixes of the variables that Kubernetes and Docker links set in containers for each service."""
 _NUMBER = re.compile(r"-?[0-9]{1,18}")
-_NEAR = 0.8
-"""Least similarity of a misspelt variable, from 0 to 1."""
-_SHORTEST = 4
-"""Letters of a name that can be misspelt: GOSSIP_BIN is more likely a path than GOSSIP_BIND."""
+_MIN_SIMILARITY = 0.8
+"""How similar, from 0 to 1, an unknown variable must be to a known variable to count as a typo."""
+_MIN_TYPO_LENGTH = 4
+"""Shorter names do not count as typos: GOSSIP_BIN is more likely a path than a misspelt GOSSIP_BIND."""
 
 
 class Source(NamedTuple):
     """The values that one source sets.
 
-    `where` has the location of each setting in the source, which begins each error. If `is_text`, the values
-    are texts that must still be parsed as numbers and so on.
+    `where` returns the origin of a setting, such as its flag, for the start of an error message. If `is_text`
+    is true, the values are strings from which numbers, booleans and lists must still be parsed.
     """
 
     values: Mapping[str, object]
@@ -50,13 +52,13 @@ def environment_source(
     """Return the source for variables: `prefix` and the setting's name in capitals.
 
     Raises:
-        ConfigError: an unknown variable resembles one of ours: it would be ignored silently. Any other one is
-            left to `foreign_variables`.
+        ConfigError: an unknown variable looks like a typo of a known variable. `foreign_variables` returns
+            the other unknown variables.
     """
     variables = _variables(kind, prefix)
-    for name in _unknown(environ, variables, prefix, other_prefixes):
-        if meant := _meant(name, kind, variables, prefix):
-            raise ConfigError(f"environment variable {name} sets nothing (did you mean {meant}?)")
+    for name in _unknown_variables(environ, variables, prefix, other_prefixes):
+        if intended := _intended_variable(name, kind, variables, prefix):
+            raise ConfigError(f"environment variable {name} sets nothing (did you mean {intended}?)")
     found = {
         variables[name]: (name, value)
         for given, value in environ.items()
@@ -66,7 +68,7 @@ def environment_source(
         if settings_of(kind)[name].setting.words is Words.COMMAS and has_comment(value):
             raise ConfigError(
                 f"environment variable {variable} ends in a comment, which docker makes part of the value: "
-                "put it on a line of its own, or the value in quotes"
+                "move the comment to its own line, or put the value in quotes"
             )
     values = {name: value for name, (_, value) in found.items()}
     return Source(values, lambda name: f"environment variable {found[name][0]}", is_text=True)
@@ -75,8 +77,8 @@ def environment_source(
 def foreign_variables(
     kind: type[Struct], environ: Mapping[str, str], prefix: str, other_prefixes: tuple[str, ...] = ()
 ) -> list[str]:
-    """Return the variables that have our prefix, set nothing, and are probably somebody else's."""
-    return _unknown(environ, _variables(kind, prefix), prefix, other_prefixes)
+    """Return the variables that have `prefix` but set nothing; they probably belong to another program."""
+    return _unknown_variables(environ, _variables(kind, prefix), prefix, other_prefixes)
 
 
 def _variables(kind: type[Struct], prefix: str) -> dict[str, str]:
@@ -86,41 +88,41 @@ def _variables(kind: type[Struct], prefix: str) -> dict[str, str]:
     }
 
 
-def _unknown(
+def _unknown_variables(
     environ: Mapping[str, str], variables: Mapping[str, str], prefix: str, other_prefixes: tuple[str, ...]
 ) -> list[str]:
-    """Return our unknown variables, without those that an orchestrator sets for a service with our name."""
-    ours = [name for given in environ if (name := bare(given)).upper().startswith(prefix)]
+    """Return the unknown variables with `prefix`, except those that an orchestrator sets for a service."""
+    prefixed = [name for given in environ if (name := bare(given)).upper().startswith(prefix)]
     return sorted(
         name
-        for name in ours
+        for name in prefixed
         if name not in variables
         and not name.upper().startswith(other_prefixes)
         and not _SERVICE_LINK.search(name)
     )
 
 
-def _meant(name: str, kind: type[Struct], variables: Mapping[str, str], prefix: str) -> str:
-    """Return the variable that `name` is a misspelling of, or the flag's name instead of the key's."""
+def _intended_variable(name: str, kind: type[Struct], variables: Mapping[str, str], prefix: str) -> str:
+    """Return the variable that `name` misspells, or names after its flag; "" if there is none."""
     import difflib  # only for errors
 
-    word = name.upper().replace("-", "_").removeprefix(prefix)
-    by_word = {variable.removeprefix(prefix): variable for variable in variables}
+    suffix = name.upper().replace("-", "_").removeprefix(prefix)
+    by_suffix = {variable.removeprefix(prefix): variable for variable in variables}
     for item in settings_of(kind).values():
         flag = item.setting.flag.removeprefix("--").replace("-", "_").upper()
         if flag and not item.setting.is_table:
-            by_word.setdefault(flag, prefix + item.name.upper())
-    if word in by_word or len(word) < _SHORTEST:
-        return by_word.get(word, "")
-    close = difflib.get_close_matches(word, by_word, n=1, cutoff=_NEAR)
-    return by_word[close[0]] if close else ""
+            by_suffix.setdefault(flag, prefix + item.name.upper())
+    if suffix in by_suffix or len(suffix) < _MIN_TYPO_LENGTH:
+        return by_suffix.get(suffix, "")
+    close = difflib.get_close_matches(suffix, by_suffix, n=1, cutoff=_MIN_SIMILARITY)
+    return by_suffix[close[0]] if close else ""
 
 
 def toml_source(kind: type[Struct], path: Path, text: str, table: str = "") -> Source:
     """Return the source for a TOML file with the content `text`: its top level, or its table `table`.
 
     Raises:
-        ConfigError: it is not TOML, or has unknown keys.
+        ConfigError: the text is not TOML, or has unknown keys.
     """
     content = parse_toml(text, str(path))
     if table:
@@ -132,14 +134,14 @@ def toml_source(kind: type[Struct], path: Path, text: str, table: str = "") -> S
             raise ConfigError(f"{path}: {unknown_key(key, settings_of(kind), inside)}")
         if isinstance(value, dict):
             _check_table(kind, path, f"{prefix}{key}", value)
-    values = {key: _typed(settings_of(kind)[key], value) for key, value in content.items()}
+    values = {key: _coerce(settings_of(kind)[key], value) for key, value in content.items()}
     return Source(values, lambda name: f"{path}: {prefix}{name}")
 
 
-def _typed(item: Declared, value: object) -> object:
-    """Return `value` in the type of the setting, if it was written with quotes too many or too few."""
+def _coerce(item: Declared, value: object) -> object:
+    """Return a TOML `value` in the type of the setting, if only its quotes are missing or superfluous."""
     if isinstance(value, dict) and item.is_map:
-        return {key: str(each) if type(each) is int else each for key, each in value.items()}
+        return {key: str(entry) if type(entry) is int else entry for key, entry in value.items()}
     if isinstance(value, str) and item.is_switch:
         return {"true": True, "false": False}.get(value, value)
     if isinstance(value, str) and item.is_number and _NUMBER.fullmatch(value):
@@ -151,30 +153,52 @@ def unknown_key(key: str, known: Iterable[str], inside: str = "") -> str:
     """Return the error for an unknown key; `inside` is its location."""
     if advice := absent_key(key):
         return f"{key} is left out on purpose: {advice}"
-    return f"unknown key {key!r}{inside}{_nearest(key, known)}"
+    return f"unknown key {key!r}{inside}{_suggestion(key, known)}"
 
 
 def _check_table(kind: type[Struct], path: Path, table: str, content: Mapping[str, object]) -> None:
-    """Refuse settings that slid into `table`, because a TOML file was continued below its header.
+    """Reject settings that became entries of `table` because they were appended below its header.
 
-    As tags they would be told to every member, the key, too. Only the name `role` is meant as a tag.
+    Below ``[tags]``, even the encryption key would be sent to every member. Only `role` is a common tag.
     """
-    item = settings_of(kind)[table.rpartition(".")[2]]
-    own = getattr(item.kind, "__struct_fields__", ("role",))
-    for key in content:
-        if key not in own and (setting := as_setting(kind, key)):
-            raise ConfigError(
-                f"{path}: {key} stands below [{table}], where it does not set {setting}: "
-                f"move it above [{table}]"
-            )
+    declared = settings_of(kind)
+    item = declared[table.rpartition(".")[2]]
+    own_keys = getattr(item.kind, "__struct_fields__", ("role",))
+    for key, value in content.items():
+        setting = "" if key in own_keys else as_setting(kind, key)
+        if not setting:
+            continue
+        advice = f"move it above [{table}]"
+        if item.setting.allows_setting_names and _is_valid(item, {key: value}):
+            if not _may_be_setting(declared[setting], value):
+                continue
+            advice += f', or, if it is meant as an entry, write {table} = ["{key}=VALUE"]'
+        raise ConfigError(f"{path}: {key} is below [{table}], where it does not set {setting}: {advice}")
+
+
+def _may_be_setting(item: Declared, value: object) -> bool:
+    """Return whether `value` could be meant for the setting `item`. A quoted number counts as a number."""
+    if isinstance(value, str) and _NUMBER.fullmatch(value):
+        value = int(value)
+    elif isinstance(value, str) and item.is_list:
+        value = [value]
+    return item.setting.is_secret or _is_valid(item, value)
+
+
+def _is_valid(item: Declared, value: object) -> bool:
+    try:
+        convert(item, value, is_text=False)
+    except ValueError:
+        return False
+    return True
 
 
 def as_setting(kind: type[Struct], key: str) -> str:
-    """Return the setting of `kind` that `key` means to a person, by its name or its flag; else nothing."""
-    plain = key.strip("-").replace("-", "_").lower()
+    """Return the setting of `kind` that a user probably means by `key`; "" if there is none."""
+    normalized = key.strip("-").replace("-", "_").lower()
     for name, item in settings_of(kind).items():
         flag = item.setting.flag.strip("-").replace("-", "_")
-        if plain in (name, name.replace("_", "")) or (item.setting.is_secret and plain == flag):
+        if normalized in (name, name.replace("_", "")) or (item.setting.is_secret and normalized == flag):
             return name
     return ""
 
@@ -189,7 +213,7 @@ def _only_table(path: Path, content: dict[str, object], table: str) -> dict[str,
     return inside
 
 
-def _nearest(name: str, known: Iterable[str]) -> str:
+def _suggestion(name: str, known: Iterable[str]) -> str:
     import difflib  # only for errors
 
     close = difflib.get_close_matches(name, known, n=1)

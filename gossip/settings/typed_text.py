@@ -1,21 +1,21 @@
-"""Texts as people type them: the one rule for flags, variables and files, of both programs.
+"""Clean up text as users type and paste it, by the same rules for flags, variables and files.
 
-What surrounds a value does not belong to it: blanks, and a pair of quotes that a shell would have removed
-(``docker run --env-file`` and lists in YAML keep them). A quote without a partner is an error, because either
-the quote or the other end of the text got lost. A list in one text may be separated in any usual way.
+Whitespace around a value is removed. So is a pair of quotes that a shell would have removed, because
+``docker run --env-file`` and YAML lists keep such quotes. An unmatched quote is an error, because part of the
+value may have been lost. The items of a list may be separated in any common way.
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 _CLOSING = {'"': '"', "'": "'", "`": "`", "“": "”", "„": "“", "\u2018": "\u2019", "«": "»"}
-"""Straight quotes, and those that word processors make of them."""
+"""The closing quote for each opening quote, including the typographic quotes of word processors."""
 _OPENING = {closing: opening for opening, closing in _CLOSING.items()}
 QUOTES = "".join(sorted({*_CLOSING, *_OPENING}))
-MAX_QUOTED = 100
-"""Characters of a value that an error message repeats."""
 WHITESPACE = " \t\n\r\v\f\xa0\u2007\u202f\u3000\u200b\ufeff"
-"""Also those without a width, which pages and editors add."""
+"""Whitespace, including the non-breaking and zero-width spaces that web pages and editors add."""
+MAX_QUOTED = 60
+"""Characters of an invalid value that an error message repeats."""
 _COMMENT = re.compile(r"\s#")
 _OTHER_TAG = re.compile(r"[,;|&\s]\s*[\w.-]+=")
 
@@ -27,35 +27,35 @@ def quoted(value: object) -> str:
 
 
 def bare(text: str) -> str:
-    """Return `text` without blanks around it and without pairs of quotes around the whole."""
-    while (inside := _within_quotes(text.strip(WHITESPACE))) != text:
+    """Return `text` without surrounding whitespace and without surrounding pairs of quotes."""
+    while (inside := _unquote(text.strip(WHITESPACE))) != text:
         text = inside
     return text
 
 
-def _within_quotes(text: str) -> str:
+def _unquote(text: str) -> str:
     is_quoted = len(text) > 1 and _CLOSING.get(text[0]) == text[-1]
     return text[1:-1] if is_quoted and not {text[0], text[-1]} & set(text[1:-1]) else text
 
 
 def check_quotes(text: str) -> None:
-    """Check the quotes at both ends of a bare text.
+    """Check that a quote at either end of `text` is matched. `text` has been through `bare`.
 
     Raises:
-        ValueError: one has no partner. The error does not repeat the text, which may be a secret.
+        ValueError: a quote is unmatched. The message does not repeat the text, which may be a secret.
     """
     for quote, partners, rest in ((text[:1], _CLOSING, text[1:]), (text[-1:], _OPENING, text[:-1])):
         if quote in partners and partners[quote] not in rest:
-            raise ValueError(f"a quote ({quote}) has no partner: remove it, or add the other one")
+            raise ValueError(f"a quote ({quote}) is unmatched: remove it, or add the matching quote")
 
 
 def has_comment(text: str) -> bool:
-    """Return whether a text that is not in quotes ends in a comment."""
+    """Return whether `text` is unquoted and ends in a ``#`` comment."""
     return bare(text) == text.strip(WHITESPACE) and _COMMENT.search(text) is not None
 
 
 def bare_command(text: str) -> str:
-    """Return ``[FILTER=]SCRIPT`` bare; quotes around the path of a script are the shell's."""
+    """Apply `bare` to ``[FILTER=]SCRIPT``, but keep quotes that the shell needs around a path with spaces."""
     text = text.strip(WHITESPACE)
     inside = bare(text)
     is_path = any(char.isspace() for char in inside.partition("=")[0].replace(", ", ","))
@@ -63,7 +63,7 @@ def bare_command(text: str) -> str:
 
 
 def list_items(text: str) -> Iterator[str]:
-    """Yield the items of a list of words: separated by commas, semicolons or blanks, maybe in brackets."""
+    """Yield the items of a list that is separated by commas, semicolons or spaces, with optional brackets."""
     text = bare(text)
     if text.startswith("[") and text.endswith("]"):  # an IPv6 address, or a list as in JSON and YAML
         inside = text[1:-1]
@@ -71,52 +71,68 @@ def list_items(text: str) -> Iterator[str]:
             text = inside
     for part in re.split(r"[,;\n]", text):
         item = bare(part)
-        before, blank, after = item.partition(" ")
-        # A seed may begin with the name of a member, which may have blanks: "web 1/10.0.0.1".
-        is_one = not blank or ("/" in after and "/" not in before)
-        yield from filter(None, (item,) if is_one else map(bare, item.split()))
+        before, space, after = item.partition(" ")
+        # A seed may begin with a member name, which may contain spaces: "web 1/10.0.0.1".
+        is_single_item = not space or ("/" in after and "/" not in before)
+        yield from filter(None, (item,) if is_single_item else map(bare, item.split()))
 
 
-def tag_items(text: str) -> dict[str, str]:
-    """Return the tags in one text: ``KEY=VALUE,KEY=VALUE``, one a line, or an object in JSON.
+def key_value_pairs(value: object) -> list[tuple[str, object]]:
+    """Return the entries of a table in their order, including repeated keys.
+
+    `value` is a mapping, a list of ``KEY=VALUE`` texts, or a single text. A single text is a JSON object, or
+    has commas or line ends between its entries.
 
     Raises:
-        ValueError: a part is not ``KEY=VALUE``, or a value looks as if it contained another tag.
+        ValueError: an entry is not ``KEY=VALUE``, or a value seems to contain another entry.
     """
-    text = bare(text)
+    if isinstance(value, Mapping):
+        return list(value.items())
+    if isinstance(value, list | tuple):
+        return [parse_tag(str(entry)) for entry in value]
+    text = bare(str(value))
     if text.startswith("{"):
-        return _json_tags(text)
-    tags = dict(parse_tag(part) for part in re.split(r"[,\n]", text) if bare(part))
-    for key, value in tags.items():
-        if holds_other_tag(value):
-            raise ValueError(f"the tag {key} would be {value!r}: separate tags with commas")
-    return tags
+        return _json_pairs(text)
+    pairs = [parse_tag(entry) for entry in re.split(r"[,\n]", text) if bare(entry)]
+    for key, entry in pairs:
+        if holds_other_tag(entry):
+            raise ValueError(
+                f"the value of {quoted(key)} would be {quoted(entry)}: separate entries with commas"
+            )
+    return [*pairs]
 
 
 def holds_other_tag(value: str) -> bool:
-    """Return whether a tag's value looks as if another ``KEY=VALUE`` followed in it."""
+    """Return whether a tag's value seems to contain another ``KEY=VALUE``."""
     return bool(_OTHER_TAG.search(value))
 
 
 def parse_tag(text: str) -> tuple[str, str]:
-    """Split ``key=value``.
+    """Split ``KEY=VALUE`` at the first equals sign.
 
     Raises:
-        ValueError: there is no ``=``, nothing before it, or a quote without its partner.
+        ValueError: the equals sign or the key is missing, or a quote is unmatched.
     """
     key, equals, value = (bare(part) for part in bare(text).partition("="))
     if not equals or not key:
-        raise ValueError(f"expected KEY=VALUE, got {text!r}")
+        raise ValueError(f"expected KEY=VALUE, got {quoted(text)}")
     for part in (key, value):
         check_quotes(part)
     return key, value
 
 
-def _json_tags(text: str) -> dict[str, str]:
-    import json  # hardly anybody writes it
+def _json_pairs(text: str) -> list[tuple[str, object]]:
+    import json  # few users write JSON here
+
+    objects: list[list[tuple[str, object]]] = []
+
+    def keep_pairs(pairs: list[tuple[str, object]]) -> dict[str, object]:
+        objects.append(pairs)
+        return dict(pairs)
 
     try:
-        items = json.loads(text).items()
+        json.loads(text, object_pairs_hook=keep_pairs)
     except (ValueError, RecursionError):
-        raise ValueError(f"expected KEY=VALUE,KEY=VALUE or an object in JSON, got {text!r}") from None
-    return {key: value if isinstance(value, str) else json.dumps(value) for key, value in items}
+        raise ValueError(f"expected KEY=VALUE,KEY=VALUE or an object in JSON, got {quoted(text)}") from None
+    outermost = objects[-1]
+    return [(key, value if isinstance(value, str) else json.dumps(value)) for key, value in outermost]

@@ -23,7 +23,7 @@ from lb.haproxy.config_text import BLANK_DIGEST, SECTIONS, count_digests, set_di
 from lb.haproxy.old_workers import use_server
 from lb.policy.allowlist import is_clean, parse_port
 from lb.policy.plan import Plan
-from lb.render.routes import NO_ROUTE, Route
+from lb.render.routes import NO_ROUTE, Route, route_rules
 from lb.render.verify_output import inspect
 
 BALANCE = ("roundrobin", "leastconn", "first", "random")
@@ -220,6 +220,7 @@ class Renderer:
                 config={**self._variables, "frontends": frontends},
                 stats_name=stats_name,
                 no_route=NO_ROUTE,
+                route_rules=route_rules(self._config.routes),
                 backends=backends,
                 digest=BLANK_DIGEST,
                 backends_digest=plan.digest,

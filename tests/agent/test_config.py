@@ -205,11 +205,11 @@ def test_a_tag_may_hold_an_equals_sign():
     [
         ("nodename = 'a'", "unknown key 'nodename' (did you mean node_name?)"),
         ("zzz = 1", "unknown key 'zzz'"),
-        ("node_name = 3", "node_name: expected a text, got 3"),
-        ("start_join = 'a'", "start_join: expected a list of texts, got 'a'"),
-        ("start_join = ['a', 3]", "start_join: expected a list of texts, got ['a', 3]"),
-        ("tags = []", "tags: expected a table of texts, got []"),
-        ("tags = { a = 1.5 }", "tags: expected a table of texts, got {'a': 1.5}"),
+        ("node_name = 3", "node_name: expected a string, got 3"),
+        ("start_join = 'a'", "start_join: expected a list of strings, got 'a'"),
+        ("start_join = ['a', 3]", "start_join: expected a list of strings, got ['a', 3]"),
+        ("tags = []", "tags: expected a table of strings, got []"),
+        ("tags = { a = 1.5 }", "tags: expected a table of strings, got {'a': 1.5}"),
         ("retry_interval = '5x'", "retry_interval: expected a duration such as 5s or 1m30s, got '5x'"),
         ("retry_interval = []", "retry_interval: expected a duration such as 5s or 1m30s, got []"),
         ("disable_compression = 'x'", "disable_compression: expected true or false, got 'x'"),
@@ -365,8 +365,8 @@ def test_discovery_without_its_library_says_what_to_install(monkeypatch):
 @pytest.mark.parametrize(
     ("services", "reason"),
     [
-        (("we b=1",), "service 'we b': a backend's name has letters"),
-        (("web=8001  8002",), "service web=8001  8002: expected a port, or HOST:PORT"),
+        ({"we b": "1"}, "'we b' is not a service name: use letters"),
+        (("web=80:8001",), "--service: service 'web': 80:8001 is a port mapping"),
         ([f"service-{number}=8001" for number in range(40)], "512 bytes: 25 of these 40 services fit"),
     ],
 )

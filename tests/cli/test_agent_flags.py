@@ -63,9 +63,7 @@ def test_usual_command_lines_are_read(words, flags):
     assert read_flags(words) == Given(flags, ())
 
 
-@pytest.mark.parametrize(
-    "words", [["--help"], ["--role=web"], ["--node"], ["web-1"], ["--replay=maybe"], ["--"]]
-)
+@pytest.mark.parametrize("words", [["--help"], ["--node"], ["web-1"], ["--replay=maybe"], ["--"]])
 def test_the_unusual_is_left_to_the_complete_parser(words):
     assert read_flags(words) is None
 

@@ -173,7 +173,7 @@ def test_template_is_read(tmp_path: Path) -> None:
     ("text", "words"),
     [
         ("[lb]\nconfig_pat = 1", "unknown key 'config_pat' in [lb] (did you mean config_path?)"),
-        ("[lb]\nconfig_path = 1", "lb.config_path: expected a text, got 1"),
+        ("[lb]\nconfig_path = 1", "lb.config_path: expected a string, got 1"),
         ('[lb]\nconfig_path = "/"', "config_path /: this is a directory: name a file in one"),
         ("[lb]\nmin_backends = 'x'", "lb.min_backends: expected a whole number, got 'x'"),
         ("[lb]\nreload_timeout = 'soon'", "expected a duration such as 5s or 1m30s, got 'soon'"),

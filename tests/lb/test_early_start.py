@@ -7,9 +7,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from lb.config import LbConfig
-from lb.config_sources import ENVIRONMENT_PREFIX
-from lb.early_start import DEFAULT_CONFIG, PREFIX, START_NAME, start_early
+from lb.cli import run
+from lb.early_start import START_NAME, start_early
 from tests.balanced_site import BALANCER
 from tests.forked import Forked
 from tests.real_haproxy import HOST, Site, end_haproxy, eventually, free_port
@@ -79,9 +78,23 @@ async def test_haproxy_is_not_started_early_if_something_has_changed(tmp_path: P
     assert await machine.site.haproxy.processes() is None
 
 
-def test_what_is_known_before_the_settings_are_read_agrees_with_them() -> None:
-    assert LbConfig().config_path == DEFAULT_CONFIG
-    assert ENVIRONMENT_PREFIX == PREFIX
+@pytest.mark.parametrize(
+    ("kind", "reason"),
+    [("array", "must be a table"), ("huge", "longer than"), ("pipe", "not a regular file")],
+)
+def test_unusable_settings_file_is_rejected_in_one_line(
+    tmp_path: Path, capsys, kind: str, reason: str
+) -> None:
+    path = tmp_path / "lb.toml"
+    if kind == "pipe":
+        os.mkfifo(path)
+    else:
+        path.write_text("[[lb]]\n")
+    if kind == "huge":
+        os.truncate(path, 2**40)
+    assert run(["run", f"--lb-config={path}", f"--config-path={tmp_path}/haproxy.cfg", f"--bind={HOST}"]) == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert reason in line
 
 
 @pytest.mark.parametrize("content", [b"", b"{}", b"\xff", b"[" * 70_000])

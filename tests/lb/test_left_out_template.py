@@ -6,6 +6,9 @@ import trio
 from gossip.errors import ConfigError
 from lb.haproxy.config_text import is_ours
 from lb.haproxy.marks import without_marked
+from lb.policy.plan import make_plan
+from lb.render.renderer import Renderer, with_routes
+from lb.render.routes import Route
 from lb.run import prepare
 from tests.lb.test_owner_file import FLAGS, get, write
 from tests.lb.test_run import balancing, lb_config
@@ -43,3 +46,14 @@ def test_what_a_jinja_template_gave_is_named(site: Site, caplog: pytest.LogCaptu
     prepare(more)
     [record] = [r for r in caplog.records if r.getMessage().startswith("clients lose")]
     assert record.lost == f"frontend http: bind {lb_config(site).listen[0]}"
+
+
+def test_routes_written_by_the_previous_release_are_not_reported_as_lost(site: Site, caplog) -> None:
+    config = lb_config(site, routes={"a.example/api": "web"})
+    released = "{ req.hdr(host),host_only,lower,rtrim(.) -m str a.example } { path,concat(/) -m beg /api/ }"
+    render = with_routes(config.render, [Route("web", released, released)])
+    site.config.write_bytes(Renderer(render).render(make_plan([], config.plan()).plan).content)
+    prepare(config)
+    assert "clients lose" not in caplog.text
+    prepare(lb_config(site, routes={"a.example/other": "web"}))
+    assert "clients lose" in caplog.text

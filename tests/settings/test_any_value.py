@@ -1,4 +1,4 @@
-"""Whatever stands behind a key, in a variable or in a file, becomes a configuration or one line."""
+"""Any value in a variable or a file results in a configuration or in a one-line error."""
 
 import json
 from contextlib import suppress
@@ -34,17 +34,17 @@ def take_or_refuse(load):
 
 
 @given(st.sampled_from(sorted(AGENT)), TYPED)
-def test_any_text_in_a_variable_of_the_agent(name, text):
+def test_any_agent_variable_is_accepted_or_rejected_in_one_line(name, text):
     take_or_refuse(lambda: load_config(environ={f"GOSSIP_{name.upper()}": text}))
 
 
 @given(st.sampled_from(sorted(BALANCER.keys() - {"haproxy"})), TYPED)
-def test_any_text_in_a_variable_of_the_balancer(name, text):
+def test_any_lb_variable_is_accepted_or_rejected_in_one_line(name, text):
     take_or_refuse(lambda: load_lb_config(environ={f"GOSSIP_LB_{name.upper()}": text}))
 
 
 @given(value=ANYTHING)
-def test_any_value_in_a_file(tmp_path_factory, value):
+def test_any_value_in_an_agent_file_is_accepted_or_rejected_in_one_line(tmp_path_factory, value):
     folder = tmp_path_factory.getbasetemp()
     for name, item in AGENT.items():
         if item.serf_key:
@@ -59,7 +59,7 @@ def test_any_value_in_a_file(tmp_path_factory, value):
 
 
 @given(value=ANYTHING)
-def test_any_value_in_a_file_of_the_balancer(tmp_path_factory, value):
+def test_any_value_in_an_lb_file_is_accepted_or_rejected_in_one_line(tmp_path_factory, value):
     path = tmp_path_factory.getbasetemp() / "lb.toml"
     inside = [f"haproxy.{name}" for name in RenderConfig.__struct_fields__]
     for name in (*BALANCER, *inside):

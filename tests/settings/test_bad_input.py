@@ -15,7 +15,7 @@ PLACES = {
     "gossip": (gossip, "agent", AGENT, "GOSSIP_"),
     "gossip-lb": (gossip_lb, "run", BALANCER, "GOSSIP_LB_"),
 }
-"""Each program, its command that has settings, these, and the prefix of their variables."""
+"""For each program: the command that takes settings, their declarations, and their variable prefix."""
 DURATION = ("5x", "expected a duration such as 5s or 1m30s, got '5x'")
 NUMBER = ("many", "expected a whole number, got 'many'")
 SWITCH = ("maybe", "expected true or false, got 'maybe'")
@@ -24,7 +24,7 @@ BAD = {
     "bind": ("127.0.0.1:x", "'127.0.0.1:x' has the port 'x': expected 0..65535"),
     "advertise": ("a b", "'a b' is not host[:port] (IPv6 as [::1]:7946)"),
     "tags": ("novalue", "expected KEY=VALUE, got 'novalue'"),
-    "services": ("web=80a", "service web=80a: expected a port, or HOST:PORT"),
+    "services": ("web=80a", "service 'web': '80a' has no port in 1..65535: write PORT or IP:PORT"),
     "docker_socket": ("tcp://a:2375", "'tcp://a:2375' is no socket of this host"),
     "tags_file": ("/dev/null", "cannot read tags_file /dev/null: not a regular file"),
     "role": ("r" * 600, "tags: encoded length of tags (610) exceeds limit of 512 bytes"),
@@ -68,7 +68,7 @@ BAD = {
     "max_old_workers": ("0", "expected at least 1, got 0"),
     "min_backends": NUMBER,
     "backends": ("a$b", "backend 'a$b'"),
-    "routes": ("a.example:80=web", "routes: 'a.example:80': write it like shop.example.com"),
+    "routes": ("a.example:81=web", "'a.example:81': a route applies to every port: write it like"),
     "allowed_networks": ("10.0.0.1/8", "allowed network '10.0.0.1/8'"),
 }
 ANY_TEXT = {
@@ -85,7 +85,7 @@ ANY_TEXT = {
     ),
     "haproxy",
 }
-"""Names and paths that are used later; what is wrong with them shows when the agent starts."""
+"""Names and paths that are not validated until the agent starts."""
 
 
 def bad(item):
@@ -118,7 +118,7 @@ def private(monkeypatch):
 def check(capsys, program, words, *expected):
     code = program(words)
     out, err = capsys.readouterr()
-    lines = [line for line in err.splitlines() if not line.startswith("Deprecation warning")]
+    lines = err.splitlines()
     assert (code, out, len(lines)) == (2, "", 1)
     assert lines[0].startswith(("gossip agent: ", "gossip-lb run: ", "gossip-lb: "))
     assert lines[0].isprintable()
@@ -143,7 +143,7 @@ def everywhere(wanted=lambda item: True):
 
 
 @everywhere(lambda item: item.setting.flag)
-def test_a_bad_flag(program, name, capsys):
+def test_invalid_flag_is_rejected_in_one_line(program, name, capsys):
     run, command, items, _ = PLACES[program]
     item = items[name]
     value, problem = bad(item)
@@ -153,7 +153,7 @@ def test_a_bad_flag(program, name, capsys):
 
 
 @everywhere()
-def test_a_bad_variable(program, name, capsys, monkeypatch):
+def test_invalid_variable_is_rejected_in_one_line(program, name, capsys, monkeypatch):
     run, command, items, prefix = PLACES[program]
     value, problem = bad(items[name])
     monkeypatch.setenv(f"{prefix}{name.upper()}", value)
@@ -161,7 +161,7 @@ def test_a_bad_variable(program, name, capsys, monkeypatch):
 
 
 @pytest.mark.parametrize("name", AGENT)
-def test_a_value_of_another_type_in_toml(name, capsys, tmp_path):
+def test_wrong_type_in_toml_is_rejected_in_one_line(name, capsys, tmp_path):
     path = tmp_path / "a.toml"
     path.write_text(f"{name} = [[]]")
     check(capsys, gossip, ["agent", f"--config-file={path}"], f"{path}: {name}: expected ", "got [[]]"[:3])
@@ -182,7 +182,7 @@ def test_a_bad_value_in_a_file_of_serf(name, capsys, tmp_path):
 
 
 @pytest.mark.parametrize("name", [name for name in BALANCER if name != "haproxy"])
-def test_a_value_of_another_type_in_the_table_of_the_load_balancer(name, capsys, tmp_path):
+def test_wrong_type_in_the_lb_table_is_rejected_in_one_line(name, capsys, tmp_path):
     path = tmp_path / "lb.toml"
     path.write_text(f"[lb]\n{name} = [[]]")
     check(capsys, gossip_lb, ["run", f"--lb-config={path}"], f"{path}: lb.{name}: expected ")

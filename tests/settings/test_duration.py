@@ -26,7 +26,7 @@ def test_numbers_and_go_notation_are_durations(value, seconds):
 
 
 @pytest.mark.parametrize("value", ["", "s", "5x", "5s!", "1m 30s", "-5s", -1, "nan", "inf", MAX_SECONDS + 1])
-def test_what_is_not_a_duration_is_refused(value):
+def test_invalid_duration_is_rejected(value):
     with pytest.raises(ValueError, match="duration"):
         parse_duration(value)
 
@@ -35,13 +35,13 @@ def test_what_is_not_a_duration_is_refused(value):
     "text", ["9" * 100_000 + "x", "1" * 50_000 + "." + "1" * 50_000, "1m" * 50_000 + "x"]
 )
 @pytest.mark.timeout(5)
-def test_a_long_text_is_refused_at_once(text):
+def test_long_invalid_duration_is_rejected_quickly(text):
     with pytest.raises(ValueError, match="duration"):
         parse_duration(text)
 
 
 @pytest.mark.parametrize("value", [None, True, [], {}])
-def test_a_value_of_another_type_is_refused(value):
+def test_duration_of_the_wrong_type_is_rejected(value):
     with pytest.raises(TypeError, match="expected a duration"):
         parse_duration(value)
 

@@ -1,4 +1,4 @@
-"""What --print-config shows: values, origins, no secrets; and it can be used as a file."""
+"""--print-config shows values and origins but no secrets, and its output is a valid settings file."""
 
 import base64
 import tomllib
@@ -20,7 +20,7 @@ def lines(*args):
     return list(explain(explained_config(*args)))
 
 
-def test_each_value_is_shown_with_where_it_came_from(tmp_path):
+def test_each_value_is_printed_with_its_origin(tmp_path):
     toml, serf = tmp_path / "a.toml", tmp_path / "b.json"
     toml.write_text('profile = "wan"\ntags = { a = "1" }')
     serf.write_text('{"Retry_Interval": "45s", "tags": {"b": "2"}}')
@@ -50,14 +50,14 @@ TAGS = st.dictionaries(TEXTS.filter(bool), TEXTS, max_size=3)
 
 
 @given(tags=TAGS, interval=st.integers(1, 10**8), control=TEXTS)
-def test_what_is_shown_is_a_file_that_says_the_same(tags, interval, control):
+def test_printed_agent_settings_load_to_the_same_config(tags, interval, control):
     flags = {"node_name": "n", "tags": tags, "reconnect_timeout": interval, "control": control}
     config, _ = explained_config(flags, [], {})
     shown = tomllib.loads("\n".join(lines(flags, [], {})))
     assert load_config(shown, [], {}) == config
 
 
-def test_the_load_balancers_settings_may_be_used_as_a_file(tmp_path):
+def test_printed_lb_settings_load_to_the_same_config(tmp_path):
     path = tmp_path / "lb.toml"
     path.write_text("[lb]\nweight_tag = 'w'\n[lb.haproxy]\nbalance = 'leastconn'\n")
     flags = {"listen": ("127.0.0.1:80",), "join_wait": "20s"}
@@ -68,5 +68,5 @@ def test_the_load_balancers_settings_may_be_used_as_a_file(tmp_path):
 
 
 @given(st.integers(0, 10**11))
-def test_a_duration_in_text_is_the_same_duration(milliseconds):
+def test_formatted_duration_round_trips(milliseconds):
     assert abs(parse_duration(duration_text(milliseconds / 1000)) - milliseconds / 1000) < 1e-4

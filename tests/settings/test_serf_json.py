@@ -112,7 +112,7 @@ def refusal(tmp_path, *contents, **flags):
     return str(caught.value)
 
 
-def test_a_file_of_serf_with_many_keys_is_taken_as_it_is(tmp_path):
+def test_serf_file_with_many_keys_is_accepted_unchanged(tmp_path):
     config = load(
         tmp_path,
         {
@@ -167,7 +167,7 @@ def test_a_file_of_serf_with_many_keys_is_taken_as_it_is(tmp_path):
 
 
 @pytest.mark.parametrize("key", SERF_KEYS)
-def test_every_key_of_serf_is_taken_or_left_out_on_purpose(tmp_path, key):
+def test_every_serf_key_is_supported_or_has_an_alternative(tmp_path, key):
     if key in {item.serf_key.partition(".")[0] for item in settings_of(AgentConfig).values()}:
         return
     assert load(tmp_path, {key: ""})
@@ -177,7 +177,7 @@ def test_every_key_of_serf_is_taken_or_left_out_on_purpose(tmp_path, key):
 
 
 @pytest.mark.parametrize("flag", SERF_FLAGS)
-def test_every_flag_of_serf_agent_is_taken_or_left_out_on_purpose(flag):
+def test_every_serf_agent_flag_is_supported_or_has_an_alternative(flag):
     import click
 
     from gossip.cli.agent import agent
@@ -207,7 +207,7 @@ def test_the_keys_of_serf_0_10_are_taken(tmp_path):
     )
 
 
-def test_mdns_settings_that_cannot_work_are_refused_as_by_serf(tmp_path):
+def test_unusable_mdns_settings_are_rejected_as_in_serf(tmp_path):
     pytest.importorskip("zeroconf")
     assert refusal(tmp_path, {"mdns": {"interface": "lo"}}).startswith(
         "mdns_interface is given without discover"
@@ -225,7 +225,7 @@ def test_names_are_validated_if_asked_for(tmp_path):
     assert refusal(tmp_path, {"validate_node_names": True}, node_name="web_1").startswith(message)
 
 
-def test_later_files_add_to_lists_and_tables_and_win_elsewhere(tmp_path):
+def test_later_files_extend_lists_and_tables_and_override_other_values(tmp_path):
     first = {"tags": {"a": "1", "b": "1"}, "retry_join": ["x"], "profile": "wan", "log_level": "warn"}
     second = {"tags": {"b": "2"}, "retry_join": ["y"], "profile": "local"}
     config = load(tmp_path, first, second)
@@ -234,7 +234,7 @@ def test_later_files_add_to_lists_and_tables_and_win_elsewhere(tmp_path):
     assert (config.profile, config.log_level) == ("local", "WARN")
 
 
-def test_what_is_empty_zero_or_false_takes_nothing_back(tmp_path):
+def test_empty_zero_and_false_values_do_not_override(tmp_path):
     first = {"replay_on_join": True, "retry_max_attempts": 3, "profile": "wan", "retry_interval": "40s"}
     second = {"replay_on_join": False, "retry_max_attempts": 0, "profile": "", "retry_interval": "0s"}
     config = load(tmp_path, first, second)
@@ -247,7 +247,7 @@ def test_compression_may_be_switched_off_in_a_file_and_on_again_by_a_flag(tmp_pa
     assert not load(tmp_path, {"enable_compression": False}, disable_compression=False).disable_compression
 
 
-def test_the_role_is_stronger_than_the_tag_from_any_source(tmp_path):
+def test_role_setting_overrides_the_role_tag_from_any_source(tmp_path):
     assert load(tmp_path, {"role": "a"}, {"tags": {"role": "b"}}).tags == {"role": "a"}
     assert load(tmp_path, {"role": "a"}, tags=["role=c"]).tags == {"role": "a"}
     assert load(tmp_path, {"role": "a"}, role="d").tags == {"role": "d"}
@@ -260,7 +260,7 @@ def test_serf_and_our_own_files_may_be_mixed(tmp_path):
     assert (config.replay_on_join, config.tags) == (False, {"a": "1", "b": "2"})
 
 
-def test_a_directory_is_read_in_the_order_of_names_and_only_what_is_a_configuration(tmp_path):
+def test_directory_yields_only_settings_files_sorted_by_name(tmp_path):
     write(tmp_path / "b.json", {"tags": {"x": "b", "y": "b"}})
     write(tmp_path / "a.json", {"tags": {"x": "a", "z": "a"}})
     write(tmp_path / "c.toml", 'tags = { y = "c" }')
@@ -270,7 +270,7 @@ def test_a_directory_is_read_in_the_order_of_names_and_only_what_is_a_configurat
     assert load_config({"node_name": "a"}, [tmp_path], {}).tags == {"x": "b", "y": "c", "z": "a"}
 
 
-def test_a_directory_of_the_most_files_is_read_and_one_more_is_refused(tmp_path):
+def test_number_of_files_in_a_directory_is_limited(tmp_path):
     for number in range(MAX_FILES):
         (tmp_path / f"{number}.json").write_text("{}")
     load_config({"node_name": "a"}, [tmp_path], {})
@@ -282,19 +282,25 @@ def test_a_directory_of_the_most_files_is_read_and_one_more_is_refused(tmp_path)
 @pytest.mark.parametrize(
     ("content", "problem"),
     [
-        ({"bogus": 1}, "unknown key 'bogus': Serf has no such key (our own keys go into a TOML file)"),
-        ({"record": True}, "unknown key 'record': Serf has no such key (our own keys go into a TOML file)"),
+        (
+            {"bogus": 1},
+            "unknown key 'bogus': Serf has no such key (put settings that Serf lacks into a TOML file)",
+        ),
+        (
+            {"record": True},
+            "unknown key 'record': Serf has no such key (put settings that Serf lacks into a TOML file)",
+        ),
         ({"Enable_Syslog": True}, f"Enable_Syslog is left out on purpose: {absent_key('enable_syslog')}"),
-        ({"node_name": 3}, "node_name: expected a text, got 3"),
-        ({"Bind": ["x"]}, "Bind: expected a text, got ['x']"),
+        ({"node_name": 3}, "node_name: expected a string, got 3"),
+        ({"Bind": ["x"]}, "Bind: expected a string, got ['x']"),
         ({"retry_max_attempts": "3"}, "retry_max_attempts: expected a whole number, got '3'"),
         ({"retry_max_attempts": 3.5}, "retry_max_attempts: expected a whole number, got 3.5"),
         ({"retry_interval": "5x"}, "retry_interval: expected a duration such as 5s or 1m30s, got '5x'"),
         ({"leave_on_terminate": "x"}, "leave_on_terminate: expected true or false, got 'x'"),
         ({"user_event_size_limit": 9217}, "user_event_size_limit: expected at most 9216, got 9217"),
         ({"protocol": 2}, "protocol: expected at least 3, got 2"),
-        ({"tags": {"a": 1}}, "tags: expected a table of texts, got {'a': 1}"),
-        ({"start_join": "a"}, "start_join: expected a list of texts, got 'a'"),
+        ({"tags": {"a": 1}}, "tags: expected a table of strings, got {'a': 1}"),
+        ({"start_join": "a"}, "start_join: expected a list of strings, got 'a'"),
     ],
 )
 def test_a_wrong_key_or_value_is_named_as_the_file_spells_it(tmp_path, content, problem):
@@ -313,7 +319,7 @@ def test_a_wrong_key_or_value_is_named_as_the_file_spells_it(tmp_path, content, 
         ('{"a":' + "9" * 5000 + "}", "is not valid JSON: a number has too many digits"),
     ],
 )
-def test_what_is_no_json_object_is_one_line(tmp_path, text, problem):
+def test_file_without_a_json_object_is_rejected_in_one_line(tmp_path, text, problem):
     assert refusal(tmp_path, text) == f"{tmp_path}/0.json {problem}"
 
 

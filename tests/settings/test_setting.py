@@ -15,7 +15,7 @@ BOTH = [*settings_of(AgentConfig).values(), *settings_of(LbConfig).values()]
 
 
 @pytest.mark.parametrize("item", BOTH, ids=lambda item: item.name)
-def test_a_setting_says_what_it_means_in_one_line(item):
+def test_every_setting_has_one_line_of_help(item):
     assert re.fullmatch(r"[A-Z][^\n]{3,118}\.", item.setting.help)
     assert bool(item.setting.metavar) == bool(item.setting.flag and not item.is_switch)
 
@@ -26,11 +26,11 @@ def test_no_two_settings_share_a_flag(kind):
     assert len(flags) == len(set(flags))
 
 
-def test_what_serf_has_as_a_flag_is_a_flag():
+def test_every_serf_flag_has_a_flag_here():
     assert all(item.setting.flag for item in BOTH if item.setting.serf is Serf.FLAG)
 
 
-def test_the_load_balancer_takes_every_flag_of_the_agent():
+def test_lb_accepts_every_agent_flag():
     run = cli.commands["run"]
     ours = {
         flag
@@ -47,7 +47,7 @@ def test_a_switch_may_be_turned_off_by_a_flag():
     assert options["disable_compression"].secondary_opts == ["--enable-compression"]
 
 
-def test_a_reload_applies_what_is_declared_to_be_live():
+def test_reload_applies_the_live_settings():
     assert live_settings(AgentConfig) == ("tags", "services", "event_handlers", "log_level")
     assert "template" in live_settings(LbConfig)
     assert "config_path" not in live_settings(LbConfig)

@@ -46,14 +46,14 @@ def refusal(*args, **kwargs):
 
 
 @pytest.mark.parametrize("around", AROUND)
-def test_quotes_and_blanks_around_a_variable_are_no_part_of_it(around):
+def test_quotes_and_whitespace_around_a_variable_are_removed(around):
     for load, plain in ((load_config, AGENT), (load_lb_config, BALANCER)):
         typed = {name: around.format(value) for name, value in plain.items()}
         assert load(environ=typed) == load(environ=plain) != load(environ={})
 
 
 @pytest.mark.parametrize("around", AROUND)
-def test_the_same_holds_for_a_flag_and_in_a_file(tmp_path, around):
+def test_quotes_and_whitespace_are_removed_in_flags_and_files(tmp_path, around):
     value = around.format("blue")
     assert agent({}, label=value).label == "blue"
     text = toml_text({"label": value, "retry_join": [value], "tags": {"role": value}})
@@ -72,16 +72,17 @@ def test_the_same_holds_for_a_flag_and_in_a_file(tmp_path, around):
         '{"role": "backend", "port": 8001}',
     ],
 )
-def test_tags_in_a_variable_are_read_as_meant(text):
+def test_tags_in_a_variable_may_be_written_in_common_forms(text):
     assert agent({"GOSSIP_TAGS": text}).tags == {"role": "backend", "port": "8001"}
 
 
 @pytest.mark.parametrize(
     "text", ["role=backend;port=8001", "role=backend port=8001", "role=backend | port=8001"]
 )
-def test_tags_that_run_into_each_other_are_refused(text):
+def test_tags_without_a_comma_between_them_are_rejected(text):
     value = text.removeprefix("role=")
-    expected = f"environment variable GOSSIP_TAGS: the tag role would be {value!r}: separate tags with commas"
+    reason = f"the value of 'role' would be {value!r}: separate entries with commas"
+    expected = f"environment variable GOSSIP_TAGS: {reason}"
     assert refusal({"GOSSIP_TAGS": text}) == expected
 
 
@@ -101,12 +102,12 @@ def test_a_list_may_be_separated_in_any_usual_way(text):
     assert agent({}, retry_join=[text]).retry_join == ("a", "b:1", "[::1]")
 
 
-def test_a_seed_may_begin_with_a_name_that_has_blanks():
+def test_seed_may_begin_with_a_name_that_contains_spaces():
     assert agent({}, retry_join=["web 1/10.0.0.1"]).retry_join == ("web 1/10.0.0.1",)
 
 
-def test_a_quote_without_its_partner_is_named_and_a_secret_is_not():
-    reason = 'a quote (") has no partner: remove it, or add the other one'
+def test_unmatched_quote_is_reported_without_showing_the_secret():
+    reason = 'a quote (") is unmatched: remove it, or add the matching quote'
     assert refusal({"GOSSIP_LABEL": '"blue'}) == f"environment variable GOSSIP_LABEL: {reason}"
     assert refusal({"GOSSIP_TAGS": 'role=backend"'}) == f"environment variable GOSSIP_TAGS: {reason}"
     assert refusal({"GOSSIP_RETRY_JOIN": 'a,"b'}) == f"environment variable GOSSIP_RETRY_JOIN: {reason}"
@@ -119,7 +120,7 @@ def test_an_empty_variable_is_not_set(empty):
         assert load(environ=dict.fromkeys(plain, empty)) == load(environ={})
 
 
-def test_an_empty_value_takes_back_nothing_but_where_it_has_a_meaning(tmp_path):
+def test_empty_value_overrides_only_settings_that_may_be_empty(tmp_path):
     text = 'label = "blue"\nstart_join = ["", " "]\nretry_interval = ""'
     assert agent({"GOSSIP_LABEL": ""}, text, tmp_path).label == "blue"
     assert agent({}, text, tmp_path).start_join == ()
@@ -127,7 +128,7 @@ def test_an_empty_value_takes_back_nothing_but_where_it_has_a_meaning(tmp_path):
     assert load_lb_config({"stats_bind": ""}, None, {}).render.stats_bind is None
 
 
-def test_the_quotes_of_a_script_are_the_shells():
+def test_quotes_around_a_script_path_are_kept_for_the_shell():
     handlers = "user='/opt/my scripts/a.sh'\n\"/opt/my scripts/b.sh\"\n'member-join=sh -c \"x y\"'"
     assert agent({"GOSSIP_EVENT_HANDLERS": handlers}).event_handlers == (
         "user='/opt/my scripts/a.sh'",
@@ -139,22 +140,22 @@ def test_the_quotes_of_a_script_are_the_shells():
 @pytest.mark.parametrize(
     ("text", "value"), [("yes", True), ("ON", True), ("1", True), ("no", False), ("off", False)]
 )
-def test_a_switch_has_the_usual_words(text, value):
+def test_boolean_accepts_common_spellings(text, value):
     assert agent({"GOSSIP_REPLAY_ON_JOIN": text}).replay_on_join is value
 
 
-def test_a_choice_may_have_capitals():
+def test_choices_are_case_insensitive():
     assert agent({"GOSSIP_PROFILE": "WAN", "GOSSIP_LOG_FORMAT": "Json"}).profile == "wan"
 
 
 @given(st.text(), st.sampled_from(AROUND))
-def test_what_is_bare_stays_as_it_is(text, around):
+def test_bare_is_idempotent(text, around):
     plain = bare(text)
     if plain == bare(plain) and not {'"', "'", "“", "”"} & set(plain):
         assert bare(around.format(plain)) == plain
 
 
-def test_a_comment_behind_a_value_is_no_part_of_it():
+def test_trailing_comment_never_becomes_part_of_a_value():
     with pytest.raises(ConfigError, match="GOSSIP_NODE_NAME ends in a comment, which docker makes part"):
         load_config(environ={"GOSSIP_NODE_NAME": "web-1  # the first"})
     assert load_config(environ={"GOSSIP_NODE_NAME": '"web #1"'}).node_name == "web #1"
@@ -162,13 +163,13 @@ def test_a_comment_behind_a_value_is_no_part_of_it():
     assert agent({"GOSSIP_EVENT_HANDLERS": "echo x  # y"}).event_handlers == ("echo x  # y",)
 
 
-def test_quotes_too_many_or_too_few_in_a_file_change_no_value(tmp_path):
+def test_missing_or_superfluous_quotes_in_toml_do_not_change_a_value(tmp_path):
     text = "retry_max_attempts = '3'\nreplay_on_join = 'true'\ntags = { port = 8001 }"
     config = agent({}, text, tmp_path)
     assert (config.retry_max_attempts, config.replay_on_join, config.tags) == (3, True, {"port": "8001"})
 
 
-def test_a_tag_that_is_not_utf_8_is_refused():
+def test_tag_that_is_not_utf_8_is_rejected():
     with pytest.raises(ConfigError, match="tags: 'site' has the byte 0xf6, which is not UTF-8"):
         agent({"GOSSIP_TAGS": "site=K\udcf6ln"})
 
@@ -179,23 +180,21 @@ def test_a_tag_that_is_not_utf_8_is_refused():
 @pytest.mark.parametrize(
     "key", ["encrypt_key", "encrypt-key", "ENCRYPT_KEY", "encrypt", "rpc_auth", "retry_join", "label"]
 )
-def test_a_setting_below_the_header_of_tags_is_refused(tmp_path, key):
+def test_setting_below_the_tags_header_is_rejected(tmp_path, key):
     text = f'[tags]\nrole = "web"\n{key} = "AAECAwQFBgcICQoLDA0ODw=="'
     message = refusal({}, text, tmp_path)
-    assert message.startswith(f"{tmp_path}/a.toml: {key} stands below [tags], where it does not set ")
+    assert message.startswith(f"{tmp_path}/a.toml: {key} is below [tags], where it does not set ")
     assert message.endswith(": move it above [tags]")
     assert "AAEC" not in message
 
 
-def test_a_setting_of_the_balancer_below_another_header_is_refused(tmp_path):
+def test_lb_setting_below_another_header_is_rejected(tmp_path):
     (tmp_path / "lb.toml").write_text("[lb.haproxy]\nbalance = 'first'\nlisten = ['*:80']")
-    with pytest.raises(
-        ConfigError, match=r"listen stands below \[lb\.haproxy\], where it does not set listen"
-    ):
+    with pytest.raises(ConfigError, match=r"listen is below \[lb\.haproxy\], where it does not set listen"):
         load_lb_config({}, tmp_path / "lb.toml", {})
 
 
-def test_no_source_makes_a_secret_a_tag(tmp_path):
+def test_secret_cannot_become_a_tag_from_any_source(tmp_path):
     (tmp_path / "a.json").write_text('{"tags": {"encrypt_key": "x"}}')
     for load in (
         lambda: agent({"GOSSIP_TAGS": "encrypt_key=x"}),
@@ -215,12 +214,12 @@ def test_no_source_makes_a_secret_a_tag(tmp_path):
         ("a.toml", "retry_interval = " + "9" * 400, "is not between 0 and ten years"),
         ("a.toml", "retry_max_attempts = -" + "9" * 400, "retry_max_attempts: expected at least 0, got -999"),
         ("a.json", '{"protocol": ' + "9" * 400 + "}", "protocol: expected at most 5, got 999"),
-        ("a.json", r'{"node_name": "\ud800"}', r"node_name: \ud800 is half a character"),
-        ("a.json", r'{"tags": {"\udfff": "x"}}', r"tags: \udfff is half a character"),
-        ("a.json", r'{"start_join": ["\ud800"]}', r"start_join: \ud800 is half a character"),
+        ("a.json", r'{"node_name": "\ud800"}', r"node_name: \ud800 is half of a surrogate pair"),
+        ("a.json", r'{"tags": {"\udfff": "x"}}', r"tags: \udfff is half of a surrogate pair"),
+        ("a.json", r'{"start_join": ["\ud800"]}', r"start_join: \ud800 is half of a surrogate pair"),
     ],
 )
-def test_a_value_that_no_machine_can_hold_is_one_short_line(tmp_path, name, text, reason):
+def test_unrepresentable_value_is_rejected_in_one_short_line(tmp_path, name, text, reason):
     (tmp_path / name).write_text(text)
     with pytest.raises(ConfigError) as caught:
         load_config({}, [tmp_path / name], {})
@@ -228,7 +227,7 @@ def test_a_value_that_no_machine_can_hold_is_one_short_line(tmp_path, name, text
     assert len(str(caught.value)) < 300
 
 
-def test_a_list_that_needs_a_value_is_not_empty(tmp_path):
+def test_required_list_may_not_be_empty(tmp_path):
     (tmp_path / "lb.toml").write_text("[lb]\nbackends = []\nlisten = ['*:80']")
     with pytest.raises(ConfigError, match=r"lb\.backends: expected at least one value, got none"):
         load_lb_config({}, tmp_path / "lb.toml", {})

@@ -22,6 +22,7 @@ from gossip.agent.config.endpoint import (
 from gossip.agent.config.spelling import (
     address_text,
     auth_text,
+    bind_text,
     cluster_text,
     engine_text,
     key_text,
@@ -31,6 +32,7 @@ from gossip.agent.config.spelling import (
     rpc_text,
     seed_text,
 )
+from gossip.service_spec import parse_services
 from gossip.settings.duration import Seconds
 from gossip.settings.setting import Serf, Setting, Words
 from gossip.wire.keyring import decode_key
@@ -62,7 +64,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     ] = False
     bind: Annotated[
         str,
-        Setting("Address to listen on for gossip.", "--bind", "HOST[:PORT]", Serf.FLAG, refine=listener_text),
+        Setting("Address to listen on for gossip.", "--bind", "HOST[:PORT]", Serf.FLAG, refine=bind_text),
     ] = f"0.0.0.0:{GOSSIP_PORT}"
     advertise: Annotated[
         str,
@@ -87,9 +89,11 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         Setting(
             "Service of this host, as the tag svc.NAME: a server in the balancers' backend NAME.",
             "--service",
-            "NAME=[HOST:]PORT",
+            "NAME=[IP:]PORT",
             adds=True,
             is_live=True,
+            allows_setting_names=True,
+            parse=parse_services,
         ),
     ] = {}
     docker: Annotated[

@@ -17,6 +17,8 @@ from gossip.wire.label import MAX_LABEL_BYTES
 
 _CLUSTER = re.compile(r"[A-Za-z0-9_-]{1,50}")
 """Fits, with a prefix, into one label of a DNS name."""
+_LINK_LOCAL = re.compile(r"fe[89ab][0-9a-f]:", re.IGNORECASE)
+"""The start of an address in fe80::/10."""
 _LEVEL_ALIASES = {"WARNING": "WARN", "ERROR": "ERR"}
 
 
@@ -45,8 +47,18 @@ def label_text(text: str) -> str:
 
 
 def listener_text(text: str) -> str:
-    """Check an address to listen on for gossip."""
+    """Check an address to listen on."""
     parse_listener(text, GOSSIP_PORT)
+    return text
+
+
+def bind_text(text: str) -> str:
+    """Check an address to listen on for gossip."""
+    if _LINK_LOCAL.match(parse_listener(text, GOSSIP_PORT).host):
+        raise ValueError(
+            f"{text!r} is a link-local address, which members cannot use to reach each other: "
+            "give a global or unique local IPv6 address (such as fd00::1), or an IPv4 address"
+        )
     return text
 
 

@@ -1,4 +1,4 @@
-"""Routes: hosts and paths become rules of HAProxy, and no text of a person becomes anything else."""
+"""Routes become HAProxy conditions, and a user's text cannot inject anything else into haproxy.cfg."""
 
 import re
 import subprocess
@@ -15,12 +15,18 @@ from lb.config_sources import load_lb_config
 from lb.policy.plan import MemberFact, plan_members
 from lb.render.rehearsal import rehearse
 from lb.render.renderer import RenderConfig, Renderer, default_template, with_routes
-from lb.render.routes import MAX_ROUTES, backends_of, parse_routes
+from lb.render.routes import (
+    MAX_PATH,
+    MAX_ROUTES,
+    backends_of,
+    parse_route_table,
+    parse_routes,
+)
 from tests.real_haproxy import HOST, Site, web_servers
 
 CONDITION = re.compile(
-    r"(\{ req\.hdr\(host\),host_only,lower,rtrim\(\.\) -m str [a-z0-9_.-]{1,253} \})?"
-    r" ?(\{ path,concat\(/\) -m beg (/[A-Za-z0-9_.~:@+%-]+)+/ \})?"
+    r"(\{ req\.hdr\(host\)\S+ -m (str|end) [a-z0-9_.-]{1,254} \})?"
+    r" ?(\{ var\(txn\.route_path\) -m beg (/([A-Za-z0-9_.~:@+%-]|\\x[0-9A-F]{2})+)+/ \})?"
 )
 HOSTILE = (
     *("a b", "a\nbackend evil", "a\r", 'a"b', "a'b", "a#b", "a{b", "a}b", "{{ 7 * 7 }}", "${HOME}", "a\\b"),
@@ -39,7 +45,19 @@ HOSTILE = (
         "a\u2028b",
         "\ud800",
     ),
-    *("*.example.com", "a:80", "http://a/", "[::1]", "a" * 64, "a." * 127 + "a", "ü" * 60, "\u202ea"),
+    *(
+        "*example.com",
+        "a.*.com",
+        "a:81",
+        "ftp://a/",
+        "http://",
+        "//a",
+        "[::1]",
+        "a" * 64,
+        "a." * 127 + "a",
+        "ü" * 60,
+        "\u202ea",
+    ),
 )
 SITE = {"shop.example.com": "shop", "shop.example.com/api": "api", "shop.example.com/api/v2": "next"}
 
@@ -55,15 +73,15 @@ def file_for(table):
 
 
 @pytest.mark.parametrize("text", HOSTILE, ids=ascii)
-def test_what_is_no_host_is_refused_in_one_line(text):
+def test_invalid_host_is_rejected_in_one_line(text):
     with pytest.raises(ConfigError, match=r"^routes: [^\n]+$"):
         parse({text: "web"})
 
 
 @pytest.mark.parametrize(
-    "path", ["/a b", "/a\n", "/a#", '/"', "/'", "/{", "/a?b", "/ü", "/%", "/%4", "//", "/a//b"]
+    "path", ["/a b", "/a\n", "/a#", '/"', "/'", "/{", "/a?b", "/%", "/%4", "/a*", "/*/a", "/a;b", "/a\u2028"]
 )
-def test_what_is_no_path_is_refused_in_one_line(path):
+def test_invalid_path_is_rejected_in_one_line(path):
     with pytest.raises(ConfigError, match=r"^routes: [^\n]+: a path may have[^\n]+$"):
         parse({f"a.example{path}": "web"})
 
@@ -71,14 +89,26 @@ def test_what_is_no_path_is_refused_in_one_line(path):
 TEXT = st.text(st.one_of(st.characters(), st.sampled_from("aZ0.-_/*%{}#'\" \n$\\")), max_size=20)
 
 
-@given(st.dictionaries(TEXT, st.just("web"), max_size=3))
-@example({"Bücher.example/A": "web"})
-def test_any_text_is_refused_or_stays_one_word(table):
+FRAGMENTS = st.lists(
+    st.sampled_from(["a", ".", "*", "/", "%2f", "%25", "%32", "%", "é", ":80", "http://", "=", ",", "=web"])
+).map("".join)
+
+
+@given(
+    st.one_of(TEXT, FRAGMENTS).flatmap(lambda text: st.sampled_from([text, [f"{text}=web"], {text: "web"}]))
+)
+@example({"Bücher.example/A%20%23": "web"})
+def test_any_text_is_rejected_with_advice_or_round_trips_and_stays_one_word(value):
     try:
-        routes = parse(table)
-    except ConfigError:
+        table = parse_route_table(value)
+    except ValueError as error:
+        message = str(error)
+    else:
+        assert parse_route_table(table) == table
+        assert all(CONDITION.fullmatch(route.short_condition) for route in parse(table))
         return
-    assert all(CONDITION.fullmatch(route.condition) for route in routes)
+    assert message.isprintable()
+    assert "write " in message
 
 
 PLACE = st.from_regex(
@@ -116,17 +146,45 @@ def test_the_order_in_which_routes_are_written_does_not_matter():
     assert backends_of(SITE) == ("api", "next", "shop")
 
 
-def test_two_spellings_of_one_place_are_refused():
-    for one, other in (
-        ("A.example", "a.example"),
-        ("a.example/b/", "a.example/b"),
-        ("ü.example", "xn--tda.example"),
-    ):
-        with pytest.raises(ConfigError, match="is there twice"):
-            parse({one: "web", other: "api"})
+@given(
+    st.sampled_from(["shop.example.com", "*.example.com", "xn--tda.example"]),
+    st.sampled_from(["{}", "http://{}", "HTTPS://{}", "{}:443", "https://{}.:80", " {}"]),
+    st.sampled_from([str.lower, str.upper, lambda host: host.replace("xn--tda", "ü")]),
+    st.sampled_from(["/api/caf%C3%A9", "/api/caf%c3%a9", "/%61pi/café", "//api/./x/../café"]),
+    st.sampled_from(["", "/", "/*", "/**"]),
+    st.sampled_from(["{}=a", "{} = a", '"{}" = "a"', '{{"{}": "a"}}', "{0}=a,\r\n{0}=a"]),
+)
+def test_every_spelling_gives_the_same_route(host, host_form, respell, path, end, entry):
+    text = entry.format(host_form.format(respell(host)) + path + end)
+    assert parse_route_table(text) == {f"{host}/api/caf%C3%A9": "a"}
 
 
-def test_a_route_leads_to_a_backend_that_there_is():
+@pytest.mark.parametrize(("text", "route"), [("/api", "*/api"), ("/", "*"), ("/*", "*"), ("*:80/", "*")])
+def test_route_without_a_host_applies_to_every_host(text, route):
+    assert parse_route_table([f"{text}=a"]) == {route: "a"}
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        ["a.example=web", "a.example=api"],
+        "A.example=web,https://a.example/=api",
+        '{"a.example": "web", "a.example": "api"}',
+        {"ü.example/b/": "web", "xn--tda.example/%62": "api"},
+    ],
+)
+def test_route_with_two_backends_is_rejected(value):
+    with pytest.raises(ValueError, match="is given twice, for 'web' and for 'api'"):
+        parse_route_table(value)
+
+
+def test_length_of_a_path_is_limited():
+    assert parse({"/" + "a" * (MAX_PATH - 1): "web"})
+    with pytest.raises(ConfigError, match=f"at most {MAX_PATH}"):
+        parse({"/" + "a" * MAX_PATH: "web"})
+
+
+def test_route_to_an_unknown_backend_is_rejected():
     with pytest.raises(ConfigError, match="leads to 'nowhere', which is not in backends"):
         parse_routes({"a.example": "nowhere"}, ("web",))
 

@@ -1,0 +1,25 @@
+"""The agent's part of ``--print-config``."""
+
+import os
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+
+import msgspec
+
+from gossip.agent.config.settings import AgentConfig
+from gossip.agent.config.sources import agent_sources
+from gossip.settings.explanation import explain
+from gossip.settings.merge import Merged, merge
+
+
+def explain_agent(
+    merged: Merged[AgentConfig], overrides: Mapping[str, object], config_files: Sequence[Path]
+) -> Iterator[str]:
+    """Yield the lines for `merged`, which was loaded from `overrides`, `config_files` and the environment."""
+    config, origins = merged
+    if not config.tags_file:
+        return explain(merged)
+    # `tags` and `tags_file` exclude each other, so the services cannot be printed as tags.
+    services = merge(AgentConfig, agent_sources(overrides, config_files, os.environ)).config.services
+    config = msgspec.structs.replace(config, services=services)
+    return explain(Merged(config, {**origins, "tags": (config.tags_file,)}), derived=("tags",))
