@@ -567,7 +567,7 @@ async def test_reload_signal_applies_routes_and_a_new_backend_needs_a_restart(si
         running.send_signal(signal.SIGHUP)
         await eventually(
             lambda: (
-                "use_backend api if { req.hdr(host),host_only,lower,rtrim(.) -m str b.example }"
+                "use_backend api if { req.hdr(host),field(1,:),lower,rtrim(.) -m str b.example }"
                 in site.config.read_text()
             )
         )

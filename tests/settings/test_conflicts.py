@@ -57,9 +57,10 @@ def test_setting_appended_below_services_is_rejected(toml, line):
 
 
 @pytest.mark.parametrize("address", ["fe80::1%eth0", "[FE80::1%2]:7946", "febf::1"])
-def test_link_local_bind_address_is_rejected(address):
-    with pytest.raises(ConfigError, match=r"--bind: .* is a link-local address"):
-        load_config({"bind": address}, [], {})
+@pytest.mark.parametrize("setting", ["bind", "http", "rpc_addr"])
+def test_link_local_listen_address_is_rejected(setting, address):
+    with pytest.raises(ConfigError, match="is a link-local address"):
+        load_config({setting: address}, [], {})
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,6 @@ from gossip.agent.config.endpoint import (
 from gossip.agent.config.spelling import (
     address_text,
     auth_text,
-    bind_text,
     cluster_text,
     engine_text,
     key_text,
@@ -64,7 +63,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     ] = False
     bind: Annotated[
         str,
-        Setting("Address to listen on for gossip.", "--bind", "HOST[:PORT]", Serf.FLAG, refine=bind_text),
+        Setting("Address to listen on for gossip.", "--bind", "HOST[:PORT]", Serf.FLAG, refine=listener_text),
     ] = f"0.0.0.0:{GOSSIP_PORT}"
     advertise: Annotated[
         str,

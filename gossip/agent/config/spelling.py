@@ -7,6 +7,7 @@ import re
 
 from gossip.agent.config.endpoint import (
     GOSSIP_PORT,
+    Endpoint,
     parse_endpoint,
     parse_listener,
     parse_rpc_address,
@@ -48,18 +49,16 @@ def label_text(text: str) -> str:
 
 def listener_text(text: str) -> str:
     """Check an address to listen on."""
-    parse_listener(text, GOSSIP_PORT)
+    _reject_link_local(parse_listener(text, GOSSIP_PORT))
     return text
 
 
-def bind_text(text: str) -> str:
-    """Check an address to listen on for gossip."""
-    if _LINK_LOCAL.match(parse_listener(text, GOSSIP_PORT).host):
+def _reject_link_local(endpoint: Endpoint) -> None:
+    if _LINK_LOCAL.match(endpoint.host):
         raise ValueError(
-            f"{text!r} is a link-local address, which members cannot use to reach each other: "
+            f"{endpoint.host!r} is a link-local address, which cannot be used: "
             "give a global or unique local IPv6 address (such as fd00::1), or an IPv4 address"
         )
-    return text
 
 
 def address_text(text: str) -> str:
@@ -79,7 +78,8 @@ def engine_text(text: str) -> str:
 
 def rpc_text(text: str) -> str:
     """Check an address to listen on for commands."""
-    parse_rpc_address(text)
+    if isinstance(endpoint := parse_rpc_address(text), Endpoint):
+        _reject_link_local(endpoint)
     return text
 
 
