@@ -18,6 +18,7 @@ services:
     image: ${IMAGE_PREFIX:-gossip}-agent
     command: [--docker, --node=engine, --no-leave-on-terminate, --retry-join=gossip, --retry-interval=1s]
     user: root # the owner of the engine's socket
+    # If a restarted engine replaces this socket, the agent exits, and its restart mounts the new socket.
     volumes: ["/var/run/docker.sock:/var/run/docker.sock"]
     environment: {GOSSIP_ENCRYPT_FILE: /run/secrets/gossip_key}
 

@@ -11,7 +11,7 @@ services:
     image: ${IMAGE_PREFIX:-gossip}-agent
     network_mode: host
     user: root # the owner of the engine's socket
-    restart: unless-stopped
+    restart: unless-stopped # required: the agent exits when a restarted engine replaces the mounted socket
     volumes: ["${ENGINE_SOCKET:-/var/run/docker.sock}:/var/run/docker.sock"]
     secrets: [gossip_key]
     command: [--docker, --no-leave-on-terminate, "--retry-join=${SEED:?the address of a balancer}"]

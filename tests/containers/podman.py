@@ -1,9 +1,13 @@
-"""Podman with storage of its own, which plays the pods of deploy/kubernetes: there is no cluster here.
+"""Podman with private storage and a private network namespace.
 
-Podman 4.3 knows no native sidecars, probes by command, hooks or addresses in variables: these are left out.
+It also stands in for a cluster that runs the pods of deploy/kubernetes. Podman 4.3 does not support native
+sidecars, exec probes, hooks or pod addresses in variables, so `pods` removes them from the manifests.
 """
 
 import copy
+import os
+import shutil
+import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -11,13 +15,15 @@ from typing import Any
 
 import yaml
 
-from tests.containers.engine import ROOT, run
+from tests.containers.engine import ROOT, run, wait_until
 
 MANIFESTS = ROOT / "deploy" / "kubernetes"
 NETWORK = "gossip"
+CONDA = ROOT / ".peers" / "podman"
+"""Podman from conda-forge, which needs no system-wide installation."""
 STORAGE = """\
 [storage]
-driver = "overlay"
+driver = "{driver}"
 graphroot = "{folder}/storage"
 runroot = "{folder}/run"
 [storage.options.overlay]
@@ -36,7 +42,15 @@ runtime = "runc"
 tmp_dir = "{folder}/tmp"
 static_dir = "{folder}/static"
 volume_path = "{folder}/volumes"
+lock_type = "file"
+helper_binaries_dir = ["{prefix}/lib/podman", "{prefix}/libexec/podman"]
 """
+
+
+def find_podman() -> Path | None:
+    """Return the podman program: the checkout's own, else the system's, else None."""
+    found = shutil.which("podman", path=f"{CONDA}/bin{os.pathsep}{os.environ['PATH']}")
+    return Path(found) if found else None
 
 
 def pods(deployment: str, count: int, prefix: str) -> list[dict[str, Any]]:
@@ -75,23 +89,37 @@ def _own(pod: str, volume: str) -> str:
 
 
 class Podman:
-    """A podman with its files in `folder`, and its networks in a namespace that has no way out."""
+    """A Podman with its files in `folder`, and its networks in a namespace without an outside route."""
 
-    def __init__(self, folder: Path, namespace: str) -> None:
+    def __init__(self, program: Path, folder: Path, namespace: str) -> None:
+        self.enter_namespace = ("nsenter", f"--net=/run/netns/{namespace}")
         self._folder = folder
-        self._command = ("nsenter", f"--net=/run/netns/{namespace}", "podman")
-        self._env = {}
+        self._command = (*self.enter_namespace, str(program))
+        self._env = {"PATH": f"{program.parent}{os.pathsep}{os.environ['PATH']}"}
+        driver = "overlay" if Path("/usr/bin/fuse-overlayfs").exists() else "vfs"
         for variable, text in (("CONTAINERS_CONF", CONTAINERS), ("CONTAINERS_STORAGE_CONF", STORAGE)):
             file = folder / variable
-            file.write_text(text.format(folder=folder))
+            file.write_text(text.format(folder=folder, prefix=program.parents[1], driver=driver))
             self._env[variable] = str(file)
 
     def __call__(self, *arguments: str) -> str:
         """Run ``podman`` and return its output."""
         return run([*self._command, *arguments], env=self._env, timeout=300)
 
+    @contextmanager
+    def api(self) -> Iterator[Path]:
+        """Serve the Docker-compatible API, and yield the path of its socket."""
+        path = self._folder / "podman.sock"
+        command = [*self._command, "system", "service", "--time=0", f"unix://{path}"]
+        with subprocess.Popen(command, env=os.environ | self._env) as process:
+            try:
+                wait_until(path.exists, "Podman listens")
+                yield path
+            finally:
+                process.kill()
+
     def load(self, image: str) -> None:
-        """Copy an image of the other engine."""
+        """Copy an image from Docker."""
         run(["sh", "-c", 'docker save "$1" | podman load -q', "-", image], env=self._env, timeout=300)
 
     def play(self, *documents: dict[str, Any]) -> None:
@@ -102,17 +130,18 @@ class Podman:
 
 
 @contextmanager
-def podman(folder: Path, name: str) -> Iterator[Podman]:
-    """Hand out a podman with a network that leads nowhere else; everything is gone at the end."""
+def podman(program: Path, folder: Path, name: str) -> Iterator[Podman]:
+    """Yield a Podman with an internal network, and remove everything that it created afterwards."""
     run(["ip", "netns", "add", name])
     try:
         run(["ip", "-n", name, "link", "set", "lo", "up"])
-        made = Podman(folder, name)
+        made = Podman(program, folder, name)
         made("network", "create", "--internal", NETWORK)
         try:
             yield made
         finally:
             made("pod", "rm", "-f", "-t", "3", "-a")
+            made("rm", "-f", "-t", "0", "-a")
             made("system", "reset", "--force")
     finally:
         run(["ip", "netns", "delete", name])

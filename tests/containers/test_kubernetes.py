@@ -19,11 +19,14 @@ GET = "import urllib.request as request; print(request.urlopen('http://haproxy-0
 
 @pytest.fixture
 def player(images: Images, new_site: Callable[..., Site]) -> Iterator[Podman]:
-    if os.geteuid() != 0 or not shutil.which("podman"):
+    if os.geteuid() != 0 or not (program := shutil.which("podman")):
         pytest.skip("podman IS NOT INSTALLED, or not for root: apt-get install podman netavark aardvark-dns")
     images.build("agent")
     # Not pytest's folder: the names of sockets would be too long.
-    with tempfile.TemporaryDirectory() as folder, podman(Path(folder), new_site().name) as made:
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        podman(Path(program), Path(folder), new_site().name) as made,
+    ):
         for target in ("web", "haproxy", "agent"):
             made.load(f"{images.prefix}-{target}")
         yield made

@@ -95,9 +95,9 @@ def _check_shared_network(container: Details, owner: Details) -> None:
     if not owner.is_running:
         raise LabelError(f"{shares}, which is not running")
     # Docker leaves the container in the namespace of the owner's previous run. Podman can keep a namespace
-    # across restarts; unlike Docker, it reports the shared networks as the container's own.
-    is_isolated = not container.network_settings.networks and owner.host_config.network_mode != "host"
-    if is_isolated and _started_later(owner, container):
+    # across restarts; unlike Docker, it reports the shared networks and ports as the container's own.
+    reports_network = container.network_settings.networks or container.network_settings.ports
+    if not reports_network and owner.host_config.network_mode != "host" and _started_later(owner, container):
         raise LabelError(f"{shares}, which has restarted: restart this container as well")
 
 

@@ -1,9 +1,13 @@
 """An agent that cannot or must not use the engine's socket. tests/containers uses real engines."""
 
+import os
+import socket
+
 import pytest
 import trio
 
-from gossip.errors import ConfigError
+from gossip.agent.docker import watcher
+from gossip.errors import ConfigError, StartError
 from tests.agent.harness import eventually, running
 
 
@@ -37,3 +41,23 @@ async def test_a_remote_docker_host_is_a_configuration_error(monkeypatch):
         async with running("a", "127.1.78.3", docker=True):
             pass
     assert caught.group_contains(ConfigError, match="DOCKER_HOST: 'tcp://10.0.0.1:2375'")
+
+
+async def test_the_agent_exits_if_its_socket_is_a_stale_mount(tmp_path, monkeypatch):
+    monkeypatch.setattr(watcher, "STALE_SOCKET_TIMEOUT", 0.0)
+    path = tmp_path / "docker.sock"
+    with socket.socket(socket.AF_UNIX) as engine:
+        engine.bind(str(path))
+    pinned = os.open(path, os.O_PATH)  # holds on to the inode as a bind mount does, but needs no root
+
+    async def delete_the_socket():
+        async with running("a", "127.1.78.4", docker=True, docker_socket=f"/proc/self/fd/{pinned}"):
+            path.unlink()
+            await trio.sleep(20)
+
+    try:
+        with pytest.raises(ExceptionGroup) as caught:
+            await delete_the_socket()
+    finally:
+        os.close(pinned)
+    assert caught.group_contains(StartError, match="a restart of this container mounts the new socket")
