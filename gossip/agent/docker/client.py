@@ -235,7 +235,8 @@ def _translate_errors() -> Iterator[None]:
     except PermissionError:
         raise EngineError(
             "permission denied: add the agent's user to the socket's group. Under systemd, run "
-            "'systemctl edit gossip-agent' and add SupplementaryGroups=docker to [Service]"
+            "'systemctl edit gossip-agent', add the lines [Service] and SupplementaryGroups=docker, "
+            "and restart the agent"
         ) from None
     except OSError as error:
         raise EngineError(os_reason(error)) from None
