@@ -28,8 +28,8 @@ def compare(
     ours, manual, retired = set(record.drained), dict(record.manual), set(record.retired)
     away = {name: state for name, state in manual.items() if name not in seen or name in retired}
     # Those that are away may be back drained, as a reload that has begun gives them their states.
-    known = dict.fromkeys((*record.drained, *wanted))
-    drained = [name for name in known if name not in seen and name not in manual][-MAX_STATES:]
+    ended = [name for name in record.drained if name not in seen and name not in wanted][-MAX_STATES:]
+    drained = [name for name in (*ended, *wanted) if name not in seen and name not in manual]
     there: dict[ServerName, AdminState] = {}
     commands: dict[ServerName, AdminState] = {}
     for name, state in seen.items():
@@ -49,7 +49,8 @@ def compare(
             there[name] = wish
         if wish is not state:
             commands[name] = wish
-    return commands, replace(record, drained=tuple(drained), manual=(*away.items(), *there.items()))
+    remembered = list(away.items())[-MAX_STATES:]
+    return commands, replace(record, drained=tuple(drained), manual=(*remembered, *there.items()))
 
 
 def begin(

@@ -154,7 +154,7 @@ class Worker:
             commands, record = compare(before, found.states, self.drained, back)
             if self._is_taking:  # a drain that has ended may be back: it is still ours, not a person's
                 drained = dict.fromkeys((*before.drained, *record.drained))
-                record = msgspec.structs.replace(record, drained=tuple(drained)[-MAX_STATES:])
+                record = msgspec.structs.replace(record, drained=tuple(drained))
             if is_new and not is_reviewed and self.drained & commands.keys():
                 # Who serves on may have been chosen for a server that this worker does not have.
                 with trio.move_on_after(REVIEW_TIME):
@@ -164,6 +164,9 @@ class Worker:
             # First: after a crash, our drains would be taken for a person's.
             seen = before.seen if commands else found.worker
             await self.amend(drained=record.drained, manual=record.manual, seen=seen)
+            if dropped := dict(before.manual).keys() - dict(record.manual).keys() - found.states.keys():
+                extra = {"servers": len(dropped), "first": str(min(dropped)), "limit": MAX_STATES}
+                log.warning("manual states of removed servers dropped", extra=extra)
             if not commands:
                 self._present = found.states.keys() - set(before.retired)
                 return done

@@ -26,7 +26,7 @@ log = logging.getLogger("lb.deploy.manual_states")  # by which earlier versions 
 RECORD_NAME = ".lb.worker"
 MANUAL_NAME = ".lb.manual"
 MAX_STATES = 1000
-"""Servers that are remembered as drained by us, and as set by a person: the last ones."""
+"""Servers that HAProxy no longer has and whose states are remembered. Its present servers have no limit."""
 PROCESS_NAME = "haproxy"
 START_MARGIN = 2.0
 """Seconds between a change of the file and the start of a worker that has certainly read it: HAProxy tells
@@ -56,7 +56,8 @@ def read_record(file: ConfigFile) -> WorkerRecord:
     try:
         content = file.read_beside(RECORD_NAME)
         record = WorkerRecord() if content is None else decode(content, WorkerRecord)
-    except (SwapError, DamagedError):
+    except (SwapError, DamagedError) as error:
+        log.warning("cannot read the worker record", extra={"reason": str(error)})
         record = WorkerRecord()
     try:
         content = file.read_beside(MANUAL_NAME)
@@ -72,13 +73,13 @@ def write_record(file: ConfigFile, record: WorkerRecord) -> None:
     Raises:
         SwapError: it could not be written.
     """
-    manual = msgspec.json.encode(record.manual[-MAX_STATES:])
+    manual = msgspec.json.encode(record.manual)
     if manual != (file.read_beside(MANUAL_NAME) or b"[]"):
         try:
             file.write_beside(MANUAL_NAME, manual)
         except SwapError as error:
             log.warning("cannot keep the states that a person set", extra={"reason": str(error)})
-    kept = replace(record, drained=record.drained[-MAX_STATES:], manual=())
+    kept = replace(record, manual=())
     file.write_beside(RECORD_NAME, msgspec.json.encode(kept) + b"\n")
 
 

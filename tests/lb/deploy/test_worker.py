@@ -13,6 +13,7 @@ from lb.deploy import worker_record
 from lb.deploy.config_file import ConfigFile
 from lb.deploy.custody import Custody
 from lb.deploy.goal import Goal
+from lb.deploy.server_states import compare
 from lb.deploy.worker import Worker
 from lb.deploy.worker_record import WorkerRecord, read_record, write_record
 from lb.haproxy import statistics
@@ -199,12 +200,15 @@ async def test_one_server_serves_while_two_take_turns(site):
         assert load.tally.failures == {}
 
 
-def test_the_states_of_servers_that_left_first_are_forgotten_above_the_limit(tmp_path, monkeypatch):
-    monkeypatch.setattr(worker_record, "MAX_STATES", 2)
+def test_the_limit_applies_only_to_states_of_servers_that_haproxy_no_longer_has(tmp_path):
     file = ConfigFile(tmp_path / "haproxy.cfg", Validator())
-    states = tuple((name, AdminState.MAINT) for name in (A, B, C))
-    write_record(file, WorkerRecord(manual=states, drained=(A, B, C)))
-    assert read_record(file) == WorkerRecord(manual=states[1:], drained=(B, C))
+    names = tuple(ServerName("web", f"s{number}") for number in range(worker_record.MAX_STATES + 1))
+    states = tuple((name, AdminState.MAINT) for name in names)
+    write_record(file, WorkerRecord(manual=states, drained=names))
+    assert read_record(file) == WorkerRecord(manual=states, drained=names)
+    assert compare(WorkerRecord(manual=states), dict(states), (), ())[1].manual == states
+    assert compare(WorkerRecord(manual=states), {}, (), ())[1].manual == states[1:]
+    assert compare(WorkerRecord(), {}, names, ())[1].drained == names, "a reload is about to add them"
 
 
 def test_damaged_states_are_reported_and_none_is_awaited(tmp_path, caplog):
