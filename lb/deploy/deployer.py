@@ -36,6 +36,8 @@ WATCH_INTERVAL = 1.0
 EXPOSED_INTERVAL = 0.1
 """and the same while it would fail requests: it knows of no drain, and reads a file that may lack servers."""
 OLD_WORKERS_POLL = 0.5
+NEW_SERVERS_WAIT = 2.0
+"""Longest wait for old workers, in seconds, if new servers need the reload. A WebSocket can last hours."""
 
 
 Witness = Callable[[bytes, str, bool], Awaitable[None]]
@@ -178,9 +180,9 @@ class Deployment:
             return pause
         return 0.0 if self._goal is not goal else self._config.reconcile_interval
 
-    async def _reload_waits(self) -> float:
+    async def _reload_waits(self, content: bytes) -> float:
         """Return the seconds until the next look if a reload has to wait, 0 if not."""
-        is_crowded = await self._is_crowded()
+        is_crowded = await self._is_crowded(content)
         wait = self._reloaded_at + self._config.min_reload_interval - trio.current_time()
         return max(wait, OLD_WORKERS_POLL if is_crowded else 0.0)
 
@@ -233,7 +235,7 @@ class Deployment:
             self.problem = problem
         return False
 
-    async def _is_crowded(self) -> bool:
+    async def _is_crowded(self, content: bytes) -> bool:
         """Tell whether to let old workers finish first, for at most `max_old_workers_wait`."""
         processes = await self._haproxy.processes()
         if processes is None or len(processes.old_workers) < self._config.max_old_workers:
@@ -243,6 +245,8 @@ class Deployment:
         if self._crowded_since is None:
             self._crowded_since = now
             log.warning("reload waits for old workers", extra={"old_workers": len(processes.old_workers)})
+        if now - self._crowded_since >= NEW_SERVERS_WAIT and await self._haproxy.lacks_servers(content):
+            return False
         return now - self._crowded_since < self._config.max_old_workers_wait
 
     async def _take_over(self, goal: Goal, *, must_reload: bool) -> float:
@@ -256,7 +260,7 @@ class Deployment:
                 raise RejectedError(problem)
             done = await self._swap(goal.content)
             # The file does not wait: somebody else may reload HAProxy, and its newest servers must be there.
-            if must_reload and (pause := await self._reload_waits()):
+            if must_reload and (pause := await self._reload_waits(goal.content)):
                 return pause
             self._is_waiting = False
             took = await self._reload(goal.content) if must_reload else 0.0

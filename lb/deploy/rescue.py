@@ -106,12 +106,15 @@ class Rescue:
         """Watch until cancelled."""
         while True:
             began = trio.current_time()
+            found: Statistics = {}
             with suppress(HAProxyError):  # `lb.haproxy.outage` reports it
                 if self.obstacle is None:
                     await self._look_for_obstacle()
-                await self._judge(agent, await self._haproxy.runtime.statistics())
+                found = await self._haproxy.runtime.statistics()
+                await self._judge(agent, found)
             interval = IDLE_INTERVAL if self._silence.is_idle else LOOK_INTERVAL
-            await trio.sleep_until(began + max(interval, LOOK_PER_SERVER * len(self._balancer.servers)))
+            rows = max(len(found), len(self._balancer.servers))  # the table also has the user's own servers
+            await trio.sleep_until(began + max(interval, LOOK_PER_SERVER * rows))
 
     async def _look_for_obstacle(self) -> None:
         self.obstacle = await find_obstacle(self._haproxy)

@@ -19,7 +19,7 @@ from lb.deploy.server_diff import find_change, with_servers_of
 from lb.haproxy.cli_socket import HAProxyError
 from lb.haproxy.client import HAProxy
 from lb.haproxy.config_text import digest_variable, embedded_digest, renew_digest
-from lb.haproxy.runtime import WorkerIdentity, free_among
+from lb.haproxy.runtime import free_among
 from lb.haproxy.server_commands import ServerChange
 from lb.haproxy.server_state import AdminState
 
@@ -52,18 +52,17 @@ class Found(Struct, frozen=True):
 class RuntimePath:
     """The commands for one HAProxy; `custody` knows what its worker runs."""
 
-    __slots__ = ("_blocked", "_custody", "_haproxy", "_worker")
+    __slots__ = ("_custody", "_haproxy", "_worker")
 
     def __init__(self, custody: Custody, haproxy: HAProxy) -> None:
         self._custody = custody
         self._worker = custody.worker
         self._haproxy = haproxy
-        self._blocked: WorkerIdentity | None = None  # a worker that refused a change: it awaits its reload
 
     async def find(self, wanted: bytes) -> Found | None:
         """Return how far commands can bring the worker on its way to `wanted`, None if not at all."""
         worker = await self._haproxy.identity()
-        if worker is None or worker == self._blocked:
+        if worker is None or worker == self._worker.needs_reload:
             return None
         running = await self._custody.running()
         if running is None:
@@ -101,7 +100,7 @@ class RuntimePath:
                     await self._take(found)
                 await self._worker.delete_retired()
         except HAProxyError as error:
-            self._blocked = worker
+            self._worker.needs_reload = worker
             log.warning("cannot change servers by commands: reloading", extra={"reason": str(error)})
             raise ChangeError(str(error)) from error
         return trio.current_time() - start
@@ -122,9 +121,11 @@ class RuntimePath:
                 name for name in dict.fromkeys((*record.retired, *change.removed)) if name not in new
             ),
             drained=(*record.drained, *free_among(change.removed, rows)),
+            in_transition=tuple(dict.fromkeys((*record.in_transition, *new, *change.removed))),
         )
         runtime = self._haproxy.runtime
-        await runtime.change_servers(change, rows)
+        with self._worker.commanding((*new, *change.removed)):
+            await runtime.change_servers(change, rows)
         if problem := await self._haproxy.find_difference(content):
             raise HAProxyError(f"its servers are not those of the file: {problem}")
         await self._worker.correct_now()

@@ -31,8 +31,8 @@ from lb.render.owner_file import DEPTH, OwnerFile, Proxy
 
 WITHOUT = ("tcp-ut",)
 """Options that no version accepts in ``add server``, and that a server does without until the next reload."""
-REFUSED = frozenset(("log-proto", "max-reuse", "namespace", "non-stick", "redir", "socks4"))
-"""Options that no version accepts in ``add server``, and that matter."""
+REFUSED = frozenset(("disabled", "log-proto", "max-reuse", "namespace", "non-stick", "redir", "socks4"))
+"""Options that matter, and that ``add server`` rejects or, as with ``disabled``, would not keep."""
 TAKES_BACK = {"no-check": "check", "no-check-ssl": "check-ssl", "stick": "non-stick", "enabled": "disabled"}
 """Options that `add server` refuses, and that only undo another one."""
 COOKIES_SINCE: Version = (3, 0)

@@ -24,6 +24,9 @@ def compare(
 
     Drained are the servers `wanted` so, and those that left the file but may have requests. Those that are
     `back` may have lost what a person had set.
+
+    HAProxy adds and deletes a server through the MAINT state. If those commands were cut short, the server is
+    still `in_transition`, and its MAINT state is ended instead of being stored as an operator's.
     """
     ours, manual, retired = set(record.drained), dict(record.manual), set(record.retired)
     away = {name: state for name, state in manual.items() if name not in seen or name in retired}
@@ -32,13 +35,16 @@ def compare(
     drained = [name for name in (*ended, *wanted) if name not in seen and name not in manual]
     there: dict[ServerName, AdminState] = {}
     commands: dict[ServerName, AdminState] = {}
+    stuck = set(interrupted(record, seen))
     for name, state in seen.items():
         if state is None:  # disabled in the file
             continue
         wish: AdminState
-        if state is AdminState.MAINT or (state is AdminState.DRAIN and name not in ours):
+        if (state is AdminState.MAINT and name not in stuck) or (
+            state is AdminState.DRAIN and name not in ours
+        ):
             wish, is_ours = state, False
-        elif name in manual and name not in retired and name in back:
+        elif name in manual and name not in retired and (name in back or name in stuck):
             wish, is_ours = manual[name], False
         else:
             wish = AdminState.DRAIN if name in wanted or name in retired else AdminState.READY
@@ -50,7 +56,18 @@ def compare(
         if wish is not state:
             commands[name] = wish
     remembered = list(away.items())[-MAX_STATES:]
-    return commands, replace(record, drained=tuple(drained), manual=(*remembered, *there.items()))
+    in_transition = tuple(n for n in record.in_transition if n in retired or (n in stuck and n in commands))
+    return commands, replace(
+        record, in_transition=in_transition, drained=tuple(drained), manual=(*remembered, *there.items())
+    )
+
+
+def interrupted(record: WorkerRecord, seen: Mapping[ServerName, AdminState | None]) -> list[ServerName]:
+    """Return the servers that are still wanted, and that our unfinished commands left in maintenance."""
+    retired = set(record.retired)
+    return [
+        name for name in record.in_transition if seen.get(name) is AdminState.MAINT and name not in retired
+    ]
 
 
 def begin(

@@ -5,15 +5,16 @@ drains from those of a person.
 """
 
 import logging
-from collections.abc import Awaitable, Callable, Collection
-from contextlib import suppress
+import math
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
+from contextlib import contextmanager, suppress
 
 import msgspec
 import trio
 
 from lb.deploy.config_file import ConfigFile, content_digest
 from lb.deploy.directory import SwapError
-from lb.deploy.server_states import begin, compare
+from lb.deploy.server_states import begin, compare, interrupted
 from lb.deploy.worker_record import (
     MAX_STATES,
     WorkerRecord,
@@ -22,7 +23,7 @@ from lb.deploy.worker_record import (
     started_after_change,
     write_record,
 )
-from lb.haproxy.cli_socket import HAProxyError
+from lb.haproxy.cli_socket import HAProxyError, UnreachableError
 from lb.haproxy.client import HAProxy
 from lb.haproxy.config_text import ServerName, configured_servers, digest_variable, embedded_digest
 from lb.haproxy.runtime import WorkerIdentity
@@ -34,6 +35,8 @@ MAX_PASSES = 5
 """Looks until every server has its state: during a reload, the old worker may answer once more."""
 REVIEW_TIME = 0.5
 """Seconds for the decision who is drained in a worker that somebody else has made."""
+LATE_COMMAND_TIME = 5.0
+"""Seconds after HAProxy responds again in which it may still execute a command that timed out."""
 ORDER = (AdminState.READY, AdminState.MAINT, AdminState.DRAIN)
 """A server that takes over from another must be there before that one goes."""
 
@@ -47,9 +50,12 @@ class Worker:
         "_is_taking",
         "_present",
         "_record",
+        "_unconfirmed",
+        "_unconfirmed_until",
         "_writing",
         "changing",
         "drained",
+        "needs_reload",
         "review",
     )
 
@@ -57,6 +63,9 @@ class Worker:
         self.drained: frozenset[ServerName] = frozenset()  # the servers that get no new requests for us
         self.changing = trio.Lock()  # held while commands add, drain or delete servers
         self.review: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint  # makes `drained` up to date
+        self.needs_reload: WorkerIdentity | None = None  # a worker in which a change of servers failed
+        self._unconfirmed: set[ServerName] = set()  # named in commands whose reply did not arrive
+        self._unconfirmed_until = math.inf
         self._file = file
         self._haproxy = haproxy
         self._record: WorkerRecord | None = None
@@ -80,6 +89,8 @@ class Worker:
         """Return why a worker that shows the right digest is not trusted, "" if it is."""
         identity = await self._haproxy.identity()
         record = await self.known()
+        if identity is not None and identity == self.needs_reload:
+            return "a change of its servers did not complete"
         if record.is_about(identity, content):
             return ""
         if identity is not None and await trio.to_thread.run_sync(has_read, identity, content, self._file):
@@ -152,9 +163,7 @@ class Worker:
             there = () if is_new else found.states if self._present is None else self._present
             back = found.states.keys() - set(there)
             commands, record = compare(before, found.states, self.drained, back)
-            if self._is_taking:  # a drain that has ended may be back: it is still ours, not a person's
-                drained = dict.fromkeys((*before.drained, *record.drained))
-                record = msgspec.structs.replace(record, drained=tuple(drained))
+            record = self._with_possible_states(before, record)
             if is_new and not is_reviewed and self.drained & commands.keys():
                 # Who serves on may have been chosen for a server that this worker does not have.
                 with trio.move_on_after(REVIEW_TIME):
@@ -163,19 +172,54 @@ class Worker:
                 continue
             # First: after a crash, our drains would be taken for a person's.
             seen = before.seen if commands else found.worker
-            await self.amend(drained=record.drained, manual=record.manual, seen=seen)
+            await self.amend(
+                drained=record.drained, manual=record.manual, in_transition=record.in_transition, seen=seen
+            )
             if dropped := dict(before.manual).keys() - dict(record.manual).keys() - found.states.keys():
                 extra = {"servers": len(dropped), "first": str(min(dropped)), "limit": MAX_STATES}
                 log.warning("manual states of removed servers dropped", extra=extra)
+            await self._haproxy.runtime.enable_checks(interrupted(before, found.states))
             if not commands:
                 self._present = found.states.keys() - set(before.retired)
                 return done
             for state in ORDER:
                 names = [name for name, wanted in commands.items() if wanted is state]
-                await self._haproxy.runtime.set_states(names, state)
+                with self.commanding(names):
+                    await self._haproxy.runtime.set_states(names, state)
             done |= commands
         name = next(iter(done))
         raise HAProxyError(f"haproxy does not keep the state of {name}: somebody else is changing it")
+
+    @contextmanager
+    def commanding(self, servers: Iterable[ServerName]) -> Iterator[None]:
+        """Wrap commands that set the states of `servers`. If no reply arrives, they may still be executed."""
+        try:
+            yield
+        except UnreachableError:
+            self._unconfirmed.update(servers)
+            self._unconfirmed_until = math.inf  # until HAProxy responds again
+            raise
+
+    def _with_possible_states(self, before: WorkerRecord, after: WorkerRecord) -> WorkerRecord:
+        """Return `after` with those of our states in `before` that HAProxy does not show now, but still may.
+
+        A reload in progress restores the states of a moment ago, and a command that timed out can run late.
+        Call this method only when HAProxy has just responded.
+        """
+        now = trio.current_time()
+        self._unconfirmed_until = min(self._unconfirmed_until, now + LATE_COMMAND_TIME)
+        if now >= self._unconfirmed_until:
+            self._unconfirmed.clear()
+
+        def merged(old: Iterable[ServerName], new: Iterable[ServerName]) -> tuple[ServerName, ...]:
+            possible = [name for name in old if self._is_taking or name in self._unconfirmed]
+            return tuple(dict.fromkeys((*possible, *new)))
+
+        return msgspec.structs.replace(
+            after,
+            drained=merged(before.drained, after.drained),
+            in_transition=merged(before.in_transition, after.in_transition),
+        )
 
     async def recall(self, content: bytes) -> bool:
         """Return whether servers of `content`, which HAProxy runs, were to be deleted: they stay.
@@ -199,7 +243,9 @@ class Worker:
         """
         if (await self.known()).retired:
             async with self.changing:
-                await self._haproxy.runtime.delete((await self.known()).retired)
+                retired = (await self.known()).retired
+                with self.commanding(retired):
+                    await self._haproxy.runtime.delete(retired)
                 present = {row.place.name for row in await self._haproxy.runtime.servers()}
                 retired = (await self.known()).retired
                 await self.amend(retired=tuple(name for name in retired if name in present))

@@ -44,6 +44,7 @@ class WorkerRecord(Struct, frozen=True):
     retired: tuple[ServerName, ...] = ()  # no longer in the file, but perhaps with requests
     seen: WorkerIdentity | None = None  # the last one that had the states that a person set
     manual: States = ()  # set by a person, also of servers that left; in a file of its own
+    in_transition: tuple[ServerName, ...] = ()  # being added or deleted, so their MAINT state is ours
 
     def is_about(self, worker: WorkerIdentity | None, content: bytes) -> bool:
         """Return whether this worker was made from this content."""

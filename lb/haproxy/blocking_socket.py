@@ -3,14 +3,15 @@
 Only the standard library is imported: a container that stops has no time for Trio.
 """
 
+import errno
 import socket
 import struct
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-MAX_ANSWER_BYTES = 4 * 1024 * 1024
-"""``show servers state`` of a thousand servers is 71 kB."""
+MAX_ANSWER_BYTES = 64 * 1024 * 1024
+"""One kB of ``show stat`` for each of 1,000 servers in 64 backends. A typical line has 200 to 400 bytes."""
 CHUNK = 65536
 CREDENTIALS = struct.Struct("iII")
 """``struct ucred`` of unix(7): process, user, group."""
@@ -30,15 +31,19 @@ def connected(path: Path, timeout: float) -> Iterator[socket.socket]:
 
 
 def ask(path: Path, command: str, timeout: float) -> str:
-    """Return the answer to `command`, of one beyond `MAX_ANSWER_BYTES` the beginning.
+    """Return the answer to `command`.
 
     Raises:
-        OSError: nobody answers within `timeout` seconds.
+        OSError: nobody answers within `timeout` seconds, or the answer exceeds `MAX_ANSWER_BYTES`.
     """
     answer = bytearray()
     with connected(path, timeout) as connection:
         connection.sendall(command.encode() + b"\n")
         connection.shutdown(socket.SHUT_WR)  # or a master would wait for the next command
-        while len(answer) < MAX_ANSWER_BYTES and (chunk := connection.recv(CHUNK)):
+        while chunk := connection.recv(CHUNK):
             answer += chunk
+            if len(answer) > MAX_ANSWER_BYTES:
+                raise OSError(
+                    errno.EMSGSIZE, f"haproxy's reply exceeds the limit of {MAX_ANSWER_BYTES} bytes"
+                )
     return answer.decode("utf-8", "surrogateescape")

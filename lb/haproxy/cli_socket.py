@@ -4,6 +4,8 @@ The master's socket and the worker's admin socket use the same language. `lb.hap
 `lb.haproxy.runtime` know the commands; nothing here interprets an answer.
 """
 
+import logging
+import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -14,9 +16,15 @@ import trio
 from gossip.errors import GossipError, LocalProtocolError
 from lb.haproxy.blocking_socket import CHUNK, CREDENTIALS, MAX_ANSWER_BYTES
 
+log = logging.getLogger(__name__)
+
 MAX_COMMAND_BYTES = 15_000
 """HAProxy reads a command line into one buffer (tune.bufsize, 16 kB)."""
 DEFAULT_TIMEOUT = 1.0
+MIN_BYTES_PER_SECOND = 1024 * 1024
+"""A reply that arrives at least this fast does not time out, however long it is."""
+_TABLE = re.compile(r"(^|;)show (stat|servers state|sess)\b")
+"""Commands whose reply would look like a valid, shorter table if it were cut off."""
 
 
 def first_present(path: Path, others: Sequence[Path]) -> Path:
@@ -42,11 +50,12 @@ class CommandSocket:
     If `path` does not exist, the first of `others` that does is used.
     """
 
-    __slots__ = ("_others", "_path", "timeout")
+    __slots__ = ("_others", "_oversized", "_path", "timeout")
 
     def __init__(self, path: Path, timeout: float = DEFAULT_TIMEOUT, others: Sequence[Path] = ()) -> None:
         self._path = path
         self._others = others
+        self._oversized: str | None = None  # the command whose reply was last logged as too long
         self.timeout = timeout
 
     @property
@@ -72,19 +81,27 @@ class CommandSocket:
 
         Raises:
             AbsentError: nothing listens.
-            UnreachableError: there was no complete answer in time.
+            UnreachableError: there was no complete answer in time, or it exceeds `MAX_ANSWER_BYTES`. HAProxy
+                may have executed all, some or none of the commands in the line, or may do so later.
             LocalProtocolError: `command` has a line break or is too long: a bug here.
         """
         if "\n" in command or len(command) > MAX_COMMAND_BYTES:
             raise LocalProtocolError(f"a command for HAProxy of {len(command)} bytes is not one short line")
-        with self._explaining(self.timeout if timeout is None else timeout):
-            return await self._converse(command)
+        with self._explaining(self.timeout if timeout is None else timeout) as scope:
+            answer = await self._converse(command, scope)
+        if _TABLE.search(command) and not answer.endswith("\n\n") and answer != "\n":
+            raise UnreachableError(
+                f"haproxy at {self.path} closed the connection before the end of {command!r}"
+            )
+        if command == self._oversized:
+            self._oversized = None
+        return answer
 
     @contextmanager
-    def _explaining(self, bound: float) -> Iterator[None]:
+    def _explaining(self, bound: float) -> Iterator[trio.CancelScope]:
         try:
-            with trio.fail_after(bound):
-                yield
+            with trio.fail_after(bound) as scope:
+                yield scope
         except trio.TooSlowError:
             raise UnreachableError(f"haproxy at {self.path} did not answer within {bound:g} s") from None
         except (OSError, trio.BrokenResourceError) as error:
@@ -92,7 +109,7 @@ class CommandSocket:
             kind = AbsentError if is_absent else UnreachableError
             raise kind(f"cannot ask haproxy at {self.path}: {_why(error)}") from error
 
-    async def _converse(self, command: str) -> str:
+    async def _converse(self, command: str, scope: trio.CancelScope) -> str:
         stream = await trio.open_unix_socket(str(self.path))
         async with stream:
             await stream.send_all(command.encode() + b"\n")
@@ -102,11 +119,20 @@ class CommandSocket:
             answer = bytearray()
             while chunk := await stream.receive_some(CHUNK):
                 answer += chunk
+                scope.deadline += len(chunk) / MIN_BYTES_PER_SECOND
                 if len(answer) > MAX_ANSWER_BYTES:
-                    raise UnreachableError(
-                        f"haproxy at {self.path} answers more than {MAX_ANSWER_BYTES} bytes"
-                    )
+                    raise self._too_long(command)
         return answer.decode("utf-8", "replace")
+
+    def _too_long(self, command: str) -> UnreachableError:
+        """Return the error for an oversized reply, and log it once: callers that poll ignore errors."""
+        reason = (
+            f"haproxy at {self.path} answers more than the limit of {MAX_ANSWER_BYTES} bytes to {command!r}"
+        )
+        if command != self._oversized:
+            self._oversized = command
+            log.error("haproxy reply exceeds the size limit", extra={"reason": reason})
+        return UnreachableError(reason)
 
 
 def _why(error: OSError | trio.BrokenResourceError) -> str:

@@ -214,6 +214,21 @@ class HAProxy:
         """
         return self.compare(content, await self.runtime.servers())
 
+    async def lacks_servers(self, content: bytes) -> bool:
+        """Return whether `content` has servers to which the worker cannot send requests until a reload.
+
+        A server that only changed its address counts if no other server of its backend can take over.
+        """
+        try:
+            expected, rows = comparable(content, await self.runtime.servers())
+        except HAProxyError:
+            return False
+        running = {row.place.name: row.place for row in rows}
+        moved = {p.name for p in expected if p.host is not None and running.get(p.name) != p}
+        staying = {place.name for place in expected} - moved
+        served = {row.place.name.backend for row in rows if row.is_serving and row.place.name in staying}
+        return any(name not in running or name.backend not in served for name in moved)
+
     def compare(self, content: bytes, rows: Iterable[ServerRow]) -> str:
         """Return how `rows` differ from the servers of `content`; more that are drained do not count."""
         expected, found = comparable(content, rows)

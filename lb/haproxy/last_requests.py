@@ -13,7 +13,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from lb.haproxy.blocking_socket import MAX_ANSWER_BYTES, ask
+from lb.haproxy.blocking_socket import ask
 
 POLL_INTERVAL = 0.01
 ANSWER_TIMEOUT = 0.5
@@ -67,8 +67,6 @@ def _is_busy(master: Path, *, with_tunnels: bool) -> bool:
     if not all(_STOPPING.search(_ask(master, f"@!{worker} show info")) for worker in workers):
         return True
     tables = [_ask(master, f"@!{worker} show sess") for worker in workers]
-    if any(len(table) >= MAX_ANSWER_BYTES for table in tables):  # the rest may have a request
-        return True
     streams = (line for table in tables for line in _REQUEST.findall(table))
     return any(with_tunnels or not _TUNNEL.search(stream) for stream in streams)
 

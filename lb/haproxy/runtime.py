@@ -19,6 +19,7 @@ from lb.haproxy.server_commands import (
     commands,
     complaint,
     deletion,
+    enable_checks,
     without_adding,
 )
 from lb.haproxy.server_state import AdminState, ServerRow, commanded_states, parse_servers
@@ -59,6 +60,10 @@ class Runtime:
     def __init__(self, socket: CommandSocket) -> None:
         self._socket = socket
 
+    @property
+    def _table_timeout(self) -> float:
+        return max(TABLE_TIMEOUT, self._socket.timeout)
+
     async def digest(self, variable: str = DIGEST_VARIABLE) -> str | None:
         """Return the digest of the configuration that the worker runs, None if it has none in `variable`.
 
@@ -95,7 +100,7 @@ class Runtime:
         Raises:
             HAProxyError: the worker does not answer, or not with these tables.
         """
-        answer = await self._socket.ask("show info;show servers state", TABLE_TIMEOUT)
+        answer = await self._socket.ask("show info;show servers state", self._table_timeout)
         about, _, table = answer.partition("\n\n")
         return Look(_identity(about), commanded_states(table))
 
@@ -144,7 +149,7 @@ class Runtime:
 
     async def servers_table(self) -> str:
         """Return the unchanged answer to ``show servers state``."""
-        return await self._socket.ask("show servers state", TABLE_TIMEOUT)
+        return await self._socket.ask("show servers state", self._table_timeout)
 
     async def servers(self) -> tuple[ServerRow, ...]:
         """Return all servers and their state."""
@@ -164,6 +169,15 @@ class Runtime:
             complaints += [line for line in answer.splitlines() if line.strip()]
         if complaints:
             raise HAProxyError(f"haproxy refused to set servers to {state}: {complaints[0][:200]}")
+
+    async def enable_checks(self, servers: Iterable[ServerName]) -> None:
+        """Start the health checks and agent checks that are configured for `servers`.
+
+        Raises:
+            UnreachableError: the worker does not answer.
+        """
+        for line in _joined(map(enable_checks, servers)):
+            await self._socket.ask(line)
 
     async def change_servers(self, change: ServerChange, rows: Collection[ServerRow]) -> None:
         """Add, move and weight servers. Removed ones get no new request; `delete` them when they are idle.

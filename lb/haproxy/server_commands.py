@@ -2,7 +2,7 @@
 
 A server that is added starts in maintenance and unchecked, ignores ``default-server`` (so every option is
 given again), and would take traffic before its first check. So it is made ready and marked down in the same
-line: its check then admits it.
+line: its check then admits it. The global ``max-spread-checks`` makes that first check run promptly.
 """
 
 import re
@@ -20,9 +20,8 @@ from lb.policy.allowlist import is_clean, is_server_name
 
 PLAIN = re.compile(r"[A-Za-z0-9_.:/@+%,=*()\[\]-]+")
 """A word that means the same in a file and in a command."""
-_OURS = ("pool-purge-delay", "5s", "pool-max-conn", "-1", "downinter", "100ms")
-"""HAProxy forgets its defaults for servers that are added, which would reuse no connection. And a server that
-begins as down waits `inter` between the two checks that admit it: 0.6 s instead of 0.2 s."""
+_OURS = ("pool-purge-delay", "5s", "pool-max-conn", "-1")
+"""HAProxy's own defaults, which it omits for added servers. Without them, no connection would be reused."""
 _EXPECTED = re.compile(
     r"New server registered\.|((IP|port) changed from|no need to change|nothing changed).*"
 )
@@ -69,14 +68,26 @@ def commands(change: ServerChange, serving: Container[str]) -> Iterator[str]:
             f";enable dynamic-cookie backend {name.backend}" if name.backend in change.with_cookies else ""
         )
         line += f";enable health {name}" if "check" in new.options else ""
-        line += f";enable agent {name}" if "agent-check" in new.options else ""
+        line += f";{_enable_agent(name)}" if "agent-check" in new.options else ""
         line += f";set server {name} state {new.state}"
         must_wait = "check" in new.options and new.state is AdminState.READY and name.backend in serving
         yield f"{line};set server {name} health down" if must_wait else line
+    for backend in sorted(change.with_cookies - {new.place.name.backend for new in change.added}):
+        yield f"enable dynamic-cookie backend {backend}"  # an interrupted line may have omitted it
     for place in change.moved:
         yield f"set server {checked(place.name)} addr {place.host} port {place.port}"
     for name, weight in change.weighted:
         yield f"set server {checked(name)} weight {weight}"
+
+
+def enable_checks(name: ServerName) -> str:
+    """Return the line that starts a server's checks. HAProxy rejects the parts that are not configured."""
+    return f"enable health {checked(name)};{_enable_agent(name)}"
+
+
+def _enable_agent(name: ServerName) -> str:
+    # HAProxy 2.6 starts the agent of an added server as down, and a reply with only a weight leaves it down.
+    return f"enable agent {name};set server {name} agent up"
 
 
 def without_adding(returning: Collection[NewServer], change: ServerChange) -> ServerChange:

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from lb.haproxy.old_workers import use_server
-from lb.render.owner_file import Proxy
+from lb.render.owner_file import OwnerFile, Proxy
 
 
 class Option(NamedTuple):
@@ -36,6 +36,8 @@ SLOW_CHECK_TIMEOUT = "timeout check 2s"
 """For checks that the application answers: one that takes 400 ms is not down."""
 RULE = "http-request disable-l7-retry unless { method GET HEAD OPTIONS PUT DELETE TRACE }"
 """No named ACL: the owner may have one of the same name."""
+FIRST_CHECK = ("max-spread-checks", "100ms")
+"""Limits the delay before a server's first check. A server added at run time would wait a whole `inter`."""
 SERVER_KEYWORDS = {
     "inter": "500ms",
     "fastinter": "100ms",
@@ -89,6 +91,12 @@ def protect(proxy: Proxy, *, retry_non_idempotent: bool = False) -> Protection:
         kept=tuple(kept),
         lacks=() if proxy.is_http else ("in TCP mode, a request that a dying server had is not sent again",),
     )
+
+
+def missing_global_lines(file: OwnerFile) -> tuple[str, ...]:
+    """Return the lines to add to the ``global`` section of `file`."""
+    is_set = any(line.words[0] == FIRST_CHECK[0] for line in file.global_lines())
+    return () if is_set else (" ".join(FIRST_CHECK),)
 
 
 def asks_application(proxy: Proxy) -> bool:

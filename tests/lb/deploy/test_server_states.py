@@ -3,6 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
+from msgspec.structs import replace
 
 from lb.deploy.server_states import begin, compare
 from lb.deploy.worker_record import WorkerRecord
@@ -17,6 +18,7 @@ records = st.builds(
     WorkerRecord,
     drained=some.map(tuple),
     retired=some.map(tuple),
+    in_transition=some.map(tuple),
     manual=st.dictionaries(st.sampled_from(NAMES), st.sampled_from([DRAIN, MAINT])).map(
         lambda given: tuple(given.items())
     ),
@@ -37,6 +39,14 @@ def test_what_a_person_set_is_set_again_only_where_it_may_be_forgotten():
     assert compare(record, {A: READY}, (), back={A}) == ({A: MAINT}, record)
     assert compare(record, {A: READY}, (), back=()) == ({}, WorkerRecord())
     assert compare(record, {}, {A}, back=()) == ({}, record), "and comes before ours"
+
+
+def test_maintenance_from_an_interrupted_deletion_ends_when_the_server_returns():
+    commands, record = compare(WorkerRecord(retired=(A,), in_transition=(A,)), {A: MAINT}, (), ())
+    assert commands == {}
+    commands, record = compare(replace(record, retired=()), {A: MAINT}, (), ())
+    assert (commands, record.manual) == ({A: READY}, ())
+    assert compare(record, {A: READY}, (), ())[1] == WorkerRecord()
 
 
 def test_a_server_that_is_disabled_in_the_file_gets_no_command():

@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from gossip.errors import LocalProtocolError
+from lb.haproxy import blocking_socket
 from lb.haproxy.cli_socket import (
     MAX_ANSWER_BYTES,
     MAX_COMMAND_BYTES,
@@ -86,6 +87,26 @@ async def test_answer_is_bounded(tmp_path: Path, excess: int) -> None:
                 await socket.ask("show")
         else:
             assert len(await socket.ask("show")) == MAX_ANSWER_BYTES
+
+
+async def test_oversized_reply_is_logged_once_with_its_limit(tmp_path: Path, monkeypatch, caplog) -> None:
+    monkeypatch.setattr("lb.haproxy.cli_socket.MAX_ANSWER_BYTES", 9)
+    monkeypatch.setattr("lb.haproxy.blocking_socket.MAX_ANSWER_BYTES", 9)
+    socket = CommandSocket(tmp_path / "s", timeout=30)
+    async with answering(tmp_path / "s", *[b"x" * 10] * 3):
+        for _ in range(2):
+            with pytest.raises(UnreachableError, match="limit of 9 bytes"):
+                await socket.ask("show stat")
+        with pytest.raises(OSError, match="limit of 9 bytes"):
+            await trio.to_thread.run_sync(blocking_socket.ask, tmp_path / "s", "show sess", 30)
+    assert caplog.messages == ["haproxy reply exceeds the size limit"]
+
+
+@pytest.mark.parametrize("reply", [b"", b"# pxname,svname,status,scur\nweb,a,UP,0\n"])
+async def test_table_that_is_cut_off_is_an_error(tmp_path: Path, reply: bytes) -> None:
+    async with answering(tmp_path / "s", reply):
+        with pytest.raises(UnreachableError, match="before the end of 'show stat"):
+            await Runtime(CommandSocket(tmp_path / "s", timeout=30)).statistics()
 
 
 async def test_silent_haproxy_is_given_up(tmp_path: Path) -> None:
