@@ -1,1 +1,1 @@
-"""Flight recordings: the state of a node, every input since, and their replay."""
+"""Flight recordings: a snapshot of a node's state plus every input since then, and their replay."""

@@ -1,14 +1,16 @@
-"""Members and what happened to them, as plain values that every later version reads.
+"""Encodes members and member events in a stable format that all later versions can read.
 
-A recording holds the member table at its start, and each event with the member's new row. The table at any
-time and the story of each member follow from that, without the core that recorded them.
+A recording contains the member table at its start, and every member event together with the member's new
+state. That is enough to reconstruct the table at any time, and each member's history, without running the
+protocol code that made the recording. The row formats are:
 
     member   [name, addr, port, meta, versions, incarnation, status, since]
     event    [kind, member, evidence]
 
-`addr`, `meta` (the tags), `versions` and `status` are as on Serf's wire; `since` is when the status changed.
-The evidence is nil or a map with the fields of `Evidence`. Fields and kinds may be added, but never change or
-move.
+`addr`, `meta` (the encoded tags), `versions` and `status` have the same form as in Serf's wire protocol.
+`since` is the time of the last status change. `evidence` is either nil or a map of the fields of `Evidence`.
+
+New fields and event kinds may be added, but existing ones must never be changed or reordered.
 """
 
 from __future__ import annotations
@@ -70,7 +72,7 @@ class _Event(Struct, frozen=True, array_like=True):
 
 
 def member_row(member: SerfMember) -> tuple[object, ...]:
-    """Return a member as a recording holds it."""
+    """Return the row that represents `member` in a recording."""
     alive = member.alive
     return (
         alive.node,
@@ -85,17 +87,18 @@ def member_row(member: SerfMember) -> tuple[object, ...]:
 
 
 def event_row(event: MemberEvent) -> tuple[object, ...]:
-    """Return an event as a recording holds it."""
+    """Return the row that represents `event` in a recording."""
     evidence = getattr(event, "evidence", None)
     return KINDS[type(event)], member_row(event.member), plain_values(evidence)
 
 
 def read_member(raw: object) -> SerfMember:
-    """Return the member in a row.
+    """Decode a member row.
 
     Raises:
-        ValidationError: the row has other fields.
-        RemoteProtocolError: it has an impossible address.
+        ValidationError: the row does not have the expected fields.
+        RemoteProtocolError: the address is invalid.
+        RecordingError: the number of protocol versions is wrong.
     """
     row = convert(raw, _Row, builtin_types=(bytes,))
     unpack_address(row.addr, row.port)
@@ -106,11 +109,11 @@ def read_member(raw: object) -> SerfMember:
 
 
 def read_event(raw: object) -> MemberEvent:
-    """Return the event in a row; raises as `read_member`."""
+    """Decode an event row. Raises the same errors as `read_member`."""
     row = convert(raw, _Event, builtin_types=(bytes,))
     kind = EVENTS.get(row.kind)
     if kind is None:
-        raise RecordingError(f"a member was {row.kind!r:.40}, which this version does not know")
+        raise RecordingError(f"this version does not know the member event {row.kind!r:.40}")
     evidence = row.evidence or Evidence()
     values = {"member": read_member(row.member), "reporter": evidence.accuser, "evidence": evidence}
     make = cast(Callable[..., MemberEvent], kind)
@@ -118,7 +121,7 @@ def read_event(raw: object) -> MemberEvent:
 
 
 def follow(table: Table, events: Iterable[object]) -> None:
-    """Change `table` as `events` tell; other effects do not matter to it."""
+    """Apply the member events in `events` to `table`. Other effects are ignored."""
     for event in events:
         if isinstance(event, MemberReaped):
             table.pop(event.member.name, None)

@@ -1,8 +1,13 @@
-"""Recordings of format 1 in the present format; they were written until commit 931629c.
+"""Converts recordings from format 1, which was written up to commit 931629c, to the current format.
 
-Format 1 holds members only inside the state of the core's classes, and values of calls by the position of
-their fields. Both are written down here as they were, whatever the classes are like today. What happened to
-members is not in it, and follows from what others said (`hearsay`).
+Format 1 differs in three ways:
+
+- Members are stored only inside the serialized node state.
+- The arguments of calls, and the fields of their values, are stored by position instead of by name.
+- Member events are not stored. They are inferred from the received messages by `gossip.recording.hearsay`.
+
+The names and field orders in this module describe the classes as they were in format 1. Do not update them
+when the classes change.
 """
 
 from __future__ import annotations
@@ -38,7 +43,7 @@ ARGUMENTS: Mapping[str, tuple[str, ...]] = {
     "contact_ended": ("attempt", "to", "error"),
     "move": ("addr", "now"),
 }
-"""Positional arguments; the others were written with their names."""
+"""The names of each call's positional arguments. Keyword arguments were stored with their names."""
 
 FIELDS: Mapping[str, tuple[str, ...]] = {
     "Address": ("host", "port"),
@@ -52,10 +57,10 @@ ALIVE = ("incarnation", "node", "addr", "port", "meta", "versions")
 
 
 def upgraded(state: bytes, windows: Sequence[bytes]) -> tuple[bytes, list[bytes]]:
-    """Return the members at the start and the inputs of each window, in the present format.
+    """Return the initial member table and the inputs of each window, converted to the current format.
 
     Raises:
-        RecordingError: they are broken. Hostile ones may raise anything.
+        RecordingError: the data is corrupt. Maliciously crafted data may raise any other exception.
     """
     members = _members(state)
     hearsay = Hearsay({member.name: member for member in members}, me=members[0].name)
@@ -65,7 +70,7 @@ def upgraded(state: bytes, windows: Sequence[bytes]) -> tuple[bytes, list[bytes]
 
 
 def _members(state: bytes) -> list[SerfMember]:
-    """Return the members in the state of a `SerfNode`: the map `members` of its `Roster`."""
+    """Extract the members from a serialized `SerfNode`, where they are stored in `_roster.members`."""
     rows = cast(list[list[object]], list(unpack_rows(state)))
     fields = {str(row[0]): row[1:] for row in cast(list[list[object]], rows[0])}
     objects = rows[1:]
@@ -90,7 +95,7 @@ def _inputs(window: bytes) -> Iterator[bytes]:
     for row in cast(Iterator[list[object]], unpack_rows(window)):
         number = cast(int, row[0])
         if number == EFFECTS:
-            yield pack_row((EFFECTS, None))  # the checksum was made of other bytes
+            yield pack_row((EFFECTS, None))  # format 1 computed its checksum over different bytes
         elif number <= NEXT_DEADLINE:
             yield pack_row(row)
         else:
@@ -107,7 +112,7 @@ def _plain(raw: object) -> object:
     if tag == "rows":
         return values
     if isinstance(tag, int):
-        return {}  # tags of a query were written as a reference to nothing
+        return {}  # format 1 stored a query's tags as a dangling reference
     values = [*map(_plain, values)]
     if tag == "tuple":
         return values
@@ -117,7 +122,7 @@ def _plain(raw: object) -> object:
 
 
 def _with_events(inputs: bytes, reader: StepReader, hearsay: Hearsay) -> Iterator[bytes]:
-    """Yield the rows of `inputs`, each with the events that it told."""
+    """Yield the rows of `inputs`, each extended with the member events inferred from it."""
     for row, step in zip(unpack_rows(inputs), reader.read(inputs), strict=True):
         events = [*map(event_row, hearsay.observe(step))]
         yield pack_row([*cast(list[object], row), events] if events else row)

@@ -1,13 +1,17 @@
-"""A node's whole state as bytes and back, for exact replays by the version that wrote it.
+"""Serializes and restores a node's complete state, for exact replay by the version that wrote it.
 
-Not pickle: a recording may come from anywhere, and loading it must not be able to run code. `kinds` lists the
-classes and methods that may occur. Reading creates instances of these classes, fills their fields, and binds
-these methods; it calls nothing that a file could name.
+This does not use pickle, because a recording may come from an untrusted source and loading it must not run
+code. `gossip.recording.kinds` lists the classes and methods that are allowed. The reader only creates
+instances of those classes, sets their fields and binds those methods. It never calls a function named in the
+file.
 
-Every object is in it, including the random generator. The bytes are a stream of msgpack rows: first the
-fields of each class, then one row per object, in the order in which they are found, starting at the node.
-Mutable objects are numbered, so that sharing is preserved; values are written in place. Equal states give
-equal bytes, independent of their history.
+The state includes every object that is reachable from the node, even the random number generator. It is a
+stream of msgpack rows. The first row lists the field names of each class. Then comes one row per mutable
+object, in breadth-first order starting from the node.
+
+A reference to a mutable object is written as that object's number, so shared objects remain shared after
+loading. Immutable values are written inline. Equal states always produce equal bytes, regardless of how they
+were reached.
 """
 
 from __future__ import annotations
@@ -56,38 +60,42 @@ from gossip.swim.dissemination import Broadcast
 from gossip.swim.effects import MessageRejected, SendPacket
 
 MAX_OBJECTS = 2**20
-"""Most objects in one state; 16,384 members take a twentieth."""
-SHORTEST, LONGEST = 0.001, 1e9
-"""Limits of times in a configuration that is read, in seconds; ours range from 100 ms to ten years."""
+"""Maximum number of objects in a state. A cluster of 16,384 members needs about 5% of this."""
+MIN_DURATION, MAX_DURATION = 0.001, 1e9
+"""The allowed range, in seconds, of durations in a loaded configuration.
+
+The real values range from 100 ms to ten years.
+"""
 WITHOUT_TIMER = frozenset(("reconnect_interval", "reconnect_timeout", "tombstone_timeout"))
-"""Times that may be shorter, as in the settings: no timer runs for them."""
-LARGEST = 2**22
-"""Largest number in a configuration that is read; our largest is the bytes of buffered events."""
+"""Durations that may be below the minimum, as they may in the settings, because no timer is set from them."""
+MAX_CONFIG_INT = 2**22
+"""The largest integer allowed in a loaded configuration. The largest real value is `buffered_bytes`."""
 DIGEST_BYTES = 16
 
 
 def digest(state: bytes) -> bytes:
-    """Return a short identifier of a state: equal for equal states, and only for those."""
+    """Return a short hash of a serialized state, for checking whether two states are equal."""
     return blake2b(state, digest_size=DIGEST_BYTES).digest()
 
 
 def dump_state(node: SerfNode) -> bytes:
-    """Return the whole state of `node`; changes nothing and draws no random number.
+    """Serialize the complete state of `node`, without changing it or advancing its random number generator.
 
     Raises:
-        TypeError: the node holds an object that `kinds` does not list, which is our mistake.
+        TypeError: the node contains an object whose class is not listed in `gossip.recording.kinds`. This is
+            a bug.
     """
     return _Writer().write(node)
 
 
 def load_state(state: bytes) -> SerfNode:
-    """Return a node in `state`.
+    """Restore a node from the output of `dump_state`.
 
     Raises:
-        OtherVersionError: the classes of this version have other fields.
-        RecordingError: the bytes are broken or hostile.
+        OtherVersionError: the state was written by a version whose classes have different fields.
+        RecordingError: the data is corrupt or malicious.
     """
-    with hostile("the state is broken"):
+    with hostile("the state is corrupt"):
         rows = list(islice(unpack_rows(state), MAX_OBJECTS + 2))
         if len(rows) < 2:
             raise RecordingError("the state is empty")
@@ -97,12 +105,12 @@ def load_state(state: bytes) -> SerfNode:
         _check_fields(rows[0], {str(row[0]) for row in objects})
         node = _Reader(objects).read()
     if not isinstance(node, SerfNode):
-        raise RecordingError(f"the state is of a {type(node).__name__}, not of a node")
+        raise RecordingError(f"the state contains a {type(node).__name__} instead of a node")
     return node
 
 
 class _Writer:
-    """Numbers objects in the order in which they are found, and writes one row for each."""
+    """Numbers the mutable objects in the order of discovery, and writes one row for each."""
 
     def __init__(self) -> None:
         self._found: list[object] = []
@@ -111,7 +119,7 @@ class _Writer:
 
     def write(self, node: SerfNode) -> bytes:
         self._refer(node)
-        rows = [pack_row(self._row(thing)) for thing in self._found]  # the list grows during the iteration
+        rows = [pack_row(self._row(obj)) for obj in self._found]  # the list grows during the iteration
         fields = [[name, *names] for name, names in sorted(self._fields.items())]
         return b"".join((pack_row(fields), *rows))
 
@@ -129,7 +137,7 @@ class _Writer:
             return [TUPLE, *self._values(value)]
         if isinstance(value, Struct) and name:
             self._fields.setdefault(name, value.__struct_fields__)
-            return [name, *self._values(astuple(_shown(value)))]
+            return [name, *self._values(astuple(_redacted_value(value)))]
         if isinstance(value, Enum) and name:
             return [name, value.name]
         if isinstance(value, MethodType | BuiltinMethodType):
@@ -138,40 +146,40 @@ class _Writer:
                 return [METHOD, self._refer(owner), value.__name__]
         return plain_scalar(value)
 
-    def _refer(self, thing: object) -> list[object]:
-        number = self._number.get(id(thing))
+    def _refer(self, obj: object) -> list[object]:
+        number = self._number.get(id(obj))
         if number is None:
-            number = self._number[id(thing)] = len(self._found)
-            self._found.append(thing)
+            number = self._number[id(obj)] = len(self._found)
+            self._found.append(obj)
         return [number]
 
-    def _row(self, thing: object) -> list[object]:
-        if isinstance(thing, list):
-            return [LIST, *self._values(thing)]
-        if isinstance(thing, dict):
-            return [DICT, *self._values(chain.from_iterable(thing.items()))]
-        if isinstance(thing, Random):
-            version, numbers, pending = thing.getstate()
+    def _row(self, obj: object) -> list[object]:
+        if isinstance(obj, list):
+            return [LIST, *self._values(obj)]
+        if isinstance(obj, dict):
+            return [DICT, *self._values(chain.from_iterable(obj.items()))]
+        if isinstance(obj, Random):
+            version, numbers, pending = obj.getstate()
             return [RANDOM, version, pending, *numbers]
-        kind = type(thing)
-        names: Sequence[str] = SLOTS[kind] or tuple(sorted(vars(thing)))
+        kind = type(obj)
+        names: Sequence[str] = SLOTS[kind] or tuple(sorted(vars(obj)))
         self._fields.setdefault(kind.__name__, names)
-        fields = [getattr(thing, name) for name in names]
+        fields = [getattr(obj, name) for name in names]
         if kind is Broadcast:
-            fields[names.index("data")] = redacted(cast(Broadcast, thing).data)
+            fields[names.index("data")] = redacted(cast(Broadcast, obj).data)
         return [kind.__name__, *self._values(fields)]
 
     def _values(self, values: Iterable[object]) -> list[object]:
-        # Most values are plain: checked here to save a call for each.
+        # Most values are scalars. Checking for them inline saves a function call per value.
         return [value if type(value) in PLAIN else self.value(value) for value in values]
 
 
-def _shown(value: Struct) -> Struct:
-    """Return an effect without the parts that a recording leaves out."""
+def _redacted_value(value: Struct) -> Struct:
+    """Return a copy of `value` without the data that must not be recorded, such as encryption keys."""
     if isinstance(value, SendPacket):
         return replace(value, parts=tuple(map(redacted, value.parts)))
     if isinstance(value, MessageRejected):
-        return replace(value, reason="")  # it may quote a redacted part
+        return replace(value, reason="")  # the reason may quote redacted bytes
     if isinstance(value, IncomingQuery):
         return redacted_incoming(value)
     if isinstance(value, QueryAnswered):
@@ -180,31 +188,32 @@ def _shown(value: Struct) -> Struct:
 
 
 class _Reader:
-    """Creates all objects empty, then fills them, so that they may refer to each other in cycles.
+    """Restores objects in two passes, creating them and then setting their fields, to support cycles.
 
-    `hostile` catches what goes wrong with broken values; what would go well, but must not, is refused here.
+    Most corrupt values raise an exception, which the caller converts to RecordingError. This class has
+    explicit checks only for dangerous values that would otherwise load without an error.
     """
 
     def __init__(self, rows: Sequence[list[object]]) -> None:
         self._rows = rows
         if sum(row[0] == RANDOM for row in rows) > 1:
-            # A generator takes 2.5 kB, which a file could request with ten bytes.
-            raise RecordingError("there is more than one random generator")
-        self._made = [self._make(str(row[0])) for row in rows]
+            # Each generator uses 2.5 kB of memory, but takes only ten bytes to declare in a file.
+            raise RecordingError("the state has more than one random generator")
+        self._objects = [self._make(str(row[0])) for row in rows]
 
     def read(self) -> object:
-        for thing, row in zip(self._made, self._rows, strict=True):
-            self._fill(thing, row[1:])
-        return self._made[0]
+        for obj, row in zip(self._objects, self._rows, strict=True):
+            self._fill(obj, row[1:])
+        return self._objects[0]
 
     def _value(self, raw: object) -> object:
         if not isinstance(raw, list):
-            if type(raw) not in PLAIN or raw != raw:  # noqa: PLR0124 - not a number
-                raise RecordingError(f"a state holds no {raw!r:.40}")
+            if type(raw) not in PLAIN or raw != raw:  # noqa: PLR0124 - detects NaN
+                raise RecordingError(f"the state contains the invalid value {raw!r:.40}")
             return raw
         tag, *rest = raw
         if type(tag) is int and tag >= 0 and not rest:
-            return self._made[tag]
+            return self._objects[tag]
         values = [self._value(each) for each in rest]
         if tag == TUPLE:
             return tuple(values)
@@ -214,25 +223,25 @@ class _Reader:
             return _struct(VALUES_BY_NAME[tag], values)
         if tag in ENUMS_BY_NAME:
             return ENUMS_BY_NAME[tag][str(*values)]
-        raise RecordingError(f"there is no {tag!s:.40} in a state")
+        raise RecordingError(f"the state contains the unknown type {tag!s:.40}")
 
     def _make(self, kind: str) -> object:
         if kind in _BUILT_IN:
             return _BUILT_IN[kind]()
         return object.__new__(PARTS_BY_NAME[kind])
 
-    def _fill(self, thing: object, row: list[object]) -> None:
-        if isinstance(thing, Random):
-            thing.setstate((row[0], tuple(row[2:]), row[1]))
+    def _fill(self, obj: object, row: list[object]) -> None:
+        if isinstance(obj, Random):
+            obj.setstate((row[0], tuple(row[2:]), row[1]))
             return
         values = [self._value(each) for each in row]
-        if isinstance(thing, list):
-            thing.extend(values)
-        elif isinstance(thing, dict):
-            thing.update(zip(values[::2], values[1::2], strict=True))
+        if isinstance(obj, list):
+            obj.extend(values)
+        elif isinstance(obj, dict):
+            obj.update(zip(values[::2], values[1::2], strict=True))
         else:
-            for name, value in zip(_names(type(thing)), values, strict=True):
-                setattr(thing, name, value)
+            for name, value in zip(_names(type(obj)), values, strict=True):
+                setattr(obj, name, value)
 
 
 _BUILT_IN: dict[str, Callable[[], object]] = {LIST: list, DICT: dict, RANDOM: lambda: Random(0)}
@@ -246,23 +255,26 @@ def _struct(cls: type[Struct], values: list[object]) -> Struct:
 
 
 def _check_config(fields: Mapping[str, object]) -> None:
-    """Refuse intervals and counts that would keep the core busy forever."""
+    """Reject durations and counts that could keep the node busy forever during a replay."""
     for name, value in fields.items():
-        least = 0.0 if name in WITHOUT_TIMER else SHORTEST
-        if isinstance(value, float) and not least <= value <= LONGEST:
-            raise RecordingError(f"the configuration has a time of {value} s")
-        if isinstance(value, int) and not 0 <= value <= LARGEST:
-            raise RecordingError(f"the configuration has a number of {value}")
+        minimum = 0.0 if name in WITHOUT_TIMER else MIN_DURATION
+        if isinstance(value, float) and not minimum <= value <= MAX_DURATION:
+            raise RecordingError(f"a duration in the configuration is out of range: {value} s")
+        if isinstance(value, int) and not 0 <= value <= MAX_CONFIG_INT:
+            raise RecordingError(f"a number in the configuration is out of range: {value}")
 
 
 def _bound(owner: object, name: object) -> object:
     if (type(owner).__name__, name) not in METHODS:
-        raise RecordingError("the state refers to a method that is not listed")
+        raise RecordingError("the state refers to a method that is not allowed")
     return getattr(owner, str(name))
 
 
 def _names(cls: type) -> Sequence[str]:
-    """Return the fields of a class in this version; for a class without slots, a new node shows them."""
+    """Return the field names of `cls` in this version.
+
+    For a class without `__slots__`, the names are taken from its instance in a newly created node.
+    """
     return SLOTS[cls] or _new_node_fields()[cls.__name__]
 
 
@@ -278,9 +290,9 @@ _NEW_NODE_FIELDS: dict[str, Sequence[str]] = {}
 
 
 def _check_fields(table: object, kinds: set[str]) -> None:
-    """Refuse a state written by a version whose classes have other fields."""
-    said = convert(table, list[list[str]])
-    fields = {names[0]: names[1:] for names in said if names}
+    """Raise OtherVersionError if the recorded classes or their fields differ from this version's."""
+    declared = convert(table, list[list[str]])
+    fields = {names[0]: names[1:] for names in declared if names}
     for name in fields.keys() | (kinds - {LIST, DICT, RANDOM}):
         cls = PARTS_BY_NAME.get(name)
         struct = VALUES_BY_NAME.get(name)
@@ -288,4 +300,4 @@ def _check_fields(table: object, kinds: set[str]) -> None:
         if known is None:
             raise OtherVersionError(f"there is no {name:.40} in this version")
         if list(known) != fields.get(name):
-            raise OtherVersionError(f"{name:.40} has other fields in this version")
+            raise OtherVersionError(f"{name:.40} has different fields in this version")

@@ -1,16 +1,20 @@
-"""The inputs of a node, as plain values that every later version reads.
+"""Encodes a node's inputs in a stable format that all later versions can read.
 
-A recording has one row per call, which starts with the number of the call in `VERBS`:
+A recording has one row for each call to the node. The row starts with the index of the method in `VERBS`:
 
-    [0, parts, host, port, now]      a packet, decrypted
-    [1, now]                         timers are due
-    [2, checksum]                    the effects so far are taken
-    [3]                              the next deadline was asked for
-    [n, {name: value, ...}]          any other call, its arguments by name
+    [0, parts, host, port, now]      receive_packet, with the decrypted messages
+    [1, now]                         handle_timeout
+    [2, checksum]                    effects, with a checksum of the returned effects
+    [3]                              next_deadline
+    [n, {name: value, ...}]          any other method, with its arguments by name
 
-What has happened to members follows as a list of `events` in the same row, mostly of "effects".
-A value is a number, text, bytes, a list, or a map of named fields. The members in a push/pull are lists in
-the order of `PEER_ROW`. Calls, names and fields may be added, but never change or move.
+A row may end with a list of member events (see `gossip.recording.events`). These are usually in the rows for
+`effects`.
+
+A value is a number, a string, bytes, a list, or a map of named fields. As an exception, each member in a
+push/pull is a list whose fields are in the order of `PEER_ROW`.
+
+New methods, arguments and fields may be added, but existing ones must never be changed or reordered.
 """
 
 from __future__ import annotations
@@ -58,23 +62,29 @@ VERBS = (
     "check_member",
     "stream_ping_accepted",
 )
-"""The calls that change a node; a recording stores their indexes. Append only, never reorder."""
+"""The methods that change a node's state. Recordings store their indexes, so only append to this tuple."""
 
 RECEIVE_PACKET, HANDLE_TIMEOUT, EFFECTS, NEXT_DEADLINE = range(4)
 COMMANDS = VERBS[NEXT_DEADLINE + 1 :]
 PEER_ROW = ("name", "addr", "port", "meta", "incarnation", "state", "versions")
 """The fields of one member in a recorded push/pull."""
 MAX_TIME = 1e10
-"""Seconds; no clock shows a later time, and adding an interval to it might not change it."""
+"""Upper bound for recorded times, in seconds.
+
+No real clock reaches this value. Beyond it, adding a short interval to a float might not change the float.
+"""
 
 _PLAIN = frozenset((type(None), bool, int, float, str, bytes))
 
 
 class Step(Struct, frozen=True):
-    """One recorded call; `now` is that of the last call that takes a time, None before the first of these.
+    """One recorded call to the node.
 
-    Recorded effects are what happened to members; `checksum` is that of all effects. A replay fills in all of
-    them, and `error` if the core refuses the call.
+    `now` is the call's time argument. If it has none, `now` is the most recent earlier time, or None if there
+    has not been one.
+
+    When a step is read from a recording, `effects` holds only the member events, and `checksum` covers all
+    effects. A replay sets `effects` to all effects, and sets `error` if the node rejects the call.
     """
 
     number: int
@@ -87,28 +97,29 @@ class Step(Struct, frozen=True):
 
 
 def plain(value: object) -> object:
-    """Return an argument of a call as a recording holds it."""
+    """Convert an argument of a call to the form that is stored in a recording."""
     if type(value) in _PLAIN:
         return value
     if isinstance(value, PushPull):
-        # By far the longest input: a list for each member takes half the time and bytes of a map.
+        # A push/pull is by far the largest input. Storing each member as a list instead of a map halves both
+        # the time and the size.
         user_state = encode_serf(value.serf) if isinstance(value, Portion) else value.user_state
         return {"join": value.join, "nodes": [*map(astuple, value.nodes)], "user_state": user_state}
     return plain_values(value)
 
 
 class StepReader:
-    """Reads the rows of one window after the other."""
+    """Decodes the input rows of consecutive windows into `Step` objects."""
 
     def __init__(self) -> None:
         self.count = 0
         self.now: float | None = None  # time of the last input that had one
 
     def read(self, stream: bytes) -> Iterator[Step]:
-        """Yield the steps in the inputs of a window.
+        """Yield the steps in one window's inputs.
 
         Raises:
-            RecordingError: an input is broken.
+            RecordingError: an input is corrupt.
         """
         for row in unpack_rows(stream):
             self.count += 1
@@ -116,40 +127,40 @@ class StepReader:
                 step = self._step(row)
             except RecordingError:
                 raise
-            except Exception as error:  # whatever a file may hold
-                raise self.broken(f"is broken: {error}") from None
+            except Exception as error:  # an untrusted file can cause any exception
+                raise self.broken(f"is corrupt: {error}") from None
             last = self.now or 0.0
             if step.now is not None and not last <= step.now < MAX_TIME:
-                raise self.broken(f"is at {step.now!r:.40}, after {last}")
+                raise self.broken(f"has the invalid time {step.now!r:.40}: the previous input was at {last}")
             self.now = step.now
             yield step
 
     def broken(self, what: str) -> RecordingError:
-        """Return the error for the last input."""
+        """Return an error about the most recently read input; `what` describes the problem."""
         return RecordingError(f"input {self.count} {what}")
 
     def _step(self, row: object) -> Step:
         if not isinstance(row, list) or not row or type(row[0]) is not int or not 0 <= row[0] < len(VERBS):
-            raise self.broken("names no call of this version")
+            raise self.broken("is not a call that this version knows")
         number, verb = row[0], VERBS[row[0]]
         if number == RECEIVE_PACKET:
             packet = convert(row, _Packet, builtin_types=(bytes,))
             source = {"host": packet.host, "port": packet.port}
             arguments = {"parts": packet.parts, "source": source, "now": packet.now}
-            return self._made(verb, arguments, packet.events)
+            return self._make_step(verb, arguments, packet.events)
         if number == HANDLE_TIMEOUT:
-            return self._made(verb, {"now": convert(row, _Timeout).now})
+            return self._make_step(verb, {"now": convert(row, _Timeout).now})
         if number == EFFECTS:
             taken = convert(row, _Effects, builtin_types=(bytes,))
-            return self._made(verb, {}, taken.events, taken.checksum)
+            return self._make_step(verb, {}, taken.events, taken.checksum)
         if number == NEXT_DEADLINE:
-            return self._made(verb, {})
+            return self._make_step(verb, {})
         command = convert(row, _Command, builtin_types=(bytes,))
         if "remote" in command.arguments:
             command.arguments["remote"] = _remote(command.arguments["remote"])
-        return self._made(verb, command.arguments, command.events)
+        return self._make_step(verb, command.arguments, command.events)
 
-    def _made(
+    def _make_step(
         self,
         verb: str,
         arguments: dict[str, object],
@@ -187,7 +198,7 @@ class _Command(Struct, array_like=True):
 
 
 def _remote(raw: object) -> dict[str, object]:
-    """Return a push/pull with the fields of its members named."""
+    """Convert the member lists in a recorded push/pull to maps with named fields."""
     remote = convert(raw, dict[str, object], builtin_types=(bytes,))
     rows = convert(remote.get("nodes"), list[list[object]], builtin_types=(bytes,))
     return remote | {"nodes": [dict(zip(PEER_ROW, row, strict=False)) for row in rows]}

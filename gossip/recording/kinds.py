@@ -1,7 +1,9 @@
-"""The classes that a node's state may consist of; nothing else is written or read.
+"""The allowlist of classes in a node's serialized state. No other class is written or loaded.
 
-A test fails until a new class of the core is in the list. Only a version whose classes have the same fields
-can restore a state; `inputs` and `events` are what every later version reads.
+A test fails if a class is added to the node's state but not to this list. Recordings store class and field
+names, so a state can be restored only by a version in which those names are the same. The formats in
+`gossip.recording.inputs` and `gossip.recording.events` do not have that restriction: all later versions can
+read them.
 """
 
 from enum import Enum
@@ -73,14 +75,14 @@ PARTS: tuple[type, ...] = (
     Rejoin, Relays, Retry, Roster, RoundTrips, Runtime, Seeds, SerfDelegate, SerfMember, SerfNode,
     Strangers, Suspicion, SwimNode, UserEvents, UserMessages, Verification, Versions, View,
 )  # fmt: skip
-"""Classes whose instances have an identity: each instance is one row."""
+"""Mutable classes, whose instances have an identity. Each instance is stored as one row."""
 
 TIMERS: tuple[type[Timer], ...] = (
     AgainDue, GossipDue, JoinDue, LeaveRecheck, LeaveStageLate, LookAgain, PathCheckLate, PingLate, ProbeDue,
     PruneDue, PushPullDue, PushPullStagger, QueryEnds, QueueCheckDue, ReapDue, ReclaimDue, RejoinDue,
     RelayLate, StrangerDue, SuspicionEnds, VerdictDue,
 )  # fmt: skip
-"""The timers of a node."""
+"""The timer types that a node uses."""
 
 VALUES: tuple[type[Struct], ...] = (
     Ack, Address, Alive, Coordinate, IncomingQuery, JoinIntent, LeaveIntent, NodeState, PastEvent, Ping,
@@ -89,12 +91,12 @@ VALUES: tuple[type[Struct], ...] = (
     KnownPeer, LostMember, SavedState,
     *TIMERS, *get_args(Effect),
 )  # fmt: skip
-"""Frozen structs, written in place."""
+"""Frozen structs, which are stored inline."""
 
 ENUMS: tuple[type[Enum], ...] = (Cause, Channel, LeaveStage, MemberState, MemberStatus)
 
 METHODS = frozenset({("list", "append")})
-"""Bound methods that a node's parts hold."""
+"""The bound methods, as (class name, method name), that a node's components may hold references to."""
 
 TUPLE, METHOD = "tuple", "method"
 LIST, DICT, RANDOM = "list", "dict", "Random"

@@ -1,10 +1,13 @@
-"""The flight recorder: a node's state at some point and every input since, in bounded memory.
+"""The flight recorder, which keeps a node's recent inputs in a bounded amount of memory.
 
-`RecordedNode` wraps a `SerfNode` for its driver. It encodes every call that changes the node to bytes
-before carrying it out, so that recorded inputs are small, immutable, and invisible to the garbage
-collector. Inputs are collected in windows; each window starts with the node's state. When a window is
-full, a new one starts and the window before the previous one is discarded, so that after the first full
-window there is always at least one. `gossip.recording.replay` reads the result.
+`RecordedNode` wraps a `SerfNode` for its driver. Each call that changes the node is encoded to bytes before
+it is executed. As bytes, the recorded inputs are compact, immutable and invisible to the garbage collector.
+
+Inputs are collected in windows, and each window starts with a snapshot of the node's state. When the current
+window is full, a new one is started and only the full one is kept with it. So once the first window has
+filled up, a recording always covers at least one full window.
+
+`gossip.recording.replay` replays the result.
 """
 
 from __future__ import annotations
@@ -42,43 +45,46 @@ if TYPE_CHECKING:
 _NEXT_DEADLINE_ROW = pack_row((NEXT_DEADLINE,))
 
 MAX_INPUTS = 20_000
-"""Calls in one window: several minutes for a member of a quiet cluster of a thousand."""
+"""Maximum number of calls in a window. That is several minutes in an idle cluster of 1,000 members."""
 MAX_INPUT_BYTES = 2 * 1024 * 1024
-"""Bytes of the calls in one window; the call that exceeds it, at most a push/pull, is the last."""
+"""Size limit for a window's inputs. The last call may exceed the limit, by at most one push/pull."""
 
 
 class Start(Struct, frozen=True):
-    """A node at the start of a window: its members for every version, its state for this one."""
+    """A snapshot of the node at the start of a window.
+
+    `members` can be read by all later versions. `state` can be restored only by a compatible version.
+    """
 
     members: bytes
     state: bytes
 
 
 class Window(Struct, frozen=True):
-    """A node's start and all inputs after it."""
+    """A snapshot of the node, and the inputs that followed it."""
 
     start: Start
     inputs: bytes
 
 
 class Snapshot(Struct, frozen=True):
-    """A complete recording in immutable pieces; the oldest window comes first."""
+    """An immutable copy of everything that has been recorded, with the oldest window first."""
 
     node: str
-    gossip: str  # its version
-    start: Start  # of the first window
+    gossip: str  # the version of gossip that made the recording
+    start: Start  # the start of the first window
     inputs: tuple[bytes, ...]
-    later_states: tuple[bytes, ...]  # at the start of the other windows, and at the end
+    later_states: tuple[bytes, ...]  # the node's state at the end of each window
 
 
 class Recorder:
-    """The windows of one node."""
+    """Stores the current and the previous window of one node's inputs."""
 
     def __init__(
         self, node: SerfNode, *, max_inputs: int = MAX_INPUTS, max_bytes: int = MAX_INPUT_BYTES
     ) -> None:
         self.renewals = 0
-        self._gossip = build()  # now: the files may be replaced while the agent runs
+        self._gossip = build()  # read this now, because an upgrade may replace the files while the agent runs
         self._node = node
         self._max_inputs = max_inputs
         self._max_bytes = max_bytes
@@ -93,19 +99,19 @@ class Recorder:
         return self._node.name
 
     def write(self, row: bytes) -> None:
-        """Record a call that is about to be made; start a new window if this one is full."""
+        """Record a call that is about to be made. If the current window is full, start a new one first."""
         if self._count >= self._max_inputs or len(self._inputs) >= self._max_bytes:
-            self._renew()
+            self._start_new_window()
         self._count += 1
         self._inputs += row
 
     def write_outcome(self, row: bytes) -> None:
-        """Record the outcome of the calls so far, in the same window."""
+        """Record the effects of the preceding calls. This never starts a new window."""
         self._count += 1
         self._inputs += row
 
     def snapshot(self) -> Snapshot:
-        """Return the recording and the current state; the node is not changed."""
+        """Return the recorded windows and the node's current state, without changing the node."""
         windows = (*self._past, Window(self._start, bytes(self._inputs)))
         return Snapshot(
             node=self._node.name,
@@ -115,7 +121,7 @@ class Recorder:
             later_states=(*(window.start.state for window in windows[1:]), dump_state(self._node)),
         )
 
-    def _renew(self) -> None:
+    def _start_new_window(self) -> None:
         start = _start(self._node)
         # Discard the oldest window only after the new start has been taken.
         self._past = (Window(self._start, bytes(self._inputs)),)
@@ -128,7 +134,7 @@ def _start(node: SerfNode) -> Start:
 
 
 class RecordedNode:
-    """A node whose inputs are recorded; every other attribute is the wrapped node's."""
+    """A proxy for `SerfNode` that records each call that changes the node."""
 
     def __init__(self, node: SerfNode, recorder: Recorder) -> None:
         self._node = node
@@ -140,18 +146,18 @@ class RecordedNode:
             setattr(self, verb, self._recorded(number, getattr(node, verb)))
 
     def __getattr__(self, name: str) -> object:
-        """Return an attribute of the node; only used for members that do not change it."""
+        """Forward all other attributes, which do not change the node, without recording them."""
         return getattr(self._node, name)
 
     def receive_packet(self, parts: Sequence[bytes], source: Address, now: float) -> None:
         """See `SerfNode`."""
-        shown = parts
+        recorded = parts
         for part in parts:
             if part[:1] == USER:
-                shown = [*map(redacted, parts)]
+                recorded = [*map(redacted, parts)]
                 break
         self._deadline_is_known = False
-        self._write(pack_row((RECEIVE_PACKET, tuple(shown), source.host, source.port, now)))
+        self._write(pack_row((RECEIVE_PACKET, tuple(recorded), source.host, source.port, now)))
         self._handle_packet(parts, source, now)
 
     def handle_timeout(self, now: float) -> None:
@@ -168,7 +174,7 @@ class RecordedNode:
         return self._node.next_deadline()
 
     def effects(self) -> list[Effect]:
-        """See `SerfNode`. Records what happened to members, and a checksum that a replay compares."""
+        """See `SerfNode`. Records the member events, and a checksum of all effects for replays to verify."""
         drained = self._node.effects()
         if drained:
             total, events = outcome(drained)
@@ -177,27 +183,30 @@ class RecordedNode:
 
     def _recorded(self, number: int, call: Callable[..., object]) -> Callable[..., object]:
         names = tuple(signature(call).parameters)
-        hidden = HIDDEN.get(VERBS[number], {})
+        redactors = HIDDEN.get(VERBS[number], {})
 
         def write_and_call(*args: object, **kwargs: object) -> object:
             self._deadline_is_known = False
             arguments = {**dict(zip(names, args, strict=False)), **kwargs}
-            for name, hide in hidden.items():
-                arguments[name] = hide(arguments[name])
-            shown = {name: plain(value) for name, value in arguments.items()}
-            self._write(pack_row((number, shown)))
+            for name, redact in redactors.items():
+                arguments[name] = redact(arguments[name])
+            recorded = {name: plain(value) for name, value in arguments.items()}
+            self._write(pack_row((number, recorded)))
             return call(*args, **kwargs)
 
         return write_and_call
 
 
 def record(node: SerfNode, recorder: Recorder) -> SerfNode:
-    """Return a wrapper of `node` for the driver, which reports every input to `recorder`."""
+    """Return a proxy for `node` that writes every input to `recorder`."""
     return cast("SerfNode", RecordedNode(node, recorder))
 
 
 def outcome(effects: Sequence[Effect]) -> tuple[int, list[tuple[object, ...]]]:
-    """Return a CRC-32 over `effects` in order, without redacted parts, and the members' events among them."""
+    """Return a CRC-32 of `effects`, and the rows of the member events among them.
+
+    The checksum depends on the order of the effects, and excludes redacted data.
+    """
     total = 0
     events = []
     for effect in effects:
@@ -209,11 +218,11 @@ def outcome(effects: Sequence[Effect]) -> tuple[int, list[tuple[object, ...]]]:
             events.append(event_row(cast("MemberEvent", effect)))
             total = crc32(pack_row(events[-1]), total)
         else:
-            total = crc32(pack_row((type(effect).__name__, _told(effect))), total)
+            total = crc32(pack_row((type(effect).__name__, _checksum_fields(effect))), total)
     return total, events
 
 
-def _told(effect: Effect) -> object:
+def _checksum_fields(effect: Effect) -> object:
     if isinstance(effect, PushPullReceived):
         return len(effect.nodes), effect.left, effect.initiated  # the rows are already in the input
     if isinstance(effect, MessageRejected):

@@ -1,8 +1,9 @@
-"""The file of a flight recording: one msgpack map that identifies itself, then states and inputs as bytes.
+"""The file format of a flight recording: one msgpack map with a header, the node's state and its inputs.
 
-A recording holds a node's state and everything that peers and people sent it: names, addresses, tags,
-payloads of user events and queries. It holds no keys and no tokens: a node never receives them, except in
-Serf's internal queries, whose contents are left out (`redaction`). Only the owner can read a file.
+A recording contains a node's state and everything that peers and operators sent to it: names, addresses,
+tags, and the payloads of user events and queries. It contains no encryption keys or auth tokens. The node
+sees keys only in Serf's internal queries, and `gossip.recording.redaction` removes those payloads. Files are
+created readable only by their owner.
 """
 
 from __future__ import annotations
@@ -25,26 +26,30 @@ from gossip.toml_file import read_bounded
 from gossip.whole_file import replace_file
 
 FORMAT = 2
-"""The format that is written; the formats before it are read as well."""
+"""The format version that is written. All earlier formats can still be read."""
 WRITERS_OF_FORMAT_1 = " of commit 931629c or earlier"
-"""Format 1 does not name its commit."""
+"""Describes the writer of a format 1 file, because that format does not store the commit."""
 MAX_RECORDING_BYTES = 256 * 1024 * 1024
-"""Length of the longest file that is read."""
+"""Maximum size of a recording that will be read."""
 MAX_WINDOWS = 16
 SUFFIX = ".recording"
 
 
 class Stretch(Struct, frozen=True):
-    """The inputs of one window (`inputs`), and the digest of the state at its end."""
+    """One window of a recording: its encoded inputs, and the digest of the node's state at its end."""
 
     inputs: bytes
     digest: bytes
 
 
 class Recording(Struct, frozen=True, kw_only=True, tag_field="kind", tag="gossip-recording"):
-    """All of a recording; it was dumped `at` this wall-clock time (ISO 8601), `now` on the node's clock.
+    """The contents of a recording file.
 
-    Every later version reads all of it but `state`, which serves exact replays by the version that wrote it.
+    `at` is the wall-clock time of the dump (ISO 8601), and `now` is the same moment on the node's monotonic
+    clock.
+
+    All later versions can read every field except `state`. That field is used only for exact replay, by the
+    version that wrote it.
     """
 
     format: int = FORMAT
@@ -54,25 +59,25 @@ class Recording(Struct, frozen=True, kw_only=True, tag_field="kind", tag="gossip
     at: str
     now: float
     members: bytes = b""
-    """The members at the start, one row each (`events`)."""
+    """The member table at the start, with one row per member (see `gossip.recording.events`)."""
     stretches: tuple[Stretch, ...]
     state: bytes = b""
 
     @property
     def writer(self) -> str:
-        """The version that wrote it, for a person."""
+        """A description of the version that wrote the recording, for use in messages."""
         return f"gossip {self.gossip}" + (WRITERS_OF_FORMAT_1 if self.format == 1 else "")
 
     def first_table(self) -> Table:
-        """Return the members at the start by name; raises RecordingError if they are broken."""
-        with hostile("the member table is broken"):
+        """Return the members at the start, by name. Raises RecordingError if the table is corrupt."""
+        with hostile("the member table is corrupt"):
             return {member.name: member for member in map(read_member, unpack_rows(self.members))}
 
     def steps(self, until: float | None = None) -> Iterator[Step]:
-        """Yield the inputs, and what happened to members, up to `until` seconds after the first input.
+        """Yield the recorded inputs with their member events, up to `until` seconds after the first input.
 
         Raises:
-            RecordingError: an input is broken.
+            RecordingError: an input is corrupt.
         """
         until = inf if until is None else until
         reader = StepReader()
@@ -85,14 +90,14 @@ class Recording(Struct, frozen=True, kw_only=True, tag_field="kind", tag="gossip
                 yield step
 
 
-class _Preface(Struct):
+class _Header(Struct):
     format: int
 
 
 def encode_recording(snapshot: Snapshot, at: str, now: float) -> bytes:
-    """Return the file's content; `at` and `now` are as in `Recording`.
+    """Return the contents of a recording file. See `Recording` for `at` and `now`.
 
-    Hashes all states: for a large cluster, do this in a thread.
+    This hashes the saved states, which is slow for a large cluster, so call it in a thread.
     """
     digests = map(digest, snapshot.later_states)
     return msgspec.msgpack.encode(
@@ -110,17 +115,17 @@ def encode_recording(snapshot: Snapshot, at: str, now: float) -> bytes:
 
 
 def decode_recording(data: bytes) -> Recording:
-    """Read a file's content.
+    """Decode the contents of a recording file.
 
     Raises:
-        RecordingError: it is not a recording, broken, too long, or of another format.
+        RecordingError: the data is not a recording, is corrupt or too large, or has an unsupported format.
     """
     if len(data) > MAX_RECORDING_BYTES:
         raise RecordingError(f"it is longer than {MAX_RECORDING_BYTES} bytes")
     try:
-        preface = msgspec.msgpack.decode(data, type=_Preface)
-        if not 1 <= preface.format <= FORMAT:
-            raise RecordingError(f"it has format {preface.format}: this version reads formats up to {FORMAT}")
+        header = msgspec.msgpack.decode(data, type=_Header)
+        if not 1 <= header.format <= FORMAT:
+            raise RecordingError(f"it has format {header.format}: this version reads formats up to {FORMAT}")
         recording = msgspec.msgpack.decode(data, type=Recording)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise RecordingError(f"it is not a flight recording: {error}") from None
@@ -130,10 +135,10 @@ def decode_recording(data: bytes) -> Recording:
 
 
 def _upgraded(old: Recording) -> Recording:
-    """Return a recording of format 1 in the present one."""
-    from gossip.recording import format_1  # an agent never reads recordings
+    """Convert a format 1 recording to the current format."""
+    from gossip.recording import format_1  # imported lazily, because agents never read recordings
 
-    with hostile("it is broken"):
+    with hostile("it is corrupt"):
         members, windows = format_1.upgraded(old.state, [stretch.inputs for stretch in old.stretches])
     stretches = (
         replace(stretch, inputs=inputs) for stretch, inputs in zip(old.stretches, windows, strict=True)
@@ -142,25 +147,25 @@ def _upgraded(old: Recording) -> Recording:
 
 
 def read_recording(path: Path) -> bytes:
-    """Return the content of the file at `path`.
+    """Return the contents of the file at `path`.
 
     Raises:
-        ConfigError: it cannot be read, is too long, or is not a regular file.
+        ConfigError: the file cannot be read, is too large, or is not a regular file.
     """
     return read_bounded(path, "recording", MAX_RECORDING_BYTES)
 
 
 def write_recording(path: Path, data: bytes) -> None:
-    """Write a file that only its owner can read, completely or not at all.
+    """Atomically write a file that only its owner can read.
 
     Raises:
-        OSError: it cannot be written; nothing is left behind.
+        OSError: the file cannot be written; no partial file is left behind.
     """
     replace_file(path, data, prefix=f".{path.name}.", durable=True)
 
 
 def recording_name(node: str, at: str) -> str:
-    """Return a file name for a dump of `node` at that time, safe in a shell and as part of a path."""
+    """Return a file name for a dump of `node` at time `at`. The name is safe to use in shells and paths."""
     safe = "".join(char if char.isalnum() or char in "-_." else "_" for char in node) or "node"
     stamp = "".join(char for char in at if char.isalnum())
     return f"gossip-{safe}-{stamp}{SUFFIX}"

@@ -1,8 +1,12 @@
-"""Keeps keys out of recordings: Serf sends them in queries and in answers (Serf `keymanager.go`).
+"""Keeps encryption keys out of recordings.
 
-The replacement has the same effect on a node, which never looks into the payload of such a query or answer:
-it reads only the internal query for a member's row, which holds no more than a name. Lengths are kept:
-they decide which messages share a packet.
+Serf sends keys in internal queries and their responses (Serf `keymanager.go`). This module replaces those
+payloads with zero bytes. A response does not say which kind of query it answers, so all response payloads are
+replaced.
+
+Redaction does not affect a replay, because the node never inspects these payloads. The only internal query
+that the node reads is the name conflict query, which contains just a member name and is left intact. Payload
+lengths are preserved, because they determine which messages share a packet.
 """
 
 from __future__ import annotations
@@ -23,12 +27,12 @@ USER = bytes((MessageType.USER,))
 
 
 def redacted(part: bytes) -> bytes:
-    """Return a message in the form that a recording may hold; a second redaction changes nothing."""
+    """Return a memberlist message with any keys removed. Redacting it again has no further effect."""
     return USER + redacted_payload(part[1:]) if part[:1] == USER else part
 
 
 def redacted_payload(payload: bytes) -> bytes:
-    """Return a Serf message in the form that a recording may hold."""
+    """Return a Serf message with any keys removed."""
     kind = payload[0] if payload else 0
     if kind < SerfMessageType.QUERY:
         return payload
@@ -37,7 +41,7 @@ def redacted_payload(payload: bytes) -> bytes:
             return _redacted_query(payload)
         decode_serf(payload)
     except RemoteProtocolError:
-        return payload[:1]  # still broken, as it was
+        return payload[:1]  # keep only the type byte, so that the message is still malformed on replay
     if kind == SerfMessageType.QUERY_RESPONSE:
         return _redacted_response(payload)
     if kind == SerfMessageType.RELAY:
@@ -46,29 +50,29 @@ def redacted_payload(payload: bytes) -> bytes:
 
 
 def redacted_request(request: QueryRequest) -> QueryRequest:
-    """Return a query that this node is told to send, in the form that a recording may hold."""
-    return replace(request, payload=_blank(request.payload)) if _may_hold_key(request.name) else request
+    """Return an outgoing query with any keys removed."""
+    return replace(request, payload=_zeroed(request.payload)) if _may_hold_key(request.name) else request
 
 
 def redacted_incoming(query: IncomingQuery) -> IncomingQuery:
-    """Return a query that this node received, in the form that a recording may hold."""
-    return replace(query, payload=_blank(query.payload)) if _may_hold_key(query.name) else query
+    """Return a received query with any keys removed."""
+    return replace(query, payload=_zeroed(query.payload)) if _may_hold_key(query.name) else query
 
 
 def _may_hold_key(name: str) -> bool:
     return name.startswith(INTERNAL_PREFIX) and name != CONFLICT_QUERY
 
 
-def _blank(payload: bytes) -> bytes:
+def _zeroed(payload: bytes) -> bytes:
     return bytes(len(payload))
 
 
 HIDDEN: dict[str, dict[str, Callable[..., object]]] = {
     "receive_user_message": {"payload": redacted_payload},
     "query": {"request": redacted_request},
-    "respond": {"query": redacted_incoming, "payload": _blank},
+    "respond": {"query": redacted_incoming, "payload": _zeroed},
 }
-"""What becomes of the arguments of calls that may hold keys, by the names of call and argument."""
+"""The redaction function for each argument that may contain a key, by method name and argument name."""
 
 
 def _redacted_response(payload: bytes) -> bytes:
@@ -84,8 +88,8 @@ def _redacted_relay(payload: bytes) -> bytes:
         relay = decode_relay(payload[1:])
     except RemoteProtocolError:
         return payload[:1]
-    shown = encode_relay(replace(relay, message=redacted_payload(relay.message)))
-    return payload[:1] + shown
+    encoded = encode_relay(replace(relay, message=redacted_payload(relay.message)))
+    return payload[:1] + encoded
 
 
 def _redacted_query(payload: bytes) -> bytes:
@@ -93,8 +97,8 @@ def _redacted_query(payload: bytes) -> bytes:
     assert isinstance(query, Query)
     if not _may_hold_key(query.name) or not query.payload:
         return payload
-    blank = encode_serf(replace(query, payload=bytes(len(query.payload))))
-    excess = len(payload) - len(blank)  # a peer may write numbers longer than necessary
+    zeroed = encode_serf(replace(query, payload=bytes(len(query.payload))))
+    excess = len(payload) - len(zeroed)  # a peer may encode integers in more bytes than necessary
     if excess <= 0:
-        return blank
+        return zeroed
     return encode_serf(replace(query, payload=bytes(len(query.payload) + excess)))

@@ -1,7 +1,8 @@
-"""Replay of a recording: the core starts in the recorded state and gets the same inputs in the same order.
+"""Replays a recording: restores the node's recorded state and feeds it the same inputs in the same order.
 
-The core reads no clock and draws only from its own generator, so it must emit the same effects and end in the
-same state. If it does not, the replay reports where it left the recorded path.
+The node is deterministic, because it never reads a clock and uses only its own random number generator. It
+must therefore emit the same effects and end in the same state as the original. If it does not, the replay
+reports where it diverged.
 """
 
 from __future__ import annotations
@@ -40,18 +41,19 @@ ARGUMENTS: dict[str, Any] = {
     "request": QueryRequest,
     "tags": dict[str, str],
 }
-"""The types of all arguments of `VERBS`; equal names have equal types."""
+"""The type of each argument of the methods in `VERBS`. A given name has the same type in every method."""
 
 
 class Replay:
     """Replays a recording, step by step."""
 
     def __init__(self, recording: Recording) -> None:
-        """Start in the recorded state.
+        """Restore the node to its state at the start of the recording.
 
         Raises:
-            OtherVersionError: only the version that wrote it can; the text names that version.
-            RecordingError: the state is broken.
+            OtherVersionError: only the version that wrote the recording can restore it. The message names
+                that version.
+            RecordingError: the state is corrupt.
         """
         try:
             self.node: SerfNode = load_state(recording.state)
@@ -59,7 +61,7 @@ class Replay:
             raise OtherVersionError(f"{error}: use {recording.writer}, which wrote the recording") from None
         self.counts = dict.fromkeys(VERBS, 0)
         self.effects = 0
-        self.differences: list[str] = []  # where the replay left the recorded path; the first one matters
+        self.differences: list[str] = []  # where the replay diverged; the first entry matters most
         self.is_complete = False  # whether the whole recording was replayed
         self.began: float | None = None
         self._recording = recording
@@ -67,19 +69,19 @@ class Replay:
 
     @property
     def steps(self) -> int:
-        """How many inputs were read."""
+        """The number of inputs read so far."""
         return self._reader.count
 
     @property
     def now(self) -> float:
-        """The time of the last input that had one."""
+        """The most recent time that an input carried."""
         return self._reader.now or 0.0
 
     def run(self, until: float = inf) -> Iterator[Step]:
-        """Replay step by step, up to `until` seconds after the first input.
+        """Replay and yield each step, up to `until` seconds after the first input.
 
         Raises:
-            RecordingError: an input is broken, or makes the core fail.
+            RecordingError: an input is corrupt, or makes the node raise an unexpected exception.
         """
         for number, stretch in enumerate(self._recording.stretches, 1):
             for step in self._reader.read(stretch.inputs):
@@ -88,7 +90,7 @@ class Replay:
                     if step.now - self.began > until:
                         return
                 yield self._feed(step)
-            with hostile(f"the state after window {number} is broken"):
+            with hostile(f"the state after window {number} is corrupt"):
                 reached = digest(dump_state(self.node))
             if reached != stretch.digest:
                 self.differences.append(f"the state after window {number} differs from the recorded one")
@@ -97,12 +99,12 @@ class Replay:
     def _feed(self, step: Step) -> Step:
         self.counts[step.verb] += 1
         if step.verb == VERBS[EFFECTS]:
-            with hostile(f"input {step.number} produces broken effects"):
+            with hostile(f"input {step.number} produces invalid effects"):
                 effects = tuple(self.node.effects())
                 found, _ = outcome(effects)
             self.effects += len(effects)
             if step.checksum not in (None, found):
-                self.differences.append(f"input {step.number} produces other effects")
+                self.differences.append(f"input {step.number} produces different effects")
             return replace(step, effects=effects)
         step = replace(step, effects=())
         arguments = self._typed(step)
@@ -116,7 +118,7 @@ class Replay:
         return step
 
     def _typed(self, step: Step) -> dict[str, object]:
-        """Return the arguments of a call as the core expects them."""
+        """Convert the recorded arguments of a call to the types that the node expects."""
         try:
             typed = {
                 name: convert(value, ARGUMENTS[name], builtin_types=(bytes,))

@@ -1,4 +1,4 @@
-"""Streams of msgpack rows, the content of recordings, written and read within limits."""
+"""Reads and writes streams of msgpack rows, the building blocks of a recording, with size limits."""
 
 from __future__ import annotations
 
@@ -13,27 +13,27 @@ from gossip.errors import GossipError, RemoteProtocolError
 from gossip.wire.object_reader import CHUNK_BYTES, ObjectReader
 
 MAX_STREAM_BYTES = 64 * 1024 * 1024
-"""Length of the longest state, or window of inputs, that is read; the state of 16,384 members takes 7 MB."""
+"""Maximum size of a state or a window of inputs that will be read. A state with 16,384 members takes 7 MB."""
 MAX_ITEMS = 2**18
-"""Most items in one row or value: twice the names that a push/pull may have."""
+"""Maximum number of items in a row or value. This is twice the number of names allowed in a push/pull."""
 MAX_LISTS = 2**18
-"""Most lists and maps in one row; a push/pull has one for each member."""
+"""Maximum number of lists and maps in a row. A push/pull has one per member."""
 
 
 class RecordingError(GossipError):
-    """A recording cannot be read or replayed; the text is one line for a person."""
+    """A recording cannot be read or replayed. The message is a single line to show to the user."""
 
 
 class OtherVersionError(RecordingError):
-    """Only the version that wrote a recording can restore its state; everything else in it can be read."""
+    """The recorded state can be restored only by the version that wrote it. The rest is still readable."""
 
 
 @contextmanager
 def hostile(what: str) -> Iterator[None]:
-    """Turn every exception caused by the content of a file into one error.
+    """Convert any unexpected exception raised while processing untrusted file contents to RecordingError.
 
     Raises:
-        RecordingError: there was an exception; `what` precedes the reason.
+        RecordingError: an exception other than GossipError occurred. The message starts with `what`.
     """
     try:
         yield
@@ -44,19 +44,19 @@ def hostile(what: str) -> Iterator[None]:
 
 
 def plain_values(value: object) -> object:
-    """Return a value, such as a struct, as numbers, texts, bytes, lists and maps.
+    """Convert a value, such as a struct, to numbers, strings, bytes, lists and maps.
 
     Raises:
-        TypeError: it holds something else, which is our mistake.
+        TypeError: the value contains an unsupported type. This is a bug.
     """
     return to_builtins(value, builtin_types=(bytes,), enc_hook=_plain_part)
 
 
 def plain_scalar(value: object) -> object:
-    """Return the plain number, text or bytes that a value of a more special type is, such as `Seconds`.
+    """Convert an instance of a subclass of str, bytes, int or float (such as `Seconds`) to its base type.
 
     Raises:
-        TypeError: it is none of these.
+        TypeError: the value has none of these types.
     """
     for kind in (str, bytes, int, float):
         if isinstance(value, kind):
@@ -69,18 +69,18 @@ def _plain_part(value: object) -> object:
 
 
 def pack_row(row: object) -> bytes:
-    """Return one row of a stream."""
+    """Encode one row of a stream."""
     return cast(bytes, _packer.pack(row))
 
 
 def unpack_rows(stream: bytes) -> Iterator[object]:
-    """Yield the rows of a stream.
+    """Decode a stream and yield its rows.
 
     Raises:
-        RecordingError: it is broken or too long.
+        RecordingError: the stream is corrupt, truncated or too long.
     """
     if len(stream) > MAX_STREAM_BYTES:
-        raise RecordingError(f"{len(stream)} bytes are more than the {MAX_STREAM_BYTES} that are read")
+        raise RecordingError(f"{len(stream)} bytes exceed the limit of {MAX_STREAM_BYTES}")
     reader = ObjectReader(max_bytes=len(stream), max_items=MAX_ITEMS, max_lists=MAX_LISTS)
     try:
         for start in range(0, len(stream), CHUNK_BYTES):
@@ -88,9 +88,9 @@ def unpack_rows(stream: bytes) -> Iterator[object]:
             while (row := reader.next_object()) is not None:
                 yield row[0]
     except RemoteProtocolError as error:
-        raise RecordingError(f"broken after byte {reader.position}: {error}") from None
+        raise RecordingError(f"corrupt after byte {reader.position}: {error}") from None
     if reader.position != len(stream):
-        raise RecordingError(f"cut off after byte {reader.position}")
+        raise RecordingError(f"truncated after byte {reader.position}")
 
 
 _packer = msgpack.Packer(unicode_errors="surrogateescape")

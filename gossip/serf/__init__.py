@@ -1,1 +1,1 @@
-"""Serf's layer over SWIM: Lamport clocks, intents, tags, events; pure."""
+"""Serf's layer on top of SWIM: Lamport clocks, intents, tags, user events and queries. It does no I/O."""

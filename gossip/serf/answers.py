@@ -1,8 +1,12 @@
-"""Answers to others' queries: acks, responses and their relays (Serf `serf.go`, handleQuery; `query.go`).
+"""Sends acks and responses to queries, and relays them (Serf `serf.go`, handleQuery; `query.go`).
 
-An answer goes straight to the member that asked; with a relay factor, random other members repeat it. Answers
-go to known members only: anyone can put any address into a query, and every member would answer it. So a
-newcomer hears only from members that already know it, and a program that is no member has to use the IPC.
+A reply (an ack or a response) is sent directly to the member that sent the query. If the query has a relay
+factor, the reply is also sent through that many randomly chosen members, in case the direct packet is lost.
+
+Replies are only sent to the addresses of known members. A query can name any reply address, so without this
+rule one forged query would make every member send packets to a third party. As a result, a new member gets
+replies only from members that already know about it, and a program that is not a member must send its queries
+through the IPC.
 """
 
 from __future__ import annotations
@@ -25,31 +29,38 @@ if TYPE_CHECKING:
     from gossip.wire.address import Address
 
 MAX_UNANSWERED = 1024
-"""Queries that wait for a response of ours; beyond this, the oldest can no longer be answered."""
+"""Maximum number of queries awaiting this node's response. At the limit, the oldest query is dropped."""
 MAX_RELAYS = 16
-"""Most relays of the answers to one input. A query may ask for 255, and a datagram hold a hundred queries."""
+"""Maximum number of relayed replies that a single input (such as one datagram) can cause.
+
+Without a limit, one datagram could carry a hundred queries that each request 255 relays.
+"""
 RELAYS_SINCE_PROTOCOL = 5
+"""The first protocol version that supports relaying."""
 
 
 class Answers:
-    """The acks and responses of this node, at most one of each per query."""
+    """Sends this node's replies to queries: at most one ack and one response per query."""
 
     __slots__ = ("_config", "_open_queries", "_relays_left", "_swim", "_unanswered", "strangers")
 
     def __init__(self, config: SerfConfig, swim: SwimNode, open_queries: OpenQueries) -> None:
-        self.strangers = 0  # answers and relays not sent, because no known member has the address
+        self.strangers = 0  # replies and relays dropped because their address is not a member's
         self._config = config
         self._swim = swim
         self._open_queries = open_queries
-        self._unanswered: dict[tuple[int, int], None] = {}  # time and id of each query, oldest first
+        self._unanswered: dict[tuple[int, int], None] = {}  # keys are (Lamport time, query ID), oldest first
         self._relays_left = MAX_RELAYS
 
     def begin_input(self) -> None:
-        """A datagram, a message of a stream or a response of ours comes: it has relays of its own."""
+        """Reset the relay budget. Call this before each datagram, stream message or local response."""
         self._relays_left = MAX_RELAYS
 
     def admit(self, query: Query, now: float) -> IncomingQuery:
-        """Acknowledge a query that is for us if it asks for an ack, and return it, to be answered."""
+        """Accept a query whose filters match this node, and send an ack if the query requests one.
+
+        Returns the `IncomingQuery` to pass to `respond`.
+        """
         deadline = now + max(0, query.timeout_ns) / 1e9
         incoming = IncomingQuery(
             query.ltime,
@@ -70,10 +81,11 @@ class Answers:
         return incoming
 
     def respond(self, query: IncomingQuery, payload: bytes, now: float) -> None:
-        """Send the one response to `query`.
+        """Send the response to `query`. Each query can be responded to only once.
 
         Raises:
-            LocalProtocolError: it was sent already, the deadline has passed, or `payload` is too long.
+            LocalProtocolError: a response was already sent, the deadline has passed, or `payload` is too
+                long.
         """
         if now > query.deadline:
             raise LocalProtocolError("response is past the deadline")
@@ -87,10 +99,10 @@ class Answers:
         self._send(query, response)
 
     def forward(self, body: bytes) -> None:
-        """Forward a relayed message to its recipient.
+        """Forward a relayed message to its recipient, if the recipient is a known member.
 
         Raises:
-            RemoteProtocolError: the relay is malformed.
+            RemoteProtocolError: the relay message is malformed.
         """
         relay = decode_relay(body)
         to = unpack_address(relay.addr, relay.port)
@@ -102,7 +114,8 @@ class Answers:
         return self._swim.table.me
 
     def _is_known(self, address: Address) -> bool:
-        # An agent that came under a member's name has no row, but must learn that it has to go.
+        # An agent that uses an existing member's name is not in the member table. It still needs replies, so
+        # that it can learn that it has lost the name conflict and must shut down.
         is_known = address in self._swim.table.name_at or self._swim.reclaims.is_claimant(address)
         self.strangers += not is_known
         return is_known

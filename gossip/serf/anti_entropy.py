@@ -1,7 +1,19 @@
-"""Merging a peer's push/pull: SWIM's rows, then Serf's part (serf-wire 5.4, Serf `delegate.go`).
+"""Merges the state that a peer sent in a push/pull (serf-wire 5.4; Serf `delegate.go`).
 
-State received by push/pull is not gossiped further. A Lamport time too far ahead invalidates only its own
-entry: peers repeat what they were told, so one liar must not cut this node off from all of them.
+A push/pull is a full state exchange between two members. It repairs whatever gossip has missed. The state is
+merged in this order:
+
+1. SWIM's member list.
+2. The three Lamport clocks (intents, user events and queries).
+3. The members that have left or are leaving, then the status times of the other members. A member's status
+   time is the Lamport time of the latest join or leave intent about that member.
+4. Recent user events.
+
+State that arrives by push/pull is not rebroadcast.
+
+An entry whose Lamport time is too far ahead is skipped, and the rest of the state is still merged. Honest
+peers pass on the times they have received, so rejecting the whole push/pull would let one malicious member
+cut this node off from all of them.
 """
 
 from __future__ import annotations
@@ -31,10 +43,12 @@ if TYPE_CHECKING:
 
 
 def read_state(user_state: bytes) -> SerfPushPull | None:
-    """Decode a peer's part before anything is merged; None if the peer sent none.
+    """Decode the Serf state of a push/pull, so that errors are found before anything is merged.
+
+    Returns None if the peer sent no Serf state.
 
     Raises:
-        RemoteProtocolError: the part is malformed or of another type.
+        RemoteProtocolError: the state is malformed, or is a different type of Serf message.
     """
     if not user_state:
         return None
@@ -45,14 +59,14 @@ def read_state(user_state: bytes) -> SerfPushPull | None:
 
 
 def leaving_members(state: SerfPushPull, rows: Iterable[NodeState]) -> frozenset[str]:
-    """Return the members that are leaving: the peer lists them as left, but its rows say they are alive."""
+    """Return the members that are still leaving: listed as left by Serf, but not dead in SWIM's `rows`."""
     if not state.left_members:
         return frozenset()
     return frozenset(state.left_members) & {row.name for row in rows if row.state < MemberState.DEAD}
 
 
 class AntiEntropy:
-    """Merges into the roster, the events and the clocks of one node."""
+    """Merges push/pull state into one node's roster, user events and Lamport clocks."""
 
     __slots__ = ("_emit", "_events", "_intents", "_me", "_queries", "_rejoin", "_roster", "_swim")
 
@@ -66,7 +80,7 @@ class AntiEntropy:
         rejoin: Rejoin,
         emit: Callable[[Effect], None],
     ) -> None:
-        self._swim = swim  # counts refused entries
+        self._swim = swim  # also counts rejected entries
         self._me = swim.table.me.name
         self._roster = roster
         self._intents = intents
@@ -90,7 +104,7 @@ class AntiEntropy:
             left = tuple(name for name in state.left_members if name not in leaving)
         self._emit(PushPullReceived(remote.nodes, left, initiated))
 
-    # --- parts of the above -------------------------------------------------------------------------------
+    # --- helpers --------------------------------------------------------------------------------------------
 
     def _merge_state(
         self,
@@ -101,10 +115,14 @@ class AntiEntropy:
         ignore_old: bool,
         now: float,
     ) -> None:
-        """Merge a peer's part; `leaving` are the members that the peer considers leaving.
+        """Merge the Serf state of a push/pull.
 
-        `joining`: this node asked to join the peer's cluster, whose clocks may be far ahead. With
-        `ignore_old`, events from before now are not delivered.
+        Args:
+            state: The peer's Serf state.
+            leaving: The members that the peer considers to be leaving.
+            joining: Whether this node is joining the peer's cluster, whose clocks may be far ahead.
+            ignore_old: Whether to skip user events that were sent before this push/pull.
+            now: Monotonic time in seconds.
         """
         latest = self._merge_clock("join and leave", self._roster.clock, state.ltime, joining=joining)
         latest_event = self._merge_clock("event", self._events.clock, state.event_ltime, joining=joining)
@@ -123,22 +141,23 @@ class AntiEntropy:
             try:
                 for event in past.events:
                     self._events.deliver(UserEvent(past.ltime, event.name, event.payload))
-            except RemoteProtocolError as error:  # the buffer is full of events that are no older
+            except RemoteProtocolError as error:  # the buffer is full, and holds no older event to evict
                 self._swim.reject("push/pull", error)
         self._report_skipped(skipped, "events", latest)
 
     def _merge_clock(self, kind: str, clock: LamportClock, time: int, *, joining: bool) -> int:
-        """Follow a peer's clock if its time is acceptable; return the latest time to take from its state.
+        """Advance `clock` to the peer's `time` if that is in range; return the highest time to accept.
 
-        That is the latest before this push/pull: otherwise the clock and a time in the state could each take
-        us as far as a message may, and other members would refuse the messages that we send from then on.
+        The returned limit applies to the entries of the peer's state. It is based on the clock's value before
+        this push/pull. Otherwise the peer's clock and an entry could each advance our clock by the maximum
+        step, and other members would reject our next messages as too far ahead.
         """
-        latest = clock.latest_overheard
+        latest = clock.latest_in_push_pull
         try:
             if time and joining:
                 clock.join(time - 1)
             elif time:
-                clock.overhear(time - 1)
+                clock.witness_push_pull(time - 1)
         except RemoteProtocolError as error:
             self._swim.reject("push/pull", RemoteProtocolError(f"{kind} clock: {error}"))
         return max(latest, clock.time - 1)
@@ -148,7 +167,7 @@ class AntiEntropy:
         clock, skipped = self._roster.clock, 0
         for name in state.left_members:
             if name not in self._roster.members:
-                self._roster.lost.forget(name)  # it left while this node was down
+                self._roster.lost.forget(name)  # the member left while this node was down
             ltime = state.status_ltimes.get(name, 0)
             if ltime >= limit:
                 skipped += 1
@@ -168,8 +187,8 @@ class AntiEntropy:
                 continue  # most entries are already known
             clock.witness(latest)
             if name == self._me:
-                # It may be a leave that only the peer has heard of: unless we refute it, it keeps listing us
-                # as leaving.
+                # This time may belong to a leave intent about this node that only the peer has seen. Refute
+                # it, or the peer will keep listing this node as leaving.
                 self._intents.receive_leave(LeaveIntent(ltime, name), now)
             else:
                 self._roster.status_time(name, ltime, now)

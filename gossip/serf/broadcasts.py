@@ -1,8 +1,10 @@
-"""Serf's broadcasts: intents, queries and user events, each in its own queue (Serf `delegate.go`).
+"""Serf's three broadcast queues: intents, queries and user events (Serf `delegate.go`).
 
-A packet is filled from the intents first, then from queries, then from events. The queues belong to Serf;
-when packets are sent, and how often each broadcast rides along, is SWIM's business. Every 30 s the depths are
-checked, and a deep queue is reported (serf-wire 5.14; Serf `serf.go`, checkQueueDepth).
+A packet is filled with intents first, then queries, then user events. Serf's layer owns the queues, but SWIM
+decides when packets are sent and how many times each broadcast is retransmitted.
+
+Queue depths are checked every 30 s, and a backed-up queue is reported with `QueueDeep` (serf-wire 5.14; Serf
+`serf.go`, checkQueueDepth).
 """
 
 from __future__ import annotations
@@ -25,14 +27,14 @@ if TYPE_CHECKING:
 
 
 class QueueCheckDue(Timer, frozen=True, gc=False):
-    """Time to check how deep the queues are."""
+    """Timer for the periodic check of the queue depths."""
 
 
 QUEUE_CHECK = QueueCheckDue()
 
 
 class Broadcasts:
-    """Three queues in order of precedence, and the tokens that identify finished broadcasts."""
+    """Holds the three broadcast queues, and issues tokens for tracking when a broadcast has finished."""
 
     __slots__ = (
         "_config",
@@ -48,12 +50,15 @@ class Broadcasts:
     def __init__(
         self, config: SerfConfig, runtime: Runtime, emit: Callable[[Effect], None], now: float
     ) -> None:
-        """Tokens of finished broadcasts go to the runtime's `finished`, reports of deep queues to `emit`."""
+        """Create empty queues and schedule the first depth check.
+
+        The tokens of finished broadcasts go to `runtime.finished`. `QueueDeep` effects go to `emit`.
+        """
         self._config = config
         self._deadlines = runtime.deadlines
         self._emit = emit
         self._last_token = 0
-        self._dropped_before = {"intent": 0, "query": 0, "event": 0}  # up to the last check
+        self._dropped_before = {"intent": 0, "query": 0, "event": 0}  # totals at the last check
         finished = runtime.finished
         longest = longest_broadcast(config.swim)
         self.intents = BroadcastQueue(config.max_queue_depth, longest, finished)
@@ -62,9 +67,10 @@ class Broadcasts:
         self._deadlines.set(QUEUE_CHECK, now + config.queue_check_interval)
 
     def send(self, queue: BroadcastQueue, message: bytes, token: int = 0) -> None:
-        """Queue a message to all members in one of the three queues; `token` is reported when it is done.
+        """Add `message` to `queue`, to be gossiped to all members.
 
-        The caller wakes SWIM once it has handled its input, so that queued messages are sent.
+        A non-zero `token` is reported when the broadcast has finished. The caller must wake SWIM after
+        handling its input, so that the queued messages are sent.
         """
         queue.enqueue(USER + message, token=token)
 
@@ -82,9 +88,10 @@ class Broadcasts:
         return sum(queue.dropped for queue in self.queues)
 
     def check(self, now: float) -> None:
-        """Report each queue that is deep, or that has dropped broadcasts since the last check.
+        """Report each queue that has reached the warning depth or dropped broadcasts since the last check.
 
-        Serf cuts its queues here; ours never exceed the limit.
+        Serf also prunes its queues at this point. That is not needed here, because the queues enforce their
+        limit on every insert.
         """
         self._deadlines.set(QUEUE_CHECK, now + self._config.queue_check_interval)
         for name, queue in zip(self._dropped_before, self.queues, strict=True):

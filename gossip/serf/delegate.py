@@ -1,7 +1,7 @@
-"""Serf's implementation of SWIM's delegate (Serf `delegate.go`, `event_delegate.go`).
+"""Serf's implementation of SWIM's delegate interface (Serf `delegate.go`, `event_delegate.go`).
 
-The delegate passes SWIM's calls on to the roster, the broadcast queues, the local state and the graceful
-leave. It never calls SWIM, so that it can be constructed first.
+The delegate forwards SWIM's callbacks to the roster, the broadcast queues, the local state and the graceful
+leave. It never calls back into SWIM, so it can be constructed before the `SwimNode`.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ class SerfDelegate:
 
     def take_broadcasts(self, budget: int, room: int) -> list[bytes]:
         """See `Delegate`."""
-        # As in Serf, members that SWIM has forgotten still count.
+        # As in Serf, the cluster size includes members that SWIM has already removed from its table.
         return self._broadcasts.take(budget, room, len(self._roster.members))
 
     def broadcast_finished(self, token: int, now: float) -> None:

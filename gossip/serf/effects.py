@@ -1,6 +1,10 @@
-"""Effects that Serf's layer emits in addition to SWIM's: member events, user events, queries, joins, leaves.
+"""The effects that Serf's layer emits in addition to SWIM's.
 
-Member events carry the live row by reference, so a driver must read it before the next input.
+The node does no I/O. Instead it emits effects: notifications (member events, user events, queries) and
+requests for its driver to carry out (such as contacting a seed).
+
+A member event refers to the live `SerfMember` object, not to a copy. The driver must therefore read the event
+before it passes the next input to the node.
 """
 
 from msgspec import Struct
@@ -15,21 +19,21 @@ from gossip.wire.serf_messages import UserEvent
 
 
 class MemberJoined(Struct, frozen=True, gc=False):
-    """A member is alive: new, or back from failed or left."""
+    """A member is alive. Either it is new, or it has returned after failing or leaving."""
 
     member: SerfMember
 
 
 class MemberUpdated(Struct, frozen=True, gc=False):
-    """An alive member announces new tags or a new address."""
+    """An alive member has announced new tags or a new address."""
 
     member: SerfMember
 
 
 class MemberSuspected(Struct, frozen=True, gc=False):
-    """`reporter` could not reach the member; its status is unchanged so far.
+    """The member `reporter` could not reach `member`. The member's status has not changed yet.
 
-    The reporter is empty if the suspicion came by push/pull, whose rows do not name one.
+    `reporter` is empty if the suspicion arrived by push/pull, which does not say who raised it.
     """
 
     member: SerfMember
@@ -38,65 +42,65 @@ class MemberSuspected(Struct, frozen=True, gc=False):
 
 
 class SuspicionConfirmed(Struct, frozen=True, gc=False):
-    """One more member, the reporter of `evidence`, could not reach a suspected one."""
+    """Another member, named in `evidence`, has also failed to reach a suspected member."""
 
     member: SerfMember
     evidence: Evidence
 
 
 class SuspicionRefuted(Struct, frozen=True, gc=False):
-    """A suspected member proved to be alive."""
+    """A suspected member has refuted the suspicion, so it is alive."""
 
     member: SerfMember
     evidence: Evidence = Evidence()
 
 
 class MemberLeaving(Struct, frozen=True, gc=False):
-    """The member announced that it is leaving; it still answers."""
+    """The member has announced that it is leaving. It still responds to probes."""
 
     member: SerfMember
 
 
 class MemberLeft(Struct, frozen=True, gc=False):
-    """The member left on purpose."""
+    """The member has left the cluster gracefully."""
 
     member: SerfMember
 
 
 class MemberFailed(Struct, frozen=True, gc=False):
-    """The member stopped answering without leaving; `evidence` has the reporters and their reasons."""
+    """The member stopped responding without leaving. `evidence` says who reported this, and why."""
 
     member: SerfMember
     evidence: Evidence = Evidence()
 
 
 class MemberReaped(Struct, frozen=True, gc=False):
-    """The member was erased: failed or left for too long, or pruned."""
+    """The member was removed from the member table: it was pruned, or it failed or left too long ago."""
 
     member: SerfMember
 
 
 class UserEventReceived(Struct, frozen=True, gc=False):
-    """A user event, delivered once."""
+    """A user event has arrived. Each event is delivered only once."""
 
     event: UserEvent
 
 
 class QueryReceived(Struct, frozen=True, gc=False):
-    """A query that is for this member; answer it with `SerfNode.respond` until its deadline."""
+    """A query for this member has arrived. Call `SerfNode.respond` before the query's deadline."""
 
     query: IncomingQuery
 
 
 class QueryAcked(Struct, frozen=True, gc=False):
-    """A member acknowledged our query; `token` is the one that `SerfNode.query` returned."""
+    """The member `origin` acknowledged a query of this node. `token` is the result of `SerfNode.query`."""
 
     token: int
     origin: str
 
 
 class QueryAnswered(Struct, frozen=True, gc=False):
-    """A member answered our query."""
+    """The member `origin` responded to a query of this node."""
 
     token: int
     origin: str
@@ -104,13 +108,13 @@ class QueryAnswered(Struct, frozen=True, gc=False):
 
 
 class QueryFinished(Struct, frozen=True, gc=False):
-    """Our query has reached its deadline: no more acks and answers follow."""
+    """A query of this node has reached its deadline. No more acks or responses will be reported for it."""
 
     token: int
 
 
 class PushPullReceived(Struct, frozen=True, gc=False):
-    """A peer's whole view was merged: its rows and the names it knows to have left."""
+    """A peer's full state was merged. `nodes` is its member list; `left` names the members that have left."""
 
     nodes: tuple[NodeState, ...]
     left: tuple[str, ...]
@@ -118,14 +122,17 @@ class PushPullReceived(Struct, frozen=True, gc=False):
 
 
 class ResolveSeeds(Struct, frozen=True, gc=False):
-    """Look up all addresses of each seed, then call `SerfNode.seeds_resolved` with the same `attempt`."""
+    """Asks the driver to resolve each seed, then call `SerfNode.seeds_resolved` with the same `attempt`."""
 
     attempt: int
     seeds: tuple[str, ...]
 
 
 class ContactSeed(Struct, frozen=True, gc=False):
-    """Push/pull with `to` as a join, merge with `replay`, then call `SerfNode.contact_ended`."""
+    """Asks the driver to do a join push/pull with the address `to`.
+
+    The driver passes `replay` on when it merges the peer's state, and then calls `SerfNode.contact_ended`.
+    """
 
     attempt: int
     to: Address
@@ -133,24 +140,24 @@ class ContactSeed(Struct, frozen=True, gc=False):
 
 
 class JoinEnded(Struct, frozen=True, gc=False):
-    """A join command, or one attempt of the retry-join, is over."""
+    """A join command, or one attempt of a retry-join, has finished."""
 
     attempt: int
     contacted: int
     errors: tuple[str, ...]
     others: int
-    """How many of the contacted seeds knew other members; a node may be among its own seeds."""
+    """How many of the contacted seeds knew a member other than this node. (A node can be its own seed.)"""
     is_retry: bool = False
     retry_in: float = 0.0
-    """Seconds until the retry-join tries again; 0: it does not try again."""
+    """Seconds until the next retry-join attempt, or 0 if there will be none."""
     gave_up: bool = False
-    """The retry-join has used up its attempts."""
+    """Whether the retry-join has reached its maximum number of attempts."""
 
 
 class QueueDeep(Struct, frozen=True, gc=False):
-    """A check found a queue of broadcasts, "intent", "query" or "event", at or above its warning depth.
+    """A broadcast queue has reached its warning depth, or has dropped broadcasts because it was full.
 
-    Or the queue has dropped broadcasts to stay within its limit: `dropped` is how many since the last check.
+    `queue` is "intent", "query" or "event". `dropped` counts the broadcasts dropped since the last check.
     """
 
     queue: str
@@ -159,11 +166,11 @@ class QueueDeep(Struct, frozen=True, gc=False):
 
 
 class LeaveAnnounced(Struct, frozen=True, gc=False):
-    """The leave intent has been broadcast, or timed out: the driver may call `finish_leave`."""
+    """The leave intent has been broadcast, or the broadcast timed out. The driver may call `finish_leave`."""
 
 
 class LeaveFinished(Struct, frozen=True, gc=False):
-    """The leave is complete: the driver may stop."""
+    """The graceful leave is complete. The driver may shut down."""
 
 
 MemberEvent = (

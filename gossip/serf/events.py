@@ -1,4 +1,4 @@
-"""User events: delivered once each, replayed to members that join (Serf `serf.go`, handleUserEvent)."""
+"""User events: de-duplication, delivery and replay to joining members (Serf `serf.go`, handleUserEvent)."""
 
 from bisect import bisect_right
 from collections.abc import Callable
@@ -13,22 +13,23 @@ from gossip.wire.serf_codec import encode_serf
 from gossip.wire.serf_messages import PastEvent, PastEvents, UserEvent
 
 MAX_HISTORY_BYTES = 2**20
-"""The newest bytes of events in a push/pull: 1,900 of the longest events that members send.
+"""Maximum total size of the user events in a push/pull: about 1,900 events of the maximum size.
 
-If a push/pull were too long for peers to read, no member could join.
+The newest events are kept. Without this limit, a push/pull could grow larger than peers accept, and then no
+member could join.
 """
 
 EVENT_OVERHEAD = 32
-"""Approximate bytes of an event in a push/pull besides its name and payload."""
+"""Approximate encoded size of an event in a push/pull, excluding its name and payload."""
 
 
 class UserEvents:
-    """The event clock and the events of recent times."""
+    """Holds the Lamport clock for user events and the buffer of recently seen events."""
 
     __slots__ = ("_emit", "_size_limit", "clock", "recent")
 
     def __init__(self, config: SerfConfig, emit: Callable[[Effect], None], last: int = 0) -> None:
-        """Start after `last`, the last Lamport time of an earlier life: older events are not delivered."""
+        """Resume after `last`, the last event time of the previous run. Events up to `last` are ignored."""
         self.clock = LamportClock(last)
         self.recent: RecentTimes[PastEvent] = RecentTimes(
             config.buffered_times, config.buffered_messages, config.buffered_bytes
@@ -38,21 +39,23 @@ class UserEvents:
         self._emit = emit
 
     def receive(self, event: UserEvent) -> bool:
-        """Witness `event`; return whether it is new and must be delivered and passed on.
+        """Witness the Lamport time of `event`; return whether the event is new.
+
+        A new event must be delivered and rebroadcast.
 
         Raises:
-            RemoteProtocolError: its Lamport time is out of range, or there is no room for it.
+            RemoteProtocolError: the event's Lamport time is out of range, or the event buffer is full.
         """
         past = PastEvent(event.name, event.payload)
         if event.ltime < self.clock.time and self.recent.is_known(event.ltime, past, self.clock.time):
-            return False  # the usual case: each event arrives a dozen times
+            return False  # the common case: gossip delivers each event about a dozen times
         time = self.clock.after(event.ltime)
         is_news = self.recent.is_news(event.ltime, past, time, _size(past))
-        self.clock.time = time  # only now: a refused event changes nothing
+        self.clock.time = time  # set last, so that a rejected event does not advance the clock
         return is_news
 
     def deliver(self, event: UserEvent) -> bool:
-        """Witness `event`, and hand it to the driver if it is new; return whether it was.
+        """Call `receive`, and emit `UserEventReceived` if the event is new; return whether it was new.
 
         Raises:
             RemoteProtocolError: see `receive`.
@@ -63,10 +66,10 @@ class UserEvents:
         return is_news
 
     def create(self, name: str, payload: bytes, *, coalesce: bool) -> tuple[UserEvent, bytes]:
-        """Return a new event with its bytes; `deliver` it next.
+        """Return a new event and its encoding. The caller must then pass the event to `deliver`.
 
         Raises:
-            LocalProtocolError: name and payload, or the encoded event, exceed the limit (512 bytes).
+            LocalProtocolError: the event exceeds the size limit (512 bytes), before or after encoding.
         """
         limit = self._size_limit
         if len(name.encode("utf-8", "surrogateescape")) + len(payload) > limit:
@@ -81,7 +84,7 @@ class UserEvents:
         return event, encoded
 
     def history(self) -> tuple[PastEvents, ...]:
-        """Return recent events in the form of a push/pull: the newest, at most `MAX_HISTORY_BYTES` in all."""
+        """Return the recent events for a push/pull: the newest ones that fit in `MAX_HISTORY_BYTES`."""
         if self.recent.size_bytes <= MAX_HISTORY_BYTES:
             return tuple(PastEvents(time, tuple(events)) for time, events in self.recent)
         room, history = MAX_HISTORY_BYTES, list[PastEvents]()

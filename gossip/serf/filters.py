@@ -1,7 +1,8 @@
-"""Filters of queries: for whom a query is, and what it costs to find out (serf-wire 5.6).
+"""Query filters, which select the members that should respond to a query (serf-wire 5.6).
 
-Anybody may send a query with any filters, and every member evaluates them. So the work is estimated before it
-is done, and a query that takes too much is refused: it is neither evaluated nor passed on.
+Any peer can send a query with arbitrary filters, and every member has to evaluate them. To limit the CPU time
+that this takes, the cost ("effort") of the filters is estimated first. A query that is too expensive is
+rejected: it is neither evaluated nor rebroadcast.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -11,35 +12,42 @@ from gossip.serf.pattern import complexity, contained
 from gossip.wire.query_codec import NodeFilter, TagFilter, decode_filter, encode_filter
 
 MAX_EFFORT = 500_000
-"""Effort for all queries of one input. The worst patterns found take two milliseconds for it."""
+"""Effort budget shared by all queries in one input, such as one datagram.
+
+With the slowest patterns found so far, the full budget takes two milliseconds.
+"""
 FILTER_EFFORT = 12_800
-"""Effort for any filter, however simple: 39 fit into one input."""
+"""Base effort of every filter. It limits one input to 39 filters."""
 VALUE_EFFORT = 32
-"""What a pattern takes before its first character is compared, in characters."""
+"""Fixed cost of matching a pattern, expressed as extra characters of the tag value."""
 
 Filter = NodeFilter | TagFilter | None
-"""None: it cannot be read, and matches nobody."""
+"""A decoded filter. None represents a malformed filter, which matches no member."""
 
 
 def encode_filters(nodes: tuple[str, ...], tags: Mapping[str, str]) -> tuple[bytes, ...]:
-    """Return the filters of a query for `nodes`, any if empty, with `tags` that match these expressions."""
+    """Encode the filters of a query.
+
+    `nodes` lists the member names to select; if it is empty, any name matches. `tags` maps tag names to the
+    regular expressions that their values must match.
+    """
     wanted = (NodeFilter(nodes),) if nodes else ()
     return tuple(map(encode_filter, (*wanted, *(TagFilter(tag, tags[tag]) for tag in sorted(tags)))))
 
 
 def read_filters(filters: Sequence[bytes], effort: int) -> list[Filter]:
-    """Return `filters` decoded.
+    """Decode `filters`.
 
     Raises:
-        RemoteProtocolError: there are too many for `effort`.
+        RemoteProtocolError: the base effort of this many filters exceeds the remaining budget, `effort`.
     """
     if len(filters) * FILTER_EFFORT > effort:
-        raise RemoteProtocolError(f"{len(filters)} query filters in one message: too many")
+        raise RemoteProtocolError(f"too many query filters in one message: {len(filters)}")
     return [_read(data) for data in filters]
 
 
 def effort_of(filters: Iterable[Filter], tags: Mapping[str, str]) -> int:
-    """Estimate the work of matching `filters` with a member that has `tags`."""
+    """Estimate the effort of matching `filters` against a member that has `tags`."""
     effort = 0
     for wanted in filters:
         effort += FILTER_EFFORT
@@ -49,7 +57,10 @@ def effort_of(filters: Iterable[Filter], tags: Mapping[str, str]) -> int:
 
 
 def matches(filters: Iterable[Filter], name: str, tags: Mapping[str, str]) -> bool:
-    """Return whether all `filters` match a member; a broken one matches nobody, a missing tag is empty."""
+    """Return whether all `filters` match the member with this `name` and these `tags`.
+
+    A malformed filter never matches. A missing tag is treated as an empty string.
+    """
     return all(_matches(wanted, name, tags) for wanted in filters)
 
 

@@ -1,8 +1,11 @@
-"""Join and leave intents, sent and received (serf-wire 5.3; Serf `serf.go`, `delegate.go`).
+"""Sends and receives join and leave intents (serf-wire 5.3; Serf `serf.go`, `delegate.go`).
 
-The roster decides what an intent changes. `Intents` decides when this node sends one, and which received
-intents it refutes or passes on. Our own are stamped with the roster's Lamport clock, applied locally, then
-broadcast.
+An intent is a gossiped message that says a member is joining or leaving on purpose. It lets peers tell a
+graceful leave from a failure. Intents about the same member are ordered by Lamport time.
+
+The roster decides how an intent changes a member's status. `Intents` decides when this node sends an intent,
+and whether a received intent is refuted or rebroadcast. An outgoing intent is stamped with the roster's
+Lamport clock, applied locally, and then broadcast.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class Intents:
-    """The intents of one node, called `name`."""
+    """Sends and receives intents on behalf of the node called `name`."""
 
     __slots__ = ("_broadcasts", "_name", "_roster", "has_announced_leave")
 
@@ -26,14 +29,14 @@ class Intents:
         self._name = name
         self._roster = roster
         self._broadcasts = broadcasts
-        self.has_announced_leave = False  # from then on, do not refute leave intents about this node
+        self.has_announced_leave = False  # once true, leave intents about this node are not refuted
 
-    # --- our own ------------------------------------------------------------------------------------------
+    # --- sending --------------------------------------------------------------------------------------------
 
     def announce_join(self, now: float) -> None:
-        """Broadcast a join intent; do nothing while leaving.
+        """Broadcast a join intent, unless this node is leaving.
 
-        A join that completes late must not cancel the leave.
+        A join that completes after the leave has begun must not cancel the leave.
         """
         if self.has_announced_leave:
             return
@@ -42,7 +45,10 @@ class Intents:
         self._queue(intent)
 
     def announce_leave(self, token: int, now: float) -> None:
-        """Broadcast a leave intent of this node; `token` is 0 if no other member is alive."""
+        """Apply and broadcast this node's leave intent.
+
+        Pass 0 as `token` if no other member is alive. The intent is then only applied locally.
+        """
         self.has_announced_leave = True
         intent = LeaveIntent(self._roster.clock.increment(), self._name)
         self._roster.leave_intent(intent, now)
@@ -50,61 +56,71 @@ class Intents:
             self._queue(intent, token)
 
     def force_leave(self, name: str, token: int, *, prune: bool, now: float) -> None:
-        """Declare that a failed member has left; `token` is 0 if no other member is alive."""
+        """Apply and broadcast a leave intent on behalf of the failed member `name`.
+
+        Pass 0 as `token` if no other member is alive. The intent is then only applied locally.
+        """
         intent = LeaveIntent(self._roster.clock.increment(), name, prune)
         self._apply_leave(intent, now)
         if token:
             self._queue(intent, token)
 
     def repeat_leave(self, now: float) -> None:
-        """Repeat the leave intent: members that join through a Serf agent see this node as alive."""
-        self._queue(self._roster.doubtful_leave(self._name, now))
+        """Broadcast this node's leave intent again.
 
-    def question_leave(self, name: str, now: float) -> bytes:
-        """Return the leave intent to re-send to a member stuck in `leaving`, so that it can refute it.
-
-        The member may not know of the leave: it was a force-leave, or happened in an earlier life, or at the
-        time of the member's join.
+        A member that has since joined through a Go Serf agent would otherwise see this node as alive.
         """
-        return encode_serf(self._roster.doubtful_leave(name, now))
+        self._queue(self._roster.recheck_leave(self._name, now))
 
-    # --- received -----------------------------------------------------------------------------------------
+    def encode_leave_recheck(self, name: str, now: float) -> bytes:
+        """Return the encoded leave intent to re-send to a member that is stuck in `leaving`.
+
+        Receiving the intent gives the member a chance to refute it. The member may be unaware of the leave:
+        the intent may come from a force-leave or from the member's previous run, or may have the same Lamport
+        time as the member's join.
+        """
+        return encode_serf(self._roster.recheck_leave(name, now))
+
+    # --- receiving ------------------------------------------------------------------------------------------
 
     def receive_join(self, intent: JoinIntent, now: float) -> bool:
-        """Apply a join intent; return whether to pass it on.
+        """Apply a join intent; return whether to rebroadcast it.
 
         Raises:
-            RemoteProtocolError: its Lamport time is out of range.
+            RemoteProtocolError: the intent's Lamport time is out of range.
         """
         self._roster.clock.witness(intent.ltime)
         return self._roster.join_intent(intent, now)
 
     def receive_leave(self, intent: LeaveIntent, now: float) -> bool:
-        """Apply a leave intent, or refute it if it is about this node; return whether to pass it on.
+        """Apply a leave intent, or refute it if it is about this node; return whether to rebroadcast it.
 
         Raises:
-            RemoteProtocolError: its Lamport time is out of range.
+            RemoteProtocolError: the intent's Lamport time is out of range.
         """
         clock = self._roster.clock
         is_highest = intent.ltime >= clock.latest
         clock.witness(intent.ltime)
         is_news = self._apply_leave(intent, now)
-        if is_highest and self._refutes(intent):
-            # Members that have not heard the leave refuse a join after it, unless they get there first.
+        if is_highest and self._must_refute(intent):
+            # The leave has the highest time that peers accept, so the refutation (one tick later) is out of
+            # range for members that missed the leave. A join at the time of the leave advances their clocks
+            # far enough.
             self._queue(JoinIntent(intent.ltime, self._name))
         return is_news
 
-    # --- parts of the above -------------------------------------------------------------------------------
+    # --- helpers --------------------------------------------------------------------------------------------
 
     def _apply_leave(self, intent: LeaveIntent, now: float) -> bool:
-        if self._refutes(intent):
-            # We are not leaving. At a tie, others may have received the leave before our join intent.
+        if self._must_refute(intent):
+            # This node is not leaving, so refute the intent. Do so on a tie as well, because peers may have
+            # received the leave intent before our join intent.
             if intent.ltime >= self._roster.members[self._name].status_ltime:
                 self.announce_join(now)
             return False
         return self._roster.leave_intent(intent, now)
 
-    def _refutes(self, intent: LeaveIntent) -> bool:
+    def _must_refute(self, intent: LeaveIntent) -> bool:
         return intent.node == self._name and not self.has_announced_leave
 
     def _queue(self, intent: JoinIntent | LeaveIntent, token: int = 0) -> None:

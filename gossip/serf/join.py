@@ -1,8 +1,16 @@
-"""Joining a cluster through seeds (Serf `serf.go`, Join; agent `command.go`, startupJoin; serf-wire 5.3).
+"""Joins a cluster through seeds (Serf `serf.go`, Join; agent `command.go`, startupJoin; serf-wire 5.3).
 
-An attempt asks the driver to resolve the seeds (`ResolveSeeds`), then for a push/pull with each address
-(`ContactSeed`), and waits for each result. The first success is announced by a join intent. A retry-join
-repeats its attempts until one meets another member; from then on `rejoin` looks for missing members.
+A seed is the host name or address of an existing member. The node does no I/O, so a join attempt is a
+dialogue with the driver:
+
+1. The node emits `ResolveSeeds`, and the driver returns the addresses of the seeds.
+2. The node emits `ContactSeed` for each address. The driver does a push/pull and reports the result.
+3. After the first successful push/pull, the node broadcasts a join intent.
+4. When all results are in, the node emits `JoinEnded`.
+
+A retry-join repeats this until an attempt finds another member. After that, `gossip.serf.rejoin` is
+responsible for reconnecting to missing members. It starts its own attempts through
+`Join.rejoin_through_seeds`.
 """
 
 from __future__ import annotations
@@ -26,54 +34,54 @@ if TYPE_CHECKING:
 
 
 class JoinDue(Timer, frozen=True, gc=False):
-    """Time for the next attempt of the retry-join."""
+    """Timer for the next retry-join attempt."""
 
 
 JOIN = JoinDue()
 MAX_JOIN_ADDRESSES = 256
-"""Addresses tried by one attempt."""
+"""Maximum number of addresses that one attempt tries."""
 MAX_CONTACTS = 8
-"""Addresses of one attempt that are tried at once, so that one dead seed does not hold up the others."""
+"""Number of addresses that one attempt contacts concurrently, so that a dead seed does not block the rest."""
 MAX_ATTEMPTS = 128
-"""Attempts in progress at once; each join command of a client is one."""
+"""Maximum number of concurrent attempts. Each join command from a client starts one attempt."""
 
 
 class Cause(Enum):
-    """The reason for an attempt."""
+    """Why a join attempt was started."""
 
     COMMAND = auto()
     """A single join command."""
     RETRY = auto()
-    """The retry-join: repeated until it meets another member."""
+    """A retry-join, which is repeated until it finds another member."""
     RETURN = auto()
-    """All other members are missing: this node is alone."""
+    """An automatic rejoin while this node has no live peers."""
     REUNION = auto()
-    """Members are missing, but not all of them."""
+    """An automatic rejoin while some members are missing, but others are alive."""
 
 
-LOOKING = (Cause.RETURN, Cause.REUNION)
-"""Reasons that come from this node itself; no `JoinEnded` follows, except one that ends a retry-join."""
+REJOIN_CAUSES = (Cause.RETURN, Cause.REUNION)
+"""The causes of automatic rejoin attempts. They emit `JoinEnded` only when they complete a retry-join."""
 
 
 class Attempt:
-    """One attempt: the addresses left to contact, and the results so far."""
+    """The state of one join attempt: the addresses still to contact, and the results so far."""
 
     __slots__ = ("cause", "contacted", "errors", "failures", "open", "others", "replay", "seeds", "waiting")
 
     def __init__(self, cause: Cause, seeds: tuple[str, ...], *, replay: bool) -> None:
         self.cause = cause
         self.seeds = seeds
-        self.replay = replay  # deliver events from before the join
+        self.replay = replay  # whether to deliver user events from before the join
         self.waiting: list[Address] = []
-        self.open = 0  # contacts under way
+        self.open = 0  # push/pulls in progress
         self.contacted = 0
-        self.others = 0  # of these, how many knew members other than this node
-        self.errors: list[str] = []  # of seeds that could not be resolved
-        self.failures: dict[Address, str] = {}  # the error of each address, in order of contact
+        self.others = 0  # contacted seeds that knew a member other than this node
+        self.errors: list[str] = []  # one error for each seed that could not be resolved
+        self.failures: dict[Address, str] = {}  # each address's error ("" if none), in order of contact
 
 
 class Retry:
-    """The retry-join: its schedule, and the attempts made so far."""
+    """The settings of a retry-join, and its number of failed attempts."""
 
     __slots__ = ("attempts", "interval", "max_attempts", "replay", "seeds")
 
@@ -82,11 +90,11 @@ class Retry:
         self.interval = interval
         self.max_attempts = max_attempts
         self.replay = replay
-        self.attempts = 0  # those that met no other member
+        self.attempts = 0  # failed attempts so far
 
 
 class Join:
-    """All attempts of one node."""
+    """Runs the join attempts of one node."""
 
     __slots__ = ("_attempts", "_deadlines", "_emit", "_intents", "_last", "_retry", "_roster", "_seeds")
 
@@ -108,58 +116,62 @@ class Join:
         self._retry: Retry | None = None
 
     def begin(self, seeds: Iterable[str], *, replay: bool) -> int:
-        """Try `seeds` once; return the number of the attempt, which `JoinEnded` carries.
+        """Start one attempt to join through `seeds`; return the attempt number that `JoinEnded` will carry.
 
         Raises:
             LocalProtocolError: too many attempts are in progress; nothing changed.
         """
         if len(self._attempts) >= MAX_ATTEMPTS:
-            raise LocalProtocolError(f"cannot join: {MAX_ATTEMPTS} joins of this agent are under way")
+            raise LocalProtocolError(f"cannot join: {MAX_ATTEMPTS} joins are already in progress")
         return self._begin(Attempt(Cause.COMMAND, tuple(seeds), replay=replay))
 
     def keep_trying(self, seeds: Iterable[str], *, replay: bool, interval: float, max_attempts: int) -> None:
-        """Try `seeds` now and every `interval` seconds until an attempt meets another member.
+        """Start a retry-join: try `seeds` now and every `interval` seconds until another member is found.
 
-        If `max_attempts` is not 0, one more attempt follows after that many failures, and is the last.
+        After `max_attempts` failures, one final attempt is made. A `max_attempts` of 0 means no limit.
         """
         self._retry = Retry(tuple(seeds), interval, max_attempts, replay=replay)
         self._seeds.remember(self._retry.seeds)
         self.try_again()
 
     def try_again(self) -> None:
-        """Make the next attempt of the retry-join."""
+        """Start the next retry-join attempt, unless this node is leaving."""
         assert self._retry is not None
         if not self.is_over:
             self._begin(Attempt(Cause.RETRY, self._retry.seeds, replay=self._retry.replay))
 
     @property
     def is_over(self) -> bool:
-        """Whether this node is leaving, so that no attempts start."""
+        """Whether this node is leaving, in which case no automatic attempts are started."""
         return self._intents.has_announced_leave
 
-    def reunite(self, seeds: tuple[str, ...], *, is_alone: bool, was_in: bool) -> None:
-        """Resolve `seeds` again and contact them; at most one such attempt is in progress.
+    def rejoin_through_seeds(self, seeds: tuple[str, ...], *, is_alone: bool, was_member: bool) -> None:
+        """Start an automatic rejoin attempt through `seeds`, unless one is already in progress.
 
-        `was_in`: this node has been a member. It has missed the events since, so they are replayed. To a
-        newcomer whose seeds did not answer at first, they are as old as to any other: the retry-join decides.
+        `was_member` says that this node has been part of a cluster before. It has then missed user events
+        while it was disconnected, so those are replayed. A new node that could not reach its seeds at first
+        is treated like any other new node: the retry-join's `replay` setting decides.
         """
-        if any(attempt.cause in LOOKING for attempt in self._attempts.values()):
+        if any(attempt.cause in REJOIN_CAUSES for attempt in self._attempts.values()):
             return
         cause = Cause.RETURN if is_alone else Cause.REUNION
-        replay = was_in or (self._retry is not None and self._retry.replay)
+        replay = was_member or (self._retry is not None and self._retry.replay)
         self._begin(Attempt(cause, seeds, replay=replay))
 
     def resolved(
         self, number: int, places: Mapping[str, tuple[Address, ...]], errors: Sequence[str], now: float
     ) -> None:
-        """Take the resolved seeds of an attempt: `places` by seed, and an error for each that has none."""
+        """Continue attempt `number` now that its seeds are resolved.
+
+        `places` maps each seed to its addresses. `errors` has a message for each seed that has no address.
+        """
         attempt = self._attempts.get(number)
         if attempt is None:
             return
         self._seeds.resolved(places)
         attempt.errors += errors
         found = dict.fromkeys(to for addresses in places.values() for to in addresses)
-        if attempt.cause is Cause.REUNION:  # looks for those who are missing
+        if attempt.cause is Cause.REUNION:  # skip the addresses of members that are alive
             for to in self._roster.addresses():
                 found.pop(to, None)
         if len(found) > MAX_JOIN_ADDRESSES:
@@ -167,10 +179,10 @@ class Join:
                 f"Failed to join {len(found)} addresses: only {MAX_JOIN_ADDRESSES} are tried"
             )
         attempt.waiting = list(found)[:MAX_JOIN_ADDRESSES]
-        self._go_on(number, attempt, now)
+        self._contact_next(number, attempt, now)
 
     def contact_ended(self, number: int, to: Address, error: str, *, met_others: bool, now: float) -> None:
-        """Take the result for one address: `error` says why it failed; if empty, the states were merged."""
+        """Record the result of contacting `to`. `error` is empty if the push/pull succeeded."""
         attempt = self._attempts.get(number)
         if attempt is None:
             return
@@ -181,13 +193,13 @@ class Join:
             attempt.contacted += 1
             attempt.others += met_others
             self._seeds.answered(to, now)
-            # A node with company never left: if each such node sent a join intent, they would flood a large
-            # cluster.
+            # A node that still has live peers never left, so it needs no join intent. If every such node sent
+            # one, the intents would flood a large cluster.
             if attempt.contacted == 1 and attempt.cause is not Cause.REUNION:
                 self._intents.announce_join(now)
-        self._go_on(number, attempt, now)
+        self._contact_next(number, attempt, now)
 
-    # --- parts of the above -------------------------------------------------------------------------------
+    # --- helpers --------------------------------------------------------------------------------------------
 
     def _begin(self, attempt: Attempt) -> int:
         self._last += 1
@@ -195,7 +207,7 @@ class Join:
         self._emit(ResolveSeeds(self._last, attempt.seeds))
         return self._last
 
-    def _go_on(self, number: int, attempt: Attempt, now: float) -> None:
+    def _contact_next(self, number: int, attempt: Attempt, now: float) -> None:
         while attempt.waiting and attempt.open < MAX_CONTACTS:
             attempt.open += 1
             to = attempt.waiting.pop(0)
@@ -211,11 +223,11 @@ class Join:
         if attempt.cause is Cause.COMMAND and attempt.contacted:
             self._seeds.remember(attempt.seeds)
         if attempt.cause is Cause.RETURN and attempt.others and JOIN in self._deadlines:
-            self._deadlines.cancel(JOIN)  # no need for more retries: this attempt succeeded
+            self._deadlines.cancel(JOIN)  # this attempt succeeded, so the retry-join can stop
             is_retry = True
         if is_retry and not attempt.others:
             assert self._retry is not None
-            self._retry.attempts += not attempt.contacted  # as in Serf, its own answer counts
+            self._retry.attempts += not attempt.contacted  # as in Serf, reaching only itself is not a failure
             gave_up = 0 < self._retry.max_attempts < self._retry.attempts
             if not gave_up:
                 retry_in = self._retry.interval

@@ -1,37 +1,39 @@
-"""Lamport clocks (Lamport 1978; Serf `lamport.go`): order without wall clocks.
+"""Lamport clocks, which order messages without wall clocks (Lamport 1978; Serf `lamport.go`).
 
-Serf starts each of its three clocks at 1, so that 0 can mean "never". A clock follows the times that it
-sees in messages. A forged time could use up its 64 bits, so the advance per message is limited.
+Serf starts each of its three clocks at 1, so that 0 can mean "never". A clock advances past every time that
+it sees in a message ("witnesses"). One forged time could exhaust the clock's 64 bits, so each message may
+advance the clock only by a limited amount.
 """
 
 from gossip.errors import RemoteProtocolError
 from gossip.wire.serf_messages import MAX_U64
 
 LAST_TIME = MAX_U64 - 1
-"""The highest time that a message may carry; a peer must be able to step past it."""
+"""The highest time that a message may carry. It leaves room for a peer to advance its clock by one."""
 
 MAX_TIME_AHEAD = 2**32
-"""How far a message may be ahead of the clock.
+"""How far ahead of the local clock a message's time may be.
 
-Members in contact differ only by the messages stamped since they last heard each other. Clusters that merge
-differ by all messages that either has ever sent: 2^32 is one a second for 136 years. Exhausting a clock takes
-2^32 forged messages.
+The clocks of connected members differ only by the messages sent since they last heard from each other. When
+two clusters merge, their clocks can differ by all the messages that either has ever sent, and 2^32 allows for
+one message per second for 136 years. With this limit, exhausting a clock takes 2^32 forged messages.
 """
 
 MAX_JOIN_TIME = 2**63
-"""The highest clock that this node adopts from a cluster that it asked to join.
+"""The highest time that this node adopts from a cluster that it is joining.
 
-Forged messages need years to push a cluster's clocks above it, so a cluster under attack can still be joined.
+It would take years of forged messages to push a cluster's clocks above this value, so a cluster under attack
+can still be joined.
 """
 
 
 class LamportClock:
-    """A counter that is never behind the times it has witnessed; it stops at `LAST_TIME`."""
+    """A counter that stays ahead of every time it has witnessed. It saturates at `LAST_TIME`."""
 
     __slots__ = ("time",)
 
     def __init__(self, last: int = 0) -> None:
-        """Start after `last`, the last time of an earlier life; `LAST_TIME` if that is later."""
+        """Resume after `last`, the last time of the previous run, but no later than `LAST_TIME`."""
         self.time = min(last + 1, LAST_TIME)
 
     @property
@@ -40,48 +42,52 @@ class LamportClock:
         return min(self.time + MAX_TIME_AHEAD, LAST_TIME)
 
     @property
-    def latest_overheard(self) -> int:
+    def latest_in_push_pull(self) -> int:
         """The highest time that a push/pull may currently carry.
 
-        A push/pull is not passed on: members that do not know its times must accept the next message of ours.
+        This is one less than `latest`. Push/pull state is not rebroadcast, so other members do not see its
+        times, and they must still be able to accept this node's next message.
         """
         return self.latest - 1
 
     def increment(self) -> int:
-        """Return the current time and step past it, to stamp a message of our own."""
+        """Return the time to put on an outgoing message, and advance the clock by one."""
         stamp = self.time
         self.time = min(stamp + 1, LAST_TIME)
         return stamp
 
     def witness(self, time: int) -> None:
-        """Step past `time`, seen in a message.
+        """Advance the clock past `time`, which was seen in a message.
 
         Raises:
-            RemoteProtocolError: `time` is more than `MAX_TIME_AHEAD` ahead, or the last 64-bit number, past
-                which no peer could step.
+            RemoteProtocolError: `time` is more than `MAX_TIME_AHEAD` ahead, or is the largest 64-bit number,
+                which no clock could advance past.
         """
         self.time = self.after(time)
 
     def after(self, time: int) -> int:
-        """Return the time that the clock will have once it has witnessed `time`; raises as `witness`."""
+        """Return the value that `witness(time)` would set, without changing the clock.
+
+        Raises like `witness`.
+        """
         if time < self.time:
             return self.time  # most messages carry an older time
         return self._past(time, self.latest)
 
-    def overhear(self, time: int) -> None:
-        """Step past `time`, seen in a push/pull.
+    def witness_push_pull(self, time: int) -> None:
+        """Advance the clock past `time`, which was seen in a push/pull.
 
         Raises:
-            RemoteProtocolError: `time` is after `latest_overheard`.
+            RemoteProtocolError: `time` is greater than `latest_in_push_pull`.
         """
         if time >= self.time:
-            self.time = self._past(time, self.latest_overheard)
+            self.time = self._past(time, self.latest_in_push_pull)
 
     def join(self, time: int) -> None:
-        """Step past `time`, the clock of a cluster that this node asked to join.
+        """Advance the clock past `time`, which comes from a cluster that this node is joining.
 
         Raises:
-            RemoteProtocolError: `time` is after `MAX_JOIN_TIME`, and not within reach of `witness`.
+            RemoteProtocolError: `time` is greater than both `MAX_JOIN_TIME` and `latest`.
         """
         if time >= self.time:
             self.time = self._past(time, max(self.latest, MAX_JOIN_TIME))

@@ -1,8 +1,16 @@
-"""The graceful leave (Serf `serf.go`, Leave; serf-wire 5.10).
+"""The state machine for leaving the cluster gracefully (Serf `serf.go`, Leave; serf-wire 5.10).
 
-The leave intent is broadcast first, so that peers expect this node to stop answering. When the driver is
-ready, memberlist's leave broadcast follows, and the node keeps answering for a moment. Each stage that waits
-for gossip has a time-out, which moves on to the next stage and never aborts the leave.
+A leave goes through these stages:
+
+1. `ANNOUNCING`: Serf's leave intent is broadcast, so that peers expect this node to stop responding.
+2. `ANNOUNCED`: the node is still a full member, and waits for the driver. The driver can use this time to
+   drain traffic.
+3. `DEPARTING`: memberlist's leave message is broadcast, which makes peers mark the node as left.
+4. `LINGERING`: the node keeps responding briefly, while the leave message propagates.
+5. `OUT`: the leave is complete.
+
+Each stage that waits for a broadcast has a timeout. A timeout moves on to the next stage; it never aborts the
+leave.
 """
 
 from __future__ import annotations
@@ -22,36 +30,36 @@ if TYPE_CHECKING:
 
 
 class LeaveStageLate(Timer, frozen=True, gc=False):
-    """The time-out of the current stage of the leave has expired."""
+    """Timer for the timeout of the current leave stage."""
 
 
 LEAVE = LeaveStageLate()
 
 INTENT_TOKEN = -1
-"""Token of the leave intent; tokens of commands are positive."""
+"""Broadcast token of the leave intent. It is negative so that it cannot clash with the tokens of commands."""
 LEAVE_BROADCAST_TOKEN = -2
-"""Token of the leave broadcast."""
+"""Broadcast token of memberlist's leave message."""
 
 
 class LeaveStage(Enum):
-    """How far a leave has come."""
+    """The stages of a graceful leave, in order."""
 
     IN = auto()
-    """Not leaving."""
+    """The node is not leaving."""
     ANNOUNCING = auto()
-    """The intent is being broadcast."""
+    """The leave intent is being broadcast."""
     ANNOUNCED = auto()
-    """The intent has been broadcast; the driver may still drain."""
+    """The leave intent has been broadcast. The driver may still be draining traffic."""
     DEPARTING = auto()
-    """The leave broadcast is being sent."""
+    """Memberlist's leave message is being broadcast."""
     LINGERING = auto()
-    """The leave broadcast has been sent; peers that have not heard it yet are still answered."""
+    """The leave message has been sent. The node still responds to peers that have not received it yet."""
     OUT = auto()
-    """Left."""
+    """The node has left."""
 
 
 class GracefulLeave:
-    """The graceful leave of this node, from the leave intent to the end."""
+    """Moves this node through the stages of a graceful leave."""
 
     __slots__ = ("_config", "_deadlines", "_emit", "_intents", "stage")
 
@@ -65,7 +73,10 @@ class GracefulLeave:
         self.stage = LeaveStage.IN
 
     def begin(self, now: float, *, has_company: bool) -> None:
-        """Broadcast the leave intent if any other member is alive; do nothing if the leave has begun."""
+        """Start the leave, unless it has already started.
+
+        The leave intent is broadcast only if another member is alive (`has_company`).
+        """
         if self.stage is not LeaveStage.IN:
             return
         self.stage = LeaveStage.ANNOUNCING
@@ -76,10 +87,10 @@ class GracefulLeave:
             self.advance(now)
 
     def depart(self, now: float, *, has_company: bool) -> bool:
-        """Enter `DEPARTING`; return whether the caller must send the leave broadcast.
+        """Enter `DEPARTING`; return whether the caller must now broadcast memberlist's leave message.
 
-        It is sent with `LEAVE_BROADCAST_TOKEN`. If no other member is alive, the broadcast never finishes, so
-        the caller must call `end` itself.
+        The caller sends the message with `LEAVE_BROADCAST_TOKEN`. If no other member is alive, that broadcast
+        would never finish, so the caller must call `end` itself.
         """
         if self.stage not in (LeaveStage.ANNOUNCING, LeaveStage.ANNOUNCED):
             return False
@@ -91,7 +102,7 @@ class GracefulLeave:
         return True
 
     def broadcast_finished(self, token: int, now: float) -> bool:
-        """Advance if this stage waited for the broadcast; return whether it is one of the leave's."""
+        """Advance if the current stage was waiting for `token`; return whether it is a leave token."""
         if (token, self.stage) in (
             (INTENT_TOKEN, LeaveStage.ANNOUNCING),
             (LEAVE_BROADCAST_TOKEN, LeaveStage.DEPARTING),
@@ -100,7 +111,7 @@ class GracefulLeave:
         return token in (INTENT_TOKEN, LEAVE_BROADCAST_TOKEN)
 
     def advance(self, now: float) -> None:
-        """End the current stage, because its broadcast finished or its time-out expired."""
+        """Move to the next stage, because the current stage's broadcast finished or its timeout expired."""
         self._deadlines.cancel(LEAVE)
         if self.stage is LeaveStage.ANNOUNCING:
             self.stage = LeaveStage.ANNOUNCED

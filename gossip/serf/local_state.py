@@ -1,4 +1,4 @@
-"""Serf's part of a push/pull as sent by this node (serf-wire 5.4; Serf `delegate.go`, LocalState)."""
+"""Builds the Serf state that this node sends in a push/pull (serf-wire 5.4; Serf `delegate.go`)."""
 
 from __future__ import annotations
 
@@ -19,13 +19,14 @@ if TYPE_CHECKING:
 
 
 STATUS_BYTES = 32
-"""Approximate bytes of a member's status time."""
+"""Approximate encoded size of one member's status time entry."""
 
 
 class OwnState(Struct, frozen=True, gc=False):
-    """A node's whole state at one moment, not encoded yet: with many members and events, that takes long.
+    """An immutable snapshot of a node's full push/pull state.
 
-    `size` is about the number of bytes of Serf's part.
+    The snapshot is not encoded yet, because encoding is slow when there are many members and events. `size`
+    is the approximate encoded size of the Serf state in bytes.
     """
 
     join: bool
@@ -34,12 +35,12 @@ class OwnState(Struct, frozen=True, gc=False):
     size: int
 
     def push_pull(self) -> PushPull:
-        """Return it for either side of a push/pull; safe in any thread."""
+        """Encode the snapshot as a push/pull request or reply. This is safe to call from any thread."""
         return PushPull(self.join, self.nodes, encode_serf(self.serf))
 
 
 class LocalState:
-    """Reads the roster, the events and the queries of one node."""
+    """Builds snapshots of one node's roster, user events and Lamport clocks."""
 
     __slots__ = ("_events", "_queries", "_roster")
 
@@ -50,11 +51,11 @@ class LocalState:
 
     @property
     def last_times(self) -> tuple[int, int, int]:
-        """The last Lamport times of members' intents, of events and of queries."""
+        """The last Lamport times used for intents, user events and queries, in that order."""
         return self._roster.clock.time - 1, self._events.clock.time - 1, self._queries.clock.time - 1
 
     def saved(self) -> SavedState:
-        """Return the state to keep for the next start of this member."""
+        """Return the state to persist across a restart."""
         member_time, event_time, query_time = self.last_times
         return SavedState(
             member_time=member_time,
@@ -65,20 +66,21 @@ class LocalState:
         )
 
     def encoded(self) -> bytes:
-        """Return this node's part, encoded for a push/pull."""
+        """Return this node's Serf state, encoded for a push/pull."""
         return encode_serf(self.current())
 
     def own(self, nodes: tuple[NodeState, ...], *, join: bool) -> OwnState:
-        """Return this node's part with its rows."""
+        """Return a snapshot of this node's Serf state together with SWIM's member list, `nodes`."""
         serf = self.current()
         size = self._events.recent.size_bytes + STATUS_BYTES * len(serf.status_ltimes)
         return OwnState(join, nodes, serf, size)
 
     def current(self) -> SerfPushPull:
-        """Return this node's part.
+        """Return this node's Serf state.
 
-        A leaving member is listed among those that left, at one less than the time of its leave, because
-        receivers (Serf's and ours) add one. A status time alone would be mistaken for a join.
+        A member that is still leaving is listed in `left_members`, because receivers would mistake its status
+        time alone for a join. Its time is sent as one less than the time of its leave intent, because
+        receivers (both Serf and this implementation) add one.
         """
         roster = self._roster
         times = {name: member.status_ltime for name, member in roster.members.items()}

@@ -1,6 +1,7 @@
-"""Members that are no longer in the roster but are not known to have left: this node looks for them.
+"""Tracks lost members, which this node keeps trying to reconnect to.
 
-They were erased because they had failed long ago, or were known to an earlier life of this node.
+A member is lost if it is not in the roster and is not known to have left. Either it was reaped long after it
+failed, or this node knew it before a restart.
 """
 
 from __future__ import annotations
@@ -15,20 +16,20 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
 MAX_LOST = 256
-"""Lost members remembered; at the limit the longest-lost is forgotten."""
+"""Maximum number of lost members to track. At the limit, the oldest entry is dropped."""
 
 
 class LostMember(Struct, frozen=True, gc=False):
-    """A missing member and its last address."""
+    """A missing member and its last known address."""
 
     name: str
     address: Address
     since: float
-    """When it was found missing, monotonic seconds."""
+    """When the member went missing, in monotonic seconds."""
 
 
 class LostMembers:
-    """Lost members by name, each for `timeout` seconds."""
+    """The lost members, by name. Each entry expires after `timeout` seconds."""
 
     __slots__ = ("_by_name", "_timeout")
 
@@ -41,22 +42,26 @@ class LostMembers:
         return len(self._by_name)
 
     def __iter__(self) -> Iterator[LostMember]:
-        """Iterate over the lost members, oldest loss first."""
+        """Iterate over the lost members, oldest entry first."""
         return iter(self._by_name.values())
 
     def add(self, name: str, address: Address, now: float) -> None:
-        """Look for a member from now on."""
+        """Record the member `name` as lost since `now`."""
         self._by_name.pop(name, None)
         if len(self._by_name) >= MAX_LOST:
             del self._by_name[next(iter(self._by_name))]
         self._by_name[name] = LostMember(name, address, now)
 
     def forget(self, name: str) -> None:
-        """Stop looking: the member is back, or has left; unknown names are ignored."""
+        """Stop tracking a member because it has returned or left. Unknown names are ignored."""
         self._by_name.pop(name, None)
 
     def missing(self, alive: Iterable[Address], now: float) -> list[LostMember]:
-        """Return the members to look for; drop those whose address another member has taken."""
+        """Return the members to reconnect to.
+
+        First drops the entries that have expired, and those whose address now belongs to a live member
+        (`alive`).
+        """
         if not self._by_name:
             return []
         taken = frozenset(alive)

@@ -1,7 +1,7 @@
-"""Serf's view of a member: a status that tells leaving from failing (Serf `serf.go`, memberState).
+"""Serf's view of a member, which distinguishes leaving from failing (Serf `serf.go`, memberState).
 
-SWIM reports which members answer; intents say which of them leave on purpose. `SerfMember` combines both and
-is the row that every reader (CLI, IPC, load balancer) sees.
+SWIM reports which members respond to probes. Intents say which members are leaving on purpose. `SerfMember`
+combines the two, and is what the CLI, the IPC and the load balancer see.
 """
 
 from collections.abc import Mapping
@@ -14,7 +14,10 @@ from gossip.wire.messages import Alive
 
 
 class MemberStatus(IntEnum):
-    """Serf's member status; the numbers are the wire's, the lower-case names the IPC's."""
+    """A member's status in Serf.
+
+    The wire protocol uses the numbers, and the IPC uses the lower-case names.
+    """
 
     NONE = 0
     ALIVE = 1
@@ -24,7 +27,7 @@ class MemberStatus(IntEnum):
 
 
 class SerfMember:
-    """One row of the member table. Readers must not change it."""
+    """One entry in the member table. Code that reads the table must not modify it."""
 
     __slots__ = ("alive", "changed_at", "coordinate", "is_hearsay", "rtts", "status", "status_ltime")
 
@@ -32,10 +35,12 @@ class SerfMember:
         self.alive = alive  # the last accepted Alive: name, address, metadata, versions
         self.status = status
         self.status_ltime = status_ltime  # Lamport time of the last intent about this member
-        self.is_hearsay = False  # the time is from a push/pull: it may be that of a join or of a leave
+        # True if `status_ltime` came from a push/pull, which does not say whether the intent was a join or a
+        # leave.
+        self.is_hearsay = False
         self.changed_at = now  # when `status` last changed, monotonic seconds
         self.coordinate: Coordinate | None = None  # as last reported in an ack to our ping
-        self.rtts: tuple[float, ...] = ()  # the last round trips to it, seconds
+        self.rtts: tuple[float, ...] = ()  # the most recent round-trip times to this member, in seconds
 
     @property
     def name(self) -> str:
@@ -53,7 +58,7 @@ class SerfMember:
         return decode_tags(self.alive.meta)
 
     def become(self, status: MemberStatus, now: float) -> None:
-        """Enter `status` at `now`."""
+        """Set the status, and update `changed_at` if the status is different."""
         if status is not self.status:
             self.status = status
             self.changed_at = now

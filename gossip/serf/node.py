@@ -1,8 +1,17 @@
-"""`SerfNode`: a Serf member as a pure state machine; the object that both drivers hold (serf-wire section 5).
+"""`SerfNode`, one Serf member implemented as a state machine without I/O (serf-wire section 5).
 
-`SerfNode` creates the parts, dispatches each input to one of them, and wakes SWIM afterwards, so that queued
-broadcasts are sent. SWIM's callbacks go to `SerfDelegate`. Datagrams from peers never raise; streams raise
-`RemoteProtocolError`, so that the driver can close them.
+A driver connects the node to the outside world. The agent's driver uses real sockets and time, and the
+simulator's driver uses virtual ones. Both run the same loop:
+
+1. Pass the node an input: a packet, a stream message, a command or a timeout.
+2. Call `effects` and carry out the result, for example by sending packets or reporting member events.
+3. Call `next_deadline`, and arrange to call `handle_timeout` at that time.
+
+`SerfNode` itself has little logic. It creates the components and dispatches each input to one of them.
+Afterwards it wakes SWIM, so that any queued broadcasts are sent. SWIM's callbacks go to `SerfDelegate`.
+
+An invalid datagram never raises an exception. An invalid stream message raises `RemoteProtocolError`, so that
+the driver can close the stream.
 """
 
 from __future__ import annotations
@@ -47,18 +56,18 @@ if TYPE_CHECKING:
 
 
 class LocalMember(Struct, frozen=True, gc=False):
-    """What a node announces about itself when it starts; `addr` is 4 or 16 raw bytes."""
+    """The identity that a node announces when it starts. `addr` is a packed IP address of 4 or 16 bytes."""
 
     name: str
     addr: bytes
     port: int
     tags: Mapping[str, str] = {}
-    protocol: int = PROTOCOL_VERSIONS[-1]  # of Serf, as announced
-    incarnation: int = 1  # above that of the last start, if possible: peers may consider that life dead
+    protocol: int = PROTOCOL_VERSIONS[-1]  # the Serf protocol version to announce
+    incarnation: int = 1  # should exceed the previous run's, which peers may have declared dead
 
 
 class SerfNode:
-    """One Serf member without sockets or clocks; `now` is monotonic seconds that never go back."""
+    """One Serf member, without sockets or clocks. `now` is always a monotonic time in seconds."""
 
     def __init__(
         self,
@@ -69,7 +78,7 @@ class SerfNode:
         now: float,
         saved: SavedState = FIRST_START,
     ) -> None:
-        """Create a node that knows no other members; `saved` is the state kept from its last start.
+        """Create a node that has no peers yet. `saved` is the state persisted by the previous run.
 
         Raises:
             LocalProtocolError: the tags do not fit into a message.
@@ -106,7 +115,10 @@ class SerfNode:
     # --- inputs -------------------------------------------------------------------------------------------
 
     def receive_packet(self, parts: Sequence[bytes], source: Address, now: float) -> None:
-        """Handle the messages of one datagram; broken ones are counted, reported and change nothing."""
+        """Handle the messages in one datagram.
+
+        Invalid messages are counted, reported and otherwise ignored.
+        """
         user_messages = self._swim.receive_packet(parts, source, now)
         if not user_messages:
             return
@@ -122,63 +134,72 @@ class SerfNode:
         self._swim.wake(now)
 
     def receive_user_message(self, payload: bytes, now: float) -> None:
-        """Handle one Serf message that came over a stream.
+        """Handle one Serf message that arrived over a stream.
 
         Raises:
-            RemoteProtocolError: it is broken; nothing changed.
+            RemoteProtocolError: the message is invalid; nothing changed.
         """
         self._queries.begin_input()
         self._messages.receive(payload, now)
         self._swim.wake(now)
 
     def local_state(self, *, join: bool) -> PushPull:
-        """Return this node's whole state, for either side of a push/pull.
+        """Return this node's full state, to send as a push/pull request or reply.
 
-        The side that accepted the stream sends this first and merges afterwards.
+        The side that accepted the stream takes this state first, and merges the peer's state afterwards.
         """
         return self._swim.local_state(join=join)
 
     def own_state(self, *, join: bool) -> OwnState:
-        """Return the same, to be encoded later or in a thread."""
+        """Return the same state as `local_state`, as a snapshot that can be encoded later or in a thread."""
         return self._state.own(self._swim.rows(), join=join)
 
     def merge_remote_state(
         self, remote: PushPull, *, initiated: bool, now: float, replay: bool = False, peer: str = ""
     ) -> None:
-        """Merge a peer's whole state. With `initiated`, a join, and no `replay`, its old events are ignored.
+        """Merge the full state that a peer sent in a push/pull.
 
-        `peer` is the sender, a name or ``host:port``, kept as evidence.
+        `initiated` says that this node opened the stream. If it did so in order to join, the peer's past user
+        events are ignored unless `replay` is true. `peer` is the sender's name or ``host:port``, which is
+        recorded as evidence for any status changes.
 
         Raises:
-            RemoteProtocolError: versions do not fit, or Serf's part is broken; nothing was merged.
+            RemoteProtocolError: the protocol versions are incompatible, or the Serf state is malformed;
+                nothing was merged.
         """
         self._anti_entropy.merge(remote, initiated=initiated, replay=replay, peer=peer, now=now)
         self._swim.wake(now)
 
     def answer_stream_ping(self, ping: Ping) -> Ack | None:
-        """Return the ack for a ping over a stream; None if it is for another member."""
+        """Return the ack for a ping that arrived over a stream, or None if the ping is for another member."""
         return self._swim.answer_stream_ping(ping)
 
     def stream_ping_answered(self, seq: int, now: float) -> None:
-        """The driver carried out `OpenStreamPing` and got the matching ack in time."""
+        """Report that an `OpenStreamPing` received the matching ack in time."""
         self._swim.stream_ping_answered(seq)
 
     def stream_ping_accepted(self, seq: int, now: float) -> None:
-        """The host accepted the stream of `OpenStreamPing`: the peer may be slow, but it runs."""
+        """Report that an `OpenStreamPing` has connected.
+
+        This shows that the peer is running, even if it is slow to respond.
+        """
         self._swim.stream_ping_accepted(seq)
 
     def stream_ping_failed(self, seq: int, reason: str, now: float, *, refused: bool = False) -> None:
-        """The driver could not carry out `OpenStreamPing`; `refused`: no agent is there, says its host."""
+        """Report that an `OpenStreamPing` failed.
+
+        `refused` means that the peer's host or the network reported that no agent is at the address.
+        """
         self._swim.stream_ping_failed(seq, reason, now, refused=refused)
 
     # --- time ---------------------------------------------------------------------------------------------
 
     def next_deadline(self) -> float:
-        """Return when `handle_timeout` wants to be called."""
+        """Return the time at which the driver must next call `handle_timeout`."""
         return self._deadlines.next()
 
     def handle_timeout(self, now: float) -> None:  # noqa: C901 - a case for each timer
-        """Handle everything that is due at `now`."""
+        """Run all timers that are due at `now`."""
         self._swim.health.woke(now - self._deadlines.next(), now)
         while (timer := self._deadlines.pop_due(now)) is not None:
             match timer:
@@ -187,11 +208,11 @@ class SerfNode:
                 case PruneDue(name):
                     self._roster.prune_now(name, now)
                 case LeaveRecheck(name):
-                    self._question_leave(name, now)
+                    self._recheck_leave(name, now)
                 case RejoinDue():
                     self._rejoin.round(now)
                 case AgainDue():
-                    self._rejoin.ask_again()
+                    self._rejoin.follow_up()
                 case JoinDue():
                     self._join.try_again()
                 case QueueCheckDue():
@@ -214,9 +235,10 @@ class SerfNode:
     # --- commands -----------------------------------------------------------------------------------------
 
     def join(self, seeds: Sequence[str], *, replay: bool = False) -> int:
-        """Join through `seeds` once; return the number of the attempt, which `JoinEnded` carries.
+        """Try once to join through `seeds`; return the attempt number that `JoinEnded` will carry.
 
-        Whenever members are missing, the seeds that answered are asked again, for the node's whole life.
+        If the join succeeds, the node remembers the seeds for as long as it runs, and contacts them again
+        whenever members are missing.
 
         Raises:
             LocalProtocolError: too many joins are in progress; nothing changed.
@@ -232,51 +254,61 @@ class SerfNode:
         max_attempts: int = 0,
         now: float,
     ) -> None:
-        """Join through `seeds` now and every `interval` seconds, until an attempt meets another member.
+        """Start a retry-join: try `seeds` now and every `interval` seconds until another member is found.
 
-        Meanwhile a node that is alone also contacts them in the rounds of `rejoin`, which do not count. Each
-        attempt ends with a `JoinEnded`. After `max_attempts` failures, one last attempt is made; 0: no limit.
+        Each attempt ends with a `JoinEnded`. After `max_attempts` failures, one final attempt is made; 0
+        means no limit. While the node has no peers, `gossip.serf.rejoin` also contacts the seeds between
+        attempts. Those contacts do not count towards `max_attempts`.
         """
         self._join.keep_trying(seeds, replay=replay, interval=interval, max_attempts=max_attempts)
         self._rejoin.begin(now)
 
     def remember_seeds(self, seeds: Sequence[str]) -> None:
-        """Ask `seeds` whenever members are missing; no seed is contacted now."""
+        """Store `seeds` to contact whenever members are missing. This call does not contact them."""
         self._seeds.remember(seeds)
 
     def seeds_resolved(
         self, attempt: int, places: Mapping[str, tuple[Address, ...]], errors: Sequence[str], now: float
     ) -> None:
-        """The driver carried out `ResolveSeeds`: addresses by seed, and an error for each that has none."""
+        """Report the result of `ResolveSeeds`.
+
+        `places` maps each seed to its addresses. `errors` has a message for each seed that has no address.
+        """
         self._join.resolved(attempt, places, errors, now)
 
     def contact_ended(
         self, attempt: int, to: Address, error: str, *, met_others: bool = False, now: float
     ) -> None:
-        """The driver carried out `ContactSeed`: `error` if it failed; whether the peer knows others."""
+        """Report the result of `ContactSeed`.
+
+        `error` is empty on success. `met_others` says whether the seed knew a member other than this node.
+        """
         self._join.contact_ended(attempt, to, error, met_others=met_others, now=now)
         if met_others:
             self._rejoin.begin(now)
         self._swim.wake(now)
 
     def announce_join(self, now: float) -> None:
-        """Broadcast a join intent, after a join command has reached a seed.
+        """Broadcast a join intent after a join command has reached a seed.
 
-        Does nothing while leaving: a join that completes late must not cancel the leave.
+        Does nothing if the node is leaving, so that a join that completes late cannot cancel the leave.
         """
         self._intents.announce_join(now)
         self._swim.wake(now)
 
     def begin_leave(self, now: float) -> None:
-        """Broadcast the leave intent; `LeaveAnnounced` follows when the broadcast has finished.
+        """Broadcast the leave intent. `LeaveAnnounced` is emitted when the broadcast has finished.
 
-        The node stays a full member until `finish_leave`, so that a driver can drain in between.
+        The node remains a full member until `finish_leave`, so the driver can drain traffic in between.
         """
         self._leave.begin(now, has_company=self._swim.table.has_others_alive())
         self._swim.wake(now)
 
     def finish_leave(self, now: float) -> None:
-        """Send the leave broadcast (and the intent, if not sent yet); `LeaveFinished` follows."""
+        """Broadcast memberlist's leave message. `LeaveFinished` is emitted when the leave is complete.
+
+        If `begin_leave` was not called, the leave intent is broadcast first.
+        """
         has_company = self._swim.table.has_others_alive()
         self._leave.begin(now, has_company=has_company)
         if self._leave.depart(now, has_company=has_company):
@@ -285,9 +317,10 @@ class SerfNode:
                 self._leave.end()
 
     def force_leave(self, name: str, *, prune: bool, now: float) -> int:
-        """Declare that a failed member has left; `prune` erases it everywhere. Unknown names are accepted.
+        """Mark the failed member `name` as left. With `prune`, all members also remove it from their tables.
 
-        Returns the token of the `BroadcastFinished` that follows, 0 if no other member is alive.
+        Unknown names are accepted. Returns the token that `BroadcastFinished` will carry, or 0 if no other
+        member is alive.
         """
         token = self._broadcasts.new_token() if self._swim.table.has_others_alive() else 0
         self._intents.force_leave(name, token, prune=prune, now=now)
@@ -295,29 +328,33 @@ class SerfNode:
         return token
 
     def set_tags(self, tags: Mapping[str, str], now: float) -> int:
-        """Replace this node's tags by `tags` and announce them; return a token as `force_leave` does.
+        """Replace this node's tags and announce them; return a broadcast token, like `force_leave`.
 
         Raises:
-            LocalProtocolError: they do not fit into 512 bytes, or the node is leaving; nothing changed.
+            LocalProtocolError: the encoded tags exceed 512 bytes, or the node is leaving; nothing changed.
         """
         meta = encode_tags(tags)
-        is_news = meta != self._swim.table.me.alive.meta
+        has_changed = meta != self._swim.table.me.alive.meta
         token = self._broadcasts.new_token() if self._swim.table.has_others_alive() else 0
         self._swim.announce(meta, now, token)
-        if is_news:
+        if has_changed:
             self._roster.updated(self._swim.table.me.alive)
         return token
 
     def move(self, addr: bytes, now: float) -> None:
-        """Announce this node at a new address (4 or 16 raw bytes); LocalProtocolError while leaving."""
+        """Announce a new address for this node. `addr` is a packed IP address of 4 or 16 bytes.
+
+        Raises:
+            LocalProtocolError: the node is leaving.
+        """
         self._swim.move(addr, now)
         self._roster.updated(self._swim.table.me.alive)
 
     def user_event(self, name: str, payload: bytes, *, coalesce: bool, now: float) -> None:
-        """Send a user event to all members, this node included.
+        """Send a user event to all members, including this node.
 
         Raises:
-            LocalProtocolError: it is longer than the limit (512 bytes); nothing was sent.
+            LocalProtocolError: the event exceeds the size limit (512 bytes); nothing was sent.
         """
         event, encoded = self._events.create(name, payload, coalesce=coalesce)
         self._events.deliver(event)
@@ -325,12 +362,12 @@ class SerfNode:
         self._swim.wake(now)
 
     def query(self, request: QueryRequest, now: float) -> int:
-        """Send a query to all members, this node included; return the token of its effects.
+        """Send a query to all members, including this node; return the token that its effects will carry.
 
-        `QueryAcked` and `QueryAnswered` follow until `QueryFinished`.
+        Replies are emitted as `QueryAcked` and `QueryAnswered`. `QueryFinished` is emitted at the deadline.
 
         Raises:
-            LocalProtocolError: it is too long, or too many queries are running; nothing was sent.
+            LocalProtocolError: the query is too large, or too many queries are running; nothing was sent.
         """
         query, token = self._queries.ask(request, now)
         self._broadcasts.send(self._broadcasts.queries, query)
@@ -338,29 +375,32 @@ class SerfNode:
         return token
 
     def respond(self, query: IncomingQuery, payload: bytes, now: float) -> None:
-        """Answer a query that was received.
+        """Send the response to a query that this node received.
 
         Raises:
-            LocalProtocolError: it was answered, its deadline has passed, or the answer is too long.
+            LocalProtocolError: a response was already sent, the deadline has passed, or `payload` is too
+                long.
         """
         self._queries.respond(query, payload, now)
 
     def check_member(self, name: str, now: float) -> bool:
-        """Probe a member now, beside the probe in progress; if it does not answer, it is a suspect as usual.
+        """Probe a member immediately, in addition to the regular probe. If it fails, the member is suspected.
 
-        Returns False, and sends nothing, if it is unknown, gone, or one of too many in a probe interval.
+        Returns False and sends nothing if the member is unknown, has failed or has left, or if too many extra
+        probes were requested in this probe interval.
         """
         return self._swim.check_member(name, now)
 
     def check_paths(self, name: str, now: float) -> bool:
-        """Ping a member by datagrams and a stream: `PathsChecked` follows within a probe interval.
+        """Ping a member over both UDP and TCP. `PathsChecked` is emitted within one probe interval.
 
-        Returns False, and no effect follows, if the name is unknown, being checked, or over the limit.
+        Returns False and emits nothing if the member is unknown or is already being checked, or if the limit
+        on checks has been reached.
         """
         return self._swim.check_paths(name, now)
 
     def push_pull_now(self, names: Sequence[str]) -> None:
-        """Ask the driver for a push/pull with each of the known members `names`."""
+        """Ask the driver to do a push/pull with each member in `names`. Unknown names are ignored."""
         for member in filter(None, map(self._swim.table.by_name.get, names)):
             self._swim.push_pull_with(member)
 
@@ -368,23 +408,23 @@ class SerfNode:
 
     @property
     def swim(self) -> SwimNode:
-        """The layer below, for tools that inspect a node; treat it as read-only."""
+        """The underlying SWIM node, for tools that inspect it. Treat it as read-only."""
         return self._swim
 
     def members(self) -> list[SerfMember]:
-        """Return all members, this node first, then in the order in which they were learnt."""
+        """Return all members: this node first, then the others in the order in which they were discovered."""
         return list(self._roster.members.values())
 
     def member(self, name: str) -> SerfMember | None:
-        """Return the member called `name`, None if there is none."""
+        """Return the member called `name`, or None if it is unknown."""
         return self._roster.members.get(name)
 
     def count_alive(self) -> int:
-        """Return how many members have neither failed nor left, this node included."""
+        """Return the number of members that have neither failed nor left, including this node."""
         return self._roster.count_alive()
 
     def coordinate(self, name: str) -> Coordinate | None:
-        """Return the network coordinate of the member `name`, None while it is unknown."""
+        """Return the network coordinate of the member `name`, or None if it is not known."""
         return self._pings.coordinate(name) if self._pings else None
 
     @property
@@ -400,43 +440,46 @@ class SerfNode:
         return MemberStatus.LEFT if self._leave.stage is LeaveStage.OUT else MemberStatus.LEAVING
 
     def suspects(self) -> list[str]:
-        """Return the names of all members under suspicion."""
+        """Return the names of all suspected members."""
         return list(self._swim.view.suspicions)
 
     def is_suspect(self, name: str) -> bool:
-        """Tell whether the member is under suspicion."""
+        """Return whether the member `name` is currently suspected."""
         return name in self._swim.view.suspicions
 
     @property
     def local_health(self) -> int:
-        """Lifeguard's local health score, 0 (healthy) to 7."""
+        """Lifeguard's local health score, from 0 (healthy) to 7."""
         return self._swim.health.score
 
     @property
     def last_heard(self) -> float:
-        """When a trusted member was last heard, or the first one joined; -inf: there never was another."""
+        """When this node last heard from a trusted member or gained its first live peer, whichever is later.
+
+        The value is -inf if the node has never had a peer.
+        """
         return max(self._swim.last_heard, self._roster.company_since)
 
     @property
     def rejected(self) -> int:
-        """How many broken messages were dropped."""
+        """The number of invalid messages that were dropped."""
         return self._swim.rejected
 
     def retransmit_limit(self) -> int:
-        """Return how often each broadcast is sent at the current cluster size."""
+        """Return how many times each broadcast is sent at the current cluster size."""
         return self._swim.retransmit_limit
 
     @property
     def clocks(self) -> tuple[int, int, int]:
-        """The last Lamport times of members' intents, of user events and of queries."""
+        """The last Lamport times used for intents, user events and queries, in that order."""
         return self._state.last_times
 
     def saved_state(self) -> SavedState:
-        """Return the state to keep for the next start of this member."""
+        """Return the state to persist across a restart."""
         return self._state.saved()
 
     def stats(self) -> dict[str, str]:
-        """Return the `serf` section of Serf's stats, without the figures that only the agent knows."""
+        """Return the `serf` section of Serf's stats, except for the values that only the agent knows."""
         roster, broadcasts = self._roster, self._broadcasts
         counts = {
             "members": len(roster.members),
@@ -455,7 +498,7 @@ class SerfNode:
         return {name: str(count) for name, count in counts.items()}
 
     def counters(self) -> dict[str, str]:
-        """Return counts since the start that Serf's stats lack; Serf reports flaps to statsd only."""
+        """Return additional counters that are not in Serf's stats. Serf reports flaps only to statsd."""
         return {
             "member_flaps": str(self._roster.flaps),
             "dropped_broadcasts": str(self._broadcasts.dropped()),
@@ -465,11 +508,13 @@ class SerfNode:
         """Return how many intents, queries and events are queued."""
         return self._broadcasts.pending()
 
-    # --- parts of the above -------------------------------------------------------------------------------
+    # --- helpers --------------------------------------------------------------------------------------------
 
-    def _question_leave(self, name: str, now: float) -> None:
+    def _recheck_leave(self, name: str, now: float) -> None:
         """Re-send the leave intent to a member stuck in `leaving`, so that it can refute it."""
         if name != self.name:
-            self._swim.send_user(self._roster.members[name].address, self._intents.question_leave(name, now))
+            self._swim.send_user(
+                self._roster.members[name].address, self._intents.encode_leave_recheck(name, now)
+            )
         elif self._swim.table.has_others_alive():
             self._intents.repeat_leave(now)

@@ -1,7 +1,8 @@
-"""Queries of this node that still collect acks and responses (Serf `query.go`).
+"""Collects the acks and responses to queries that this node has sent (Serf `query.go`).
 
-Each member counts once for an ack and once for a response, however many relays repeat it. Members that join
-while the query runs may answer as well; the number of answers is limited, because anybody can make up names.
+At most one ack and one response are reported per member, even if relays deliver duplicates. Members that join
+while a query is running may reply too. The number of replies per query is limited, because a peer can make up
+any number of member names.
 """
 
 from __future__ import annotations
@@ -23,63 +24,65 @@ if TYPE_CHECKING:
 
 
 class QueryEnds(Timer, frozen=True, gc=False):
-    """The deadline of our query with this token."""
+    """Timer for the deadline of the outgoing query identified by `token`."""
 
     token: int
 
 
 MAX_OPEN_QUERIES = 256
-"""Queries of this node that may run at the same time."""
-MAX_LATECOMERS = 1024
-"""Answers taken beyond the members that were alive when the query was sent. Serf has no limit."""
+"""Maximum number of outgoing queries that can run at the same time."""
+MAX_EXTRA_REPLIES = 1024
+"""How many more replies a query accepts than there were live members when it was sent. Serf has no limit."""
 TIMEOUT_MULT = 16
-"""Gossip intervals, times the decimal digits of the cluster, that a query runs by default."""
+"""Multiplier for the default query timeout; see `default_timeout`."""
 
 
 def default_timeout(gossip_interval: float, alive: int) -> float:
-    """Return the seconds that a query runs: interval x 16 x ceil(log10(alive + 1)) (Serf's default)."""
+    """Return Serf's default query timeout in seconds: gossip_interval * 16 * ceil(log10(alive + 1))."""
     return gossip_interval * TIMEOUT_MULT * ceil(log10(alive + 1))
 
 
 class OpenQuery:
-    """One query of ours, until its deadline."""
+    """An outgoing query that has not reached its deadline, and the members that have replied to it."""
 
     __slots__ = ("acked", "answered", "id", "limit", "ltime")
 
     def __init__(self, query: Query, alive: int) -> None:
         self.ltime = query.ltime
         self.id = query.id
-        self.limit = alive + MAX_LATECOMERS  # of acks, and of responses
+        self.limit = alive + MAX_EXTRA_REPLIES  # applies separately to acks and to responses
         self.acked: dict[str, None] = {}
         self.answered: dict[str, None] = {}
 
 
 class OpenQueries:
-    """The queries that this node has sent and still collects answers for; they are known by a token."""
+    """The outgoing queries that are still collecting replies. Each is identified by a token."""
 
     __slots__ = ("_by_token", "_deadlines", "_emit", "_last_token", "late")
 
     def __init__(self, deadlines: Deadlines, emit: Callable[[Effect], None]) -> None:
-        self.late = 0  # answers that came after the deadline, or to no query of ours
+        self.late = 0  # replies that arrived after the deadline, or for an unknown query
         self._deadlines = deadlines
         self._emit = emit
         self._last_token = 0
         self._by_token: dict[int, OpenQuery] = {}
 
     def check_room(self) -> None:
-        """Raise LocalProtocolError if no further query may be sent now."""
+        """Raise LocalProtocolError if `MAX_OPEN_QUERIES` queries are already running."""
         if len(self._by_token) >= MAX_OPEN_QUERIES:
-            raise LocalProtocolError(f"cannot query: {MAX_OPEN_QUERIES} queries of this agent are running")
+            raise LocalProtocolError(
+                f"cannot query: {MAX_OPEN_QUERIES} queries are already running on this agent"
+            )
 
     def open(self, query: Query, alive: int, now: float) -> int:
-        """Collect answers to `query` from now on, with `alive` members; return its token."""
+        """Start collecting replies to `query`; return its token. `alive` is the number of live members."""
         self._last_token += 1
         self._by_token[self._last_token] = OpenQuery(query, alive)
         self._deadlines.set(QueryEnds(self._last_token), now + query.timeout_ns / 1e9)
         return self._last_token
 
     def receive(self, response: QueryResponse) -> None:
-        """Take an ack or a response; drop it if it is late, repeated or above the limit."""
+        """Report an ack or a response, unless it is late, a duplicate or over the limit."""
         for token, query in self._by_token.items():
             if (query.ltime, query.id) == (response.ltime, response.id):
                 self._count(token, query, response)
@@ -93,10 +96,10 @@ class OpenQueries:
 
     def _count(self, token: int, query: OpenQuery, response: QueryResponse) -> None:
         is_ack = bool(response.flags & WANTS_ACK)
-        heard = query.acked if is_ack else query.answered
-        if response.origin in heard or len(heard) >= query.limit:
+        replied = query.acked if is_ack else query.answered
+        if response.origin in replied or len(replied) >= query.limit:
             return
-        heard[response.origin] = None
+        replied[response.origin] = None
         if is_ack:
             self._emit(QueryAcked(token, response.origin))
         else:

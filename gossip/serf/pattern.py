@@ -1,20 +1,20 @@
-"""Regular expressions from IPC clients and queries, for values that peers choose.
+"""Matches untrusted regular expressions, from IPC clients and queries, against values that peers choose.
 
-Serf matches them with Go's `regexp`. RE2 has the same syntax and the same guarantee: the time of a match is
-linear in the value, whatever the pattern. It is imported by the first pattern that needs it (3 MB, 10 ms).
+Serf uses Go's `regexp` package. This module uses RE2, which has the same syntax and the same guarantee: for
+any pattern, matching takes time linear in the length of the value. Importing RE2 costs 3 MB and 10 ms, so it
+is imported only when a pattern first needs it.
 """
 
 import re
 from collections.abc import Callable
 
 MAX_PATTERN_CHARS = 4096
-"""Serf has no limit."""
+"""Maximum length of a pattern. Serf has no such limit."""
 MAX_PROGRAM_BYTES = 1024 * 1024
-"""RE2's memory for one pattern. The largest program within it takes 0.15 s on a value of 512 characters."""
+"""RE2's memory limit for one pattern. The largest pattern that fits takes 0.15 s to match 512 characters."""
 _METACHARACTERS = re.compile(r"[\\^$.|?*+()\[\]{}]")
-_SETS = re.compile(
-    r"[\[.^\\]"
-)  # a set of characters is a dozen instructions, and a Unicode property hundreds
+# A character class compiles to about a dozen RE2 instructions, and a Unicode property to hundreds.
+_SETS = re.compile(r"[\[.^\\]")
 _PROPERTIES = re.compile(r"\\[pP]")
 _SET_SIZE, _PROPERTY_SIZE, _FLAGS_FACTOR = 16, 500, 3
 _REPETITION = re.compile(r"(\)?)\{(\d{0,5}),?(\d{0,5})")
@@ -22,10 +22,10 @@ _INVALID_BYTES = re.compile("[\udc80-\udcff]")
 
 
 def anchored(pattern: str) -> Callable[[str], bool]:
-    """Return a test for values that match ``^pattern$``, as Serf builds it for its members filters.
+    """Return a predicate that matches values against ``^pattern$``, like Serf's filters for listing members.
 
     Raises:
-        ValueError: the pattern is broken or too long.
+        ValueError: the pattern is invalid or too long.
     """
     if _is_literal(pattern):
         return lambda value: value == pattern
@@ -33,10 +33,10 @@ def anchored(pattern: str) -> Callable[[str], bool]:
 
 
 def contained(pattern: str) -> Callable[[str], bool]:
-    """Return a test for values in which `pattern` matches anywhere, as Serf's query filters do.
+    """Return a predicate that searches for `pattern` anywhere in a value, like Serf's query filters.
 
     Raises:
-        ValueError: the pattern is broken or too long.
+        ValueError: the pattern is invalid or too long.
     """
     if _is_literal(pattern):
         return lambda value: pattern in value
@@ -44,9 +44,10 @@ def contained(pattern: str) -> Callable[[str], bool]:
 
 
 def complexity(pattern: str) -> int:
-    """Return an upper estimate of the instructions that RE2 makes of `pattern`, without compiling it.
+    """Return an upper estimate of the number of RE2 instructions for `pattern`, without compiling it.
 
-    Repetitions of single characters cannot be nested, so the highest of them counts; those of groups can.
+    Repetitions of groups can be nested, so their counts are multiplied. Repetitions of single characters
+    cannot be nested, so only the largest count is used.
     """
     if not _METACHARACTERS.search(pattern):
         return 1
@@ -81,7 +82,7 @@ def _compile(pattern: str, expression: str) -> Callable[[str], bool]:
         compiled = re2.compile(expression, options)
     except (re2.error, UnicodeEncodeError) as error:
         raise ValueError(f"pattern {pattern[:64]!r}: {_reason(error)}") from None
-    # Go reads each byte that is not UTF-8 as U+FFFD.
+    # Go decodes each byte that is not valid UTF-8 as U+FFFD.
     return lambda value: compiled.search(_INVALID_BYTES.sub("\ufffd", value)) is not None
 
 

@@ -1,4 +1,4 @@
-"""Network coordinates in acks: sending our own, learning from others (Serf `ping_delegate.go`)."""
+"""Exchanges network coordinates in the acks to pings (Serf `ping_delegate.go`)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class CoordinatePings:
-    """Maintains this node's coordinate; the coordinates of other members are kept in their rows."""
+    """Maintains this node's coordinate, and stores each peer's coordinate in its `SerfMember`."""
 
     __slots__ = ("_client", "_me", "_payload", "_roster")
 
@@ -23,28 +23,28 @@ class CoordinatePings:
         self._me = me
         self._roster = roster
         self._client = CoordinateClient(rng)
-        self._payload = b""  # the encoded coordinate, made when first needed
+        self._payload = b""  # cache of the encoded coordinate; empty when out of date
 
     @property
     def resets(self) -> int:
-        """How often this node's coordinate became invalid and was reset to the origin."""
+        """How many times this node's coordinate became invalid and was reset to the origin."""
         return self._client.resets
 
     def ack_payload(self) -> bytes:
-        """Return this node's coordinate, encoded once for each change."""
+        """Return this node's encoded coordinate. The encoding is cached until the coordinate changes."""
         if not self._payload:
             self._payload = encode_coordinate(self._client.coordinate)
         return self._payload
 
     def ping_completed(self, name: str, rtt: float, payload: bytes) -> None:
-        """Learn from the answer of the member `name` to a ping, `rtt` seconds later.
+        """Update the coordinates from an ack that the member `name` sent `rtt` seconds after our ping.
 
         Raises:
-            RemoteProtocolError: `payload` is not a possible coordinate; nothing changed.
+            RemoteProtocolError: `payload` is not a valid coordinate; nothing changed.
         """
         member = self._roster.members.get(name)
         if member is None or not 0.0 <= rtt <= MAX_RTT:
-            return  # pruned while it was leaving, or too slow to say anything about the network
+            return  # the member was pruned while leaving, or the RTT is not a usable sample
         coordinate = decode_coordinate(payload)
         member.rtts, median = median_rtt(member.rtts, rtt)
         member.coordinate = coordinate
@@ -52,7 +52,7 @@ class CoordinatePings:
         self._payload = b""
 
     def coordinate(self, name: str) -> Coordinate | None:
-        """Return the coordinate of this node or of a member, None if it has reported none."""
+        """Return the coordinate of this node or another member, or None if it is not known."""
         if name == self._me:
             return self._client.coordinate
         member = self._roster.members.get(name)

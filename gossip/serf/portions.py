@@ -1,7 +1,8 @@
-"""A large push/pull in portions, which a driver merges one by one so that other tasks get a turn.
+"""Splits a large push/pull into chunks, so that the driver can run other tasks while it merges them.
 
-Merged in their order, they have the same result as the whole. Each is a push/pull of its own: the rows first,
-then the clocks of Serf's part, the members that left or are leaving, the status times, and the events.
+Each chunk is a valid push/pull. Merging the chunks in order has the same result as merging the original. The
+order is: SWIM's member list, the Lamport clocks, the members that have left or are leaving, the status times,
+and the user events.
 """
 
 from __future__ import annotations
@@ -21,37 +22,38 @@ if TYPE_CHECKING:
     from gossip.wire.serf_messages import PastEvents
 
 ROWS = 128
-"""Rows in a portion: five milliseconds, if all are newcomers."""
+"""Members per chunk. Merging this many takes five milliseconds if all of them are new."""
 ENTRIES = 512
-"""Names or events in a portion: a few milliseconds."""
+"""Member names or user events per chunk. Merging this many takes a few milliseconds."""
 SMALL_STATE = 8 * 1024
-"""Bytes of Serf's part that are merged at once: at most 3,000 entries."""
+"""Largest Serf state, in bytes, that is merged without splitting. It holds at most 3,000 entries."""
 
-NOTHING = SerfPushPull(0, {}, (), 0, (), 0)
+EMPTY_STATE = SerfPushPull(0, {}, (), 0, (), 0)
 
 
 class Portion(PushPull, frozen=True, gc=False):
-    """A push/pull whose Serf part is decoded already; `user_state` is empty."""
+    """A chunk of a push/pull whose Serf state is already decoded into `serf`. `user_state` is empty."""
 
     serf: SerfPushPull
 
 
 def is_small(remote: PushPull) -> bool:
-    """Return whether `remote` is merged fast enough as a whole."""
+    """Return whether `remote` is small enough to merge without splitting."""
     return len(remote.nodes) <= ROWS and len(remote.user_state) <= SMALL_STATE
 
 
 def portions(
     remote: PushPull, state: SerfPushPull | None, clocks: tuple[int, int, int], *, joining: bool
 ) -> Iterator[PushPull]:
-    """Yield `remote` in portions.
+    """Split `remote` into chunks, and yield them in the order in which they must be merged.
 
     Args:
-        remote: The push/pull.
-        state: Its user state, decoded.
-        clocks: The receiver's `SerfNode.clocks` before the merge. They limit the times in the whole, not in
-            each portion; later ones are left out.
-        joining: Whether the receiver asked to join, and may follow clocks that are far ahead.
+        remote: The push/pull to split.
+        state: The decoded `remote.user_state`.
+        clocks: The receiver's `SerfNode.clocks` before the merge. Entries that are too far ahead of these
+            clocks are omitted. This applies the limit to the whole push/pull rather than to each chunk.
+        joining: Whether the receiver is joining the sender's cluster, and so may adopt clocks that are far
+            ahead.
     """
     rows = remote.nodes
     for at in range(0, len(rows), ROWS):
@@ -60,45 +62,52 @@ def portions(
         return
     yield _portion(remote, replace(state, status_ltimes={}, left_members=(), events=()))
     member_time, event_time, _ = clocks
-    latest = _latest(member_time, state.ltime, joining=joining)
-    yield from _departures(remote, state, latest)
+    latest = _time_limit(member_time, state.ltime, joining=joining)
+    yield from _left_member_chunks(remote, state, latest)
     left, times = frozenset(state.left_members), state.status_ltimes.items()
     statuses = ((name, time) for name, time in times if time <= latest and name not in left)
-    while some := dict(islice(statuses, ENTRIES)):
-        yield _portion(remote, replace(NOTHING, status_ltimes=some))
-    latest = _latest(event_time, state.event_ltime, joining=joining)
-    yield from _history(remote, (past for past in state.events if past.ltime <= latest))
+    while chunk := dict(islice(statuses, ENTRIES)):
+        yield _portion(remote, replace(EMPTY_STATE, status_ltimes=chunk))
+    latest = _time_limit(event_time, state.event_ltime, joining=joining)
+    yield from _event_chunks(remote, (past for past in state.events if past.ltime <= latest))
 
 
 def _portion(remote: PushPull, serf: SerfPushPull, rows: tuple[NodeState, ...] = ()) -> Portion:
     return Portion(remote.join, rows, b"", serf)
 
 
-def _latest(known: int, told: int, *, joining: bool) -> int:
-    """Return the latest time to take from a push/pull, as `AntiEntropy` does for a whole one."""
+def _time_limit(known: int, remote_time: int, *, joining: bool) -> int:
+    """Return the highest Lamport time to accept.
+
+    This is the rule that `AntiEntropy` uses for a whole push/pull.
+    """
     latest = min(known + MAX_TIME_AHEAD, LAST_TIME - 1)
-    return max(latest, told - 1) if joining and told - 1 <= MAX_JOIN_TIME else latest
+    return max(latest, remote_time - 1) if joining and remote_time - 1 <= MAX_JOIN_TIME else latest
 
 
-def _departures(remote: PushPull, state: SerfPushPull, latest: int) -> Iterator[Portion]:
-    """Yield the members that left or are leaving; the rows of those that still answer tell which."""
+def _left_member_chunks(remote: PushPull, state: SerfPushPull, latest: int) -> Iterator[Portion]:
+    """Yield chunks of the members that have left or are leaving.
+
+    Each chunk includes the SWIM entries of those members that are still alive. The receiver needs them to
+    tell leaving members from members that have left.
+    """
     left, times = state.left_members, state.status_ltimes
-    answering = {row.name: row for row in remote.nodes if row.state < MemberState.DEAD} if left else {}
+    alive = {row.name: row for row in remote.nodes if row.state < MemberState.DEAD} if left else {}
     for at in range(0, len(left), ENTRIES):
-        some = tuple(name for name in left[at : at + ENTRIES] if times.get(name, 0) <= latest)
-        known = {name: times[name] for name in some if name in times}
-        rows = tuple(answering[name] for name in some if name in answering)
-        yield _portion(remote, replace(NOTHING, status_ltimes=known, left_members=some), rows)
+        chunk = tuple(name for name in left[at : at + ENTRIES] if times.get(name, 0) <= latest)
+        known = {name: times[name] for name in chunk if name in times}
+        rows = tuple(alive[name] for name in chunk if name in alive)
+        yield _portion(remote, replace(EMPTY_STATE, status_ltimes=known, left_members=chunk), rows)
 
 
-def _history(remote: PushPull, history: Iterable[PastEvents]) -> Iterator[Portion]:
-    some: list[PastEvents] = []
+def _event_chunks(remote: PushPull, history: Iterable[PastEvents]) -> Iterator[Portion]:
+    chunk: list[PastEvents] = []
     count = 0
     for past in history:
-        some.append(past)
+        chunk.append(past)
         count += len(past.events)
         if count >= ENTRIES:
-            yield _portion(remote, replace(NOTHING, events=tuple(some)))
-            some, count = [], 0
-    if some:
-        yield _portion(remote, replace(NOTHING, events=tuple(some)))
+            yield _portion(remote, replace(EMPTY_STATE, events=tuple(chunk)))
+            chunk, count = [], 0
+    if chunk:
+        yield _portion(remote, replace(EMPTY_STATE, events=tuple(chunk)))

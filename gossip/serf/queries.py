@@ -1,4 +1,4 @@
-"""Queries: parameters and de-duplication (serf-wire 5.6)."""
+"""Types for outgoing and incoming queries, and de-duplication of received queries (serf-wire 5.6)."""
 
 from collections.abc import Mapping
 
@@ -10,27 +10,27 @@ from gossip.serf.recent import RecentTimes
 from gossip.wire.serf_messages import Query
 
 WANTS_ACK = 1
-"""Query flag: members that match the filters send an ack. In a response: this is such an ack."""
+"""In a query, this flag requests an ack from each matching member. In a response, it marks such an ack."""
 NO_REBROADCAST = 2
-"""Query flag: do not re-gossip the query."""
+"""Query flag that tells receivers not to rebroadcast the query."""
 INTERNAL_PREFIX = "_serf_"
-"""Prefix of the queries that agents answer by themselves."""
+"""Name prefix of internal queries, which agents respond to themselves."""
 
 
 class QueryRequest(Struct, frozen=True, kw_only=True):
-    """A query to be sent: `timeout` in seconds, None for the default of the cluster's size."""
+    """A query to send. `timeout` is in seconds; None selects a default based on the cluster size."""
 
     name: str
     payload: bytes = b""
-    nodes: tuple[str, ...] = ()  # only these members
+    nodes: tuple[str, ...] = ()  # if not empty, only these members respond
     tags: Mapping[str, str] = {}  # only members whose tags match these regular expressions
     wants_acks: bool = True
-    relay_factor: int = 0  # how many other members repeat each answer, 0 to 255
+    relay_factor: int = 0  # how many other members relay each reply, from 0 to 255
     timeout: float | None = None
 
 
 class IncomingQuery(Struct, frozen=True, gc=False):
-    """A query that this member may answer until `deadline` (monotonic seconds)."""
+    """A received query that this member can respond to until `deadline` (in monotonic seconds)."""
 
     ltime: int
     id: int
@@ -44,32 +44,36 @@ class IncomingQuery(Struct, frozen=True, gc=False):
 
     @property
     def is_internal(self) -> bool:
-        """Whether agents answer it by themselves and hide it from users."""
+        """Whether this is an internal query, which the agent handles itself and hides from users."""
         return self.name.startswith(INTERNAL_PREFIX)
 
 
 class Queries:
-    """The query clock and the queries of recent times."""
+    """Holds the Lamport clock for queries and the buffer of recently seen queries."""
 
     __slots__ = ("clock", "recent")
 
     def __init__(self, config: SerfConfig, last: int = 0) -> None:
-        """Start after `last`, the last Lamport time of an earlier life: older queries are not handled."""
+        """Resume after `last`, the last query time of the previous run. Queries up to `last` are ignored."""
         self.clock = LamportClock(last)
         self.recent: RecentTimes[int] = RecentTimes(config.buffered_times, config.buffered_messages, 0)
         self.recent.minimum = self.clock.time if last else 0
 
     def receive(self, query: Query) -> bool:
-        """Witness `query`; return whether it is new.
+        """Witness the Lamport time of `query`; return whether the query is new.
 
         Raises:
-            RemoteProtocolError: its Lamport time is out of range, or there is no room for it.
+            RemoteProtocolError: the query's Lamport time is out of range, or the query buffer is full.
         """
         time = self.clock.after(query.ltime)
         is_news = self.recent.is_news(query.ltime, query.id, time)
-        self.clock.time = time  # only now: a refused query changes nothing
+        self.clock.time = time  # set last, so that a rejected query does not advance the clock
         return is_news
 
     def is_known(self, query: Query) -> bool:
-        """Return whether `receive` would call `query` old; raises as it does."""
+        """Return whether `query` is a duplicate or too old, without recording it.
+
+        Raises:
+            RemoteProtocolError: the query's Lamport time is out of range.
+        """
         return self.recent.is_known(query.ltime, query.id, self.clock.after(query.ltime))

@@ -1,8 +1,14 @@
-"""Queries of this node and of others, sent and received (Serf `serf.go`, Query and handleQuery).
+"""Sends queries and handles received ones (Serf `serf.go`, Query and handleQuery).
 
-`Queries` tells which queries are new, `OpenQueries` collects the answers to ours, `Answers` sends acks and
-responses. Internal queries that need only the member table are answered here; queries about keys become
-effects like any other query, because the agent holds the keys.
+A query is gossiped to all members, and each member that matches its filters replies directly to the sender.
+`QueryExchange` coordinates three components:
+
+- `Queries` detects duplicate queries.
+- `OpenQueries` collects the replies to queries that this node has sent.
+- `Answers` sends this node's acks and responses.
+
+Internal queries that need only the member table are handled here. Internal queries about encryption keys are
+emitted as effects like any other query, because the keys are held by the agent.
 """
 
 from __future__ import annotations
@@ -39,15 +45,15 @@ if TYPE_CHECKING:
     from gossip.swim.runtime import Runtime
 
 MAX_QUERY_ID = 2**31
-"""Ids are drawn below this number, as Serf's are."""
+"""Exclusive upper bound for random query IDs, as in Serf."""
 PING_QUERY = "_serf_ping"
-"""Internal query that needs only an ack."""
+"""Name of the internal query that only requests an ack."""
 CONFLICT_QUERY = "_serf_conflict"
-"""Internal query for the address known for a name that two agents use."""
+"""Name of the internal query that resolves a name conflict: it asks which address the name belongs to."""
 
 
 class QueryExchange:
-    """Queries of this node and of others."""
+    """The entry point for all outgoing and incoming queries of one node."""
 
     __slots__ = ("_answers", "_config", "_effort", "_emit", "_open", "_rng", "_roster", "_seen", "_swim")
 
@@ -68,18 +74,19 @@ class QueryExchange:
         self._seen = seen
         self._open = OpenQueries(runtime.deadlines, emit)
         self._answers = Answers(config, swim, self._open)
-        self._effort = MAX_EFFORT  # left for the filters of the current input
+        self._effort = MAX_EFFORT  # remaining filter budget for the current input
 
     def begin_input(self) -> None:
-        """A datagram or a message of a stream comes: its queries share relays and the effort for filters."""
+        """Reset the relay and filter budgets. Call this before each datagram or stream message."""
         self._effort = MAX_EFFORT
         self._answers.begin_input()
 
     def ask(self, request: QueryRequest, now: float) -> tuple[bytes, int]:
-        """Return the encoded query, to be broadcast, and its token; this node has already handled the query.
+        """Create a query and handle it locally; return the encoded query to broadcast, and its token.
 
         Raises:
-            LocalProtocolError: it is too long, or too many queries are running; nothing changed.
+            LocalProtocolError: the query is too large, its filters are too expensive, or too many queries are
+                running; nothing changed.
         """
         self._open.check_room()
         me = self._swim.table.me.alive
@@ -104,7 +111,7 @@ class QueryExchange:
             raise LocalProtocolError(f"query exceeds limit of {limit} bytes")
         self.begin_input()
         try:
-            self._screen(query)
+            self._matches_filters(query)
         except RemoteProtocolError as error:
             raise LocalProtocolError(f"cannot query: {error}") from None
         self.begin_input()
@@ -113,15 +120,16 @@ class QueryExchange:
         return encoded, token
 
     def receive(self, query: Query, now: float) -> bool:
-        """Acknowledge and deliver a query that is new and for us; return whether to re-gossip it.
+        """Handle a received query; return whether to rebroadcast it.
 
-        It is passed on whether or not its filters match.
+        A new query is acknowledged and delivered if its filters match this node. It is rebroadcast whether or
+        not the filters match.
 
         Raises:
-            RemoteProtocolError: its Lamport time is out of range, or its filters take too long; nothing
-                changed.
+            RemoteProtocolError: the query's Lamport time is out of range, or its filters are too expensive;
+                nothing changed.
         """
-        is_for_us = not self._seen.is_known(query) and self._screen(query)
+        is_for_us = not self._seen.is_known(query) and self._matches_filters(query)
         if not self._seen.receive(query):
             return False
         if is_for_us:
@@ -133,40 +141,48 @@ class QueryExchange:
         return not query.flags & NO_REBROADCAST
 
     def receive_response(self, response: QueryResponse) -> None:
-        """Handle an ack of, or an answer to, a query of this node; drop it if it is late."""
+        """Handle an ack or a response to a query that this node sent. Late replies are dropped."""
         self._open.receive(response)
 
     def forward(self, body: bytes) -> None:
         """Forward a relayed message to its recipient.
 
         Raises:
-            RemoteProtocolError: the relay is malformed.
+            RemoteProtocolError: the relay message is malformed.
         """
         self._answers.forward(body)
 
     def respond(self, query: IncomingQuery, payload: bytes, now: float) -> None:
-        """Answer `query`; see `Answers.respond`."""
+        """Send the response to `query`; see `Answers.respond`."""
         self._answers.begin_input()
         self._answers.respond(query, payload, now)
 
     def finish(self, token: int) -> None:
-        """End a query of this node whose deadline has passed."""
+        """End an outgoing query whose deadline has passed."""
         self._open.finish(token)
 
     def _answer_conflict(self, query: IncomingQuery, now: float) -> None:
-        """Respond with the address known for a contested name; do not vote on our own name."""
+        """Vote in a name conflict by responding with the address that this node has for the name.
+
+        A node does not vote on its own name.
+        """
         name = query.payload.decode("utf-8", "surrogateescape")
         if name == self._swim.table.me.name:
             return
         known = self._roster.describe(name)
-        # If the answer is too long, the tags are left out: the vote counts addresses. Else there is none.
+        # If the response is too large, retry without the tags, since the vote only needs the address. If it
+        # is still too large, do not respond.
         for answer in (known, known and replace(known, tags={})):
             with suppress(LocalProtocolError):
                 self._answers.respond(query, encode_conflict_response(answer), now)
                 return
 
-    def _screen(self, query: Query) -> bool:
-        """Return whether the filters of `query` match this member; raise if that takes too long."""
+    def _matches_filters(self, query: Query) -> bool:
+        """Return whether the filters of `query` match this member.
+
+        Raises:
+            RemoteProtocolError: the filters exceed the remaining effort budget.
+        """
         if not query.filters:
             return True
         me = self._swim.table.me.alive

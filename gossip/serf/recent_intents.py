@@ -1,7 +1,7 @@
-"""Join and leave intents about members that are not known yet (Serf `serf.go`, recentIntents).
+"""Buffers join and leave intents about members that are not known yet (Serf `serf.go`, recentIntents).
 
-An intent may overtake the announcement of its member. The newest per name is kept for a while and applied
-when the member appears.
+An intent can arrive before the alive message that introduces its member. The newest intent for each name is
+kept for a limited time, and is applied when the member appears.
 """
 
 from msgspec import Struct
@@ -12,11 +12,11 @@ Intent = JoinIntent | LeaveIntent
 
 
 def overrides(intent: Intent, known: Intent) -> bool:
-    """Tell whether `intent` is newer; at a tie a join overrides a leave.
+    """Return whether `intent` supersedes `known`. The later intent wins; on a tie, a join beats a leave.
 
-    Join intents come only from the member itself, and never at the time of its own leave, so a leave at the
-    same time is a force-leave by a peer that missed the join. If the join were ignored, the member would
-    never stop leaving.
+    Only the member itself sends its join intents, and it never uses the same time for a join and a leave. A
+    leave with the same time must therefore be a force-leave from a peer that missed the join. If the join
+    were ignored, the member would stay in `leaving` forever.
     """
     if intent.ltime == known.ltime:
         return isinstance(intent, JoinIntent) and isinstance(known, LeaveIntent)
@@ -24,14 +24,14 @@ def overrides(intent: Intent, known: Intent) -> bool:
 
 
 class Heard(Struct, frozen=True, gc=False):
-    """An intent and its time of arrival in monotonic seconds."""
+    """A buffered intent and its arrival time in monotonic seconds."""
 
     intent: Intent
     at: float
 
 
 class RecentIntents:
-    """The newest intent per unknown name, at most `limit` names, each for `timeout` seconds."""
+    """The newest intent for each unknown member. Holds up to `limit` intents, for `timeout` seconds each."""
 
     __slots__ = ("_by_name", "_limit", "_timeout")
 
@@ -41,13 +41,13 @@ class RecentIntents:
         self._timeout = timeout
 
     def __len__(self) -> int:
-        """Return the number of names."""
+        """Return the number of buffered intents."""
         return len(self._by_name)
 
     def offer(self, intent: Intent, now: float) -> bool:
-        """Store `intent` if it overrides the one stored for its name; return whether it did.
+        """Store `intent` if it is the newest for its member; return whether it was stored.
 
-        At the limit the oldest name is dropped.
+        If the buffer is full, the oldest entry is dropped.
         """
         known = self._by_name.get(intent.node)
         if known is not None and not overrides(intent, known.intent):
@@ -59,17 +59,17 @@ class RecentIntents:
         return True
 
     def time_of(self, name: str) -> int:
-        """Return the Lamport time of the intent stored for `name`, 0 if there is none."""
+        """Return the Lamport time of the intent stored for `name`, or 0 if there is none."""
         heard = self._by_name.get(name)
         return heard.intent.ltime if heard else 0
 
     def take(self, name: str) -> Intent | None:
-        """Remove and return the intent stored for `name`."""
+        """Remove and return the intent stored for `name`, or return None if there is none."""
         heard = self._by_name.pop(name, None)
         return heard.intent if heard else None
 
     def expire(self, now: float) -> None:
-        """Drop intents older than the time-out."""
+        """Drop the intents that are older than the timeout."""
         old = [name for name, heard in self._by_name.items() if now - heard.at > self._timeout]
         for name in old:
             del self._by_name[name]

@@ -1,15 +1,22 @@
-"""Finding missing members: they are asked for in rounds, with back-off, until all are back.
+"""Reconnects to missing members after a failure, a network partition or a restart.
 
-Serf tries failed members for a day, each at its last address, and asks its seeds once, at the start (Serf
-`serf.go`, reconnect). Here failed members, members that were forgotten while failed, members of an earlier
-life and seeds are asked in rounds for as long as one of them is missing. A node with everybody alive has no
-timer and sends nothing.
+Serf retries each failed member at its last address for a day (Serf `serf.go`, reconnect). It contacts its
+seeds only at startup. After a restart, it tries the members in its snapshot once, one at a time (Serf
+`serf.go`, handleRejoin; serf-wire 5.13).
 
-This is also how a restarted member rejoins: Serf tries the members of its snapshot once, one after the other
-(Serf `serf.go`, handleRejoin; serf-wire 5.13).
+This module replaces those mechanisms with one loop. It runs in rounds, with exponential backoff, for as long
+as any of these is missing:
 
-The cluster as a whole does not ask more often because it is larger: a member's share of the rounds shrinks
-with the number of members alive.
+- a failed member;
+- a lost member: one that was reaped after failing, or that this node knew before a restart;
+- a seed.
+
+What a round does depends on whether the node has live peers. A node without peers contacts several missing
+members and all of its seeds in every round. A node with peers contacts a missing member or the seeds only
+with a probability that falls as the cluster grows. The total rate of reconnect attempts therefore does not
+grow with the cluster size.
+
+When nothing is missing, no timer is set and nothing is sent.
 """
 
 from __future__ import annotations
@@ -39,43 +46,46 @@ T = TypeVar("T")
 
 
 class RejoinDue(Timer, frozen=True, gc=False):
-    """Time for the next round; set only while somebody is missing."""
+    """Timer for the next reconnect round. It is set only while a member or seed may be missing."""
 
 
 REJOIN = RejoinDue()
 
 
 class AgainDue(Timer, frozen=True, gc=False):
-    """Time for a second push/pull with the other side of a partition."""
+    """Timer for the follow-up push/pull with the other side of a healed partition."""
 
 
 AGAIN = AgainDue()
 
-FIRST_PAUSE = 1.0
-"""Seconds before the first round, on average; each round doubles it, up to `rejoin_interval`."""
-NEWCOMER_PAUSE = 0.1
-"""The same for a node that has never known another member: its seed has probably just been started, too."""
-JITTER = 0.5
-"""A pause is drawn between 1 - `JITTER` and 1 + `JITTER` times its length."""
-ASKERS = 3
-"""Members that ask the seeds in each round, on average, however many are alive.
+INITIAL_BACKOFF = 1.0
+"""Mean delay in seconds before the first round. The delay doubles each round, up to `rejoin_interval`."""
+NEW_NODE_BACKOFF = 0.1
+"""Mean delay in seconds before the first round, for a node that has never known another member.
 
-A missing seed is contacted 36 times a minute for each of its addresses.
+The delay is short because the node's seed is probably starting at the same time.
+"""
+JITTER = 0.5
+"""Each delay is multiplied by a random factor between 1 - `JITTER` and 1 + `JITTER`."""
+SEED_CONTACTS_PER_ROUND = 3
+"""Average number of members that contact the seeds in each round, regardless of the cluster size.
+
+With the default interval, each address of a missing seed is contacted 36 times a minute.
 """
 ALONE_CONTACTS = 3
-"""Lost members that a node without any live member asks in one round."""
-AGAIN_AFTER = 1.0
-"""Seconds between a push/pull that showed a lost member alive and the next one with that member.
+"""Number of missing members that a node without live peers contacts in each round."""
+FOLLOW_UP_DELAY = 1.0
+"""Seconds until the follow-up push/pull, after a push/pull has shown that a failed member is alive.
 
-The first push/pull tells each side what the other believes about it, so that all refute; the second one
-carries the refutations across.
+Healing a partition takes two exchanges. In the first, members learn that the other side considers them dead,
+and they refute that. The second carries the refutations to the other side.
 """
-MAX_AGAIN = 5
-"""Second push/pulls after the last loss of a member."""
+MAX_FOLLOW_UPS = 5
+"""Maximum number of follow-up push/pulls. The count is reset whenever a member fails or leaves."""
 
 
 class Rejoin:
-    """The search rounds of one node."""
+    """Runs the reconnect rounds of one node."""
 
     __slots__ = (
         "_again_at",
@@ -105,30 +115,35 @@ class Rejoin:
         self._join = join
         self._runtime = runtime
         self._emit = emit
-        self._pause = FIRST_PAUSE
-        self._asked_at: dict[str, float] = {}  # when each missing member was asked, while this node is alone
+        self._pause = INITIAL_BACKOFF
+        # When each missing member was last contacted while this node had no peers.
+        self._asked_at: dict[str, float] = {}
         self._again_at: LostMember | None = None
         self._repeats = 0
 
     def begin(self, now: float) -> None:
-        """Look for missing members from now on; the first round finds out whether there are any."""
-        is_newcomer = not (self._roster.has_had_company or any(self._roster.lost))
-        first = NEWCOMER_PAUSE if is_newcomer else FIRST_PAUSE
+        """Reset the backoff and schedule a round. That round checks whether anything is missing."""
+        is_new_node = not (self._roster.has_had_company or any(self._roster.lost))
+        first = NEW_NODE_BACKOFF if is_new_node else INITIAL_BACKOFF
         self._pause = min(first, self._config.rejoin_interval)
-        at = now + self._drawn(self._pause)
+        at = now + self._with_jitter(self._pause)
         if at < self._runtime.deadlines.when(REJOIN):
             self._runtime.deadlines.set(REJOIN, at)
 
     def look_for(self, saved: SavedState, now: float) -> None:
-        """Look for members known to an earlier life, first those that were alive, then those that had failed.
+        """Start reconnecting to the members that this node knew before it restarted.
 
-        Each group is shuffled: members that restart together do not all ask the same one.
+        Members that were alive are tried before members that had failed. Each group is shuffled, so that
+        nodes that restart together do not all contact the same member.
         """
         past = []
-        here = frozenset(self._roster.addresses())  # this node's own, also under a former name
+        # Skip this node's own address, even if it was saved under a different name.
+        own_addresses = frozenset(self._roster.addresses())
         for group in (saved.peers, saved.failed):
             others = [
-                peer for peer in group if peer.name not in self._roster.members and peer.address not in here
+                peer
+                for peer in group
+                if peer.name not in self._roster.members and peer.address not in own_addresses
             ]
             self._runtime.rng.shuffle(others)
             past += others
@@ -138,64 +153,68 @@ class Rejoin:
             self.begin(now)
 
     def member_gone(self, now: float) -> None:
-        """A member failed or left: look for it, and for any seeds that went with it."""
+        """Start reconnect rounds because a member has failed or left. That member may have been a seed."""
         self._repeats = 0
         self._seeds.member_gone(now)
         self.begin(now)
 
     def heard(self, rows: Sequence[NodeState], now: float) -> None:
-        """A push/pull of ours brought `rows`: if they show failed members alive, ask again."""
+        """Schedule a follow-up push/pull if `rows` list a member as alive that this node considers failed.
+
+        `rows` is the peer's member list from a push/pull that this node initiated.
+        """
         members = self._roster.members
-        across = [
+        revived = [
             row
             for row in rows
             if row.state is MemberState.ALIVE
             and (member := members.get(row.name)) is not None
             and member.status is MemberStatus.FAILED
         ]
-        if across and self._repeats < MAX_AGAIN and AGAIN not in self._runtime.deadlines:
+        if revived and self._repeats < MAX_FOLLOW_UPS and AGAIN not in self._runtime.deadlines:
             self._repeats += 1
-            row = self._drawn_from(across)
+            row = self._random_choice(revived)
             self._again_at = LostMember(row.name, unpack_address(row.addr, row.port), now)
-            self._runtime.deadlines.set(AGAIN, now + AGAIN_AFTER)
+            self._runtime.deadlines.set(AGAIN, now + FOLLOW_UP_DELAY)
 
-    def ask_again(self) -> None:
-        """The second push/pull is due."""
+    def follow_up(self) -> None:
+        """Start the follow-up push/pull."""
         assert self._again_at is not None
-        self._ask(self._again_at, join=False)
+        self._contact(self._again_at, join=False)
 
     def round(self, now: float) -> None:
-        """Ask some of the missing members; schedule the next round while any are missing."""
+        """Contact some of the missing members and seeds, and schedule another round if any are missing."""
         if self._join.is_over:
             return
         alive = self._roster.count_alive()
         is_alone = alive <= 1
         lost = self._roster.lost.missing(self._roster.addresses(), now)
         missing = [*lost, *self._roster.failed()]
-        asks_seeds = is_alone or self._runtime.rng.random() < ASKERS / alive
-        # A large cluster rarely needs to know which seeds are absent.
-        seeds = self._absent_seeds(now, is_alone=is_alone) if asks_seeds or not missing else ()
+        contacts_seeds = is_alone or self._runtime.rng.random() < SEED_CONTACTS_PER_ROUND / alive
+        # Work out which seeds are absent only if the result is needed. In a large cluster it rarely is.
+        seeds = self._absent_seeds(now, is_alone=is_alone) if contacts_seeds or not missing else ()
         if not (missing or seeds):
             return
         if is_alone:
-            for member in self._in_turn(missing, now):
-                self._ask(member, join=True)
+            for member in self._next_to_contact(missing, now):
+                self._contact(member, join=True)
         elif lost and self._pause < self._config.rejoin_interval:
-            # Soon after a restart or a loss: do not leave it to chance which members gossip has missed.
-            self._ask(self._drawn_from(lost), join=False)
+            # Shortly after a restart or a failure, always contact a lost member. Gossip may have missed some
+            # of them, and a random attempt could take a long time to come.
+            self._contact(self._random_choice(lost), join=False)
         elif missing:
-            share = len(missing) / alive * self._pause / self._config.reconnect_interval
-            if self._runtime.rng.random() < share:
-                self._ask(self._drawn_from(missing), join=False)
-        if seeds and asks_seeds:
-            self._join.reunite(seeds, is_alone=is_alone, was_in=self._roster.has_had_company)
+            probability = len(missing) / alive * self._pause / self._config.reconnect_interval
+            if self._runtime.rng.random() < probability:
+                self._contact(self._random_choice(missing), join=False)
+        if seeds and contacts_seeds:
+            self._join.rejoin_through_seeds(seeds, is_alone=is_alone, was_member=self._roster.has_had_company)
         self._pause = min(2 * self._pause, self._config.rejoin_interval)
-        self._runtime.deadlines.set(REJOIN, now + self._drawn(self._pause))
+        self._runtime.deadlines.set(REJOIN, now + self._with_jitter(self._pause))
 
-    # --- parts of the above -------------------------------------------------------------------------------
+    # --- helpers --------------------------------------------------------------------------------------------
 
-    def _in_turn(self, missing: Sequence[LostMember], now: float) -> Sequence[LostMember]:
-        """Return the members that a lone node asks now: each is asked once before any is asked twice."""
+    def _next_to_contact(self, missing: Sequence[LostMember], now: float) -> Sequence[LostMember]:
+        """Return the members that a node without peers should contact now, least recently contacted first."""
         before = self._asked_at
         self._asked_at = {m.name: before[m.name] for m in missing if m.name in before}
         asked = sorted(missing, key=lambda m: before.get(m.name, float("-inf")))[:ALONE_CONTACTS]
@@ -205,13 +224,13 @@ class Rejoin:
     def _absent_seeds(self, now: float, *, is_alone: bool) -> tuple[str, ...]:
         return self._seeds.names() if is_alone else self._seeds.unseen(self._roster.addresses(), now)
 
-    def _ask(self, member: LostMember, *, join: bool) -> None:
-        # A lone node joins: clocks there may be far ahead, and peers may still list an earlier life of it as
-        # dead.
+    def _contact(self, member: LostMember, *, join: bool) -> None:
+        # A node without peers sets `join`. The cluster's clocks may be far ahead of its own, and peers may
+        # still list its previous run as dead.
         self._emit(OpenPushPull(member.address, member.name, join))
 
-    def _drawn(self, pause: float) -> float:
+    def _with_jitter(self, pause: float) -> float:
         return pause * (1.0 - JITTER + 2.0 * JITTER * self._runtime.rng.random())
 
-    def _drawn_from(self, some: Sequence[T]) -> T:
-        return some[int(self._runtime.rng.random() * len(some))]
+    def _random_choice(self, candidates: Sequence[T]) -> T:
+        return candidates[int(self._runtime.rng.random() * len(candidates))]

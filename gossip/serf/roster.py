@@ -1,7 +1,27 @@
-"""Serf's member table: statuses, intents and reaping (Serf `serf.go`, handleNodeJoin and following).
+"""The roster: Serf's member table (Serf `serf.go`, handleNodeJoin and the functions after it).
 
-SWIM reports which members answer; intents say which of them leave on purpose. The roster combines both into a
-status per member and emits an event for each change. It knows nothing of packets or queues.
+SWIM reports which members respond to probes. Intents say which members are leaving on purpose. The roster
+combines the two into one status per member, and emits an event for each change. It does not deal with packets
+or queues.
+
+    from            input                              to
+    (unknown)       SWIM reports the member alive      alive
+    alive           leave intent                       leaving
+    alive           SWIM reports the member dead       failed
+    alive           SWIM reports that it has left      left
+    leaving         join intent                        alive
+    leaving         SWIM reports it dead or left       left
+    failed          leave intent (force-leave)         left
+    failed, left    SWIM reports the member alive      alive
+    failed, left    timeout or prune                   (reaped)
+
+Intents can arrive in any order. Each member therefore has a status time: the Lamport time of the latest
+intent about that member. Older intents are ignored. An intent about an unknown member is buffered until the
+member appears.
+
+A push/pull also carries status times, but does not say whether each belongs to a join or a leave. Such a
+second-hand time is marked with `SerfMember.is_hearsay` and does not change the status. The actual intent with
+that time is still accepted when it arrives.
 """
 
 from __future__ import annotations
@@ -40,20 +60,20 @@ if TYPE_CHECKING:
 
 
 class ReapDue(Timer, frozen=True, gc=False):
-    """Time to erase members gone for too long; set only while there are any to reap."""
+    """Timer for reaping members and buffered intents. It is set only while some are waiting to expire."""
 
 
 REAP = ReapDue()
 
 
 class PruneDue(Timer, frozen=True, gc=False):
-    """Time to erase a member that was leaving when a prune was requested."""
+    """Timer for a prune that was postponed because the member was still leaving."""
 
     name: str
 
 
 class LeaveRecheck(Timer, frozen=True, gc=False):
-    """Time to re-send the leave intent to a member stuck in `leaving`, so that it can refute it."""
+    """Timer for re-sending the leave intent to a member stuck in `leaving`, so that it can refute it."""
 
     name: str
 
@@ -62,7 +82,7 @@ GONE = (MemberStatus.LEFT, MemberStatus.FAILED)
 
 
 class Roster:
-    """All members by name, in the order in which they were learnt; at most twice `max_members`."""
+    """All members by name, in the order of discovery. It holds at most 2 * `max_members` entries."""
 
     def __init__(
         self,
@@ -76,57 +96,59 @@ class Roster:
         self._emit = emit
         self.clock = LamportClock(last_member_time)
         self.members: dict[str, SerfMember] = {}
-        self._gone: dict[str, SerfMember] = {}  # those that failed or left, in the order of their loss
-        self.has_had_company = False  # whether this node has ever known another member, in this life
-        self.company_since = float("-inf")  # when the last time alone ended
+        self._gone: dict[str, SerfMember] = {}  # members that failed or left, oldest first
+        self.has_had_company = False  # whether this node has known another member since it started
+        self.company_since = float("-inf")  # when this node last went from no live peers to one
         self.flaps = 0  # failed members that came back within the flap timeout
         self.lost = LostMembers(config.lost_timeout)
         self.recent_intents = RecentIntents(config.max_recent_intents, config.recent_intent_timeout)
 
-    # --- what SWIM reports --------------------------------------------------------------------------------
+    # --- notifications from SWIM ----------------------------------------------------------------------------
 
     def joined(self, alive: Alive, now: float) -> None:
-        """Record a member that answers: it is new, or it was lost and is back."""
+        """Mark a member as alive. The member is either new, or has returned after failing or leaving."""
         self.lost.forget(alive.node)
         member = self.members.get(alive.node)
         if member is not None:
             member.alive = alive
             if member.status is MemberStatus.FAILED and now - member.changed_at < self._config.flap_timeout:
                 self.flaps += 1
-            # If it was lost while it drained, the leave that we know of still stands, but is accepted again.
+            # A member that dropped out while it was draining is still leaving when it returns. Mark the
+            # status time as second-hand, so that the same leave intent is accepted again.
             member.is_hearsay = member.is_hearsay or member.status is MemberStatus.LEFT
             member.become(MemberStatus.ALIVE, now)
             self._gone.pop(member.name, None)
-            self._stop_waiting(member)
-            self._note_company(now)
+            self._cancel_leave_timers(member)
+            self._note_first_peer(now)
             self._emit(MemberJoined(member))
             return
-        self.has_had_company = bool(self.members)  # this node's own row is the first
+        self.has_had_company = bool(self.members)  # the first entry is this node itself
         self._make_room()
         intent = self.recent_intents.take(alive.node)
         member = SerfMember(alive, MemberStatus.ALIVE, intent.ltime if intent else 0, now)
         self.members[alive.node] = member
-        self._note_company(now)
+        self._note_first_peer(now)
         self._emit(MemberJoined(member))
         if isinstance(intent, LeaveIntent):
             self._become_leaving(member, now)
 
     def updated(self, alive: Alive) -> None:
-        """A member announces new tags."""
+        """Store the new tags or address that a member has announced."""
         member = self.members.get(alive.node)
-        if member is not None:  # otherwise it was pruned while leaving
+        if member is not None:  # None if the member was pruned while leaving
             member.alive = alive
             self._emit(MemberUpdated(member))
 
     def gone(self, name: str, evidence: Evidence, now: float, *, has_left: bool) -> None:
-        """A member is gone. It has left if it said so itself (`has_left`), or if an intent said so before.
+        """Mark a member as left or failed, because SWIM reports that it is gone.
 
-        Serf requires the intent. But the intent is gossiped no more reliably than the leave broadcast, and a
-        node that missed it would report a graceful leave as a failure.
+        The member counts as left if it sent memberlist's leave message (`has_left`), or if a leave intent was
+        received earlier. Serf accepts only the intent. But an intent can be lost just like any other gossip,
+        and a node that missed it would then report a graceful leave as a failure.
         """
         member = self.members.get(name)
         if member is None:
-            return  # pruned while it was leaving
+            return  # the member was pruned while leaving
         if member.status is MemberStatus.LEAVING or (has_left and member.status is not MemberStatus.LEFT):
             self._become_left(member, now)
         elif member.status is MemberStatus.ALIVE:
@@ -136,40 +158,44 @@ class Roster:
             self._emit(MemberFailed(member, evidence))
 
     def suspected(self, name: str, evidence: Evidence) -> None:
-        """A member did not answer the reporter."""
+        """Emit `MemberSuspected` if the member is in the roster."""
         if name in self.members:
             self._emit(MemberSuspected(self.members[name], evidence.accuser, evidence))
 
     def confirmed(self, name: str, evidence: Evidence) -> None:
-        """One more member could not reach a suspected member."""
+        """Emit `SuspicionConfirmed` if the member is in the roster."""
         if name in self.members:
             self._emit(SuspicionConfirmed(self.members[name], evidence))
 
     def refuted(self, name: str, evidence: Evidence) -> None:
-        """A suspected member proved to be alive."""
+        """Emit `SuspicionRefuted` if the member is in the roster."""
         if name in self.members:
             self._emit(SuspicionRefuted(self.members[name], evidence))
 
     # --- intents ------------------------------------------------------------------------------------------
 
     def is_stale(self, intent: Intent) -> bool:
-        """Tell whether an intent is outdated by the status time of its member, which must be known."""
+        """Return whether `intent` is superseded by its member's status time.
+
+        The member must be in the roster.
+        """
         member = self.members[intent.node]
         if member.is_hearsay:
-            return intent.ltime < member.status_ltime  # which kind of intent has that time is still unknown
+            return intent.ltime < member.status_ltime  # the intent with exactly that time has not arrived yet
         return intent.ltime <= member.status_ltime
 
     def status_time(self, name: str, ltime: int, now: float) -> None:
-        """Apply a member's status time from a push/pull: that of a join, or of a leave in progress.
+        """Apply a status time from a push/pull. It may belong to a join, or to a leave that is in progress.
 
-        Serf treats it as a join, so a draining member turns alive again on peers that missed its leave or
-        hear of it a second time. Here the status does not change. A leaving member is asked at once, and
-        refutes with a join intent if it has come back.
+        Serf always treats this time as a join. A draining member then becomes alive again on peers that
+        missed its leave intent or that learn of it a second time. Here the status does not change. Instead, a
+        leaving member is sent its leave intent right away, and refutes it with a join intent if it has
+        rejoined.
         """
         member = self.members.get(name)
         if member is None:
             if ltime > self.recent_intents.time_of(name):
-                self._remember(JoinIntent(ltime, name), now)
+                self._buffer_intent(JoinIntent(ltime, name), now)
         elif ltime > member.status_ltime:
             member.status_ltime = ltime
             member.is_hearsay = True
@@ -177,10 +203,13 @@ class Roster:
                 self._deadlines.set(LeaveRecheck(name), now)
 
     def has_left(self, name: str, ltime: int, now: float) -> None:
-        """Accept that a member has left, unless it answers here; `ltime` is its status time at the peer.
+        """Apply a peer's report that a member has left. `ltime` is the peer's status time for that member.
 
-        Serf marks it as left, or leaving, at one past that time. That is a guess, and later than the leave
-        itself: a member that was lost while it drained, and answers again, would never become leaving here.
+        The report is ignored if this node still sees the member as alive or leaving.
+
+        Serf marks the member as left or leaving at `ltime + 1`. That time is a guess, and is later than the
+        real leave intent. If the member dropped out while draining and then returned, its real intent would
+        be ignored as stale, and the member would never be marked as leaving.
         """
         member = self.members.get(name)
         if member is None or member.status not in GONE or ltime < member.status_ltime:
@@ -190,30 +219,30 @@ class Roster:
             self._become_left(member, now)
 
     def join_intent(self, intent: JoinIntent, now: float) -> bool:
-        """Apply a join intent; return whether to pass it on. At a tie it beats a leave."""
+        """Apply a join intent; return whether to rebroadcast it. On a tie, a join beats a leave."""
         member = self.members.get(intent.node)
         if member is None:
-            return self._remember(intent, now)
+            return self._buffer_intent(intent, now)
         is_tie = member.status is MemberStatus.LEAVING and intent.ltime == member.status_ltime
         if not is_tie and self.is_stale(intent):
             return False
-        self._stamp(member, intent)
+        self._set_status_time(member, intent)
         if member.status is MemberStatus.LEAVING:
             member.become(MemberStatus.ALIVE, now)
-            self._stop_waiting(member)
+            self._cancel_leave_timers(member)
             self._emit(MemberJoined(member))
         return True
 
     def leave_intent(self, intent: LeaveIntent, now: float) -> bool:
-        """Apply a leave intent; return whether to pass it on."""
+        """Apply a leave intent; return whether to rebroadcast it."""
         self.lost.forget(intent.node)
         member = self.members.get(intent.node)
         if member is None:
-            return self._remember(intent, now)
+            return self._buffer_intent(intent, now)
         if self.is_stale(intent):
             return False
-        # Stored whatever the status: otherwise a stale join intent could later revive the member.
-        self._stamp(member, intent)
+        # Store the time regardless of the status. Otherwise a stale join intent could revive the member.
+        self._set_status_time(member, intent)
         if member.status is MemberStatus.ALIVE:
             self._become_leaving(member, now)
         elif member.status is MemberStatus.FAILED:
@@ -222,10 +251,13 @@ class Roster:
             self._prune(member, now)
         return True
 
-    # --- forgetting ---------------------------------------------------------------------------------------
+    # --- reaping and read access ----------------------------------------------------------------------------
 
     def reap(self, now: float) -> None:
-        """Erase members that failed or left too long ago, and old intents; re-arm while any remain."""
+        """Remove expired members and buffered intents, and schedule the next reap if any are left to expire.
+
+        A member expires when it has been in the failed or left status for longer than the configured timeout.
+        """
         limits = {
             MemberStatus.FAILED: self._config.reconnect_timeout,
             MemberStatus.LEFT: self._config.tombstone_timeout,
@@ -234,50 +266,51 @@ class Roster:
             if now - member.changed_at > limits[member.status]:
                 if member.status is MemberStatus.FAILED:
                     self.lost.add(member.name, member.address, now)
-                self._erase(member)
+                self._remove(member)
         self.recent_intents.expire(now)
         if self._gone or len(self.recent_intents):
             self._arm_reaper(now)
 
-    def doubtful_leave(self, name: str, now: float) -> LeaveIntent:
-        """Return the leave intent to re-send to a leaving member, and re-arm the timer.
+    def recheck_leave(self, name: str, now: float) -> LeaveIntent:
+        """Return the leave intent to re-send to a leaving member, and schedule the next re-send.
 
-        If the status time is hearsay, the intent carries one later: Serf does not refute a leave at the exact
-        time of its join.
+        If the status time came from a push/pull, it may be the time of a join. The intent then uses the next
+        time, because Serf does not refute a leave that has exactly the time of its own join.
         """
         self._deadlines.set(LeaveRecheck(name), now + self._config.leave_recheck_interval)
         member = self.members[name]
         return LeaveIntent(member.status_ltime + member.is_hearsay, name)
 
     def prune_now(self, name: str, now: float) -> None:
-        """Erase a member whose prune had to wait for its leave; its return cancels the prune.
+        """Retry a prune that was postponed while the member was leaving.
 
-        Don't erase a member that still answers probes: if only we think it is leaving, nothing would ever
-        re-add it. (Serf erases it.)
+        The prune is cancelled if the member rejoins. It is postponed again while the member still responds to
+        probes: if only this node thinks that the member is leaving, nothing would ever add the member back.
+        (Serf removes the member regardless.)
         """
         self._prune(self.members[name], now)
 
     def failed(self) -> list[LostMember]:
-        """Return the failed members with the times of their failure."""
+        """Return the failed members, each with the time at which it failed."""
         failed = [m for m in self._gone.values() if m.status is MemberStatus.FAILED]
         return [LostMember(m.name, m.address, m.changed_at) for m in failed]
 
     def peers(self) -> tuple[KnownPeer, ...]:
-        """Return the other members that neither failed nor left, to be saved for the next start."""
-        others = list(self.members.values())[1:]  # this node's own row is the first
+        """Return the other members that have neither failed nor left, for the saved state."""
+        others = list(self.members.values())[1:]  # the first entry is this node itself
         return tuple(KnownPeer(m.name, m.address) for m in others if m.status not in GONE)
 
     def missing_peers(self) -> tuple[KnownPeer, ...]:
-        """Return the members that failed or were lost, to be saved for the next start."""
+        """Return the failed and lost members, for the saved state."""
         missing = {m.name: KnownPeer(m.name, m.address) for m in (*self.lost, *self.failed())}
         return tuple(missing.values())
 
     def leave_times(self) -> dict[str, int]:
-        """Return the Lamport times of the leave intents of the members that are leaving."""
+        """Return the Lamport time of each leaving member's leave intent, omitting second-hand times."""
         return {m.name: m.status_ltime for m in self.with_status(MemberStatus.LEAVING) if not m.is_hearsay}
 
     def describe(self, name: str) -> KnownMember | None:
-        """Return the conflict response about a member, None if the member is unknown."""
+        """Return a member's details for the response to a name conflict query, or None if it is unknown."""
         member = self.members.get(name)
         if member is None:
             return None
@@ -307,17 +340,17 @@ class Roster:
         """Return the members in `status`."""
         return [m for m in self.members.values() if m.status is status]
 
-    # --- parts of the above -------------------------------------------------------------------------------
+    # --- helpers --------------------------------------------------------------------------------------------
 
-    def _note_company(self, now: float) -> None:
-        if self.count_alive() == 2:  # this node and the first other
+    def _note_first_peer(self, now: float) -> None:
+        if self.count_alive() == 2:  # this node and its first live peer
             self.company_since = now
 
-    def _stamp(self, member: SerfMember, intent: Intent) -> None:
+    def _set_status_time(self, member: SerfMember, intent: Intent) -> None:
         member.status_ltime = intent.ltime
         member.is_hearsay = False
 
-    def _remember(self, intent: Intent, now: float) -> bool:
+    def _buffer_intent(self, intent: Intent, now: float) -> bool:
         self._arm_reaper(now)
         return self.recent_intents.offer(intent, now)
 
@@ -326,8 +359,8 @@ class Roster:
         self._deadlines.set(LeaveRecheck(member.name), now + self._config.leave_recheck_interval)
         self._emit(MemberLeaving(member))
 
-    def _stop_waiting(self, member: SerfMember) -> None:
-        """Cancel the timers of a leave, because the member is back or was erased."""
+    def _cancel_leave_timers(self, member: SerfMember) -> None:
+        """Cancel a member's leave and prune timers, because it has rejoined or is being removed."""
         self._deadlines.cancel(LeaveRecheck(member.name))
         self._deadlines.cancel(PruneDue(member.name))
 
@@ -343,18 +376,18 @@ class Roster:
             delay = self._config.broadcast_timeout + self._config.leave_propagate_delay
             self._deadlines.set(PruneDue(member.name), now + delay)
         else:
-            self._erase(member)
+            self._remove(member)
 
-    def _erase(self, member: SerfMember) -> None:
-        self._stop_waiting(member)
+    def _remove(self, member: SerfMember) -> None:
+        self._cancel_leave_timers(member)
         del self.members[member.name]
         self._gone.pop(member.name, None)
         self._emit(MemberReaped(member))
 
     def _make_room(self) -> None:
         if len(self.members) >= 2 * self._config.swim.max_members:
-            # SWIM's own table is smaller, so some member here must be gone; drop the one lost first.
-            self._erase(self.gone_members()[0])
+            # SWIM's table is smaller, so at least one member here has failed or left. Remove the oldest.
+            self._remove(self.gone_members()[0])
 
     def _arm_reaper(self, now: float) -> None:
         if REAP not in self._deadlines:

@@ -1,6 +1,6 @@
-"""The state that survives a restart: clocks and addresses (Serf `snapshot.go`; serf-wire 5.13).
+"""The state that is persisted across restarts: clocks and peers (Serf `snapshot.go`; serf-wire 5.13).
 
-The core only takes and returns this value. Writing it to a file, and reading it back, is the agent's work.
+`SerfNode` only accepts and returns this value. The agent writes it to a file and reads it back.
 """
 
 from msgspec import Struct
@@ -9,26 +9,26 @@ from gossip.wire.address import Address
 
 
 class KnownPeer(Struct, frozen=True, gc=False):
-    """Another member and the address at which it was last known."""
+    """Another member's name and last known address."""
 
     name: str
     address: Address
 
 
 class SavedState(Struct, frozen=True, gc=False, kw_only=True):
-    """The state that survives a restart; the default is that of a first start."""
+    """The state that is persisted across restarts. The default values describe a first start."""
 
     member_time: int = 0
-    """Last Lamport time of an intent that was stamped or witnessed, 0 for none (a snapshot's ``clock``)."""
+    """The last Lamport time of an intent that was sent or witnessed, or 0 (``clock`` in a snapshot file)."""
     event_time: int = 0
-    """The same for user events (``event-clock``); events up to this time are not delivered again."""
+    """The last Lamport time of a user event (``event-clock``). Events up to this time are not redelivered."""
     query_time: int = 0
-    """The same for queries (``query-clock``)."""
+    """The last Lamport time of a query (``query-clock``). Queries up to this time are not redelivered."""
     peers: tuple[KnownPeer, ...] = ()
-    """The other members that were alive, to be asked first; members that left are not included."""
+    """The other members that were alive. They are contacted first. Members that left are not included."""
     failed: tuple[KnownPeer, ...] = ()
-    """Members being looked for: they had failed, or had not been heard since an earlier life."""
+    """The members that had failed, or that the node had not heard from since an earlier restart."""
 
 
 FIRST_START = SavedState()
-"""The state of a member without an earlier life."""
+"""The state of a node that has never run before."""

@@ -1,7 +1,11 @@
-"""Serf's messages by type: decoded, dispatched, and re-gossiped if new (serf-wire 5.1).
+"""Decodes Serf's messages and dispatches them by type (serf-wire 5.1).
 
-Intents, events and queries are gossip: equal bytes decode to the same object, and new ones are re-broadcast
-unchanged. Answers and relays are addressed to this node. The other types are never sent on their own.
+Serf's messages travel inside memberlist's "user" messages. There are three groups:
+
+- Intents, user events and queries are gossiped. A new one is rebroadcast unchanged. Identical bytes decode to
+  the same object.
+- Query responses and relay messages are sent directly to this node.
+- The remaining types occur only inside other messages, never on their own.
 """
 
 from __future__ import annotations
@@ -30,11 +34,14 @@ if TYPE_CHECKING:
 
 
 MAX_MESSAGE_BYTES = 2**16
-"""Longest message, which no datagram exceeds. One in a stream could be eight megabytes of nested maps."""
+"""Maximum size of a Serf message. Every datagram fits within this limit.
+
+The limit matters for streams, which could otherwise deliver eight megabytes of nested maps.
+"""
 
 
 class UserMessages:
-    """Dispatches each message by its type; `receive` is the only entry point."""
+    """Dispatches each Serf message to the handler for its type. `receive` is the only entry point."""
 
     __slots__ = ("_broadcasts", "_events", "_intents", "_queries")
 
@@ -47,10 +54,10 @@ class UserMessages:
         self._broadcasts = broadcasts
 
     def receive(self, payload: bytes, now: float) -> None:
-        """Handle one message, from a datagram or a stream.
+        """Handle one message from a datagram or a stream.
 
         Raises:
-            RemoteProtocolError: it is broken; nothing changed.
+            RemoteProtocolError: the message is invalid; nothing changed.
         """
         if len(payload) > MAX_MESSAGE_BYTES:
             raise RemoteProtocolError(
@@ -94,7 +101,7 @@ class UserMessages:
         self._queries.forward(relay.body)
 
     def _state(self, payload: bytes, now: float) -> None:
-        decode_serf_gossip(payload)  # raises: not a gossip message
+        decode_serf_gossip(payload)  # always raises, because push/pull state is not a gossip message
 
     def _ignore(self, payload: bytes, now: float) -> None:
         decode_serf(payload)  # raises for an unknown type

@@ -101,7 +101,7 @@ def test_an_impossible_member_is_refused(place, value):
 
 
 def test_an_event_of_a_later_version_is_refused_in_words():
-    with pytest.raises(RecordingError, match="a member was 'promoted', which this version does not know"):
+    with pytest.raises(RecordingError, match="this version does not know the member event 'promoted'"):
         read_event(["promoted", ROW, None])
 
 

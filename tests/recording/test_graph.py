@@ -15,9 +15,9 @@ import gossip.serf
 import gossip.swim
 from gossip.recording import graph, rows
 from gossip.recording.graph import (
-    LARGEST,
-    LONGEST,
-    SHORTEST,
+    MAX_CONFIG_INT,
+    MAX_DURATION,
+    MIN_DURATION,
     dump_state,
     load_state,
 )
@@ -113,25 +113,25 @@ def nested(depth: int) -> object:
 @pytest.mark.parametrize(
     ("kind", "value", "complaint"),
     [
-        ("MemberTable", ["os.system", "true"], "there is no os.system in a state"),
-        ("MemberTable", ["SerfNode"], "there is no SerfNode in a state"),
-        ("MemberTable", ["Random"], "there is no Random in a state"),
-        ("MemberTable", ["method", [0], "begin_leave"], "refers to a method that is not listed"),
-        ("MemberTable", ["method", [0], "__init__"], "refers to a method that is not listed"),
-        ("MemberTable", nested(1000), "the state is broken: RecursionError"),
-        ("MemberTable", ["method", "text", "format"], "refers to a method that is not listed"),
-        ("MemberTable", ["method", ["list"], "append"], "there is no list in a state"),
-        ("MemberTable", ["method"], "the state is broken"),
+        ("MemberTable", ["os.system", "true"], "the state contains the unknown type os.system"),
+        ("MemberTable", ["SerfNode"], "the state contains the unknown type SerfNode"),
+        ("MemberTable", ["Random"], "the state contains the unknown type Random"),
+        ("MemberTable", ["method", [0], "begin_leave"], "refers to a method that is not allowed"),
+        ("MemberTable", ["method", [0], "__init__"], "refers to a method that is not allowed"),
+        ("MemberTable", nested(1000), "the state is corrupt: RecursionError"),
+        ("MemberTable", ["method", "text", "format"], "refers to a method that is not allowed"),
+        ("MemberTable", ["method", ["list"], "append"], "the state contains the unknown type list"),
+        ("MemberTable", ["method"], "the state is corrupt"),
         ("MemberTable", ["method", 1, [4]], "unhashable type"),
-        ("MemberTable", [10**6], "the state is broken"),
-        ("MemberTable", [-1], "there is no -1 in a state"),
-        ("MemberTable", [0, 1], "there is no 0 in a state"),
-        ("MemberTable", [], "the state is broken"),
-        ("MemberTable", [["tuple"]], "the state is broken"),
-        ("MemberTable", {"a": 1}, "a state holds no {'a': 1}"),
-        ("MemberTable", float("nan"), "a state holds no nan"),
-        ("MemberTable", ["Address", "h"], "the state is broken"),
-        ("MemberTable", ["MemberState", "ZOMBIE"], "the state is broken"),
+        ("MemberTable", [10**6], "the state is corrupt"),
+        ("MemberTable", [-1], "the state contains the unknown type -1"),
+        ("MemberTable", [0, 1], "the state contains the unknown type 0"),
+        ("MemberTable", [], "the state is corrupt"),
+        ("MemberTable", [["tuple"]], "the state is corrupt"),
+        ("MemberTable", {"a": 1}, "the state contains the invalid value {'a': 1}"),
+        ("MemberTable", float("nan"), "the state contains the invalid value nan"),
+        ("MemberTable", ["Address", "h"], "the state is corrupt"),
+        ("MemberTable", ["MemberState", "ZOMBIE"], "the state is corrupt"),
     ],
 )
 def test_a_hostile_value_is_refused(kind, value, complaint):
@@ -143,13 +143,13 @@ def test_a_hostile_value_is_refused(kind, value, complaint):
     [
         (["Popen", "true"], "there is no Popen in this version"),
         (["object"], "there is no object in this version"),
-        (["dict", [4], 1], "the state is broken"),
-        (["dict", 1], "the state is broken"),
+        (["dict", [4], 1], "the state is corrupt"),
+        (["dict", 1], "the state is corrupt"),
         (["Random", 3, None, 1], "more than one random generator"),
-        (["LamportClock"], "the state is broken"),
-        (["LamportClock", 1, 2], "the state is broken"),
+        (["LamportClock"], "the state is corrupt"),
+        (["LamportClock", 1, 2], "the state is corrupt"),
         ([7], "there is no 7 in this version"),
-        ([], "the state is broken"),
+        ([], "the state is corrupt"),
     ],
 )
 def test_a_hostile_row_is_refused(row, complaint):
@@ -163,7 +163,7 @@ def test_a_hostile_row_is_refused(row, complaint):
 )
 def test_a_broken_generator_is_refused(row):
     rows = [row if each[0] == "Random" else each for each in rows_of(dump_state(new_node()))]
-    assert "the state is broken" in refusal(packed(rows))
+    assert "the state is corrupt" in refusal(packed(rows))
 
 
 def test_so_many_objects_are_read_and_no_more(monkeypatch):
@@ -176,12 +176,21 @@ def test_so_many_objects_are_read_and_no_more(monkeypatch):
 @pytest.mark.parametrize(
     ("config", "complaint"),
     [
-        (SwimConfig(probe_interval=0.0), "a time of 0.0 s"),
-        (SwimConfig(probe_interval=SHORTEST / 2), "a time of 0.0005 s"),
-        (SwimConfig(push_pull_interval=LONGEST * 2), "a time of 2000000000.0 s"),
-        (SwimConfig(push_pull_interval=float("inf")), "a time of inf s"),
-        (SwimConfig(indirect_checks=LARGEST + 1), "a number of 4194305"),
-        (SwimConfig(gossip_nodes=-1), "a number of -1"),
+        (SwimConfig(probe_interval=0.0), "duration in the configuration is out of range: 0.0 s"),
+        (
+            SwimConfig(probe_interval=MIN_DURATION / 2),
+            "duration in the configuration is out of range: 0.0005 s",
+        ),
+        (
+            SwimConfig(push_pull_interval=MAX_DURATION * 2),
+            "duration in the configuration is out of range: 2000000000.0 s",
+        ),
+        (SwimConfig(push_pull_interval=float("inf")), "duration in the configuration is out of range: inf s"),
+        (
+            SwimConfig(indirect_checks=MAX_CONFIG_INT + 1),
+            "number in the configuration is out of range: 4194305",
+        ),
+        (SwimConfig(gossip_nodes=-1), "number in the configuration is out of range: -1"),
     ],
 )
 def test_a_configuration_that_would_never_rest_is_refused(config, complaint):
@@ -191,7 +200,13 @@ def test_a_configuration_that_would_never_rest_is_refused(config, complaint):
         node.swim.config = swim
         return dump_state(node)
 
-    load_state(made(SwimConfig(probe_interval=SHORTEST, push_pull_interval=LONGEST, gossip_nodes=LARGEST)))
+    load_state(
+        made(
+            SwimConfig(
+                probe_interval=MIN_DURATION, push_pull_interval=MAX_DURATION, gossip_nodes=MAX_CONFIG_INT
+            )
+        )
+    )
     assert complaint in refusal(made(config))
 
 
@@ -200,9 +215,9 @@ def test_the_fields_of_another_version_are_refused():
     for entry in rows[0]:
         if entry[0] == "SerfNode":
             entry[1] = "receive_packet"  # would shadow a method
-    assert "SerfNode has other fields" in refusal(packed(rows))
+    assert "SerfNode has different fields" in refusal(packed(rows))
     del rows[0][0]
-    assert "has other fields" in refusal(packed(rows))
+    assert "has different fields" in refusal(packed(rows))
 
 
 @pytest.mark.parametrize("table", [[1], [[]], [[1]], {"a": 1}])
@@ -216,12 +231,12 @@ def test_a_state_of_something_else_is_refused():
     assert refusal(b"") == "the state is empty"
     rows = rows_of(dump_state(new_node()))
     table = [entry for entry in rows[0] if entry[0] == "LamportClock"]
-    assert "of a LamportClock, not of a node" in refusal(packed([table, ["LamportClock", 1]]))
+    assert "a LamportClock instead of a node" in refusal(packed([table, ["LamportClock", 1]]))
 
 
 def test_a_state_that_is_cut_off_is_refused():
     state = dump_state(new_node())
-    assert "cut off" in refusal(state[:-1])
+    assert "truncated" in refusal(state[:-1])
 
 
 def test_a_nest_of_arrays_is_refused_before_it_takes_memory():
@@ -231,7 +246,7 @@ def test_a_nest_of_arrays_is_refused_before_it_takes_memory():
 def test_unfinished_lists_take_no_more_memory_than_their_bytes():
     tracemalloc.start()
     try:
-        assert "cut off" in refusal(b"\xdc\x10\x00" * 1000)
+        assert "truncated" in refusal(b"\xdc\x10\x00" * 1000)
         assert tracemalloc.get_traced_memory()[1] < 500_000
     finally:
         tracemalloc.stop()
@@ -242,7 +257,7 @@ def test_states_are_read_up_to_their_limit(monkeypatch):
     monkeypatch.setattr(rows, "MAX_STREAM_BYTES", len(state))
     load_state(state)
     monkeypatch.setattr(rows, "MAX_STREAM_BYTES", len(state) - 1)
-    assert "more than the" in refusal(state)
+    assert "exceed the limit" in refusal(state)
 
 
 @given(st.data())

@@ -75,5 +75,5 @@ def test_any_bytes_are_read_or_refused(data):
 
 
 def test_calls_of_a_later_version_are_refused_in_words():
-    with pytest.raises(RecordingError, match="input 1 names no call of this version"):
+    with pytest.raises(RecordingError, match="input 1 is not a call that this version knows"):
         list(StepReader().read(pack_row((len(VERBS), {}))))

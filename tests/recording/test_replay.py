@@ -226,7 +226,7 @@ def test_another_end_is_noticed():
 
 def test_other_effects_are_noticed_at_the_input_that_asks_for_them():
     replay = run(recording((HANDLE_TIMEOUT, START), (EFFECTS, 7)))
-    assert replay.differences[0] == "input 2 produces other effects"
+    assert replay.differences[0] == "input 2 produces different effects"
 
 
 def test_a_replay_stops_when_it_is_told_to():
@@ -248,23 +248,26 @@ def test_what_the_node_refuses_is_part_of_the_story():
 @pytest.mark.parametrize(
     ("row", "complaint"),
     [
-        (7, "input 1 names no call of this version"),
-        ([], "input 1 names no call"),
-        (["__init__"], "input 1 names no call"),
-        ([len(VERBS)], "input 1 names no call"),
-        ([-1], "input 1 names no call"),
-        ([True], "input 1 names no call"),
-        ([RECEIVE_PACKET, 1], "input 1 is broken: Expected `array` of at least length 5"),
-        ([RECEIVE_PACKET, [], b"h", 7946, 1.0], "input 1 is broken: Expected `str`, got `bytes`"),
-        ([HANDLE_TIMEOUT], "input 1 is broken: Expected `array` of at least length 2"),
-        ([HANDLE_TIMEOUT, "soon"], "input 1 is broken: Expected `float`, got `str`"),
-        ([HANDLE_TIMEOUT, float("nan")], "input 1 is at nan, after 0.0"),
-        ([HANDLE_TIMEOUT, float("inf")], "input 1 is at inf, after 0.0"),
-        ([HANDLE_TIMEOUT, MAX_TIME], f"input 1 is at {MAX_TIME}, after 0.0"),
-        ([HANDLE_TIMEOUT, -1.0], "input 1 is at -1.0, after 0.0"),
-        ([VERBS.index("announce_join"), [1.0]], "input 1 is broken: Expected `object`, got `array`"),
+        (7, "input 1 is not a call that this version knows"),
+        ([], "input 1 is not a call"),
+        (["__init__"], "input 1 is not a call"),
+        ([len(VERBS)], "input 1 is not a call"),
+        ([-1], "input 1 is not a call"),
+        ([True], "input 1 is not a call"),
+        ([RECEIVE_PACKET, 1], "input 1 is corrupt: Expected `array` of at least length 5"),
+        ([RECEIVE_PACKET, [], b"h", 7946, 1.0], "input 1 is corrupt: Expected `str`, got `bytes`"),
+        ([HANDLE_TIMEOUT], "input 1 is corrupt: Expected `array` of at least length 2"),
+        ([HANDLE_TIMEOUT, "soon"], "input 1 is corrupt: Expected `float`, got `str`"),
+        ([HANDLE_TIMEOUT, float("nan")], "input 1 has the invalid time nan: the previous input was at 0.0"),
+        ([HANDLE_TIMEOUT, float("inf")], "input 1 has the invalid time inf: the previous input was at 0.0"),
+        (
+            [HANDLE_TIMEOUT, MAX_TIME],
+            f"input 1 has the invalid time {MAX_TIME}: the previous input was at 0.0",
+        ),
+        ([HANDLE_TIMEOUT, -1.0], "input 1 has the invalid time -1.0: the previous input was at 0.0"),
+        ([VERBS.index("announce_join"), [1.0]], "input 1 is corrupt: Expected `object`, got `array`"),
         ([VERBS.index("announce_join"), {}], "input 1 (announce_join): missing a required argument: 'now'"),
-        ([VERBS.index("announce_join"), {"now": "soon"}], "input 1 is broken: Expected `float`, got `str`"),
+        ([VERBS.index("announce_join"), {"now": "soon"}], "input 1 is corrupt: Expected `float`, got `str`"),
         ([VERBS.index("announce_join"), {"then": 1}], "has an unknown argument 'then'"),
         ([VERBS.index("announce_join"), {"self": 1}], "has an unknown argument 'self'"),
         ([VERBS.index("set_tags"), {"tags": 5, "now": 1.0}], "(set_tags): Expected `object`, got `int`"),
@@ -305,7 +308,9 @@ def test_a_state_that_makes_no_sense_is_refused_in_words():
 
 
 def test_time_that_goes_back_is_refused():
-    with pytest.raises(RecordingError, match=r"input 2 is at 1000.0, after 1001.0"):
+    with pytest.raises(
+        RecordingError, match=r"input 2 has the invalid time 1000.0: the previous input was at 1001.0"
+    ):
         run(recording((HANDLE_TIMEOUT, START + 1), (HANDLE_TIMEOUT, START)))
 
 

@@ -110,7 +110,7 @@ def test_one_join_too_many_is_refused(monkeypatch):
     rig = rig_of()
     first = rig.node.join(["seed"])
     rig.node.join(["seed"])
-    with pytest.raises(LocalProtocolError, match="cannot join: 2 joins of this agent are under way"):
+    with pytest.raises(LocalProtocolError, match="cannot join: 2 joins are already in progress"):
         rig.node.join(["seed"])
     rig.node.seeds_resolved(first, {}, (), rig.now)
     rig.node.join(["seed"])

@@ -413,7 +413,9 @@ def test_an_event_for_which_there_is_no_room_is_counted_and_reported():
     assert len(rig.events()) == 65
     assert rig.node.rejected == 1
     (rejected,) = rig.emitted(MessageRejected)
-    assert rejected.reason == "message of lamport time 9 dropped: 65 since then are remembered"
+    assert rejected.reason == (
+        "message of lamport time 9 dropped: the buffer is full (65 messages from that time or later)"
+    )
 
 
 def test_eighty_members_that_speak_at_one_time_are_all_heard():

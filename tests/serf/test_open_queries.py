@@ -2,7 +2,7 @@ import pytest
 
 from gossip.errors import LocalProtocolError
 from gossip.serf.effects import QueryAcked, QueryAnswered, QueryFinished
-from gossip.serf.open_queries import MAX_LATECOMERS, MAX_OPEN_QUERIES, OpenQueries, default_timeout
+from gossip.serf.open_queries import MAX_EXTRA_REPLIES, MAX_OPEN_QUERIES, OpenQueries, default_timeout
 from gossip.serf.queries import WANTS_ACK
 from gossip.swim.deadlines import Deadlines
 from gossip.wire.serf_messages import QueryResponse
@@ -37,9 +37,9 @@ def test_an_ack_and_a_response_of_each_member_count_once():
 
 def test_members_that_join_while_a_query_runs_may_answer_up_to_a_limit():
     open_queries, effects = opened(alive=2)
-    for number in range(MAX_LATECOMERS + 3):
+    for number in range(MAX_EXTRA_REPLIES + 3):
         open_queries.receive(response(f"n{number}"))
-    assert len(effects) == MAX_LATECOMERS + 2
+    assert len(effects) == MAX_EXTRA_REPLIES + 2
 
 
 def test_an_answer_to_no_query_of_ours_is_counted_as_late():
@@ -60,5 +60,5 @@ def test_a_bounded_number_of_queries_may_run():
     for number in range(MAX_OPEN_QUERIES - 1):
         open_queries.check_room()
         open_queries.open(query(4, number), 1, 100.0)
-    with pytest.raises(LocalProtocolError, match="256 queries of this agent are running"):
+    with pytest.raises(LocalProtocolError, match="256 queries are already running"):
         open_queries.check_room()

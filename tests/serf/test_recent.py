@@ -48,7 +48,7 @@ def test_one_time_holds_as_many_things_as_the_capacity_and_one_more_is_refused()
     for time in (7, 6):
         with pytest.raises(
             RemoteProtocolError,
-            match=f"^message of lamport time {time} dropped: 300 since then are remembered$",
+            match=rf"^message of lamport time {time} dropped: the buffer is full \(300 messages from",
         ):
             seen.is_news(time, 300, 8)
     assert not seen.is_news(7, 299, 8)
@@ -98,7 +98,9 @@ def test_at_the_capacity_in_bytes_the_oldest_times_make_room():
 def test_a_thing_longer_than_the_capacity_is_refused():
     seen: RecentTimes[str] = RecentTimes(512, 64, 100)
     assert seen.is_news(5, "a", 8, 100)
-    with pytest.raises(RemoteProtocolError, match=r"^message of lamport time 7 dropped: 0 since then"):
+    with pytest.raises(
+        RemoteProtocolError, match=r"^message of lamport time 7 dropped: the buffer is full \(0 "
+    ):
         seen.is_news(7, "b", 8, 101)
     assert list(seen) == [(5, ["a"])]
 

@@ -9,9 +9,9 @@ from gossip.serf.effects import ContactSeed, JoinEnded, ResolveSeeds
 from gossip.serf.join import JOIN
 from gossip.serf.lost_members import MAX_LOST
 from gossip.serf.node import LocalMember, SerfNode
-from gossip.serf.rejoin import AGAIN, AGAIN_AFTER, MAX_AGAIN, REJOIN
+from gossip.serf.rejoin import AGAIN, FOLLOW_UP_DELAY, MAX_FOLLOW_UPS, REJOIN
 from gossip.serf.saved_state import KnownPeer, SavedState
-from gossip.serf.seeds import DOUBT
+from gossip.serf.seeds import RECHECK_PERIOD
 from gossip.swim.effects import OpenPushPull
 from gossip.wire.messages import MemberState
 from tests.serf.rig import ME, PORT, Rig, home, host, past, rig_of, state
@@ -259,7 +259,7 @@ def test_a_peer_that_holds_a_lost_member_alive_is_asked_again_so_that_refutation
     rig.fail("n2")
     rig.forget()
     rig.merge(None, row("n1"), row(ME, state=DEAD), initiated=True)
-    rig.advance(AGAIN_AFTER)
+    rig.advance(FOLLOW_UP_DELAY)
     assert "n1" in tried(rig)
 
 
@@ -274,10 +274,10 @@ def test_a_peer_whose_state_shows_no_lost_member_is_not_asked_again():
 def test_second_push_pulls_end_if_no_member_comes_back():
     rig = rig_of(*(f"n{number}" for number in range(1, 9)))
     rig.fail("n1")
-    for _ in range(MAX_AGAIN):
+    for _ in range(MAX_FOLLOW_UPS):
         rig.merge(None, row("n1"), initiated=True)
         assert AGAIN in rig.node.swim.deadlines
-        rig.advance(AGAIN_AFTER)
+        rig.advance(FOLLOW_UP_DELAY)
     rig.merge(None, row("n1"), initiated=True)
     assert AGAIN not in rig.node.swim.deadlines
 
@@ -297,7 +297,7 @@ def test_seeds_at_the_addresses_of_members_are_not_contacted_and_soon_not_looked
     rig = rig_of("n1", "n2")
     rig.node.remember_seeds(["seed"])
     rig.leave("n1")
-    for _ in range(int(DOUBT) + 20):
+    for _ in range(int(RECHECK_PERIOD) + 20):
         rig.advance(1.0)
         answer_all(rig, {"seed": (home("n2"),)})
         assert rig.emitted(ContactSeed) == []

@@ -1,4 +1,4 @@
-from gossip.serf.seeds import DOUBT, MAX_SEEDS, Seeds
+from gossip.serf.seeds import MAX_SEEDS, RECHECK_PERIOD, Seeds
 from gossip.wire.address import Address
 
 HERE, THERE = Address("10.0.0.1", 7946), Address("10.0.0.2", 7946)
@@ -31,24 +31,24 @@ def test_an_address_that_answered_counts_until_somebody_is_lost():
     seeds.answered(THERE, 1.0)
     assert seeds.unseen([HERE], 1.0) == ()
     seeds.member_gone(2.0)
-    assert seeds.unseen([HERE], 2.0 + DOUBT) == ("web",)
+    assert seeds.unseen([HERE], 2.0 + RECHECK_PERIOD) == ("web",)
 
 
 def test_an_answer_soon_after_a_loss_may_be_the_last_one_of_a_member_that_left():
     seeds = seeds_at(HERE, THERE)
     seeds.member_gone(1.0)
     seeds.answered(THERE, 2.0)
-    assert seeds.unseen([HERE], 1.0 + DOUBT) == ("web",)
-    seeds.answered(THERE, 1.0 + DOUBT)
-    assert seeds.unseen([HERE], 1.0 + DOUBT) == ()
+    assert seeds.unseen([HERE], 1.0 + RECHECK_PERIOD) == ("web",)
+    seeds.answered(THERE, 1.0 + RECHECK_PERIOD)
+    assert seeds.unseen([HERE], 1.0 + RECHECK_PERIOD) == ()
 
 
 def test_soon_after_a_loss_a_seed_is_looked_up_even_if_a_member_is_at_its_last_known_address():
     """A container that starts meanwhile may get the address of the one that has stopped."""
     seeds = seeds_at(HERE)
     seeds.member_gone(1.0)
-    assert seeds.unseen([HERE], 1.0 + DOUBT - 0.1) == ("web",)
-    assert seeds.unseen([HERE], 1.0 + DOUBT) == ()
+    assert seeds.unseen([HERE], 1.0 + RECHECK_PERIOD - 0.1) == ("web",)
+    assert seeds.unseen([HERE], 1.0 + RECHECK_PERIOD) == ()
 
 
 def test_an_answer_from_an_address_of_no_seed_is_not_remembered():

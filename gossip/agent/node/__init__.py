@@ -1,1 +1,1 @@
-"""The core's node on real sockets: datagrams, streams, time, and the limits on strangers."""
+"""Runs a `SerfNode` on real sockets and real time, with limits that protect it from misbehaving peers."""

@@ -1,11 +1,19 @@
-"""Which datagrams are handled: every source has a share of the agent's time, and strangers share another.
+"""Rate-limits incoming datagrams by the CPU time that each source uses.
 
-A datagram is charged for the CPU seconds it took, so cheap ones may come often and expensive ones rarely,
-regardless of the machine and its load. A source that has used up its share is dropped unread until the share
-has grown back. Members have shares of their own, so a flood from other hosts does not affect their probes and
-answers. The bytes that one datagram makes the agent send to strangers are limited by its own size. None of
-this is in the protocol: without encryption a source address can be forged, and these limits apply to each
-forged address.
+Each source has a token bucket of CPU seconds, and each datagram is charged for the time it took to handle.
+Cheap datagrams can therefore arrive often and expensive ones only rarely, regardless of the machine's speed
+and load. When a source's bucket is empty, its datagrams are dropped without being decoded until the bucket
+has refilled.
+
+Each member has its own bucket, so a flood from other hosts does not affect its probes and acks. A source that
+is not a member's address is an unknown peer. Unknown peers have one bucket per host, and also share a common
+bucket.
+
+To prevent amplification attacks, the bytes sent to unknown peers in reply to a datagram are limited to a
+multiple of that datagram's size.
+
+These limits are not part of the protocol. Without encryption a source address can be forged, and the limits
+then apply to each forged address separately.
 """
 
 from collections.abc import Callable, Sequence
@@ -15,34 +23,35 @@ from gossip.wire.address import Address
 from gossip.wire.messages import MessageType
 
 STRANGER_SHARE = 0.2
-"""Seconds per second for all datagrams of one host that do not come from a member's address.
+"""CPU seconds per second for all datagrams from one host that do not come from a member's address.
 
-Members behind NAT look like such a host: this is time for two thousand of their datagrams a second.
+Members behind NAT also fall under this limit. It allows for about 2,000 of their datagrams per second.
 """
 STRANGERS_SHARE = 0.4
-"""Seconds per second for all strangers together."""
+"""CPU seconds per second for all unknown peers combined."""
 MEMBER_SHARE = 0.2
-"""Seconds per second for each member's address. A probe and its answer take 0.0001."""
+"""CPU seconds per second for each member's address. A probe and its ack take 0.0001 s."""
 BURST = 0.1
-"""Seconds that a share may accumulate: the time a source may use at once after a pause."""
+"""Bucket size: the CPU seconds that a source may use at once after it has been idle."""
 MAX_CHARGE = 0.02
-"""Most seconds charged for one datagram: no source is to blame for a garbage collection meanwhile."""
+"""Maximum CPU seconds charged for one datagram, so that a source does not pay for a garbage collection."""
 MAX_SOURCES = 4096
-"""Shares remembered; beyond that, the one charged least recently is forgotten, and thus full again."""
+"""Maximum number of buckets. At the limit, the least recently charged bucket is dropped, which resets it."""
 MAX_REQUESTS = 4
-"""Pings and indirect pings answered in one datagram. Members send one."""
+"""Maximum number of pings and indirect pings handled per datagram. A well-behaved member sends one."""
 MAX_ANSWER_RATIO = 3
-"""Bytes sent to strangers because of one datagram, per byte of it."""
+"""Maximum bytes sent to unknown peers in reply to a datagram, per byte of that datagram."""
 MEMBER_RELAYS_PER_SECOND = 200.0
+"""Indirect pings per second for all members combined. A member requests one when its ping times out."""
 STRANGER_RELAYS_PER_SECOND = 20.0
-"""Indirect pings per second, for all members and for all strangers. Members send one if a ping is late."""
+"""Indirect pings per second for all unknown peers combined."""
 
 REQUESTS = frozenset((MessageType.PING, MessageType.INDIRECT_PING))
 _first_byte = itemgetter(0)
 
 
 class Allowance:
-    """A budget: `rate` units a second, `most` after a pause. The last use may overdraw it."""
+    """A token bucket that refills at `rate` units per second, up to `most`. A single use may overdraw it."""
 
     __slots__ = ("_at", "_left", "_most", "_rate")
 
@@ -53,61 +62,62 @@ class Allowance:
         self._at = now
 
     def left(self, now: float) -> float:
-        """Return the remaining budget at `now`, below zero if overdrawn."""
+        """Return the balance at `now`, which is negative if the bucket is overdrawn."""
         self._left = min(self._most, self._left + (now - self._at) * self._rate)
         self._at = now
         return self._left
 
     def use(self, amount: float, now: float) -> float:
-        """Take `amount`; return the remaining budget."""
+        """Subtract `amount` and return the new balance."""
         self._left = self.left(now) - amount
         return self._left
 
 
 class Admission:
-    """Decides about datagrams by their source and the cost of its earlier datagrams."""
+    """Decides which datagrams to handle, based on the CPU time that their source has recently used."""
 
     def __init__(self, is_member: Callable[[Address], bool], now: float) -> None:
-        self.dropped = 0  # datagrams from sources that had used up their share
-        self.requests_dropped = 0  # pings and indirect pings beyond the limits
-        self.answers_dropped = 0  # packets to strangers beyond the limit
+        self.dropped = 0  # datagrams dropped because their source's bucket was empty
+        self.requests_dropped = 0  # pings and indirect pings dropped for exceeding the limits
+        self.answers_dropped = 0  # replies to unknown peers dropped for exceeding the size limit
         self._is_member = is_member
-        self._strangers = Allowance(STRANGERS_SHARE, BURST, now)
-        self._sources: dict[Address | str, Allowance] = {}  # members by address, strangers by host
+        self._unknown_peers = Allowance(STRANGERS_SHARE, BURST, now)
+        # Keyed by address for members, and by host for unknown peers.
+        self._sources: dict[Address | str, Allowance] = {}
         self._member_relays = Allowance(MEMBER_RELAYS_PER_SECOND, MEMBER_RELAYS_PER_SECOND, now)
-        self._stranger_relays = Allowance(STRANGER_RELAYS_PER_SECOND, STRANGER_RELAYS_PER_SECOND, now)
-        self._answer_room: int | None = None
+        self._unknown_peer_relays = Allowance(STRANGER_RELAYS_PER_SECOND, STRANGER_RELAYS_PER_SECOND, now)
+        self._reply_budget: int | None = None
 
     def admits(self, source: Address, now: float) -> bool:
-        """Return whether to read a datagram from `source`; count it if not."""
+        """Return whether to handle a datagram from `source`. If not, count the datagram as dropped."""
         is_member = self._is_member(source)
-        share = self._sources.get(source if is_member else source.host)
-        if (share is None or share.left(now) > 0) and (is_member or self._strangers.left(now) > 0):
+        bucket = self._sources.get(source if is_member else source.host)
+        if (bucket is None or bucket.left(now) > 0) and (is_member or self._unknown_peers.left(now) > 0):
             return True
         self.dropped += 1
         return False
 
     def charge(self, source: Address, seconds: float, now: float) -> bool:
-        """A datagram from `source` took `seconds` of CPU; return whether its budget is now used up."""
+        """Charge `source` for `seconds` of CPU time; return whether its bucket is now empty."""
         seconds = min(seconds, MAX_CHARGE)
         is_member = self._is_member(source)
         key = source if is_member else source.host
-        share = self._sources.pop(key, None)
-        if share is None:
-            share = Allowance(MEMBER_SHARE if is_member else STRANGER_SHARE, BURST, now)
+        bucket = self._sources.pop(key, None)
+        if bucket is None:
+            bucket = Allowance(MEMBER_SHARE if is_member else STRANGER_SHARE, BURST, now)
             if len(self._sources) >= MAX_SOURCES:
                 del self._sources[next(iter(self._sources))]
-        self._sources[key] = share
+        self._sources[key] = bucket
         if not is_member:
-            self._strangers.use(seconds, now)
-        return share.use(seconds, now) <= 0
+            self._unknown_peers.use(seconds, now)
+        return bucket.use(seconds, now) <= 0
 
     def bounded(self, parts: Sequence[bytes], source: Address, now: float) -> Sequence[bytes]:
-        """Return `parts` without the pings and indirect pings beyond the limits."""
+        """Return `parts` without the pings and indirect pings that exceed the limits."""
         kinds = set(map(_first_byte, parts))
         if kinds.isdisjoint(REQUESTS) or (len(parts) == 1 and MessageType.INDIRECT_PING not in kinds):
             return parts  # the usual case
-        relays = self._member_relays if self._is_member(source) else self._stranger_relays
+        relays = self._member_relays if self._is_member(source) else self._unknown_peer_relays
         kept: list[bytes] = []
         requests = 0
         for part in parts:
@@ -123,22 +133,22 @@ class Admission:
             kept.append(part)
         return kept
 
-    # --- answers ------------------------------------------------------------------------------------------
+    # --- replies --------------------------------------------------------------------------------------------
 
     def begin(self, size: int) -> None:
-        """A datagram of `size` bytes is about to be handled."""
-        self._answer_room = MAX_ANSWER_RATIO * size
+        """Start handling a datagram of `size` bytes, and set the budget for replies to unknown peers."""
+        self._reply_budget = MAX_ANSWER_RATIO * size
 
     def end(self) -> None:
-        """The datagram was handled: packets sent from now on do not answer it."""
-        self._answer_room = None
+        """Finish handling the datagram. Packets sent after this do not count as replies."""
+        self._reply_budget = None
 
     def may_send(self, size: int, to: Address) -> bool:
-        """Return whether a packet of `size` bytes may go to `to` now; count it if not."""
-        if self._answer_room is None or self._is_member(to):
+        """Return whether a packet of `size` bytes may be sent to `to`. If not, count it as dropped."""
+        if self._reply_budget is None or self._is_member(to):
             return True
-        if size > self._answer_room:
+        if size > self._reply_budget:
             self.answers_dropped += 1
             return False
-        self._answer_room -= size
+        self._reply_budget -= size
         return True

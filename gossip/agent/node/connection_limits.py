@@ -1,9 +1,14 @@
-"""Limits on connections: their number and their bytes, for all peers together and for each source.
+"""Limits the number of open connections and the bytes they buffer, both in total and per source.
 
-A source that opens many connections, or lets many bytes pile up, is the first to lose some. A newcomer is
-never refused while a connection of the source with the most waits for its peer: the one that has waited
-longest gives up its place. So neither a thousand silent connections nor a flood of half-sent messages keeps
-others out.
+Each open connection occupies a slot. A connection is idle while it waits for its peer, and busy while the
+agent works on it. When a limit is reached, the heaviest user loses a connection:
+
+- If a source has reached its own connection limit, its longest-idle connection is closed.
+- If all slots are taken, the source with the most connections loses its longest-idle one.
+- If too many bytes are buffered in total, the connection that buffers the most is closed.
+
+A new connection is rejected only if the source that would lose a connection has no idle one. So neither a
+thousand idle connections nor a flood of half-sent messages can lock out other peers.
 """
 
 from collections.abc import Iterator
@@ -17,33 +22,36 @@ from gossip.errors import RemoteProtocolError
 
 
 def source_of(host: str) -> str:
-    """Return the source that `host` belongs to: an IPv4 address, or an IPv6 network of 64 bits."""
+    """Return the key that `host` is limited under: its IPv4 address, or its IPv6 /64 prefix."""
     return ip_address(host).exploded[:19] if ":" in host else host
 
 
 class Place:
-    """One connection. While it waits for its peer, it may be closed in favour of another."""
+    """The slot of one connection.
+
+    While the connection is idle, it may be evicted to make room for another.
+    """
 
     __slots__ = ("held", "is_evicted", "is_open", "scope", "since", "source", "standing")
 
     def __init__(self, source: str, now: float) -> None:
         self.source = source
         self.scope = trio.CancelScope()
-        self.since: float | None = now  # when it began to wait for its peer; None while we work on it
-        self.standing = 0  # connections of the lowest standing are closed first
-        self.held = 0
+        self.since: float | None = now  # when the connection became idle; None while it is busy
+        self.standing = 0  # eviction priority: connections with the lowest value are closed first
+        self.held = 0  # bytes buffered for this connection
         self.is_open = True
         self.is_evicted = False
 
 
 class ConnectionLimits:
-    """All connections of one kind."""
+    """Tracks the connections of one listener, and enforces the limits on them."""
 
     def __init__(
         self, most: int, most_per_source: int, *, most_bytes: int = 0, most_bytes_per_source: int = 0
     ) -> None:
-        self.refused = 0  # connections that got no place
-        self.evicted = 0  # connections that lost their place
+        self.refused = 0  # new connections rejected because no slot could be freed
+        self.evicted = 0  # connections closed to make room for others
         self.most = most
         self._most_per_source = most_per_source
         self._most_bytes = most_bytes
@@ -51,90 +59,96 @@ class ConnectionLimits:
         self._by_source: dict[str, list[Place]] = {}
         self._held: dict[str, int] = {}
         self._count = 0
-        self.held = 0  # bytes held by all connections
+        self.held = 0  # bytes buffered for all connections
 
     def __len__(self) -> int:
-        """Return how many places are taken."""
+        """Return the number of occupied slots."""
         return self._count
 
     def take(self, source: str, now: float) -> Place | None:
-        """Return a place for a connection from `source`, None if all are taken by busy connections."""
+        """Return a slot for a new connection from `source`, or None if no idle connection can be evicted."""
         if len(self._by_source.get(source, ())) >= self._most_per_source:
             has_room = self._evict(source)
         elif self._count >= self.most:
-            has_room = self._evict(max(self._by_source, key=self._greed))
+            has_room = self._evict(max(self._by_source, key=self._eviction_key))
         else:
             has_room = True
         if not has_room:
             self.refused += 1
             return None
-        place = Place(source, now)
-        self._by_source.setdefault(source, []).append(place)
+        slot = Place(source, now)
+        self._by_source.setdefault(source, []).append(slot)
         self._count += 1
-        return place
+        return slot
 
-    def give_back(self, place: Place) -> None:
-        """Free `place` and its bytes; from then on it holds nothing."""
-        self.hold(place, -place.held)
-        place.is_open = False
-        places = self._by_source.get(place.source, [])
-        if place in places:
-            places.remove(place)
+    def give_back(self, slot: Place) -> None:
+        """Release a slot and its buffered bytes. Later calls to `hold` for this slot are ignored."""
+        self.hold(slot, -slot.held)
+        slot.is_open = False
+        slots = self._by_source.get(slot.source, [])
+        if slot in slots:
+            slots.remove(slot)
             self._count -= 1
-            if not places:
-                del self._by_source[place.source]
+            if not slots:
+                del self._by_source[slot.source]
 
-    def hold(self, place: Place, size: int) -> None:
-        """Add `size` bytes, which may be negative, to those held by `place`.
+    def hold(self, slot: Place, size: int) -> None:
+        """Add `size` to the bytes buffered for a connection. A negative `size` releases bytes.
+
+        If the total limit is exceeded, connections that buffer more than this one are evicted.
 
         Raises:
-            RemoteProtocolError: that is too much for its source, or for all, and it holds the most of all.
+            RemoteProtocolError: the per-source limit is exceeded, or the total limit is exceeded and this
+                connection buffers the most.
         """
-        if not place.is_open:
+        if not slot.is_open:
             return
-        place.held += size
+        slot.held += size
         self.held += size
-        of_source = self._held.pop(place.source, 0) + size
-        if of_source:
-            self._held[place.source] = of_source
+        source_total = self._held.pop(slot.source, 0) + size
+        if source_total:
+            self._held[slot.source] = source_total
         if size <= 0:
             return
-        if of_source > self._most_bytes_per_source:
-            raise RemoteProtocolError(f"{of_source} bytes in unfinished connections of one peer")
+        if source_total > self._most_bytes_per_source:
+            raise RemoteProtocolError(f"{source_total} bytes in unfinished connections of one peer")
         while self.held > self._most_bytes:
-            largest = max(self._all(), key=lambda each: each.held, default=place)
-            if largest is place or not largest.held:
+            largest = max(self._all(), key=lambda each: each.held, default=slot)
+            if largest is slot or not largest.held:
                 raise RemoteProtocolError(f"{self.held} bytes in unfinished connections")
             self._close(largest)
 
     @contextmanager
-    def occupied(self, place: Place) -> Iterator[None]:
-        """Run the body of the connection; it ends silently if the place is lost."""
+    def occupied(self, slot: Place) -> Iterator[None]:
+        """Run a connection's handler, then release its slot.
+
+        If the slot is evicted, the handler is cancelled.
+        """
         try:
-            with place.scope:
+            with slot.scope:
                 yield
         finally:
-            self.give_back(place)
+            self.give_back(slot)
 
     def _all(self) -> Iterator[Place]:
-        for places in self._by_source.values():
-            yield from places
+        for slots in self._by_source.values():
+            yield from slots
 
-    def _greed(self, source: str) -> tuple[int, float]:
-        """Return how many places `source` has, and for ties the start of its longest wait."""
-        places = self._by_source[source]
-        return len(places), -min((each.since for each in places if each.since is not None), default=inf)
+    def _eviction_key(self, source: str) -> tuple[int, float]:
+        """Return a sort key for choosing which source to evict from: most connections, then longest idle."""
+        slots = self._by_source[source]
+        return len(slots), -min((each.since for each in slots if each.since is not None), default=inf)
 
     def _evict(self, source: str) -> bool:
-        """Close the longest-waiting connection of `source`; return whether there was one."""
-        waiting = [place for place in self._by_source[source] if place.since is not None]
-        if not waiting:
+        """Close the longest-idle connection of `source`; return False if it has no idle connection."""
+        idle = [slot for slot in self._by_source[source] if slot.since is not None]
+        if not idle:
             return False
-        self._close(min(waiting, key=lambda place: (place.standing, place.since)))
+        self._close(min(idle, key=lambda slot: (slot.standing, slot.since)))
         return True
 
-    def _close(self, place: Place) -> None:
+    def _close(self, slot: Place) -> None:
         self.evicted += 1
-        place.is_evicted = True
-        self.give_back(place)
-        place.scope.cancel()
+        slot.is_evicted = True
+        self.give_back(slot)
+        slot.scope.cancel()

@@ -1,7 +1,8 @@
-"""Where a member may be: the node sends to addresses that peers have named, and they may name any address.
+"""Filters outbound traffic, so that the agent sends only to addresses where a member could be.
 
-Without this rule, one forged announcement makes every agent send to a multicast group, to a service on its
-own loopback interface, or to its own IPC. Addresses given by people (for a join) are not checked.
+The node sends to addresses that it learns from peers, and a peer can announce any address. Without this
+filter, one forged announcement could make every agent send packets to a multicast group, to a service on its
+own loopback interface, or to its own IPC port. Addresses that an operator gives for a join are not checked.
 """
 
 from functools import lru_cache
@@ -11,33 +12,33 @@ from gossip.wire.address import REMEMBERED_ADDRESSES, Address, misfit
 
 
 class Destinations:
-    """Judges addresses for one agent."""
+    """Checks destination addresses for one agent. `refusal(address)` returns why one is blocked, if it is."""
 
     def __init__(self, bound: Address, advertised: Address, rpc_port: int = 0) -> None:
-        """Set this agent's own addresses.
+        """Create a filter from this agent's own addresses.
 
         Args:
-            bound: The address of its gossip sockets.
-            advertised: The address that peers use.
-            rpc_port: The port of its IPC, 0 if that is not TCP.
+            bound: The address that the gossip sockets are bound to.
+            advertised: The address that the agent advertises to peers.
+            rpc_port: The TCP port of the agent's IPC, or 0 if the IPC does not use TCP.
         """
         self._bound = bound
         self._rpc_port = rpc_port
         self.move(advertised)
 
     def move(self, advertised: Address) -> None:
-        """Start over with the new address that peers use, `advertised`."""
+        """Set a new advertised address, and clear the cached results."""
         self._own = (self._bound, advertised)
         self._own_hosts = {self._bound.host, advertised.host}
         self._loopback = any(ip_address(host).is_loopback for host in self._own_hosts)
         self.refusal = lru_cache(maxsize=REMEMBERED_ADDRESSES)(self._refusal)
 
     def is_own(self, to: Address) -> bool:
-        """Return whether this agent itself is at `to`."""
+        """Return whether `to` is this agent's bound or advertised address."""
         return to in self._own
 
     def _refusal(self, to: Address) -> str:
-        """Return why no member can be at `to`, empty if one can."""
+        """Return the reason why no member can be at `to`, or an empty string if the address is allowed."""
         if found := misfit(to.host):
             return f"the address is {found}"
         is_loopback = ip_address(to.host).is_loopback

@@ -1,8 +1,14 @@
-"""The driver: owns the node, feeds it packets and time, carries out its effects.
+"""The driver, which runs a `SerfNode` on Trio with real sockets.
 
-Every access to the node is one synchronous section: input, then `_flush`. Trio switches tasks only at awaits,
-so no locks are needed and none exist. All other code that changes the node goes through `apply`. One task
-sleeps until the node's next deadline, and moving that deadline does not wake it.
+The node does no I/O. The driver passes it packets, timeouts and commands, and carries out the effects that it
+emits: sending packets, opening streams, logging, and notifying observers.
+
+Every change to the node is one synchronous step: pass the input, then call `_flush` to carry out the effects.
+Trio switches tasks only at an `await`, so no locks are needed. Code outside this module must change the node
+through `Driver.apply`.
+
+A single task sleeps until the node's next deadline. When that deadline changes, `_flush` updates the task's
+cancel scope, which does not wake the task.
 """
 
 import logging
@@ -50,9 +56,12 @@ from gossip.wire.messages import PushPull
 from gossip.wire.serf_messages import SerfPushPull
 
 MESSAGES_A_TURN = 8
-"""Messages of one datagram handled before other tasks get a turn: 3 ms, if each has two answers to seal."""
+"""Number of messages from one datagram that are handled before yielding to other tasks.
+
+This takes 3 ms if each message causes two encrypted replies.
+"""
 MAX_FINISHED_TOKENS = 256
-"""Finished broadcasts remembered until their result is requested."""
+"""Maximum number of finished broadcasts to remember until `broadcast_done` is called for them."""
 
 T = TypeVar("T")
 Observer = Callable[[Sequence[Effect], float], None]
@@ -60,7 +69,7 @@ log = logging.getLogger("gossip.agent")
 
 
 class Driver:
-    """One running node. Create it, then keep `run` running."""
+    """Runs one node. After creating the driver, start `run` as a task."""
 
     def __init__(self, node: SerfNode, transport: Transport, envelope: Envelope, rpc_port: int = 0) -> None:
         self.node = node
@@ -68,8 +77,8 @@ class Driver:
         self.leave_announced = trio.Event()
         self.leave_finished = trio.Event()
         self.rejected_packets = 0
-        self.misdirected = 0  # packets and streams not sent, because no member can have the address
-        self.on_bug: Callable[[], None] = lambda: None  # a command made the node raise
+        self.misdirected = 0  # packets and streams blocked by the destination filter
+        self.on_bug: Callable[[], None] = lambda: None  # called when the node raises unexpectedly
         self.transport = transport
         self.envelope = envelope
         self.streams = Streams(transport, envelope, node.config.swim.stream_timeout)
@@ -78,7 +87,7 @@ class Driver:
             self.now(),
         )
         self.destinations = Destinations(transport.address, node.members()[0].address, rpc_port)
-        self._asked_by: Address | None = None  # the source of the datagram being handled
+        self._current_source: Address | None = None  # the source of the datagram being handled
         self.event_log = EventLog()
         self.symptoms = Symptoms(self.now())
         self.outgoing = OutgoingStreams(self, self.streams, transport.address.port)
@@ -87,7 +96,7 @@ class Driver:
         self._nursery: trio.Nursery | None = None
         self._flushing = False
         self._waiting: dict[int, trio.Event] = {}
-        self._finished: dict[int, None] = {}  # in the order in which they finished
+        self._finished: dict[int, None] = {}  # tokens of finished broadcasts, oldest first
 
     @staticmethod
     def now() -> float:
@@ -101,11 +110,11 @@ class Driver:
 
     @property
     def key_name(self) -> str:
-        """The fingerprint of the key that gossip is encrypted with, empty without encryption."""
+        """The fingerprint of the primary encryption key, or an empty string if encryption is off."""
         return keys[0] if (keys := self.envelope.key_names) else ""
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Receive, keep time and serve streams until cancelled, then close the sockets."""
+        """Handle packets, timers and incoming streams until cancelled, then close the sockets."""
         try:
             async with trio.open_nursery() as nursery:
                 self._nursery = self.outgoing.nursery = nursery
@@ -120,7 +129,10 @@ class Driver:
     # --- commands -----------------------------------------------------------------------------------------
 
     def apply(self, command: Callable[[SerfNode, float], T]) -> T:
-        """Run `command` on the node and carry out its effects; exceptions propagate."""
+        """Call `command(node, now)` and carry out the resulting effects.
+
+        Exceptions propagate to the caller.
+        """
         try:
             return command(self.node, self.now())
         except GossipError:
@@ -132,9 +144,9 @@ class Driver:
             self._flush()
 
     async def join(self, seeds: Sequence[str], *, replay: bool = False) -> JoinEnded:
-        """Push/pull with every address of every seed (``[nodename/]host[:port]``).
+        """Join a cluster by doing a push/pull with every address of every seed (``[nodename/]host[:port]``).
 
-        One success makes the join a success: it is announced to the cluster at once.
+        The join succeeds if any push/pull succeeds. It is announced to the cluster after the first success.
 
         Raises:
             LocalProtocolError: too many joins are in progress.
@@ -149,7 +161,7 @@ class Driver:
         return attempt
 
     async def broadcast_done(self, token: int, timeout: float) -> bool:  # noqa: ASYNC109 - a result, not an error
-        """Wait at most `timeout` seconds for the broadcast under `token`; return whether it finished."""
+        """Wait up to `timeout` seconds for the broadcast with this `token`; return whether it finished."""
         if token == 0 or token in self._finished:
             self._finished.pop(token, None)
             return True
@@ -165,9 +177,12 @@ class Driver:
     # --- for streams (see `StreamHost`) -------------------------------------------------------------------
 
     async def merge(self, remote: PushPull, *, initiated: bool, replay: bool = False, peer: str = "") -> None:
-        """Merge the state of `peer`, a name or an address; raises `RemoteProtocolError` if it does not fit.
+        """Merge the push/pull state received from `peer`, which is a member name or an address.
 
-        A large state is merged in several turns, so that probes and commands do not wait for the whole of it.
+        A large state is merged in chunks, so that probes and commands can run in between.
+
+        Raises:
+            RemoteProtocolError: the state is malformed, or its protocol versions are incompatible.
         """
 
         def merge(part: PushPull) -> None:
@@ -186,40 +201,48 @@ class Driver:
         if refusal:
             raise RemoteProtocolError(refusal)
         self.node.swim.view.versions.verify_any(remote.nodes)
-        for portion in portions(remote, state, self.node.clocks, joining=initiated and remote.join):
-            with suppress(RemoteProtocolError):  # a portion may have no row that fits
-                merge(portion)
+        for chunk in portions(remote, state, self.node.clocks, joining=initiated and remote.join):
+            with suppress(RemoteProtocolError):  # a chunk may contain only members with incompatible versions
+                merge(chunk)
             await trio.lowlevel.checkpoint()
 
     def receive_user_message(self, payload: bytes) -> None:
-        """Handle a message for Serf's layer that arrived over a stream."""
+        """Handle a Serf message that arrived over a stream."""
         self.apply(lambda node, now: node.receive_user_message(payload, now))
 
     def complain(self, peer: str, reason: str) -> None:
-        """Log a peer's fault, at a bounded rate."""
+        """Log a rate-limited warning about a misbehaving peer, and record it for `gossip doctor`."""
         self.event_log.complain(peer, reason, self.now())
         self.symptoms.complaint(peer, reason, self.now())
 
     # --- time and packets ---------------------------------------------------------------------------------
 
     def _start_receiving(self, nursery: trio.Nursery) -> None:
-        """Handle packets and time: directly in the loop of an own process, otherwise as two tasks."""
+        """Start handling packets and timers.
+
+        If the agent has its own process, the host event loop calls the handlers directly. Otherwise they run
+        as two Trio tasks.
+        """
         loop = own_loop.get()
         if loop is None:
-            nursery.start_soon(self._keep_time)
+            nursery.start_soon(self._run_timers)
             nursery.start_soon(self.transport.receive, self._receive)
             return
         receive = partial(self.transport.receive_waiting, self._receive)
         served = Served(self.transport.datagrams, receive, self.node.next_deadline, self._wake)
         nursery.start_soon(loop.serve, served)
 
-    async def _keep_time(self) -> None:
-        """Sleep until the node's next deadline, again and again; `_flush` moves the alarm meanwhile."""
+    async def _run_timers(self) -> None:
+        """Repeatedly sleep until the node's next deadline, then run its timers.
+
+        `_flush` updates the deadline while this task sleeps.
+        """
         while True:
             with trio.CancelScope(deadline=self.node.next_deadline()) as self._timer:
                 await trio.sleep_forever()
             self._timer = None
-            # An answer that has arrived counts, though this process was too busy to read it in time.
+            # Read pending datagrams first. An ack that arrived in time must count, even if this process was
+            # too busy to read it before the deadline.
             for _ in self.transport.receive_waiting(self._receive) or ():
                 await trio.lowlevel.checkpoint()
             self._wake()
@@ -233,7 +256,11 @@ class Driver:
         self.event_log.sum_up(now)
 
     def _receive(self, datagram: bytes, source: Address) -> Iterator[None] | None:
-        """Handle a datagram; return the rest of a long one, to be handled in several turns."""
+        """Handle a datagram.
+
+        If it has more than `MESSAGES_A_TURN` messages, return an iterator that handles the remaining ones
+        in batches.
+        """
         admission, start = self.admission, self.now()
         if not admission.admits(source, start):
             return None
@@ -255,9 +282,9 @@ class Driver:
             rest = parts[MESSAGES_A_TURN:]
             self._handle(parts[:MESSAGES_A_TURN], source, len(datagram), start)
         self._charge(source, thread_time() - used)
-        return self._handle_in_turns(rest, source) if rest else None
+        return self._handle_in_batches(rest, source) if rest else None
 
-    def _handle_in_turns(self, parts: Sequence[bytes], source: Address) -> Iterator[None]:
+    def _handle_in_batches(self, parts: Sequence[bytes], source: Address) -> Iterator[None]:
         for at in range(0, len(parts), MESSAGES_A_TURN):
             yield
             used = thread_time()
@@ -265,16 +292,19 @@ class Driver:
             self._charge(source, thread_time() - used)
 
     def _handle(self, parts: Sequence[bytes], source: Address, size: int, now: float) -> None:
-        """Pass `parts` of a datagram to the node; `size` in bytes limits its answers to strangers."""
+        """Pass `parts` to the node.
+
+        `size` is the datagram's length, which limits replies to unknown peers.
+        """
         self.admission.begin(size)
-        self._asked_by = source
+        self._current_source = source
         try:
             self.node.receive_packet(parts, source, now)
             self._flush()
         except Exception as error:
             self._contain(error)
         finally:
-            self._asked_by = None
+            self._current_source = None
             self.admission.end()
 
     def _charge(self, source: Address, seconds: float) -> None:
@@ -282,34 +312,40 @@ class Driver:
             self.complain(str(source), "its datagrams take too much time: some are dropped")
 
     def _contain(self, error: Exception) -> None:
-        """Go on after a datagram that revealed a bug; otherwise anyone could end every member with it."""
+        """Report an unexpected exception caused by a datagram, and keep running.
+
+        If the exception propagated, anyone could crash every member by sending that datagram.
+        """
         self.on_bug()
         self._bugs.report("datagram", error, "it is dropped")
 
     def _flush(self) -> None:
-        """Carry out all effects, then move the alarm; commands from observers are carried out as well."""
+        """Carry out all pending effects, then update the timer to the node's next deadline.
+
+        This includes the effects of any commands that observers run in the meantime.
+        """
         if self._flushing or self._nursery is None:
-            return  # the outer call, or the start of `run`, does it
+            return  # the outer `_flush` call, or the one at the start of `run`, will do the work
         self._flushing = True
         try:
             while effects := self.node.effects():
-                told: list[Effect] = []
+                notifications: list[Effect] = []
                 for effect in effects:
-                    # Most effects are packets: they skip the long match (45 against 226 ns).
+                    # Most effects are packets, so they bypass the match statement (45 ns instead of 226 ns).
                     if type(effect) is SendPacket:
                         self._send(effect)
                     else:
-                        told.append(effect)
+                        notifications.append(effect)
                         self._carry_out(effect)
-                if told:
-                    self._tell_observers(told)
+                if notifications:
+                    self._notify_observers(notifications)
         finally:
             self._flushing = False
         deadline = self.node.next_deadline()
         if self._timer is not None and self._timer.deadline != deadline:
             self._timer.deadline = deadline
 
-    def _tell_observers(self, effects: Sequence[Effect]) -> None:
+    def _notify_observers(self, effects: Sequence[Effect]) -> None:
         now = self.now()
         for observer in self.observers:
             try:
@@ -321,7 +357,7 @@ class Driver:
     def _carry_out(self, effect: Effect) -> None:
         match effect:
             case OpenPushPull() | OpenStreamPing():
-                if self._is_fit(effect.to):
+                if self._is_allowed_destination(effect.to):
                     self.outgoing.carry_out(effect)
             case BroadcastFinished():
                 self._finish(effect.token)
@@ -332,19 +368,19 @@ class Driver:
             case LeaveFinished():
                 self.leave_finished.set()
             case _ if isinstance(effect, SendPacket | QueryEffect | PathsChecked | PingFromElsewhere):
-                pass  # packets are sent elsewhere, the rest is for observers
+                pass  # `_flush` sends packets; the other effects are only for observers
             case _:
                 self.event_log.report(effect, self.now())
 
     def _send(self, effect: SendPacket) -> None:
-        if effect.to != self._asked_by and not self._is_fit(effect.to):
+        if effect.to != self._current_source and not self._is_allowed_destination(effect.to):
             return
         datagram = self.envelope.packet(effect.parts, crc=effect.crc)
         if self.admission.may_send(len(datagram), effect.to):
             self.transport.send(datagram, effect.to)
 
-    def _is_fit(self, to: Address) -> bool:
-        """Return whether a member can be at `to`; if not, count and log it."""
+    def _is_allowed_destination(self, to: Address) -> bool:
+        """Return whether the destination filter allows `to`. If not, count and log the blocked send."""
         refusal = self.destinations.refusal(to)
         if refusal:
             self.misdirected += 1
@@ -365,7 +401,11 @@ class Driver:
 
 
 def _read(user_state: bytes) -> tuple[SerfPushPull | None, str]:
-    """Return the state, or why it is refused: an error from a thread keeps everything it has seen alive."""
+    """Decode the Serf state of a push/pull; return it and an error message, which is empty on success.
+
+    This runs in a thread. It returns the error instead of raising it, because an exception from a thread
+    would keep all the decoded data alive through its traceback.
+    """
     try:
         return read_state(user_state), ""
     except RemoteProtocolError as error:

@@ -1,7 +1,8 @@
-"""How this agent wraps its messages: label, compression, encryption, nonces from the operating system.
+"""Applies and removes the outer layers of a message: the cluster label, compression and encryption.
 
-One object serves both kinds of sockets, so that a change of the key ring applies to all of them. It counts
-messages refused because of their envelope: the label of another cluster, and copies of encrypted messages.
+UDP and TCP share one `Envelope`, so a change to the keyring takes effect for both. Nonces come from the
+operating system's random source. The envelope also counts two kinds of rejected messages: those with another
+cluster's label, and replayed copies of encrypted messages.
 """
 
 import os
@@ -18,35 +19,36 @@ from gossip.wire.stream import StreamReader, seal_stream
 
 
 class Refusals(Struct):
-    """Packets and streams refused because of their envelope."""
+    """Counts the packets and streams that were rejected for a wrong label or as replays."""
 
     wrong_label: int = 0
     replayed: int = 0
 
     def count(self, error: RemoteProtocolError) -> None:
-        """Count `error`, if it is one of these kinds."""
+        """Increment the counter that matches `error`, if there is one."""
         self.wrong_label += isinstance(error, WrongLabelError)
         self.replayed += isinstance(error, ReplayError)
 
 
 class Envelope:
-    """Seals and unseals datagrams and streams with this agent's settings."""
+    """Wraps ("seals") and unwraps datagrams and stream messages according to this agent's settings."""
 
     __slots__ = ("_compress", "_header", "_label", "_replays", "keyring", "refusals")
 
     def __init__(
         self, *, compress: bool, keyring: Keyring | None, label: bytes = b"", check_label: bool = True
     ) -> None:
-        """Make an envelope.
+        """Create an envelope.
 
         Args:
-            compress: Compress states on streams. Datagrams are never compressed: LZW takes 0.4 ms for a full
-                one, a hundred times as long as sending it, and would be the largest part of a busy agent's
-                work.
-            keyring: Encrypt with its primary key; None: send and accept only plaintext.
-            label: The label of the cluster, at most 255 bytes; empty: none.
-            check_label: Incoming messages must carry the label. False: a proxy in front of this agent has
-                checked and removed it, as memberlist's `SkipInboundLabelCheck` expects.
+            compress: Whether to compress push/pull state on streams. Datagrams are never compressed. LZW
+                takes 0.4 ms for a full datagram, a hundred times longer than sending it, and would dominate a
+                busy agent's CPU time.
+            keyring: The keys; messages are encrypted with the primary key. If None, only plaintext is sent
+                and accepted.
+            label: The cluster's label, at most 255 bytes, or empty for no label.
+            check_label: Whether incoming messages must carry the label. Pass False if a proxy in front of
+                this agent checks and removes it, as with memberlist's `SkipInboundLabelCheck`.
         """
         self._compress = compress
         self._label = label
@@ -57,12 +59,15 @@ class Envelope:
 
     @property
     def overhead(self) -> int:
-        """Bytes of each packet that label and encryption take."""
+        """The number of bytes that the label and encryption add to each packet."""
         return label_overhead(self._label) + (self.keyring.overhead if self.keyring is not None else 0)
 
     @property
     def key_names(self) -> tuple[str, str] | None:
-        """The fingerprints of the primary key and of the one that opened the latest message, if encrypted."""
+        """The fingerprints of the primary key and of the key that decrypted the latest message.
+
+        None if encryption is off.
+        """
         if self.keyring is None:
             return None
         return fingerprint(self.keyring.keys[0]), fingerprint(self.keyring.opened_with)
@@ -85,10 +90,11 @@ class Envelope:
         )
 
     def open_packet(self, datagram: bytes, now: float) -> list[bytes]:
-        """Return the parts of a datagram that arrived at `now` (monotonic seconds).
+        """Return the messages in a datagram that arrived at `now` (in monotonic seconds).
 
         Raises:
-            RemoteProtocolError: it is not one of ours, or a copy; counted in `refusals`.
+            RemoteProtocolError: the datagram is malformed, has the wrong label or key, or is a replay. Wrong
+                labels and replays are counted in `refusals`.
         """
         try:
             return unseal(
@@ -104,7 +110,7 @@ class Envelope:
             raise
 
     def stream(self, message: bytes, *, reply: bool) -> bytes:
-        """Return the bytes of `message` on a stream, as the first message or as the reply."""
+        """Wrap `message` for sending on a stream, either as the request or as the reply."""
         return seal_stream(
             message,
             compress=self._compress,
@@ -115,17 +121,17 @@ class Envelope:
         )
 
     def reader(self, *, reply: bool) -> StreamReader:
-        """Return a reader for the first message on a peer's stream, or for the reply on ours."""
+        """Return a reader for the request on an incoming stream, or for the reply on an outgoing stream."""
         header = b"" if reply else self._header
         return StreamReader(
             encryption=self.keyring, label=self._label, header=header, replays=self._replays, pauses=True
         )
 
     def accept(self, reader: StreamReader, now: float) -> None:
-        """Record, at `now`, that the message of `reader` is complete.
+        """Remember the nonce of the complete message in `reader`, so that a replay of it is detected.
 
         Raises:
-            ReplayError: a copy of it was completed before.
+            ReplayError: a message with the same nonce has already been accepted.
         """
         if reader.nonce:
             self._replays.remember(reader.nonce, now)

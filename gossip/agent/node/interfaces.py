@@ -1,6 +1,7 @@
-"""This machine's own addresses, to choose the one to announce: by the way to the other members.
+"""Lists this machine's IP addresses and routes, and chooses the addresses to bind to and advertise.
 
-Linux only, without a dependency: IPv4 from one ioctl, IPv6 from /proc.
+This works only on Linux. To avoid a dependency, it reads IPv4 addresses with an ioctl and IPv6 addresses from
+/proc.
 """
 
 import array
@@ -22,33 +23,36 @@ _IF_INET6 = Path("/proc/net/if_inet6")
 _ROUTES, _ROUTES_6 = Path("/proc/net/route"), Path("/proc/net/ipv6_route")
 
 Row = tuple[str, str]
-"""An interface and one of its addresses."""
+"""An interface name and one of its IP addresses."""
 
 
 def interface_addresses() -> list[Row]:
-    """Return (interface, address) of every interface that is up, IPv4 first, in the kernel's order."""
+    """Return the (interface, address) pairs of all interfaces that are up: IPv4 first, in kernel order."""
     return _ipv4_addresses() + _ipv6_addresses()
 
 
 def choose_address(
     candidates: Iterable[Row], *, ipv6: bool, towards: Container[str] = (), default: str = ""
 ) -> str:
-    """Return the address to advertise when listening on all: a private one, otherwise loopback.
+    """Return the address to advertise when listening on all interfaces.
+
+    In order of preference, this is an address in `towards`, a private address on the interface of the default
+    route, any other private address, or a loopback address.
 
     Args:
         candidates: This machine's interfaces and addresses.
-        ipv6: Whether it is to be an IPv6 address.
-        towards: Addresses from which members are reached; they come first, even if they are public.
-        default: The interface of the default route, which comes next, as in Serf.
+        ipv6: Whether to choose an IPv6 address instead of an IPv4 address.
+        towards: The local addresses used to reach the seeds. These are chosen even if they are public.
+        default: The name of the interface with the default route, which is the one that Serf prefers.
 
     Raises:
-        StartError: there is no address of the wanted family.
+        StartError: there is no suitable address in the requested address family.
     """
     usable = _usable(candidates, ipv6=ipv6)
-    far = [(name, ip) for name, ip in usable if not ip.is_loopback]
-    fit = [(name, ip) for name, ip in far if not ip.is_global or str(ip) in towards]
-    if fit:
-        _, best = min(fit, key=lambda row: (str(row[1]) not in towards, row[0] != default))
+    non_loopback = [(name, ip) for name, ip in usable if not ip.is_loopback]
+    eligible = [(name, ip) for name, ip in non_loopback if not ip.is_global or str(ip) in towards]
+    if eligible:
+        _, best = min(eligible, key=lambda row: (str(row[1]) not in towards, row[0] != default))
         return str(best)
     for _, ip in usable:
         if ip.is_loopback:
@@ -57,9 +61,12 @@ def choose_address(
 
 
 def is_choice(candidates: Iterable[Row], *, ipv6: bool) -> bool:
-    """Return whether it takes more than the addresses to choose the one to advertise."""
-    far = [ip for _, ip in _usable(candidates, ipv6=ipv6) if not ip.is_loopback]
-    return len(far) > 1 or any(ip.is_global for ip in far)
+    """Return whether the routes to the seeds can affect which address `choose_address` picks.
+
+    That is the case if there are several non-loopback addresses, or a public one.
+    """
+    non_loopback = [ip for _, ip in _usable(candidates, ipv6=ipv6) if not ip.is_loopback]
+    return len(non_loopback) > 1 or any(ip.is_global for ip in non_loopback)
 
 
 def _usable(candidates: Iterable[Row], *, ipv6: bool) -> list[tuple[str, IPv4Address | IPv6Address]]:
@@ -69,7 +76,7 @@ def _usable(candidates: Iterable[Row], *, ipv6: bool) -> list[tuple[str, IPv4Add
 
 
 def default_interface(*, ipv6: bool) -> str:
-    """Return the interface of the default route; empty if there is none."""
+    """Return the name of the interface with the default route, or an empty string if there is none."""
     try:
         rows = [row.split() for row in (_ROUTES_6 if ipv6 else _ROUTES).read_text("ascii").splitlines()]
     except OSError:  # a kernel without IPv6
@@ -82,21 +89,21 @@ def default_interface(*, ipv6: bool) -> str:
 
 
 def source_towards(to: Address) -> str:
-    """Return the address from which this machine would send to `to`; empty if there is no way."""
+    """Return the local address that would be used to reach `to`, or an empty string if there is no route."""
     try:
         with socket.socket(socket.AF_INET6 if ":" in to.host else socket.AF_INET, socket.SOCK_DGRAM) as probe:
-            probe.connect((to.host, to.port))  # asks only the kernel: nothing is sent
+            probe.connect((to.host, to.port))  # for UDP this only looks up the route; nothing is sent
             return str(probe.getsockname()[0])
     except OSError:
         return ""
 
 
 def check_interface(interface: str) -> None:
-    """Check that this machine has `interface`, whether it is up or not.
+    """Check that `interface` exists on this machine. It does not have to be up.
 
     Raises:
-        StartError: there is no interface of that name. It may appear later, as that of a VPN does, so
-            a supervisor should try again.
+        StartError: the interface does not exist. It may appear later (a VPN interface, for example), so the
+            service manager should retry.
     """
     try:
         socket.if_nametoindex(interface)
@@ -107,13 +114,14 @@ def check_interface(interface: str) -> None:
 
 
 def address_of_interface(candidates: Iterable[Row], interface: str, bound: str) -> str:
-    """Return the address of `interface` to listen on, if `bound` was to be: that one, or the first one.
+    """Return the address on `interface` to bind to, given the configured bind address `bound`.
 
-    As in Serf, a link-local address is never taken, and if `bound` is 0.0.0.0, the interface may have IPv6
-    only.
+    If `bound` is a specific address, the interface must have that address. If `bound` is a wildcard, the
+    result is the interface's first address that is not link-local, as in Serf. The wildcard 0.0.0.0 also
+    accepts an IPv6 address, so that IPv6-only interfaces work.
 
     Raises:
-        StartError: it is down, or has no such address.
+        StartError: the interface is down, or has no matching address.
     """
     own = [text for name, text in candidates if name == interface]
     if bound not in UNSPECIFIED:

@@ -1,7 +1,8 @@
-"""Carries out the node's joins: resolves names, and does a push/pull with each address.
+"""Performs the I/O for the node's joins: resolves the seeds, and does a push/pull with each address.
 
-Which seeds to try, how often, and what counts as success is up to the core (`gossip.serf.join`). Each effect
-is answered exactly once, whatever happens to it, because an attempt waits for every answer.
+`gossip.serf.join` decides which seeds to try, how often to try them, and what counts as success. A join
+attempt waits for the result of every effect that it emits, so this module must report each result exactly
+once, even if an exception occurs.
 """
 
 from collections.abc import Awaitable, Callable
@@ -22,29 +23,32 @@ Apply = Callable[[Callable[[SerfNode, float], object]], object]
 
 
 class Exchange(Protocol):
-    """A push/pull with the node at `to`; raises OSError, RemoteProtocolError or trio.TooSlowError."""
+    """A function that does a push/pull with `to`.
+
+    It raises OSError, RemoteProtocolError or trio.TooSlowError.
+    """
 
     def __call__(self, to: Address, *, replay: bool) -> Awaitable[PushPull]:
-        """Return the peer's state, after merging it."""
+        """Merge the peer's state and return it."""
 
 
 class Joins:
-    """The joins of one node that are in progress."""
+    """Carries out one node's join effects, and lets callers wait for the result of an attempt."""
 
     def __init__(self, name: str, default_port: int, exchange: Exchange, apply: Apply) -> None:
         self._name = name
         self._default_port = default_port
         self._exchange = exchange
         self._apply = apply
-        self._events: dict[int, trio.Event] = {}  # of the attempts that a caller waits for
+        self._events: dict[int, trio.Event] = {}  # one event for each attempt that a caller awaits
         self._ended: dict[int, JoinEnded] = {}
 
     def expect(self, attempt: int) -> None:
-        """Keep the outcome of `attempt` until `outcome` takes it."""
+        """Register interest in `attempt`, so that its result is kept until `outcome` returns it."""
         self._events[attempt] = trio.Event()
 
     async def outcome(self, attempt: int) -> JoinEnded:
-        """Wait for the end of `attempt`; call `expect` first."""
+        """Wait for `attempt` to end, and return its result. Call `expect` first."""
         try:
             await self._events[attempt].wait()
             return self._ended[attempt]
@@ -53,7 +57,7 @@ class Joins:
             self._ended.pop(attempt, None)
 
     def carry_out(self, effect: JoinEffect, start: Callable[[Callable[[], Awaitable[None]]], None]) -> None:
-        """Carry out `effect`; `start` runs a task in the background."""
+        """Carry out `effect`. `start` is a function that runs a task in the background."""
         if isinstance(effect, ResolveSeeds):
             start(partial(self._resolve, effect))
         elif isinstance(effect, ContactSeed):
@@ -63,12 +67,12 @@ class Joins:
             self._events[effect.attempt].set()
 
     async def _resolve(self, effect: ResolveSeeds) -> None:
-        """Look up the addresses of seeds; a name without any address is an error."""
-        places, errors = await resolve_all(effect.seeds, self._default_port)
-        self._apply(lambda node, now: node.seeds_resolved(effect.attempt, places, errors, now))
+        """Resolve the seeds and report the result to the node. A seed without any address is an error."""
+        resolved, errors = await resolve_all(effect.seeds, self._default_port)
+        self._apply(lambda node, now: node.seeds_resolved(effect.attempt, resolved, errors, now))
 
     async def _contact(self, effect: ContactSeed) -> None:
-        """Exchange states with one address."""
+        """Do a push/pull with one address and report the result to the node."""
         error, met_others = "", False
         try:
             remote = await self._exchange(effect.to, replay=effect.replay)

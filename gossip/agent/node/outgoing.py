@@ -1,4 +1,4 @@
-"""The streams that the node asks for: push/pulls, pings, and the contacts of its joins."""
+"""Opens the outgoing TCP streams that the node requests: push/pulls, fallback pings and joins."""
 
 import errno
 import logging
@@ -20,41 +20,41 @@ from gossip.wire.address import Address
 from gossip.wire.messages import Ack, PushPull
 
 MAX_OUTGOING_STREAMS = 64
-"""Streams that the node may have opened at once; more would only mean that no peer answers."""
+"""Maximum number of concurrent outgoing streams. It is reached only if peers have stopped responding."""
 
-NOBODY_THERE = frozenset((errno.ECONNREFUSED, errno.EHOSTUNREACH))
-"""What the host, or the network, says if there is no agent at an address."""
+NO_LISTENER_ERRNOS = frozenset((errno.ECONNREFUSED, errno.EHOSTUNREACH))
+"""The errors with which a host or the network reports that no agent is listening at an address."""
 
 log = logging.getLogger("gossip.agent")
 
 
 class OutgoingHost(StreamHost, Protocol):
-    """The driver, for the streams that it opens."""
+    """The part of the driver's interface that `OutgoingStreams` uses."""
 
     symptoms: Symptoms
 
     @property
     def apply(self) -> Apply:
-        """Runs a command on the node and carries out its effects."""
+        """A function that runs a command on the node and carries out its effects."""
 
 
 class OutgoingStreams:
-    """Opens streams in the background, while the driver runs in `nursery`."""
+    """Runs each outgoing stream as a background task in `nursery`, which the driver sets while it runs."""
 
     def __init__(self, host: OutgoingHost, streams: Streams, default_port: int) -> None:
         self.nursery: trio.Nursery | None = None
-        self.count = 0  # open now, without those of joins
-        self.skipped = 0  # not opened, because too many were open
+        self.count = 0  # streams currently open, excluding those for joins
+        self.skipped = 0  # streams not opened because the limit was reached
         self.joins = Joins(host.node.name, default_port, self._exchange_for_join, host.apply)
         self._host = host
         self._streams = streams
         self._bugs = Bugs()
 
     def carry_out(self, effect: OpenPushPull | OpenStreamPing) -> None:
-        """Open the stream that the node asks for, unless too many are open."""
+        """Open the stream that `effect` requests, unless too many streams are open."""
         if self.count >= MAX_OUTGOING_STREAMS:
             self.skipped += 1
-            if isinstance(effect, OpenStreamPing):  # or the node would take the silence for the peer's
+            if isinstance(effect, OpenStreamPing):  # report it, or the node would blame the peer
                 self._ping_failed(effect, "too many streams are open")
             return
         self.count += 1
@@ -64,16 +64,16 @@ class OutgoingStreams:
             self._start(partial(self._ping, effect))
 
     def join(self, effect: JoinEffect) -> None:
-        """Carry out a part of a join; the core limits their number."""
+        """Carry out a join effect. `gossip.serf.join` limits how many of these run at once."""
         self.joins.carry_out(effect, self._start)
 
     async def push_pull(self, to: Address, *, join: bool, replay: bool = False) -> PushPull:
-        """Exchange whole states with the node at `to`, merge its state and return it.
+        """Exchange full state with the node at `to`, then merge the peer's state and return it.
 
         Raises:
-            OSError: the stream could not be opened, or it broke.
-            RemoteProtocolError: the peer's state is broken, or its versions do not fit ours.
-            trio.TooSlowError: it took longer than the stream timeout.
+            OSError: the connection could not be opened, or was lost.
+            RemoteProtocolError: the peer's state is malformed, or its protocol versions are incompatible.
+            trio.TooSlowError: the exchange took longer than the stream timeout.
         """
         reply = await self._streams.exchange(to, lambda: self._host.node.own_state(join=join))
         if not isinstance(reply, PushPull):
@@ -82,18 +82,21 @@ class OutgoingStreams:
         await self._host.merge(reply, initiated=True, replay=replay, peer=peer)
         return reply
 
-    def _start(self, conversation: Callable[[], Awaitable[None]]) -> None:
+    def _start(self, task: Callable[[], Awaitable[None]]) -> None:
         assert self.nursery is not None
-        self.nursery.start_soon(self._contain, conversation)
+        self.nursery.start_soon(self._run_and_log_errors, task)
 
-    async def _contain(self, conversation: Callable[[], Awaitable[None]]) -> None:
+    async def _run_and_log_errors(self, task: Callable[[], Awaitable[None]]) -> None:
         try:
-            await conversation()
+            await task()
         except* Exception as group:
             self._bugs.report("outgoing stream", group, "the stream is closed")
 
     async def _anti_entropy(self, effect: OpenPushPull) -> None:
-        """Carry out `OpenPushPull`; if nothing answers, the failure detector will notice."""
+        """Carry out `OpenPushPull`.
+
+        Connection errors are only logged; the failure detector handles dead peers.
+        """
         try:
             await self.push_pull(effect.to, join=effect.join, replay=True)
         except RemoteProtocolError as error:
@@ -105,7 +108,7 @@ class OutgoingStreams:
             self.count -= 1
 
     async def _ping(self, effect: OpenStreamPing) -> None:
-        """Carry out `OpenStreamPing`; no answer in time is a result, too."""
+        """Carry out `OpenStreamPing`. A timeout is not reported, because the node has its own deadline."""
         try:
             with trio.move_on_at(effect.deadline):
                 reply = await self._streams.exchange(effect.to, effect.ping, partial(self._accepted, effect))
@@ -113,7 +116,7 @@ class OutgoingStreams:
                     self._host.apply(lambda node, now: node.stream_ping_answered(effect.seq, now))
         except (OSError, RemoteProtocolError, trio.TooSlowError) as error:
             reason = dial_error(error, effect.to)
-            refused = isinstance(error, OSError) and error.errno in NOBODY_THERE
+            refused = isinstance(error, OSError) and error.errno in NO_LISTENER_ERRNOS
             self._ping_failed(effect, reason, refused=refused)
             log.debug("stream ping failed", extra={"member": effect.node, "reason": reason})
         finally:

@@ -1,7 +1,8 @@
-"""The address that peers are told when the agent listens on all: the one from which it reaches them.
+"""Chooses the address to advertise when the agent listens on all interfaces.
 
-Serf takes the default route's. Where members meet in another network, as in Docker Swarm, whose default route
-leads to the host, that address reaches nobody; the seeds show the right one.
+The agent prefers the local address that it would use to reach its seeds. Serf uses the address of the default
+route instead, which is wrong if the members communicate over a different network. In Docker Swarm, for
+example, the default route leads to the host, and other members cannot reach that address.
 """
 
 from collections.abc import Collection, Sequence
@@ -19,24 +20,27 @@ from gossip.agent.node.resolve import resolve_all
 from gossip.wire.address import Address
 
 LOOKUP_TIMEOUT = 3.0
-"""Seconds for looking up the seeds: the start must not wait long for a dead name server."""
+"""Timeout in seconds for resolving the seeds, so that a dead DNS server does not hold up startup for long."""
 
 
 async def own_address(
     present: Collection[Row], seeds: Sequence[str], default_port: int, *, ipv6: bool
 ) -> str:
-    """Return the address to announce, of those in `present`.
+    """Return the address to advertise, chosen from the local interface addresses in `present`.
 
     Raises:
-        StartError: there is none of the wanted family.
+        StartError: there is no suitable address in the requested address family.
     """
     towards = await sources_towards(seeds, default_port) if is_choice(present, ipv6=ipv6) else frozenset()
     return choose_address(present, ipv6=ipv6, towards=towards, default=default_interface(ipv6=ipv6))
 
 
 async def sources_towards(seeds: Sequence[str], default_port: int) -> frozenset[str]:
-    """Return the addresses from which this machine would send to `seeds`, as far as they can be looked up."""
-    places: dict[str, tuple[Address, ...]] = {}
+    """Return the local addresses that this machine would use to reach `seeds`.
+
+    Seeds that cannot be resolved in time are ignored.
+    """
+    resolved: dict[str, tuple[Address, ...]] = {}
     with trio.move_on_after(LOOKUP_TIMEOUT):
-        places, _ = await resolve_all(seeds, default_port)
-    return frozenset(source_towards(to) for found in places.values() for to in found) - {""}
+        resolved, _ = await resolve_all(seeds, default_port)
+    return frozenset(source_towards(to) for found in resolved.values() for to in found) - {""}

@@ -1,7 +1,7 @@
-"""Names to addresses: all addresses of a name, looked up again each time (serf-wire 3.13).
+"""Resolves host names to all of their addresses, without caching (serf-wire 3.13).
 
-Look-ups block a thread until the resolver gives up, which may take minutes. They have their own threads, so
-that a dead name server delays only other look-ups.
+A DNS lookup blocks a thread until the resolver gives up, which can take minutes. Lookups therefore have their
+own thread limit, so that a dead DNS server delays only other lookups.
 """
 
 import socket
@@ -14,22 +14,22 @@ from gossip.agent.config.endpoint import parse_seed
 from gossip.wire.address import Address
 
 RESOLVE_TIMEOUT = 10.0
-"""Seconds that a look-up may take, including the wait for a thread."""
+"""Timeout in seconds for one lookup, including the time spent waiting for a thread."""
 MAX_LOOKUPS = 16
-"""Look-ups at once; a stuck one keeps its place until the resolver gives up."""
+"""Maximum number of concurrent lookups. A stuck lookup counts until the resolver gives up."""
 MAX_ADDRESSES_PER_NAME = 128
-"""Addresses kept of one name: joining through the first ones is enough."""
+"""Maximum number of addresses kept for one name. A join does not need more than the first few."""
 CONCURRENCY = 8
-"""Seeds looked up at once by one join."""
+"""Number of seeds that one join resolves concurrently."""
 
 _lookups: trio.lowlevel.RunVar[trio.CapacityLimiter] = trio.lowlevel.RunVar("lookups")
 
 
 async def resolve(host: str, port: int) -> list[Address]:
-    """Return all addresses of `host`, each once: IPv4 first, as Go chooses, else in the resolver's order.
+    """Return the distinct addresses of `host`: IPv4 first (as in Go), and otherwise in the resolver's order.
 
     Raises:
-        OSError: the name does not exist or cannot be looked up now; the text fits into one line.
+        OSError: the name does not exist, or cannot be resolved at the moment. The message is a single line.
     """
     try:
         with trio.fail_after(RESOLVE_TIMEOUT):
@@ -48,7 +48,7 @@ async def resolve(host: str, port: int) -> list[Address]:
 async def resolve_all(
     seeds: Sequence[str], default_port: int
 ) -> tuple[dict[str, tuple[Address, ...]], list[str]]:
-    """Return the addresses of each seed that has some, and an error for each that has none."""
+    """Resolve `seeds`; return the addresses by seed, and an error message for each seed that failed."""
     found: list[list[Address] | str] = [[] for _ in seeds]
     limiter = trio.Semaphore(CONCURRENCY)
 
@@ -64,27 +64,31 @@ async def resolve_all(
         for index, text in enumerate(seeds):
             nursery.start_soon(look_up, index, text)
     errors = [outcome for outcome in found if isinstance(outcome, str)]
-    places = {
+    resolved = {
         seed: tuple(outcome) for seed, outcome in zip(seeds, found, strict=True) if isinstance(outcome, list)
     }
-    return places, errors
+    return resolved, errors
 
 
 _Found = list[tuple[int, int, int, str, tuple[str, int] | tuple[str, int, int, int] | tuple[int, bytes]]]
 
 
 async def _look_up(host: str, port: int) -> _Found:
-    """Ask the resolver; an address needs no thread."""
-    ask = partial(socket.getaddrinfo, port=port, type=socket.SOCK_STREAM)
-    # As bytes, a host does not load the codec of international names, which costs 7 ms and 0.9 MB.
+    """Call `getaddrinfo`. A host name is resolved in a thread; an IP address does not need one."""
+    getaddrinfo_for_port = partial(socket.getaddrinfo, port=port, type=socket.SOCK_STREAM)
+    # Passing the host as bytes avoids importing the IDNA codec, which costs 7 ms and 0.9 MB.
     plain = host.encode("utf-8", "surrogateescape")
     name = plain if host.isascii() else host
     try:
-        found: _Found = list(ask(plain, flags=socket.AI_NUMERICHOST))
+        found: _Found = list(getaddrinfo_for_port(plain, flags=socket.AI_NUMERICHOST))
     except socket.gaierror as error:
         if error.errno != socket.EAI_NONAME:
             raise
-        found = list(await trio.to_thread.run_sync(ask, name, abandon_on_cancel=True, limiter=_limiter()))
+        found = list(
+            await trio.to_thread.run_sync(
+                getaddrinfo_for_port, name, abandon_on_cancel=True, limiter=_limiter()
+            )
+        )
     else:
         await trio.lowlevel.checkpoint()
     return found

@@ -1,7 +1,16 @@
-"""Conversations over TCP: one message, at most one reply, and both sides close (serf-wire section 2).
+"""Sends and serves TCP streams (serf-wire section 2).
 
-This module handles framing, deadlines and limits; the meaning of messages is the node's business. A stream
-that breaks the rules is closed, which no other stream notices.
+Each stream carries one request and at most one reply, and then both sides close it. Streams are used for
+push/pulls, for pings when UDP gets no ack, and for Serf messages.
+
+This module handles framing, timeouts and resource limits; the node interprets the messages. A stream that
+violates the protocol or a limit is closed, without affecting other streams.
+
+A push/pull can be many megabytes long, so three measures keep it from delaying probes or exhausting memory:
+
+- Decompression, and the encoding of large states, run in a thread.
+- Only one state is processed at a time, and the sources take turns (`FairLock`).
+- Buffered bytes are counted against the limits of `ConnectionLimits`.
 """
 
 import errno
@@ -25,25 +34,32 @@ from gossip.wire.messages import Ack, ErrorMessage, Ping, PushPull, StreamMessag
 from gossip.wire.stream import StreamReader
 
 CHUNK_BYTES = 4096
-"""Bytes read and decoded at once; rows may be one byte long."""
+"""Number of bytes read and decoded at a time. It is small because a member entry can be a single byte."""
 MAX_INCOMING_STREAMS = 128
-"""Like memberlist's limit of concurrent push/pulls."""
+"""Maximum number of concurrent incoming streams, the same as memberlist's limit on push/pulls."""
 MAX_STREAMS_PER_SOURCE = 64
-"""Streams from one address; a whole rack may join from behind one."""
+"""Maximum number of incoming streams from one address. A whole rack may join from behind one NAT address."""
 MAX_HELD_BYTES = 24 * 1024 * 1024
-"""Bytes and rows of all unfinished conversations together."""
+"""Memory limit for the buffered bytes and decoded members of all open streams combined."""
 MAX_HELD_BYTES_PER_SOURCE = 20 * 1024 * 1024
-"""A state of 16,000 members takes 5 MB on the wire, 12 with the longest names and tags, and 6 MB as rows."""
+"""Memory limit for the open streams of one source.
+
+A state with 16,000 members takes 5 MB on the wire (12 MB with the longest names and tags), plus 6 MB when
+decoded.
+"""
 ROW_BYTES = 400
-"""Memory of a decoded row, regardless of its length on the wire."""
+"""Memory charged for each decoded member entry, regardless of its size on the wire."""
 INLINE_ROWS, INLINE_BYTES = 32, 4096
-"""Longer states are packed in a thread, and all are decompressed in one: probes must not wait."""
+"""States with more members or bytes than this are encoded in a thread, so that probes are not delayed.
+
+Decompression always runs in a thread.
+"""
 
 T = TypeVar("T")
 
 
 class StreamHost(Protocol):
-    """The server's view of the agent behind it."""
+    """The part of the driver's interface that `Streams` uses to serve incoming streams."""
 
     node: SerfNode
 
@@ -51,44 +67,44 @@ class StreamHost(Protocol):
         """Return the monotonic time in seconds."""
 
     async def merge(self, remote: PushPull, *, initiated: bool, replay: bool = False, peer: str = "") -> None:
-        """Merge the state of `peer`, a name or an address."""
+        """Merge the push/pull state received from `peer`, which is a member name or an address."""
 
     def receive_user_message(self, payload: bytes) -> None:
-        """Handle a message for the layer above."""
+        """Handle a Serf message that arrived over a stream."""
 
     def complain(self, peer: str, reason: str) -> None:
-        """Log a peer's fault, at a bounded rate."""
+        """Log a rate-limited warning about a misbehaving peer."""
 
 
 class Streams:
-    """Both directions: serves incoming streams, opens outgoing ones."""
+    """Serves incoming streams and opens outgoing ones."""
 
     def __init__(self, transport: Transport, envelope: Envelope, timeout: float) -> None:
         self._transport = transport
         self._envelope = envelope
-        self._timeout = timeout  # for one whole conversation
+        self._timeout = timeout  # covers the whole exchange, including the reply
         self.places = ConnectionLimits(
             MAX_INCOMING_STREAMS,
             MAX_STREAMS_PER_SOURCE,
             most_bytes=MAX_HELD_BYTES,
             most_bytes_per_source=MAX_HELD_BYTES_PER_SOURCE,
         )
-        self._turns = Turns()  # for whole states
-        self._pieces = Turns()  # for received parts of states
+        self._state_lock = FairLock()  # held while a full state is encoded, decompressed or merged
+        self._decode_lock = FairLock()  # held while a received chunk is decoded
         self._bugs = Bugs()
 
     async def serve(self, nursery: trio.Nursery, host: StreamHost) -> None:
-        """Accept and answer streams until cancelled."""
+        """Accept and handle incoming streams until cancelled."""
         while True:
             stream = await self._transport.accept()
             peer = _peer_of(stream)
-            place = self.places.take(source_of(peer.host), host.now()) if peer else None
-            if place is None:
+            slot = self.places.take(source_of(peer.host), host.now()) if peer else None
+            if slot is None:
                 if peer is not None:
                     host.complain(str(peer), "too many streams at once")
                 stream.socket.close()
                 continue
-            nursery.start_soon(self._serve_one, stream, Conversation(place, str(peer)), host)
+            nursery.start_soon(self._serve_one, stream, IncomingStream(slot, str(peer)), host)
 
     async def exchange(
         self,
@@ -96,67 +112,72 @@ class Streams:
         message: bytes | Callable[[], OwnState],
         on_accept: Callable[[], None] = lambda: None,
     ) -> StreamMessage:
-        """Send `message` to `to`, a state as the function that takes it, and return the reply.
+        """Send `message` to `to` and return the reply.
 
-        `on_accept` is called when the host has accepted the stream, though the peer may never answer.
+        `message` is either encoded bytes or, for a push/pull, a function that returns this node's state.
+        `on_accept` is called once the TCP connection is established, even if the peer never replies.
 
         Raises:
-            OSError: the stream could not be opened, or it broke.
-            RemoteProtocolError: the reply is broken or missing, or is an error reported by the peer.
+            OSError: the connection could not be opened, or was lost.
+            RemoteProtocolError: the reply is malformed or missing, or the peer replied with an error.
             trio.TooSlowError: the whole exchange took longer than the stream timeout.
         """
-        place = Place(f"to {to.host}", 0.0)
+        slot = Place(f"to {to.host}", 0.0)
         try:
             with trio.fail_after(self._timeout):
                 if isinstance(message, bytes):
                     sealed = self._envelope.stream(message, reply=False)
                 else:
-                    async with self._turns.of(place.source):
-                        sealed = await self._seal(message, place, reply=False)
+                    async with self._state_lock.of(slot.source):
+                        sealed = await self._seal(message, slot, reply=False)
                 async with await connect(to) as stream:
                     on_accept()
                     try:
                         await stream.send_all(sealed)
-                        reply = await self._read(stream, place, self._envelope.reader(reply=True))
+                        reply = await self._read(stream, slot, self._envelope.reader(reply=True))
                     except trio.BrokenResourceError as error:
                         raise ConnectionResetError(errno.ECONNRESET, "connection reset by peer") from error
         finally:
-            self.places.give_back(place)
+            self.places.give_back(slot)
         if reply is None:
             raise RemoteProtocolError("the peer closed the stream without an answer")
         if isinstance(reply, ErrorMessage):
             raise RemoteProtocolError(f"remote error: {reply.text}")
         return reply
 
-    async def _serve_one(self, stream: trio.SocketStream, talk: "Conversation", host: StreamHost) -> None:
+    async def _serve_one(
+        self, stream: trio.SocketStream, incoming: "IncomingStream", host: StreamHost
+    ) -> None:
         try:
-            with self.places.occupied(talk.place), trio.move_on_after(self._timeout):
+            with self.places.occupied(incoming.slot), trio.move_on_after(self._timeout):
                 async with stream:
-                    await self._converse(stream, talk, host)
+                    await self._handle_request(stream, incoming, host)
         except (RemoteProtocolError, OSError) as error:
-            host.complain(talk.peer, str(error))
+            host.complain(incoming.peer, str(error))
         except trio.BrokenResourceError:
-            pass  # the peer is gone; it may come back
+            pass  # the peer disconnected; it may retry
         except Exception as error:
             self._bugs.report("incoming stream", error, "the stream is closed")
         finally:
             stream.socket.close()
 
-    async def _converse(self, stream: trio.SocketStream, talk: "Conversation", host: StreamHost) -> None:
-        """Read one message and answer it."""
-        place = talk.place
-        refusal = ""
+    async def _handle_request(
+        self, stream: trio.SocketStream, incoming: "IncomingStream", host: StreamHost
+    ) -> None:
+        """Read one request and send the reply, if the request has one."""
+        slot = incoming.slot
+        problem = ""
         message: StreamMessage | None = None
         try:
-            message = await self._read(stream, place, self._envelope.reader(reply=False))
+            message = await self._read(stream, slot, self._envelope.reader(reply=False))
         except RemoteProtocolError as error:
-            refusal = str(error)  # sent below: the error itself keeps alive everything read so far
-        if refusal:
-            self.places.hold(place, -place.held)
-            host.complain(talk.peer, refusal)
-            await stream.send_all(self._envelope.stream(encode(ErrorMessage(refusal)), reply=True))
+            problem = str(error)  # reply below, because the exception keeps all received data alive
+        if problem:
+            self.places.hold(slot, -slot.held)
+            host.complain(incoming.peer, problem)
+            await stream.send_all(self._envelope.stream(encode(ErrorMessage(problem)), reply=True))
             return
-        place.since = None  # from here on the peer waits for us
+        slot.since = None  # mark the connection as busy, so that it is not evicted as idle
         match message:
             case None:
                 pass
@@ -164,45 +185,45 @@ class Streams:
                 if (ack := host.node.answer_stream_ping(message)) is not None:
                     await stream.send_all(self._envelope.stream(encode(ack), reply=True))
             case PushPull():
-                # Our state is encoded before theirs is merged: the reply must not contain what they have just
-                # sent. It is sent afterwards, so that a peer that reads slowly does not keep its rows in
-                # memory.
-                held = place.held
+                # Encode our state before merging the peer's, so that the reply does not echo what the peer
+                # just sent. Send the reply after merging, so that a slow reader cannot keep its decoded state
+                # in our memory.
+                held = slot.held
                 is_join = message.join
-                async with self._turns.of(place.source):  # only one state at a time is encoded and merged
-                    answer = await self._seal(lambda: host.node.own_state(join=is_join), place, reply=True)
+                async with self._state_lock.of(slot.source):  # encode and merge one state at a time
+                    answer = await self._seal(lambda: host.node.own_state(join=is_join), slot, reply=True)
                     try:
-                        await host.merge(message, initiated=False, peer=talk.peer)
+                        await host.merge(message, initiated=False, peer=incoming.peer)
                     except RemoteProtocolError as error:
-                        host.complain(talk.peer, str(error))
+                        host.complain(incoming.peer, str(error))
                 del message
-                self.places.hold(place, -held)
-                place.since = host.now()
+                self.places.hold(slot, -held)
+                slot.since = host.now()
                 await stream.send_all(answer)
             case UserMessage():
                 host.receive_user_message(message.payload)
             case Ack() | ErrorMessage():
-                host.complain(talk.peer, f"{type(message).__name__} cannot open a conversation")
+                host.complain(incoming.peer, f"{type(message).__name__} cannot open a conversation")
 
     async def _read(
-        self, stream: trio.SocketStream, place: Place, reader: StreamReader
+        self, stream: trio.SocketStream, slot: Place, reader: StreamReader
     ) -> StreamMessage | None:
-        """Return the next message, None if the peer closed without sending anything."""
+        """Return the next message, or None if the peer closed the stream without sending anything."""
         try:
-            return await self._read_all(stream, place, reader)
+            return await self._read_all(stream, slot, reader)
         except RemoteProtocolError as error:
             self._envelope.refusals.count(error)
             raise
 
     async def _read_all(
-        self, stream: trio.SocketStream, place: Place, reader: StreamReader
+        self, stream: trio.SocketStream, slot: Place, reader: StreamReader
     ) -> StreamMessage | None:
         is_first = True
         while True:
             chunk = await stream.receive_some(CHUNK_BYTES)
             if not chunk and is_first:
                 return None
-            self.places.hold(place, len(chunk))
+            self.places.hold(slot, len(chunk))
             if chunk:
                 reader.receive_data(chunk)
             else:
@@ -211,25 +232,25 @@ class Streams:
             if is_first:
                 message = reader.next_event()
             else:
-                async with self._pieces.of(place.source):
+                async with self._decode_lock.of(slot.source):
                     message = reader.next_event()
                     await trio.lowlevel.checkpoint()
             while reader.has_work:
-                async with self._turns.of(place.source):
-                    message, refusal = await trio.to_thread.run_sync(_next_event, reader)
-                if refusal:
-                    raise RemoteProtocolError(refusal)
-            self.places.hold(place, (reader.rows - rows) * ROW_BYTES)
+                async with self._state_lock.of(slot.source):
+                    message, problem = await trio.to_thread.run_sync(_next_event, reader)
+                if problem:
+                    raise RemoteProtocolError(problem)
+            self.places.hold(slot, (reader.rows - rows) * ROW_BYTES)
             if message is not None:
                 self._envelope.accept(reader, trio.current_time())
                 return message
             is_first = False
 
-    async def _seal(self, take_state: Callable[[], OwnState], place: Place, *, reply: bool) -> bytes:
-        """Return the sealed bytes of the state that `take_state` returns.
+    async def _seal(self, take_state: Callable[[], OwnState], slot: Place, *, reply: bool) -> bytes:
+        """Call `take_state`, and return that state encoded and wrapped for sending.
 
         Raises:
-            OSError: the message is longer than peers accept.
+            OSError: the message is larger than peers accept.
         """
         try:
             state = take_state()
@@ -238,22 +259,22 @@ class Streams:
             sealed = seal() if is_short else await trio.to_thread.run_sync(seal)
         except LocalProtocolError as error:
             raise OSError(errno.EMSGSIZE, str(error)) from None
-        self.places.hold(place, len(sealed))
+        self.places.hold(slot, len(sealed))
         return sealed
 
     def _seal_state(self, state: OwnState, *, reply: bool) -> bytes:
         return self._envelope.stream(encode_push_pull(state.push_pull()), reply=reply)
 
 
-class Conversation(NamedTuple):
-    """An incoming stream: its place, and the other side for log lines."""
+class IncomingStream(NamedTuple):
+    """An incoming stream's connection slot, and the peer's address for log messages."""
 
-    place: Place
+    slot: Place
     peer: str
 
 
-class Turns:
-    """A lock whose sources take turns: none waits for all the work of another."""
+class FairLock:
+    """A lock that is granted to sources in turn, so that one source's backlog cannot starve the others."""
 
     def __init__(self) -> None:
         self._all = trio.Lock()  # serves waiting tasks in order of arrival
@@ -261,7 +282,7 @@ class Turns:
 
     @asynccontextmanager
     async def of(self, source: str) -> AsyncIterator[None]:
-        """Wait for a turn of `source` and hold it."""
+        """Wait for the turn of `source`, and hold the lock for the duration of the block."""
         own = self._of.setdefault(source, trio.Lock())
         try:
             async with own, self._all:
@@ -272,10 +293,11 @@ class Turns:
 
 
 def _next_event(reader: StreamReader) -> tuple[StreamMessage | None, str]:
-    """Return the next message, and the reason if it is refused.
+    """Return the next message and an error message, which is empty on success.
 
-    An error raised in a thread is in a reference cycle with the frame that waited for it: it would keep all
-    decompressed data alive until the next full garbage collection.
+    This runs in a thread. It returns the error instead of raising it, because an exception from a thread
+    forms a reference cycle with the waiting frame. That cycle would keep all decompressed data alive until
+    the next full garbage collection.
     """
     try:
         return reader.next_event(), ""
@@ -284,7 +306,7 @@ def _next_event(reader: StreamReader) -> tuple[StreamMessage | None, str]:
 
 
 def _peer_of(stream: trio.SocketStream) -> Address | None:
-    """Return the other side; a connection that is already gone has none."""
+    """Return the peer's address, or None if the connection is already closed."""
     try:
         name = stream.socket.getpeername()
     except OSError:

@@ -1,6 +1,7 @@
-"""Signs of possible faults that an agent notices in passing; only `gossip doctor` reads them.
+"""Collects signs of possible faults while the agent runs, for `gossip doctor` to analyze.
 
-Everything is kept per peer or in short lists, within limits; a flood of one kind of symptom drops its oldest.
+Every collection has a size limit. When a collection is full, its oldest entry is dropped, so a flood of one
+kind of symptom does not displace the other kinds.
 """
 
 from collections import deque
@@ -14,22 +15,22 @@ from gossip.swim.effects import MessageRejected, NameConflict, PingFromElsewhere
 from gossip.wire.address import Address
 
 MAX_SYMPTOMS = 256
-"""Peers, or names, with one kind of symptom."""
+"""Maximum number of peers or member names tracked for each kind of symptom."""
 MAX_DATAGRAM_SOURCES = 32_768
-"""Members' addresses whose latest datagram is remembered: twice the number of members."""
+"""Maximum number of addresses whose last datagram time is tracked: twice the maximum cluster size."""
 MAX_DELAYS = 64
-"""Late wake-ups that are remembered."""
+"""Maximum number of late event loop wake-ups to remember."""
 NOTEWORTHY_DELAY = 0.1
-"""Late wake-ups are remembered from this many seconds."""
+"""A wake-up is recorded if it is at least this many seconds late."""
 WINDOW = 600.0
-"""Seconds for which a symptom counts."""
+"""Seconds after which a symptom expires."""
 
 
 T = TypeVar("T")
 
 
 class Complaint(Struct):
-    """A peer's fault: the latest, how many, and when."""
+    """The protocol errors of one peer: their count, and the reason and time of the latest one."""
 
     reason: str
     count: int
@@ -37,7 +38,7 @@ class Complaint(Struct):
 
 
 class Conflict(Struct):
-    """Another agent with the name of a member."""
+    """A name conflict: another agent, at `theirs`, uses the name of the member known at `mine`."""
 
     mine: Address
     theirs: Address
@@ -53,44 +54,45 @@ class Delay(Struct, frozen=True, gc=False):
 
 
 class Symptoms:
-    """Everything noticed in the last ten minutes, and when peers were last heard."""
+    """The symptoms of the last ten minutes, and the time at which each peer was last heard from."""
 
     def __init__(self, now: float) -> None:
         self.since = now
-        self.datagrams: dict[Address, float] = {}  # when each member's address was last heard
+        self.datagrams: dict[Address, float] = {}  # time of the last datagram, by member address
         self.streams: dict[str, float] = {}  # when each host last opened a stream to this agent
         self.complaints: dict[str, Complaint] = {}  # by host
         self.conflicts: dict[str, Conflict] = {}  # by name
-        self.elsewhere: dict[str, tuple[Address, float]] = {}  # by name: the source of its pings
+        # By member name: the unexpected source address of its pings, and when it was seen.
+        self.elsewhere: dict[str, tuple[Address, float]] = {}
         self.delays: deque[Delay] = deque(maxlen=MAX_DELAYS)
 
     def datagram(self, source: Address, now: float) -> None:
-        """A readable datagram came from the address of a member."""
+        """Record that a valid datagram arrived from a member's address."""
         self.datagrams[source] = now
         if len(self.datagrams) > MAX_DATAGRAM_SOURCES:
             del self.datagrams[next(iter(self.datagrams))]
 
     def complaint(self, peer: str, reason: str, now: float) -> None:
-        """The peer at `peer` (host:port) broke the protocol."""
+        """Record a protocol error by `peer` (host:port)."""
         host = peer.rpartition(":")[0]
         known = self.complaints.pop(host, None)
         self.complaints[host] = Complaint(reason, known.count + 1 if known else 1, now)
         _drop_oldest(self.complaints)
 
     def stream(self, peer: str, now: float) -> None:
-        """The peer at `peer` (host:port) opened a stream to this agent."""
+        """Record that `peer` (host:port) opened a stream to this agent."""
         host = peer.rpartition(":")[0]
         self.streams.pop(host, None)
         self.streams[host] = now
         _drop_oldest(self.streams)
 
     def woke(self, late: float, now: float) -> None:
-        """The event loop woke up `late` seconds after the deadline."""
+        """Record that the event loop woke up `late` seconds after its deadline, if that is significant."""
         if late >= NOTEWORTHY_DELAY:
             self.delays.append(Delay(late, now))
 
     def observe(self, effects: Sequence[Effect], now: float) -> None:
-        """Process a batch of the node's effects."""
+        """Record the symptoms found in a batch of the node's effects."""
         for effect in effects:
             if isinstance(effect, NameConflict):
                 known = self.conflicts.pop(effect.name, None)
@@ -105,7 +107,7 @@ class Symptoms:
                 self.complaint(effect.source, effect.reason, now)
 
     def prune(self, now: float) -> None:
-        """Forget symptoms that are too old."""
+        """Drop the symptoms that are older than `WINDOW`."""
         start = now - WINDOW
         self.complaints = {host: each for host, each in self.complaints.items() if each.at >= start}
         self.conflicts = {name: each for name, each in self.conflicts.items() if each.at >= start}
@@ -115,6 +117,6 @@ class Symptoms:
 
 
 def _drop_oldest(kept: dict[str, T]) -> None:
-    """Drop the oldest entry of `kept` if there is one too many."""
+    """Drop the oldest entry if `kept` has more than `MAX_SYMPTOMS` entries."""
     if len(kept) > MAX_SYMPTOMS:
         del kept[next(iter(kept))]

@@ -1,9 +1,13 @@
-"""One UDP socket and one TCP listener on the same port: the only module that touches sockets for gossip.
+"""The gossip sockets: one UDP socket and one TCP listener on the same port.
 
-Datagrams are read in batches: one wait for readability, then non-blocking reads until the socket is empty,
-the batch is full, or its time is up. That costs a third of one Trio call per datagram, and a flood cannot
-keep other tasks from running. A datagram that cannot be sent at once is dropped and counted: gossip repeats
-itself anyway.
+This is the only module that opens sockets for gossip traffic.
+
+Datagrams are read in batches. After one wait for readability, the socket is read without blocking until it is
+empty, the batch is full or the batch's time limit is reached. Batching costs a third as much as making one
+Trio call per datagram, and the limits prevent a flood from starving other tasks.
+
+A datagram that cannot be sent immediately is dropped and counted. That is safe because gossip is
+retransmitted.
 """
 
 import errno
@@ -21,16 +25,16 @@ from gossip.wire.address import Address
 from gossip.wire.packet import MAX_DATAGRAM_BYTES
 
 RECEIVE_BATCH = 64
-"""Datagrams handled before other tasks get a turn."""
+"""Maximum number of datagrams handled before yielding to other tasks."""
 RECEIVE_SECONDS = 0.005
-"""Time after which a batch ends even if it is not full: probes must not wait for expensive datagrams."""
+"""Time limit for one batch, so that expensive datagrams do not delay probes."""
 RECEIVE_BUFFER_BYTES = 2 * 1024 * 1024
-"""Requested from the kernel, as in memberlist; it may grant less."""
+"""The UDP receive buffer size to request, as in memberlist. The kernel may grant less."""
 BACKLOG = 256
 PORT_ATTEMPTS = 16
-"""Attempts with port 0: the kernel picks a TCP port, whose UDP twin may already be in use."""
+"""How many times to try binding to port 0. The TCP port that the kernel picks may be in use for UDP."""
 ACCEPT_PAUSE = 0.1
-"""Pause when the process has no descriptors or memory for one more connection."""
+"""Seconds to wait before retrying `accept` when the process is out of file descriptors or memory."""
 _OUT_OF_RESOURCES = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM))
 _V4_MAPPED = "::ffff:"
 
@@ -40,19 +44,19 @@ log = logging.getLogger("gossip.agent")
 
 
 class Traffic(Struct):
-    """Plain counters of the traffic through the sockets."""
+    """Counters for the traffic on the gossip sockets."""
 
     packets_received: int = 0
     packets_sent: int = 0
     bytes_received: int = 0
     bytes_sent: int = 0
-    packets_dropped: int = 0  # could not be sent at once, or at all
+    packets_dropped: int = 0  # the socket buffer was full, or sending failed
     receive_errors: int = 0
     accept_errors: int = 0
 
 
 class Transport:
-    """The pair of sockets. Create it with `open_transport`, close it when the agent stops."""
+    """The pair of gossip sockets. Create it with `open_transport`, and close it when the agent stops."""
 
     def __init__(self, udp: socket.socket, listener: socket.socket) -> None:
         self._udp = udp
@@ -64,9 +68,9 @@ class Transport:
         self._complaints = Complaints()
 
     async def receive(self, handle: Handle) -> None:
-        """Pass every datagram and its source to `handle` until cancelled.
+        """Pass every datagram and its source address to `handle`, until cancelled.
 
-        If `handle` returns an iterator, it is exhausted, with a turn for other tasks at each step.
+        If `handle` returns an iterator, it is run to completion, and other tasks can run between its steps.
         """
         while True:
             await trio.lowlevel.wait_readable(self._udp)
@@ -74,9 +78,10 @@ class Transport:
                 await trio.lowlevel.checkpoint()
 
     def receive_waiting(self, handle: Handle, most: int = RECEIVE_BATCH) -> Iterator[None] | None:
-        """Pass at most `most` datagrams that have arrived to `handle`, as many as fit into one turn.
+        """Pass one batch of up to `most` pending datagrams to `handle`, without blocking.
 
-        A long datagram ends the turn: its rest is handled by exhausting the iterator that is returned.
+        If `handle` returns an iterator because a datagram has many messages, the batch ends and that iterator
+        is returned. The caller must exhaust it to handle the remaining messages.
         """
         udp, traffic, is_ipv6, now = self._udp, self.traffic, self._is_ipv6, trio.current_time
         end = now() + RECEIVE_SECONDS
@@ -85,7 +90,7 @@ class Transport:
                 data, source = udp.recvfrom(MAX_DATAGRAM_BYTES)
             except BlockingIOError:
                 break
-            except OSError:  # an ICMP answer to an earlier datagram
+            except OSError:  # an ICMP error caused by a datagram that was sent earlier
                 traffic.receive_errors += 1
                 continue
             traffic.packets_received += 1
@@ -101,7 +106,7 @@ class Transport:
         return None
 
     def send(self, datagram: bytes, to: Address) -> bool:
-        """Send `datagram` now or never; return whether the kernel accepted it."""
+        """Send `datagram` without blocking or queueing; return whether the kernel accepted it."""
         host = to.host
         if self._is_ipv6 and ":" not in host:
             host = _V4_MAPPED + host
@@ -116,11 +121,14 @@ class Transport:
 
     @property
     def datagrams(self) -> int:
-        """The descriptor that is readable when a datagram has arrived."""
+        """The file descriptor of the UDP socket."""
         return self._udp.fileno()
 
     async def accept(self) -> trio.SocketStream:
-        """Wait for the next connection; lack of descriptors or memory only slows this down."""
+        """Wait for the next connection.
+
+        If the process is out of file descriptors or memory, wait and retry.
+        """
         while True:
             try:
                 connection, _ = await self._listener.accept()
@@ -128,10 +136,10 @@ class Transport:
             except OSError as error:
                 self.traffic.accept_errors += 1
                 if error.errno in _OUT_OF_RESOURCES:
-                    self._complain(error)
+                    self._log_accept_error(error)
                     await trio.sleep(ACCEPT_PAUSE)
 
-    def _complain(self, error: OSError) -> None:
+    def _log_accept_error(self, error: OSError) -> None:
         if (held := self._complaints.admit("accept", trio.current_time())) is not None:
             log.error("cannot accept a stream", extra={"reason": os_reason(error), "withheld": held})
 
@@ -142,10 +150,10 @@ class Transport:
 
 
 def open_transport(host: str, port: int) -> Transport:
-    """Bind TCP and UDP to `host` (an IP address) and one `port`; 0 lets the kernel choose.
+    """Bind a TCP listener and a UDP socket to the IP address `host` and `port`. Port 0 picks a free port.
 
     Raises:
-        StartError: an address is in use, is not ours, or is not permitted.
+        StartError: the address is in use, does not belong to this machine, or needs privileges.
     """
     attempts = PORT_ATTEMPTS if port == 0 else 1
     while True:
@@ -158,10 +166,10 @@ def open_transport(host: str, port: int) -> Transport:
 
 
 async def connect(to: Address) -> trio.SocketStream:
-    """Open a stream to `to`.
+    """Open a TCP connection to `to`.
 
     Raises:
-        OSError: nothing listens there, or there is no route.
+        OSError: nothing is listening at the address, or there is no route to it.
     """
     family = socket.AF_INET6 if ":" in to.host else socket.AF_INET
     connection = trio.socket.socket(family, socket.SOCK_STREAM)
@@ -178,7 +186,7 @@ async def connect(to: Address) -> trio.SocketStream:
 
 
 def dial_error(error: Exception, to: Address) -> str:
-    """Return why `to` could not be reached, in Go's words, which tools for Serf know."""
+    """Describe why `to` could not be reached. This uses Go's wording, which tools written for Serf expect."""
     if isinstance(error, trio.TooSlowError):
         return f"dial tcp {to}: i/o timeout"
     if isinstance(error, OSError):
@@ -215,7 +223,7 @@ def _bind(kind: socket.SocketKind, host: str, port: int) -> socket.socket:
     try:
         sock.setblocking(False)
         if family == socket.AF_INET6:
-            # "::" serves both families, as Go's listeners do.
+            # Binding to "::" accepts both IPv4 and IPv6, as Go's listeners do.
             sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, host != "::")
         if kind is socket.SOCK_STREAM:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -226,11 +234,11 @@ def _bind(kind: socket.SocketKind, host: str, port: int) -> socket.socket:
             sock.listen(BACKLOG)
     except OSError as error:
         sock.close()
-        raise StartError(f"cannot bind {shown}: {os_reason(error)}{_remedy(error)}") from None
+        raise StartError(f"cannot bind {shown}: {os_reason(error)}{_bind_hint(error)}") from None
     return sock
 
 
-def _remedy(error: OSError) -> str:
+def _bind_hint(error: OSError) -> str:
     match error.errno:
         case errno.EADDRINUSE:
             return " (another agent? try --bind)"
