@@ -16,7 +16,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import cast
 
 from gossip.recording.events import event_row, member_row, read_member
-from gossip.recording.hearsay import Hearsay
+from gossip.recording.hearsay import EventInferrer
 from gossip.recording.inputs import EFFECTS, NEXT_DEADLINE, VERBS, StepReader
 from gossip.recording.rows import pack_row, unpack_rows
 from gossip.serf.members import MemberStatus, SerfMember
@@ -63,9 +63,9 @@ def upgraded(state: bytes, windows: Sequence[bytes]) -> tuple[bytes, list[bytes]
         RecordingError: the data is corrupt. Maliciously crafted data may raise any other exception.
     """
     members = _members(state)
-    hearsay = Hearsay({member.name: member for member in members}, me=members[0].name)
+    inferrer = EventInferrer({member.name: member for member in members}, me=members[0].name)
     reader = StepReader()
-    inputs = [b"".join(_with_events(b"".join(_inputs(old)), reader, hearsay)) for old in windows]
+    inputs = [b"".join(_with_events(b"".join(_inputs(old)), reader, inferrer)) for old in windows]
     return b"".join(pack_row(member_row(member)) for member in members), inputs
 
 
@@ -121,8 +121,8 @@ def _plain(raw: object) -> object:
     return dict(zip(FIELDS[str(tag)], values, strict=True))
 
 
-def _with_events(inputs: bytes, reader: StepReader, hearsay: Hearsay) -> Iterator[bytes]:
+def _with_events(inputs: bytes, reader: StepReader, inferrer: EventInferrer) -> Iterator[bytes]:
     """Yield the rows of `inputs`, each extended with the member events inferred from it."""
     for row, step in zip(unpack_rows(inputs), reader.read(inputs), strict=True):
-        events = [*map(event_row, hearsay.observe(step))]
+        events = [*map(event_row, inferrer.observe(step))]
         yield pack_row([*cast(list[object], row), events] if events else row)

@@ -85,7 +85,7 @@ def dump_state(node: SerfNode) -> bytes:
         TypeError: the node contains an object whose class is not listed in `gossip.recording.kinds`. This is
             a bug.
     """
-    return _Writer().write(node)
+    return _StateWriter().write(node)
 
 
 def load_state(state: bytes) -> SerfNode:
@@ -103,13 +103,13 @@ def load_state(state: bytes) -> SerfNode:
             raise RecordingError(f"the state has more than {MAX_OBJECTS} objects")
         objects = convert(rows[1:], list[list[object]], builtin_types=(bytes,))
         _check_fields(rows[0], {str(row[0]) for row in objects})
-        node = _Reader(objects).read()
+        node = _StateReader(objects).read()
     if not isinstance(node, SerfNode):
         raise RecordingError(f"the state contains a {type(node).__name__} instead of a node")
     return node
 
 
-class _Writer:
+class _StateWriter:
     """Numbers the mutable objects in the order of discovery, and writes one row for each."""
 
     def __init__(self) -> None:
@@ -187,7 +187,7 @@ def _redacted_value(value: Struct) -> Struct:
     return value
 
 
-class _Reader:
+class _StateReader:
     """Restores objects in two passes, creating them and then setting their fields, to support cycles.
 
     Most corrupt values raise an exception, which the caller converts to RecordingError. This class has
@@ -280,7 +280,7 @@ def _names(cls: type) -> Sequence[str]:
 
 def _new_node_fields() -> dict[str, Sequence[str]]:
     if not _NEW_NODE_FIELDS:
-        writer = _Writer()
+        writer = _StateWriter()
         writer.write(SerfNode(SerfConfig(), LocalMember("new", bytes(4), 1), rng=Random(0), now=0.0))
         _NEW_NODE_FIELDS.update(writer._fields)
     return _NEW_NODE_FIELDS

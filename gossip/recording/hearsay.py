@@ -39,7 +39,7 @@ from gossip.wire.serf_messages import LeaveIntent
 GONE = (MemberStatus.LEFT, MemberStatus.FAILED)
 
 
-class Hearsay:
+class EventInferrer:
     """Updates the members in `table` from recorded messages, and derives the resulting member events."""
 
     def __init__(self, table: Table, me: str) -> None:

@@ -27,7 +27,7 @@ from msgspec.structs import astuple
 
 from gossip.recording.events import read_event
 from gossip.recording.rows import RecordingError, plain_values, unpack_rows
-from gossip.serf.portions import Portion
+from gossip.serf.portions import PushPullChunk
 from gossip.wire.messages import PushPull
 from gossip.wire.serf_codec import encode_serf
 
@@ -103,7 +103,7 @@ def plain(value: object) -> object:
     if isinstance(value, PushPull):
         # A push/pull is by far the largest input. Storing each member as a list instead of a map halves both
         # the time and the size.
-        user_state = encode_serf(value.serf) if isinstance(value, Portion) else value.user_state
+        user_state = encode_serf(value.serf) if isinstance(value, PushPullChunk) else value.user_state
         return {"join": value.join, "nodes": [*map(astuple, value.nodes)], "user_state": user_state}
     return plain_values(value)
 

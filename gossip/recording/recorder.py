@@ -50,7 +50,7 @@ MAX_INPUT_BYTES = 2 * 1024 * 1024
 """Size limit for a window's inputs. The last call may exceed the limit, by at most one push/pull."""
 
 
-class Start(Struct, frozen=True):
+class WindowStart(Struct, frozen=True):
     """A snapshot of the node at the start of a window.
 
     `members` can be read by all later versions. `state` can be restored only by a compatible version.
@@ -63,7 +63,7 @@ class Start(Struct, frozen=True):
 class Window(Struct, frozen=True):
     """A snapshot of the node, and the inputs that followed it."""
 
-    start: Start
+    start: WindowStart
     inputs: bytes
 
 
@@ -72,7 +72,7 @@ class Snapshot(Struct, frozen=True):
 
     node: str
     gossip: str  # the version of gossip that made the recording
-    start: Start  # the start of the first window
+    start: WindowStart  # the start of the first window
     inputs: tuple[bytes, ...]
     later_states: tuple[bytes, ...]  # the node's state at the end of each window
 
@@ -129,8 +129,10 @@ class Recorder:
         self.renewals += 1
 
 
-def _start(node: SerfNode) -> Start:
-    return Start(b"".join([pack_row(member_row(member)) for member in node.members()]), dump_state(node))
+def _start(node: SerfNode) -> WindowStart:
+    return WindowStart(
+        b"".join([pack_row(member_row(member)) for member in node.members()]), dump_state(node)
+    )
 
 
 class RecordedNode:

@@ -35,7 +35,7 @@ MAX_WINDOWS = 16
 SUFFIX = ".recording"
 
 
-class Stretch(Struct, frozen=True):
+class RecordedWindow(Struct, frozen=True):
     """One window of a recording: its encoded inputs, and the digest of the node's state at its end."""
 
     inputs: bytes
@@ -60,7 +60,7 @@ class Recording(Struct, frozen=True, kw_only=True, tag_field="kind", tag="gossip
     now: float
     members: bytes = b""
     """The member table at the start, with one row per member (see `gossip.recording.events`)."""
-    stretches: tuple[Stretch, ...]
+    stretches: tuple[RecordedWindow, ...]
     state: bytes = b""
 
     @property
@@ -109,7 +109,7 @@ def encode_recording(snapshot: Snapshot, at: str, now: float) -> bytes:
             now=now,
             members=snapshot.start.members,
             state=snapshot.start.state,
-            stretches=tuple(map(Stretch, snapshot.inputs, digests)),
+            stretches=tuple(map(RecordedWindow, snapshot.inputs, digests)),
         )
     )
 

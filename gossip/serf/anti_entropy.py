@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING
 
 from gossip.errors import RemoteProtocolError
 from gossip.serf.effects import PushPullReceived
-from gossip.serf.portions import Portion
+from gossip.serf.portions import PushPullChunk
 from gossip.wire.messages import MemberState
 from gossip.wire.serf_codec import decode_serf
 from gossip.wire.serf_messages import LeaveIntent, SerfPushPull, UserEvent
@@ -91,7 +91,7 @@ class AntiEntropy:
 
     def merge(self, remote: PushPull, *, initiated: bool, replay: bool, peer: str, now: float) -> None:
         """Merge a push/pull; see `SerfNode.merge_remote_state`."""
-        state = remote.serf if isinstance(remote, Portion) else read_state(remote.user_state)
+        state = remote.serf if isinstance(remote, PushPullChunk) else read_state(remote.user_state)
         joining = initiated and remote.join
         self._swim.merge_remote_state(remote, now, joining=joining, peer=peer)
         if initiated:

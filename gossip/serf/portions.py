@@ -31,7 +31,7 @@ SMALL_STATE = 8 * 1024
 EMPTY_STATE = SerfPushPull(0, {}, (), 0, (), 0)
 
 
-class Portion(PushPull, frozen=True, gc=False):
+class PushPullChunk(PushPull, frozen=True, gc=False):
     """A chunk of a push/pull whose Serf state is already decoded into `serf`. `user_state` is empty."""
 
     serf: SerfPushPull
@@ -72,8 +72,8 @@ def portions(
     yield from _event_chunks(remote, (past for past in state.events if past.ltime <= latest))
 
 
-def _portion(remote: PushPull, serf: SerfPushPull, rows: tuple[NodeState, ...] = ()) -> Portion:
-    return Portion(remote.join, rows, b"", serf)
+def _portion(remote: PushPull, serf: SerfPushPull, rows: tuple[NodeState, ...] = ()) -> PushPullChunk:
+    return PushPullChunk(remote.join, rows, b"", serf)
 
 
 def _time_limit(known: int, remote_time: int, *, joining: bool) -> int:
@@ -85,7 +85,7 @@ def _time_limit(known: int, remote_time: int, *, joining: bool) -> int:
     return max(latest, remote_time - 1) if joining and remote_time - 1 <= MAX_JOIN_TIME else latest
 
 
-def _left_member_chunks(remote: PushPull, state: SerfPushPull, latest: int) -> Iterator[Portion]:
+def _left_member_chunks(remote: PushPull, state: SerfPushPull, latest: int) -> Iterator[PushPullChunk]:
     """Yield chunks of the members that have left or are leaving.
 
     Each chunk includes the SWIM entries of those members that are still alive. The receiver needs them to
@@ -100,7 +100,7 @@ def _left_member_chunks(remote: PushPull, state: SerfPushPull, latest: int) -> I
         yield _portion(remote, replace(EMPTY_STATE, status_ltimes=known, left_members=chunk), rows)
 
 
-def _event_chunks(remote: PushPull, history: Iterable[PastEvents]) -> Iterator[Portion]:
+def _event_chunks(remote: PushPull, history: Iterable[PastEvents]) -> Iterator[PushPullChunk]:
     chunk: list[PastEvents] = []
     count = 0
     for past in history:

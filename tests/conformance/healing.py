@@ -1,10 +1,11 @@
-"""Faults that end a cluster of Serf agents for good, on real sockets in a network namespace of its own.
+"""Injects faults that a Serf cluster never recovers from, using real sockets in a private network namespace.
 
-Run as `unshare --net --mount python -m tests.conformance.healing SCENARIO FOLDER`, which prints one line of
-JSON: how many seconds after the end of the fault all agents agreed again. Times are scaled down: the profile
-`local`, one second between retries, and members forgotten after a few seconds instead of a day. Addresses of
-the namespace's loopback interface stand for hosts, packet filters for a partition, and a file of our own that
-is mounted over /etc/hosts for DNS.
+Run it as `unshare --net --mount python -m tests.conformance.healing SCENARIO FOLDER`. It prints one line of
+JSON with the number of seconds from the end of the fault until all agents agree again.
+
+Timeouts are scaled down: the agents use the `local` profile, retry every second, and reap members after a few
+seconds instead of a day. Hosts are simulated by addresses on the loopback interface, a partition by iptables
+rules, and DNS by a file that is bind-mounted over /etc/hosts.
 """
 
 import json
@@ -21,11 +22,11 @@ from tests.agents import OURS, Agent, Agents, agents, eventually
 SEEDS = ("seed-1.cluster", "seed-2.cluster")
 NAMES = ("n1", "n2", "n3", "n4", "n5", "n6")
 BOUND = 60.0
-"""Seconds to wait for agreement before giving up; the tests demand less."""
-FORGOTTEN = 90.0
-"""Seconds to wait until members are forgotten: failure detection, `reconnect_timeout`, the reaper."""
+"""Seconds to wait for agreement before giving up. The tests assert a shorter time."""
+REAP_TIMEOUT = 90.0
+"""Seconds to wait for members to be reaped. This covers failure detection and `reconnect_timeout`."""
 GROUPS = range(7001, 7001 + len(NAMES))
-"""The group ids of the agents, by which the packet filter tells them apart: their streams use any address."""
+"""One group ID per agent. iptables matches on these, because TCP connections may use any source address."""
 OPTIONS = (
     "--profile=local",
     "--retry-interval=1s",
@@ -42,7 +43,7 @@ def run(*command: str) -> None:
 
 
 class Hosts:
-    """Addresses on the loopback interface, and the names of the first two."""
+    """Manages the loopback addresses, the seeds' host names and the iptables rules."""
 
     def __init__(self, folder: Path) -> None:
         self._file = folder / "hosts"
@@ -55,19 +56,22 @@ class Hosts:
         run("ip", "address", "add", f"{address}/32", "dev", "lo")
 
     def name_seeds(self, addresses: Sequence[str]) -> None:
-        """Let the seeds' names stand for `addresses`; the file stays the same one, as it is mounted."""
+        """Make the seeds' names resolve to `addresses`.
+
+        The file is bind-mounted, so it is rewritten in place.
+        """
         lines = (f"{address} {name}\n" for address, name in zip(addresses, SEEDS, strict=False))
         self._file.write_text("".join(lines))
 
     def cut(self, one: Mapping[int, str], other: Mapping[int, str]) -> None:
-        """Let nothing pass between the two sides, each given as addresses by group id."""
+        """Block all traffic between two sides. Each side maps group IDs to addresses."""
         for here, there in ((one, other), (other, one)):
             for group, address in product(here, there.values()):
                 rule = ("-m", "owner", "--gid-owner", str(group), "-d", address, "-j", "DROP")
                 run("iptables", "-A", "OUTPUT", *rule)
 
     def heal(self) -> None:
-        """Let every packet pass again."""
+        """Remove the partition."""
         run("iptables", "-F", "OUTPUT")
 
 
@@ -75,7 +79,11 @@ class Site:
     """Six agents that know two seeds by name."""
 
     def __init__(self, cluster: Agents, hosts: Hosts, *, grouped: bool) -> None:
-        """Start them, `grouped` if packet filters have to tell them apart: in groups they are no forks."""
+        """Start the agents.
+
+        Pass `grouped` if iptables must tell them apart. Each agent then runs with its own group ID, and is
+        started as a new program instead of being forked.
+        """
         self._cluster = cluster
         self.hosts = hosts
         self._grouped = grouped
@@ -95,11 +103,11 @@ class Site:
             self.agents[name].wait(10)
 
     def wait(self, what: str) -> float:
-        """Wait until every agent holds all six alive, at the addresses that they have."""
+        """Wait until every agent lists all six members as alive at their current addresses."""
         return eventually(self._agree, BOUND, f"{what}: {self._views()}")
 
     def are_alone(self, names: Sequence[str]) -> bool:
-        """Whether the agents `names` know each other and nobody else."""
+        """Return whether the agents in `names` know each other and no other members."""
         return all(set(self.agents[name].members()) == set(names) for name in names)
 
     def addresses_of(self, names: Sequence[str]) -> list[str]:
@@ -133,17 +141,17 @@ class Site:
 
 
 def partition(site: Site) -> float:
-    """A partition that outlasts every time-out: both sides have forgotten each other."""
+    """Partition the cluster until each side has reaped the other, then heal the partition."""
     sides = (NAMES[:3], NAMES[3:])
     site.hosts.cut(*({site.group(name): site.agents[name].host for name in side} for side in sides))
     for side in sides:
-        eventually(partial(site.are_alone, side), FORGOTTEN, f"{side} to be alone")
+        eventually(partial(site.are_alone, side), REAP_TIMEOUT, f"{side} to be alone")
     site.hosts.heal()
     return site.wait("both sides to meet again")
 
 
 def seeds_move(site: Site) -> float:
-    """Every seed returns at a new address under its old name, and then a member that knew the old ones."""
+    """Restart every seed at a new address, then restart a member that knew only the old addresses."""
     site.kill(NAMES[:2])
     for name in NAMES[:2]:
         site.restart(name)
@@ -154,16 +162,16 @@ def seeds_move(site: Site) -> float:
 
 
 def mass_restart(site: Site) -> float:
-    """All members are killed at once and return where they were."""
-    places = dict(zip(NAMES, site.addresses_of(NAMES), strict=True))
+    """Kill all members at once, and restart them at the same addresses."""
+    addresses = dict(zip(NAMES, site.addresses_of(NAMES), strict=True))
     site.kill(NAMES)
-    for name, address in places.items():
+    for name, address in addresses.items():
         site.restart(name, address=address)
     return site.wait("all to return")
 
 
 def member_moves(site: Site) -> float:
-    """A member is killed and returns at once, at another address."""
+    """Kill a member, and immediately restart it at a different address."""
     site.kill(NAMES[4:5])
     site.restart(NAMES[4])
     return site.wait("all to hold the member alive at its new address")
@@ -179,10 +187,10 @@ SCENARIOS: dict[str, Callable[[Site], float]] = {
 
 def main(scenario: str, folder: Path) -> None:
     hosts = Hosts(folder)
-    play = SCENARIOS[scenario]
+    run_scenario = SCENARIOS[scenario]
     with agents(folder) as cluster:
-        site = Site(cluster, hosts, grouped=play is partition)
-        sys.stdout.write(json.dumps({"seconds": round(play(site), 2)}) + "\n")
+        site = Site(cluster, hosts, grouped=run_scenario is partition)
+        sys.stdout.write(json.dumps({"seconds": round(run_scenario(site), 2)}) + "\n")
 
 
 if __name__ == "__main__":

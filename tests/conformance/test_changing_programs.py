@@ -1,4 +1,4 @@
-"""On each machine of a site the agent is replaced by the other program, under its name and at its address."""
+"""Migrates a cluster from Serf to our agent and back, one host at a time, keeping names and addresses."""
 
 import json
 import signal
@@ -17,16 +17,17 @@ pytestmark = [
 ]
 
 SIZE = 5
-SOON = {OURS: 10.0, SERF: 40.0}
-"""Seconds until all members show the new agent.
+CONVERGENCE_TIMEOUT = {OURS: 10.0, SERF: 40.0}
+"""Seconds until all members must list the replacement agent.
 
-In the end all are Serf's, which exchange whole states each 30 s: one that gossip missed would wait for that.
+Serf gets longer. At the end all agents are Serf, and one that missed the gossip has to wait for Serf's
+push/pull, which happens every 30 s.
 """
 NAMES = {SERF: "serf", OURS: "ours"}
 
 
 def start(net: Namespaces, name: str, program: tuple[str, ...], **options: object) -> HiddenAgent:
-    """Start an agent as an init system does: bound to all addresses, and joined to two others."""
+    """Start an agent the way an init system would: bound to all addresses, with two other agents as seeds."""
     seeds = [f"-retry-join={agent.host}" for agent in net.agents[:SIZE] if agent.name != name][:2]
     return net.start(
         name, "-bind=0.0.0.0", "-rpc-addr=127.0.0.1:7373", f"-tag=by={NAMES[program]}", *seeds,
@@ -35,8 +36,8 @@ def start(net: Namespaces, name: str, program: tuple[str, ...], **options: objec
     )  # fmt: skip
 
 
-def shown(agent: HiddenAgent) -> dict[str, tuple[str, str, str]]:
-    """Return status, address and program of each member, as Serf's command line shows them."""
+def listed_members(agent: HiddenAgent) -> dict[str, tuple[str, str, str]]:
+    """Return each member's status, address and implementation, as reported by `serf members`."""
     command = ["ip", "netns", "exec", agent.namespace, *SERF, "members", "-format=json"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
     rows = json.loads(done.stdout)["members"] if done.returncode == 0 else []
@@ -44,10 +45,10 @@ def shown(agent: HiddenAgent) -> dict[str, tuple[str, str, str]]:
 
 
 @pytest.mark.skipif(not has_serf(), reason="serf is not installed")
-def test_a_site_changes_from_serf_to_ours_and_back(net):
+def test_cluster_migrates_from_serf_to_our_agent_and_back(net):
     site = {f"m{number}": start(net, f"m{number}", SERF) for number in range(SIZE)}
     expected = {name: ("alive", f"{agent.host}:7946", "serf") for name, agent in site.items()}
-    eventually(lambda: all(shown(agent) == expected for agent in site.values()), 30, "a cluster")
+    eventually(lambda: all(listed_members(agent) == expected for agent in site.values()), 30, "a cluster")
     for program in (OURS, SERF):
         for name, former in list(site.items()):
             former.signal(signal.SIGTERM)
@@ -57,9 +58,9 @@ def test_a_site_changes_from_serf_to_ours_and_back(net):
             began = time.monotonic()
             for agent in site.values():
                 eventually(
-                    lambda it=agent: shown(it) == expected,
-                    SOON[program] - (time.monotonic() - began),
-                    lambda it=agent, new=name: f"{it.name} to show the new {new}: {shown(it)}",
+                    lambda it=agent: listed_members(it) == expected,
+                    CONVERGENCE_TIMEOUT[program] - (time.monotonic() - began),
+                    lambda it=agent, new=name: f"{it.name} to show the new {new}: {listed_members(it)}",
                 )
     logs = "".join(agent.log.read_text(errors="replace") for agent in net.agents)
     assert "conflict" not in logs.lower()

@@ -1,4 +1,4 @@
-"""Round trips estimated in a cluster of real Serf agents and ours, by either command line."""
+"""Tests round-trip time estimates in a mixed cluster of Serf and our agents, using both CLIs."""
 
 import re
 
@@ -9,12 +9,12 @@ from tests.agents import OURS, SERF, Agent, agents, eventually
 pytestmark = [pytest.mark.serf, pytest.mark.timeout(300)]
 
 ESTIMATE = re.compile(r"Estimated (\S+) <-> (\S+) rtt: (\d+\.\d{3}) ms\n")
-LEARNT = 40.0
-"""Bound on a wait until everybody has probed everybody; three members take some 3 s."""
+PROBE_ROUND_TIMEOUT = 40.0
+"""Timeout in seconds for every member to probe every other. Three members take about 3 s."""
 
 
 def estimate(agent: Agent, client: tuple[str, ...], *names: str) -> float | None:
-    """Return the estimate in milliseconds, None while a coordinate is missing."""
+    """Return the estimated round-trip time in milliseconds, or None if a coordinate is missing."""
     done = agent.run("rtt", *names, client=client)
     if done.returncode:
         assert "Could not find a coordinate for node" in done.stdout + done.stderr
@@ -36,7 +36,7 @@ def test_either_command_line_estimates_round_trips_between_either_kind_of_member
                 for names in (("ours", "serf"), ("second",), ("serf", "second")):
                     eventually(
                         lambda a=agent, c=client, n=names: estimate(a, c, *n) is not None,
-                        LEARNT,
+                        PROBE_ROUND_TIMEOUT,
                         f"{agent.name} to know where {names} are",
                     )
         # On one machine a round trip takes far less than a tenth of a second.
@@ -52,8 +52,12 @@ def test_an_agent_without_coordinates_is_known_to_nobody_and_disturbs_nobody(tmp
         serf = cluster.start(SERF, "serf")
         other = cluster.start(OURS, "other", f"-join={serf.host}")
         quiet = cluster.start(OURS, "quiet", f"-join={serf.host}", f"-config-file={config}")
-        eventually(lambda: estimate(serf, SERF, "other") is not None, LEARNT, "Serf to know another")
-        eventually(lambda: estimate(other, SERF, "serf") is not None, LEARNT, "ours to know Serf")
+        eventually(
+            lambda: estimate(serf, SERF, "other") is not None, PROBE_ROUND_TIMEOUT, "Serf to know another"
+        )
+        eventually(
+            lambda: estimate(other, SERF, "serf") is not None, PROBE_ROUND_TIMEOUT, "ours to know Serf"
+        )
         assert estimate(serf, SERF, "quiet") is None
         assert estimate(other, OURS, "quiet") is None
         assert estimate(quiet, OURS, "quiet") is None

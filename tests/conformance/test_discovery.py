@@ -1,4 +1,4 @@
-"""Agents that find each other by multicast DNS, ours and Serf's, each in a network namespace of its own."""
+"""Tests mDNS discovery between our agents and Serf. Each agent runs in its own network namespace."""
 
 import pytest
 
@@ -15,38 +15,38 @@ READY_FOR_IPV6 = (
     'exec "$@"',
     "sh",
 )
-"""Starts an agent when the namespace has its IPv6 address: Serf gives up its first poll without one."""
+"""A command prefix that waits for an IPv6 address first. Without one, Serf abandons its first mDNS poll."""
 DISCOVER = ("-profile=local", "-discover=web")
 
 
-def together(*agents):
+def wait_for_cluster(*agents):
     """Wait until all of `agents` know each other."""
     names = {agent.name for agent in agents}
     logs = "\n".join(agent.log.read_text() for agent in agents)
     eventually(lambda: all(set(agent.members()) == names for agent in agents), 30, f"{names} to meet: {logs}")
 
 
-def test_two_agents_of_one_cluster_meet_and_another_cluster_stays_apart(net):
+def test_agents_discover_their_own_cluster_and_not_another(net):
     first = net.start("first", *DISCOVER)
-    stranger = net.start("stranger", "-profile=local", "-discover=db")
+    other_cluster = net.start("stranger", "-profile=local", "-discover=db")
     second = net.start("second", *DISCOVER)
-    together(first, second)
-    together(stranger)
+    wait_for_cluster(first, second)
+    wait_for_cluster(other_cluster)
 
 
 def test_one_family_and_one_interface_are_enough(net):
     only = ("-mdns-disable-ipv4", "-mdns-iface=eth0")
     first = net.start("first", *DISCOVER, *only, starter=(*READY_FOR_IPV6, *OURS))
     second = net.start("second", *DISCOVER, *only, starter=(*READY_FOR_IPV6, *OURS))
-    together(first, second)
+    wait_for_cluster(first, second)
 
 
-def test_ipv6_on_all_interfaces_leaves_loopback_alone(net):
+def test_ipv6_discovery_on_all_interfaces_skips_loopback(net):
     first, second = (
         net.start(name, *DISCOVER, "-mdns-disable-ipv4", starter=(*READY_FOR_IPV6, *OURS))
         for name in ("first", "second")
     )
-    together(first, second)
+    wait_for_cluster(first, second)
     assert "zeroconf" not in first.log.read_text() + second.log.read_text()
 
 
@@ -58,8 +58,8 @@ def test_we_meet_a_real_serf_whoever_comes_first(net, programs):
     starters = [(*READY_FOR_IPV6, *SERF) if program == SERF else () for program in programs]
     first = net.start("first", *DISCOVER, program=programs[0], starter=starters[0])
     second = net.start("second", *DISCOVER, program=programs[1], starter=starters[1])
-    together(first, second)
+    wait_for_cluster(first, second)
     joined = {SERF: "agent.mdns: Joined", OURS: "joined discovered agents"}
-    # Serf's first poll still listens when we announce ourselves: then it is Serf that joins.
+    # Either side may do the join: Serf does if its first poll is still listening when our agent announces.
     logs = [(agent.log, joined[program]) for agent, program in zip((first, second), programs, strict=True)]
     eventually(lambda: any(text in log.read_text() for log, text in logs), 20, f"either to join: {logs}")

@@ -1,4 +1,4 @@
-"""What ends a cluster of Serf agents for good heals here within half a minute, on real sockets."""
+"""Checks on real sockets that our agents recover within 30 s from faults that permanently split Serf."""
 
 import json
 import os
@@ -18,17 +18,17 @@ pytestmark = [
         reason="NEEDS ROOT, iproute2 AND iptables, for a network namespace",
     ),
 ]
-LONGEST = 30.0
-"""Seconds from the end of the fault until all agree; the same bound as in the simulator."""
-ONLY_HERE = "seeds move"
-"""The simulator tells the other stories too (tests/sim/test_whole_again.py), but has no DNS."""
+MAX_RECOVERY_SECONDS = 30.0
+"""Maximum seconds from the end of the fault until all agents agree. The simulator uses the same bound."""
+DNS_SCENARIO = "seeds move"
+"""The scenario that needs DNS. The simulator covers the others too (tests/sim/test_whole_again.py)."""
 
 
 @pytest.mark.parametrize(
     "scenario",
-    [pytest.param(each, marks=() if each == ONLY_HERE else pytest.mark.soak) for each in SCENARIOS],
+    [pytest.param(each, marks=() if each == DNS_SCENARIO else pytest.mark.soak) for each in SCENARIOS],
 )
-def test_the_whole_cluster_agrees_again(
+def test_cluster_converges_after_the_fault(
     scenario: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     command = [sys.executable, "-m", "tests.conformance.healing", scenario, str(tmp_path)]
@@ -38,5 +38,5 @@ def test_the_whole_cluster_agrees_again(
     assert done.returncode == 0, done.stderr
     seconds = json.loads(done.stdout)["seconds"]
     with capsys.disabled():
-        print(f"\n    {scenario}: all agree after {seconds:.1f} s")  # noqa: T201 - a figure for people
-    assert seconds <= LONGEST
+        print(f"\n    {scenario}: all agree after {seconds:.1f} s")  # noqa: T201 - show the measured time
+    assert seconds <= MAX_RECOVERY_SECONDS

@@ -1,4 +1,4 @@
-"""One client of the IPC, against our agent and a real Serf agent: both must answer alike."""
+"""Runs the same IPC client against our agent and against Serf. Both must respond the same way."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ MILLISECOND = 1_000_000
 
 
 def events_until(client: Client, name: str) -> list[tuple[object, object]]:
-    """Return name and payload of the stream's user events, up to the first one called `name`."""
+    """Return the (name, payload) of each streamed user event, up to the first one called `name`."""
     found: list[tuple[object, object]] = []
     for pushed in client.records():
         assert isinstance(pushed.record, StreamEvent)

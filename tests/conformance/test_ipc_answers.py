@@ -1,4 +1,4 @@
-"""Requests as any client may send them: our agent answers each as a real Serf agent does, word for word."""
+"""Sends raw IPC requests to our agent and to Serf, and checks that the responses are identical."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from gossip.ipc.protocol import RESPONSE_BODIES
 from tests.agents import OURS, SERF, Agent, agents
 
 SHORT = 10_000_000
-"""A query's time in nanoseconds."""
+"""A short query timeout, in nanoseconds."""
 KEY, OTHER = "AAECAwQFBgcICQoLDA0ODw==", "MTIzNDU2Nzg5MDEyMzQ1Ng=="
 REQUESTS = [
     ("handshake", {"Version": 1}),
@@ -48,14 +48,14 @@ REQUESTS = [
 
 @pytest.fixture(scope="module")
 def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Agent]]:
-    """An agent of each kind, alike but for the address."""
+    """One of our agents and one Serf agent, configured identically except for the address."""
     folder: Path = tmp_path_factory.mktemp("pair")
     with agents(folder) as started:
         yield [started.start(program, "c1", f"-encrypt={KEY}") for program in (OURS, SERF)]
 
 
-def answer(agent: Agent, command: str, body: object) -> list[object]:
-    """Return what the agent answers on a fresh connection; None stands for its end."""
+def responses_to(agent: Agent, command: str, body: object) -> list[object]:
+    """Send a request on a new connection and return the responses. None marks a closed connection."""
     sent = [{"Command": "handshake", "Seq": 1}, {"Version": 1}, {"Command": command, "Seq": 2}]
     with socket.create_connection((agent.host, 7373), 20) as connection:
         connection.sendall(b"".join(map(msgpack.packb, [*sent, *([] if body is None else [body])])))
@@ -73,7 +73,7 @@ def answer(agent: Agent, command: str, body: object) -> list[object]:
 @pytest.mark.serf
 @pytest.mark.parametrize(("command", "body"), REQUESTS, ids=lambda value: str(value)[:40])
 def test_the_answer_is_serfs(pair: list[Agent], command: str, body: object) -> None:
-    ours, serfs = (answer(agent, command, body) for agent in pair)
+    ours, serfs = (responses_to(agent, command, body) for agent in pair)
     assert ours == serfs
 
 
@@ -81,5 +81,5 @@ def test_the_answer_is_serfs(pair: list[Agent], command: str, body: object) -> N
 def test_leave_is_answered_and_ends_the_connection(cluster) -> None:
     for program in (OURS, SERF):
         agent = cluster.start(program, "c1")
-        assert answer(agent, "leave", None) == [{"Error": "", "Seq": 1}, {"Error": "", "Seq": 2}]
+        assert responses_to(agent, "leave", None) == [{"Error": "", "Seq": 1}, {"Error": "", "Seq": 2}]
         assert agent.wait(20) == 0

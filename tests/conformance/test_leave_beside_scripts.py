@@ -1,4 +1,4 @@
-"""A load balancer under Serf runs its scripts before the agent of a server that leaves has ended."""
+"""Checks that a load balancer managed by Serf runs its event handlers before a leaving agent exits."""
 
 import shlex
 import signal

@@ -1,6 +1,7 @@
-"""Our agents and real Serf agents in one cluster, told apart by nobody.
+"""Checks that our agents and Serf agents behave interchangeably in one cluster.
 
-One story per seed: the seed decides who joins when and through whom, and who does what to whom.
+The random seed decides the order of the joins, which member each agent joins through, and which agents are
+paused.
 """
 
 import signal
@@ -14,9 +15,9 @@ from tests.agents import OURS, SERF, Agent, Agents, agents, eventually
 pytestmark = [pytest.mark.serf, pytest.mark.timeout(300)]
 
 DETECTION = 40.0
-"""Bound on a wait for failure detection; at five members Serf and we take 5 to 12 s."""
+"""Timeout in seconds for failure detection. With five members, both implementations take 5 to 12 s."""
 GOSSIP = 20.0
-"""Bound on a wait for something that gossip carries."""
+"""Timeout in seconds for an update to spread by gossip."""
 
 
 def start_all(cluster: Agents) -> list[Agent]:
@@ -31,23 +32,23 @@ def start_all(cluster: Agents) -> list[Agent]:
 
 def join_in_any_order(everybody: list[Agent], rng: Random) -> None:
     order = rng.sample(everybody, len(everybody))
-    for position, newcomer in enumerate(order[1:], 1):
-        done = newcomer.run("join", f"{rng.choice(order[:position]).host}:7946")
+    for position, joining in enumerate(order[1:], 1):
+        done = joining.run("join", f"{rng.choice(order[:position]).host}:7946")
         assert done.returncode == 0, done.stdout + done.stderr
         assert "Successfully joined cluster by contacting 1 nodes." in done.stdout
 
 
-def all_say(watchers: list[Agent], name: str, status: str) -> bool:
+def all_report(watchers: list[Agent], name: str, status: str) -> bool:
     return all(agent.statuses().get(name) == status for agent in watchers)
 
 
-def story(cluster: Agents, rng: Random) -> None:
+def run_scenario(cluster: Agents, rng: Random) -> None:
     everybody = start_all(cluster)
     ours_1, ours_2, ours_3, serf_1, serf_2 = everybody
     join_in_any_order(everybody, rng)
     names = {agent.name for agent in everybody}
     eventually(lambda: all(set(a.statuses()) == names for a in everybody), GOSSIP, "five members everywhere")
-    eventually(lambda: all(all_say(everybody, name, "alive") for name in names), GOSSIP, "all alive")
+    eventually(lambda: all(all_report(everybody, name, "alive") for name in names), GOSSIP, "all alive")
     expected = ours_1.members()
     for agent in everybody:
         assert agent.members(client=SERF) == expected
@@ -78,33 +79,35 @@ def story(cluster: Agents, rng: Random) -> None:
         )
     for agent in paused:
         agent.signal(signal.SIGCONT)
-    eventually(lambda: all(all_say(everybody, name, "alive") for name in names), DETECTION, "all alive again")
+    eventually(
+        lambda: all(all_report(everybody, name, "alive") for name in names), DETECTION, "all alive again"
+    )
 
     ours_3.signal(signal.SIGKILL)
     watchers = [ours_1, ours_2, serf_1, serf_2]
-    eventually(lambda: all_say(watchers, "ours-3", "failed"), DETECTION, "ours to be failed everywhere")
+    eventually(lambda: all_report(watchers, "ours-3", "failed"), DETECTION, "ours to be failed everywhere")
 
     ours_2.signal(signal.SIGTERM)
     assert ours_2.wait(20) == 0
     watchers = [ours_1, serf_1, serf_2]
-    eventually(lambda: all_say(watchers, "ours-2", "left"), GOSSIP, "ours to have left everywhere")
+    eventually(lambda: all_report(watchers, "ours-2", "left"), GOSSIP, "ours to have left everywhere")
 
     done = serf_2.run("leave")
     assert done.returncode == 0, done.stdout
     watchers = [ours_1, serf_1]
-    eventually(lambda: all_say(watchers, "serf-2", "left"), GOSSIP, "Serf's to have left everywhere")
+    eventually(lambda: all_report(watchers, "serf-2", "left"), GOSSIP, "Serf's to have left everywhere")
 
     serf_1.signal(signal.SIGKILL)
-    eventually(lambda: all_say([ours_1], "serf-1", "failed"), DETECTION, "Serf's to be failed at ours")
+    eventually(lambda: all_report([ours_1], "serf-1", "failed"), DETECTION, "Serf's to be failed at ours")
 
 
 def test_a_mixed_cluster_agrees_through_kill_leave_tags_and_pause(tmp_path: Path) -> None:
     with agents(tmp_path) as cluster:
-        story(cluster, Random(1))
+        run_scenario(cluster, Random(1))
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("seed", range(101, 121))
 def test_twenty_mixed_clusters_in_a_row_never_disagree(seed: int, tmp_path: Path) -> None:
     with agents(tmp_path) as cluster:
-        story(cluster, Random(seed))
+        run_scenario(cluster, Random(seed))

@@ -1,14 +1,14 @@
-"""Two of our agents start under one name: the newcomer stops, whoever else is there."""
+"""Starts two of our agents with the same name. The newer one must exit, with or without other members."""
 
 import pytest
 
 from tests.agents import OURS, agents, eventually
 
-LOSES = 30.0
+EXIT_TIMEOUT = 30.0
 
 
 @pytest.mark.parametrize("others", [0, 2])
-def test_the_newcomer_stops_with_exit_code_1_and_the_old_agent_serves_on(others, tmp_path):
+def test_newer_agent_exits_with_code_1_and_the_older_one_keeps_running(others, tmp_path):
     with agents(tmp_path) as started:
         first = started.start(OURS, "web", "-tag=came=first")
         rest = [started.start(OURS, f"n{number}", f"-join={first.host}") for number in range(others)]
@@ -16,7 +16,7 @@ def test_the_newcomer_stops_with_exit_code_1_and_the_old_agent_serves_on(others,
         eventually(lambda: all(len(agent.members()) == len(old) for agent in old), 20, "a cluster")
         seed = rest[-1] if rest else first
         second = started.start(OURS, "web", "-tag=came=second", f"-retry-join={seed.host}", log_name="second")
-        assert second.wait(LOSES) == 1, second.log.read_text()
+        assert second.wait(EXIT_TIMEOUT) == 1, second.log.read_text()
         assert "name conflict lost" in second.log.read_text()
         for agent in old:
             row = agent.members()["web"]

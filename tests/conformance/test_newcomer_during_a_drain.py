@@ -1,4 +1,4 @@
-"""A real Serf agent that joins while one of ours drains shows it as leaving, not as alive."""
+"""Checks that a Serf agent that joins while our agent is draining lists it as leaving, not as alive."""
 
 import socket
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The address that an agent announces when its machine has several: by the way to the others."""
+"""Tests which address an agent advertises on a machine that has several."""
 
 import pytest
 
@@ -9,41 +9,41 @@ pytestmark = pytest.mark.skipif(bool(why_not()), reason=f"no network namespaces:
 
 EVERYWHERE = ("-bind=0.0.0.0", "-profile=local")
 BRIDGE = ("link add br9 type bridge", "addr add 172.17.0.1/16 dev br9", "link set br9 up")
-"""Another private address, as Docker gives every host."""
-BESIDE_A_BRIDGE = (*BRIDGE, "route replace default via 10.99.0.254 dev eth0")
+"""Commands that add a second private address, like the bridge that Docker creates on every host."""
+HOST_WITH_BRIDGE = (*BRIDGE, "route replace default via 10.99.0.254 dev eth0")
 ROUTE_THROUGH_THE_BRIDGE = (*BRIDGE, "route replace default via 172.17.0.2 dev br9")
-"""As in a task of Docker Swarm, whose members meet in another network than that of the default route."""
+"""Mimics a Docker Swarm task, where the default route is not on the network that the members share."""
 
 
-def announced(agent):
+def advertised(agent):
     return agent.members()[agent.name].address.rpartition(":")[0]
 
 
 @pytest.mark.serf
-@pytest.mark.parametrize("network", [BESIDE_A_BRIDGE, ROUTE_THROUGH_THE_BRIDGE], ids=["host", "task"])
-def test_without_seeds_it_is_that_of_the_default_route_as_under_serf(net, network):
+@pytest.mark.parametrize("network", [HOST_WITH_BRIDGE, ROUTE_THROUGH_THE_BRIDGE], ids=["host", "task"])
+def test_without_seeds_the_default_route_address_is_advertised_as_in_serf(net, network):
     for number, program in enumerate((OURS, SERF)):
         agent = net.start(f"n{number}", *EVERYWHERE, program=program, network=network)
-        assert announced(agent) == ("172.17.0.1" if network is ROUTE_THROUGH_THE_BRIDGE else agent.host)
+        assert advertised(agent) == ("172.17.0.1" if network is ROUTE_THROUGH_THE_BRIDGE else agent.host)
 
 
 def test_with_seeds_it_is_the_one_that_they_reach(net):
     first = net.start("first", "-profile=local")
     second = net.start("second", *EVERYWHERE, f"-join={first.host}", network=ROUTE_THROUGH_THE_BRIDGE)
-    assert announced(second) == second.host
+    assert advertised(second) == second.host
     eventually(lambda: first.statuses() == {"first": "alive", "second": "alive"}, 20, "both to meet")
 
 
-def test_a_seed_that_gets_its_address_later_corrects_a_guess(net, tmp_path):
+def test_advertised_address_is_corrected_once_a_seed_resolves(net, tmp_path):
     hosts = tmp_path / "hosts"
     hosts.write_text("127.0.0.1 localhost\n")
     own_names = ("unshare", "-m", "sh", "-c", f'mount --bind {hosts} /etc/hosts && exec "$@"', "sh", *OURS)
     seed = ("-retry-join=web.internal", "-retry-interval=1s")
     agent = net.start("a", *EVERYWHERE, *seed, starter=own_names, network=ROUTE_THROUGH_THE_BRIDGE)
-    assert announced(agent) == "172.17.0.1"
+    assert advertised(agent) == "172.17.0.1"
     with hosts.open("a") as names:
-        names.write(f"{agent.host} web.internal\n")  # its own name, as in Swarm
-    eventually(lambda: announced(agent) == agent.host, 30, "the guess to be corrected")
+        names.write(f"{agent.host} web.internal\n")  # the name resolves to the agent itself, as in Swarm
+    eventually(lambda: advertised(agent) == agent.host, 30, "the guess to be corrected")
 
 
 LINK_LOCAL_FIRST = (
@@ -61,11 +61,11 @@ IPV6_ONLY = ("addr flush dev eth0", "addr add fd00::7/64 dev eth0 nodad")
 def test_an_interface_gives_the_address_that_it_gives_under_serf(net, network, expected):
     for number, program in enumerate((OURS, SERF)):
         agent = net.start(f"n{number}", "-bind=0.0.0.0", "-iface=eth0", program=program, network=network)
-        assert announced(agent).strip("[]") == expected
+        assert advertised(agent).strip("[]") == expected
 
 
 @pytest.mark.serf
-def test_an_address_of_another_interface_is_refused_as_by_serf(net):
+def test_bind_address_on_a_different_interface_is_rejected_as_in_serf(net):
     for number, program in enumerate((OURS, SERF)):
         agent = net.start(f"n{number}", "-bind=127.0.0.1", "-iface=eth0", program=program, waits=False)
         assert agent.wait(20) == 1

@@ -1,4 +1,4 @@
-"""Events, queries, keys and names in a cluster of real Serf agents and ours, asked from either side."""
+"""Tests user events, queries, key rotation and name conflicts in a mixed cluster of Serf and our agents."""
 
 import base64
 import json
@@ -23,7 +23,7 @@ ANSWER = "-event-handler=query:load=printf 'load of %s' $SERF_SELF_NAME; cat"
 
 @pytest.fixture
 def start(tmp_path):
-    """Start two agents of ours and two of Serf's, joined; they hear of events in files."""
+    """Return a function that starts two of our agents and two Serf agents, which log user events to files."""
 
     def cluster(*options):
         members = {}
@@ -43,8 +43,8 @@ def start(tmp_path):
         yield cluster
 
 
-def ask(agent, *words, of):
-    """Ask until everybody in `of` was heard, three times at most: gossip now and then misses a member."""
+def run_query(agent, *words, of):
+    """Run a query until all members in `of` respond. Try three times, because gossip can miss a member."""
     for _ in range(3):
         done = agent.run("query", "-format=json", "-timeout=1500ms", *words)
         assert done.returncode == 0, done.stdout + done.stderr
@@ -55,7 +55,7 @@ def ask(agent, *words, of):
 
 
 def rotate(agent, change):
-    """Change the key, again for members whom gossip missed; doing it twice changes no more."""
+    """Apply a key change, retrying in case gossip missed a member. Key changes are idempotent."""
     eventually(lambda: agent.run("keys", change).returncode == 0, 30, f"{change} on all members")
 
 
@@ -67,10 +67,10 @@ def test_events_and_queries_from_either_side_reach_all_and_are_answered_by_all(s
     members = start(*SETTINGS[setting])
     everybody = {"o1", "o2", "s1", "s2"}
     for asking in ("o1", "s1"):
-        answered = ask(members[asking], "load", f"from {asking}", of=everybody)
+        answered = run_query(members[asking], "load", f"from {asking}", of=everybody)
         assert answered == {name: f"load of {name}from {asking}\n" for name in everybody}
-        ask(members[asking], "-tag=kind=^s$", "-node=s2", "-node=o2", "load", of={"s2"})
-        ask(members[asking], "-relay-factor=2", "load", of=everybody)
+        run_query(members[asking], "-tag=kind=^s$", "-node=s2", "-node=o2", "load", of={"s2"})
+        run_query(members[asking], "-relay-factor=2", "load", of=everybody)
         eventually(lambda a=asking: members[a].run("reachability").returncode == 0, 30, "all to be reached")
         assert members[asking].run("event", "-coalesce=false", "deploy", asking).returncode == 0
     for name in everybody:
@@ -85,7 +85,7 @@ def test_events_and_queries_from_either_side_reach_all_and_are_answered_by_all(s
 @pytest.mark.parametrize("by", ["o1", "s1"])
 def test_a_key_rotation_from_either_side_changes_the_key_of_all(start, by):
     members = start(f"-encrypt={AES_128}")
-    for client in (OURS, SERF):  # each command line asks the same agent
+    for client in (OURS, SERF):  # both CLIs query the same agent
         listed = members[by].run("keys", "-list", client=client)
         assert re.search(rf"^{re.escape(AES_128)}\s+\[4/4\]$", listed.stdout, re.MULTILINE), listed.stdout
     for change in (f"-install={NEXT_KEY}", f"-use={NEXT_KEY}", f"-remove={AES_128}"):
@@ -93,7 +93,7 @@ def test_a_key_rotation_from_either_side_changes_the_key_of_all(start, by):
     listed = members[by].run("keys", "-list")
     assert re.search(rf"^{re.escape(NEXT_KEY)}\s+\[4/4\]$", listed.stdout, re.MULTILINE), listed.stdout
     assert AES_128 not in listed.stdout
-    ask(members["o2"], "load", of={"o1", "o2", "s1", "s2"})
+    run_query(members["o2"], "load", of={"o1", "o2", "s1", "s2"})
     for agent in members.values():
         assert set(agent.statuses().values()) == {"alive"}
 

@@ -1,4 +1,4 @@
-"""A flight recording of a live agent in a mixed cluster with real Serf replays to the table that it had."""
+"""Records a live agent in a mixed cluster with Serf, and checks that the replay has the same member table."""
 
 import json
 import signal
@@ -13,7 +13,7 @@ from tests.agents import OURS, SERF, Agent, agents, eventually
 
 pytestmark = [pytest.mark.serf, pytest.mark.timeout(300)]
 
-PATIENCE = 40.0
+TIMEOUT = 40.0
 
 SMALL_WINDOWS = (
     sys.executable,
@@ -22,21 +22,21 @@ SMALL_WINDOWS = (
     "record.Recorder = partial(record.Recorder, max_inputs=150);"
     "from gossip.cli.main import main; sys.exit(main())",
 )
-"""Our agent, with windows so small that several begin and end in the course of a test."""
+"""A command that runs our agent with recording windows so small that a test fills several."""
 
 
-def ours(*words: str) -> str:
+def run_cli(*words: str) -> str:
     done = forked.run([*OURS, *words], 60)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
 
 def table(agent: Agent) -> list[dict[str, object]]:
-    return json.loads(ours("members", "--format=json", f"--rpc-addr={agent.rpc}"))["members"]
+    return json.loads(run_cli("members", "--format=json", f"--rpc-addr={agent.rpc}"))["members"]
 
 
-def figures(agent: Agent) -> dict[str, str]:
-    return json.loads(ours("info", "--format=json", f"--rpc-addr={agent.rpc}"))["serf"]
+def serf_stats(agent: Agent) -> dict[str, str]:
+    return json.loads(run_cli("info", "--format=json", f"--rpc-addr={agent.rpc}"))["serf"]
 
 
 @pytest.mark.parametrize(("program", "windows"), [(OURS, 1), (SMALL_WINDOWS, 2)])
@@ -55,34 +55,32 @@ def test_a_recording_of_a_mixed_cluster_replays_to_the_same_member_table(
         ]
         for agent in others:
             assert agent.run("join", f"{recorded.host}:7946").returncode == 0
-        eventually(lambda: len(recorded.statuses()) == 4, PATIENCE, "four members")
+        eventually(lambda: len(recorded.statuses()) == 4, TIMEOUT, "four members")
 
         assert others[0].run("tags", "-set", "version=2").returncode == 0
         assert recorded.run("tags", "-set", "version=3").returncode == 0
-        eventually(lambda: recorded.members()["serf-1"].tags.get("version") == "2", PATIENCE, "Serf's tag")
-        eventually(lambda: others[0].members()["ours-1"].tags.get("version") == "3", PATIENCE, "our tag")
+        eventually(lambda: recorded.members()["serf-1"].tags.get("version") == "2", TIMEOUT, "Serf's tag")
+        eventually(lambda: others[0].members()["ours-1"].tags.get("version") == "3", TIMEOUT, "our tag")
         assert others[1].run("event", "deploy", "v2").returncode == 0
-        eventually(lambda: figures(recorded)["event_time"] == "2", PATIENCE, "the event")
+        eventually(lambda: serf_stats(recorded)["event_time"] == "2", TIMEOUT, "the event")
         others[1].signal(signal.SIGKILL)
         others[2].signal(signal.SIGTERM)
         gone = {"serf-2": "failed", "ours-2": "left"}
-        eventually(
-            lambda: recorded.statuses() | gone == recorded.statuses(), PATIENCE, "one failed, one left"
-        )
+        eventually(lambda: recorded.statuses() | gone == recorded.statuses(), TIMEOUT, "one failed, one left")
 
         before = table(recorded)
-        ours("record", "dump", f"--control={control}", str(file))
+        run_cli("record", "dump", f"--control={control}", str(file))
         assert table(recorded) == before
         recorded.signal(signal.SIGUSR1)
-        eventually(lambda: bool(list(tmp_path.glob("gossip-ours-1-*.recording"))), PATIENCE, "a second dump")
+        eventually(lambda: bool(list(tmp_path.glob("gossip-ours-1-*.recording"))), TIMEOUT, "a second dump")
 
     for path in (file, *tmp_path.glob("gossip-ours-1-*.recording")):
-        replayed = json.loads(ours("sim", "replay-recording", "--format=json", str(path)))
+        replayed = json.loads(run_cli("sim", "replay-recording", "--format=json", str(path)))
         assert replayed["members"] == before
         assert replayed["equal"] is True
         assert len(decode_recording(path.read_bytes()).stretches) == windows
         assert replayed["counters"]["event_time"] == 2
-    if program is OURS:  # else the beginning is forgotten
-        trace = ours("sim", "replay-recording", "--trace", str(file))
+    if program is OURS:  # with small windows, the beginning has been discarded
+        trace = run_cli("sim", "replay-recording", "--trace", str(file))
         assert "receives event 'deploy'" in trace
         assert "sees serf-2 failed" in trace

@@ -1,4 +1,4 @@
-"""A cluster goes from an earlier version of ours to the present one, one agent after the other."""
+"""Upgrades a cluster from an earlier version of our agent to the current one, one agent at a time."""
 
 import signal
 from pathlib import Path
@@ -9,7 +9,10 @@ from tests.agents import OURS, agents, eventually
 from tests.upgrade import GOSSIP, agree, hear_of_events, program_of, replace
 
 EARLIER = "c88a032"
-"""The first version whose lives begin at the time of day; those before it refuse such incarnations."""
+"""The first version that derives its initial incarnation from the wall clock.
+
+Older versions reject such incarnations.
+"""
 
 OPTIONS = ("-encrypt=AAECAwQFBgcICQoLDA0ODw==", "-tag=role=web")
 

@@ -1,4 +1,4 @@
-"""What an agent of ours and a real Serf agent do alike, each in turn or both together."""
+"""Checks that our agent and Serf behave the same for encryption, reloading and key generation."""
 
 import json
 import signal

@@ -1,4 +1,4 @@
-"""The same flags and files, given to our agent and to a real Serf, make the same member."""
+"""Checks that the same flags and configuration files produce the same member in our agent and in Serf."""
 
 import json
 
@@ -67,7 +67,7 @@ def test_one_file_with_every_key_starts_either(cluster, tmp_path):
 
 
 def every_key(folder, name, seed):
-    """Return the keys of Serf's files, except those that exclude others."""
+    """Return a Serf configuration that sets every key, except for keys that conflict with others."""
     return {
         "node_name": "not this one: the flag wins",
         "role": "web",

@@ -1,4 +1,4 @@
-"""A reader of the log that stalls for a minute, as real Serf members see it."""
+"""Checks that Serf members still see our agent as alive while its log pipe is blocked for a minute."""
 
 import fcntl
 import os
@@ -21,7 +21,7 @@ STALL = 60.0
 @pytest.mark.serf
 @pytest.mark.soak
 @pytest.mark.timeout(300)
-def test_serf_never_doubts_an_agent_whose_log_nobody_reads_for_a_minute(tmp_path: Path) -> None:
+def test_agent_stays_alive_to_serf_while_its_log_is_blocked_for_a_minute(tmp_path: Path) -> None:
     with agents(tmp_path) as cluster:
         watchers = [cluster.start(SERF, f"serf-{number}") for number in (1, 2)]
         assert watchers[1].run("join", f"{watchers[0].host}:7946").returncode == 0
@@ -44,16 +44,16 @@ def test_serf_never_doubts_an_agent_whose_log_nobody_reads_for_a_minute(tmp_path
             end = time.monotonic() + STALL
             while time.monotonic() < end:
                 for number in range(200):
-                    rubbish(host, f"{block.rpartition('.')[0]}.{number}.200")
+                    send_invalid_packet(host, f"{block.rpartition('.')[0]}.{number}.200")
                 seen.update(w.statuses()["stalled"] for w in watchers)
             assert seen == {"alive"}
-            told = threading.Thread(target=read_all, args=(reading, lines := []))
-            told.start()
+            reader = threading.Thread(target=read_all, args=(reading, lines := []))
+            reader.start()
             with Client(f"{host}:7373") as client:
                 dropped = int(client.stats()["log"]["dropped_lines"])
                 client.leave()
             assert process.wait(20) == 0
-            told.join(20)
+            reader.join(20)
             assert (dropped > 0) == any(b"log lines dropped" in line for line in lines)
         finally:
             process.kill()
@@ -61,7 +61,7 @@ def test_serf_never_doubts_an_agent_whose_log_nobody_reads_for_a_minute(tmp_path
             os.close(reading)
 
 
-def rubbish(host: str, source: str) -> None:
+def send_invalid_packet(host: str, source: str) -> None:
     with socket.socket(type=socket.SOCK_DGRAM) as sock:
         sock.bind((source, 0))
         sock.sendto(b"\xff", (host, 7946))

@@ -1,7 +1,8 @@
-"""Fuzz all readers of bytes and files, or those named: ``FUZZ_SECONDS=60 python -m tests.fuzz [TARGET…]``.
+"""Fuzzes all parsers, or only the named ones: ``FUZZ_SECONDS=60 python -m tests.fuzz [TARGET…]``.
 
-Each gets a process with a limit on time and memory, and one line in the end. Corpora and findings are kept in
-``.fuzz``, so that the next run goes on from there. Exits 1 if there is any finding.
+Each target runs in its own process with time and memory limits, and prints one summary line. Corpora and
+findings are stored in ``.fuzz``, so that the next run continues from them. The exit code is 1 if there are
+any findings.
 """
 
 import os
@@ -17,10 +18,10 @@ from tests.fuzz.target import TARGETS
 ROOT = Path(__file__).resolve().parents[2]
 FOLDER = ROOT / ".fuzz"
 MEMORY_MB = 1024
-LONGEST = 10
-"""Seconds for one input, after which the process is ended."""
+INPUT_TIMEOUT = 10
+"""Timeout in seconds for one input. libFuzzer ends the process when it is exceeded."""
 SLACK = 60
-"""Seconds for the start of a process and its first inputs."""
+"""Extra seconds allowed for a process to start and to run its initial corpus."""
 TRIED = re.compile(rb"^(?:Done |#)(\d+)", re.MULTILINE)
 MEGABYTES = re.compile(rb"rss: (\d+)Mb")
 
@@ -33,7 +34,7 @@ def fuzz(name: str, seconds: int) -> tuple[int, int, int]:
         flags = (
             f"-max_total_time={left}",
             f"-rss_limit_mb={MEMORY_MB}",
-            f"-timeout={LONGEST}",
+            f"-timeout={INPUT_TIMEOUT}",
             "-max_len=20000",
         )
         command = (sys.executable, "-m", "tests.fuzz.session", name, str(folder), *flags)
@@ -46,16 +47,16 @@ def fuzz(name: str, seconds: int) -> tuple[int, int, int]:
             except subprocess.TimeoutExpired:
                 done = 0
             log.seek(0)
-            told = log.read()
-            tried += max(map(int, TRIED.findall(told)), default=0)
-            memory = max(memory, *map(int, MEGABYTES.findall(told)), 0)
+            output = log.read()
+            tried += max(map(int, TRIED.findall(output)), default=0)
+            memory = max(memory, *map(int, MEGABYTES.findall(output)), 0)
         if done == 0:
-            break  # the time is up; else one input took too much of something, and the rest is still to come
+            break  # time is up; any other exit means an input hit a limit, so restart for the remaining time
     return tried, memory, sum(not path.suffix for path in (folder / "findings").glob("*"))
 
 
 def main(names: list[str]) -> int:
-    """Fuzz the targets `names`, all if empty."""
+    """Fuzz the targets in `names`, or all targets if `names` is empty."""
     seconds = int(os.environ.get("FUZZ_SECONDS", "60"))
     total = 0
     for name in names or TARGETS:

@@ -1,4 +1,4 @@
-"""Targets in the agent: what clients send, and files that people and earlier runs have written."""
+"""Fuzz targets in the agent: IPC messages, configuration, and the files that the agent stores."""
 
 import os
 from functools import cache
@@ -27,12 +27,12 @@ MAX_STEPS = 200
 
 @cache
 def folder() -> Path:
-    """Return a folder of this process, in memory if there is such a place."""
+    """Return a temporary directory for this process, in /dev/shm if that is writable."""
     return Path(mkdtemp(dir="/dev/shm" if os.access("/dev/shm", os.W_OK) else None))
 
 
 def written(name: str, data: bytes) -> Path:
-    """Return the path of a file with `data`."""
+    """Write `data` to a temporary file and return its path."""
     path = folder() / name
     path.write_bytes(data)
     return path
@@ -40,7 +40,7 @@ def written(name: str, data: bytes) -> Path:
 
 @target(RemoteProtocolError, seeds=lambda: recorded("rpc", "rpc_cli"))
 def ipc_requests(data: bytes) -> None:
-    """What a client sends."""
+    """Parse the requests of an IPC client."""
     reader = RequestReader()
     reader.receive_data(data)
     while reader.next_request() is not None:
@@ -49,7 +49,7 @@ def ipc_requests(data: bytes) -> None:
 
 @target(RemoteProtocolError, seeds=lambda: recorded("rpc", "rpc_cli"))
 def ipc_answers(data: bytes) -> None:
-    """What an agent answers to the requests without a body."""
+    """Parse an agent's responses to the IPC commands that have no request body."""
     talk = ClientConversation()
     for command in (Command.MEMBERS, Command.STATS, Command.LEAVE, Command.LIST_KEYS):
         talk.send(command)
@@ -60,24 +60,24 @@ def ipc_answers(data: bytes) -> None:
 
 @target(NotASnapshotError, seeds=lambda: stored("snapshot-*"))
 def snapshots(data: bytes) -> None:
-    """A snapshot file."""
+    """Parse a snapshot file."""
     read_snapshot(data, rejoin=True)
 
 
 @target(ConfigError, seeds=lambda: stored("keyring-*"))
 def key_files(data: bytes) -> None:
-    """A key ring."""
+    """Parse a keyring file."""
     read_key_file(written("keyring", data))
 
 
 @target(ConfigError, seeds=lambda: stored("tags-*"))
 def tags_files(data: bytes) -> None:
-    """A tags file."""
+    """Parse a tags file."""
     read_tags_file(written("tags", data))
 
 
 def _recording() -> bytes:
-    """Return a short recording of this version: only those can be replayed."""
+    """Return a short recording made by this version, because older recordings cannot be replayed."""
     node = SerfNode(SerfConfig(), LocalMember("me", bytes((10, 0, 0, 1)), 7946), rng=Random(1), now=0.0)
     recorder = Recorder(node)
     recorded_node = record(node, recorder)
@@ -89,7 +89,7 @@ def _recording() -> bytes:
 
 @target(RecordingError, seeds=lambda: [_recording(), *stored("*.recording")])
 def recordings(data: bytes) -> None:
-    """A recording: its steps, and the beginning of its replay."""
+    """Parse a recording, and replay its first steps."""
     recording = decode_recording(data)
     for _ in islice(recording.steps(), MAX_STEPS):
         pass
@@ -109,18 +109,18 @@ JSON = b'{"node_name": "web-1", "retry_join": ["10.0.0.1"], "tags": {"role": "we
 
 @target(ConfigError, seeds=lambda: [TOML])
 def settings_toml(data: bytes) -> None:
-    """A configuration file of ours."""
+    """Parse a TOML configuration file."""
     load_config({}, [written("settings.toml", data)], {})
 
 
 @target(ConfigError, seeds=lambda: [JSON])
 def settings_json(data: bytes) -> None:
-    """A configuration file of Serf's."""
+    """Parse a JSON configuration file in Serf's format."""
     load_config({}, [written("settings.json", data)], {})
 
 
 @target(ConfigError, seeds=lambda: [b"RETRY_JOIN=a,b\0TAGS=role=web\0RETRY_INTERVAL=5s", b"RPC_ADDR=unix:/x"])
 def settings_environment(data: bytes) -> None:
-    """Variables of the environment, each ended by a zero byte."""
+    """Parse environment variables, which are separated by zero bytes in `data`."""
     pairs = (os.fsdecode(pair).partition("=") for pair in data.split(b"\0"))
     load_config({}, [], {f"GOSSIP_{name}": value for name, _, value in pairs})

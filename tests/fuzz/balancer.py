@@ -1,4 +1,4 @@
-"""Targets in the load balancer: haproxy.cfg, HAProxy's answers, and the files beside haproxy.cfg."""
+"""Fuzz targets in the load balancer: haproxy.cfg, HAProxy's responses, and the `.lb.*` state files."""
 
 from contextlib import suppress
 
@@ -75,7 +75,7 @@ timeout_server = "30s"
 
 @target(seeds=lambda: stored("lb-*/haproxy.cfg"))
 def haproxy_cfg(data: bytes) -> None:
-    """A haproxy.cfg, ours or somebody else's."""
+    """Parse a haproxy.cfg, whether generated or written by hand."""
     for read in (config_text.configured_servers, config_text.weights, bind.listeners):
         read(data)
     config_text.embedded_digest(data)
@@ -86,7 +86,7 @@ def haproxy_cfg(data: bytes) -> None:
 
 @target(ConfigError, seeds=lambda: [OWNED, *stored("lb-*/haproxy.cfg")])
 def owned_cfg(data: bytes) -> None:
-    """A person's haproxy.cfg that gets servers, and loses them again."""
+    """Add managed blocks to a user-managed haproxy.cfg, and remove them again."""
     backends = tuple(dict.fromkeys(OwnerFile(with_gaps(data)).backends))[:MAX_BACKENDS]
     listed_claims(data, PlanConfig(backends=backends or ("web",)))
     unmarked(data)
@@ -101,7 +101,7 @@ def owned_cfg(data: bytes) -> None:
 
 @target(HAProxyError, seeds=lambda: [STATE])
 def server_states(data: bytes) -> None:
-    """HAProxy's answer to ``show servers state``."""
+    """Parse HAProxy's response to ``show servers state``."""
     table = data.decode(errors="replace")
     rows = parse_servers(table)
     difference([row.place for row in rows[1:]], rows)
@@ -110,20 +110,20 @@ def server_states(data: bytes) -> None:
 
 @target(HAProxyError, seeds=lambda: [PROCESSES])
 def processes(data: bytes) -> None:
-    """The master's answer to ``show proc``."""
+    """Parse the HAProxy master's response to ``show proc``."""
     parse_processes(data.decode(errors="replace"))
 
 
 @target(ConfigError, seeds=lambda: stored("lb-*/.lb.carried"))
 def carried_lines(data: bytes) -> None:
-    """The lines that a take-over kept."""
+    """Parse the configuration lines that `--take-over` preserved."""
     written(CARRIED_NAME, data)
     read_carried(folder())
 
 
 @target(seeds=lambda: stored("lb-*/.lb.members"))
 def last_members(data: bytes) -> None:
-    """The members of the last run."""
+    """Parse the member list cached by the previous run."""
     read_view(written(VIEW_NAME, data))
 
 
@@ -136,7 +136,7 @@ def last_members(data: bytes) -> None:
     ]
 )
 def small_files(data: bytes) -> None:
-    """The last worker, how HAProxy was started, a freeze, drains, and what a person has set at HAProxy."""
+    """Parse the JSON state files: worker record, freeze, admin states, start parameters and drains."""
     for kind in (WorkerRecord, Freeze, States, Start, tuple[Drain, ...]):
         with suppress(DamagedError):
             decode(data, kind)
@@ -144,17 +144,17 @@ def small_files(data: bytes) -> None:
 
 @target(DamagedError, seeds=lambda: [msgspec.msgpack.encode((Drain(b"web-1", True, 1),))])
 def drains(data: bytes) -> None:
-    """Another balancer's message about drained servers."""
+    """Parse the list of drained servers that another load balancer sends."""
     read_words(data)
 
 
 @target(seeds=lambda: [b'{"id": 1, "at": 2, "reason": "web-1 failed", "digest": "' + b"0" * 64 + b'"}\n'])
 def past_changes(data: bytes) -> None:
-    """The log of changes."""
+    """Parse the change history."""
     History(written(LOG_NAME, data).parent).entries()
 
 
 @target(ConfigError, seeds=lambda: [TOML])
 def balancer_settings(data: bytes) -> None:
-    """The balancer's table in a configuration file."""
+    """Parse the `[lb]` table of a configuration file."""
     load_lb_config({}, written("lb.toml", data), {})

@@ -1,4 +1,4 @@
-"""Targets in the core: what other members send."""
+"""Fuzz targets in the protocol core: the messages that other members send."""
 
 from random import Random
 
@@ -20,7 +20,7 @@ from tests.serf.rig import past, state
 
 PEER = Address("10.0.0.1", 7946)
 LATER = (0.6, 2.0, 6.0, 30.0, 100.0)
-"""When a node looks at its timers after an input, in seconds: all about its content fire."""
+"""The times, in seconds after an input, at which timers are run. They cover every timer that it can set."""
 
 
 def _node() -> SerfNode:
@@ -28,7 +28,7 @@ def _node() -> SerfNode:
     return SerfNode(SerfConfig(), me, rng=Random(1), now=0.0)
 
 
-def _live_on(node: SerfNode) -> None:
+def _run_timers(node: SerfNode) -> None:
     for now in LATER:
         node.handle_timeout(now)
         node.effects()
@@ -36,15 +36,15 @@ def _live_on(node: SerfNode) -> None:
 
 @target(RemoteProtocolError, seeds=lambda: recorded("udp_packets", "udp_probe_replies"))
 def packets(data: bytes) -> None:
-    """A datagram in the clear, and what becomes of it."""
+    """Handle an unencrypted datagram, and run the resulting timers."""
     node = _node()
     node.receive_packet(unseal(data, encryption=None), PEER, 0.0)
-    _live_on(node)
+    _run_timers(node)
 
 
 @target(RemoteProtocolError, seeds=lambda: recorded("tcp_streams", "tcp_probe_replies"))
 def streams(data: bytes) -> None:
-    """A whole stream."""
+    """Handle the complete contents of a TCP stream."""
     reader = StreamReader(encryption=None)
     reader.receive_data(data)
     reader.receive_eof()
@@ -52,24 +52,24 @@ def streams(data: bytes) -> None:
     if isinstance(message, PushPull):
         node = _node()
         node.merge_remote_state(message, initiated=True, now=0.0)
-        _live_on(node)
+        _run_timers(node)
     elif isinstance(message, UserMessage):
         _node().receive_user_message(message.payload, 0.0)
 
 
 @target(RemoteProtocolError, seeds=lambda: [encode_serf(state(7, {"a": 3}, ["a"], 5, [past(4, "e")], 6))])
 def push_pull_states(data: bytes) -> None:
-    """Serf's part of a push/pull, merged in portions."""
+    """Merge the Serf state of a push/pull in chunks."""
     node = _node()
     remote = PushPull(True, (), data)
-    for portion in portions(remote, read_state(data), node.clocks, joining=True):
-        node.merge_remote_state(portion, initiated=True, now=0.0)
-    _live_on(node)
+    for chunk in portions(remote, read_state(data), node.clocks, joining=True):
+        node.merge_remote_state(chunk, initiated=True, now=0.0)
+    _run_timers(node)
 
 
 @target(RemoteProtocolError, seeds=lambda: [b"\x00\x91\xa2me", b"\x01\x82\xa4Expr\xa4^w.*\xa3Tag\xa4role"])
 def query_filters(data: bytes) -> None:
-    """The filters of a query, separated by a byte that msgpack never uses."""
+    """Evaluate query filters. In `data` they are separated by 0xC1, which msgpack does not use."""
     filters = tuple(data.split(b"\xc1"))
     query = Query(5, 1, bytes((10, 0, 0, 1)), 7946, "n1", filters, 1, 0, 10**9, "uptime")
     _node().receive_packet([encode(UserMessage(encode_serf(query)))], PEER, 0.0)

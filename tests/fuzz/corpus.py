@@ -1,4 +1,4 @@
-"""The first inputs of the targets: recorded traffic, and files that earlier versions have written."""
+"""Seed inputs for the fuzz targets: captured traffic, and files written by earlier versions."""
 
 import json
 from collections.abc import Iterator
@@ -8,14 +8,14 @@ TESTS = Path(__file__).parents[1]
 
 
 def recorded(*names: str) -> list[bytes]:
-    """Return all bytes in the vector files with these names."""
+    """Return all byte strings in the named test vector files."""
     return [
         data for name in names for data in _bytes_in(json.loads((TESTS / f"vectors/{name}.json").read_text()))
     ]
 
 
 def stored(*patterns: str) -> list[bytes]:
-    """Return the contents of the files of earlier versions that match."""
+    """Return the contents of the files in tests/compat/files that match `patterns`."""
     return [
         path.read_bytes() for pattern in patterns for path in sorted((TESTS / "compat/files").glob(pattern))
     ]

@@ -1,8 +1,8 @@
-"""One target under atheris, in a process of its own: ``python -m tests.fuzz.session TARGET FOLDER [FLAGS]``.
+"""Runs one fuzz target under atheris: ``python -m tests.fuzz.session TARGET FOLDER [FLAGS]``.
 
-An input that makes the reader raise an error that it does not announce, or takes long, is written to
-``FOLDER/findings``, once for each place in the code, and the session goes on. libFuzzer itself ends it when
-an input takes far too long or too much memory.
+An input is a finding if it is slow, or if it makes the parser raise an exception that the target does not
+declare. Findings are written to ``FOLDER/findings``, one per code location, and fuzzing continues. libFuzzer
+itself ends the process if an input exceeds the hard limit on time or memory.
 """
 
 import hashlib
@@ -19,18 +19,18 @@ from tests.fuzz.target import TARGETS
 
 MODULES = ("core", "agent", "balancer")
 SLOW = 1.0
-"""CPU seconds for one input: instrumented code runs at a fifth of its speed."""
+"""CPU seconds above which an input is a finding. Instrumented code runs five times slower than normal."""
 
 
 class Session:
-    """Feeds inputs to one target and keeps what it finds."""
+    """Feeds inputs to one target and saves the findings."""
 
     def __init__(self, name: str, findings: Path) -> None:
         self._target = TARGETS[name]
         self._findings = findings
 
     def try_input(self, data: bytes) -> None:
-        """Read `data`, and write it down if it is a finding."""
+        """Run the target on `data`, and save `data` if it is a finding."""
         start = thread_time()
         try:
             self._target.read(data)
@@ -53,7 +53,7 @@ class Session:
 
 
 def main(name: str, folder: Path, flags: list[str]) -> None:
-    """Fuzz a target until libFuzzer's flags end it."""
+    """Fuzz a target until a limit in the libFuzzer `flags` is reached."""
     with atheris.instrument_imports(include=["gossip", "lb"]):
         for module in MODULES:
             importlib.import_module(f"tests.fuzz.{module}")

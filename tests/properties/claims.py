@@ -1,4 +1,4 @@
-"""What the network may say: strategies for well-formed messages, broken parts and whole states."""
+"""Hypothesis strategies for network input: valid messages, corrupted messages and push/pull states."""
 
 from hypothesis import strategies as st
 
@@ -83,35 +83,43 @@ MESSAGES = st.one_of(
     SERF_MESSAGES.map(encode_serf).map(UserMessage),
 )
 PARTS = MESSAGES.map(encode)
-"""Well-formed parts of packets."""
+"""Valid encoded messages."""
 
 
 @st.composite
 def broken_parts(draw) -> bytes:
-    """Return a well-formed part that was cut, stretched, or changed somewhere."""
+    """Return a valid message that has been truncated, or has had bytes inserted, changed or removed."""
     part = bytearray(draw(PARTS))
-    place = draw(st.integers(0, len(part) - 1))
+    index = draw(st.integers(0, len(part) - 1))
     match draw(st.integers(0, 3)):
         case 0:
-            del part[place:]
+            del part[index:]
         case 1:
-            part[place:place] = draw(st.binary(min_size=1, max_size=6))
+            part[index:index] = draw(st.binary(min_size=1, max_size=6))
         case 2:
-            part[place] = draw(st.integers(0, 255))
+            part[index] = draw(st.integers(0, 255))
         case _:
-            del part[place]
+            del part[index]
     return bytes(part)
 
 
 HOSTILE = broken_parts() | st.binary(max_size=60) | broken_parts().map(lambda part: encode(UserMessage(part)))
-"""Parts that somebody might send to see what happens; some of them are well-formed by accident."""
+"""Corrupted messages and random bytes. Some of them happen to be valid."""
 
 
 @st.composite
 def rows(draw) -> NodeState:
-    told = draw(announcements())
+    announcement = draw(announcements())
     state = draw(st.sampled_from(MemberState))
-    return NodeState(told.node, told.addr, told.port, told.meta, told.incarnation, state, told.versions)
+    return NodeState(
+        announcement.node,
+        announcement.addr,
+        announcement.port,
+        announcement.meta,
+        announcement.incarnation,
+        state,
+        announcement.versions,
+    )
 
 
 SERF_STATES = st.builds(
@@ -131,4 +139,4 @@ STATES = st.builds(
     nodes=st.lists(rows(), max_size=5).map(tuple),
     user_state=SERF_STATES.map(encode_serf) | st.just(b"") | st.binary(max_size=12),
 )
-"""Whole states, as a push/pull brings them."""
+"""Push/pull messages with a full state."""

@@ -1,7 +1,8 @@
-"""memberlist's advisories of 2026: a bad message changes nothing but a counter (docs/design/security.md).
+"""Regression tests for memberlist's 2026 security advisories (docs/design/security.md).
 
-The state of the node is compared as the bytes that a recording would hold of it: all tables, queues, clocks,
-deadlines and the random generator. Only the counter of rejected messages is left out.
+A malicious message must change nothing except the counter of rejected messages. To check this, the node is
+serialized before and after, as for a recording. That covers all tables, queues, clocks and timers, and the
+random generator.
 """
 
 import re
@@ -60,7 +61,7 @@ def struct(**fields):
     return packb(fields, use_bin_type=False)
 
 
-def lived_in():
+def populated_rig():
     rig = Rig(members=["n1", "n2", "n3", "n4"])
     rig.suspect("n1")
     rig.fail("n2")
@@ -70,7 +71,7 @@ def lived_in():
 
 
 def state(rig):
-    """Return everything that the node knows, but for the counter of what it rejected."""
+    """Return the node's serialized state, ignoring its counter of rejected messages."""
     rig.forget()
     counted, rig.node.swim.rejected = rig.node.swim.rejected, 0
     try:
@@ -79,8 +80,8 @@ def state(rig):
         rig.node.swim.rejected = counted
 
 
-def hear(rig, datagram, envelope=PLAIN):
-    """Let a datagram arrive as the agent does; return how many times it, or parts of it, were refused."""
+def deliver_datagram(rig, datagram, envelope=PLAIN):
+    """Deliver a datagram as the agent would; return the number of rejections that it caused."""
     before = rig.node.rejected
     try:
         parts = envelope.open_packet(datagram, rig.now)
@@ -90,8 +91,8 @@ def hear(rig, datagram, envelope=PLAIN):
     return rig.node.rejected - before
 
 
-def read(rig, data, envelope=PLAIN):
-    """Let a stream arrive as the agent does; return how many times it, or rows of it, were refused."""
+def deliver_stream(rig, data, envelope=PLAIN):
+    """Deliver a stream as the agent would; return the number of rejections that it caused."""
     before = rig.node.rejected
     reader = envelope.reader(reply=False)
     try:
@@ -132,7 +133,10 @@ def short_versions(size):
 
 
 def bomb(size, first=b""):
-    """Return what `pack_compressed` makes of `first` and zeros, `size` bytes in all, in a moment."""
+    """Return a compressed message that expands to `size` bytes: `first`, followed by zeros.
+
+    The result is the same as that of `pack_compressed`, but is much faster to build.
+    """
     return b"\x09" + struct(Algo=0, Buf=zeros(size - len(first), first))
 
 
@@ -143,7 +147,7 @@ def compound(parts):
 
 FAR = MAX_TIME_AHEAD + 100
 PACKETS = {
-    # Vsn index: memberlist read the sixth of fewer bytes (memberlist PR 368).
+    # Memberlist read the sixth byte of a shorter version list (memberlist PR 368).
     **{f"alive with {size} version bytes": short_versions(size) for size in range(1, 6)},
     # Incarnations that cannot be refuted (memberlist issue 358, PR 359).
     "alive at the last incarnation": encode(alive("n1", MAX_U32, host("n1"))),
@@ -155,7 +159,7 @@ PACKETS = {
     "we left at the last incarnation": encode(Dead(MAX_U32, ME, ME)),
     "we are alive at the last incarnation": encode(alive(ME, MAX_U32, host(ME), b"other")),
     "one above the largest rise": encode(alive("n4", 2 + MAX_INCARNATION_RISE, host("n4"))),
-    # Lamport times that use a clock up.
+    # Lamport times that would exhaust a clock.
     **{f"join intent at {time}": serf(JoinIntent(time, "n4")) for time in (FAR, 2**63, MAX_U64)},
     **{f"leave intent at {time}": serf(LeaveIntent(time, "n4")) for time in (FAR, 2**63, MAX_U64)},
     **{f"user event at {time}": serf(UserEvent(time, "e")) for time in (FAR, 2**63, MAX_U64)},
@@ -181,13 +185,13 @@ PACKETS = {
 
 @pytest.mark.parametrize("datagram", PACKETS.values(), ids=PACKETS.keys())
 def test_a_bad_packet_changes_nothing_but_a_counter(datagram):
-    rig = lived_in()
+    rig = populated_rig()
     before = state(rig)
-    assert hear(rig, datagram) > 0
+    assert deliver_datagram(rig, datagram) > 0
     assert state(rig) == before
 
 
-IMPOSSIBLE = {
+INVALID_ALIVE_MESSAGES = {
     "no name": alive(""),
     "incarnation 0": alive(incarnation=0),
     "no versions": alive(versions=b""),
@@ -195,11 +199,11 @@ IMPOSSIBLE = {
 }
 
 
-@pytest.mark.parametrize("message", IMPOSSIBLE.values(), ids=IMPOSSIBLE.keys())
-def test_a_member_that_cannot_be_is_passed_over(message):
-    rig = lived_in()
+@pytest.mark.parametrize("message", INVALID_ALIVE_MESSAGES.values(), ids=INVALID_ALIVE_MESSAGES.keys())
+def test_invalid_alive_message_is_ignored(message):
+    rig = populated_rig()
     before = state(rig)
-    hear(rig, encode(message))
+    deliver_datagram(rig, encode(message))
     assert state(rig) == before
 
 
@@ -237,30 +241,30 @@ STREAMS = {
 
 @pytest.mark.parametrize("data", STREAMS.values(), ids=STREAMS.keys())
 def test_a_bad_stream_changes_nothing_but_a_counter(data):
-    rig = lived_in()
+    rig = populated_rig()
     before = state(rig)
-    assert read(rig, data) > 0
+    assert deliver_stream(rig, data) > 0
     assert state(rig) == before
 
 
 @pytest.mark.parametrize("size", [MAX_FRAME_BYTES + 1, 2**32 - 1])
 def test_a_frame_over_the_limit_changes_nothing_but_a_counter(size):
-    rig = lived_in()
+    rig = populated_rig()
     before = state(rig)
-    assert read(rig, b"\x0a" + size.to_bytes(4, "big"), Envelope(compress=False, keyring=KEYS)) == 1
+    assert deliver_stream(rig, b"\x0a" + size.to_bytes(4, "big"), Envelope(compress=False, keyring=KEYS)) == 1
     assert state(rig) == before
 
 
-def test_an_expansion_of_nothing_is_nothing_in_the_vectors_too():
+def test_empty_input_compresses_to_the_bytes_in_the_test_vectors():
     assert compress(b"") == bytes.fromhex("000302")
 
 
 @given(st.lists(PARTS, min_size=1, max_size=4), st.floats(0.0, 30.0))
 def test_a_replayed_packet_changes_nothing_but_a_counter(parts, pause):
     envelope, member = (Envelope(compress=True, keyring=KEYS) for _ in range(2))
-    rig = lived_in()
+    rig = populated_rig()
     datagram = member.packet(parts, crc=False)
-    hear(rig, datagram, envelope)
+    deliver_datagram(rig, datagram, envelope)
     rig.advance(pause)
     before, rejected = state(rig), rig.node.rejected
     for times in (1, 2):
@@ -273,19 +277,19 @@ def test_a_replayed_packet_changes_nothing_but_a_counter(parts, pause):
 @pytest.mark.parametrize("join", [False, True])
 def test_a_replayed_state_changes_nothing_but_a_counter(join):
     envelope, member = (Envelope(compress=True, keyring=KEYS) for _ in range(2))
-    rig = lived_in()
+    rig = populated_rig()
     data = member.stream(encode_push_pull(PushPull(join, (row(), row("n8")), b"")), reply=False)
-    assert read(rig, data, envelope) == 0
+    assert deliver_stream(rig, data, envelope) == 0
     assert rig.node.member("n9") is not None
     before = state(rig)
-    assert read(rig, data, envelope) == 1
+    assert deliver_stream(rig, data, envelope) == 1
     assert state(rig) == before
 
 
 @pytest.mark.parametrize("seed", range(5))
 @pytest.mark.parametrize("incarnation", [1, 2, 100])
-def test_a_forged_leave_and_alive_do_not_take_a_name_from_a_member_that_answers(seed, incarnation):
-    """memberlist issue 370: there, an alive at another address is believed after a leave."""
+def test_forged_leave_and_alive_cannot_hijack_the_name_of_a_live_member(seed, incarnation):
+    """Covers memberlist issue 370, where an alive message with a new address is trusted after a leave."""
     cluster = formed(seed)
     addresses = {name: pack_address(cluster.hosts[name].address.host) for name in NAMES}
     elsewhere = pack_address("10.0.99.99")
@@ -313,7 +317,7 @@ def test_every_row_of_the_security_document_has_a_test_that_exists():
 
 
 @pytest.mark.parametrize("proof", sorted({each for proofs in PROOFS.values() for each in proofs}))
-def test_a_proof_exists(proof):
+def test_test_named_in_security_toml_exists(proof):
     if proof.endswith(".py"):
         assert (ROOT / proof).is_file()
     elif proof.startswith("["):

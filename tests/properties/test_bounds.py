@@ -1,4 +1,4 @@
-"""Every table and queue stays within its named limit, whatever comes in."""
+"""Checks that every table and queue stays within its limit for any input."""
 
 import contextlib
 
@@ -28,7 +28,7 @@ TIGHT = SerfConfig(
     reconnect_timeout=20.0,
     tombstone_timeout=20.0,
 )
-# Probe, its timeout and verdict, gossip, push/pull, reap, reconnect, leave, queue check, one to spare.
+# Probe, probe timeout, probe verdict, gossip, push/pull, reap, reconnect, leave, queue check, and a spare.
 FIXED_TIMERS = 10
 
 
@@ -80,12 +80,12 @@ def test_tables_and_queues_stay_within_their_limits(steps):
 
 
 @given(st.lists(PARTS, max_size=30))
-def test_no_packet_is_longer_than_its_budget_unless_one_message_is(parts):
+def test_packets_exceed_the_budget_only_if_they_cannot_be_split(parts):
     rig = Rig(TIGHT, members=["n1", "n2"])
     rig.node.receive_packet(parts, STRANGER, rig.now)
     rig.advance(5.0)
     packets = [packet.parts for packet in rig.emitted(SendPacket) if len(packet.parts) > 1]
-    buddies = {0, 3}  # a ping and the accusation that it brings are never split
+    buddies = {0, 3}  # a ping and its suspect message (Lifeguard's buddy system) are never split
     for parts in packets:
         size = 2 + sum(2 + len(part) for part in parts)
         assert size <= 300 or {part[0] for part in parts} == buddies

@@ -1,4 +1,4 @@
-"""Completeness: after the last fault all views of a small cluster are equal, and true, in bounded time."""
+"""Checks that after the last fault, all members of a small cluster converge on the true state in time."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -23,7 +23,7 @@ NAMES = ("n0", "n1", "n2", "n3", "n4")
 CONFIG = SerfConfig(swim=SwimConfig.local(), reconnect_interval=5.0)
 BOUND = 180.0
 LONG_ENOUGH = 40.0
-"""Seconds: all have probed all, and the longest suspicion (18 s in this profile) has ended."""
+"""Seconds for every member to probe every other, and for the longest suspicion (18 s here) to expire."""
 
 NAME = st.sampled_from(NAMES)
 FAULTS = st.one_of(
@@ -42,15 +42,15 @@ def cluster_from(seed, **options):
     return cluster_of(len(NAMES), CONFIG, seed=seed, **options)
 
 
-class Story:
-    """A cluster, what happened to it, and what all should believe in the end."""
+class FaultScenario:
+    """A simulated cluster, and the statuses and tags that its members should converge on."""
 
     def __init__(self, seed: int) -> None:
         self.cluster = cluster_from(seed)
         self.truth = dict.fromkeys(NAMES, ALIVE)
         self.tags: dict[str, dict[str, str]] = {name: {} for name in NAMES}
 
-    def suffer(self, fault: str, first: object, second: str) -> None:
+    def inject(self, fault: str, first: object, second: str) -> None:
         match fault, first:
             case "wait", float(seconds):
                 advance(self.cluster, seconds)
@@ -61,11 +61,11 @@ class Story:
             case "island", frozenset(island):
                 block(self.cluster, island, set(NAMES) - island, both_ways=True)
             case _, str(name) if self.cluster.hosts[name].node is not None and len(self.cluster.up()) > 2:
-                self.happen(fault, name)
+                self.apply_to_member(fault, name)
             case _:
                 pass
 
-    def happen(self, fault: str, name: str) -> None:
+    def apply_to_member(self, fault: str, name: str) -> None:
         host = self.cluster.hosts[name]
         if fault == "crash":
             self.cluster.crash(host)
@@ -78,19 +78,22 @@ class Story:
             tags = self.tags[name] = {"version": str(self.cluster.now)}
             self.cluster.command(host, lambda node, now: node.set_tags(tags, now), "changes its tags")
 
-    def is_told_truly(self) -> bool:
-        """Tell whether every survivor believes the truth; one who left unheard may pass for failed."""
+    def has_converged(self) -> bool:
+        """Return whether every running member has the true status and tags of all members.
+
+        A member that left may appear as failed if no member received its leave.
+        """
         nodes = [host.node for host in self.cluster.up()]
-        beliefs = [statuses(self.cluster, node.name) for node in nodes]
-        heard_of_leave = {name for belief in beliefs for name in belief if belief[name] is LEFT}
+        views = [statuses(self.cluster, node.name) for node in nodes]
+        heard_of_leave = {name for view in views for name in view if view[name] is LEFT}
         truth = {
             name: status if status is not LEFT or name in heard_of_leave else FAILED
             for name, status in self.truth.items()
         }
-        calm = not any(node.suspects() for node in nodes)
+        no_suspects = not any(node.suspects() for node in nodes)
         return (
-            calm
-            and all(belief == truth for belief in beliefs)
+            no_suspects
+            and all(view == truth for view in views)
             and all(
                 member.tags == self.tags[member.name]
                 for node in nodes
@@ -101,28 +104,28 @@ class Story:
 
 
 @given(st.integers(), st.lists(FAULTS, max_size=10))
-def test_after_the_last_fault_everybody_believes_the_truth(seed, faults):
-    story = Story(seed)
+def test_all_members_converge_after_the_last_fault(seed, faults):
+    scenario = FaultScenario(seed)
     for fault in faults:
-        story.suffer(*fault)
-    story.cluster.network.lift_all()
-    until(story.cluster, story.is_told_truly, within=BOUND, step=0.5)
-    advance(story.cluster, 30.0)
-    assert story.is_told_truly()
+        scenario.inject(*fault)
+    scenario.cluster.network.lift_all()
+    until(scenario.cluster, scenario.has_converged, within=BOUND, step=0.5)
+    advance(scenario.cluster, 30.0)
+    assert scenario.has_converged()
 
 
 @given(st.integers(), NAME)
-def test_a_crash_is_known_to_all_within_the_longest_suspicion(seed, victim):
+def test_crash_is_detected_by_all_within_the_maximum_suspicion_timeout(seed, victim):
     cluster = cluster_from(seed)
     advance(cluster, 5.0)
     cluster.crash(cluster.hosts[victim])
-    # Its turn to be probed comes within two rounds; unconfirmed, a suspicion takes 18 s in this profile.
+    # The victim is probed within two rounds. An unconfirmed suspicion lasts 18 s in this profile.
     took = until(cluster, lambda: agree(cluster, FAILED, victim), within=30.0)
     assert took >= 3.0
 
 
 @given(st.integers(), st.booleans())
-def test_without_faults_nobody_is_ever_suspected(seed, agreed):
+def test_no_member_is_suspected_without_faults(seed, agreed):
     watcher = Watcher()
     cluster = cluster_from(seed, agreed=agreed, watched_by=lambda _: [watcher])
     advance(cluster, 30.0)
@@ -132,7 +135,7 @@ def test_without_faults_nobody_is_ever_suspected(seed, agreed):
 
 
 @given(st.integers(), st.frozensets(NAME))
-def test_cut_packets_alone_kill_nobody(seed, island):
+def test_blocking_only_udp_does_not_mark_members_as_failed(seed, island):
     cluster = cluster_from(seed)
     block(cluster, island, set(NAMES) - island, both_ways=True, conditions=PACKETS_BLOCKED)
     advance(cluster, LONG_ENOUGH)
@@ -140,7 +143,7 @@ def test_cut_packets_alone_kill_nobody(seed, island):
 
 
 @given(st.integers(), NAME, NAME)
-def test_one_broken_link_kills_nobody(seed, one, other):
+def test_one_broken_link_does_not_mark_members_as_failed(seed, one, other):
     cluster = cluster_from(seed)
     block(cluster, [one], [other], both_ways=True)
     advance(cluster, LONG_ENOUGH)

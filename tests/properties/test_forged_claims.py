@@ -1,4 +1,4 @@
-"""What one datagram of a stranger can do to a cluster that is not encrypted: time to be right again."""
+"""Checks that an unencrypted cluster quickly recovers from forged datagrams sent by an unknown peer."""
 
 from random import Random
 
@@ -16,19 +16,19 @@ from gossip.wire.serf_codec import encode_serf
 from gossip.wire.serf_messages import MAX_U64, JoinIntent, LeaveIntent, UserEvent
 from tests.sim.rig import advance, all_agree, cluster_of, until
 
-STRANGER = Address("192.0.2.1", 4444)
+UNKNOWN_PEER = Address("192.0.2.1", 4444)
 NAMES = ("n0", "n1", "n2", "n3", "n4")
-HEARER, VICTIM = NAMES[0], NAMES[-1]
-PEACE = 5
-"""Seconds from the start of all members until the first forged claim."""
-LAST_ALLOWED = 1 + PEACE + MAX_INCARNATION_RISE
-"""The highest incarnation that a claim may have then: a life begun now would be at 1 + `PEACE`."""
+RECEIVER, VICTIM = NAMES[0], NAMES[-1]
+WARM_UP = 5
+"""Seconds between starting the cluster and sending the first forged message."""
+LAST_ALLOWED = 1 + WARM_UP + MAX_INCARNATION_RISE
+"""The highest incarnation accepted at that time. A member that started then would use 1 + `WARM_UP`."""
 LEFT = MemberStatus.LEFT
 
 
 def formed(seed: int) -> Cluster:
     cluster = cluster_of(len(NAMES), SerfConfig(), seed=seed)
-    advance(cluster, PEACE)
+    advance(cluster, WARM_UP)
     return cluster
 
 
@@ -36,10 +36,10 @@ def nodes(cluster):
     return [host.node for host in cluster.up()]
 
 
-def forge(cluster: Cluster, *messages, to: str = HEARER) -> None:
+def forge(cluster: Cluster, *messages, to: str = RECEIVER) -> None:
     parts = [encode(message) for message in messages]
     cluster.command(
-        cluster.hosts[to], lambda node, now: node.receive_packet(parts, STRANGER, now), "hears a stranger"
+        cluster.hosts[to], lambda node, now: node.receive_packet(parts, UNKNOWN_PEER, now), "hears a stranger"
     )
 
 
@@ -48,15 +48,15 @@ def is_whole(cluster: Cluster) -> bool:
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_a_member_takes_back_a_leave_that_is_not_its_own_within_two_seconds(seed):
+def test_member_refutes_a_forged_leave_within_two_seconds(seed):
     cluster = formed(seed)
     forge(cluster, UserMessage(encode_serf(LeaveIntent(9, VICTIM))), Dead(7, VICTIM, VICTIM))
     assert not is_whole(cluster)
     until(cluster, lambda: is_whole(cluster), within=2.0, step=0.01)
 
 
-def claims_about_the_victim(incarnation):
-    """Return a leave, a death, and an announcement with metadata that is no tags."""
+def forged_messages(incarnation):
+    """Return a leave message, a dead message, and an alive message with different metadata."""
     addr = pack_address("10.0.0.5")
     return (
         Dead(incarnation, VICTIM, VICTIM),
@@ -71,33 +71,33 @@ def rows_about_the_victim(cluster):
 
 
 @pytest.mark.parametrize("incarnation", [LAST_ALLOWED + 1, MAX_U32])
-def test_claims_at_incarnations_that_nobody_can_be_at_change_nothing(incarnation):
+def test_messages_with_implausible_incarnations_change_nothing(incarnation):
     cluster = formed(1)
     before = rows_about_the_victim(cluster)
-    forge(cluster, *claims_about_the_victim(incarnation))
+    forge(cluster, *forged_messages(incarnation))
     assert rows_about_the_victim(cluster) == before
     advance(cluster, 5.0)
     assert is_whole(cluster)
     assert rows_about_the_victim(cluster) == before
 
 
-def test_claims_at_the_last_incarnation_that_a_member_can_surpass_are_refuted():
+def test_messages_just_below_the_incarnation_limit_are_refuted():
     cluster = formed(1)
     before = rows_about_the_victim(cluster)
-    forge(cluster, *claims_about_the_victim(LAST_ALLOWED - 1))
+    forge(cluster, *forged_messages(LAST_ALLOWED - 1))
     assert rows_about_the_victim(cluster) != before
     advance(cluster, 5.0)
     assert is_whole(cluster)
     assert {alive.meta for _, _, alive in rows_about_the_victim(cluster)} == {b"\xff\x80"}
 
 
-@pytest.mark.parametrize("to", [HEARER, VICTIM])
+@pytest.mark.parametrize("to", [RECEIVER, VICTIM])
 @pytest.mark.parametrize("claim", [slice(0, 1), slice(1, 2), slice(2, 3), slice(None), slice(None, None, -1)])
-def test_claims_at_the_last_incarnation_that_anybody_accepts_are_refuted_everywhere(to, claim):
-    """Others accept an announcement there and no accusation, unless they heard the announcement before."""
+def test_messages_at_the_incarnation_limit_are_refuted_everywhere(to, claim):
+    """At this incarnation, peers accept an alive message, but accept an accusation only after that alive."""
     cluster = formed(1)
     before = rows_about_the_victim(cluster)
-    forge(cluster, *claims_about_the_victim(LAST_ALLOWED)[claim], to=to)
+    forge(cluster, *forged_messages(LAST_ALLOWED)[claim], to=to)
     advance(cluster, 2.0)
     assert is_whole(cluster)
     (row,) = rows_about_the_victim(cluster)
@@ -105,8 +105,8 @@ def test_claims_at_the_last_incarnation_that_anybody_accepts_are_refuted_everywh
     assert row in before or row[1] == LAST_ALLOWED + 1
 
 
-@pytest.mark.parametrize("to", [HEARER, VICTIM])
-def test_members_keep_a_common_clock_after_a_leave_at_the_latest_time_that_they_accept(to):
+@pytest.mark.parametrize("to", [RECEIVER, VICTIM])
+def test_clocks_stay_in_sync_after_a_forged_leave_at_the_highest_accepted_time(to):
     cluster = formed(1)
     latest = 1 + MAX_TIME_AHEAD
     forge(cluster, UserMessage(encode_serf(LeaveIntent(latest, VICTIM))), to=to)
@@ -115,18 +115,18 @@ def test_members_keep_a_common_clock_after_a_leave_at_the_latest_time_that_they_
     assert {int(node.stats()["member_time"]) for node in nodes(cluster)} == {latest + 2}
 
 
-def test_a_member_of_foreign_versions_does_not_keep_newcomers_out():
+def test_forged_member_with_incompatible_versions_does_not_block_joins():
     cluster = formed(1)
     forge(cluster, Alive(1, "ghost", pack_address("10.9.9.9"), 7946, b"", bytes((1, 1, 1, 2, 5, 5))))
     newcomer = cluster.add("n5")
     cluster.boot(newcomer)
-    cluster.join(newcomer, [HEARER])
+    cluster.join(newcomer, [RECEIVER])
     until(cluster, lambda: len(cluster.hosts[VICTIM].node.members()) == 6, within=5.0)
     assert all(node.member("ghost") is None for node in nodes(cluster))
 
 
 @pytest.mark.parametrize("time", [2**63, MAX_U64 - 1, MAX_U64])
-def test_leaves_are_understood_after_messages_from_the_end_of_time(time):
+def test_graceful_leave_still_works_after_forged_huge_lamport_times(time):
     cluster = formed(1)
     forged = [JoinIntent(time, "nobody"), UserEvent(time, "boo"), LeaveIntent(time, VICTIM)]
     forge(cluster, *(UserMessage(encode_serf(message)) for message in forged))
@@ -137,14 +137,14 @@ def test_leaves_are_understood_after_messages_from_the_end_of_time(time):
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_accusations_cannot_hold_up_a_members_health(seed):
-    """A balancer decides nothing while its health is above 3; it waits for 30 s at most."""
+def test_forged_suspicions_cannot_keep_the_local_health_score_high(seed):
+    """A load balancer postpones decisions for up to 30 s while its local health score is above 3."""
     cluster = formed(seed)
     cluster.crash(cluster.hosts[VICTIM])
-    accused = cluster.hosts[HEARER].node
+    accused = cluster.hosts[RECEIVER].node
     scores = []
     for _ in range(4 * 60):
-        forge(cluster, Suspect(accused.swim.table.me.incarnation, HEARER, "n2"))
+        forge(cluster, Suspect(accused.swim.table.me.incarnation, RECEIVER, "n2"))
         advance(cluster, 0.25)
         scores.append(accused.local_health)
     assert max(scores) > 3
@@ -152,7 +152,7 @@ def test_accusations_cannot_hold_up_a_members_health(seed):
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_acks_by_the_thousand_do_not_hide_a_death(seed):
+def test_flood_of_forged_acks_does_not_hide_a_failure(seed):
     cluster = formed(seed)
     cluster.crash(cluster.hosts[VICTIM])
     rng = Random(seed)

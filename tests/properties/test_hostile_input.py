@@ -1,4 +1,4 @@
-"""Nothing that a peer can send raises, and what is rejected leaves no trace but a counter."""
+"""Checks that no peer input raises an unexpected exception, and that rejected input has no side effects."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -30,7 +30,7 @@ def fingerprint(rig: Rig) -> object:
     )
 
 
-def rig_in_the_middle_of_life() -> Rig:
+def populated_rig() -> Rig:
     rig = Rig(members=["n1", "n2", "n3", "n4"])
     rig.suspect("n1")
     rig.fail("n2")
@@ -41,8 +41,8 @@ def rig_in_the_middle_of_life() -> Rig:
 
 
 @given(st.lists(HOSTILE | PARTS, max_size=12))
-def test_a_rejected_part_changes_nothing(parts):
-    rig = rig_in_the_middle_of_life()
+def test_rejected_message_changes_nothing(parts):
+    rig = populated_rig()
     for part in parts:
         rig.forget()
         before, rejected = fingerprint(rig), rig.node.rejected
@@ -53,8 +53,8 @@ def test_a_rejected_part_changes_nothing(parts):
 
 
 @given(st.lists(st.tuples(st.lists(HOSTILE | PARTS, max_size=4), st.floats(0.0, 20.0)), max_size=8))
-def test_no_packet_raises_and_time_goes_on(packets):
-    rig = rig_in_the_middle_of_life()
+def test_no_packet_or_later_timer_raises(packets):
+    rig = populated_rig()
     for parts, pause in packets:
         rig.node.receive_packet(parts, home("n1"), rig.now)
         rig.advance(pause)
@@ -63,8 +63,8 @@ def test_no_packet_raises_and_time_goes_on(packets):
 
 
 @given(STATES, st.booleans(), st.booleans())
-def test_a_refused_state_changes_nothing(state, initiated, replay):
-    rig = rig_in_the_middle_of_life()
+def test_rejected_push_pull_changes_nothing(state, initiated, replay):
+    rig = populated_rig()
     before = fingerprint(rig)
     try:
         rig.node.merge_remote_state(state, initiated=initiated, now=rig.now, replay=replay)
@@ -74,8 +74,8 @@ def test_a_refused_state_changes_nothing(state, initiated, replay):
 
 
 @given(st.lists(STATES | HOSTILE, max_size=6))
-def test_after_anything_a_node_can_still_speak_and_leave(inputs):
-    rig = rig_in_the_middle_of_life()
+def test_node_can_send_events_and_leave_after_any_input(inputs):
+    rig = populated_rig()
     for state in inputs:
         if isinstance(state, bytes):
             rig.node.receive_packet([state], home("n4"), rig.now)

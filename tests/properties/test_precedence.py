@@ -1,4 +1,4 @@
-"""SWIM's first invariant: per incarnation a member only goes from alive over suspect to dead or left."""
+"""Checks SWIM's precedence rule: within an incarnation, the order is alive, suspect, then dead or left."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -23,7 +23,10 @@ def view(node: SerfNode) -> View:
 
 
 def check_progress(before: View, after: View) -> None:
-    """Check what messages alone may do; a change of address takes time, to ask at both."""
+    """Assert that a message moved members only forward, and changed no address.
+
+    An address cannot change immediately, because the node must first ping both the old and the new one.
+    """
     assert before.keys() <= after.keys()
     for name, (old, old_state, old_home) in before.items():
         new, new_state, new_home = after[name]
@@ -36,12 +39,12 @@ def check_progress(before: View, after: View) -> None:
 
 
 @given(st.lists(PARTS | STATES, max_size=40))
-def test_claims_only_move_a_member_forward(heard):
+def test_messages_only_move_a_member_forward(heard):
     rig = Rig(members=["n1", "n2", "n3"])
     for claim in heard:
         before = view(rig.node)
         if isinstance(claim, PushPull):
-            # Row by row: one state may well bury a member and bring it back.
+            # Merge one entry at a time, because a single push/pull may mark a member dead and then revive it.
             for row in claim.nodes:
                 before = view(rig.node)
                 try:
@@ -55,7 +58,7 @@ def test_claims_only_move_a_member_forward(heard):
 
 
 @given(st.lists(PARTS | STATES, max_size=40))
-def test_this_node_is_alive_to_itself_whatever_others_say(heard):
+def test_node_always_considers_itself_alive(heard):
     rig = Rig(members=["n1", "n2", "n3"])
     incarnation = 1
     for claim in heard:
@@ -91,22 +94,22 @@ def test_clocks_never_go_back(heard):
         before = after
 
 
-PLACES = [host(f"n{number}") for number in range(1, 6)]
+ADDRESSES = [host(f"n{number}") for number in range(1, 6)]
 OWNERS = ("n1", "n2", "n3")
 CLAIMS = st.one_of(
     st.builds(
         lambda name, incarnation, addr: alive(name, incarnation, addr=addr),
         st.sampled_from(OWNERS),
         st.integers(1, 4),
-        st.sampled_from(PLACES),
+        st.sampled_from(ADDRESSES),
     ),
     st.builds(Dead, st.integers(1, 4), st.sampled_from(OWNERS), st.sampled_from(OWNERS)),
     st.sampled_from([0.2, 1.0, 4.0, 40.0]),
 )
 
 
-def answer(rig: Rig, silent: set[bytes]) -> None:
-    """Let every ping be answered that was sent to an address that is not silent."""
+def ack_pings(rig: Rig, unresponsive: set[bytes]) -> None:
+    """Ack every ping that was sent to an address that is not in `unresponsive`."""
     pings = [
         (packet.to, message)
         for packet in rig.emitted(SendPacket)
@@ -115,30 +118,34 @@ def answer(rig: Rig, silent: set[bytes]) -> None:
     ]
     rig.forget()
     for to, ping in pings:
-        if pack_address(to.host) not in silent:
+        if pack_address(to.host) not in unresponsive:
             rig.hear(Ack(ping.seq), source=to)
 
 
-def homes(node: SerfNode) -> dict[str, bytes]:
+def addresses_by_name(node: SerfNode) -> dict[str, bytes]:
     return {name: row.alive.addr for name, row in node.swim.table.by_name.items()}
 
 
-@given(st.sets(st.sampled_from(PLACES)), st.lists(CLAIMS, max_size=12))
-def test_a_name_moves_only_from_an_address_that_is_silent_to_one_that_answers(silent, story):
+@given(st.sets(st.sampled_from(ADDRESSES)), st.lists(CLAIMS, max_size=12))
+def test_name_moves_only_from_an_unresponsive_address_to_a_responsive_one(unresponsive, steps):
     rig = Rig(members=OWNERS)
-    held = homes(rig.node)
-    for claim in story:
+    held = addresses_by_name(rig.node)
+    for claim in steps:
         if not isinstance(claim, float):
             rig.hear(claim)
-            assert homes(rig.node).items() >= held.items()  # it takes time to ask at both addresses
+            assert (
+                addresses_by_name(rig.node).items() >= held.items()
+            )  # no immediate move: both are pinged first
         end = rig.now + (claim if isinstance(claim, float) else 0.0)
         while rig.node.next_deadline() <= end:
-            before = homes(rig.node)
+            before = addresses_by_name(rig.node)
             rig.advance(max(0.0, rig.node.next_deadline() - rig.now))
-            held = homes(rig.node)
+            held = addresses_by_name(rig.node)
             for name in held.keys() & before.keys():
-                assert held[name] == before[name] or (before[name] in silent and held[name] not in silent)
-            answer(rig, silent)
+                assert held[name] == before[name] or (
+                    before[name] in unresponsive and held[name] not in unresponsive
+                )
+            ack_pings(rig, unresponsive)
         rig.advance(end - rig.now)
 
 
@@ -153,7 +160,7 @@ def views(cluster):
 
 
 @given(st.integers(), st.lists(st.tuples(st.frozensets(NAME, max_size=2), PAUSE), max_size=8))
-def test_nobody_raises_an_incarnation_but_its_owner(seed, islands):
+def test_only_a_member_itself_raises_its_incarnation(seed, islands):
     cluster = cluster_of(len(NAMES), LOCAL, seed=seed)
     for island, pause in islands:
         block(cluster, island, set(NAMES) - island)
@@ -170,19 +177,20 @@ def test_nobody_raises_an_incarnation_but_its_owner(seed, islands):
 
 
 @given(st.integers(), LINKS, st.lists(st.tuples(NAME, PAUSE), max_size=8))
-def test_views_follow_a_member_from_address_to_address_and_never_back(seed, cuts, moves):
+def test_views_never_revert_to_a_members_earlier_address(seed, cuts, moves):
     cluster = cluster_of(len(NAMES), LOCAL, seed=seed)
     for source, target in cuts:
         block(cluster, [source], [target])
-    lived = {name: [cluster.hosts[name].address] for name in NAMES}
-    known: dict[tuple[str, str, int], int] = {}  # by viewer, member and the viewer's life: which address
+    address_history = {name: [cluster.hosts[name].address] for name in NAMES}
+    # Index of the known address, by (viewer, member, viewer's run).
+    known: dict[tuple[str, str, int], int] = {}
     for mover, pause in moves:
-        lived[mover].append(cluster.move(cluster.hosts[mover]).address)
+        address_history[mover].append(cluster.move(cluster.hosts[mover]).address)
         for _ in range(4):
             advance(cluster, pause / 4)
             for viewer, seen in views(cluster).items():
                 for name, (_, _, address) in seen.items():
                     key = (viewer, name, cluster.hosts[viewer].life)
-                    place = lived[name].index(address)
-                    assert place >= known.get(key, 0)
-                    known[key] = place
+                    index = address_history[name].index(address)
+                    assert index >= known.get(key, 0)
+                    known[key] = index

@@ -1,4 +1,4 @@
-"""A recorded node to be driven by tests, and a replay of what was recorded of it."""
+"""A test harness that drives a recorded node and replays its recording."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def new_node(seed: int = 1) -> SerfNode:
 
 
 class Recorded:
-    """A node, its recorder, and the node as a driver holds it."""
+    """A node (`bare`), its recorder, and the recording proxy that a driver would use (`node`)."""
 
     def __init__(self, node: SerfNode | None = None, **limits: int) -> None:
         self.bare = node or new_node()
@@ -32,13 +32,13 @@ class Recorded:
         self.now = START
 
     def settle(self) -> None:
-        """Do what a driver does after each input."""
+        """Drain the effects and read the next deadline, as a driver does after each input."""
         while self.node.effects():
             pass
         self.node.next_deadline()
 
     def advance(self, seconds: float) -> None:
-        """Let time pass; timers fire when they are due."""
+        """Advance the clock, and run each timer when it is due."""
         end = self.now + seconds
         while (deadline := self.node.next_deadline()) <= end:
             self.now = max(self.now, deadline)
@@ -50,14 +50,14 @@ class Recorded:
         return decode_recording(encode_recording(self.recorder.snapshot(), "2024-11-22T17:45:00Z", START))
 
     def replayed(self) -> Replay:
-        """Return a replay that has gone through all of it, whatever it found."""
+        """Replay the whole recording, and return the `Replay` without checking its result."""
         replay = Replay(self.dump())
         for _ in replay.run():
             pass
         return replay
 
     def check(self) -> Replay:
-        """Replay, and compare everything."""
+        """Replay the recording, and assert that the effects and the final state match."""
         replay = self.replayed()
         assert replay.is_complete
         assert replay.differences == []
@@ -66,7 +66,7 @@ class Recorded:
 
 
 def outcome(call: Callable[[], object]) -> str:
-    """Return what a call raises or returns, in words."""
+    """Return a description of what `call` returns or raises."""
     try:
         return repr(call())
     except Exception as error:

@@ -1,4 +1,4 @@
-"""Whole simulated clusters, every node recorded: the recorder changes nothing, and every life replays."""
+"""Records every node in simulated clusters. Recording must not affect the run, and every node must replay."""
 
 import pytest
 from msgspec.structs import replace
@@ -12,34 +12,34 @@ from gossip.sim.trial import Trial
 from tests.recording.rig import Recorded
 
 WINDOW = 50
-"""Inputs of a window, so small that every node begins several."""
+"""Inputs per window. It is small so that every node starts several windows."""
 
 
 def run(seed: int) -> str:
-    # By joining: a cluster that starts agreed is put together past the nodes' own verbs.
+    # Form the cluster by joining. A pre-formed cluster is set up without calling the recorded methods.
     outcome = Trial(replace(swarm(seed, most_nodes=6), start="join")).run()
     assert outcome.failure is None, report(outcome)
     return outcome.digest
 
 
 @pytest.mark.parametrize("seed", [3, 11, 27])
-def test_every_recorded_life_in_a_cluster_under_faults_replays(seed, monkeypatch):
-    lives: list[Recorded] = []
+def test_every_node_in_a_cluster_with_faults_replays_exactly(seed, monkeypatch):
+    runs: list[Recorded] = []
 
     def recorded_node(*args: object, **kwargs: object) -> SerfNode:
-        life = Recorded.__new__(Recorded)
-        life.bare = SerfNode(*args, **kwargs)
-        life.recorder = Recorder(life.bare, max_inputs=WINDOW)
-        life.node = record(life.bare, life.recorder)
-        lives.append(life)
-        return life.node
+        node_run = Recorded.__new__(Recorded)
+        node_run.bare = SerfNode(*args, **kwargs)
+        node_run.recorder = Recorder(node_run.bare, max_inputs=WINDOW)
+        node_run.node = record(node_run.bare, node_run.recorder)
+        runs.append(node_run)
+        return node_run.node
 
     expected = run(seed)
     monkeypatch.setattr("gossip.sim.cluster.SerfNode", recorded_node)
     assert run(seed) == expected
-    assert len(lives) >= 3
-    assert sum(life.recorder.renewals for life in lives) >= len(lives)
-    for life in lives:
-        replay = life.check()
-        assert [str(member) for member in replay.node.members()] == [str(m) for m in life.bare.members()]
-        assert dump_state(replay.node) == dump_state(life.bare)
+    assert len(runs) >= 3
+    assert sum(node_run.recorder.renewals for node_run in runs) >= len(runs)
+    for node_run in runs:
+        replay = node_run.check()
+        assert [str(member) for member in replay.node.members()] == [str(m) for m in node_run.bare.members()]
+        assert dump_state(replay.node) == dump_state(node_run.bare)

@@ -1,4 +1,7 @@
-"""What settings, inputs and effects can hold is recorded and replayed; values follow from declarations."""
+"""Checks that any setting, input or effect can be recorded and replayed.
+
+The test values are generated from the declared types, so new fields are covered automatically.
+"""
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -34,7 +37,7 @@ SETTINGS = settings_of(AgentConfig)
 
 
 def texts(item: Declared) -> Sequence[str]:
-    """Return what a person may write for a setting, the extremes included."""
+    """Return example values for a setting, including its minimum and maximum."""
     least, most = item.setting.at_least, item.setting.at_most
     if item.is_switch:
         return ("yes", "no")
@@ -47,7 +50,7 @@ def texts(item: Declared) -> Sequence[str]:
 
 
 def recorded_agent(config: AgentConfig) -> Recorded:
-    """Return a recorded node whose driver did what an agent with that configuration does at its start."""
+    """Return a recorded node that has been started the way an agent with `config` starts it."""
     me = LocalMember("me", bytes((127, 0, 0, 1)), 7946, config.tags, config.protocol)
     recorded = Recorded(SerfNode(serf_config(config, 0), me, rng=Random(1), now=START))
     recorded.node.keep_joining(
@@ -61,7 +64,7 @@ def recorded_agent(config: AgentConfig) -> Recorded:
 
 
 @pytest.mark.parametrize("choice", range(max(len(texts(item)) for item in SETTINGS.values())))
-def test_an_agent_with_any_settings_is_recorded_while_a_join_fails_and_a_member_comes_and_goes(choice):
+def test_agent_with_any_settings_replays_a_failed_join_and_a_member_failure(choice):
     chosen = {
         name: written[choice % len(written)] for name, item in SETTINGS.items() if (written := texts(item))
     }
@@ -78,7 +81,7 @@ def test_an_agent_with_any_settings_is_recorded_while_a_join_fails_and_a_member_
     assert recorded.check().effects
 
 
-# --- values of types more special than the declared ones --------------------------------------------------
+# --- instances of subclasses of the declared types ----------------------------------------------------------
 
 
 class Text(str):
@@ -97,7 +100,7 @@ SPECIAL = {str: Text("n1"), int: Count(3), float: Seconds(START + 1), bytes: Raw
 
 
 def example(kind):
-    """Return a value of a declared type, made of the most special types that it allows."""
+    """Return an example value of the type `kind`, using subclasses of the built-in types where possible."""
     origin, inner = get_origin(kind), get_args(kind)
     if kind in SPECIAL:
         return SPECIAL[kind]
@@ -128,6 +131,6 @@ def test_any_input_is_recorded_and_replayed(verb):
 
 
 @pytest.mark.parametrize("kind", get_args(Effect))
-def test_the_checksum_of_any_effect_is_that_of_its_plain_values(kind):
+def test_any_effect_can_be_checksummed(kind):
     total, _ = outcome([example(kind)])
     assert total

@@ -1,4 +1,4 @@
-"""Members and events as plain rows: the table at any time follows from them, whatever the core did."""
+"""Tests for the member and event rows, from which the member table at any time can be reconstructed."""
 
 import pytest
 from hypothesis import given
@@ -29,16 +29,16 @@ EVIDENCE = st.builds(
 )
 
 
-def through_a_file(row: object) -> object:
+def round_trip(row: object) -> object:
     return next(unpack_rows(pack_row(row)))
 
 
-def shown(table: dict[str, SerfMember]) -> list[tuple[object, ...]]:
+def sorted_rows(table: dict[str, SerfMember]) -> list[tuple[object, ...]]:
     return sorted(map(member_row, table.values()))
 
 
 @given(INPUTS)
-def test_the_members_at_the_end_follow_from_those_at_the_start_and_the_events(inputs):
+def test_final_member_table_is_reconstructed_from_the_events(inputs):
     recorded = Recorded(max_inputs=30)
     feed_all(recorded, inputs)
     recorded.advance(5.0)
@@ -46,24 +46,24 @@ def test_the_members_at_the_end_follow_from_those_at_the_start_and_the_events(in
     table = recording.first_table()
     for step in recording.steps():
         follow(table, step.effects)
-    assert [row[:7] for row in shown(table)] == [
+    assert [row[:7] for row in sorted_rows(table)] == [
         member_row(member)[:7] for member in sorted(recorded.bare.members(), key=lambda member: member.name)
     ]
 
 
 @given(st.sampled_from(sorted(EVENTS)), EVIDENCE)
-def test_events_come_back_with_their_evidence(kind, evidence):
+def test_events_round_trip_with_their_evidence(kind, evidence):
     member = SerfMember(alive("n1"), MemberStatus.FAILED, 0, START)
     values = {"member": member, "reporter": evidence.accuser, "evidence": evidence}
     event = EVENTS[kind](**{name: values[name] for name in EVENTS[kind].__struct_fields__})
-    found = read_event(through_a_file(event_row(event)))
+    found = read_event(round_trip(event_row(event)))
     assert type(found) is type(event)
     assert member_row(found.member) == member_row(member)
     assert getattr(found, "evidence", None) == getattr(event, "evidence", None)
 
 
-def test_the_names_that_files_hold_stay():
-    """Whoever renames a field of these classes keeps the old name in the file."""
+def test_stored_field_and_event_names_are_stable():
+    """If you rename a field of these classes, keep using the old name in recordings."""
     probe = ProbeRecord(1.0, (), ())
     assert set(plain(Evidence(probe=probe))) == {
         "reporter", "accuser", "witnesses", "suspected_at", "probe", "origin", "deadline", "minimum",
@@ -82,10 +82,10 @@ def test_the_names_that_files_hold_stay():
     )
 
 
-def test_rows_of_later_versions_may_be_longer():
+def test_extra_fields_from_later_versions_are_ignored():
     member = SerfMember(alive("n1"), MemberStatus.ALIVE, 0, START)
     longer = [*member_row(member), "more"]
-    assert member_row(read_member(through_a_file(longer))) == member_row(member)
+    assert member_row(read_member(round_trip(longer))) == member_row(member)
 
 
 ROW = list(member_row(SerfMember(alive("n1"), MemberStatus.ALIVE, 0, START)))
@@ -95,16 +95,16 @@ ROW = list(member_row(SerfMember(alive("n1"), MemberStatus.ALIVE, 0, START)))
     ("place", "value"),
     [(0, 1), (0, b"n1"), (1, bytes(3)), (2, 2**40), (2, -1), (4, bytes(5)), (5, "1"), (6, 9), (7, "soon")],
 )
-def test_an_impossible_member_is_refused(place, value):
+def test_invalid_member_row_is_rejected(place, value):
     with pytest.raises((ValidationError, GossipError)):
         read_member([*ROW[:place], value, *ROW[place + 1 :]])
 
 
-def test_an_event_of_a_later_version_is_refused_in_words():
+def test_unknown_event_kind_is_rejected_with_a_clear_error():
     with pytest.raises(RecordingError, match="this version does not know the member event 'promoted'"):
         read_event(["promoted", ROW, None])
 
 
-def test_events_are_the_members_events():
+def test_every_member_event_type_has_a_kind():
     assert set(EVENTS.values()) == set(MemberEvent.__args__)
     assert EVENTS["failed"] is MemberFailed

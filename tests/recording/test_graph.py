@@ -1,4 +1,4 @@
-"""States as bytes: exhaustive, canonical, and harmless to read."""
+"""Tests that state serialization is complete, deterministic and safe to use on untrusted input."""
 
 import importlib
 import inspect
@@ -40,21 +40,21 @@ def packed(rows: list[list[object]]) -> bytes:
     return b"".join(map(pack_row, rows))
 
 
-def changed(kind: str, place: int, value: object) -> bytes:
-    """Return a node's state with one field of the first object of a kind changed."""
+def changed(kind: str, index: int, value: object) -> bytes:
+    """Return a serialized node in which one field of the first object of class `kind` is replaced."""
     rows = rows_of(dump_state(new_node()))
     row = next(row for row in rows[1:] if row[0] == kind)
-    row[place] = value
+    row[index] = value
     return packed(rows)
 
 
-def refusal(state: bytes) -> str:
+def load_error(state: bytes) -> str:
     with pytest.raises(RecordingError) as caught:
         load_state(state)
     return str(caught.value)
 
 
-def test_every_class_of_the_core_that_has_state_is_listed():
+def test_every_stateful_class_is_in_the_allowlist():
     found = set()
     for package in (gossip.swim, gossip.serf):
         for module in pkgutil.iter_modules(package.__path__, f"{package.__name__}."):
@@ -72,27 +72,27 @@ def test_every_class_of_the_core_that_has_state_is_listed():
     assert {cls.__name__ for cls in stateful} - {cls.__name__ for cls in PARTS} == set()
 
 
-def test_what_is_not_listed_is_refused_when_writing():
+def test_object_of_an_unlisted_class_cannot_be_written():
     node = new_node()
     node.swim.rejected = object()
     with pytest.raises(TypeError, match="cannot be recorded"):
         dump_state(node)
 
 
-def test_the_random_generator_goes_on_where_it_was():
+def test_restored_random_generator_continues_its_sequence():
     node = new_node()
-    twin = load_state(dump_state(node))
-    assert [node.swim._rng.random() for _ in range(9)] == [twin.swim._rng.random() for _ in range(9)]
-    assert twin.swim._rng is twin.swim.table._rng is twin.swim.detector._rng
+    restored = load_state(dump_state(node))
+    assert [node.swim._rng.random() for _ in range(9)] == [restored.swim._rng.random() for _ in range(9)]
+    assert restored.swim._rng is restored.swim.table._rng is restored.swim.detector._rng
 
 
-def test_the_half_of_a_pair_that_a_generator_has_in_hand_is_kept():
+def test_cached_gaussian_value_of_the_random_generator_is_restored():
     node = new_node()
     node.swim._rng.gauss(0.0, 1.0)
     assert load_state(dump_state(node)).swim._rng.getstate() == node.swim._rng.getstate()
 
 
-def test_writing_draws_nothing_and_changes_nothing():
+def test_dumping_does_not_change_the_node_or_its_random_generator():
     node = new_node()
     drawn = node.swim._rng.getstate()
     first = dump_state(node)
@@ -107,11 +107,11 @@ def nested(depth: int) -> object:
     return value
 
 
-# --- hostile states -----------------------------------------------------------------------------------
+# --- malicious states ---------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
-    ("kind", "value", "complaint"),
+    ("kind", "value", "expected_error"),
     [
         ("MemberTable", ["os.system", "true"], "the state contains the unknown type os.system"),
         ("MemberTable", ["SerfNode"], "the state contains the unknown type SerfNode"),
@@ -134,12 +134,12 @@ def nested(depth: int) -> object:
         ("MemberTable", ["MemberState", "ZOMBIE"], "the state is corrupt"),
     ],
 )
-def test_a_hostile_value_is_refused(kind, value, complaint):
-    assert complaint in refusal(changed(kind, 1, value))
+def test_malicious_value_is_rejected(kind, value, expected_error):
+    assert expected_error in load_error(changed(kind, 1, value))
 
 
 @pytest.mark.parametrize(
-    ("row", "complaint"),
+    ("row", "expected_error"),
     [
         (["Popen", "true"], "there is no Popen in this version"),
         (["object"], "there is no object in this version"),
@@ -152,29 +152,29 @@ def test_a_hostile_value_is_refused(kind, value, complaint):
         ([], "the state is corrupt"),
     ],
 )
-def test_a_hostile_row_is_refused(row, complaint):
+def test_malicious_row_is_rejected(row, expected_error):
     rows = rows_of(dump_state(new_node()))
-    assert complaint in refusal(packed([*rows, row]))
+    assert expected_error in load_error(packed([*rows, row]))
 
 
 @pytest.mark.parametrize(
     "row",
     [["Random"], ["Random", 3, None, 1], ["Random", 3, None, *range(2**40, 2**40 + 625)], ["Random", 9]],
 )
-def test_a_broken_generator_is_refused(row):
+def test_corrupt_random_generator_is_rejected(row):
     rows = [row if each[0] == "Random" else each for each in rows_of(dump_state(new_node()))]
-    assert "the state is corrupt" in refusal(packed(rows))
+    assert "the state is corrupt" in load_error(packed(rows))
 
 
-def test_so_many_objects_are_read_and_no_more(monkeypatch):
+def test_number_of_objects_is_limited(monkeypatch):
     rows = rows_of(dump_state(new_node()))
     monkeypatch.setattr(graph, "MAX_OBJECTS", len(rows) + 5000)
     load_state(packed([*rows, *([["list"]] * 5001)]))
-    assert "more than" in refusal(packed([*rows, *([["list"]] * 5002)]))
+    assert "more than" in load_error(packed([*rows, *([["list"]] * 5002)]))
 
 
 @pytest.mark.parametrize(
-    ("config", "complaint"),
+    ("config", "expected_error"),
     [
         (SwimConfig(probe_interval=0.0), "duration in the configuration is out of range: 0.0 s"),
         (
@@ -193,7 +193,7 @@ def test_so_many_objects_are_read_and_no_more(monkeypatch):
         (SwimConfig(gossip_nodes=-1), "number in the configuration is out of range: -1"),
     ],
 )
-def test_a_configuration_that_would_never_rest_is_refused(config, complaint):
+def test_out_of_range_configuration_is_rejected(config, expected_error):
     def made(swim: SwimConfig) -> bytes:
         me = LocalMember("me", bytes(4), 1)
         node = SerfNode(SerfConfig(), me, rng=Random(1), now=0.0)
@@ -207,61 +207,61 @@ def test_a_configuration_that_would_never_rest_is_refused(config, complaint):
             )
         )
     )
-    assert complaint in refusal(made(config))
+    assert expected_error in load_error(made(config))
 
 
-def test_the_fields_of_another_version_are_refused():
+def test_state_with_another_versions_fields_is_rejected():
     rows = rows_of(dump_state(new_node()))
     for entry in rows[0]:
         if entry[0] == "SerfNode":
             entry[1] = "receive_packet"  # would shadow a method
-    assert "SerfNode has different fields" in refusal(packed(rows))
+    assert "SerfNode has different fields" in load_error(packed(rows))
     del rows[0][0]
-    assert "has different fields" in refusal(packed(rows))
+    assert "has different fields" in load_error(packed(rows))
 
 
 @pytest.mark.parametrize("table", [[1], [[]], [[1]], {"a": 1}])
-def test_a_broken_table_of_fields_is_refused(table):
+def test_corrupt_field_table_is_rejected(table):
     rows = rows_of(dump_state(new_node()))
     with pytest.raises(RecordingError):
         load_state(pack_row(table) + packed(rows[1:]))
 
 
-def test_a_state_of_something_else_is_refused():
-    assert refusal(b"") == "the state is empty"
+def test_state_that_is_not_a_node_is_rejected():
+    assert load_error(b"") == "the state is empty"
     rows = rows_of(dump_state(new_node()))
     table = [entry for entry in rows[0] if entry[0] == "LamportClock"]
-    assert "a LamportClock instead of a node" in refusal(packed([table, ["LamportClock", 1]]))
+    assert "a LamportClock instead of a node" in load_error(packed([table, ["LamportClock", 1]]))
 
 
-def test_a_state_that_is_cut_off_is_refused():
+def test_truncated_state_is_rejected():
     state = dump_state(new_node())
-    assert "truncated" in refusal(state[:-1])
+    assert "truncated" in load_error(state[:-1])
 
 
-def test_a_nest_of_arrays_is_refused_before_it_takes_memory():
-    assert "a list or map of more than" in refusal(b"\xdd\xff\xff\xff\xff" * 100)
+def test_huge_nested_arrays_are_rejected_before_allocation():
+    assert "a list or map of more than" in load_error(b"\xdd\xff\xff\xff\xff" * 100)
 
 
-def test_unfinished_lists_take_no_more_memory_than_their_bytes():
+def test_truncated_lists_do_not_allocate_their_declared_size():
     tracemalloc.start()
     try:
-        assert "truncated" in refusal(b"\xdc\x10\x00" * 1000)
+        assert "truncated" in load_error(b"\xdc\x10\x00" * 1000)
         assert tracemalloc.get_traced_memory()[1] < 500_000
     finally:
         tracemalloc.stop()
 
 
-def test_states_are_read_up_to_their_limit(monkeypatch):
+def test_state_size_is_limited(monkeypatch):
     state = dump_state(new_node())
     monkeypatch.setattr(rows, "MAX_STREAM_BYTES", len(state))
     load_state(state)
     monkeypatch.setattr(rows, "MAX_STREAM_BYTES", len(state) - 1)
-    assert "exceed the limit" in refusal(state)
+    assert "exceed the limit" in load_error(state)
 
 
 @given(st.data())
-def test_no_change_of_a_byte_does_more_than_be_refused(data):
+def test_corrupted_state_either_loads_or_raises_recording_error(data):
     state = bytearray(dump_state(new_node()))
     for _ in range(data.draw(st.integers(1, 4))):
         state[data.draw(st.integers(0, len(state) - 1))] = data.draw(st.integers(0, 255))
@@ -272,28 +272,28 @@ def test_no_change_of_a_byte_does_more_than_be_refused(data):
     assert type(node) is SerfNode
 
 
-def test_methods_are_those_that_a_node_holds():
+def test_allowed_methods_are_exactly_those_that_a_node_holds():
     used = set()
     state = dump_state(new_node())
     kinds = [row[0] for row in rows_of(state)[1:]]
 
-    def look(value: object) -> None:
+    def collect_methods(value: object) -> None:
         if isinstance(value, list) and value:
             if value[0] == "method":
                 used.add((kinds[value[1][0]], value[2]))
             for each in value:
-                look(each)
+                collect_methods(each)
 
-    look(rows_of(state)[1:])
+    collect_methods(rows_of(state)[1:])
     assert used == METHODS
 
 
-def test_a_generator_of_the_system_cannot_be_recorded():
+def test_restored_generator_is_a_plain_random_instance():
     assert type(load_state(dump_state(new_node())).swim._rng) is Random
 
 
-def test_only_messages_are_looked_through_for_keys():
-    """Metadata may begin with the bytes of a query by chance; changed, the restored node would be another."""
+def test_member_metadata_is_not_redacted():
+    """Metadata may happen to start with the same bytes as a query. Redacting it would corrupt the state."""
     node = new_node()
     meta = b"\x08\x04 no query"
     node.receive_packet([encode(alive("n1", meta=meta))], home("n1"), START)

@@ -1,8 +1,8 @@
-"""What the messages to a node tell about members."""
+"""Tests for inferring member events from the messages that a node received."""
 
 import pytest
 
-from gossip.recording.hearsay import Hearsay
+from gossip.recording.hearsay import EventInferrer
 from gossip.recording.inputs import Step, plain
 from gossip.serf.effects import (
     MemberFailed,
@@ -23,15 +23,15 @@ from tests.recording.rig import START
 from tests.serf.rig import ME, alive, home
 
 
-def heard(*messages: object) -> list[object]:
-    """Return what a node that knows only itself learns from messages of n2, one per packet."""
+def inferred_events(*messages: object) -> list[object]:
+    """Return the events inferred when a node without peers receives `messages` from n2, one per packet."""
     me = SerfMember(alive(ME), MemberStatus.ALIVE, 0, START)
-    hearsay = Hearsay({ME: me}, ME)
+    inferrer = EventInferrer({ME: me}, ME)
     found: list[object] = []
     for number, message in enumerate(messages):
         part = message if isinstance(message, bytes) else encode(message)
         arguments = {"parts": (part,), "source": plain(home("n2"))}
-        found += hearsay.observe(Step(number, "receive_packet", arguments, START + number))
+        found += inferrer.observe(Step(number, "receive_packet", arguments, START + number))
     return found
 
 
@@ -58,12 +58,14 @@ LEAVE = UserMessage(encode_serf(LeaveIntent(5, "n1")))
         ([Dead(1, "n1", "n2"), Suspect(1, "n1", "n2"), LEAVE, b"", b"\xffjunk"], []),
     ],
 )
-def test_what_packets_tell(messages, events):
-    assert [type(event) for event in heard(*messages)] == events
+def test_events_are_inferred_from_packets(messages, events):
+    assert [type(event) for event in inferred_events(*messages)] == events
 
 
 def test_accusers_are_kept_in_order():
-    failed = heard(alive("n1"), Suspect(1, "n1", "n2"), Suspect(1, "n1", "n3"), Dead(1, "n1", "n4"))[-1]
+    failed = inferred_events(
+        alive("n1"), Suspect(1, "n1", "n2"), Suspect(1, "n1", "n3"), Dead(1, "n1", "n4")
+    )[-1]
     assert (failed.evidence.reporter, failed.evidence.accuser, failed.evidence.witnesses) == (
         "n4",
         "n2",
@@ -71,7 +73,7 @@ def test_accusers_are_kept_in_order():
     )
 
 
-def test_what_a_push_pull_tells():
+def test_events_are_inferred_from_a_push_pull():
     def row(name: str, state: MemberState) -> NodeState:
         member = alive(name)
         return NodeState(name, member.addr, member.port, member.meta, 1, state, member.versions)
@@ -80,7 +82,7 @@ def test_what_a_push_pull_tells():
     remote = PushPull(join=False, nodes=tuple(map(row, "abcd", states)), user_state=b"")
     table = {ME: SerfMember(alive(ME), MemberStatus.ALIVE, 0, START)}
     step = Step(1, "merge_remote_state", {"remote": {"nodes": plain_rows(remote)}, "peer": "n2"}, START)
-    found = [(type(event), event.member.name) for event in Hearsay(table, ME).observe(step)]
+    found = [(type(event), event.member.name) for event in EventInferrer(table, ME).observe(step)]
     assert found == [
         *((MemberJoined, "a"), (MemberJoined, "b"), (MemberSuspected, "b")),
         *((MemberJoined, "c"), (MemberSuspected, "c"), (MemberJoined, "d"), (MemberLeft, "d")),
@@ -91,11 +93,11 @@ def plain_rows(remote: PushPull) -> list[object]:
     return [plain(row) for row in remote.nodes]
 
 
-def test_what_the_node_itself_does():
+def test_events_are_inferred_from_local_commands():
     table = {ME: SerfMember(alive(ME), MemberStatus.ALIVE, 0, START)}
-    hearsay = Hearsay(table, ME)
-    (updated,) = hearsay.observe(Step(1, "set_tags", {"tags": {"role": "db"}}, START))
+    inferrer = EventInferrer(table, ME)
+    (updated,) = inferrer.observe(Step(1, "set_tags", {"tags": {"role": "db"}}, START))
     assert isinstance(updated, MemberUpdated)
     assert updated.member.tags == {"role": "db"}
-    (leaving,) = hearsay.observe(Step(2, "begin_leave", {}, START))
+    (leaving,) = inferrer.observe(Step(2, "begin_leave", {}, START))
     assert isinstance(leaving, MemberLeaving)

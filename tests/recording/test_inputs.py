@@ -1,4 +1,4 @@
-"""Inputs as plain rows: the names that files hold stay, and no bytes do more than be refused."""
+"""Tests for input rows: stored names are stable, and arbitrary bytes are either read or rejected."""
 
 from contextlib import suppress
 
@@ -20,8 +20,8 @@ VALUES = st.recursive(
 )
 
 
-def test_the_names_that_files_hold_stay():
-    """Whoever renames a field of these classes keeps the old name in the file."""
+def test_stored_method_and_field_names_are_stable():
+    """If you rename a field of these classes, keep using the old name in recordings."""
     assert VERBS[:24] == (
         "receive_packet", "handle_timeout", "effects", "next_deadline", "receive_user_message",
         "merge_remote_state", "stream_ping_answered", "announce_join", "begin_leave", "finish_leave",
@@ -38,7 +38,7 @@ def test_the_names_that_files_hold_stay():
     )
 
 
-def test_a_push_pull_is_read_with_the_names_of_its_fields():
+def test_push_pull_members_are_read_with_named_fields():
     row = NodeState("n1", bytes(4), 7946, b"", 1, MemberState.SUSPECT, b"")
     remote = plain(PushPull(join=True, nodes=(row,), user_state=b"x"))
     (step,) = StepReader().read(
@@ -49,7 +49,7 @@ def test_a_push_pull_is_read_with_the_names_of_its_fields():
 
 
 @given(INPUTS)
-def test_every_input_is_read_at_its_time(inputs):
+def test_steps_are_numbered_and_in_time_order(inputs):
     recorded = Recorded()
     feed_all(recorded, inputs)
     steps = list(recorded.dump().steps())
@@ -63,17 +63,17 @@ def test_every_input_is_read_at_its_time(inputs):
         st.integers(0, 30).flatmap(lambda verb: st.lists(VALUES, max_size=5).map(lambda row: [verb, *row]))
     )
 )
-def test_any_values_are_read_or_refused(rows):
+def test_arbitrary_values_are_read_or_rejected(rows):
     with suppress(RecordingError):
         list(StepReader().read(b"".join(map(pack_row, rows))))
 
 
 @given(st.binary(max_size=100))
-def test_any_bytes_are_read_or_refused(data):
+def test_arbitrary_bytes_are_read_or_rejected(data):
     with suppress(RecordingError):
         list(StepReader().read(data))
 
 
-def test_calls_of_a_later_version_are_refused_in_words():
+def test_unknown_call_is_rejected_with_a_clear_error():
     with pytest.raises(RecordingError, match="input 1 is not a call that this version knows"):
         list(StepReader().read(pack_row((len(VERBS), {}))))

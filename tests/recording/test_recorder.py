@@ -1,4 +1,4 @@
-"""The ring: what is kept, what is forgotten, and that nothing escapes it."""
+"""Tests for the recorder: every input is captured, and old windows are discarded."""
 
 import inspect
 
@@ -34,14 +34,14 @@ READS = {
     "swim",
     "tags",
 }
-"""What drivers may ask a node without changing it; `reads_change_nothing` shows that it is so."""
+"""The `SerfNode` attributes that do not change the node, as `test_reads_change_nothing` verifies."""
 
 
 def public(cls: type) -> set[str]:
     return {name for name in vars(cls) if not name.startswith("_")}
 
 
-def test_every_way_into_a_node_is_recorded_or_changes_nothing():
+def test_every_public_method_is_recorded_or_read_only():
     assert public(SerfNode) - READS == set(VERBS)
 
 
@@ -64,7 +64,7 @@ def test_reads_change_nothing():
     assert dump_state(recorded.bare) == before
 
 
-def test_the_numbers_of_the_calls_stay():
+def test_call_numbers_are_stable():
     assert VERBS[:8] == (
         "receive_packet",
         "handle_timeout",
@@ -77,7 +77,7 @@ def test_the_numbers_of_the_calls_stay():
     )
 
 
-def test_a_recorded_node_answers_as_the_node():
+def test_proxy_returns_the_same_values_as_the_node():
     recorded = Recorded()
     assert recorded.node.name == recorded.bare.name
     assert recorded.node.members() == recorded.bare.members()
@@ -85,7 +85,7 @@ def test_a_recorded_node_answers_as_the_node():
     assert isinstance(recorded.node, RecordedNode)
 
 
-def test_a_window_ends_at_its_number_of_inputs():
+def test_window_ends_at_its_input_limit():
     recorded = Recorded(max_inputs=3)
     for _ in range(3):
         recorded.node.handle_timeout(START)
@@ -95,7 +95,7 @@ def test_a_window_ends_at_its_number_of_inputs():
     recorded.check()
 
 
-def test_a_window_ends_at_its_number_of_bytes():
+def test_window_ends_at_its_byte_limit():
     recorded = Recorded(max_bytes=100)
     part = bytes(40)
     for _ in range(2):
@@ -106,7 +106,7 @@ def test_a_window_ends_at_its_number_of_bytes():
     recorded.check()
 
 
-def test_a_dump_always_covers_a_full_window_once_there_was_one():
+def test_dump_covers_at_least_one_full_window_once_one_has_filled():
     recorded = Recorded(max_inputs=5)
     for number in range(1, 40):
         recorded.node.handle_timeout(START + number)
@@ -117,7 +117,7 @@ def test_a_dump_always_covers_a_full_window_once_there_was_one():
         recorded.check()
 
 
-def test_what_a_ring_takes_is_bounded():
+def test_recorder_memory_is_bounded():
     recorded = Recorded(max_inputs=10**9, max_bytes=2000)
     for number in range(500):
         recorded.node.receive_packet([bytes(50)], home("n1"), START + number)
@@ -127,12 +127,12 @@ def test_what_a_ring_takes_is_bounded():
     assert len(encode_recording(snapshot, "", START)) < 20_000
 
 
-def test_the_default_ring_takes_a_few_megabytes():
+def test_default_limits_use_at_most_four_megabytes():
     assert 2 * MAX_INPUT_BYTES <= 4 * 1024 * 1024
     assert MAX_INPUTS <= 20_000
 
 
-def test_a_snapshot_does_not_change_when_the_node_goes_on():
+def test_snapshot_is_unaffected_by_later_inputs():
     recorded = Recorded()
     recorded.node.handle_timeout(START)
     snapshot = recorded.recorder.snapshot()
@@ -141,7 +141,7 @@ def test_a_snapshot_does_not_change_when_the_node_goes_on():
     assert encode_recording(snapshot, "", START) == kept
 
 
-def test_recording_begins_in_the_middle_of_a_life():
+def test_recording_can_start_on_a_running_node():
     node = new_node()
     for number in range(20):
         node.handle_timeout(START + number)
@@ -153,7 +153,7 @@ def test_recording_begins_in_the_middle_of_a_life():
     recorded.check()
 
 
-def test_looking_for_the_next_deadline_is_recorded_once():
+def test_repeated_next_deadline_calls_are_recorded_once():
     recorded = Recorded()
     for _ in range(5):
         recorded.node.next_deadline()

@@ -1,4 +1,4 @@
-"""The file: says what it is, is read within bounds, is whole or not there, and belongs to its owner."""
+"""Tests for recording files: the header, size limits, atomic writes and permissions."""
 
 import os
 import stat
@@ -36,22 +36,22 @@ def with_field(name: str, value: object) -> bytes:
     return msgspec.msgpack.encode(msgspec.msgpack.decode(data_of()) | {name: value})
 
 
-def refusal(data: bytes) -> str:
+def decode_error(data: bytes) -> str:
     with pytest.raises(RecordingError) as caught:
         decode_recording(data)
     return str(caught.value)
 
 
-def test_a_recording_says_what_it_is():
-    said = msgspec.msgpack.decode(data_of())
-    assert said["kind"] == "gossip-recording"
-    assert (said["format"], said["gossip"], said["node"]) == (FORMAT, build(), "me")
-    assert said["python"].startswith("3.")
-    assert said["at"] == "2024-11-22T17:45:00Z"
+def test_header_identifies_the_format_version_and_node():
+    header = msgspec.msgpack.decode(data_of())
+    assert header["kind"] == "gossip-recording"
+    assert (header["format"], header["gossip"], header["node"]) == (FORMAT, build(), "me")
+    assert header["python"].startswith("3.")
+    assert header["at"] == "2024-11-22T17:45:00Z"
 
 
 @pytest.mark.parametrize(
-    ("data", "complaint"),
+    ("data", "expected_error"),
     [
         (b"", "not a flight recording"),
         (b"\x80", "not a flight recording"),
@@ -68,35 +68,35 @@ def test_a_recording_says_what_it_is():
         (with_field("stretches", [{"inputs": b"", "digest": b""}] * (MAX_WINDOWS + 1)), "windows: expected"),
     ],
 )
-def test_what_is_no_recording_is_refused(data, complaint):
-    assert complaint in refusal(data)
+def test_invalid_recording_is_rejected(data, expected_error):
+    assert expected_error in decode_error(data)
 
 
-def test_as_many_windows_as_allowed_are_read():
+def test_maximum_number_of_windows_is_accepted():
     decode_recording(with_field("stretches", [{"inputs": b"", "digest": b""}] * MAX_WINDOWS))
 
 
 @given(st.data())
-def test_no_change_of_a_byte_does_more_than_be_refused(data):
+def test_corrupted_file_either_decodes_or_raises_recording_error(data):
     changed = bytearray(data_of())
     changed[data.draw(st.integers(0, len(changed) - 1))] = data.draw(st.integers(0, 255))
     with suppress(RecordingError):
         decode_recording(bytes(changed))
 
 
-def test_files_are_read_up_to_their_limit(tmp_path, monkeypatch):
+def test_file_size_is_limited(tmp_path, monkeypatch):
     data = data_of()
     path = tmp_path / "x"
     path.write_bytes(data)
     monkeypatch.setattr(module, "MAX_RECORDING_BYTES", len(data))
     assert decode_recording(read_recording(path)).node == "me"
     path.write_bytes(data + b"\0")
-    assert "longer than" in refusal(path.read_bytes())
+    assert "longer than" in decode_error(path.read_bytes())
     with pytest.raises(ConfigError, match="longer than"):
         read_recording(path)
 
 
-def test_a_file_belongs_to_its_owner_alone(tmp_path):
+def test_file_is_readable_only_by_its_owner(tmp_path):
     before = os.umask(0)
     try:
         write_recording(tmp_path / "x", b"data")
@@ -106,7 +106,7 @@ def test_a_file_belongs_to_its_owner_alone(tmp_path):
     assert (tmp_path / "x").read_bytes() == b"data"
 
 
-def test_a_file_that_is_there_is_replaced_in_one_go(tmp_path):
+def test_existing_file_is_replaced_and_made_private(tmp_path):
     path = tmp_path / "x"
     path.write_bytes(b"old")
     path.chmod(0o644)
@@ -115,7 +115,7 @@ def test_a_file_that_is_there_is_replaced_in_one_go(tmp_path):
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
 
 
-def test_a_link_is_replaced_and_not_followed(tmp_path):
+def test_symlink_is_replaced_and_not_followed(tmp_path):
     victim = tmp_path / "victim"
     victim.write_bytes(b"precious")
     (tmp_path / "x").symlink_to(victim)
@@ -123,7 +123,7 @@ def test_a_link_is_replaced_and_not_followed(tmp_path):
     assert victim.read_bytes() == b"precious"
 
 
-def test_what_cannot_be_written_leaves_nothing_behind(tmp_path, monkeypatch):
+def test_failed_write_leaves_no_file_behind(tmp_path, monkeypatch):
     def no_space(_: int) -> None:
         raise OSError(28, "No space left on device")
 
@@ -133,7 +133,7 @@ def test_what_cannot_be_written_leaves_nothing_behind(tmp_path, monkeypatch):
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_folder_that_is_not_there_is_an_error(tmp_path):
+def test_missing_directory_is_an_error(tmp_path):
     with pytest.raises(FileNotFoundError):
         write_recording(tmp_path / "none" / "x", b"data")
 
@@ -147,6 +147,6 @@ def test_a_folder_that_is_not_there_is_an_error(tmp_path):
         ("", "gossip-node-T.recording"),
     ],
 )
-def test_a_name_of_a_node_makes_a_harmless_name_of_a_file(node, name):
+def test_node_name_is_sanitized_in_the_file_name(node, name):
     assert recording_name(node, "T") == name
     assert Path(recording_name(node, "T")).name == recording_name(node, "T")

@@ -1,4 +1,4 @@
-"""Keys stay out of recordings, and what stands in their place has the same effect."""
+"""Tests that keys never appear in recordings, and that redaction does not change a replay."""
 
 import base64
 
@@ -29,19 +29,24 @@ def part(payload: bytes) -> bytes:
 
 
 @pytest.mark.parametrize("name", ["_serf_install-key", "_serf_use-key", "_serf_remove-key"])
-def test_a_query_that_carries_a_key_keeps_all_but_the_key(name):
-    told, shown = decode_serf(key_query(name)), decode_serf(redacted_payload(key_query(name)))
-    assert KEY in told.payload
-    assert shown.payload == bytes(len(told.payload))
-    assert (shown.ltime, shown.id, shown.name, shown.flags) == (told.ltime, told.id, told.name, told.flags)
+def test_key_query_is_unchanged_except_for_its_payload(name):
+    original, scrubbed = decode_serf(key_query(name)), decode_serf(redacted_payload(key_query(name)))
+    assert KEY in original.payload
+    assert scrubbed.payload == bytes(len(original.payload))
+    assert (scrubbed.ltime, scrubbed.id, scrubbed.name, scrubbed.flags) == (
+        original.ltime,
+        original.id,
+        original.name,
+        original.flags,
+    )
     assert len(redacted_payload(key_query(name))) == len(key_query(name))
 
 
-def test_the_length_stays_when_a_peer_writes_numbers_longer_than_need_be():
-    wordy = key_query().replace(b"\xa5LTime\x03", b"\xa5LTime\xcf" + bytes(7) + b"\x03")
-    assert decode_serf(wordy) == decode_serf(key_query())
-    assert len(redacted_payload(wordy)) == len(wordy)
-    assert KEY not in redacted_payload(wordy)
+def test_length_is_preserved_for_non_minimal_integer_encodings():
+    padded = key_query().replace(b"\xa5LTime\x03", b"\xa5LTime\xcf" + bytes(7) + b"\x03")
+    assert decode_serf(padded) == decode_serf(key_query())
+    assert len(redacted_payload(padded)) == len(padded)
+    assert KEY not in redacted_payload(padded)
 
 
 @pytest.mark.parametrize(
@@ -57,27 +62,27 @@ def test_the_length_stays_when_a_peer_writes_numbers_longer_than_need_be():
         key_query(payload=bytes(9000) + KEY),  # too long
     ],
 )
-def test_what_may_hold_keys_is_left_out(payload):
+def test_messages_that_may_contain_keys_are_redacted(payload):
     assert KEY not in redacted(part(payload))
 
 
 @pytest.mark.parametrize(
     "payload", [key_query("uptime"), encode_serf(UserEvent(3, "deploy", KEY)), key_query(payload=b""), b""]
 )
-def test_what_people_send_stays(payload):
+def test_user_queries_and_events_are_not_redacted(payload):
     assert redacted(part(payload)) == part(payload)
 
 
 @given(PARTS | HOSTILE)
 def test_a_redacted_message_has_the_same_effect(message):
-    told, shown = new_node(), new_node()
-    told.receive_packet([message], home("n1"), START)
-    shown.receive_packet([redacted(message)], home("n1"), START)
-    assert dump_state(told) == dump_state(shown)
+    original, scrubbed = new_node(), new_node()
+    original.receive_packet([message], home("n1"), START)
+    scrubbed.receive_packet([redacted(message)], home("n1"), START)
+    assert dump_state(original) == dump_state(scrubbed)
     assert redacted(redacted(message)) == redacted(message)
 
 
-def test_a_question_about_a_member_is_answered_alike_in_a_replay():
+def test_name_conflict_query_is_not_redacted_and_replays():
     recorded = Recorded()
     recorded.node.receive_packet([encode(alive("n1"))], home("n1"), START)
     asked = part(key_query("_serf_conflict", b"n1"))
@@ -89,13 +94,15 @@ def test_a_question_about_a_member_is_answered_alike_in_a_replay():
 
 
 @pytest.mark.parametrize("settles", [True, False])
-def test_no_key_gets_into_a_recording_by_any_way(settles):
+def test_no_input_path_leaks_a_key_into_a_recording(settles):
     recorded = Recorded(max_inputs=7)
     response = encode_serf(QueryResponse(3, 9, "n1", 0, b"\x08" + KEY))
     recorded.node.receive_packet([encode(alive("n1"))], home("n1"), START)
     for number in range(4):
-        told = Query(3 + number, 9, host("n1"), PORT, "n1", (), 0, 0, 10**9, "_serf_use-key", KEY)
-        recorded.node.receive_packet([part(encode_serf(told)), part(response)], home("n1"), START + number)
+        original = Query(3 + number, 9, host("n1"), PORT, "n1", (), 0, 0, 10**9, "_serf_use-key", KEY)
+        recorded.node.receive_packet(
+            [part(encode_serf(original)), part(response)], home("n1"), START + number
+        )
         recorded.node.receive_user_message(key_query(), START + number)
         recorded.node.handle_timeout(START + number + 0.5)
         if settles:
@@ -106,4 +113,5 @@ def test_no_key_gets_into_a_recording_by_any_way(settles):
         assert b"_serf_install-key" in data
     assert recorded.recorder.renewals
     recorded.check()
-    assert KEY in b"".join(recorded.bare._broadcasts.queries.take(10_000, 1))  # it is passed on as it came
+    # The node rebroadcasts the original.
+    assert KEY in b"".join(recorded.bare._broadcasts.queries.take(10_000, 1))

@@ -1,4 +1,4 @@
-"""What was recorded happens again: the same state, the same effects, the same future."""
+"""Tests that a replay reproduces the recorded effects and state, and behaves identically afterwards."""
 
 from contextlib import suppress
 from inspect import signature
@@ -12,7 +12,7 @@ from gossip.errors import GossipError
 from gossip.recording.graph import dump_state, load_state
 from gossip.recording.inputs import COMMANDS, EFFECTS, HANDLE_TIMEOUT, MAX_TIME, RECEIVE_PACKET, VERBS
 from gossip.recording.recorder import outcome
-from gossip.recording.recording import Recording, Stretch
+from gossip.recording.recording import RecordedWindow, Recording
 from gossip.recording.replay import ARGUMENTS, Replay
 from gossip.recording.rows import RecordingError, pack_row, unpack_rows
 from gossip.serf.anti_entropy import read_state
@@ -68,7 +68,7 @@ INPUTS = st.lists(PACKETS | PACKETS | CALLS | WAITS, max_size=25)
 
 
 def feed(recorded: Recorded, step: tuple[object, ...]) -> None:
-    """Carry out one drawn input, as a driver does; what the node refuses, it refuses."""
+    """Pass one generated input to the node, as a driver would. The node may raise if it rejects the input."""
     node, now = recorded.node, recorded.now
     match step:
         case ("packet", parts, source):
@@ -109,7 +109,7 @@ def feed_all(recorded: Recorded, inputs: list[tuple[object, ...]], *, settles: b
             recorded.settle()
 
 
-def test_every_call_is_among_the_inputs_of_these_tests():
+def test_input_strategy_covers_every_recorded_method():
     drawn = set()
 
     @settings(max_examples=500, database=None)
@@ -126,7 +126,7 @@ def test_every_argument_of_a_call_has_a_type():
     assert names - {"self"} == set(ARGUMENTS)
 
 
-def test_a_query_of_the_node_itself_replays():
+def test_local_query_replays():
     recorded = Recorded()
     recorded.node.query(QueryRequest(name="uptime", tags={"role": "web"}), START)
     recorded.settle()
@@ -134,7 +134,7 @@ def test_a_query_of_the_node_itself_replays():
     assert replay.counts["query"] == 1
 
 
-def test_a_state_merged_in_portions_replays():
+def test_chunked_merge_replays():
     recorded = Recorded()
     serf = encode_serf(state(7, {"n1": 3, "\udcff": 4}, ["n1"], 5, [past(4, "deploy")], 6))
     remote = PushPull(False, (), serf)
@@ -146,7 +146,7 @@ def test_a_state_merged_in_portions_replays():
 
 
 @given(INPUTS, INPUTS, INPUTS)
-def test_a_replay_ends_in_the_same_state_and_lives_on_in_the_same_way(before, recorded_part, after):
+def test_replayed_node_has_the_same_state_and_future_behaviour(before, recorded_part, after):
     past = Recorded()
     feed_all(past, before)
     recorded = Recorded(past.bare)
@@ -154,20 +154,20 @@ def test_a_replay_ends_in_the_same_state_and_lives_on_in_the_same_way(before, re
     feed_all(recorded, recorded_part)
     replay = recorded.check()
 
-    twin = Recorded(replay.node)
-    twin.now = recorded.now
-    for each in (recorded, twin):
+    replayed = Recorded(replay.node)
+    replayed.now = recorded.now
+    for each in (recorded, replayed):
         feed_all(each, after)
         each.advance(40.0)
-    assert dump_state(twin.bare) == dump_state(recorded.bare)
+    assert dump_state(replayed.bare) == dump_state(recorded.bare)
     assert (
-        b"".join(twin.recorder.snapshot().inputs)[-500:]
+        b"".join(replayed.recorder.snapshot().inputs)[-500:]
         == b"".join(recorded.recorder.snapshot().inputs)[-500:]
     )
 
 
 @given(INPUTS, st.integers(1, 12), st.booleans())
-def test_checkpoints_on_the_way_change_nothing(inputs, most, settles):
+def test_starting_new_windows_does_not_change_the_node(inputs, most, settles):
     recorded, bare = Recorded(max_inputs=most), Recorded()
     for each in (recorded, bare):
         feed_all(each, inputs, settles=settles)
@@ -176,7 +176,7 @@ def test_checkpoints_on_the_way_change_nothing(inputs, most, settles):
 
 
 @given(INPUTS)
-def test_a_restored_state_is_the_state(inputs):
+def test_state_round_trips(inputs):
     recorded = Recorded()
     feed_all(recorded, inputs, settles=False)
     state = dump_state(recorded.bare)
@@ -184,7 +184,7 @@ def test_a_restored_state_is_the_state(inputs):
     assert dump_state(load_state(state)) == state
 
 
-def test_a_recorded_life_in_full():
+def test_run_from_start_to_leave_replays():
     recorded = Recorded(max_inputs=20)
     node = recorded.node
     feed_all(recorded, [("packet", [b"\x03junk"], "n1"), ("wait", 3.0)])
@@ -207,7 +207,7 @@ def recording(*rows: object, digest: bytes = b"", state: bytes = b"") -> Recordi
         now=START,
         members=b"",
         state=state or dump_state(new_node()),
-        stretches=(Stretch(inputs, digest),),
+        stretches=(RecordedWindow(inputs, digest),),
     )
 
 
@@ -218,25 +218,25 @@ def run(made: Recording, until: float = float("inf")) -> Replay:
     return replay
 
 
-def test_another_end_is_noticed():
+def test_different_final_state_is_reported():
     replay = run(recording((HANDLE_TIMEOUT, START + 1)))
     assert replay.is_complete
     assert replay.differences == ["the state after window 1 differs from the recorded one"]
 
 
-def test_other_effects_are_noticed_at_the_input_that_asks_for_them():
+def test_different_effects_are_reported_with_the_input_number():
     replay = run(recording((HANDLE_TIMEOUT, START), (EFFECTS, 7)))
     assert replay.differences[0] == "input 2 produces different effects"
 
 
-def test_a_replay_stops_when_it_is_told_to():
+def test_replay_stops_at_the_until_time():
     rows = [(HANDLE_TIMEOUT, START + seconds) for seconds in range(10)]
-    assert run(recording(*rows), until=4.0).steps == 6  # the sixth was looked at
+    assert run(recording(*rows), until=4.0).steps == 6  # the sixth was read but not replayed
     assert not run(recording(*rows), until=4.0).is_complete
     assert run(recording(*rows), until=9.0).is_complete
 
 
-def test_what_the_node_refuses_is_part_of_the_story():
+def test_call_that_the_node_rejects_is_replayed_with_its_error():
     recorded = Recorded()
     with pytest.raises(GossipError):
         recorded.node.set_tags({"x": "y" * 600}, START)
@@ -246,7 +246,7 @@ def test_what_the_node_refuses_is_part_of_the_story():
 
 
 @pytest.mark.parametrize(
-    ("row", "complaint"),
+    ("row", "expected_error"),
     [
         (7, "input 1 is not a call that this version knows"),
         ([], "input 1 is not a call"),
@@ -274,26 +274,26 @@ def test_what_the_node_refuses_is_part_of_the_story():
         ([VERBS.index("stream_ping_answered"), {"seq": 1.5, "now": 1.0}], "Expected `int`, got `float`"),
     ],
 )
-def test_a_hostile_input_is_refused(row, complaint):
+def test_malicious_input_is_rejected(row, expected_error):
     with pytest.raises(RecordingError) as caught:
         run(recording(row))
-    assert complaint in str(caught.value)
+    assert expected_error in str(caught.value)
 
 
 @given(st.data())
-def test_a_state_changed_by_anybody_can_only_be_refused_or_replayed(data):
+def test_corrupted_state_either_replays_or_raises_recording_error(data):
     recorded = Recorded()
     feed_all(recorded, [("packet", [encode(alive("n1")), encode(alive("n2"))], "n1"), ("wait", 4.0)])
     state = bytearray(dump_state(new_node()))
     for _ in range(data.draw(st.integers(1, 3))):
         state[data.draw(st.integers(0, len(state) - 1))] = data.draw(st.integers(0, 255))
     inputs = recorded.recorder.snapshot().inputs[0]
-    made = msgspec.structs.replace(recording(), state=bytes(state), stretches=(Stretch(inputs, b""),))
+    made = msgspec.structs.replace(recording(), state=bytes(state), stretches=(RecordedWindow(inputs, b""),))
     with suppress(RecordingError):
         run(made)
 
 
-def test_a_state_that_makes_no_sense_is_refused_in_words():
+def test_state_that_crashes_the_node_gives_a_clear_error():
     rows = list(unpack_rows(dump_state(new_node())))
     place = next(row for row in rows[1:] if row[0] == "MemberTable")
     place[1:] = [None] * len(place[1:])
@@ -307,14 +307,14 @@ def test_a_state_that_makes_no_sense_is_refused_in_words():
         )
 
 
-def test_time_that_goes_back_is_refused():
+def test_time_that_goes_backwards_is_rejected():
     with pytest.raises(
         RecordingError, match=r"input 2 has the invalid time 1000.0: the previous input was at 1001.0"
     ):
         run(recording((HANDLE_TIMEOUT, START + 1), (HANDLE_TIMEOUT, START)))
 
 
-def test_the_checksum_tells_effects_apart():
+def test_checksum_differs_for_different_effects():
     node = new_node()
     first = node.effects()
     node.user_event("x", b"", coalesce=False, now=START)

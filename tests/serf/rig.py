@@ -1,4 +1,4 @@
-"""A Serf node on a test rig, with methods to drive it and to read its effects."""
+"""A test harness for one `SerfNode`, with methods that feed it inputs and inspect its effects."""
 
 from collections.abc import Iterable, Mapping
 from random import Random
@@ -48,22 +48,22 @@ def state(
     events: Iterable[PastEvents] = (),
     query_ltime: int = 0,
 ) -> SerfPushPull:
-    """Return Serf's part of a push/pull."""
+    """Return the Serf state of a push/pull."""
     return SerfPushPull(ltime, statuses or {}, tuple(left), event_ltime, tuple(events), query_ltime)
 
 
 def past(ltime: int, *names: str) -> PastEvents:
-    """Return events of one Lamport time, each with its name as payload."""
+    """Return user events that share one Lamport time. Each event's payload is its name."""
     return PastEvents(ltime, tuple(PastEvent(name, name.encode()) for name in names))
 
 
 def query(ltime: int, number: int = 1, flags: int = 0) -> Query:
-    """Return a query of `n1`."""
+    """Return a query sent by `n1`."""
     return Query(ltime, number, host("n1"), PORT, "n1", (), flags, 0, 10**9, "uptime", b"")
 
 
 class Rig:
-    """A node called `me`, its clock, and everything that it emitted."""
+    """A node called `me`, with a virtual clock and a record of the effects that it has emitted."""
 
     def __init__(
         self,
@@ -83,33 +83,33 @@ class Rig:
     # --- driving ------------------------------------------------------------------------------------------
 
     def hear(self, *messages: PacketMessage, source: Address = STRANGER) -> None:
-        """Let one datagram with `messages` arrive."""
+        """Deliver one datagram that contains the memberlist `messages`."""
         self.node.receive_packet([encode(message) for message in messages], source, self.now)
 
     def say(self, *messages: SerfMessage) -> None:
-        """Let one datagram with Serf messages arrive."""
+        """Deliver one datagram that contains the Serf `messages`."""
         self.hear(*(UserMessage(encode_serf(message)) for message in messages))
 
     def meet(self, *names: str, meta: bytes = b"") -> None:
-        """Let each of the names announce itself, and forget the resulting effects."""
+        """Deliver an alive message for each of `names`, and discard the effects so far."""
         for name in names:
             self.hear(alive(name, meta=meta), source=home(name))
             self.forget()
 
     def retag(self, name: str, incarnation: int = 2, **tags: str) -> None:
-        """Let `name` announce new tags."""
+        """Deliver an alive message in which `name` announces new tags."""
         self.hear(alive(name, incarnation, meta=encode_tags(tags)))
 
     def fail(self, name: str, incarnation: int = 1) -> None:
-        """Let others declare `name` dead."""
+        """Deliver a dead message about `name` from another member."""
         self.hear(Dead(incarnation, name, "n99"))
 
     def suspect(self, name: str, incarnation: int = 1) -> None:
-        """Let others accuse `name`."""
+        """Deliver a suspect message about `name` from another member."""
         self.hear(Suspect(incarnation, name, "n99"))
 
     def leave(self, name: str, ltime: int = 5) -> None:
-        """Let `name` leave gracefully."""
+        """Deliver the leave intent and the leave message of `name`."""
         self.say(LeaveIntent(ltime, name))
         self.hear(Dead(1, name, name))
 
@@ -121,18 +121,18 @@ class Rig:
         initiated: bool = False,
         replay: bool = False,
     ) -> None:
-        """Let a push/pull arrive."""
+        """Deliver a push/pull."""
         user_state = encode_serf(serf) if serf else b""
         remote = PushPull(join, rows, user_state)
         self.node.merge_remote_state(remote, initiated=initiated, now=self.now, replay=replay)
 
     def quiet(self) -> None:
-        """Disable probes, anti-entropy and the check of the queues."""
+        """Disable probes, periodic push/pulls and the queue depth check."""
         for timer in (PROBE, PUSH_PULL, PUSH_PULL_STAGGER, QUEUE_CHECK):
             self.node.swim.deadlines.cancel(timer)
 
     def advance(self, seconds: float) -> None:
-        """Let time pass; timers fire when they are due."""
+        """Advance the clock, and run each timer when it is due."""
         end = self.now + seconds
         while self.node.next_deadline() <= end:
             self.now = max(self.now, self.node.next_deadline())
@@ -140,21 +140,21 @@ class Rig:
         self.now = end
 
     def forget(self) -> None:
-        """Forget the effects so far."""
+        """Discard the effects emitted so far."""
         self.node.effects()
         self._effects.clear()
 
     def take(self, room: int, budget: int = 1396) -> list[bytes]:
-        """Take Serf's broadcasts, as a packet would."""
+        """Take broadcasts from Serf's queues, as SWIM does when it fills a packet."""
         return self.node._broadcasts.take(budget, room, len(self.node.members()))
 
     def drain_queues(self) -> None:
-        """Drop everything that is queued."""
+        """Empty all broadcast queues."""
         swim = self.node.swim
         while swim.queue.take(1396, 1) or self.take(127):
             pass
 
-    # --- looking ------------------------------------------------------------------------------------------
+    # --- inspecting -----------------------------------------------------------------------------------------
 
     def effects(self) -> list[Effect]:
         """Return all effects since the last `forget`."""
@@ -162,11 +162,11 @@ class Rig:
         return self._effects
 
     def emitted(self, kind: type[E]) -> list[E]:
-        """Return the effects of a kind, oldest first."""
+        """Return the effects of type `kind`, oldest first."""
         return [effect for effect in self.effects() if isinstance(effect, kind)]
 
     def told(self) -> list[tuple[str, str]]:
-        """Return the member events: the kind and the name."""
+        """Return the member events as (event type name, member name) pairs."""
         return [(type(e).__name__, e.member.name) for e in self.effects() if isinstance(e, MemberEvent)]
 
     def events(self) -> list[str]:
@@ -174,7 +174,7 @@ class Rig:
         return [e.event.name for e in self.effects() if type(e).__name__ == "UserEventReceived"]
 
     def member(self, name: str) -> SerfMember:
-        """Return the row of `name`."""
+        """Return the member called `name`, which must exist."""
         member = self.node.member(name)
         assert member is not None
         return member
@@ -184,7 +184,7 @@ class Rig:
         return self.member(name).status
 
     def sent(self, kind: type[E]) -> list[E]:
-        """Return the messages of a kind, of either layer, in the packets sent."""
+        """Return the memberlist or Serf messages of type `kind` in the packets that the node has sent."""
         found: list[object] = []
         for packet in self.emitted(SendPacket):
             for part in packet.parts:
@@ -199,14 +199,14 @@ class Rig:
         return [decode_serf(data[1:]) for data in waiting]
 
     def announced(self) -> list[Alive]:
-        """Return the queued announcements of this node."""
+        """Return the queued alive messages about this node."""
         queue = self.node.swim.queue
         waiting = [decode(b.data) for tier in queue.tiers for stack in tier.values() for b in stack]
         return [message for message in waiting if isinstance(message, Alive) and message.node == ME]
 
 
 def rig_of(*members: str, config: SerfConfig | None = None) -> Rig:
-    """Return a rig at rest: it knows `members`, has nothing to send, and does not probe."""
+    """Return an idle rig: the node knows `members`, has nothing queued, and does not probe."""
     rig = Rig(config, members=members)
     rig.quiet()
     rig.drain_queues()

@@ -1,3 +1,5 @@
+"""Tests for the Serf state in a push/pull: what a node sends, and how it merges what it receives."""
+
 import pytest
 
 from gossip.errors import RemoteProtocolError
@@ -21,44 +23,44 @@ ALIVE, LEAVING, LEFT, FAILED = (
 )
 
 
-def local(rig: Rig) -> SerfPushPull:
-    said = read_state(rig.node.local_state(join=False).user_state)
-    assert said is not None
-    return said
+def local_serf_state(rig: Rig) -> SerfPushPull:
+    decoded = read_state(rig.node.local_state(join=False).user_state)
+    assert decoded is not None
+    return decoded
 
 
-# --- what this node says ----------------------------------------------------------------------------------
+# --- the state that this node sends -------------------------------------------------------------------------
 
 
 def test_a_new_node_knows_only_itself():
-    assert local(rig_of()) == state(1, {ME: 0}, (), 1, (), 1)
+    assert local_serf_state(rig_of()) == state(1, {ME: 0}, (), 1, (), 1)
 
 
-def test_the_state_has_every_member_in_any_status_with_its_time():
+def test_state_includes_the_status_time_of_every_member():
     rig = rig_of("n1", "n2", "n3")
     rig.leave("n1", 5)
     rig.fail("n2")
-    said = local(rig)
-    assert said.status_ltimes == {ME: 0, "n1": 5, "n2": 0, "n3": 0}
-    assert said.left_members == ("n1",)
-    assert said.ltime == 6
+    decoded = local_serf_state(rig)
+    assert decoded.status_ltimes == {ME: 0, "n1": 5, "n2": 0, "n3": 0}
+    assert decoded.left_members == ("n1",)
+    assert decoded.ltime == 6
 
 
 def test_the_state_has_all_three_clocks_and_the_recent_events():
     rig = rig_of()
     rig.say(UserEvent(9, "deploy", b"deploy"), query(30))
-    said = local(rig)
-    assert (said.event_ltime, said.query_ltime) == (10, 31)
-    assert said.events == (past(9, "deploy"),)
+    decoded = local_serf_state(rig)
+    assert (decoded.event_ltime, decoded.query_ltime) == (10, 31)
+    assert decoded.events == (past(9, "deploy"),)
 
 
-def test_a_leaving_member_is_listed_as_left_at_one_less_than_its_leave():
+def test_leaving_member_is_listed_as_left_with_its_leave_time_minus_one():
     rig = rig_of("n1", "n2")
     rig.say(LeaveIntent(5, "n1"))
     rig.node.begin_leave(rig.now)
-    said = local(rig)
-    assert said.status_ltimes == {ME: 5, "n1": 4, "n2": 0}
-    assert said.left_members == (ME, "n1")
+    decoded = local_serf_state(rig)
+    assert decoded.status_ltimes == {ME: 5, "n1": 4, "n2": 0}
+    assert decoded.left_members == (ME, "n1")
 
 
 def test_a_leave_at_time_zero_is_listed_at_time_zero():
@@ -66,41 +68,41 @@ def test_a_leave_at_time_zero_is_listed_at_time_zero():
     rig.say(LeaveIntent(0, "n1"))
     rig.meet("n1")
     assert rig.status("n1") is LEAVING
-    assert local(rig).status_ltimes == {ME: 0, "n1": 0}
+    assert local_serf_state(rig).status_ltimes == {ME: 0, "n1": 0}
 
 
-def test_a_member_whose_leave_may_be_over_is_listed_only_with_its_time():
+def test_leaving_member_with_a_later_second_hand_time_is_not_listed_as_left():
     rig = rig_of("n1")
     rig.say(LeaveIntent(5, "n1"))
     rig.merge(state(20, {"n1": 9}))
-    said = local(rig)
-    assert said.status_ltimes == {ME: 0, "n1": 9}
-    assert said.left_members == ()
+    decoded = local_serf_state(rig)
+    assert decoded.status_ltimes == {ME: 0, "n1": 9}
+    assert decoded.left_members == ()
 
 
-# --- what it makes of a peer's ----------------------------------------------------------------------------
+# --- merging a peer's state ---------------------------------------------------------------------------------
 
 
 def test_status_times_are_witnessed_even_if_they_are_stale():
     rig = rig_of("n1")
     rig.merge(state(1, {"n1": 30}))
-    assert local(rig).ltime == 31
+    assert local_serf_state(rig).ltime == 31
 
 
-def test_a_peers_clock_is_witnessed_less_one():
+def test_peer_clocks_are_witnessed_minus_one():
     rig = rig_of()
     rig.merge(state(20, event_ltime=30, query_ltime=40))
-    said = local(rig)
-    assert (said.ltime, said.event_ltime, said.query_ltime) == (20, 30, 40)
+    decoded = local_serf_state(rig)
+    assert (decoded.ltime, decoded.event_ltime, decoded.query_ltime) == (20, 30, 40)
 
 
 def test_clocks_at_zero_are_not_witnessed():
     rig = rig_of()
     rig.merge(state())
-    assert local(rig).ltime == 1
+    assert local_serf_state(rig).ltime == 1
 
 
-def test_a_failed_member_that_a_peer_lists_as_left_has_left_at_its_status_time():
+def test_failed_member_that_a_peer_lists_as_left_becomes_left():
     rig = rig_of("n1")
     rig.fail("n1")
     rig.merge(state(20, {"n1": 7}, ["n1"]))
@@ -108,7 +110,7 @@ def test_a_failed_member_that_a_peer_lists_as_left_has_left_at_its_status_time()
     assert rig.member("n1").status_ltime == 7
 
 
-def test_a_failed_member_has_left_even_if_the_peer_knows_no_time_or_only_that_of_its_join():
+def test_failed_member_becomes_left_even_if_the_peer_lacks_its_leave_time():
     rig = rig_of("n1", "n2")
     rig.say(JoinIntent(7, "n2"))
     rig.fail("n1")
@@ -117,7 +119,7 @@ def test_a_failed_member_has_left_even_if_the_peer_knows_no_time_or_only_that_of
     assert (rig.status("n1"), rig.status("n2")) == (LEFT, LEFT)
 
 
-def test_a_leave_of_which_the_peer_knows_no_time_is_older_than_any_return():
+def test_leave_without_a_status_time_does_not_override_a_join():
     rig = rig_of("n1")
     rig.say(JoinIntent(1, "n1"))
     rig.fail("n1")
@@ -125,7 +127,7 @@ def test_a_leave_of_which_the_peer_knows_no_time_is_older_than_any_return():
     assert rig.status("n1") is FAILED
 
 
-def test_a_member_that_failed_after_its_return_has_not_left_at_an_earlier_time():
+def test_leave_from_before_a_rejoin_does_not_mark_a_failed_member_as_left():
     rig = rig_of("n1")
     rig.say(JoinIntent(9, "n1"))
     rig.fail("n1")
@@ -134,8 +136,8 @@ def test_a_member_that_failed_after_its_return_has_not_left_at_an_earlier_time()
 
 
 @pytest.mark.parametrize("knows_leave", [True, False])
-def test_a_member_that_is_lost_while_it_drains_is_leaving_again_once_it_answers(knows_leave):
-    # One past the status time, as in Serf, would be later than the leave itself.
+def test_member_that_drops_out_while_draining_is_leaving_again_when_it_returns(knows_leave):
+    # Serf would use the status time plus one, which is later than the real leave intent.
     rig = rig_of("n1")
     if knows_leave:
         rig.say(LeaveIntent(7, "n1"))
@@ -147,7 +149,7 @@ def test_a_member_that_is_lost_while_it_drains_is_leaving_again_once_it_answers(
     assert rig.member("n1").status_ltime == 7
 
 
-def test_a_member_that_answers_has_not_left_whatever_a_peer_lists():
+def test_alive_member_stays_alive_when_a_peer_lists_it_as_left():
     rig = rig_of("n1")
     rig.merge(state(20, {"n1": 7}, ["n1"]))
     assert rig.status("n1") is ALIVE
@@ -161,32 +163,34 @@ def test_a_member_that_left_before_we_joined_may_return_at_any_lamport_time():
     assert rig.status("n1") is ALIVE
 
 
-def test_status_times_of_others_are_taken_over():
+def test_status_times_of_other_members_are_adopted():
     rig = rig_of("n1")
     rig.merge(state(20, {"n1": 7}))
     assert rig.member("n1").status_ltime == 7
     assert rig.status("n1") is ALIVE
 
 
-def test_a_newcomer_sees_the_drain_that_goes_on():
-    knows, newcomer = rig_of("n1"), rig_of()
-    knows.say(LeaveIntent(5, "n1"))
-    remote = knows.node.local_state(join=True)
-    newcomer.node.merge_remote_state(remote, initiated=True, now=newcomer.now)
-    assert newcomer.status("n1") is LEAVING
-    assert newcomer.member("n1").status_ltime == 5
-    (merged,) = newcomer.emitted(PushPullReceived)
+def test_new_member_learns_of_a_drain_in_progress():
+    informed_node, new_member = rig_of("n1"), rig_of()
+    informed_node.say(LeaveIntent(5, "n1"))
+    remote = informed_node.node.local_state(join=True)
+    new_member.node.merge_remote_state(remote, initiated=True, now=new_member.now)
+    assert new_member.status("n1") is LEAVING
+    assert new_member.member("n1").status_ltime == 5
+    (merged,) = new_member.emitted(PushPullReceived)
     assert merged.left == ()
 
 
-def test_a_leaver_lists_its_own_leave():
-    leaver, newcomer = rig_of("n1"), Rig()
-    leaver.node.begin_leave(leaver.now)
-    assert leaving_members(local(leaver), leaver.node.local_state(join=False).nodes) == {ME}
-    assert newcomer.status(ME) is ALIVE
+def test_leaving_node_lists_itself_as_leaving():
+    leaving_node, new_member = rig_of("n1"), Rig()
+    leaving_node.node.begin_leave(leaving_node.now)
+    assert leaving_members(
+        local_serf_state(leaving_node), leaving_node.node.local_state(join=False).nodes
+    ) == {ME}
+    assert new_member.status(ME) is ALIVE
 
 
-def test_a_member_that_the_peer_has_as_gone_and_that_answers_here_is_not_leaving():
+def test_alive_member_is_not_marked_leaving_when_a_peer_has_it_as_dead():
     rig = rig_of("n1")
     rig.merge(state(20, {"n1": 7}, ["n1"]), row("n1", state=MemberState.DEAD))
     assert rig.status("n1") is ALIVE
@@ -200,7 +204,7 @@ def test_a_leave_repeated_at_a_later_time_does_not_end_the_leave():
     assert rig.member("n1").status_ltime == 9
 
 
-def test_a_later_status_time_ends_no_leave_but_the_member_is_asked_at_once():
+def test_later_status_time_keeps_a_member_leaving_and_resends_the_intent():
     rig = rig_of("n1")
     rig.say(LeaveIntent(7, "n1"))
     rig.drain_queues()
@@ -208,12 +212,12 @@ def test_a_later_status_time_ends_no_leave_but_the_member_is_asked_at_once():
     rig.merge(state(20, {"n1": 9}))
     rig.advance(0.0)
     assert rig.status("n1") is LEAVING
-    assert rig.sent(LeaveIntent) == [LeaveIntent(10, "n1")]  # Serf refutes no leave at the time of its join
+    assert rig.sent(LeaveIntent) == [LeaveIntent(10, "n1")]  # Serf ignores a leave at its join's time
     rig.say(JoinIntent(11, "n1"))
     assert rig.status("n1") is ALIVE
 
 
-def test_the_last_status_time_that_a_push_pull_may_carry_is_asked_about_at_the_end_of_time():
+def test_leave_recheck_works_at_the_maximum_lamport_time():
     rig = rig_of("n1")
     rig.say(LeaveIntent(7, "n1"))
     rig.drain_queues()
@@ -226,7 +230,7 @@ def test_the_last_status_time_that_a_push_pull_may_carry_is_asked_about_at_the_e
 @pytest.mark.parametrize(
     ("intent", "status"), [(LeaveIntent(7, "n1"), LEAVING), (JoinIntent(7, "n1"), ALIVE)]
 )
-def test_the_intent_behind_a_status_time_is_still_news_once(intent, status):
+def test_intent_matching_a_second_hand_status_time_is_accepted_once(intent, status):
     rig = rig_of("n1")
     rig.merge(state(20, {"n1": 7}))
     rig.say(intent)
@@ -244,7 +248,7 @@ def test_an_intent_from_before_a_status_time_is_stale():
     assert rig.status("n1") is ALIVE
 
 
-def test_a_name_that_left_is_not_joined_by_its_status_time():
+def test_join_intent_at_the_status_time_does_not_revive_a_left_member():
     rig = rig_of("n1")
     rig.fail("n1")
     rig.merge(state(20, {"n1": 7}, ["n1"]))
@@ -252,13 +256,13 @@ def test_a_name_that_left_is_not_joined_by_its_status_time():
     assert rig.status("n1") is LEFT
 
 
-def test_nothing_of_a_push_pull_is_passed_on():
+def test_push_pull_state_is_not_rebroadcast():
     rig = rig_of("n1", "n2")
     rig.merge(state(20, {"n1": 7, "n2": 5, "n9": 4}, ["n1"], 30, [past(20, "deploy")], 40))
     assert rig.queued() == []
 
 
-def test_a_claim_by_push_pull_that_we_left_is_refuted():
+def test_push_pull_that_lists_this_node_as_left_is_refuted():
     rig = rig_of("n1")
     rig.merge(state(20, {ME: 7}, [ME]))
     assert rig.status(ME) is ALIVE
@@ -272,7 +276,7 @@ def test_events_are_delivered_once():
     assert rig.events() == ["a", "b", "c"]
 
 
-def test_events_for_which_there_is_no_room_are_reported_and_the_others_are_delivered():
+def test_events_that_overflow_the_buffer_are_reported_and_the_rest_delivered():
     rig = rig_of(config=SerfConfig(buffered_messages=2))
     rig.merge(state(1, event_ltime=30, events=[past(20, "a", "b", "c"), past(21, "d")]))
     assert rig.events() == ["a", "b", "d"]
@@ -296,7 +300,7 @@ def test_statuses_are_merged_before_events():
         (False, True, False, ["old"]),
     ],
 )
-def test_only_a_join_of_ours_without_replay_ignores_old_events(join, initiated, replay, delivered):
+def test_old_events_are_ignored_only_when_this_node_joins_without_replay(join, initiated, replay, delivered):
     rig = rig_of()
     rig.merge(
         state(1, event_ltime=30, events=[past(20, "old")]), join=join, initiated=initiated, replay=replay
@@ -304,14 +308,14 @@ def test_only_a_join_of_ours_without_replay_ignores_old_events(join, initiated, 
     assert rig.events() == delivered
 
 
-def test_after_a_join_events_from_now_on_are_delivered():
+def test_only_events_sent_after_the_join_are_delivered():
     rig = rig_of()
     rig.merge(state(1, event_ltime=30), join=True, initiated=True)
     rig.say(UserEvent(29, "old"), UserEvent(30, "new"))
     assert rig.events() == ["new"]
 
 
-def test_a_second_join_never_moves_the_minimum_back():
+def test_second_join_does_not_lower_the_minimum_event_time():
     rig = rig_of()
     rig.merge(state(1, event_ltime=30), join=True, initiated=True)
     rig.merge(state(1, event_ltime=10), join=True, initiated=True)
@@ -319,51 +323,55 @@ def test_a_second_join_never_moves_the_minimum_back():
     assert rig.events() == []
 
 
-def test_members_of_the_rows_are_known_before_their_statuses_come():
+def test_member_list_is_merged_before_status_times():
     rig = rig_of()
     rig.merge(state(20, {"n1": 7}), row("n1"))
     assert rig.member("n1").status_ltime == 7
 
 
-def test_a_peer_without_serf_has_only_rows():
+def test_push_pull_without_serf_state_merges_the_member_list():
     rig = rig_of()
     rig.merge(None, row("n1"))
     assert rig.status("n1") is ALIVE
 
 
-# --- refusals ---------------------------------------------------------------------------------------------
+# --- invalid state ------------------------------------------------------------------------------------------
 
 
-def test_no_state_is_no_error():
+def test_empty_serf_state_is_valid():
     assert read_state(b"") is None
 
 
 @pytest.mark.parametrize("user_state", [b"\x02", b"\x02\x81", b"\xff", b"\x02\x91\x01"])
-def test_a_broken_state_refuses_the_whole_push_pull(user_state):
+def test_malformed_serf_state_rejects_the_whole_push_pull(user_state):
     rig = rig_of()
     with pytest.raises(RemoteProtocolError):
         rig.node.merge_remote_state(PushPull(True, (row("n1"),), user_state), initiated=True, now=rig.now)
     assert rig.node.member("n1") is None
 
 
-def test_another_message_in_place_of_the_state_is_refused():
+def test_wrong_message_type_as_serf_state_is_rejected():
     with pytest.raises(RemoteProtocolError, match=r"^push/pull carries a JoinIntent as Serf's state$"):
         read_state(encode_serf(JoinIntent(1, "n1")))
 
 
 @pytest.mark.parametrize("joining", [False, True])
 @pytest.mark.parametrize("last", [LAST_TIME, MAX_U64])
-def test_clocks_at_the_end_of_time_are_refused_and_counted(last, joining):
+def test_clocks_near_the_64_bit_limit_are_rejected_and_counted(last, joining):
     rig = rig_of()
     rig.merge(state(last, event_ltime=last, query_ltime=last), join=joining, initiated=joining)
-    assert (local(rig).ltime, local(rig).event_ltime, local(rig).query_ltime) == (1, 1, 1)
+    assert (
+        local_serf_state(rig).ltime,
+        local_serf_state(rig).event_ltime,
+        local_serf_state(rig).query_ltime,
+    ) == (1, 1, 1)
     assert [effect.source for effect in rig.emitted(MessageRejected)] == ["push/pull"] * 3
     assert "event clock: lamport time" in rig.emitted(MessageRejected)[1].reason
     rig.say(UserEvent(1, "deploy"))
     assert rig.events() == ["deploy"]
 
 
-def test_a_newcomer_joins_a_cluster_of_any_age():
+def test_new_member_adopts_clocks_up_to_max_join_time():
     rig = rig_of()
     rig.merge(
         state(MAX_JOIN_TIME, {"n1": MAX_JOIN_TIME - 1}, event_ltime=MAX_JOIN_TIME, query_ltime=MAX_JOIN_TIME),
@@ -372,22 +380,26 @@ def test_a_newcomer_joins_a_cluster_of_any_age():
         initiated=True,
     )
     assert rig.node.rejected == 0
-    assert (local(rig).ltime, local(rig).event_ltime, local(rig).query_ltime) == (MAX_JOIN_TIME,) * 3
+    assert (
+        local_serf_state(rig).ltime,
+        local_serf_state(rig).event_ltime,
+        local_serf_state(rig).query_ltime,
+    ) == (MAX_JOIN_TIME,) * 3
     assert rig.member("n1").status_ltime == MAX_JOIN_TIME - 1
 
 
 @pytest.mark.parametrize(("join", "initiated"), [(False, False), (False, True), (True, False)])
-def test_any_other_push_pull_takes_a_clock_no_further_than_the_next_message_may_be_ahead(join, initiated):
+def test_push_pull_other_than_our_join_advances_clocks_by_a_limited_step(join, initiated):
     rig = rig_of()
     rig.merge(state(2 + MAX_TIME_AHEAD), join=join, initiated=initiated)
-    assert local(rig).ltime == 1
+    assert local_serf_state(rig).ltime == 1
     rig.merge(state(1 + MAX_TIME_AHEAD), join=join, initiated=initiated)
-    assert local(rig).ltime == 1 + MAX_TIME_AHEAD
+    assert local_serf_state(rig).ltime == 1 + MAX_TIME_AHEAD
 
 
 @pytest.mark.parametrize("lead", [0, 1, MAX_TIME_AHEAD])
-def test_peers_accept_what_a_victim_of_a_forged_push_pull_sends_next(lead):
-    latest = MAX_TIME_AHEAD  # of clocks that are at 1
+def test_peers_accept_the_next_message_after_a_forged_push_pull(lead):
+    latest = MAX_TIME_AHEAD  # the limit for a clock that is at 1
     victim, peer = rig_of("n1"), rig_of("n1")
     times = {"n1": latest + lead}
     victim.merge(state(1 + latest, times, (), 1 + latest, [past(latest + lead, "forged")]))
@@ -400,7 +412,7 @@ def test_peers_accept_what_a_victim_of_a_forged_push_pull_sends_next(lead):
     assert peer.node.rejected == 0
 
 
-def test_times_that_are_too_far_ahead_are_skipped_one_by_one_and_counted():
+def test_entries_too_far_ahead_are_skipped_individually_and_counted():
     rig = rig_of("n1", "n2", "n3", "n4")
     rig.fail("n3")
     rig.fail("n4")
@@ -410,14 +422,14 @@ def test_times_that_are_too_far_ahead_are_skipped_one_by_one_and_counted():
     assert [rig.member(name).status_ltime for name in times] == [0, 7, 0, 0]
     assert [rig.status(name) for name in times] == [ALIVE, ALIVE, FAILED, FAILED]
     assert rig.events() == ["deploy"]
-    assert local(rig).ltime == 20
+    assert local_serf_state(rig).ltime == 20
     assert [effect.reason for effect in rig.emitted(MessageRejected)] == [
         f"lamport times of 3 members: expected at most {latest}",
         f"lamport times of 1 events: expected at most {latest}",
     ]
 
 
-def test_times_at_the_limit_are_taken():
+def test_times_at_the_limit_are_accepted():
     rig = rig_of("n1", "n2")
     rig.fail("n2")
     latest = MAX_TIME_AHEAD

@@ -1,4 +1,4 @@
-"""Vivaldi compared with Serf's figures, and its limits against hostile peers."""
+"""Tests that Vivaldi computes the same values as Serf, and that malicious peers cannot corrupt it."""
 
 import json
 from math import sqrt
@@ -42,9 +42,9 @@ def at(*start: float, error: float = 1.0, adjustment: float = 0.0, height: float
     return Coordinate(vec, error, adjustment, height)
 
 
-def recorded(told: dict[str, object]) -> Coordinate:
-    vec = tuple(map(float, told["Vec"]))
-    return Coordinate(vec, float(told["Error"]), float(told["Adjustment"]), float(told["Height"]))
+def recorded(fields: dict[str, object]) -> Coordinate:
+    vec = tuple(map(float, fields["Vec"]))
+    return Coordinate(vec, float(fields["Error"]), float(fields["Adjustment"]), float(fields["Height"]))
 
 
 def client_at(coordinate: Coordinate = ORIGIN) -> CoordinateClient:
@@ -60,7 +60,7 @@ def assert_close(found: Coordinate, wanted: Coordinate) -> None:
     assert found.height == pytest.approx(wanted.height, rel=1e-12)
 
 
-def test_a_series_of_measurements_moves_us_as_it_moves_serf():
+def test_coordinate_updates_match_serf():
     client = client_at(recorded(VECTORS["start"]))
     past: dict[str, tuple[float, ...]] = {}
     for step in VECTORS["updates"]:
@@ -72,14 +72,14 @@ def test_a_series_of_measurements_moves_us_as_it_moves_serf():
         assert estimate(client.coordinate, other) == pytest.approx(step["distance_after_s"], abs=1e-9)
 
 
-def test_two_members_at_one_place_move_apart_in_any_direction_and_keep_their_heights():
+def test_members_at_the_same_position_move_apart_and_keep_their_heights():
     client = client_at(at(0.0, height=0.02))
     client.update(at(0.0, height=0.02), 0.1)
     assert any(client.coordinate.vec)
     assert client.coordinate.height == pytest.approx(0.02, abs=1e-6)  # gravity moves it by less
 
 
-def test_the_median_is_the_upper_one_of_the_last_three():
+def test_filter_returns_the_upper_median_of_the_last_three_samples():
     assert median_rtt((), 0.5) == ((0.5,), 0.5)
     assert median_rtt((0.5,), 0.1) == ((0.5, 0.1), 0.5)
     assert median_rtt((0.5, 0.1), 0.3) == ((0.5, 0.1, 0.3), 0.3)
@@ -87,7 +87,7 @@ def test_the_median_is_the_upper_one_of_the_last_three():
 
 
 @given(st.lists(st.floats(0.0, MAX_RTT), min_size=1, max_size=20))
-def test_a_median_is_one_of_the_round_trips_remembered(rtts):
+def test_median_is_one_of_the_stored_samples(rtts):
     past: tuple[float, ...] = ()
     for rtt in rtts:
         past, median = median_rtt(past, rtt)
@@ -96,7 +96,7 @@ def test_a_median_is_one_of_the_round_trips_remembered(rtts):
     assert past == tuple(rtts[-FILTER_SIZE:])
 
 
-def test_an_adjustment_that_makes_a_distance_negative_is_left_out():
+def test_adjustment_is_ignored_if_it_makes_the_distance_negative():
     near, far = at(0.0, adjustment=-0.3), at(0.1, adjustment=-0.3)
     assert estimate(near, far) == pytest.approx(0.1 + 2 * MIN_HEIGHT, abs=1e-9)
 
@@ -105,7 +105,7 @@ def test_an_estimate_is_in_whole_nanoseconds():
     assert estimate(ORIGIN, at(1e-9 * 1.7, height=0.0)) == 0.000010001
 
 
-def test_two_members_at_one_place_are_pushed_apart_in_some_direction():
+def test_members_at_the_same_position_are_pushed_apart_in_a_random_direction():
     client = client_at()
     client.update(ORIGIN, 0.1)
     assert estimate(client.coordinate, ORIGIN) > 0.01
@@ -113,26 +113,26 @@ def test_two_members_at_one_place_are_pushed_apart_in_some_direction():
 
 
 class Zeros(Random):
-    """A generator that yields no direction."""
+    """A random generator that makes every random direction the zero vector."""
 
     def random(self) -> float:
         return 0.5
 
 
-def test_without_any_direction_the_first_axis_is_taken():
+def test_zero_random_direction_falls_back_to_the_first_axis():
     client = CoordinateClient(Zeros())
     client.update(ORIGIN, 0.1)
     assert client.coordinate.vec[0] > 0.01
     assert client.coordinate.vec[1:] == (0.0,) * (DIMENSIONS - 1)
 
 
-def test_gravity_draws_towards_the_origin():
+def test_gravity_pulls_towards_the_origin():
     client = client_at(at(6.0))
     client.update(at(6.0), 2 * MIN_HEIGHT)
     assert client.coordinate.vec[0] == pytest.approx(6.0 - (6.0 / 150.0) ** 2, abs=1e-5)
 
 
-def test_an_impossible_result_leads_back_to_the_origin_and_is_counted():
+def test_invalid_coordinate_is_reset_to_the_origin_and_counted():
     client = client_at(at(MAX_EXTENT, error=MAX_ERROR))
     client.update(at(-MAX_EXTENT, error=0.0), 0.0)
     client.coordinate = at(MAX_EXTENT - 1e-6, error=MAX_ERROR)
@@ -143,7 +143,7 @@ def test_an_impossible_result_leads_back_to_the_origin_and_is_counted():
 
 
 @given(measurements)
-def test_our_coordinate_stays_possible_whatever_peers_send(series):
+def test_coordinate_stays_valid_for_any_peer_input(series):
     client = client_at()
     for other, rtt in series:
         client.update(other, rtt)
@@ -159,19 +159,19 @@ def test_an_estimate_is_the_same_in_both_directions(a, b):
     assert estimate(a, b) == estimate(b, a)
 
 
-def test_members_that_measure_each_other_find_their_distances():
+def test_estimates_converge_to_the_true_round_trip_times():
     rng = Random(7)
-    places = [(rng.uniform(0, 0.05), rng.uniform(0, 0.05)) for _ in range(8)]
+    positions = [(rng.uniform(0, 0.05), rng.uniform(0, 0.05)) for _ in range(8)]
 
-    def truth(a: int, b: int) -> float:
-        return sum((x - y) ** 2 for x, y in zip(places[a], places[b], strict=True)) ** 0.5 + 0.002
+    def true_rtt(a: int, b: int) -> float:
+        return sum((x - y) ** 2 for x, y in zip(positions[a], positions[b], strict=True)) ** 0.5 + 0.002
 
     clients = [CoordinateClient(Random(number)) for number in range(8)]
     for _ in range(4000):
         a, b = rng.sample(range(8), 2)
-        clients[a].update(clients[b].coordinate, truth(a, b))
+        clients[a].update(clients[b].coordinate, true_rtt(a, b))
     errors = [
-        abs(estimate(clients[a].coordinate, clients[b].coordinate) - truth(a, b)) / truth(a, b)
+        abs(estimate(clients[a].coordinate, clients[b].coordinate) - true_rtt(a, b)) / true_rtt(a, b)
         for a in range(8)
         for b in range(a)
     ]

@@ -1,3 +1,5 @@
+"""Tests for user events: de-duplication, size limits, and the history sent in a push/pull."""
+
 import pytest
 
 from gossip.errors import LocalProtocolError, RemoteProtocolError
@@ -19,7 +21,7 @@ def test_an_event_is_delivered_once():
     assert not known.receive(event)
 
 
-def test_whether_it_coalesces_does_not_tell_two_events_apart():
+def test_coalesce_flag_is_ignored_for_deduplication():
     known = events()
     assert known.receive(UserEvent(3, "deploy", b"v1", coalesce=True))
     assert not known.receive(UserEvent(3, "deploy", b"v1"))
@@ -28,7 +30,7 @@ def test_whether_it_coalesces_does_not_tell_two_events_apart():
 @pytest.mark.parametrize(
     "other", [UserEvent(4, "deploy", b"v1"), UserEvent(3, "deploy", b"v2"), UserEvent(3, "stop", b"v1")]
 )
-def test_another_time_name_or_payload_makes_another_event(other):
+def test_events_that_differ_in_time_name_or_payload_are_distinct(other):
     known = events()
     known.receive(UserEvent(3, "deploy", b"v1"))
     assert known.receive(other)
@@ -41,7 +43,7 @@ def test_a_time_is_witnessed_even_if_the_event_is_stale():
     assert known.clock.time == 51
 
 
-def test_an_event_out_of_time_is_refused_without_a_trace():
+def test_event_with_an_out_of_range_time_is_rejected_without_side_effects():
     known = events()
     with pytest.raises(RemoteProtocolError):
         known.receive(UserEvent(MAX_U64, "deploy"))
@@ -49,7 +51,7 @@ def test_an_event_out_of_time_is_refused_without_a_trace():
     assert known.clock.time == 1
 
 
-def test_an_own_event_is_stamped_with_the_present_and_the_clock_steps_past_it():
+def test_created_event_gets_the_current_time_and_advances_the_clock():
     known = events()
     event, encoded = known.create("deploy", b"v1", coalesce=True)
     assert event == UserEvent(1, "deploy", b"v1", coalesce=True)
@@ -57,7 +59,7 @@ def test_an_own_event_is_stamped_with_the_present_and_the_clock_steps_past_it():
     assert known.clock.time == 2
 
 
-def test_an_own_event_is_news_to_ourselves():
+def test_created_event_is_new_to_the_local_node():
     known = events()
     event, _ = known.create("deploy", b"", coalesce=False)
     assert known.receive(event)
@@ -71,7 +73,7 @@ def test_an_encoded_event_may_be_as_long_as_the_limit():
     assert len(encoded) == 512
 
 
-def test_an_encoded_event_one_byte_above_the_limit_is_refused():
+def test_encoded_event_one_byte_over_the_limit_is_rejected():
     known = events()
     with pytest.raises(
         LocalProtocolError, match=r"^encoded user event exceeds configured limit of 512 bytes after encoding$"
@@ -80,13 +82,13 @@ def test_an_encoded_event_one_byte_above_the_limit_is_refused():
     assert known.clock.time == 1
 
 
-def test_name_and_payload_as_long_as_the_limit_are_only_too_long_when_encoded():
+def test_name_and_payload_at_the_limit_are_rejected_only_after_encoding():
     with pytest.raises(LocalProtocolError, match="after encoding"):
         events().create("x" * 12, bytes(500), coalesce=False)
 
 
 @pytest.mark.parametrize(("name", "payload"), [("x" * 513, 0), ("x" * 13, 500), ("ä" * 250, 13)])
-def test_name_and_payload_one_byte_above_the_limit_are_refused_before_encoding(name, payload):
+def test_name_and_payload_over_the_limit_are_rejected_before_encoding(name, payload):
     with pytest.raises(
         LocalProtocolError, match=r"^user event exceeds configured limit of 512 bytes before encoding$"
     ):
@@ -98,14 +100,14 @@ def test_the_limit_is_configurable():
         events(user_event_size_limit=10).create("deploy", b"12345", coalesce=False)
 
 
-def test_the_history_has_all_events_of_a_time_together():
+def test_history_groups_events_by_lamport_time():
     known = events()
     for event in (UserEvent(3, "a", b"a"), UserEvent(4, "b", b"b"), UserEvent(3, "c", b"c")):
         known.receive(event)
     assert known.history() == (past(3, "a", "c"), past(4, "b"))
 
 
-def test_as_many_events_of_one_time_are_kept_as_there_is_room_for():
+def test_events_with_the_same_time_are_kept_up_to_the_buffer_capacity():
     events = UserEvents(SerfConfig(buffered_messages=200), [].append)
     assert all(events.receive(UserEvent(3, f"e{number}")) for number in range(200))
     with pytest.raises(RemoteProtocolError, match=" dropped: "):
@@ -121,28 +123,28 @@ def full_of(size: int, count: int, *, per_time: int = 1) -> UserEvents:
     return known
 
 
-LONG = 2**15 - EVENT_OVERHEAD - 1  # with its name of one byte, 32 of them are the limit
+LONG = 2**15 - EVENT_OVERHEAD - 1  # 32 such events, with one-byte names, fill the history
 FITTING = MAX_HISTORY_BYTES // 2**15
 
 
-def test_a_history_at_the_limit_is_sent_as_a_whole():
+def test_history_at_the_size_limit_is_sent_in_full():
     history = full_of(LONG, FITTING).history()
     assert [past.ltime for past in history] == list(range(1, FITTING + 1))
 
 
-def test_of_a_longer_history_the_newest_events_are_sent():
+def test_oversized_history_is_truncated_to_the_newest_events():
     history = full_of(LONG, FITTING + 1).history()
     assert sorted(past.ltime for past in history) == list(range(2, FITTING + 2))
 
 
-def test_of_a_time_that_does_not_fit_the_first_events_are_sent():
+def test_partly_fitting_lamport_time_keeps_its_first_events():
     history = full_of(LONG, FITTING + 3, per_time=5).history()
     assert sum(len(past.events) for past in history) == FITTING
     assert min(past.ltime for past in history) == 1
     assert [event.payload[3] for event in history[-1].events] == [0, 1]
 
 
-def test_events_are_kept_up_to_the_limit_in_bytes_and_the_newest_stay():
+def test_oldest_events_are_evicted_at_the_byte_limit():
     known = full_of(LONG, SerfConfig().buffered_bytes // 2**15 + 1)
     assert known.recent.size_bytes == SerfConfig().buffered_bytes
     assert known.recent.minimum == 2

@@ -1,3 +1,5 @@
+"""Tests for query filters: matching, and the limit on the CPU time that they may use."""
+
 from time import thread_time
 
 import pytest
@@ -19,15 +21,15 @@ from gossip.wire.query_codec import NodeFilter, TagFilter, encode_filter
 from gossip.wire.serf_messages import Query
 from tests.serf.rig import PORT, Rig, host
 
-MOST = MAX_EFFORT // FILTER_EFFORT
+MAX_FILTERS = MAX_EFFORT // FILTER_EFFORT
 
 
-def asking(*filters: bytes, ltime: int = 3, number: int = 1) -> Query:
+def query_with(*filters: bytes, ltime: int = 3, number: int = 1) -> Query:
     return Query(ltime, number, host("n1"), PORT, "n1", filters, 0, 0, 10**9, "uptime")
 
 
-def expecting(*patterns: str) -> tuple[bytes, ...]:
-    """Return a filter for each of `patterns`, all for a tag that nobody has."""
+def tag_filters(*patterns: str) -> tuple[bytes, ...]:
+    """Return one encoded filter per pattern, each for a tag that no member has."""
     return tuple(encode_filter(TagFilter("", pattern)) for pattern in patterns)
 
 
@@ -53,7 +55,7 @@ def test_all_filters_must_match(nodes, tags, is_match):
 
 
 @pytest.mark.parametrize("data", [b"", b"\x07", b"\x00\xc1", b"\x00\x01", b"\x01\x01"])
-def test_a_filter_that_cannot_be_read_matches_nobody(data):
+def test_malformed_filter_matches_no_member(data):
     assert not matches(read_filters((data,), MAX_EFFORT), "n0", {})
 
 
@@ -67,24 +69,24 @@ def test_a_filter_that_cannot_be_read_matches_nobody(data):
         "|".join(f"web-{number}" for number in range(100)),
     ],
 )
-def test_patterns_that_people_write_cost_a_fraction_of_an_input(pattern):
+def test_typical_patterns_use_less_than_half_the_effort_budget(pattern):
     assert effort_of([TagFilter("role", pattern)], {"role": "x" * 40}) < MAX_EFFORT // 2
 
 
-def test_as_many_filters_as_an_input_may_have_are_evaluated_and_one_more_is_refused():
+def test_filters_up_to_the_limit_are_evaluated_and_one_more_is_rejected():
     rig = Rig(members=["n1"])
-    rig.say(asking(*[encode_filter(NodeFilter(("me",)))] * MOST))
+    rig.say(query_with(*[encode_filter(NodeFilter(("me",)))] * MAX_FILTERS))
     assert len(rig.emitted(QueryReceived)) == 1
     rig.drain_queues()
-    rig.say(asking(*[encode_filter(NodeFilter(("me",)))] * (MOST + 1), ltime=9))
+    rig.say(query_with(*[encode_filter(NodeFilter(("me",)))] * (MAX_FILTERS + 1), ltime=9))
     assert (len(rig.emitted(QueryReceived)), rig.node.rejected) == (1, 1)
     assert rig.queued() == []
 
 
-def test_the_queries_of_one_datagram_share_the_effort_and_come_again_with_the_next():
-    dear = expecting("[^a]{0,100}")
+def test_queries_over_a_datagrams_budget_are_accepted_when_retransmitted():
+    expensive = tag_filters("[^a]{0,100}")
     rig = Rig(members=["n1"])
-    queries = [asking(*dear, number=number) for number in range(5)]
+    queries = [query_with(*expensive, number=number) for number in range(5)]
     rig.say(*queries)
     assert 0 < len(rig.emitted(QueryReceived)) < len(queries)
     for _ in queries:
@@ -93,14 +95,14 @@ def test_the_queries_of_one_datagram_share_the_effort_and_come_again_with_the_ne
 
 
 HOSTILE = {
-    "many patterns": expecting(*(f"[^{chr(97 + n % 26)}]{{0,{1000 - n // 26}}}" for n in range(256))),
-    "sixty patterns": expecting(*(f"[^{chr(97 + n % 26)}]{{0,{1000 - n // 26}}}" for n in range(60))),
-    "one pattern": expecting("[^a]{0,1000}"),
-    "nested repetitions": expecting("((a{0,30}){0,30}){0,1}"),
-    "Unicode": expecting(r"\pL" * 300),
-    "half a kilobyte of Unicode in sets": expecting(r"[\pL\PN]" * 60),
-    "flags": expecting(r"(?i)" + r"[^k]{0,300}" * 2),
-    "many short ones": expecting(*["^"] * 100),
+    "many patterns": tag_filters(*(f"[^{chr(97 + n % 26)}]{{0,{1000 - n // 26}}}" for n in range(256))),
+    "sixty patterns": tag_filters(*(f"[^{chr(97 + n % 26)}]{{0,{1000 - n // 26}}}" for n in range(60))),
+    "one pattern": tag_filters("[^a]{0,1000}"),
+    "nested repetitions": tag_filters("((a{0,30}){0,30}){0,1}"),
+    "Unicode": tag_filters(r"\pL" * 300),
+    "half a kilobyte of Unicode in sets": tag_filters(r"[\pL\PN]" * 60),
+    "flags": tag_filters(r"(?i)" + r"[^k]{0,300}" * 2),
+    "many short ones": tag_filters(*["^"] * 100),
 }
 
 
@@ -109,12 +111,12 @@ def test_filters_that_take_too_long_are_refused_unseen(filters):
     rig = Rig(members=["n1"])
     rig.drain_queues()
     clocks, start = rig.node.clocks, thread_time()
-    rig.say(asking(*filters, ltime=500))
-    assert thread_time() - start < 0.05  # each takes longer, if it is evaluated; refused, a hundredth
+    rig.say(query_with(*filters, ltime=500))
+    assert thread_time() - start < 0.05  # evaluating takes longer than this; rejecting takes 1% of it
     assert (rig.node.rejected, rig.node.clocks, rig.queued()) == (1, clocks, [])
 
 
-def test_a_query_of_our_own_that_others_would_refuse_is_refused_here():
+def test_outgoing_query_with_expensive_filters_is_rejected_locally():
     rig = Rig()
     rig.forget()
     with pytest.raises(LocalProtocolError, match="cannot query: the patterns of the query filters are too "):
@@ -123,7 +125,7 @@ def test_a_query_of_our_own_that_others_would_refuse_is_refused_here():
 
 
 @given(st.lists(st.binary(max_size=20), max_size=60), st.integers(0, MAX_EFFORT))
-def test_reading_any_filters_is_refused_or_done(filters, effort):
+def test_arbitrary_filters_are_decoded_or_rejected_as_too_many(filters, effort):
     try:
         assert len(read_filters(filters, effort)) == len(filters)
     except RemoteProtocolError:

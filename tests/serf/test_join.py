@@ -1,4 +1,4 @@
-"""Join attempts: the driver's tasks, its reports, and the results."""
+"""Tests for join attempts and retry-join. The tests play the driver's role and report each result."""
 
 import pytest
 
@@ -17,23 +17,23 @@ def addresses(count):
     return tuple(Address("192.0.2.9", 1 + number) for number in range(count))
 
 
-def resolve(rig, attempt, *places, errors=()):
-    rig.node.seeds_resolved(attempt, {"seed": places}, errors, rig.now)
+def resolve(rig, attempt, *found_addresses, errors=()):
+    rig.node.seeds_resolved(attempt, {"seed": found_addresses}, errors, rig.now)
 
 
-def end(rig, attempt, to=SEED, error="", met_others=True):
+def end_contact(rig, attempt, to=SEED, error="", met_others=True):
     rig.node.contact_ended(attempt, to, error, met_others=met_others, now=rig.now)
 
 
-def asked(rig):
+def contacted(rig):
     return [effect.to for effect in rig.emitted(ContactSeed)]
 
 
-def test_a_join_resolves_its_seeds_and_contacts_nobody_yet():
+def test_join_resolves_its_seeds_before_contacting_them():
     rig = rig_of()
     attempt = rig.node.join(["seed", "other"])
     assert rig.emitted(ResolveSeeds) == [ResolveSeeds(attempt, ("seed", "other"))]
-    assert asked(rig) == []
+    assert contacted(rig) == []
 
 
 def test_every_address_of_every_seed_is_contacted_once():
@@ -46,13 +46,13 @@ def test_every_address_of_every_seed_is_contacted_once():
     ]
 
 
-def test_the_first_answer_is_announced_and_no_other():
+def test_only_the_first_successful_contact_sends_a_join_intent():
     rig = rig_of("n1")
     attempt = rig.node.join(["seed"])
     resolve(rig, attempt, SEED, home("n1"))
     assert rig.queued() == []
-    end(rig, attempt)
-    end(rig, attempt, home("n1"))
+    end_contact(rig, attempt)
+    end_contact(rig, attempt, home("n1"))
     assert rig.queued() == [JoinIntent(1, ME)]
 
 
@@ -60,13 +60,13 @@ def test_a_join_ends_when_all_addresses_have_answered_or_failed():
     rig = rig_of()
     attempt = rig.node.join(["seed", "gone"])
     resolve(rig, attempt, SEED, home("n1"), errors=("no such host",))
-    end(rig, attempt, home("n1"), error="refused")
+    end_contact(rig, attempt, home("n1"), error="refused")
     assert rig.emitted(JoinEnded) == []
-    end(rig, attempt, met_others=False)
+    end_contact(rig, attempt, met_others=False)
     assert rig.emitted(JoinEnded) == [JoinEnded(attempt, 1, ("no such host", "refused"), 0)]
 
 
-def test_a_join_without_any_address_ends_at_once():
+def test_join_without_any_address_ends_immediately():
     rig = rig_of()
     attempt = rig.node.join(["seed"])
     rig.node.seeds_resolved(attempt, {}, ("no such host",), rig.now)
@@ -77,19 +77,19 @@ def test_errors_are_in_the_order_of_the_addresses():
     rig = rig_of()
     attempt = rig.node.join(["seed"])
     resolve(rig, attempt, SEED, home("n1"))
-    end(rig, attempt, home("n1"), error="second")
-    end(rig, attempt, SEED, error="first")
+    end_contact(rig, attempt, home("n1"), error="second")
+    end_contact(rig, attempt, SEED, error="first")
     assert rig.emitted(JoinEnded)[0].errors == ("first", "second")
 
 
-def test_only_some_addresses_are_asked_at_once():
+def test_concurrent_contacts_are_limited():
     rig = rig_of()
     attempt = rig.node.join(["seed"])
     found = addresses(MAX_CONTACTS + 1)
     resolve(rig, attempt, *found)
-    assert asked(rig) == list(found[:MAX_CONTACTS])
-    end(rig, attempt, found[0], error="refused")
-    assert asked(rig) == list(found)
+    assert contacted(rig) == list(found[:MAX_CONTACTS])
+    end_contact(rig, attempt, found[0], error="refused")
+    assert contacted(rig) == list(found)
 
 
 @pytest.mark.parametrize("extra", [0, 1])
@@ -98,13 +98,13 @@ def test_the_addresses_of_one_join_are_bounded(extra):
     attempt = rig.node.join(["seed"])
     resolve(rig, attempt, *addresses(MAX_JOIN_ADDRESSES + extra))
     for number in range(MAX_JOIN_ADDRESSES):
-        end(rig, attempt, addresses(MAX_JOIN_ADDRESSES)[number])
+        end_contact(rig, attempt, addresses(MAX_JOIN_ADDRESSES)[number])
     (ended,) = rig.emitted(JoinEnded)
     assert ended.contacted == MAX_JOIN_ADDRESSES
     assert len(ended.errors) == extra
 
 
-def test_one_join_too_many_is_refused(monkeypatch):
+def test_join_over_the_concurrency_limit_is_rejected(monkeypatch):
     monkeypatch.setattr(join_module, "MAX_ATTEMPTS", 2)
     assert MAX_ATTEMPTS > 2
     rig = rig_of()
@@ -116,11 +116,11 @@ def test_one_join_too_many_is_refused(monkeypatch):
     rig.node.join(["seed"])
 
 
-def test_reports_about_an_attempt_that_is_over_are_ignored():
+def test_results_for_an_unknown_attempt_are_ignored():
     rig = rig_of()
     resolve(rig, 7, SEED)
-    end(rig, 7)
-    assert asked(rig) == rig.emitted(JoinEnded) == []
+    end_contact(rig, 7)
+    assert contacted(rig) == rig.emitted(JoinEnded) == []
 
 
 def test_a_join_that_ends_during_a_leave_is_not_announced():
@@ -128,22 +128,22 @@ def test_a_join_that_ends_during_a_leave_is_not_announced():
     attempt = rig.node.join(["seed"])
     resolve(rig, attempt, SEED)
     rig.node.begin_leave(rig.now)
-    end(rig, attempt)
+    end_contact(rig, attempt)
     assert not any(isinstance(message, JoinIntent) for message in rig.queued())
 
 
 # --- retry-join -------------------------------------------------------------------------------------------
 
 
-def retry(rig, **how):
-    rig.node.keep_joining(["seed"], now=rig.now, **how)
+def retry(rig, **options):
+    rig.node.keep_joining(["seed"], now=rig.now, **options)
 
 
 def fail_all(rig, *, error="refused", met_others=False):
-    """Let all attempts in progress fail; return the ends of the retry-join's attempts."""
+    """Complete all running attempts, by default with an error; return the resulting `JoinEnded` effects."""
     for effect in rig.emitted(ResolveSeeds):
         resolve(rig, effect.attempt, SEED)
-        end(rig, effect.attempt, error=error, met_others=met_others)
+        end_contact(rig, effect.attempt, error=error, met_others=met_others)
     ended = rig.emitted(JoinEnded)
     assert all(outcome.is_retry for outcome in ended)
     rig.forget()
@@ -151,7 +151,7 @@ def fail_all(rig, *, error="refused", met_others=False):
 
 
 @pytest.mark.parametrize("error", ["refused", ""], ids=["nobody answers", "only this node answers"])
-def test_a_retry_join_tries_again_until_it_has_met_somebody(error):
+def test_retry_join_repeats_until_it_finds_another_member(error):
     rig = rig_of()
     retry(rig, interval=5.0)
     (ended,) = fail_all(rig, error=error)
@@ -166,16 +166,16 @@ def test_a_retry_join_tries_again_until_it_has_met_somebody(error):
     assert fail_all(rig) == []
 
 
-def test_a_node_that_is_alone_asks_between_the_attempts_of_a_long_retry_interval():
+def test_node_without_peers_contacts_seeds_between_retry_join_attempts():
     rig = rig_of()
     retry(rig, interval=600.0)
     fail_all(rig)
-    asked = []
+    contacted = []
     for _ in range(30):
         rig.advance(1.0)
-        asked += [effect.seeds for effect in rig.emitted(ResolveSeeds)]
+        contacted += [effect.seeds for effect in rig.emitted(ResolveSeeds)]
         fail_all(rig)
-    assert asked[:3] == [("seed",)] * 3
+    assert contacted[:3] == [("seed",)] * 3
 
 
 @pytest.mark.parametrize("attempts", [1, 2])
@@ -200,24 +200,24 @@ def test_a_retry_join_stops_when_the_node_leaves():
     assert rig.emitted(ResolveSeeds) == []
 
 
-def test_a_newcomer_whose_seed_starts_with_it_asks_again_within_half_a_second():
+def test_new_node_retries_its_seed_within_half_a_second():
     rig = rig_of()
     retry(rig, interval=30.0)
     fail_all(rig)
-    asked = 0
+    contacted = 0
     for _ in range(10):
         rig.advance(0.05)
-        asked += len(rig.emitted(ResolveSeeds))
+        contacted += len(rig.emitted(ResolveSeeds))
         fail_all(rig)
-    assert 1 <= asked <= 5
+    assert 1 <= contacted <= 5
 
 
-def test_a_seed_that_only_finds_itself_asks_ever_less():
+def test_seed_that_reaches_only_itself_backs_off():
     rig = rig_of()
     retry(rig, interval=600.0)
-    asked = 0
+    contacted = 0
     for _ in range(600):
         rig.advance(0.1)
-        asked += len(rig.emitted(ResolveSeeds))
+        contacted += len(rig.emitted(ResolveSeeds))
         fail_all(rig, error="", met_others=False)
-    assert asked <= 20
+    assert contacted <= 20

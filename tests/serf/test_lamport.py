@@ -1,3 +1,5 @@
+"""Tests for Lamport clocks, including the limits on how far one message can advance them."""
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -11,14 +13,14 @@ def test_a_clock_starts_at_one_so_that_zero_can_mean_never():
     assert LamportClock().time == 1
 
 
-def test_a_stamp_is_the_present_time_and_the_clock_steps_past_it():
+def test_increment_returns_the_current_time_and_advances_the_clock():
     clock = LamportClock()
     assert clock.increment() == 1
     assert clock.time == 2
 
 
 @pytest.mark.parametrize(("seen", "after"), [(0, 5), (4, 5), (5, 6), (9, 10)])
-def test_a_clock_steps_past_what_it_witnesses_and_never_back(seen, after):
+def test_witness_advances_past_the_time_and_never_goes_back(seen, after):
     clock = LamportClock()
     clock.witness(4)
     clock.witness(seen)
@@ -31,7 +33,7 @@ def clock_at(time: int) -> LamportClock:
     return clock
 
 
-def test_a_clock_takes_a_time_at_the_limit_and_refuses_one_later():
+def test_witness_accepts_a_time_at_the_limit_and_rejects_the_next():
     clock = clock_at(5)
     with pytest.raises(
         RemoteProtocolError, match=r"^lamport time 4294967302 is too far ahead of 5: .* 4294967301$"
@@ -42,7 +44,7 @@ def test_a_clock_takes_a_time_at_the_limit_and_refuses_one_later():
     assert clock.time == 6 + MAX_TIME_AHEAD
 
 
-def test_a_clock_that_joins_takes_a_later_limit_and_refuses_one_later():
+def test_join_accepts_max_join_time_and_rejects_the_next():
     clock = LamportClock()
     with pytest.raises(RemoteProtocolError):
         clock.join(MAX_JOIN_TIME + 1)
@@ -51,27 +53,27 @@ def test_a_clock_that_joins_takes_a_later_limit_and_refuses_one_later():
     assert clock.time == MAX_JOIN_TIME + 1
 
 
-def test_a_clock_that_joins_never_goes_back():
+def test_join_never_moves_the_clock_back():
     clock = clock_at(9)
     clock.join(3)
     assert clock.time == 9
 
 
-def test_after_the_limit_of_joins_a_clock_that_joins_takes_what_any_message_may_bear():
+def test_join_beyond_max_join_time_uses_the_normal_limit():
     clock = clock_at(MAX_JOIN_TIME + 9)
     clock.join(MAX_JOIN_TIME + 9 + MAX_TIME_AHEAD)
     with pytest.raises(RemoteProtocolError):
         clock.join(clock.latest + 1)
 
 
-def test_the_last_time_is_witnessed_and_then_the_clock_stands_still():
+def test_clock_saturates_at_the_last_time():
     clock = clock_at(LAST_TIME - 9)
     clock.witness(LAST_TIME)
     assert clock.time == LAST_TIME
     assert [clock.increment(), clock.increment()] == [LAST_TIME, LAST_TIME]
 
 
-def test_one_above_the_last_time_is_refused_and_changes_nothing():
+def test_time_above_the_last_time_is_rejected_and_changes_nothing():
     clock = clock_at(LAST_TIME - 9)
     with pytest.raises(RemoteProtocolError):
         clock.witness(MAX_U64)
@@ -85,7 +87,7 @@ def test_one_above_the_last_time_is_refused_and_changes_nothing():
         | st.tuples(st.just("ahead"), st.integers(0, 2 * MAX_TIME_AHEAD))
     )
 )
-def test_no_message_takes_a_clock_back_or_further_than_the_limit(steps):
+def test_no_message_moves_the_clock_back_or_beyond_the_limit(steps):
     clock = LamportClock()
     for step in steps:
         before = clock.time

@@ -1,3 +1,5 @@
+"""Tests for the stages of a graceful leave."""
+
 import pytest
 
 from gossip.errors import LocalProtocolError
@@ -25,7 +27,7 @@ def finish(rig: Rig) -> None:
     rig.node.finish_leave(rig.now)
 
 
-def test_a_leave_is_announced_before_it_is_done():
+def test_begin_leave_queues_the_intent_and_marks_the_node_as_leaving():
     rig = rig_of("n1")
     begin(rig)
     assert rig.queued() == [LeaveIntent(1, ME)]
@@ -35,13 +37,13 @@ def test_a_leave_is_announced_before_it_is_done():
     assert rig.emitted(LeaveAnnounced) == []
 
 
-def test_the_clock_steps_past_the_leave():
+def test_leave_intent_advances_the_clock():
     rig = rig_of("n1")
     begin(rig)
     assert rig.node.stats()["member_time"] == "2"
 
 
-def test_the_announcement_is_complete_when_it_was_sent_as_often_as_it_will_be():
+def test_leave_is_announced_once_the_intent_reaches_its_retransmit_limit():
     rig = rig_of("n1")
     begin(rig)
     rig.advance(4.0)
@@ -50,7 +52,7 @@ def test_the_announcement_is_complete_when_it_was_sent_as_often_as_it_will_be():
     assert stage(rig) is LeaveStage.ANNOUNCED
 
 
-def test_an_announcement_that_does_not_spread_times_out_and_never_aborts():
+def test_intent_broadcast_timeout_does_not_abort_the_leave():
     rig = rig_of("n1", config=SerfConfig(broadcast_timeout=0.05))
     begin(rig)
     rig.advance(0.05)
@@ -60,7 +62,7 @@ def test_an_announcement_that_does_not_spread_times_out_and_never_aborts():
     assert rig.node.status is LEAVING
 
 
-def test_an_announced_node_is_a_full_member_until_it_is_told_to_finish():
+def test_node_stays_a_full_member_until_finish_leave():
     rig = rig_of("n1")
     begin(rig)
     rig.advance(3600.0)
@@ -71,7 +73,7 @@ def test_an_announced_node_is_a_full_member_until_it_is_told_to_finish():
     assert rig.sent(Ack) == [Ack(5)]
 
 
-def test_the_leave_broadcast_says_that_we_are_gone_by_our_own_word():
+def test_leave_message_is_a_dead_message_from_the_node_itself():
     rig = rig_of("n1")
     begin(rig)
     rig.advance(2.0)
@@ -96,7 +98,7 @@ def test_after_the_leave_broadcast_the_node_lingers_for_a_second():
     assert rig.node.status is LEFT
 
 
-def test_a_leave_broadcast_that_does_not_spread_times_out_and_never_aborts():
+def test_leave_message_timeout_does_not_abort_the_leave():
     rig = rig_of("n1", config=SerfConfig(broadcast_timeout=0.05))
     begin(rig)
     rig.advance(1.0)
@@ -105,7 +107,7 @@ def test_a_leave_broadcast_that_does_not_spread_times_out_and_never_aborts():
     assert rig.emitted(LeaveFinished) == [LeaveFinished()]
 
 
-def test_the_leaver_answers_to_the_end():
+def test_node_still_acks_pings_after_leaving():
     rig = rig_of("n1")
     finish(rig)
     rig.advance(10.0)
@@ -114,7 +116,7 @@ def test_the_leaver_answers_to_the_end():
     assert rig.sent(Ack) == [Ack(5)]
 
 
-def test_alone_a_node_leaves_at_once():
+def test_node_without_peers_leaves_immediately():
     rig = rig_of()
     begin(rig)
     assert rig.emitted(LeaveAnnounced) == [LeaveAnnounced()]
@@ -126,14 +128,14 @@ def test_alone_a_node_leaves_at_once():
     assert rig.emitted(BroadcastFinished) == []
 
 
-def test_with_only_the_gone_a_node_is_alone():
+def test_node_with_only_failed_peers_leaves_immediately():
     rig = rig_of("n1")
     rig.fail("n1")
     finish(rig)
     assert rig.emitted(LeaveFinished) == [LeaveFinished()]
 
 
-def test_a_leaver_that_becomes_alone_while_announcing_leaves_at_once():
+def test_node_that_loses_its_last_peer_while_announcing_leaves_immediately():
     rig = rig_of("n1")
     begin(rig)
     rig.fail("n1")
@@ -144,7 +146,7 @@ def test_a_leaver_that_becomes_alone_while_announcing_leaves_at_once():
     assert len(rig.emitted(LeaveFinished)) == 1
 
 
-def test_finish_before_begin_announces_as_well():
+def test_finish_leave_without_begin_leave_also_sends_the_intent():
     rig = rig_of("n1")
     finish(rig)
     assert rig.queued() == [LeaveIntent(1, ME)]
@@ -154,7 +156,7 @@ def test_finish_before_begin_announces_as_well():
     assert rig.sent(LeaveIntent)
 
 
-def test_finish_while_announcing_goes_on_and_never_goes_back():
+def test_finish_leave_while_announcing_skips_the_announced_stage():
     rig = rig_of("n1")
     begin(rig)
     rig.advance(0.3)
@@ -184,7 +186,7 @@ def test_a_second_finish_is_a_no_op():
     assert len(rig.emitted(LeaveFinished)) == 1
 
 
-def test_the_end_of_the_leaves_own_broadcasts_is_not_reported():
+def test_leave_broadcasts_do_not_emit_broadcast_finished():
     rig = rig_of("n1")
     begin(rig)
     rig.advance(5.0)
@@ -193,7 +195,7 @@ def test_the_end_of_the_leaves_own_broadcasts_is_not_reported():
     assert rig.emitted(BroadcastFinished) == []
 
 
-def test_a_join_that_ends_while_leaving_does_not_take_the_leave_back():
+def test_join_that_completes_while_leaving_does_not_cancel_the_leave():
     rig = rig_of("n1")
     begin(rig)
     rig.node.announce_join(rig.now)
@@ -201,7 +203,7 @@ def test_a_join_that_ends_while_leaving_does_not_take_the_leave_back():
     assert rig.queued() == [LeaveIntent(1, ME)]
 
 
-def test_our_own_intent_is_not_refuted_when_it_comes_back():
+def test_own_leave_intent_is_not_refuted_when_gossiped_back():
     rig = rig_of("n1")
     begin(rig)
     rig.say(LeaveIntent(1, ME))
@@ -209,7 +211,7 @@ def test_our_own_intent_is_not_refuted_when_it_comes_back():
     assert rig.status(ME) is LEAVING
 
 
-def test_a_newer_leave_intent_about_a_leaver_is_passed_on():
+def test_newer_leave_intent_about_a_leaving_node_is_rebroadcast():
     rig = rig_of("n1")
     begin(rig)
     rig.drain_queues()
@@ -218,14 +220,14 @@ def test_a_newer_leave_intent_about_a_leaver_is_passed_on():
 
 
 @pytest.mark.parametrize("step", [begin, finish])
-def test_an_own_broadcast_that_ends_in_another_stage_moves_nothing(step):
+def test_broadcast_that_finishes_after_its_stage_is_ignored(step):
     rig = rig_of("n1", config=SerfConfig(broadcast_timeout=0.05))
     begin(rig)
     rig.advance(0.06)  # timed out, although the intent is still being sent
     step(rig)
     before = stage(rig)
     rig.drain_queues()
-    rig.say(JoinIntent(3, "n1"))  # any input reports what is finished
+    rig.say(JoinIntent(3, "n1"))  # any input makes the node process finished broadcasts
     assert len(rig.emitted(LeaveAnnounced)) == 1
     assert stage(rig) is (LeaveStage.LINGERING if before is LeaveStage.DEPARTING else before)
 
@@ -241,7 +243,7 @@ def test_tags_cannot_change_after_the_leave_broadcast():
     assert rig.node.tags == {"draining": "no"}
 
 
-def test_a_leaver_that_is_pruned_meanwhile_still_finishes():
+def test_node_pruned_while_leaving_still_finishes_the_leave():
     rig = rig_of("n1")
     begin(rig)
     rig.say(LeaveIntent(9, ME, prune=True))

@@ -1,4 +1,4 @@
-"""Limits of the Serf layer are the numbers that their docstrings and the protocol explain."""
+"""Pins the limits of Serf's layer to their documented values."""
 
 import pytest
 
@@ -45,11 +45,11 @@ from gossip.wire.address import Address
         (seeds.MAX_SEEDS, 64),
     ],
 )
-def test_a_limit_is_the_number_that_is_documented(limit: float, number: float) -> None:
+def test_limit_has_its_documented_value(limit: float, number: float) -> None:
     assert limit == number
 
 
-def test_a_known_peer_of_an_earlier_life_is_a_value() -> None:
+def test_known_peer_is_immutable() -> None:
     peer = KnownPeer("n1", Address("192.0.2.1", 7946))
     with pytest.raises(AttributeError):
         peer.name = "n2"

@@ -1,9 +1,9 @@
-"""A node's own state, taken at one moment and encoded at another."""
+"""Tests for `OwnState`, a snapshot of a node's state that is encoded later."""
 
 from tests.serf.rig import Rig, past, state
 
 
-def test_own_state_is_that_of_the_moment_when_it_was_taken() -> None:
+def test_snapshot_is_unaffected_by_later_changes() -> None:
     rig = Rig(members=["n1", "n2"])
     rig.merge(state(9, {"n1": 4}, ["n2"], 6, [past(4, "e")], 3))
     then, own = rig.node.local_state(join=True), rig.node.own_state(join=True)
@@ -12,7 +12,7 @@ def test_own_state_is_that_of_the_moment_when_it_was_taken() -> None:
     assert own.push_pull() == then != rig.node.local_state(join=True)
 
 
-def test_size_of_own_state_follows_its_events_and_members() -> None:
+def test_snapshot_size_grows_with_events_and_members() -> None:
     rig = Rig(members=["n1"])
     small = rig.node.own_state(join=False).size
     rig.node.user_event("e", b"x" * 400, coalesce=False, now=rig.now)

@@ -1,3 +1,5 @@
+"""Tests for tracking lost members: expiry, address reuse and the size limit."""
+
 from gossip.serf.lost_members import MAX_LOST, LostMember, LostMembers
 from gossip.wire.address import Address
 
@@ -17,7 +19,7 @@ def test_a_lost_member_is_missing_until_it_is_forgotten():
     assert names(lost) == []
 
 
-def test_a_member_is_looked_for_until_its_time_is_over():
+def test_lost_member_expires_after_the_timeout():
     lost = LostMembers(60.0)
     lost.add("n1", HOME, 5.0)
     assert names(lost, now=65.0) == ["n1"]
@@ -25,14 +27,14 @@ def test_a_member_is_looked_for_until_its_time_is_over():
     assert len(lost) == 0
 
 
-def test_a_member_whose_address_another_member_has_is_not_looked_for():
+def test_lost_member_is_dropped_when_a_live_member_has_its_address():
     lost = LostMembers(60.0)
     lost.add("n1", HOME, 0.0)
     assert names(lost, alive=[HOME]) == []
     assert names(lost) == []
 
 
-def test_at_the_limit_the_longest_lost_makes_room():
+def test_oldest_lost_member_is_evicted_at_the_limit():
     lost = LostMembers(60.0)
     for number in range(MAX_LOST):
         lost.add(f"n{number}", HOME, 0.0)

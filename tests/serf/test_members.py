@@ -1,3 +1,5 @@
+"""Tests for `SerfMember` and `MemberStatus`."""
+
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.tags import encode_tags
 from tests.swim.rig import alive, home
@@ -7,13 +9,13 @@ def member() -> SerfMember:
     return SerfMember(alive("n1", meta=encode_tags({"role": "web"})), MemberStatus.ALIVE, 3, 10.0)
 
 
-def test_a_row_reads_its_announcement():
+def test_name_address_and_tags_come_from_the_alive_message():
     row = member()
     assert (row.name, row.address, row.tags) == ("n1", home("n1"), {"role": "web"})
     assert repr(row) == "<n1 10.0.0.1:7946 alive>"
 
 
-def test_the_time_of_a_status_changes_only_with_the_status():
+def test_changed_at_is_updated_only_when_the_status_changes():
     row = member()
     row.become(MemberStatus.ALIVE, 11.0)
     assert row.changed_at == 10.0
@@ -21,6 +23,6 @@ def test_the_time_of_a_status_changes_only_with_the_status():
     assert (row.status, row.changed_at) == (MemberStatus.FAILED, 12.0)
 
 
-def test_statuses_have_the_numbers_of_the_wire():
+def test_status_values_match_the_wire_protocol():
     assert [status.value for status in MemberStatus] == [0, 1, 2, 3, 4]
     assert [status.name.lower() for status in MemberStatus] == ["none", "alive", "leaving", "left", "failed"]

@@ -1,3 +1,5 @@
+"""Tests for `SerfNode` as a whole: messages, push/pulls, commands, broadcasts and timers."""
+
 from collections import Counter
 from inspect import getsource
 from math import inf
@@ -55,7 +57,7 @@ ALIVE, LEAVING, LEFT, FAILED = (
 )
 
 
-# --- birth ------------------------------------------------------------------------------------------------
+# --- creation -----------------------------------------------------------------------------------------------
 
 
 def test_a_new_node_is_its_own_first_member():
@@ -67,7 +69,7 @@ def test_a_new_node_is_its_own_first_member():
     assert rig.announced() == [Alive(1, ME, host(ME), PORT, encode_tags({"role": "web"}), PROTOCOL_VERSIONS)]
 
 
-def test_a_node_is_not_born_with_tags_that_do_not_fit():
+def test_node_cannot_be_created_with_oversized_tags():
     me = LocalMember(ME, host(ME), PORT, {"k": "v" * 600})
     with pytest.raises(LocalProtocolError, match="exceeds limit of 512 bytes"):
         SerfNode(SerfConfig(), me, rng=Random(1), now=0.0)
@@ -80,17 +82,17 @@ def test_effects_are_drained_by_reading_them():
     assert rig.node.effects() == []
 
 
-def test_members_are_listed_in_the_order_in_which_they_were_learnt():
+def test_members_are_listed_in_order_of_discovery():
     rig = rig_of("n3", "n1", "n2")
     rig.fail("n3")
     rig.hear(alive("n3", 2))
     assert [member.name for member in rig.node.members()] == [ME, "n3", "n1", "n2"]
 
 
-# --- SWIM's reports ---------------------------------------------------------------------------------------
+# --- notifications from SWIM --------------------------------------------------------------------------------
 
 
-def test_a_members_whole_life_is_told():
+def test_every_change_in_a_members_lifecycle_emits_an_event():
     rig = rig_of()
     rig.hear(alive("n1"))
     rig.retag("n1", role="web")
@@ -120,20 +122,20 @@ def test_suspects_are_known_by_name():
     assert not rig.node.is_suspect("n2")
 
 
-def test_a_leave_broadcast_is_a_leave_without_any_intent():
+def test_leave_message_without_an_intent_marks_the_member_as_left():
     rig = rig_of("n1")
     rig.hear(Dead(1, "n1", "n1"))
     assert rig.status("n1") is LEFT
     assert rig.told() == [("MemberLeft", "n1")]
 
 
-def test_a_leave_broadcast_heard_by_push_pull_is_a_leave_without_any_intent():
+def test_left_state_in_a_push_pull_marks_the_member_as_left():
     rig = rig_of("n1")
     rig.merge(None, row("n1", 1, MemberState.LEFT))
     assert rig.status("n1") is LEFT
 
 
-def test_a_leave_broadcast_after_a_declared_failure_is_a_leave():
+def test_leave_message_after_a_failure_marks_the_member_as_left():
     rig = rig_of("n1")
     rig.fail("n1")
     assert rig.status("n1") is FAILED
@@ -142,7 +144,7 @@ def test_a_leave_broadcast_after_a_declared_failure_is_a_leave():
     assert rig.told() == [("MemberFailed", "n1"), ("MemberLeft", "n1")]
 
 
-def test_a_leave_intent_after_the_leave_broadcast_changes_no_status_and_is_passed_on():
+def test_leave_intent_after_the_leave_message_is_only_rebroadcast():
     rig = rig_of("n1")
     rig.hear(Dead(1, "n1", "n1"))
     rig.say(LeaveIntent(5, "n1"))
@@ -150,7 +152,7 @@ def test_a_leave_intent_after_the_leave_broadcast_changes_no_status_and_is_passe
     assert rig.queued() == [LeaveIntent(5, "n1")]
 
 
-def test_a_member_to_be_pruned_that_still_answers_may_announce_other_tags_and_come_back():
+def test_member_with_a_pending_prune_can_update_tags_and_rejoin():
     rig = rig_of("n1")
     rig.say(LeaveIntent(5, "n1", prune=True))
     rig.advance(7.0)
@@ -161,7 +163,7 @@ def test_a_member_to_be_pruned_that_still_answers_may_announce_other_tags_and_co
     assert rig.status("n1") is ALIVE
 
 
-def test_local_health_and_signs_of_life_are_swims():
+def test_local_health_and_last_heard_come_from_swim():
     rig = rig_of("n1")
     assert Rig().node.last_heard == -inf
     rig.suspect(ME)
@@ -170,7 +172,7 @@ def test_local_health_and_signs_of_life_are_swims():
     assert rig.node.last_heard == rig.now
 
 
-def test_a_push_pull_of_ours_is_a_sign_of_life_and_one_of_theirs_is_not():
+def test_only_a_push_pull_that_this_node_initiated_updates_last_heard():
     rig = Rig()
     rig.merge(state())
     assert rig.node.last_heard == -inf
@@ -186,7 +188,7 @@ def test_a_push_pull_of_ours_is_a_sign_of_life_and_one_of_theirs_is_not():
     [JoinIntent(5, "n1"), LeaveIntent(5, "n1"), JoinIntent(5, "unknown"), UserEvent(5, "deploy"), query(5)],
     ids=lambda message: f"{type(message).__name__}-{getattr(message, 'node', '')}",
 )
-def test_news_are_passed_on_as_they_came_and_only_once(message):
+def test_new_messages_are_rebroadcast_unchanged_and_only_once(message):
     rig = rig_of("n1")
     odd = encode_serf(message) + b"\xc0"  # Go ignores bytes after the map, and so do we
     for _ in range(2):
@@ -196,7 +198,7 @@ def test_news_are_passed_on_as_they_came_and_only_once(message):
 
 
 @pytest.mark.parametrize("message", [UserEvent(5, "deploy"), query(5, flags=1)])
-def test_events_and_queries_are_witnessed_each_by_its_own_clock(message):
+def test_events_and_queries_have_separate_clocks(message):
     rig = rig_of()
     rig.say(message)
     stats = rig.node.stats()
@@ -212,7 +214,7 @@ def test_intents_are_witnessed_even_if_they_are_stale():
     assert len(rig.queued()) == 1
 
 
-def test_a_query_that_is_not_to_be_passed_on_is_still_witnessed():
+def test_query_with_no_rebroadcast_flag_is_still_witnessed():
     rig = rig_of()
     rig.say(query(5, flags=2))
     assert rig.queued() == []
@@ -240,7 +242,7 @@ def test_an_event_is_delivered_as_it_was_sent():
     ],
     ids=lambda message: f"{type(message).__name__} {message.ltime}",
 )
-def test_a_time_too_far_ahead_is_refused_without_a_trace(message):
+def test_time_too_far_ahead_is_rejected_without_side_effects(message):
     rig = rig_of("n1")
     before = rig.node.stats()
     rig.say(message)
@@ -249,7 +251,7 @@ def test_a_time_too_far_ahead_is_refused_without_a_trace(message):
     assert "too far ahead of 1: expected at most 4294967297" in rig.emitted(MessageRejected)[0].reason
 
 
-def test_a_cluster_at_the_end_of_time_can_still_join_leave_and_speak():
+def test_node_with_saturated_clocks_can_still_join_leave_and_send_events():
     rig = rig_of("n1")
     for clock in (rig.node._roster.clock, rig.node._events.clock, rig.node._seen_queries.clock):
         clock.time = LAST_TIME - 1
@@ -264,7 +266,7 @@ def test_a_cluster_at_the_end_of_time_can_still_join_leave_and_speak():
     assert rig.node.status is LEFT
 
 
-def test_answers_to_unknown_queries_are_ignored_but_must_be_complete():
+def test_responses_to_unknown_queries_are_ignored_unless_malformed():
     rig = rig_of()
     rig.say(QueryResponse(1, 1, "n1", 0, b"x"))
     rig.hear(UserMessage(b"\x08 a key response"))
@@ -275,15 +277,15 @@ def test_answers_to_unknown_queries_are_ignored_but_must_be_complete():
 
 
 @pytest.mark.parametrize("kind", range(10))
-def test_a_message_of_a_stream_that_no_datagram_could_hold_is_refused_unread(kind):
-    """Eight megabytes of nested maps would take a second, and half a gigabyte."""
+def test_oversized_stream_message_is_rejected_without_decoding(kind):
+    """Decoding eight megabytes of nested maps would take a second and half a gigabyte of memory."""
     rig = rig_of("n1")
     with pytest.raises(RemoteProtocolError, match=r"^serf message of \d+ bytes: expected at most 65536$"):
         rig.node.receive_user_message(bytes((kind,)) + b"\x81" * MAX_MESSAGE_BYTES, rig.now)
 
 
 @pytest.mark.parametrize("payload", [b"", b"\x02\x80", b"\x0a", b"\xff", b"\x00\x81"])
-def test_a_broken_message_is_refused(payload):
+def test_malformed_message_is_rejected(payload):
     rig = rig_of()
     rig.hear(UserMessage(payload))
     assert rig.node.rejected == 1
@@ -324,7 +326,7 @@ def test_a_member_stuck_in_leaving_gets_the_intent_and_can_refute_it():
     assert len(rig.sent(LeaveIntent)) == 2
 
 
-def test_a_leave_that_is_over_is_not_rechecked():
+def test_completed_leave_is_not_rechecked():
     rig = rig_of("n1", "n2")
     rig.leave("n1")
     rig.drain_queues()
@@ -332,7 +334,7 @@ def test_a_leave_that_is_over_is_not_rechecked():
     assert rig.sent(LeaveIntent) == []
 
 
-def test_a_leaver_repeats_its_intent_until_its_leave_broadcast():
+def test_leaving_node_repeats_its_intent_until_it_sends_the_leave_message():
     rig = rig_of("n1", "n2")
     rig.node.begin_leave(rig.now)
     rig.drain_queues()
@@ -344,7 +346,7 @@ def test_a_leaver_repeats_its_intent_until_its_leave_broadcast():
     assert len(rig.sent(LeaveIntent)) == 2 * limit
 
 
-def test_a_leaver_that_is_alone_repeats_nothing():
+def test_leaving_node_without_peers_does_not_repeat_its_intent():
     rig = rig_of()
     rig.node.begin_leave(rig.now)
     rig.advance(40.0)
@@ -359,7 +361,7 @@ def test_a_stale_leave_intent_about_us_needs_no_refutation():
     assert rig.queued() == []
 
 
-def test_a_leave_intent_of_the_same_time_as_our_join_is_refuted_as_others_may_have_heard_it_first():
+def test_leave_intent_with_the_same_time_as_our_join_is_refuted():
     rig = rig_of("n1")
     rig.node.announce_join(rig.now)
     rig.drain_queues()
@@ -375,7 +377,7 @@ def test_a_leave_intent_of_the_same_time_as_our_join_is_refuted_as_others_may_ha
         (2 + MAX_TIME_AHEAD, []),
     ],
 )
-def test_a_leave_of_ours_at_the_latest_time_that_others_accept_is_answered_in_two_steps(time, answers):
+def test_leave_intent_about_us_at_the_highest_accepted_time_is_refuted_in_two_steps(time, answers):
     rig = rig_of("n1")
     rig.say(LeaveIntent(time, ME))
     assert rig.queued() == [JoinIntent(answer, ME) for answer in answers]
@@ -383,7 +385,7 @@ def test_a_leave_of_ours_at_the_latest_time_that_others_accept_is_answered_in_tw
     assert rig.node.rejected == (not answers)
 
 
-def test_a_leaver_does_not_answer_a_leave_of_its_own_at_the_latest_time():
+def test_leaving_node_does_not_refute_a_leave_at_the_highest_accepted_time():
     rig = rig_of("n1")
     rig.node.begin_leave(rig.now)
     rig.drain_queues()
@@ -391,13 +393,13 @@ def test_a_leaver_does_not_answer_a_leave_of_its_own_at_the_latest_time():
     assert JoinIntent(2 + MAX_TIME_AHEAD, ME) not in rig.queued()
 
 
-def test_a_leave_of_another_at_the_latest_time_is_not_ours_to_answer():
+def test_leave_of_another_member_at_the_highest_accepted_time_is_not_refuted():
     rig = rig_of("n1")
     rig.say(LeaveIntent(1 + MAX_TIME_AHEAD, "n1"))
     assert rig.queued() == [LeaveIntent(1 + MAX_TIME_AHEAD, "n1")]
 
 
-def test_a_join_is_stamped_with_the_present_and_the_clock_steps_past_it():
+def test_join_intent_gets_the_current_time_and_advances_the_clock():
     rig = rig_of("n1")
     rig.node.announce_join(rig.now)
     assert rig.queued() == [JoinIntent(1, ME)]
@@ -407,7 +409,7 @@ def test_a_join_is_stamped_with_the_present_and_the_clock_steps_past_it():
 # --- push/pull --------------------------------------------------------------------------------------------
 
 
-def test_an_event_for_which_there_is_no_room_is_counted_and_reported():
+def test_event_that_overflows_the_buffer_is_counted_and_reported():
     rig = rig_of("n1", config=SerfConfig(buffered_messages=65))
     rig.say(*(UserEvent(9, f"e{number}") for number in range(66)))
     assert len(rig.events()) == 65
@@ -418,34 +420,34 @@ def test_an_event_for_which_there_is_no_room_is_counted_and_reported():
     )
 
 
-def test_eighty_members_that_speak_at_one_time_are_all_heard():
+def test_eighty_events_with_the_same_lamport_time_are_all_delivered():
     rig = rig_of("n1")
     rig.say(*(UserEvent(1, "ready", str(number).encode()) for number in range(80)))
     assert len(rig.events()) == 80
     assert rig.node.rejected == 0
 
 
-def test_a_join_ignores_old_events_unless_it_is_told_not_to():
+def test_join_ignores_old_events_by_default():
     rig = rig_of()
     user_state = encode_serf(state(1, event_ltime=30, events=[past(20, "old")]))
     rig.node.merge_remote_state(PushPull(True, (), user_state), initiated=True, now=rig.now)
     assert rig.events() == []
 
 
-def test_a_push_pull_is_told_with_its_rows_and_who_left():
+def test_push_pull_effect_lists_the_members_and_those_that_left():
     rig = rig_of()
     rows = (row("n1"), row("n2", state=MemberState.DEAD))
     rig.merge(state(left=["n3"]), *rows, initiated=True)
     assert rig.emitted(PushPullReceived) == [PushPullReceived(rows, ("n3",), initiated=True)]
 
 
-def test_a_push_pull_without_serfs_part_is_told_too():
+def test_push_pull_without_serf_state_also_emits_an_effect():
     rig = rig_of()
     rig.merge(None, row("n1"))
     assert rig.emitted(PushPullReceived) == [PushPullReceived((row("n1"),), (), initiated=False)]
 
 
-def test_incompatible_versions_refuse_the_whole_push_pull():
+def test_incompatible_versions_reject_the_whole_push_pull():
     rig = rig_of()
     with pytest.raises(RemoteProtocolError, match="incompatible"):
         rig.merge(state(20), row("n1", versions=bytes((1, 9, 9, 2, 5, 5))))
@@ -469,14 +471,14 @@ def test_a_later_status_time_for_us_is_refuted_as_a_leave_that_we_missed():
     assert rig.queued() == []
 
 
-def test_a_later_status_time_for_us_does_not_take_back_a_leave():
+def test_later_status_time_for_this_node_does_not_cancel_its_leave():
     rig = rig_of("n1")
     rig.node.begin_leave(rig.now)
     rig.merge(state(20, {ME: 7}))
     assert rig.status(ME) is LEAVING
 
 
-def test_a_push_pull_with_known_members_can_be_asked_for():
+def test_push_pull_now_contacts_only_known_members():
     rig = rig_of("n1", "n2")
     rig.node.push_pull_now(["n2", "unknown", "n1"])
     assert [effect.node for effect in rig.emitted(OpenPushPull)] == ["n2", "n1"]
@@ -486,7 +488,7 @@ def test_a_ping_over_a_stream_is_answered():
     assert rig_of().node.answer_stream_ping(Ping(5, ME)) == Ack(5)
 
 
-def test_an_answer_over_a_stream_saves_a_member():
+def test_stream_ack_prevents_a_suspicion():
     rig = Rig(members=["n1"])
     while not rig.emitted(OpenStreamPing):
         rig.advance(0.1)
@@ -508,7 +510,7 @@ def test_force_leave_marks_a_failed_member_as_left_and_broadcasts_it():
     assert rig.emitted(BroadcastFinished) == [BroadcastFinished(token)]
 
 
-def test_force_leave_with_prune_erases_a_failed_member():
+def test_force_leave_with_prune_removes_a_failed_member():
     rig = rig_of("n1", "n2")
     rig.fail("n1")
     rig.node.force_leave("n1", prune=True, now=rig.now)
@@ -524,19 +526,19 @@ def test_force_leave_without_other_members_has_nothing_to_wait_for():
     assert rig.queued() == []
 
 
-def test_force_leave_of_an_unknown_name_is_told_to_others():
+def test_force_leave_of_an_unknown_name_is_broadcast():
     rig = rig_of("n1")
     assert rig.node.force_leave("unknown", prune=False, now=rig.now)
     assert rig.queued() == [LeaveIntent(1, "unknown")]
 
 
-def test_every_command_has_a_token_of_its_own():
+def test_every_command_gets_a_unique_token():
     rig = rig_of("n1")
     tokens = [rig.node.force_leave("n1", prune=False, now=rig.now), rig.node.set_tags({}, rig.now)]
     assert tokens == [1, 2]
 
 
-def test_new_tags_are_announced_and_told():
+def test_new_tags_are_broadcast_and_emit_an_update():
     rig = rig_of("n1")
     token = rig.node.set_tags({"role": "db"}, rig.now)
     assert rig.node.tags == rig.member(ME).tags == {"role": "db"}
@@ -546,7 +548,7 @@ def test_new_tags_are_announced_and_told():
     assert rig.emitted(BroadcastFinished) == [BroadcastFinished(token)]
 
 
-def test_the_same_tags_are_announced_but_no_update():
+def test_unchanged_tags_are_broadcast_but_emit_no_update():
     rig = rig_of("n1")
     rig.node.set_tags({}, rig.now)
     assert len(rig.announced()) == 1
@@ -561,11 +563,11 @@ def test_tags_that_do_not_fit_change_nothing():
     assert rig.announced() == []
 
 
-def test_alone_new_tags_have_nothing_to_wait_for():
+def test_set_tags_without_peers_returns_no_token():
     assert rig_of().node.set_tags({"role": "db"}, 1000.0) == 0
 
 
-def test_an_own_event_is_delivered_here_and_sent_to_everybody():
+def test_local_event_is_delivered_locally_and_broadcast():
     rig = rig_of("n1")
     rig.node.user_event("deploy", b"v1", coalesce=True, now=rig.now)
     event = UserEvent(1, "deploy", b"v1", coalesce=True)
@@ -574,7 +576,7 @@ def test_an_own_event_is_delivered_here_and_sent_to_everybody():
     assert rig.sent(UserEvent) == [event] * 4
 
 
-def test_the_end_of_broadcasts_of_events_and_joins_is_not_reported():
+def test_events_and_joins_do_not_emit_broadcast_finished():
     rig = rig_of("n1")
     rig.node.user_event("deploy", b"v1", coalesce=False, now=rig.now)
     rig.node.announce_join(rig.now)
@@ -583,7 +585,7 @@ def test_the_end_of_broadcasts_of_events_and_joins_is_not_reported():
     assert rig.node.pending_broadcasts() == 0
 
 
-def test_an_own_event_that_is_too_long_is_not_sent():
+def test_oversized_local_event_is_not_sent():
     rig = rig_of("n1")
     with pytest.raises(LocalProtocolError):
         rig.node.user_event("deploy", bytes(512), coalesce=False, now=rig.now)
@@ -602,7 +604,7 @@ def test_intents_go_before_queries_and_queries_before_events():
 
 
 @pytest.mark.parametrize(("room", "taken"), [(1, 1), (2, 2), (3, 3), (4, 4), (5, 5), (9, 6)])
-def test_no_more_is_taken_than_there_is_room_for(room, taken):
+def test_number_of_broadcasts_per_packet_is_limited(room, taken):
     rig = rig_of("n1", "n2")
     rig.say(
         UserEvent(5, "a"), query(5), JoinIntent(5, "n1"), UserEvent(5, "b"), query(6), JoinIntent(5, "n2")
@@ -619,7 +621,7 @@ def test_the_budget_is_shared_by_all_queues():
     assert len(rig.take(127, needed - 1)) == 2
 
 
-def test_how_often_an_intent_is_sent_follows_members_that_swim_has_forgotten():
+def test_retransmit_count_includes_members_that_swim_has_removed():
     rig = rig_of(*(f"n{number}" for number in range(1, 10)))  # ten members
     for number in range(2, 10):
         rig.fail(f"n{number}")
@@ -641,9 +643,9 @@ def test_each_queue_is_bounded():
     assert Counter(map(type, rig.queued())) == {JoinIntent: 3, UserEvent: 3, type(query(1)): 3}
 
 
-def test_a_node_checks_its_queues_every_half_minute():
+def test_node_checks_its_queues_every_30_seconds():
     rig = Rig(SerfConfig(queue_depth_warning=2))
-    rig.say(UserEvent(5, "a"), UserEvent(6, "b"))  # no other member is there to hear of them
+    rig.say(UserEvent(5, "a"), UserEvent(6, "b"))  # there are no peers, so the events stay queued
     rig.advance(29.9)
     assert rig.emitted(QueueDeep) == []
     rig.advance(60.0)
@@ -671,7 +673,7 @@ def test_failed_members_are_reaped_after_a_day():
     assert rig.node.member("n1") is None
 
 
-def test_a_prune_that_had_to_wait_is_carried_out():
+def test_postponed_prune_is_carried_out():
     rig = rig_of("n1")
     rig.say(LeaveIntent(5, "n1", prune=True))
     rig.advance(5.9)
@@ -682,10 +684,10 @@ def test_a_prune_that_had_to_wait_is_carried_out():
     assert rig.node.member("n1") is None
 
 
-# --- the whole --------------------------------------------------------------------------------------------
+# --- miscellaneous ------------------------------------------------------------------------------------------
 
 
-def test_stats_are_serfs_figures_as_text():
+def test_stats_are_serfs_values_as_strings():
     rig = rig_of("n1", "n2", "n3")
     rig.fail("n1")
     rig.leave("n2", 5)
@@ -706,7 +708,7 @@ def test_stats_are_serfs_figures_as_text():
     }
 
 
-def test_flaps_and_dropped_broadcasts_are_counted_beside_serfs_figures():
+def test_counters_report_flaps_and_dropped_broadcasts():
     rig = rig_of("n1", config=SerfConfig(max_queue_depth=3))
     assert rig.node.counters() == {"member_flaps": "0", "dropped_broadcasts": "0"}
     rig.fail("n1")
@@ -723,7 +725,7 @@ def test_the_next_deadline_is_the_earliest_of_both_layers():
     assert rig.node.next_deadline() == rig.now + 15.0
 
 
-def test_a_broken_message_is_reported_with_its_source():
+def test_malformed_message_is_reported_with_its_source():
     rig = rig_of()
     rig.hear(UserMessage(b"\xff"))
     assert [effect.source for effect in rig.emitted(MessageRejected)] == [str(STRANGER)]
@@ -744,7 +746,7 @@ def test_members_are_limited_by_swims_table():
 
 
 def timers() -> list[type[Timer]]:
-    """Return all kinds of timers of the core."""
+    """Return all timer types that `gossip` defines."""
     return [kind for kind in Timer.__subclasses__() if kind.__module__.startswith("gossip.")]
 
 
@@ -754,7 +756,7 @@ def test_every_timer_is_handled_by_one_of_the_layers(kind):
     assert handlers.count(f"case {kind.__name__}(") == 1
 
 
-def test_a_timer_that_nobody_knows_is_an_error():
+def test_unknown_timer_type_is_an_error():
     class Unknown(Timer, frozen=True):
         pass
 
@@ -772,13 +774,13 @@ def test_a_node_that_moves_announces_its_new_address():
     assert len(rig.node.swim.queue) == 1
 
 
-def test_paths_are_checked_to_members_but_not_to_strangers():
+def test_check_paths_accepts_only_known_members():
     rig = rig_of("n1")
     assert rig.node.check_paths("n1", rig.now)
     assert not rig.node.check_paths("nobody", rig.now)
 
 
-def test_a_second_witness_of_a_suspicion_is_told():
+def test_second_reporter_of_a_suspicion_emits_a_confirmation():
     rig = rig_of("n1", "n2", "n3", "n4")
     rig.hear(Suspect(1, "n1", "n2"))
     rig.forget()
@@ -787,26 +789,26 @@ def test_a_second_witness_of_a_suspicion_is_told():
     assert (confirmed.member.name, confirmed.evidence.reporter) == ("n1", "n3")
 
 
-def test_a_member_is_probed_as_soon_as_somebody_asks():
+def test_check_member_probes_a_known_member_immediately():
     rig = rig_of("n1", "n2")
     assert rig.node.check_member("n2", rig.now)
     assert [ping.node for ping in rig.sent(Ping)] == ["n2"]
     assert not rig.node.check_member("nobody", rig.now)
 
 
-def test_a_stream_that_ends_in_any_way_while_no_probe_runs_accuses_nobody():
+def test_stream_ping_result_without_a_running_probe_is_ignored():
     rig = rig_of("n1")
     rig.node.stream_ping_accepted(7, rig.now)
     rig.node.stream_ping_failed(7, "connection refused", rig.now)
     assert rig.node.suspects() == []
 
 
-def test_the_clocks_of_a_node_that_has_heard_nothing_are_at_their_start():
+def test_new_node_reports_three_clocks():
     assert len(rig_of().node.clocks) == 3
 
 
-def test_the_silence_of_a_first_member_counts_from_its_arrival():
-    """It came by a push/pull of its own, and has not sent a packet yet: that is no isolation."""
+def test_last_heard_starts_when_the_first_peer_joins():
+    """A peer that joined by push/pull has not sent a packet yet. That must not count as isolation."""
     rig = rig_of()
     assert rig.node.last_heard == float("-inf")
     rig.advance(100.0)

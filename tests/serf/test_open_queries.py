@@ -1,3 +1,5 @@
+"""Tests for collecting the acks and responses to outgoing queries."""
+
 import pytest
 
 from gossip.errors import LocalProtocolError
@@ -10,7 +12,7 @@ from tests.serf.rig import query
 
 
 def opened(alive=10):
-    """Return open queries with one of time 3 and id 1, and the list of effects."""
+    """Return an `OpenQueries` with one open query (Lamport time 3, ID 1), and the list of its effects."""
     effects = []
     open_queries = OpenQueries(Deadlines(), effects.append)
     assert open_queries.open(query(3), alive, now=100.0) == 1
@@ -22,11 +24,11 @@ def response(origin, *, ack=False, payload=None, number=1):
 
 
 @pytest.mark.parametrize(("alive", "seconds"), [(1, 3.2), (9, 3.2), (10, 6.4), (99, 6.4), (100, 9.6)])
-def test_the_default_timeout_grows_with_the_digits_of_the_cluster(alive, seconds):
+def test_default_timeout_grows_with_the_log_of_the_cluster_size(alive, seconds):
     assert default_timeout(0.2, alive) == pytest.approx(seconds)
 
 
-def test_an_ack_and_a_response_of_each_member_count_once():
+def test_duplicate_acks_and_responses_are_dropped():
     open_queries, effects = opened()
     for _ in range(2):
         open_queries.receive(response("n1", ack=True))
@@ -42,20 +44,20 @@ def test_members_that_join_while_a_query_runs_may_answer_up_to_a_limit():
     assert len(effects) == MAX_EXTRA_REPLIES + 2
 
 
-def test_an_answer_to_no_query_of_ours_is_counted_as_late():
+def test_response_to_an_unknown_query_is_counted_as_late():
     open_queries, effects = opened()
     open_queries.receive(response("n1", number=2))
     assert (open_queries.late, effects) == (1, [])
 
 
-def test_after_its_deadline_a_query_takes_no_answers():
+def test_response_after_the_deadline_is_dropped():
     open_queries, effects = opened()
     open_queries.finish(1)
     open_queries.receive(response("n1"))
     assert (open_queries.late, effects) == (1, [QueryFinished(1)])
 
 
-def test_a_bounded_number_of_queries_may_run():
+def test_number_of_open_queries_is_limited():
     open_queries, _ = opened()
     for number in range(MAX_OPEN_QUERIES - 1):
         open_queries.check_room()

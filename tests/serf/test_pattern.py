@@ -1,3 +1,5 @@
+"""Tests for matching untrusted regular expressions with RE2."""
+
 import re
 from contextlib import suppress
 
@@ -50,12 +52,12 @@ def test_patterns_match_the_whole_value(pattern, value, matches):
         ("a" * (MAX_PATTERN_CHARS + 1), f"pattern of {MAX_PATTERN_CHARS + 1} characters"),
     ],
 )
-def test_broken_patterns_are_refused_with_the_reason(pattern, reason):
+def test_invalid_patterns_are_rejected_with_the_reason(pattern, reason):
     with pytest.raises(ValueError, match=re.escape(reason)):
         anchored(pattern)
 
 
-def test_a_pattern_of_exactly_the_limit_is_taken():
+def test_pattern_at_the_length_limit_is_accepted():
     assert anchored("a" * MAX_PATTERN_CHARS)("a" * MAX_PATTERN_CHARS)
 
 
@@ -68,13 +70,13 @@ def test_a_byte_that_is_not_utf_8_is_one_character():
     "pattern",
     [".*.*.*.*x", "(a)*(a)*(a)*b", "(a|aa)*b", "(?:a?){500}b", "(a+)+b", "(?:.{0,99}){4}b", "(?:a|a){30}b"],
 )
-def test_the_time_of_a_match_grows_with_the_value_and_no_faster(pattern):
+def test_matching_does_not_backtrack_catastrophically(pattern):
     matches = anchored(pattern)
-    assert not matches("a" * 2000)  # each of them takes a backtracking matcher longer than a test may last
+    assert not matches("a" * 2000)  # a backtracking engine would exceed the test timeout
 
 
 @given(st.text(alphabet="ab(){}[]*+?|\\^$.:=!P<>#1,i-", max_size=40))
-def test_any_pattern_is_usable_or_a_value_error(pattern):
+def test_any_pattern_either_works_or_raises_value_error(pattern):
     with suppress(ValueError):
         anchored(pattern)("aab")
 
@@ -91,9 +93,9 @@ def test_any_pattern_is_usable_or_a_value_error(pattern):
         ("a{" + "9" * 5000 + "}", 9),
     ],
 )
-def test_the_complexity_of_a_pattern_counts_what_it_repeats(pattern, least):
+def test_complexity_accounts_for_repetitions(pattern, least):
     assert least <= complexity(pattern)
 
 
-def test_repetitions_beside_each_other_do_not_multiply():
+def test_sequential_repetitions_do_not_multiply_the_complexity():
     assert complexity("[0-9]{1,3}" * 8) < 10 * complexity("[0-9]{1,3}")

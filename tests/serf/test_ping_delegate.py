@@ -1,4 +1,4 @@
-"""How a node sends, learns and forgets coordinates."""
+"""Tests for how a node sends, stores and discards network coordinates."""
 
 import pytest
 
@@ -10,7 +10,7 @@ from gossip.wire.messages import Ack, Ping
 from gossip.wire.serf_messages import LeaveIntent
 from tests.serf.rig import ME, PORT, Rig, home, host
 
-THERE = Coordinate((0.003, *(0.0,) * 7), 0.5, 0.0, 1e-4)
+PEER_COORDINATE = Coordinate((0.003, *(0.0,) * 7), 0.5, 0.0, 1e-4)
 
 
 def probing(*, config: SerfConfig | None = None) -> tuple[Rig, Ping]:
@@ -22,20 +22,20 @@ def probing(*, config: SerfConfig | None = None) -> tuple[Rig, Ping]:
     return rig, rig.sent(Ping)[0]
 
 
-def answer(rig: Rig, ping: Ping, payload: bytes | None, after: float = 0.02) -> None:
+def send_ack(rig: Rig, ping: Ping, payload: bytes | None, after: float = 0.02) -> None:
     rig.advance(after)
     rig.hear(Ack(ping.seq, payload), source=home("n1"))
 
 
 def payload_for(rig: Rig, name: str) -> bytes | None:
-    """Return the payload of our ack to a ping of `name`."""
+    """Return the payload of the ack that this node sends when `name` pings it."""
     rig.forget()
     rig.hear(Ping(7, ME, host(name), PORT, name), source=home(name))
     (ack,) = rig.sent(Ack)
     return ack.payload
 
 
-def test_a_node_begins_at_the_origin_and_tells_members_so():
+def test_new_node_sends_the_origin_as_its_coordinate():
     rig = Rig(members=["n1"])
     assert rig.node.coordinate(ME) == ORIGIN
     assert decode_coordinate(payload_for(rig, "n1")) == ORIGIN
@@ -45,11 +45,11 @@ def test_strangers_are_not_told():
     assert payload_for(Rig(members=["n1"]), "n2") is None
 
 
-def test_an_ack_with_a_coordinate_places_the_member_and_moves_us():
+def test_ack_with_a_coordinate_updates_both_members_coordinates():
     rig, ping = probing()
     assert rig.node.coordinate("n1") is None
-    answer(rig, ping, encode_coordinate(THERE))
-    assert rig.node.coordinate("n1") == THERE
+    send_ack(rig, ping, encode_coordinate(PEER_COORDINATE))
+    assert rig.node.coordinate("n1") == PEER_COORDINATE
     mine = rig.node.coordinate(ME)
     assert mine != ORIGIN
     assert decode_coordinate(payload_for(rig, "n1")) == mine
@@ -57,16 +57,16 @@ def test_an_ack_with_a_coordinate_places_the_member_and_moves_us():
 
 def test_an_ack_without_a_coordinate_changes_nothing():
     rig, ping = probing()
-    answer(rig, ping, None)
+    send_ack(rig, ping, None)
     assert rig.node.coordinate("n1") is None
     assert rig.node.coordinate(ME) == ORIGIN
     assert rig.node.rejected == 0
 
 
-@pytest.mark.parametrize("payload", [b"\x02x", b"\x01\xc1", encode_coordinate(THERE)[:-8]])
-def test_a_broken_coordinate_is_counted_and_the_ack_counts_as_an_answer(payload):
+@pytest.mark.parametrize("payload", [b"\x02x", b"\x01\xc1", encode_coordinate(PEER_COORDINATE)[:-8]])
+def test_ack_with_a_malformed_coordinate_is_reported_but_still_counts(payload):
     rig, ping = probing()
-    answer(rig, ping, payload)
+    send_ack(rig, ping, payload)
     assert rig.node.rejected == 1
     assert [effect.source for effect in rig.emitted(MessageRejected)] == [str(home("n1"))]
     assert rig.node.coordinate("n1") is None
@@ -79,38 +79,38 @@ def test_a_broken_coordinate_is_counted_and_the_ack_counts_as_an_answer(payload)
 def test_a_round_trip_of_more_than_ten_seconds_is_ignored():
     slow = SerfConfig(swim=SerfConfig().swim.__class__(probe_timeout=20.0, probe_interval=40.0))
     rig, ping = probing(config=slow)
-    answer(rig, ping, encode_coordinate(THERE), after=MAX_RTT + 0.1)
+    send_ack(rig, ping, encode_coordinate(PEER_COORDINATE), after=MAX_RTT + 0.1)
     assert rig.node.coordinate("n1") is None
     rig, ping = probing(config=slow)
-    answer(rig, ping, encode_coordinate(THERE), after=MAX_RTT - 0.1)
-    assert rig.node.coordinate("n1") == THERE
+    send_ack(rig, ping, encode_coordinate(PEER_COORDINATE), after=MAX_RTT - 0.1)
+    assert rig.node.coordinate("n1") == PEER_COORDINATE
 
 
-def test_a_member_that_is_erased_takes_its_coordinate_along():
+def test_coordinate_is_discarded_when_its_member_is_removed():
     rig, ping = probing()
-    answer(rig, ping, encode_coordinate(THERE))
+    send_ack(rig, ping, encode_coordinate(PEER_COORDINATE))
     rig.leave("n1")
-    assert rig.node.coordinate("n1") == THERE
+    assert rig.node.coordinate("n1") == PEER_COORDINATE
     rig.say(LeaveIntent(9, "n1", prune=True))
     assert rig.node.member("n1") is None
     assert rig.node.coordinate("n1") is None
 
 
-def test_the_answer_of_a_member_that_was_pruned_meanwhile_changes_nothing():
+def test_ack_from_a_pruned_member_changes_nothing():
     rig, ping = probing()
     rig.node._roster.prune_now("n1", rig.now)
-    answer(rig, ping, encode_coordinate(THERE))
+    send_ack(rig, ping, encode_coordinate(PEER_COORDINATE))
     assert rig.node.coordinate("n1") is None
     assert rig.node.coordinate(ME) == ORIGIN
 
 
-def test_resets_are_counted_among_serfs_figures():
+def test_stats_include_coordinate_resets():
     assert Rig().node.stats()["coordinate_resets"] == "0"
 
 
-def test_without_coordinates_none_are_sent_kept_or_counted():
+def test_disabled_coordinates_are_not_sent_stored_or_counted():
     rig, ping = probing(config=SerfConfig(disable_coordinates=True))
-    answer(rig, ping, encode_coordinate(THERE))
+    send_ack(rig, ping, encode_coordinate(PEER_COORDINATE))
     assert rig.node.coordinate("n1") is None
     assert rig.node.coordinate(ME) is None
     assert payload_for(rig, "n1") is None

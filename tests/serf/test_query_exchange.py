@@ -1,3 +1,5 @@
+"""Tests for sending and receiving queries, including Serf's internal queries."""
+
 import pytest
 
 from gossip.errors import LocalProtocolError
@@ -11,7 +13,7 @@ from gossip.wire.serf_messages import OtherSerfMessage, Query, QueryResponse, Se
 from tests.serf.rig import ME, PORT, Rig, home, host, query
 
 
-def asked(rig, **fields):
+def send_query(rig, **fields):
     token = rig.node.query(QueryRequest(name="uptime", **fields), rig.now)
     return token, next(message for message in rig.queued() if isinstance(message, Query))
 
@@ -20,27 +22,27 @@ def internal(name, payload=b"", flags=0):
     return Query(3, 1, host("n1"), PORT, "n1", (), flags, 0, 10**9, name, payload)
 
 
-def test_a_query_is_gossiped_with_what_was_asked_for():
+def test_query_is_gossiped_with_the_requested_parameters():
     rig = Rig(members=["n1"])
-    _, sent = asked(rig, payload=b"p", nodes=("n1",), tags={"role": "w"}, relay_factor=2, timeout=2.5)
+    _, sent = send_query(rig, payload=b"p", nodes=("n1",), tags={"role": "w"}, relay_factor=2, timeout=2.5)
     assert (sent.name, sent.payload, sent.source_node) == ("uptime", b"p", ME)
     assert (sent.addr, sent.port, sent.ltime) == (host(ME), PORT, 1)
     assert (sent.flags, sent.relay_factor, sent.timeout_ns) == (WANTS_ACK, 2, 2_500_000_000)
     assert sent.filters == (b"\x00\x91\xa2n1", b"\x01\x82\xa4Expr\xa1w\xa3Tag\xa4role")
 
 
-def test_the_asking_member_is_asked_too():
+def test_sender_also_receives_its_own_query():
     rig = Rig()
-    token, _ = asked(rig)
+    token, _ = send_query(rig)
     (received,) = rig.emitted(QueryReceived)
     rig.node.respond(received.query, b"1 day", rig.now)
     assert rig.emitted(QueryAcked) == [QueryAcked(token, ME)]
     assert rig.emitted(QueryAnswered) == [QueryAnswered(token, ME, b"1 day")]
 
 
-def test_answers_are_told_until_the_query_is_finished():
+def test_responses_are_emitted_until_the_deadline():
     rig = Rig(members=["n1"])
-    token, sent = asked(rig, timeout=2.0, wants_acks=False)
+    token, sent = send_query(rig, timeout=2.0, wants_acks=False)
     assert sent.flags == 0
     rig.say(QueryResponse(sent.ltime, sent.id, "n1", 0, b"up"))
     rig.advance(1.9)
@@ -50,15 +52,15 @@ def test_answers_are_told_until_the_query_is_finished():
     assert rig.emitted(QueryFinished) == [QueryFinished(token)]
 
 
-def test_a_query_one_byte_too_long_is_refused_and_changes_nothing():
+def test_query_one_byte_over_the_limit_is_rejected_and_changes_nothing():
     rig = Rig()
-    _, sent = asked(rig, payload=bytes(900))
+    _, sent = send_query(rig, payload=bytes(900))
     rig = Rig()
     longest = 900 + 1024 - len(rig.node._broadcasts.queries.take(10**6, 1) or b"") - encoded_length(sent)
     with pytest.raises(LocalProtocolError, match="query exceeds limit of 1024 bytes"):
-        asked(rig, payload=bytes(longest + 1))
+        send_query(rig, payload=bytes(longest + 1))
     assert (rig.queued(), rig.emitted(QueryReceived)) == ([], [])
-    asked(rig, payload=bytes(longest))
+    send_query(rig, payload=bytes(longest))
 
 
 def encoded_length(sent):
@@ -68,7 +70,7 @@ def encoded_length(sent):
 
 
 @pytest.mark.parametrize(("flags", "queued"), [(0, 1), (NO_REBROADCAST, 0)])
-def test_a_new_query_is_passed_on_unless_its_flag_forbids_it(flags, queued):
+def test_new_query_is_rebroadcast_unless_its_flag_forbids_it(flags, queued):
     rig = Rig(members=["n1"])
     rig.drain_queues()
     for _ in range(2):
@@ -77,14 +79,14 @@ def test_a_new_query_is_passed_on_unless_its_flag_forbids_it(flags, queued):
     assert len(rig.emitted(QueryReceived)) == 1
 
 
-def test_a_query_for_others_is_passed_on_but_not_delivered():
+def test_query_for_other_members_is_rebroadcast_but_not_delivered():
     rig = Rig(members=["n1"])
     rig.drain_queues()
     rig.say(Query(3, 1, host("n1"), PORT, "n1", (b"\x00\x91\xa2n1",), WANTS_ACK, 0, 10**9, "uptime"))
     assert (len(rig.queued()), rig.emitted(QueryReceived), rig.sent(QueryResponse)) == (1, [], [])
 
 
-def test_a_ping_query_is_answered_by_its_ack_alone():
+def test_ping_query_gets_only_an_ack():
     rig = Rig(members=["n1"])
     rig.say(internal("_serf_ping", flags=WANTS_ACK))
     assert rig.sent(QueryResponse) == [QueryResponse(3, 1, ME, WANTS_ACK)]
@@ -99,7 +101,7 @@ def test_a_conflict_query_is_answered_with_the_address_that_we_know():
 
 
 @pytest.mark.parametrize(("limit", "tags"), [(1024, {"role": "w" * 400}), (400, {}), (100, None), (1, None)])
-def test_an_answer_of_our_own_obeys_our_own_limit(limit, tags):
+def test_conflict_response_respects_the_size_limit(limit, tags):
     rig = Rig(SerfConfig(query_response_size_limit=limit), members=["n1"])
     rig.meet("n2", meta=encode_tags({"role": "w" * 400}))
     rig.say(internal("_serf_conflict", b"n2"))
@@ -121,7 +123,7 @@ def test_a_conflict_query_about_our_own_name_is_not_answered():
     assert rig.sent(QueryResponse) == []
 
 
-def test_key_queries_go_up_to_the_owner_of_the_keys():
+def test_key_queries_are_emitted_for_the_agent_to_handle():
     rig = Rig(members=["n1"])
     rig.say(internal("_serf_list-keys"))
     (received,) = rig.emitted(QueryReceived)

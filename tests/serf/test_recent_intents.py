@@ -1,3 +1,5 @@
+"""Tests for the buffer of intents about members that are not known yet."""
+
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -23,7 +25,7 @@ def test_a_newer_intent_replaces_an_older_one():
     assert recent.take("n1") == JoinIntent(4, "n1")
 
 
-def test_an_intent_that_is_not_newer_is_no_news():
+def test_intent_that_is_not_newer_is_not_stored():
     recent = intents()
     recent.offer(LeaveIntent(3, "n1"), 0.0)
     assert not recent.offer(LeaveIntent(3, "n1", prune=True), 0.0)
@@ -31,7 +33,7 @@ def test_an_intent_that_is_not_newer_is_no_news():
     assert recent.take("n1") == LeaveIntent(3, "n1")
 
 
-def test_at_a_tie_the_join_is_believed_in_either_order():
+def test_join_beats_leave_on_a_tie_in_either_order():
     recent = intents()
     recent.offer(LeaveIntent(3, "n1"), 0.0)
     assert recent.offer(JoinIntent(3, "n1"), 0.0)
@@ -47,14 +49,14 @@ def test_the_time_of_an_unknown_name_is_zero():
     assert recent.time_of("n1") == 3
 
 
-def test_at_the_limit_all_names_are_remembered():
+def test_buffer_at_its_limit_keeps_all_names():
     recent = intents(3)
     for name in ("n1", "n2", "n3"):
         recent.offer(JoinIntent(1, name), 0.0)
     assert [recent.take(name) is None for name in ("n1", "n2", "n3")] == [False] * 3
 
 
-def test_one_above_the_limit_the_longest_remembered_name_makes_room():
+def test_oldest_name_is_evicted_above_the_limit():
     recent = intents(3)
     for name in ("n1", "n2", "n3", "n4"):
         recent.offer(JoinIntent(1, name), 0.0)
@@ -62,7 +64,7 @@ def test_one_above_the_limit_the_longest_remembered_name_makes_room():
     assert recent.take("n1") is None
 
 
-def test_repeating_an_old_intent_does_not_keep_it_remembered():
+def test_stale_intent_does_not_protect_its_name_from_eviction():
     recent = intents(2)
     recent.offer(JoinIntent(5, "n1"), 0.0)
     recent.offer(JoinIntent(5, "n2"), 0.0)
@@ -71,7 +73,7 @@ def test_repeating_an_old_intent_does_not_keep_it_remembered():
     assert recent.take("n1") is None
 
 
-def test_a_newer_intent_keeps_a_name_remembered():
+def test_newer_intent_protects_its_name_from_eviction():
     recent = intents(2)
     recent.offer(JoinIntent(5, "n1"), 0.0)
     recent.offer(JoinIntent(5, "n2"), 0.0)
@@ -81,7 +83,7 @@ def test_a_newer_intent_keeps_a_name_remembered():
     assert recent.take("n1") == JoinIntent(6, "n1")
 
 
-def test_a_newer_intent_counts_as_remembered_last():
+def test_newer_intent_moves_its_name_to_the_end_of_the_eviction_order():
     recent = intents(3)
     for name, ltime in (("n1", 5), ("n2", 5), ("n1", 6), ("n3", 5), ("n4", 5)):
         recent.offer(JoinIntent(ltime, name), 0.0)
@@ -89,7 +91,7 @@ def test_a_newer_intent_counts_as_remembered_last():
     assert recent.take("n1") == JoinIntent(6, "n1")
 
 
-def test_a_newer_intent_makes_nobody_forgotten():
+def test_replacing_an_intent_evicts_no_other_name():
     recent = intents(2)
     for name, ltime in (("n1", 5), ("n2", 5), ("n2", 6)):
         recent.offer(JoinIntent(ltime, name), 0.0)

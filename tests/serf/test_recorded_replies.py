@@ -1,4 +1,4 @@
-"""Replays datagrams sent to a real agent; this node must give the answers that the agent gave."""
+"""Replays datagrams that were sent to a real Serf agent, and checks that this node replies the same way."""
 
 import json
 from pathlib import Path
@@ -23,14 +23,14 @@ ANSWERS_TO_QUERIES = (
     "udp-query (expect ack+response)",
     "udp-query-listkeys",
 )
-"""Messages that the core passes on: its owner has the handlers and the keys."""
+"""Queries that the node passes to the agent, which has the event handlers and the keys."""
 LEAVE_BROADCASTS = ("udp-dead-self",)
-"""The agent does not answer these; this node repeats them, in case the sender is not the leaver."""
+"""Serf does not reply to these. This node echoes them, in case the sender is not the leaving member."""
 PAUSE = 1.5
 
 
 class Conversation:
-    """A node like the recorded agent: name, address, tags, profile; its own packets come back to it."""
+    """A node with the recorded agent's name, address, tags and profile. Packets to itself are looped back."""
 
     def __init__(self) -> None:
         self.now = 0.0
@@ -38,11 +38,11 @@ class Conversation:
         me = LocalMember("d1", pack_address(AGENT), 7946, {"role": "web"})
         self.node = SerfNode(config, me, rng=Random(1), now=self.now)
         self.home = unpack_address(pack_address(AGENT), 7946)
-        self.said: set[PacketMessage] = set()
+        self.replies_sent: set[PacketMessage] = set()
 
     def hear(self, datagram: bytes) -> set[PacketMessage]:
-        """Return the node's answers to the prober in the pause after `datagram`."""
-        self.said = set()
+        """Deliver `datagram`; return the messages sent to the prober in the next `PAUSE` seconds."""
+        self.replies_sent = set()
         try:
             parts = unseal(datagram, encryption=None)
         except RemoteProtocolError:
@@ -55,10 +55,10 @@ class Conversation:
             self.node.handle_timeout(self.now)
             self.carry_out()
         self.now = end
-        return self.said
+        return self.replies_sent
 
     def carry_out(self) -> None:
-        """Deliver packets, our own to ourselves; the prober answers pings, to stay alive."""
+        """Deliver the packets that the node has sent. The prober acks pings so that it stays alive."""
         while packets := [effect for effect in self.node.effects() if isinstance(effect, SendPacket)]:
             for packet in packets:
                 if packet.to == self.home:
@@ -70,23 +70,26 @@ class Conversation:
         for message in messages:
             if isinstance(message, Ping):
                 self.node.swim.detector.receive_ack(Ack(message.seq), self.now)
-        self.said |= comparable(messages)
+        self.replies_sent |= comparable(messages)
 
 
-def is_first_word(message: PacketMessage) -> bool:
+def is_initial_alive(message: PacketMessage) -> bool:
     return isinstance(message, Alive) and (message.node, message.incarnation) == ("d1", 1)
 
 
 def comparable(messages: list[PacketMessage]) -> set[PacketMessage]:
-    """Leave out messages that are not answers: probes, coordinates, the first announcement.
+    """Return `messages` without the parts that are not replies: probes, coordinates and the first alive.
 
-    Serf spends that on the first who ask, strangers included; this node keeps it for members.
+    Serf piggybacks its first alive message on replies to anyone, including unknown peers. This node sends it
+    only to members.
     """
-    kept = [message for message in messages if not isinstance(message, Ping) and not is_first_word(message)]
+    kept = [
+        message for message in messages if not isinstance(message, Ping) and not is_initial_alive(message)
+    ]
     return {Ack(message.seq) if isinstance(message, Ack) else message for message in kept}
 
 
-def test_this_node_answers_what_the_recorded_agent_answered():
+def test_replies_match_those_of_the_recorded_serf_agent():
     conversation = Conversation()
     for vector in json.loads(VECTORS.read_text()):
         replies = [bytes.fromhex(reply["hex"]) for reply in vector["replies"]]
@@ -101,5 +104,5 @@ def test_this_node_answers_what_the_recorded_agent_answered():
 
 
 @pytest.mark.parametrize("name", ANSWERS_TO_QUERIES + LEAVE_BROADCASTS)
-def test_what_is_left_out_is_in_the_record(name):
+def test_special_cased_names_exist_in_the_test_vectors(name):
     assert name in {vector["name"] for vector in json.loads(VECTORS.read_text())}

@@ -1,4 +1,4 @@
-"""The search for missing members: which, how often, and the silence of a complete cluster."""
+"""Tests for reconnecting: which members and seeds are contacted, how often, and when that stops."""
 
 from random import Random
 
@@ -20,51 +20,51 @@ from tests.swim.rig import row
 DEAD = MemberState.DEAD
 
 
-class Dice(Random):
-    """Draws the same number every time."""
+class FixedRandom(Random):
+    """A random generator that always returns the same number."""
 
-    def __init__(self, throw):
+    def __init__(self, value):
         super().__init__(1)
-        self.throw = throw
+        self.value = value
 
     def random(self):
-        return self.throw
+        return self.value
 
 
 def tried(rig):
     return [effect.node for effect in rig.emitted(OpenPushPull)]
 
 
-def asks(rig):
-    """Return the seeds that were looked up, round by round."""
+def seed_lookups(rig):
+    """Return the seeds that the node asked to resolve, with one tuple per round."""
     return [effect.seeds for effect in rig.emitted(ResolveSeeds)]
 
 
-def answer_all(rig, places=None):
-    """Let every look-up end, with the given addresses."""
+def resolve_all(rig, addresses=None):
+    """Complete every pending seed lookup with the given addresses."""
     for effect in rig.emitted(ResolveSeeds):
-        rig.node.seeds_resolved(effect.attempt, places or {}, (), rig.now)
+        rig.node.seeds_resolved(effect.attempt, addresses or {}, (), rig.now)
 
 
-def rig_with_dice(throw, failed, others):
-    dice = Dice(0.5)
-    rig = Rig(members=[f"n{number}" for number in range(failed + others)], rng=dice)
+def rig_with_fixed_random(value, failed, others):
+    rng_stub = FixedRandom(0.5)
+    rig = Rig(members=[f"n{number}" for number in range(failed + others)], rng=rng_stub)
     rig.quiet()
     for number in range(failed):
         rig.fail(f"n{number}")
     rig.forget()
-    dice.throw = throw
+    rng_stub.value = value
     return rig
 
 
 def peers(first, end=0):
-    """Return members 0 to `first`, or `first` to `end`, of an earlier life."""
+    """Return saved peers numbered like `range(first)`, or like `range(first, end)` if `end` is given."""
     numbers = range(first, end) if end else range(first)
     return tuple(KnownPeer(f"n{number}", home(f"n{number}")) for number in numbers)
 
 
-def next_life(*, seed=1, **saved):
-    """Return a rig with a node that starts from `saved`, kept from an earlier life."""
+def restarted_rig(*, seed=1, **saved):
+    """Return a rig whose node has restarted from the state in `saved`."""
     rig = Rig()
     rig.node = SerfNode(
         SerfConfig(),
@@ -80,15 +80,15 @@ def next_life(*, seed=1, **saved):
 # --- failed members ---------------------------------------------------------------------------------------
 
 
-def test_with_everybody_alive_there_is_no_timer_and_nobody_is_asked():
+def test_nothing_is_scheduled_or_sent_while_all_members_are_alive():
     rig = rig_of("n1", "n2")
     rig.node.remember_seeds(["seed"])
     rig.advance(3600.0)
-    assert tried(rig) == asks(rig) == []
+    assert tried(rig) == seed_lookups(rig) == []
     assert REJOIN not in rig.node.swim.deadlines
 
 
-def test_after_a_leave_the_timer_rests_when_no_seed_is_missing():
+def test_rounds_stop_after_a_leave_if_no_seed_is_missing():
     rig = rig_of("n1")
     rig.leave("n1")
     rig.advance(60.0)
@@ -98,8 +98,8 @@ def test_after_a_leave_the_timer_rests_when_no_seed_is_missing():
 
 @pytest.mark.parametrize(("failed", "others"), [(1, 1), (1, 9), (5, 5)])
 @pytest.mark.rounds
-def test_a_cluster_tries_its_failed_members_once_per_reconnect_interval_and_member(failed, others):
-    """As in Serf: with probability failed / alive in each `reconnect_interval`."""
+def test_reconnect_rate_matches_serf(failed, others):
+    """As in Serf, a member makes an attempt with probability failed / alive per `reconnect_interval`."""
     hours = 10
     attempts = []
     for seed in range(4):
@@ -116,14 +116,14 @@ def test_a_cluster_tries_its_failed_members_once_per_reconnect_interval_and_memb
     assert 0.75 * expected < sum(attempts) / len(attempts) < 1.25 * expected
 
 
-def test_a_node_that_is_alone_asks_several_of_the_lost_within_two_seconds():
-    rig = rig_with_dice(0.5, failed=5, others=0)
+def test_node_without_peers_contacts_three_failed_members_within_two_seconds():
+    rig = rig_with_fixed_random(0.5, failed=5, others=0)
     rig.advance(2.0)
     assert len(tried(rig)) == 3
 
 
-def test_pauses_double_up_to_the_longest():
-    rig = rig_with_dice(0.5, failed=1, others=0)
+def test_backoff_doubles_up_to_the_rejoin_interval():
+    rig = rig_with_fixed_random(0.5, failed=1, others=0)
     start, times = rig.now, []
     while len(times) < 6:
         rig.advance(0.25)
@@ -135,21 +135,21 @@ def test_pauses_double_up_to_the_longest():
 
 
 def test_a_reconnect_does_not_ignore_the_events_of_the_other_side():
-    rig = rig_with_dice(0.0, failed=1, others=1)
+    rig = rig_with_fixed_random(0.0, failed=1, others=1)
     rig.advance(5.0)
     assert rig.emitted(OpenPushPull)[0] == OpenPushPull(home("n0"), "n0", join=False)
     rig.merge(state(1, event_ltime=30, events=[past(20, "missed")]), initiated=True)
     assert rig.events() == ["missed"]
 
 
-def test_a_lone_node_joins_the_members_that_it_lost():
+def test_node_without_peers_reconnects_with_a_join():
     rig = rig_of("n1")
     rig.fail("n1")
     rig.advance(5.0)
     assert rig.emitted(OpenPushPull)[0] == OpenPushPull(home("n1"), "n1", join=True)
 
 
-def test_a_second_failure_does_not_put_off_the_first_attempt():
+def test_second_failure_does_not_delay_the_first_attempt():
     rig = rig_of("n1", "n2")
     rig.fail("n1")
     when = rig.node.swim.deadlines.when(REJOIN)
@@ -158,19 +158,19 @@ def test_a_second_failure_does_not_put_off_the_first_attempt():
     assert rig.node.swim.deadlines.when(REJOIN) <= when
 
 
-def test_a_node_that_leaves_looks_for_nobody():
+def test_leaving_node_does_not_reconnect():
     rig = rig_of("n1")
     rig.node.remember_seeds(["seed"])
     rig.fail("n1")
     rig.node.begin_leave(rig.now)
     rig.advance(60.0)
-    assert tried(rig) == asks(rig) == []
+    assert tried(rig) == seed_lookups(rig) == []
 
 
 # --- lost members -----------------------------------------------------------------------------------------
 
 
-def test_a_member_that_was_erased_while_failed_is_still_tried():
+def test_failed_member_is_still_tried_after_it_is_reaped():
     rig = Rig(SerfConfig(reconnect_timeout=60.0, reap_interval=5.0), members=["n1"])
     rig.quiet()
     rig.fail("n1")
@@ -181,7 +181,7 @@ def test_a_member_that_was_erased_while_failed_is_still_tried():
     assert "n1" in tried(rig)
 
 
-def test_a_member_that_left_or_was_pruned_is_not_looked_for():
+def test_left_or_pruned_member_is_not_tried():
     rig = Rig(SerfConfig(tombstone_timeout=60.0, reap_interval=5.0), members=["n1", "n2"])
     rig.quiet()
     rig.leave("n1")
@@ -193,8 +193,8 @@ def test_a_member_that_left_or_was_pruned_is_not_looked_for():
     assert tried(rig) == []
 
 
-def test_members_of_an_earlier_life_are_asked_until_they_are_here():
-    rig = next_life(peers=peers(2))
+def test_saved_peers_are_tried_until_they_are_alive():
+    rig = restarted_rig(peers=peers(2))
     rig.advance(2.0)
     assert set(tried(rig)) == {"n0", "n1"}
     rig.meet("n0", "n1")
@@ -203,14 +203,14 @@ def test_members_of_an_earlier_life_are_asked_until_they_are_here():
     assert REJOIN not in rig.node.swim.deadlines
 
 
-def test_members_that_were_alive_are_asked_before_those_that_had_failed():
-    rig = next_life(peers=peers(3), failed=peers(3, 9))
+def test_saved_alive_peers_are_tried_before_saved_failed_peers():
+    rig = restarted_rig(peers=peers(3), failed=peers(3, 9))
     rig.advance(2.0)
     assert set(tried(rig)) == {"n0", "n1", "n2"}
 
 
-def test_a_lone_node_asks_everybody_once_before_it_asks_anybody_twice():
-    rig = next_life(peers=peers(12))
+def test_node_without_peers_tries_members_round_robin():
+    rig = restarted_rig(peers=peers(12))
     rig.advance(30.0)
     asked = tried(rig)
     assert len(asked) > 12
@@ -218,30 +218,30 @@ def test_a_lone_node_asks_everybody_once_before_it_asks_anybody_twice():
     assert asked[12:] == asked[: len(asked) - 12]
 
 
-def test_members_that_restart_together_do_not_all_ask_the_same_one_first():
+def test_nodes_that_restart_together_try_different_members_first():
     first = set()
     for seed in range(20):
-        rig = next_life(peers=peers(12), seed=seed)
+        rig = restarted_rig(peers=peers(12), seed=seed)
         rig.advance(2.0)
         first.add(tried(rig)[0])
     assert len(first) > 5
 
 
-def test_a_node_that_moved_does_not_ask_at_its_own_former_address():
-    rig = next_life(peers=(KnownPeer(ME, home("elsewhere")), *peers(1)))
+def test_node_that_moved_does_not_try_its_own_old_address():
+    rig = restarted_rig(peers=(KnownPeer(ME, home("elsewhere")), *peers(1)))
     rig.advance(60.0)
     assert set(tried(rig)) == {"n0"}
 
 
 @pytest.mark.parametrize("failed", [0, 1])
-def test_of_a_large_earlier_life_only_the_remembered_members_are_asked(failed):
+def test_saved_peers_beyond_the_limit_are_dropped(failed):
     alive = peers(MAX_LOST)
-    rig = next_life(peers=alive, failed=peers(MAX_LOST, MAX_LOST + failed))
+    rig = restarted_rig(peers=alive, failed=peers(MAX_LOST, MAX_LOST + failed))
     assert set(rig.node.saved_state().failed) == set(alive)
 
 
-def test_a_member_that_left_while_this_node_was_down_is_not_looked_for():
-    rig = next_life(peers=peers(2))
+def test_member_that_left_while_this_node_was_down_is_not_tried():
+    rig = restarted_rig(peers=peers(2))
     rig.meet("n0")
     rig.merge(state(9, {"n1": 7}, left=["n1"]), row("n1", state=MemberState.LEFT), initiated=True)
     rig.forget()
@@ -250,10 +250,10 @@ def test_a_member_that_left_while_this_node_was_down_is_not_looked_for():
     assert REJOIN not in rig.node.swim.deadlines
 
 
-# --- the second push/pull ---------------------------------------------------------------------------------
+# --- the follow-up push/pull --------------------------------------------------------------------------------
 
 
-def test_a_peer_that_holds_a_lost_member_alive_is_asked_again_so_that_refutations_cross():
+def test_push_pull_that_shows_a_failed_member_alive_triggers_a_follow_up():
     rig = rig_of("n1", "n2", "n3")
     rig.fail("n1")
     rig.fail("n2")
@@ -263,7 +263,7 @@ def test_a_peer_that_holds_a_lost_member_alive_is_asked_again_so_that_refutation
     assert "n1" in tried(rig)
 
 
-def test_a_peer_whose_state_shows_no_lost_member_is_not_asked_again():
+def test_push_pull_that_shows_no_failed_member_alive_triggers_no_follow_up():
     rig = rig_of("n1", "n2", "n3", "n4")
     rig.fail("n1")
     rig.forget()
@@ -271,7 +271,7 @@ def test_a_peer_whose_state_shows_no_lost_member_is_not_asked_again():
     assert AGAIN not in rig.node.swim.deadlines
 
 
-def test_second_push_pulls_end_if_no_member_comes_back():
+def test_number_of_follow_up_push_pulls_is_limited():
     rig = rig_of(*(f"n{number}" for number in range(1, 9)))
     rig.fail("n1")
     for _ in range(MAX_FOLLOW_UPS):
@@ -285,28 +285,28 @@ def test_second_push_pulls_end_if_no_member_comes_back():
 # --- seeds ------------------------------------------------------------------------------------------------
 
 
-def test_a_seed_is_looked_up_again_when_a_member_is_lost():
+def test_seeds_are_resolved_again_when_a_member_leaves():
     rig = rig_of("n1", "n2")
     rig.node.remember_seeds(["seed"])
     rig.leave("n1")
     rig.advance(2.0)
-    assert asks(rig) == [("seed",)]
+    assert seed_lookups(rig) == [("seed",)]
 
 
-def test_seeds_at_the_addresses_of_members_are_not_contacted_and_soon_not_looked_up():
+def test_seed_at_a_live_members_address_is_not_contacted_and_lookups_stop():
     rig = rig_of("n1", "n2")
     rig.node.remember_seeds(["seed"])
     rig.leave("n1")
     for _ in range(int(RECHECK_PERIOD) + 20):
         rig.advance(1.0)
-        answer_all(rig, {"seed": (home("n2"),)})
+        resolve_all(rig, {"seed": (home("n2"),)})
         assert rig.emitted(ContactSeed) == []
         rig.forget()
     rig.advance(300.0)
-    assert asks(rig) == []
+    assert seed_lookups(rig) == []
 
 
-def test_a_seed_that_answered_while_it_left_is_asked_until_it_is_a_member_again():
+def test_seed_that_responded_while_leaving_is_still_retried():
     rig = rig_of("seed", "n2")
     rig.node.remember_seeds(["seed"])
     rig.leave("seed")
@@ -318,10 +318,10 @@ def test_a_seed_that_answered_while_it_left_is_asked_until_it_is_a_member_again(
             rig.node.contact_ended(effect.attempt, home("seed"), error, met_others=True, now=rig.now)
         rig.forget()
     rig.advance(20.0)
-    assert asks(rig) == [("seed",)]
+    assert seed_lookups(rig) == [("seed",)]
 
 
-def test_a_node_with_company_that_reaches_a_seed_again_broadcasts_nothing():
+def test_node_with_peers_sends_no_join_intent_after_reaching_a_seed():
     rig = rig_of("n1", "n2")
     rig.node.remember_seeds(["seed"])
     rig.leave("n1")
@@ -333,7 +333,7 @@ def test_a_node_with_company_that_reaches_a_seed_again_broadcasts_nothing():
     assert rig.node.stats()["intent_queue"] == "0"
 
 
-def test_a_lone_node_that_reaches_a_seed_again_announces_its_join():
+def test_node_without_peers_sends_a_join_intent_after_reaching_a_seed():
     rig = rig_of()
     rig.node.remember_seeds(["seed"])
     rig.meet("n1")
@@ -346,10 +346,10 @@ def test_a_lone_node_that_reaches_a_seed_again_announces_its_join():
     assert rig.node.stats()["intent_queue"] == "1"
 
 
-def test_a_lone_node_that_finds_company_in_its_rounds_ends_its_retry_join():
+def test_successful_rejoin_ends_the_retry_join():
     rig = rig_of()
     rig.node.keep_joining(["seed"], now=rig.now, interval=30.0)
-    answer_all(rig)  # the retry-join found no member and waits for its interval
+    resolve_all(rig)  # the retry-join found no member and waits for its interval
     rig.meet("n1")
     rig.leave("n1")
     rig.forget()
@@ -362,62 +362,62 @@ def test_a_lone_node_that_finds_company_in_its_rounds_ends_its_retry_join():
     assert JOIN not in rig.node._deadlines
 
 
-def test_a_node_that_is_alone_asks_its_seeds_for_life():
+def test_node_without_peers_tries_its_seeds_indefinitely():
     rig = rig_of()
     rig.node.remember_seeds(["seed"])
     rig.meet("n1")
     rig.leave("n1")
     for _ in range(60):
         rig.advance(60.0)
-        assert asks(rig)
-        answer_all(rig)
+        assert seed_lookups(rig)
+        resolve_all(rig)
         rig.forget()
 
 
-def test_an_unanswered_look_up_is_not_repeated_while_it_runs():
+def test_seed_lookup_is_not_repeated_while_one_is_pending():
     rig = rig_of("n1")
     rig.node.remember_seeds(["seed"])
     rig.leave("n1")
     rig.advance(300.0)
-    assert asks(rig) == [("seed",)]
+    assert seed_lookups(rig) == [("seed",)]
 
 
 @pytest.mark.parametrize(("others", "most"), [(2, 16), (29, 4)])
-def test_a_large_cluster_asks_a_missing_seed_no_more_often_than_a_small_one(others, most):
-    """At most 24 rounds a minute with the shortest pauses, each with three askers in the whole cluster."""
+def test_seed_contact_rate_does_not_grow_with_the_cluster_size(others, most):
+    """There are at most 24 rounds a minute, and about three members contact the seeds in each round."""
     rig = rig_of(*(f"n{number}" for number in range(others + 1)))
     rig.node.remember_seeds(["seed"])
     rig.leave("n0")
     rounds, minutes = 0, 20
     for _ in range(minutes * 60):
         rig.advance(1.0)
-        rounds += len(asks(rig))
-        answer_all(rig)
+        rounds += len(seed_lookups(rig))
+        resolve_all(rig)
         rig.forget()
     assert rounds / minutes <= most
 
 
-@pytest.mark.parametrize(("error", "is_looking"), [("", True), ("refused", False)])
-def test_a_seed_that_answered_starts_the_search_for_those_that_did_not(error, is_looking):
+@pytest.mark.parametrize(("error", "is_reconnecting"), [("", True), ("refused", False)])
+def test_partly_successful_join_starts_rounds_for_the_remaining_seeds(error, is_reconnecting):
     rig = rig_of()
     attempt = rig.node.join(["here", "gone"])
     rig.node.seeds_resolved(attempt, {"here": (home("n1"),)}, ("no such host",), rig.now)
     rig.node.contact_ended(attempt, home("n1"), error, met_others=not error, now=rig.now)
-    assert (REJOIN in rig.node.swim.deadlines) is is_looking
+    assert (REJOIN in rig.node.swim.deadlines) is is_reconnecting
 
 
-def test_seeds_of_a_join_that_nobody_answered_are_not_kept():
+def test_seeds_of_a_failed_join_are_not_remembered():
     rig = rig_of("n1")
     attempt = rig.node.join(["typo"])
     rig.node.seeds_resolved(attempt, {}, ("no such host",), rig.now)
     rig.forget()
     rig.leave("n1")
     rig.advance(60.0)
-    assert asks(rig) == []
+    assert seed_lookups(rig) == []
 
 
-def test_after_a_restart_with_company_the_missing_are_asked_with_certainty():
-    rig = next_life(peers=peers(3))
+def test_restarted_node_with_peers_always_tries_its_lost_members():
+    rig = restarted_rig(peers=peers(3))
     rig.meet("n1")
     rig.forget()
     rig.advance(2.0)

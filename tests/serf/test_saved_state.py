@@ -1,4 +1,4 @@
-"""The state that one life of a member passes to the next."""
+"""Tests for the state that a node persists across restarts."""
 
 from random import Random
 
@@ -11,8 +11,8 @@ from gossip.wire.serf_messages import UserEvent
 from tests.serf.rig import ME, PORT, Rig, home, host, query
 
 
-class NextLife(Rig):
-    """A rig whose node starts from the saved state of an earlier life."""
+class RestartedRig(Rig):
+    """A rig whose node has restarted from a saved state."""
 
     def __init__(self, saved):
         super().__init__()
@@ -20,7 +20,7 @@ class NextLife(Rig):
         self.node = SerfNode(SerfConfig(), me, rng=Random(2), now=self.now, saved=saved)
 
 
-def test_a_first_start_has_nothing_to_remember():
+def test_new_node_has_an_empty_saved_state():
     assert Rig().node.saved_state() == SavedState()
 
 
@@ -33,38 +33,38 @@ def test_members_that_have_left_are_not_saved_and_failed_ones_are():
     assert saved.failed == (KnownPeer("n1", home("n1")),)
 
 
-def test_a_member_that_was_not_heard_in_this_life_is_saved_for_the_next():
+def test_saved_peer_not_seen_since_the_restart_is_saved_again():
     first = SavedState(peers=(KnownPeer("n1", home("n1")),), failed=(KnownPeer("n2", home("n2")),))
-    assert NextLife(first).node.saved_state() == SavedState(failed=first.peers + first.failed)
+    assert RestartedRig(first).node.saved_state() == SavedState(failed=first.peers + first.failed)
 
 
-def test_the_clocks_of_the_next_life_go_on_where_the_last_one_ended():
+def test_clocks_resume_after_a_restart():
     rig = Rig(members=["n1"])
     rig.say(UserEvent(40, "deploy", b""), query(60))
     rig.leave("n1", ltime=20)
     saved = rig.node.saved_state()
     assert (saved.member_time, saved.event_time, saved.query_time) == (20, 40, 60)
-    assert NextLife(saved).node.saved_state() == saved
+    assert RestartedRig(saved).node.saved_state() == saved
 
 
-def test_an_event_of_the_last_life_is_not_delivered_in_the_next():
+def test_event_from_before_a_restart_is_not_redelivered():
     saved = SavedState(event_time=40)
-    rig = NextLife(saved)
+    rig = RestartedRig(saved)
     rig.say(UserEvent(40, "old", b""), UserEvent(41, "new", b""))
     assert rig.events() == ["new"]
 
 
-def test_a_query_of_the_last_life_is_not_answered_in_the_next():
-    rig = NextLife(SavedState(query_time=60))
+def test_query_from_before_a_restart_is_not_redelivered():
+    rig = RestartedRig(SavedState(query_time=60))
     rig.say(query(60), query(61, number=2))
     assert [type(e).__name__ for e in rig.effects()].count("QueryReceived") == 1
 
 
-def test_an_own_query_after_a_restart_is_news_to_this_node():
-    rig = NextLife(SavedState(query_time=60))
+def test_local_query_after_a_restart_is_delivered():
+    rig = RestartedRig(SavedState(query_time=60))
     rig.node.query(QueryRequest(name="uptime"), rig.now)
     assert [type(e).__name__ for e in rig.effects()].count("QueryReceived") == 1
 
 
-def test_a_clock_that_was_saved_at_its_end_stays_there():
+def test_saturated_clock_stays_saturated_after_a_restart():
     assert LamportClock(LAST_TIME + 1).time == LamportClock(LAST_TIME).time == LAST_TIME

@@ -1,3 +1,5 @@
+"""Tests for working out which seeds are missing from the cluster."""
+
 from gossip.serf.seeds import MAX_SEEDS, RECHECK_PERIOD, Seeds
 from gossip.wire.address import Address
 
@@ -26,7 +28,7 @@ def test_a_seed_is_seen_when_all_its_addresses_are_members():
     assert seeds_at(HERE, THERE).unseen([HERE, THERE], 0.0) == ()
 
 
-def test_an_address_that_answered_counts_until_somebody_is_lost():
+def test_successful_contact_counts_until_a_member_is_gone():
     seeds = seeds_at(HERE, THERE)
     seeds.answered(THERE, 1.0)
     assert seeds.unseen([HERE], 1.0) == ()
@@ -34,7 +36,7 @@ def test_an_address_that_answered_counts_until_somebody_is_lost():
     assert seeds.unseen([HERE], 2.0 + RECHECK_PERIOD) == ("web",)
 
 
-def test_an_answer_soon_after_a_loss_may_be_the_last_one_of_a_member_that_left():
+def test_successful_contact_is_ignored_during_the_recheck_period():
     seeds = seeds_at(HERE, THERE)
     seeds.member_gone(1.0)
     seeds.answered(THERE, 2.0)
@@ -43,15 +45,15 @@ def test_an_answer_soon_after_a_loss_may_be_the_last_one_of_a_member_that_left()
     assert seeds.unseen([HERE], 1.0 + RECHECK_PERIOD) == ()
 
 
-def test_soon_after_a_loss_a_seed_is_looked_up_even_if_a_member_is_at_its_last_known_address():
-    """A container that starts meanwhile may get the address of the one that has stopped."""
+def test_seed_at_a_live_members_address_is_unseen_during_the_recheck_period():
+    """A newly started container may have been given the address of the container that stopped."""
     seeds = seeds_at(HERE)
     seeds.member_gone(1.0)
     assert seeds.unseen([HERE], 1.0 + RECHECK_PERIOD - 0.1) == ("web",)
     assert seeds.unseen([HERE], 1.0 + RECHECK_PERIOD) == ()
 
 
-def test_an_answer_from_an_address_of_no_seed_is_not_remembered():
+def test_contact_with_a_non_seed_address_is_not_remembered():
     seeds = seeds_at(HERE)
     seeds.answered(THERE, 0.0)
     seeds.resolved({"web": (THERE,)})
@@ -65,13 +67,13 @@ def test_a_seed_that_moved_is_unseen_at_its_new_address():
     assert seeds.unseen([HERE], 0.0) == ("web",)
 
 
-def test_addresses_of_names_that_are_no_seeds_are_ignored():
+def test_addresses_of_names_that_are_not_seeds_are_ignored():
     seeds = Seeds()
     seeds.resolved({"web": (HERE,)})
     assert seeds.names() == ()
 
 
-def test_at_the_limit_the_first_seed_makes_room():
+def test_oldest_seed_is_evicted_at_the_limit():
     seeds = Seeds()
     seeds.remember(map(str, range(MAX_SEEDS)))
     assert len(seeds) == MAX_SEEDS

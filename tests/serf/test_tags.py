@@ -1,3 +1,5 @@
+"""Tests for encoding and decoding member tags."""
+
 import msgpack
 import pytest
 from hypothesis import given
@@ -17,13 +19,13 @@ def test_tags_are_a_magic_byte_and_an_old_style_map_in_sorted_order():
     )
 
 
-def test_no_tags_are_an_empty_map():
+def test_empty_tags_encode_as_an_empty_map():
     assert encode_tags({}) == b"\xff\x80"
     assert decode_tags(b"\xff\x80") == {}
 
 
 @pytest.mark.parametrize(("meta", "role"), [(b"", ""), (b"web", "web"), (b"\x80\xfe", "\udc80\udcfe")])
-def test_metadata_without_the_magic_byte_is_an_old_peers_role(meta, role):
+def test_metadata_without_the_magic_byte_is_decoded_as_a_legacy_role(meta, role):
     assert decode_tags(meta) == {"role": role}
 
 
@@ -33,14 +35,14 @@ def test_tags_may_fill_512_bytes():
     assert decode_tags(encode_tags(tags)) == tags
 
 
-def test_tags_one_byte_above_the_limit_are_refused():
+def test_tags_one_byte_over_the_limit_are_rejected():
     with pytest.raises(
         LocalProtocolError, match=r"^encoded length of tags \(513\) exceeds limit of 512 bytes$"
     ):
         encode_tags({"k": "v" * (MAX_META_BYTES - 6)})
 
 
-def test_values_that_are_not_utf_8_survive():
+def test_values_that_are_not_utf_8_round_trip():
     assert encode_tags(decode_tags(b"\xff\x81\xa1k\xa2\x80\xff")) == b"\xff\x81\xa1k\xa2\x80\xff"
 
 
@@ -59,7 +61,7 @@ def test_values_that_are_not_utf_8_survive():
     ],
     ids=["empty", "array", "nil", "cut", "list as key", "reserved", "nest", "long map", "long array"],
 )
-def test_broken_tags_are_no_tags(body):
+def test_malformed_tags_decode_as_empty(body):
     assert decode_tags(MAGIC + body) == {}
 
 
@@ -69,7 +71,7 @@ def test_pairs_that_are_not_text_are_skipped():
     }
 
 
-def test_readers_cannot_change_the_tags_of_others():
+def test_decoded_tags_are_immutable():
     with pytest.raises(TypeError):
         decode_tags(b"\xff\x80")["role"] = "admin"
 
@@ -78,12 +80,12 @@ TEXT = st.text(max_size=12)
 
 
 @given(st.dictionaries(TEXT, TEXT, max_size=8))
-def test_tags_survive_the_wire(tags):
+def test_tags_round_trip(tags):
     assert decode_tags(encode_tags(tags)) == tags
 
 
 @given(st.dictionaries(TEXT, TEXT, max_size=8))
-def test_equal_tags_make_equal_bytes(tags):
+def test_equal_tags_encode_to_equal_bytes(tags):
     assert encode_tags(dict(reversed(tags.items()))) == encode_tags(tags)
 
 
@@ -104,5 +106,5 @@ def test_any_metadata_decodes_to_text(meta):
         (":80", ("here", "80")),
     ],
 )
-def test_a_service_is_at_its_agents_host_unless_its_tag_names_another(value, place):
+def test_service_uses_the_agents_host_unless_its_tag_names_another(value, place):
     assert service_place(value, "here") == place

@@ -18,7 +18,7 @@ from gossip.wire.replay import ReplayError, ReplayWindow
 from gossip.wire.stream import StreamReader, seal_stream
 
 
-class Refusals(Struct):
+class RejectionCounts(Struct):
     """Counts the packets and streams that were rejected for a wrong label or as replays."""
 
     wrong_label: int = 0
@@ -55,7 +55,7 @@ class Envelope:
         self._header = label if check_label else b""
         self._replays = ReplayWindow()
         self.keyring = keyring
-        self.refusals = Refusals()
+        self.refusals = RejectionCounts()
 
     @property
     def overhead(self) -> int:
