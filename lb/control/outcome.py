@@ -186,6 +186,7 @@ class Outcomes:
         with trio.move_on_after(SETTLE_TIMEOUT):
             was_settled = False
             while True:
+                start = trio.current_time()
                 # A health check that has just ended can change the decision, so settled twice is required.
                 await self._controller.review()
                 with suppress(HAProxyError):  # a reload may be under way
@@ -194,7 +195,8 @@ class Outcomes:
                     if is_settled and was_settled:
                         return rows
                     was_settled = is_settled
-                await trio.sleep(POLL_INTERVAL)
+                # With a thousand servers a poll is slow: leave half of the time for applying the command.
+                await trio.sleep(max(POLL_INTERVAL, trio.current_time() - start))
         return await self._runtime.statistics()
 
     async def _is_settled(
