@@ -1,7 +1,9 @@
-"""A Serf-compatible SWIM + Lifeguard membership agent; these names are its interface for other programs.
+"""A Serf-compatible membership agent that implements SWIM with the Lifeguard extensions.
 
-`open_agent` runs an agent in any Trio program; `SerfNode` is the protocol without sockets or clocks, for
-programs with an event loop of their own. `docs/reference/python.md` shows both. All other modules may change.
+The names exported here are the public API. All other modules may change between releases.
+
+`open_agent` runs an agent inside a Trio program. `SerfNode` is the protocol without sockets or clocks, for
+programs that have their own event loop. `docs/reference/python.md` has examples of both.
 """
 
 from typing import TYPE_CHECKING

@@ -1,60 +1,65 @@
-"""The project's exceptions, and our wording for the system's.
+"""The project's exceptions, and helpers for reporting operating system errors.
 
-Two families follow h11: a `LocalProtocolError` is the caller's bug, a `RemoteProtocolError` is a peer's
-fault. `ConfigError` is a person's mistake and becomes one line and exit code 2; `CommandFailedError` is
-a failed command: one line and exit code 1.
+As in h11, a `LocalProtocolError` is a bug in the caller, and a `RemoteProtocolError` is a peer's fault.
+
+Two exceptions are meant for the user, and are printed as a single line. `ConfigError` means that the user's
+input is invalid, and gives exit code 2. `CommandFailedError` means that a command failed, and gives exit code
+1.
 """
 
 import errno
 
-_FAULTS_OF_THE_PATH = frozenset(
+_PERMANENT_PATH_ERRORS = frozenset(
     (
         *(errno.ENOENT, errno.ENOTDIR, errno.EISDIR, errno.ELOOP, errno.ENAMETOOLONG, errno.EINVAL),
         *(errno.EACCES, errno.EPERM, errno.EROFS, errno.ENXIO),
-        None,  # Python's own error, such as for a path too long for a socket
+        None,  # raised by Python itself, for example for a socket path that is too long
     )
 )
 
 
 class GossipError(Exception):
-    """Base of all exceptions that this project raises on purpose."""
+    """Base class of all exceptions that this project raises deliberately."""
 
 
 class LocalProtocolError(GossipError):
-    """This program misused the core; state is unchanged. One of these in a log means a bug."""
+    """The caller used the protocol code incorrectly. No state has changed. In a log, this indicates a bug."""
 
 
 class RemoteProtocolError(GossipError):
-    """A peer sent bytes that break the protocol; no state changed. Count it, log it, drop it."""
+    """A peer sent data that violates the protocol. No state has changed.
+
+    The caller should count and log the error, and drop the data.
+    """
 
 
 class ConfigError(GossipError):
-    """A flag, a file or a value given by a person is wrong; the text names it and says what to do."""
+    """A flag, file or value supplied by the user is invalid. The message names it and says what to do."""
 
 
 class StartError(GossipError):
-    """The agent cannot start, for a reason outside its configuration; the text is one line."""
+    """The agent cannot start, for a reason other than its configuration. The message is a single line."""
 
 
 class CommandFailedError(GossipError):
-    """A command of a person failed; the text is one line for that person. Exit code 1."""
+    """A command that the user ran has failed. The message is a single line, and the exit code is 1."""
 
 
 def os_reason(error: OSError) -> str:
-    """Return the system's reason for an error, as the end of a sentence."""
+    """Return the operating system's error message in lower case, for use at the end of a sentence."""
     return (error.strerror or str(error)).lower()
 
 
 def path_error(text: str, error: OSError) -> ConfigError | StartError:
-    """Return the error with `text` about an unusable path among the settings; `error` is the system's.
+    """Return the exception, with the message `text`, for a configured path that failed with `error`.
 
-    A missing directory, a file of the wrong kind or missing rights stay until a person changes them: the
-    agent ends with exit code 2, after which a supervisor does not restart it. A full disk or another agent
-    may go away.
+    A missing directory, a wrong file type or missing permissions persist until an operator fixes them. These
+    give a `ConfigError`, so the agent exits with code 2 and its supervisor does not restart it. Other causes,
+    such as a full disk or another agent using the path, may be temporary. These give a `StartError`.
     """
     return StartError(text) if may_pass(error) else ConfigError(text)
 
 
 def may_pass(error: OSError) -> bool:
-    """Return whether a system call that failed may succeed later, without a change by a person."""
-    return error.errno not in _FAULTS_OF_THE_PATH
+    """Return whether `error` may be temporary, so that a retry could succeed without an operator's help."""
+    return error.errno not in _PERMANENT_PATH_ERRORS

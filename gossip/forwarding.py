@@ -1,18 +1,19 @@
-"""Names that a package offers from its modules, imported when they are first used.
+"""Lazy re-exports: a package offers names from its modules, and imports each module on first use.
 
-`import gossip` stays free for the command line, and packages whose modules import each other have no circle.
+This keeps `import gossip` fast for the command line. It also avoids import cycles between packages whose
+modules import each other.
 """
 
 from collections.abc import Callable, Mapping
 from importlib import import_module
 
 
-def forward(package: str, homes: Mapping[str, str]) -> Callable[[str], object]:
-    """Return the `__getattr__` of `package` for names whose modules `homes` tells."""
+def forward(package: str, modules: Mapping[str, str]) -> Callable[[str], object]:
+    """Return a module-level `__getattr__` for `package`. `modules` maps each name to its module."""
 
     def get(name: str) -> object:
-        if name not in homes:
+        if name not in modules:
             raise AttributeError(f"module {package!r} has no attribute {name!r}")
-        return getattr(import_module(homes[name]), name)
+        return getattr(import_module(modules[name]), name)
 
     return get

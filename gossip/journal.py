@@ -1,32 +1,32 @@
-"""Lines for journald: a prefix tells each one's priority, so that ``journalctl -p warning`` finds it.
+"""Adds journald priority prefixes to output lines, so that ``journalctl -p warning`` can filter them.
 
-See sd-daemon(3). journald names the device and inode of the stream that it reads, as another program may have
-redirected it.
+See sd-daemon(3). systemd puts the device and inode of the journal's stream into `JOURNAL_STREAM`. These are
+compared with the actual file descriptor, because a parent process may have redirected the output.
 """
 
 import os
 
 ERROR, WARNING, INFO, DEBUG = 3, 4, 6, 7
-"""Priorities of syslog."""
+"""The syslog priority levels."""
 
 
 def is_journal(fd: int) -> bool:
-    """Tell whether journald reads what is written to the descriptor `fd`."""
-    wanted = os.environ.get("JOURNAL_STREAM")
-    if not wanted:
+    """Return whether the file descriptor `fd` is connected to journald."""
+    journal_stream = os.environ.get("JOURNAL_STREAM")
+    if not journal_stream:
         return False
     try:
-        found = os.fstat(fd)
+        status = os.fstat(fd)
     except OSError:
         return False
-    return wanted == f"{found.st_dev}:{found.st_ino}"
+    return journal_stream == f"{status.st_dev}:{status.st_ino}"
 
 
 def with_priority(text: str, priority: int) -> str:
-    """Return `text` with the prefix for `priority` before each of its lines."""
+    """Return `text` with the prefix for `priority` at the start of each line."""
     return "\n".join(f"<{priority}>{line}" for line in text.split("\n"))
 
 
 def error_on_stderr(text: str) -> str:
-    """Return the last words of a program as they must be written to standard error."""
+    """Format a fatal error for standard error, adding the priority prefix if journald reads that stream."""
     return with_priority(text, ERROR) if is_journal(2) else text

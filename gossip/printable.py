@@ -1,12 +1,13 @@
-"""Text from any source, made safe for a terminal: it cannot move the cursor or forge a line."""
+"""Escapes untrusted text for a terminal, so that the text cannot move the cursor or forge a line."""
 
 _SHORT_ESCAPES = {"\n": "\\n", "\r": "\\r", "\t": "\\t"}
 
 
 def printable(text: str) -> str:
-    r"""Return `text` on one line, with unprintable characters escaped as in Go: ``\n``, ``\x1b``, ``\u202e``.
+    r"""Return `text` on one line, with unprintable characters escaped as in Go.
 
-    A byte that is not UTF-8 (a surrogate escape) becomes ``\xff`` again.
+    Examples are ``\n``, ``\x1b`` and ``\u202e``. A surrogate escape, which stands for a byte that is not
+    valid UTF-8, is shown as that byte, such as ``\xff``.
     """
     if text.isprintable():
         return text
@@ -25,5 +26,5 @@ def _escape(char: str) -> str:
 
 
 def one_line(text: str) -> str:
-    """Return a text of several lines, such as Go's list of errors, as one line."""
+    """Join a multi-line text, such as a Go error list, into one printable line."""
     return printable(" ".join(text.split()))

@@ -1,4 +1,7 @@
-"""The version of this build, such as ``0.1.874+gd23dfb9``: it rises with every commit, and names it."""
+"""The version of this build, such as ``0.1.874+gd23dfb9``.
+
+The version contains the number of commits, so it increases with every commit. It ends with the commit's hash.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,8 @@ if TYPE_CHECKING:
 
 RELEASE = "0.1"
 VERSION_FILE = "version.txt"
-"""Beside this module in packages and images, which have no repository."""
+"""The file next to this module that stores the version in packages and images, which have no Git repository.
+"""
 SHOWN_DIGITS = 7
 WITHOUT_REPOSITORY = f"{RELEASE}.0+source"
 
@@ -21,8 +25,11 @@ def __getattr__(name: str) -> str:
 
 
 def build() -> str:
-    """Return the version. If nobody can count the commits, their number is 0: older than any other."""
-    from pathlib import Path  # everything imports this module, and few ask for the version
+    """Return the version of this build.
+
+    If the commits cannot be counted, the count is 0, so that the version sorts before all others.
+    """
+    from pathlib import Path  # imported late: every program loads this module, but few need the version
 
     package = Path(__file__).parent
     stored = package / VERSION_FILE
@@ -30,15 +37,18 @@ def build() -> str:
 
 
 def version_of(git: Path) -> str:
-    """Return the version of the commit that is checked out in a repository."""
+    """Return the version of the commit that is checked out in the Git directory `git`."""
     commit = commit_of(git)
     return f"{RELEASE}.{_count_commits(git)}+g{commit[:SHOWN_DIGITS]}" if commit else WITHOUT_REPOSITORY
 
 
 def commit_of(git: Path) -> str:
-    """Return the checked out commit of a repository, without git itself: images are built without it."""
+    """Return the hash of the checked-out commit in the Git directory `git`, or "" if it is unknown.
+
+    The files are read directly, because images are built without the git program.
+    """
     try:
-        if git.is_file():  # of a linked work tree
+        if git.is_file():  # in a linked worktree, .git is a file that points to the real directory
             git = git.parent / git.read_text(encoding="utf-8").removeprefix("gitdir:").strip()
         head = (git / "HEAD").read_text(encoding="utf-8").strip()
         if not head.startswith("ref: "):
@@ -54,16 +64,16 @@ def commit_of(git: Path) -> str:
 
 
 def _count_commits(git: Path) -> int:
-    """Return how many commits lead to the one that is checked out; 0 without git, or if some are missing."""
+    """Return the number of commits up to HEAD, or 0 if git is unavailable or the clone is shallow."""
     import subprocess
 
-    def ask(*words: str) -> str:
-        # Named, so that neither the environment nor a repository around this one is asked instead.
-        command = ["git", f"--git-dir={git}", *words]
+    def run_git(*args: str) -> str:
+        # Pass --git-dir, so that git does not use a repository from the environment or a parent directory.
+        command = ["git", f"--git-dir={git}", *args]
         return subprocess.run(command, capture_output=True, text=True, check=True).stdout.strip()  # noqa: S603
 
     try:
-        is_whole = ask("rev-parse", "--is-shallow-repository") == "false"
-        return int(ask("rev-list", "--count", "HEAD")) if is_whole else 0
+        is_complete = run_git("rev-parse", "--is-shallow-repository") == "false"
+        return int(run_git("rev-list", "--count", "HEAD")) if is_complete else 0
     except (OSError, subprocess.CalledProcessError):
         return 0

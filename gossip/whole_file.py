@@ -1,7 +1,9 @@
-"""Small files that are replaced as a whole: a reader, or a crash, finds the old one or the new one.
+"""Atomic replacement of small files.
 
-The new content is written beside the file, under an unguessable name that did not exist before: a link
-planted in its place is not followed.
+A concurrent reader, or a program that starts after a crash, sees either the old content or the new content.
+The new content is written to a temporary file in the same directory, which is then renamed. The temporary
+file is created exclusively under an unpredictable name, so a symlink planted by an attacker is never
+followed.
 """
 
 import errno
@@ -10,14 +12,16 @@ from contextlib import suppress
 from pathlib import Path
 
 OWNER_ONLY = 0o600
-ANYBODY_WRITES = 0o222
+WRITE_BITS = 0o222
 
 
 def is_there(path: Path) -> bool:
-    """Return whether something is at `path`. From Python 3.14 on, `Path.exists` hides why nobody can tell.
+    """Return whether `path` exists, and raise if that cannot be determined.
+
+    `Path.exists` is not used because, from Python 3.14 on, it returns False for every error.
 
     Raises:
-        OSError: the reason, such as missing rights or a name that no file can have.
+        OSError: `path` cannot be checked, for example because of missing permissions or an invalid name.
     """
     try:
         path.stat()
@@ -29,19 +33,19 @@ def is_there(path: Path) -> bool:
 def replace_file(
     path: Path, data: bytes, *, prefix: str, mode: int = OWNER_ONLY, durable: bool = False
 ) -> None:
-    """Replace the file at `path` by one with `data`; blocks.
+    """Atomically replace the file at `path` with a file that contains `data`. This call blocks.
 
     Args:
-        path: The file, which need not exist.
-        data: Its whole content.
-        prefix: The start of the name of the temporary file in the same directory; it ends in ``.tmp``.
-        mode: Permissions of the new file.
-        durable: Wait until the content is on the disk.
+        path: The file to replace or create.
+        data: The complete new content.
+        prefix: The start of the temporary file's name. The name ends in ``.tmp``.
+        mode: The permissions of the new file.
+        durable: Whether to wait until the content has been written to disk (fsync).
 
     Raises:
-        OSError: it cannot be written; the old file stays.
+        OSError: the file cannot be written. The old file is unchanged.
     """
-    import tempfile  # most programs never write such a file
+    import tempfile  # imported late, because most commands never write a file
 
     fd, name = tempfile.mkstemp(".tmp", prefix, path.parent)
     try:
@@ -60,14 +64,15 @@ def replace_file(
 
 
 def overwrite_file(path: Path, data: bytes) -> None:
-    """Write `data` into the existing file at `path` where it cannot be replaced; blocks.
+    """Overwrite the existing file at `path` in place, for when it cannot be replaced. This call blocks.
 
-    It is short, so that a crash in the middle is unlikely to leave half of it.
+    The write is not atomic. `data` should be short, so that a crash is unlikely to leave a partial file.
 
     Raises:
-        OSError: it cannot be written, or is read-only, even if the superuser could.
+        OSError: the file cannot be written, or its mode is read-only. A read-only mode is respected even for
+            root.
     """
-    if not path.stat().st_mode & ANYBODY_WRITES:
+    if not path.stat().st_mode & WRITE_BITS:
         raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
     with path.open("r+b") as file:
         file.write(data)

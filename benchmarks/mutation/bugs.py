@@ -72,7 +72,7 @@ BUGS = (
     Bug(
         "forget to refute",
         "gossip/swim/view.py",
-        "        self._become(max(self._me.incarnation, accused) + 1, self._me.alive.meta)\n",
+        "        self._set_incarnation(max(self._me.incarnation, accused) + 1, self._me.alive.meta)\n",
         "        return\n",
     ),
     Bug(
@@ -84,8 +84,8 @@ BUGS = (
     Bug(
         "refute without raising the incarnation",
         "gossip/swim/view.py",
-        "self._become(max(self._me.incarnation, accused) + 1, self._me.alive.meta)",
-        "self._become(max(self._me.incarnation, accused), self._me.alive.meta)",
+        "self._set_incarnation(max(self._me.incarnation, accused) + 1, self._me.alive.meta)",
+        "self._set_incarnation(max(self._me.incarnation, accused), self._me.alive.meta)",
     ),
     Bug(
         "a death is not passed on",

@@ -1,7 +1,7 @@
-"""Addresses of IPC clients: the address of an agent's IPC, and a member's raw IP address.
+"""Parses an agent's IPC address, and formats a member's raw IP address.
 
-Only the syntax. `gossip.wire.address` is not used: the command line answers within milliseconds, and
-importing msgspec and ipaddress would take half of them.
+This module deals only with syntax. It avoids `gossip.wire.address` on purpose: a CLI command finishes within
+milliseconds, and importing msgspec and ipaddress would take half of that time.
 """
 
 import socket
@@ -17,13 +17,13 @@ MAPPED_PREFIX = bytes(10) + b"\xff\xff"
 
 
 class TcpAddress(NamedTuple):
-    """A host (name or address; empty: this machine) and a port."""
+    """A host name or IP address, and a port. An empty host means this machine."""
 
     host: str
     port: int
 
     def __str__(self) -> str:
-        """Return ``host:port``, an IPv6 host in brackets."""
+        """Return ``host:port``, with an IPv6 host in brackets."""
         return host_port(self.host, self.port)
 
 
@@ -41,10 +41,10 @@ AgentAddress = TcpAddress | UnixAddress
 
 
 def parse_agent_address(text: str) -> AgentAddress:
-    """Read ``host[:port]``, ``[ipv6]:port``, ``unix:PATH`` or a path that begins with a slash.
+    """Parse ``host[:port]``, ``[ipv6]:port``, ``unix:PATH`` or a path that begins with a slash.
 
     Raises:
-        ConfigError: `text` is none of these.
+        ConfigError: `text` has none of these forms.
     """
     if text.startswith("/"):
         return UnixAddress(text)
@@ -61,7 +61,7 @@ def parse_agent_address(text: str) -> AgentAddress:
 
 
 def host_text(addr: bytes) -> str:
-    """Return a member's raw IP address as text; if it is not an address, ``?`` and hex, as in Go."""
+    """Format a member's raw IP address. Invalid bytes are shown as ``?`` followed by hex, as in Go."""
     if len(addr) == 16 and addr.startswith(MAPPED_PREFIX):
         addr = addr[12:]
     if len(addr) == 4:

@@ -1,7 +1,7 @@
-"""The bodies that follow headers: requests, responses and pushed records (serf-wire 6.3, 6.4).
+"""The bodies of IPC requests, responses and streamed records (docs/protocol 6.3, 6.4).
 
-Both sides read and write a body by the one declaration of its class (`gossip.ipc.layout`), so they cannot
-disagree.
+A *body* is the msgpack map that follows a message's header. The agent and the client encode and decode each
+body from the same class declaration (see `gossip.ipc.layout`), so they always agree on its format.
 """
 
 from collections.abc import Iterable, Mapping
@@ -38,33 +38,36 @@ from gossip.ipc.query_bodies import (
 
 
 class Handshake(Body):
-    """The first request of a connection: the IPC version of the client."""
+    """The first request on a connection, which states the client's IPC version."""
 
     version: Annotated[int, Wire("Version", integer(-(2**31), 2**31 - 1))]
 
 
 class Auth(Body):
-    """The shared secret of the agent's operators."""
+    """A request that authenticates the connection with the agent's shared secret."""
 
     auth_key: Annotated[str, Wire("AuthKey", TEXT)]
 
 
 class Join(Body):
-    """Join through any of `existing`; `replay` asks for events from before the join."""
+    """A request to join through any address in `existing`. `replay` asks for events from before the join."""
 
     existing: Annotated[tuple[str, ...], Wire("Existing", TEXTS)]
     replay: Annotated[bool, Wire("Replay", FLAG)] = False
 
 
 class ForceLeave(Body):
-    """Declare the failed member `node` to have left; `prune` erases it."""
+    """A request to mark the failed member `node` as left. `prune` also removes it from the member list."""
 
     node: Annotated[str, Wire("Node", TEXT)]
     prune: Annotated[bool, Wire("Prune", FLAG)] = False
 
 
 class MemberFilter(Body):
-    """Regular expressions that must match a member's whole name, status and tags; "" matches any."""
+    """Regular expressions that must match a member's entire name, status and tag values.
+
+    An empty `name` or `status` matches every member.
+    """
 
     name: Annotated[str, Wire("Name", TEXT)] = ""
     status: Annotated[str, Wire("Status", TEXT)] = ""
@@ -72,26 +75,26 @@ class MemberFilter(Body):
 
 
 class TagChange(Body):
-    """A change of the agent's own tags: first `delete`, then `tags` are set."""
+    """A request to change the agent's tags. The keys in `delete` are removed first, then `tags` are set."""
 
     tags: Annotated[Mapping[str, str], Wire("Tags", TAGS)]
     delete: Annotated[tuple[str, ...], Wire("DeleteTags", TEXTS)] = ()
 
 
 class StreamFilter(Body):
-    """The events of a stream: a comma-separated list such as ``member-join,user:deploy``, or ``*``."""
+    """The events to subscribe to: ``*``, or a comma-separated list such as ``member-join,user:deploy``."""
 
     type: Annotated[str, Wire("Type", TEXT)]
 
 
 class MonitorLevel(Body):
-    """The lowest level of log lines to send; the agent compares it in upper case."""
+    """The lowest log level that a monitor receives. The level is not case-sensitive."""
 
     log_level: Annotated[str, Wire("LogLevel", TEXT)]
 
 
 class Stop(Body):
-    """End the subscription that was opened with the sequence number `seq`."""
+    """A request to end the subscription that was opened with the sequence number `seq`."""
 
     seq: Annotated[int, Wire("Stop", U64)]
 
@@ -103,7 +106,7 @@ RequestBody = (
 
 
 class Member(Body):
-    """One member as the agent reports it; `status` is one of none, alive, leaving, left, failed."""
+    """A member as the agent reports it. `status` is none, alive, leaving, left or failed."""
 
     name: Annotated[str, Wire("Name", TEXT)]
     addr: Annotated[bytes, Wire("Addr", BYTES)]
@@ -119,43 +122,43 @@ class Member(Body):
 
 
 class MemberList(Body):
-    """The response to members and members-filtered."""
+    """The response to the ``members`` and ``members-filtered`` commands."""
 
     members: Annotated[tuple[Member, ...], Wire("Members", listed(Member))]
 
 
 class JoinCount(Body):
-    """The response to join: how many of the addresses answered."""
+    """The response to ``join``: the number of addresses that were contacted successfully."""
 
     num: Annotated[int, Wire("Num", integer(0, 2**31 - 1))]
 
 
 class Stats(Body):
-    """The response to stats: sections (agent, runtime, serf, tags …) of named values."""
+    """The response to ``stats``: named values, grouped in sections such as agent, runtime, serf and tags."""
 
     sections: Mapping[str, Mapping[str, str]]
 
     @classmethod
     def from_fields(cls, fields: Fields) -> Self:
-        """Read the body."""
+        """Build the body from a decoded map."""
         return cls({section: text_map(fields, section) for section in fields})
 
     def to_fields(self) -> Fields:
-        """Return the map form."""
+        """Return the body as a map for encoding."""
         return {section: dict(values) for section, values in self.sections.items()}
 
 
 class LogLine(Body):
-    """A record of a monitor: one log line without its newline."""
+    """A record of a ``monitor`` subscription: one log line, without its newline."""
 
     log: Annotated[str, Wire("Log", TEXT)]
 
 
 class StreamEvent(Body):
-    """A record of a stream: the event's type, such as ``member-join``, and all its fields.
+    """A record of a ``stream`` subscription: the event type, such as ``member-join``, and its fields.
 
-    Kinds of events differ in their fields and peers may send kinds that we do not know, so the fields are
-    kept as received; `Event` is one of them.
+    Each event type has different fields, and an agent may send types that this client does not know. The
+    fields are therefore kept as they were received, including the `Event` field that holds the type.
     """
 
     event: str
@@ -163,19 +166,19 @@ class StreamEvent(Body):
 
     @classmethod
     def about_members(cls, event: str, members: Iterable[Member]) -> Self:
-        """Return the event ``member-join``, ``-leave``, ``-failed``, ``-update`` or ``-reap``."""
+        """Build a ``member-join``, ``-leave``, ``-failed``, ``-update`` or ``-reap`` event."""
         return cls(event, {"Event": event, "Members": [member.to_fields() for member in members]})
 
     @classmethod
     def from_fields(cls, fields: Fields) -> Self:
-        """Read the body."""
+        """Build the body from a decoded map."""
         event = text(fields, "Event")
         if not event:
-            raise RemoteProtocolError("a record of a stream names no event")
+            raise RemoteProtocolError("stream record has no event type")
         return cls(event, fields)
 
     def to_fields(self) -> Fields:
-        """Return the map form."""
+        """Return the body as a map for encoding."""
         return self.fields
 
 

@@ -1,6 +1,6 @@
-"""Bodies of ``explain``: an agent's case of a member that was suspected or failed. Serf has none.
+"""The bodies of the ``explain`` command, which reports why a member was suspected or declared failed.
 
-All times are whole milliseconds: moments since 1970, and durations.
+Serf does not have this command. All times are whole milliseconds. Timestamps count from the Unix epoch.
 """
 
 from typing import Annotated
@@ -9,13 +9,16 @@ from gossip.ipc.layout import FLAG, TEXT, TEXTS, U64, Body, Wire, listed, nested
 
 
 class Explain(Body):
-    """Ask for the case of the member called `node`."""
+    """A request for the recorded history of suspicions and failures of the member `node`."""
 
     node: Annotated[str, Wire("Node", TEXT)]
 
 
 class ToldProbe(Body):
-    """A failed probe by the agent itself; `stream` is why the TCP ping failed, empty for no answer."""
+    """A failed probe by the agent itself.
+
+    `stream` is the reason why the TCP ping failed, and is empty if that ping got no response.
+    """
 
     started: Annotated[int, Wire("Started", U64)]
     duration: Annotated[int, Wire("Duration", U64)]
@@ -27,7 +30,7 @@ class ToldProbe(Body):
 
 
 class ToldEvidence(Body):
-    """The evidence for a suspicion; `channel` is one of own probe, gossip, push/pull."""
+    """The evidence for a suspicion. `channel` is "own probe", "gossip" or "push/pull"."""
 
     reporter: Annotated[str, Wire("Reporter", TEXT)]
     accuser: Annotated[str, Wire("Accuser", TEXT)]
@@ -42,7 +45,7 @@ class ToldEvidence(Body):
 
 
 class ToldEntry(Body):
-    """One event in the member's case: suspected, confirmed, refuted, failed, returned and so on."""
+    """One event in the member's history. `kind` is suspected, confirmed, refuted, failed, returned, etc."""
 
     kind: Annotated[str, Wire("Kind", TEXT)]
     at: Annotated[int, Wire("At", U64)]
@@ -52,7 +55,11 @@ class ToldEntry(Body):
 
 
 class Explanation(Body):
-    """The response to explain; `is_known`: the member list has the name; `forgotten`: entries dropped."""
+    """The response to ``explain``.
+
+    `is_known` is True if the name is in the agent's member list. `forgotten` is the number of older entries
+    that have been dropped from the history.
+    """
 
     node: Annotated[str, Wire("Node", TEXT)] = ""
     observer: Annotated[str, Wire("Observer", TEXT)] = ""

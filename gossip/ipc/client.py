@@ -1,7 +1,7 @@
-"""A blocking IPC client: the conversation of `protocol` over a socket (serf-wire 6).
+"""A blocking IPC client, which runs `gossip.ipc.protocol` over a socket (docs/protocol 6).
 
-Works against our agent and against Serf's. Imports neither Trio nor msgspec, so that a command with one
-question starts and ends within milliseconds.
+The client works with both this project's agent and Serf's. It imports neither Trio nor msgspec, so that a
+command that makes a single request starts and exits within milliseconds.
 """
 
 import os
@@ -56,39 +56,45 @@ Body = TypeVar("Body", bound=ResponseBody)
 
 
 class Timeouts(NamedTuple):
-    """How long to wait, in seconds. `None` waits forever, as Serf's client does for every answer."""
+    """The client's timeouts in seconds. `None` waits forever, as Serf's client does for every response."""
 
     connect: float = 10.0
     write: float = 10.0
     answer: float | None = 10.0
-    """For answers from the agent's memory; joins, leaves and tag changes have no limit."""
+    """The timeout for responses that the agent serves from memory.
+
+    Requests that involve the cluster, such as joins, leaves and tag changes, have no timeout.
+    """
 
 
 DEFAULT_TIMEOUTS = Timeouts()
 MAX_EARLY_RECORDS = 1024
-"""Records kept while waiting for an answer; the oldest are dropped. An agent's own queue holds 512."""
+"""The maximum number of subscription records to buffer while waiting for a response.
+
+The oldest records are dropped first. For comparison, the agent's own queue holds 512 records.
+"""
 MAX_EARLY_BYTES = 16 * 1024 * 1024
-"""The most that such records may have taken on the way; one alone may be as long."""
+"""The maximum total encoded size of the buffered records. A single record can be this large."""
 MAX_QUERY_BYTES = 64 * 1024 * 1024
-"""Acks and responses to one query together: 100,000 members may send 600 bytes each."""
+"""The maximum total size of the acks and responses to one query: 600 bytes each from 100,000 members."""
 RECORD_BYTES = 100
-"""What a record takes beside its texts."""
+"""The estimated overhead of a query record, in addition to its sender's name and its payload."""
 
 
 class AgentUnreachableError(GossipError):
-    """Nothing answers at the address, or the connection broke; the text has the address and the reason."""
+    """The connection to the agent failed or broke. The message gives the address and the reason."""
 
 
 class AgentClosedError(AgentUnreachableError):
-    """The agent closed the connection instead of answering."""
+    """The agent closed the connection instead of responding."""
 
 
 class CommandRefusedError(GossipError):
-    """The agent answered with an error; the text is the agent's and may hold any characters."""
+    """The agent responded with an error. The message comes from the agent and can contain any characters."""
 
 
 class KeyChangeError(CommandRefusedError):
-    """A change of keys did not reach every member; `report` has the answer of each."""
+    """A key operation did not succeed on every member. `report` holds the members' responses."""
 
     def __init__(self, text: str, report: KeyReport) -> None:
         super().__init__(text)
@@ -96,32 +102,33 @@ class KeyChangeError(CommandRefusedError):
 
 
 class Client:
-    """One authenticated connection to an agent; a context manager that closes it.
+    """An authenticated connection to an agent. Use it as a context manager to close the connection.
 
-    After `AgentUnreachableError` or `RemoteProtocolError` it cannot be used any more. After
-    `CommandRefusedError` it can, unless the agent closed it.
+    After an `AgentUnreachableError` or a `RemoteProtocolError`, the client can no longer be used. After a
+    `CommandRefusedError`, the client remains usable unless the agent has closed the connection.
     """
 
     def __init__(self, address: str, *, auth_key: str = "", timeouts: Timeouts = DEFAULT_TIMEOUTS) -> None:
-        """Connect to the agent at `address` and shake hands; authenticate if there is an `auth_key`.
+        """Connect to the agent at `address`, do the handshake, and authenticate if `auth_key` is set.
 
         Raises:
             ConfigError: `address` is malformed.
-            AgentUnreachableError: nothing answers there.
-            CommandRefusedError: the agent refuses the version or the key.
-            RemoteProtocolError: the program that answers does not speak Serf's IPC.
+            AgentUnreachableError: no agent responds at `address`.
+            CommandRefusedError: the agent rejects the IPC version or the key.
+            RemoteProtocolError: the program at `address` does not speak Serf's IPC protocol.
         """
         self._address = parse_agent_address(address)
         self._timeouts = timeouts
         self._conversation = ClientConversation()
-        self._early: deque[tuple[int, Pushed]] = deque(maxlen=MAX_EARLY_RECORDS)
-        """Records that arrived while waiting for an answer, each with `_received` at the time."""
-        self._received = 0  # bytes
+        self._buffered: deque[tuple[int, Pushed]] = deque(maxlen=MAX_EARLY_RECORDS)
+        """Records that arrived while waiting for a response, each with the value of `_received` on arrival.
+        """
+        self._received = 0  # total bytes received on this connection
         self._socket = _connect(self._address, timeouts.connect)
         try:
-            self._ask(Command.HANDSHAKE, Handshake(IPC_VERSION))
+            self._request(Command.HANDSHAKE, Handshake(IPC_VERSION))
             if auth_key:
-                self._ask(Command.AUTH, Auth(auth_key))
+                self._request(Command.AUTH, Auth(auth_key))
         except BaseException:
             self._socket.close()
             raise
@@ -137,7 +144,7 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Close the connection; the agent ends the subscriptions."""
+        """Close the connection, which also ends its subscriptions."""
         self._socket.close()
 
     @property
@@ -147,57 +154,58 @@ class Client:
 
     def members(self) -> tuple[Member, ...]:
         """Return all members that the agent knows."""
-        return self._ask_for(MemberList, Command.MEMBERS).members
+        return self._request_body(MemberList, Command.MEMBERS).members
 
     def members_filtered(
         self, *, name: str = "", status: str = "", tags: Mapping[str, str] | None = None
     ) -> tuple[Member, ...]:
-        """Return the members whose name, status and tags match these regular expressions as a whole.
+        """Return the members whose name, status and tags fully match these regular expressions.
 
         Raises:
-            CommandRefusedError: the agent closed the connection, Serf's answer to a broken expression.
+            CommandRefusedError: the agent closed the connection, which is how Serf reacts to an invalid
+                regular expression.
         """
         wanted = MemberFilter(name, status, tags or {})
         try:
-            return self._ask_for(MemberList, Command.MEMBERS_FILTERED, wanted).members
+            return self._request_body(MemberList, Command.MEMBERS_FILTERED, wanted).members
         except AgentClosedError as error:
             if wanted == MemberFilter():
                 raise
             raise CommandRefusedError(f"{error}, as it does when a regular expression is invalid") from None
 
     def stats(self) -> Mapping[str, Mapping[str, str]]:
-        """Return the agent's counters and facts about itself: sections of named values."""
-        return self._ask_for(Stats, Command.STATS).sections
+        """Return the agent's statistics as named values, grouped in sections."""
+        return self._request_body(Stats, Command.STATS).sections
 
     def coordinate(self, node: str) -> FoundCoordinate:
         """Return the network coordinate of the member `node`, if the agent knows it."""
-        return self._ask_for(FoundCoordinate, Command.GET_COORDINATE, GetCoordinate(node))
+        return self._request_body(FoundCoordinate, Command.GET_COORDINATE, GetCoordinate(node))
 
     def join(self, addresses: Sequence[str], *, replay: bool = False) -> int:
-        """Make the agent join through any of `addresses`; return how many answered."""
-        return self._ask_for(JoinCount, Command.JOIN, Join(tuple(addresses), replay), slow=True).num
+        """Make the agent join through any of `addresses`. Return how many of them responded."""
+        return self._request_body(JoinCount, Command.JOIN, Join(tuple(addresses), replay), slow=True).num
 
     def leave(self) -> None:
-        """Make the agent leave the cluster and stop; returns when it has left."""
-        self._ask(Command.LEAVE, slow=True)
+        """Make the agent leave the cluster and shut down. This returns once the agent has left."""
+        self._request(Command.LEAVE, slow=True)
 
     def force_leave(self, node: str, *, prune: bool = False) -> None:
-        """Declare the failed member `node` to have left, or erase it (`prune`)."""
-        self._ask(Command.FORCE_LEAVE, ForceLeave(node, prune), slow=True)
+        """Mark the failed member `node` as left. With `prune`, also remove it from the member list."""
+        self._request(Command.FORCE_LEAVE, ForceLeave(node, prune), slow=True)
 
     def change_tags(self, tags: Mapping[str, str], *, delete: Sequence[str] = ()) -> None:
-        """Delete some of the agent's own tags, then set `tags`; returns when the change has spread."""
-        self._ask(Command.TAGS, TagChange(tags, tuple(delete)), slow=True)
+        """Remove the agent's tags in `delete`, then set `tags`. This returns once the change is gossiped."""
+        self._request(Command.TAGS, TagChange(tags, tuple(delete)), slow=True)
 
     def send_event(self, name: str, payload: bytes = b"", *, coalesce: bool = True) -> None:
         """Send a user event to all members."""
-        self._ask(Command.EVENT, SendEvent(name, payload, coalesce))
+        self._request(Command.EVENT, SendEvent(name, payload, coalesce))
 
     def query(self, request: SendQuery) -> Iterator[QueryRecord]:
-        """Ask the cluster; return acks and responses as they come, until the query is done."""
-        return self._answers(self._ask(Command.QUERY, request).seq)
+        """Send a query to the cluster, and yield its acks and responses until the query ends."""
+        return self._query_records(self._request(Command.QUERY, request).seq)
 
-    def _answers(self, seq: int) -> Iterator[QueryRecord]:
+    def _query_records(self, seq: int) -> Iterator[QueryRecord]:
         size = 0
         for pushed in self.records():
             if pushed.seq == seq and isinstance(pushed.record, QueryRecord):
@@ -205,80 +213,85 @@ class Client:
                     return
                 size += len(pushed.record.origin) + len(pushed.record.payload) + RECORD_BYTES
                 if size > MAX_QUERY_BYTES:
-                    raise RemoteProtocolError(f"the answers to a query exceed {MAX_QUERY_BYTES} bytes")
+                    raise RemoteProtocolError(f"the responses to a query exceed {MAX_QUERY_BYTES} bytes")
                 yield pushed.record
         raise AgentClosedError(f"agent at {self._address} closed the connection")
 
     def respond(self, number: int, payload: bytes) -> None:
-        """Answer the query that a stream of this connection delivered as `number`."""
-        self._ask(Command.RESPOND, SendResponse(number, payload))
+        """Respond to the query with the ID `number`, which arrived on an event stream of this connection."""
+        self._request(Command.RESPOND, SendResponse(number, payload))
 
     def change_key(self, command: Command, key: str = "") -> KeyReport:
         """Install, use or remove a key on all members, or list the keys (`Command.LIST_KEYS`).
 
         Raises:
-            KeyChangeError: some members did not change it; the exception has the report.
+            KeyChangeError: the operation failed on some members. The exception carries the report.
         """
         body = None if command is Command.LIST_KEYS else KeyChange(key)
-        response = self._ask(command, body, slow=True, checks=False)
+        response = self._request(command, body, slow=True, raise_on_error=False)
         report = response.body or KeyReport()
-        assert isinstance(report, KeyReport)  # RESPONSE_BODIES says so
+        assert isinstance(report, KeyReport)  # guaranteed by RESPONSE_BODIES
         if response.error:
             raise KeyChangeError(response.error, report)
         return report
 
     def explain(self, node: str) -> Explanation:
-        """Return the case of the member called `node`; not one of Serf's commands."""
-        return self._ask_for(Explanation, Command.EXPLAIN, Explain(node))
+        """Return why the member `node` was suspected or declared failed. Serf does not support this."""
+        return self._request_body(Explanation, Command.EXPLAIN, Explain(node))
 
     def overview(self) -> Overview:
-        """Return the cluster as the agent sees it now; not one of Serf's commands."""
-        return self._ask_for(Overview, Command.OVERVIEW)
+        """Return the agent's current view of the cluster. Serf does not support this."""
+        return self._request_body(Overview, Command.OVERVIEW)
 
     def examine(self) -> Diagnosis:
-        """Make the agent look for faults around it; not one of Serf's commands."""
-        return self._ask_for(Diagnosis, Command.DOCTOR, slow=True)
+        """Make the agent run its diagnostics (``gossip doctor``). Serf does not support this."""
+        return self._request_body(Diagnosis, Command.DOCTOR, slow=True)
 
     def stream(self, events: str = "*") -> int:
-        """Subscribe to events (a comma list such as ``member-join,user:deploy``); return the number."""
-        return self._ask(Command.STREAM, StreamFilter(events)).seq
+        """Subscribe to `events`, such as ``member-join,user:deploy``. Return the subscription's ID."""
+        return self._request(Command.STREAM, StreamFilter(events)).seq
 
     def monitor(self, log_level: str = "INFO") -> int:
-        """Subscribe to the agent's log lines, the latest ones first; return the subscription's number."""
-        return self._ask(Command.MONITOR, MonitorLevel(log_level)).seq
+        """Subscribe to the agent's log, starting with its recent lines. Return the subscription's ID."""
+        return self._request(Command.MONITOR, MonitorLevel(log_level)).seq
 
     def stop(self, subscription: int) -> None:
-        """End a subscription; records already on their way may still arrive."""
-        self._ask(Command.STOP, Stop(subscription))
+        """End a subscription. Records that the agent has already sent may still arrive."""
+        self._request(Command.STOP, Stop(subscription))
 
     def records(self) -> Iterator[Pushed]:
-        """Yield the records of all subscriptions as they come; end when the agent closes the connection."""
+        """Yield the records of all subscriptions as they arrive, until the agent closes the connection."""
         while True:
-            while self._early:
-                yield self._early.popleft()[1]
+            while self._buffered:
+                yield self._buffered.popleft()[1]
             event = self._conversation.next_event()
             if isinstance(event, Pushed):
                 yield event
             elif event is not None:
-                raise RemoteProtocolError(f"unexpected answer to request {event.seq}")
+                raise RemoteProtocolError(f"unexpected response to request {event.seq}")
             elif not self._receive(None):
                 return
 
-    def _ask_for(
+    def _request_body(
         self, kind: type[Body], command: Command, body: RequestBody | None = None, *, slow: bool = False
     ) -> Body:
-        answer = self._ask(command, body, slow=slow).body
-        assert isinstance(answer, kind)  # RESPONSE_BODIES says so
+        answer = self._request(command, body, slow=slow).body
+        assert isinstance(answer, kind)  # guaranteed by RESPONSE_BODIES
         return answer
 
-    def _ask(
-        self, command: Command, body: RequestBody | None = None, *, slow: bool = False, checks: bool = True
+    def _request(
+        self,
+        command: Command,
+        body: RequestBody | None = None,
+        *,
+        slow: bool = False,
+        raise_on_error: bool = True,
     ) -> Response:
         seq, request = self._conversation.send(command, body)
         self._write(request)
         limit = None if slow else self._timeouts.answer
         response = self._wait_for(seq, None if limit is None else time.monotonic() + limit)
-        if response.error and checks:
+        if response.error and raise_on_error:
             raise CommandRefusedError(response.error)
         return response
 
@@ -288,11 +301,11 @@ class Client:
             if isinstance(event, Response):
                 if event.seq == seq:
                     return event
-                raise RemoteProtocolError(f"unexpected answer to request {event.seq}")
+                raise RemoteProtocolError(f"unexpected response to request {event.seq}")
             if event is not None:
-                self._early.append((self._received, event))
-                while self._received - self._early[0][0] > MAX_EARLY_BYTES:
-                    self._early.popleft()
+                self._buffered.append((self._received, event))
+                while self._received - self._buffered[0][0] > MAX_EARLY_BYTES:
+                    self._buffered.popleft()
             elif not self._receive(deadline):
                 raise AgentClosedError(f"agent at {self._address} closed the connection")
 
@@ -301,23 +314,23 @@ class Client:
         try:
             self._socket.sendall(data)
         except OSError as error:
-            raise self._broken(error) from None
+            raise self._connection_error(error) from None
 
     def _receive(self, deadline: float | None) -> bool:
-        """Feed bytes from the agent; False when it has closed the connection."""
+        """Read bytes from the socket into the protocol parser. Return False at the end of the stream."""
         remaining = None if deadline is None else deadline - time.monotonic()
         if remaining is not None and remaining <= 0:
-            raise self._broken(TimeoutError())
+            raise self._connection_error(TimeoutError())
         self._socket.settimeout(remaining)
         try:
             data = self._socket.recv(CHUNK_BYTES)
         except OSError as error:
-            raise self._broken(error) from None
+            raise self._connection_error(error) from None
         self._received += len(data)
         self._conversation.receive_data(data)
         return bool(data)
 
-    def _broken(self, error: OSError) -> AgentUnreachableError:
+    def _connection_error(self, error: OSError) -> AgentUnreachableError:
         if isinstance(error, TimeoutError):
             return AgentUnreachableError(f"agent at {self._address} does not answer")
         return AgentUnreachableError(f"lost the agent at {self._address}: {_reason(error)}")
@@ -328,7 +341,7 @@ def _connect(address: AgentAddress, timeout: float) -> socket.socket:
         if isinstance(address, UnixAddress):
             return _connect_socket(socket.AF_UNIX, address.path, timeout)
         if _is_ipv4(address.host):
-            # Resolving it would import the IDNA codec, a twentieth of a short command's time.
+            # Skip name resolution. It imports the IDNA codec, which takes 5% of a short command's run time.
             return _connect_socket(socket.AF_INET, (address.host, address.port), timeout)
         return socket.create_connection((address.host or "localhost", address.port), timeout)
     except TimeoutError:
@@ -359,7 +372,7 @@ def _is_ipv4(host: str) -> bool:
 
 
 def _reason(error: OSError | UnicodeError) -> str:
-    """Return the system's text without its number, in lower case."""
+    """Return the operating system's error message in lower case, without the error number."""
     number = getattr(error, "errno", None)
     text = os.strerror(number) if number and number > 0 else getattr(error, "strerror", None) or str(error)
     return text.lower()

@@ -1,4 +1,4 @@
-"""Bodies of the command that asks for a member's network coordinate (serf-wire 6.3)."""
+"""The bodies of the ``get-coordinate`` command (docs/protocol 6.3)."""
 
 from typing import Annotated, Self
 
@@ -7,13 +7,16 @@ from gossip.ipc.layout import FLAG, REAL, REALS, TEXT, Body, Wire
 
 
 class GetCoordinate(Body):
-    """Ask for the network coordinate of the member `node`."""
+    """A request for the network coordinate of the member `node`."""
 
     node: Annotated[str, Wire("Node", TEXT)]
 
 
 class FoundCoordinate(Body):
-    """A coordinate, all zero unless `is_known`; in seconds, except `error`."""
+    """The response to ``get-coordinate``.
+
+    If `is_known` is False, all values are zero. All values except `error` are in seconds.
+    """
 
     is_known: Annotated[bool, Wire("Ok", FLAG)]
     vec: Annotated[tuple[float, ...], Wire("Vec", REALS)] = ()
@@ -23,11 +26,11 @@ class FoundCoordinate(Body):
 
     @classmethod
     def from_fields(cls, fields: Fields) -> Self:
-        """Read the body, in which all but `Ok` is in a map of its own."""
+        """Build the body from a decoded map, in which every field except `Ok` is nested under `Coord`."""
         return super().from_fields({**as_fields(fields.get("Coord")), "Ok": flag(fields, "Ok")})
 
     def to_fields(self) -> Fields:
-        """Return the map form."""
+        """Return the body as a map for encoding."""
         coordinate = dict(super().to_fields())
         is_known = coordinate.pop("Ok")
         return {"Coord": coordinate, "Ok": is_known}

@@ -1,4 +1,7 @@
-"""Bodies of ``doctor``: the faults that an agent found around it. Serf has no such command."""
+"""The bodies of the ``doctor`` command, which reports problems that an agent has diagnosed.
+
+Serf does not have this command.
+"""
 
 from typing import Annotated
 
@@ -6,7 +9,10 @@ from gossip.ipc.layout import TEXT, U64, Body, Wire, listed
 
 
 class Finding(Body):
-    """One fault: `check` is its kind, `peer` and `direction` are empty where there are none."""
+    """One diagnosed problem.
+
+    `check` names the kind of problem. `peer` and `direction` are empty if they do not apply.
+    """
 
     severity: Annotated[str, Wire("Severity", TEXT)]
     check: Annotated[str, Wire("Check", TEXT)]
@@ -17,7 +23,7 @@ class Finding(Body):
 
 
 class Diagnosis(Body):
-    """The response to doctor: the findings, and how many of how many live peers were examined."""
+    """The response to ``doctor``: the findings, and that `examined` out of `peers` live peers were tested."""
 
     observer: Annotated[str, Wire("Observer", TEXT)] = ""
     examined: Annotated[int, Wire("Examined", U64)] = 0

@@ -1,6 +1,7 @@
-"""Events as Serf tells them to streams and handlers: their kinds, filters and members (serf-wire 6.4, 7).
+"""Serf's event types and event filters, as used by IPC streams and event handlers.
 
-Only agents use it; the client needs none of what it imports.
+Only the agent imports this module, because the client does not need its dependencies. See docs/protocol 6.4
+and 7.
 """
 
 from typing import Self
@@ -18,7 +19,10 @@ MEMBER_EVENTS: dict[type, str] = {
     MemberUpdated: "member-update",
     MemberReaped: "member-reap",
 }
-"""The effects that Serf reports to its streams; suspicions and intents are ours and stay internal."""
+"""The Serf event type for each membership effect.
+
+Suspicions and intents are not listed. Serf has no events for them, so they stay internal.
+"""
 USER, QUERY, EVERYTHING = "user", "query", "*"
 NAMED_KINDS = (USER, QUERY)
 KINDS = frozenset((*MEMBER_EVENTS.values(), *NAMED_KINDS, EVERYTHING))
@@ -28,27 +32,29 @@ _NO_VERSIONS = bytes(6)
 
 
 def describe(member: SerfMember) -> Member:
-    """Return a member in the form of the IPC."""
+    """Convert `member` to its IPC representation."""
     alive = member.alive
-    # The versions are in the order of the fields; names would double the time, and there may be thousands.
+    # Pass the versions positionally. Keyword arguments take twice as long, and there can be thousands of
+    # members.
     versions = alive.versions or _NO_VERSIONS
     return Member(alive.node, alive.addr, alive.port, member.tags, _STATUS[member.status], *versions)
 
 
 class EventFilter(Struct, frozen=True):
-    """A comma-separated list of ``member-join``, ``user``, ``user:NAME``, ``query:NAME``, ``*`` and so on.
+    """A comma-separated list of event types, such as ``member-join``, ``user:NAME``, ``query`` or ``*``.
 
-    Kept as a set of (kind, name) pairs; an empty name stands for every name, an empty list for everything.
+    The filter is stored as a set of (type, name) pairs. An empty name matches every name, and an empty filter
+    matches every event.
     """
 
     wanted: frozenset[tuple[str, str]]
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Read a filter.
+        """Parse a filter.
 
         Raises:
-            ValueError: one of its elements is not a kind of event.
+            ValueError: an element of the list is not an event type.
         """
         wanted = set()
         for element in (text or EVERYTHING).split(","):
@@ -59,6 +65,9 @@ class EventFilter(Struct, frozen=True):
         return cls(frozenset(wanted))
 
     def admits(self, kind: str, name: str = "") -> bool:
-        """Tell whether an event of `kind` is wanted; `name` is that of a user event or query."""
+        """Return whether the filter matches an event of type `kind`.
+
+        `name` is the name of the user event or query, if the event has one.
+        """
         wanted = self.wanted
         return (EVERYTHING, "") in wanted or (kind, "") in wanted or (bool(name) and (kind, name) in wanted)

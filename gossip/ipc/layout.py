@@ -1,11 +1,12 @@
-"""From a body's declaration to its map and back (serf-wire 6.3): one codec for all bodies of the IPC.
+"""A declarative codec that converts IPC bodies to and from maps (docs/protocol 6.3).
 
-A body is declared once: each field with its key and type in the map,
+Each body is declared once, as a subclass of `Body`. Each field is annotated with its key and its type in the
+map:
 
     seq: Annotated[int, Wire("Stop", U64)]
 
-as messages between members are for `gossip.wire.layout`. That module is not used here: a command that
-answers within milliseconds cannot import msgspec.
+`gossip.wire.layout` does the same for messages between members. It is not reused here because it needs
+msgspec, which is too slow to import for a command that must finish within milliseconds.
 """
 
 from collections import namedtuple
@@ -31,7 +32,7 @@ from gossip.ipc.fields import (
 
 
 class WireType(NamedTuple):
-    """How to read the value of a key, and how to turn it into one that msgpack packs, if it is not."""
+    """How to read a field from a map, and how to convert its value for msgpack if that is necessary."""
 
     read: Callable[[Fields, str], object]
     write: Callable[[Any], object] | None = None
@@ -45,12 +46,15 @@ class Wire(NamedTuple):
 
 
 @dataclass_transform(frozen_default=True)
-class _Declared(type):
-    """Makes each body a tuple with names: a NamedTuple itself could not inherit the methods of `Body`."""
+class _BodyMeta(type):
+    """A metaclass that turns each `Body` subclass into a named tuple.
+
+    `typing.NamedTuple` cannot be used, because its classes cannot inherit the methods of `Body`.
+    """
 
     def __new__(cls, name: str, bases: tuple[type, ...], namespace: dict[str, Any]) -> type:
-        """Return the class that `namespace` declares."""
-        # From Python 3.14 on, a namespace holds no annotations, only a class made of it computes them.
+        """Create the class, with a named tuple of its annotated fields as a base class."""
+        # From Python 3.14 on, annotations are not in the namespace. Create a temporary class to get them.
         hints = type(name, (), dict(namespace)).__annotations__
         if bases:
             defaults = [namespace.pop(field) for field in hints if field in namespace]
@@ -58,36 +62,36 @@ class _Declared(type):
         return super().__new__(cls, name, bases, {"__slots__": (), **namespace})
 
 
-class Body(metaclass=_Declared):
-    """What follows a header; equal to another one with the same fields."""
+class Body(metaclass=_BodyMeta):
+    """Base class of all IPC bodies. Bodies are tuples, so they are equal if their field values are equal."""
 
-    if TYPE_CHECKING:  # what it has as a tuple
+    if TYPE_CHECKING:  # methods that the named tuple provides at run time
 
-        def __getitem__(self, place: int) -> object: ...
+        def __getitem__(self, index: int) -> object: ...
         def _replace(self, **changes: object) -> Self: ...
 
     @classmethod
     def from_fields(cls, fields: Fields) -> Self:
-        """Read the body; what is missing has its zero value.
+        """Build the body from a decoded map. Missing fields get their zero value.
 
         Raises:
             RemoteProtocolError: a field has the wrong type or range.
         """
         values = [read(fields, key) for key, read in _layout(cls).readers]
-        return tuple.__new__(cls, values)  # type: ignore[type-var]  # it is one
+        return tuple.__new__(cls, values)  # type: ignore[type-var]  # cls is a tuple subclass
 
     def to_fields(self) -> Fields:
-        """Return the map form."""
+        """Return the body as a map for encoding."""
         writers = _layout(type(self)).writers
-        return {key: write(self[place]) if write else self[place] for key, place, write in writers}
+        return {key: write(self[index]) if write else self[index] for key, index, write in writers}
 
 
 class _Layout(NamedTuple):
-    """What the declaration of a body says, in the form in which it is quick to follow."""
+    """The readers and writers of a body's fields, precomputed from its declaration for speed."""
 
     readers: tuple[tuple[str, Callable[[Fields, str], object]], ...]
     writers: tuple[tuple[str, int, Callable[[Any], object] | None], ...]
-    """Key, place in the body and conversion of each field, in ASCII order of the keys, as Serf sends them."""
+    """The key, tuple index and conversion of each field, sorted by key in ASCII order as Serf sends them."""
 
 
 @cache
@@ -95,12 +99,12 @@ def _layout(kind: type[Body]) -> _Layout:
     wires: list[Wire] = [hint.__metadata__[0] for hint in kind.__annotations__.values()]
     return _Layout(
         tuple((wire.key, wire.type.read) for wire in wires),
-        tuple(sorted((wire.key, place, wire.type.write) for place, wire in enumerate(wires))),
+        tuple(sorted((wire.key, index, wire.type.write) for index, wire in enumerate(wires))),
     )
 
 
 def integer(least: int, most: int) -> WireType:
-    """Return the type of the numbers from `least` to `most`."""
+    """Return the wire type for integers from `least` to `most`."""
 
     def read(fields: Fields, key: str) -> int:
         value = fields.get(key)
@@ -112,13 +116,13 @@ def integer(least: int, most: int) -> WireType:
 
 
 def nested(kind: type[Body]) -> WireType:
-    """Return the type of a body within another one."""
+    """Return the wire type for a body of class `kind` that is nested in another body."""
     return WireType(lambda fields, key: kind.from_fields(as_fields(fields.get(key))), Body.to_fields)
 
 
-def nullable(known: WireType) -> WireType:
-    """Return the type of values of which none and an empty one are two things."""
-    read, write = known
+def nullable(inner: WireType) -> WireType:
+    """Return a variant of the wire type `inner` that reads nil as None instead of as the zero value."""
+    read, write = inner
     return WireType(
         lambda fields, key: None if fields.get(key) is None else read(fields, key),
         lambda value: None if value is None else write(value) if write else value,
@@ -126,7 +130,7 @@ def nullable(known: WireType) -> WireType:
 
 
 def listed(kind: type[Body]) -> WireType:
-    """Return the type of a list of bodies."""
+    """Return the wire type for a list of bodies of class `kind`."""
     return WireType(
         lambda fields, key: tuple([kind.from_fields(as_fields(item)) for item in items(fields, key)]),
         lambda bodies: [body.to_fields() for body in bodies],
@@ -146,7 +150,7 @@ FLAG = WireType(flag)
 REAL = WireType(real)
 BYTES = WireType(raw_bytes)
 PAYLOAD = WireType(raw_bytes, _nil_if_empty)
-"""Go writes an empty payload as nil."""
+"""Bytes that are written as nil if they are empty, as Go does."""
 TEXTS = WireType(texts, list)
 TEXTS_OR_NIL = WireType(texts, _list_or_nil)
 REALS = WireType(reals, _list_or_nil)

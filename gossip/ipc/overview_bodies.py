@@ -1,6 +1,7 @@
-"""Bodies of ``overview``: all that an agent knows of its cluster at one moment. Serf has no such command.
+"""The bodies of the ``overview`` command, which returns a snapshot of an agent's view of its cluster.
 
-All times are whole milliseconds since 1970, round trips are microseconds.
+Serf does not have this command. Timestamps are whole milliseconds since the Unix epoch. Round-trip times are
+in microseconds.
 """
 
 from collections.abc import Mapping
@@ -11,9 +12,11 @@ from gossip.ipc.layout import FLAG, TAGS, TEXT, TEXTS, U64, Body, Wire, listed, 
 
 
 class Suspected(Body):
-    """An open suspicion: `needed` confirmations shorten it to its minimum, `witnesses` have confirmed it.
+    """A suspicion that is in progress.
 
-    `accuser` is empty if the suspicion came by push/pull, whose rows do not name one.
+    `witnesses` are the members that have confirmed the suspicion. With `needed` confirmations, the timeout
+    drops to its minimum. `accuser` is empty if the suspicion arrived by push/pull, which does not name the
+    accuser.
     """
 
     accuser: Annotated[str, Wire("Accuser", TEXT)]
@@ -24,7 +27,11 @@ class Suspected(Body):
 
 
 class Standing(Body):
-    """One member: its status since when, the suspicion if there is one, the round trip (None: unknown)."""
+    """The state of one member.
+
+    `since` is when the member entered its `status`. `suspicion` is None unless the member is a suspect.
+    `round_trip` is None if the round-trip time is unknown.
+    """
 
     name: Annotated[str, Wire("Name", TEXT)]
     address: Annotated[str, Wire("Addr", TEXT)]
@@ -36,14 +43,17 @@ class Standing(Body):
 
 
 class Happening(Body):
-    """One event of the timeline: the member, and the entry of its case."""
+    """One event in the cluster's timeline: a member's name, and an entry from that member's history."""
 
     member: Annotated[str, Wire("Member", TEXT)]
     entry: Annotated[ToldEntry, Wire("Entry", nested(ToldEntry))]
 
 
 class Opinion(Body):
-    """A peer that sees a member in another status than this agent; "none": it does not know the member."""
+    """A disagreement: the peer `observer` reports a different `status` for `member` than this agent.
+
+    The status "none" means that the peer does not know the member.
+    """
 
     observer: Annotated[str, Wire("Observer", TEXT)]
     member: Annotated[str, Wire("Member", TEXT)]
@@ -51,7 +61,10 @@ class Opinion(Body):
 
 
 class Agreement(Body):
-    """Whether all peers see what changed last as this agent does; `is_known`: all of it has been asked."""
+    """Whether all peers agree with this agent about the most recent membership changes.
+
+    `is_known` is True once the peers have been queried about all of those changes.
+    """
 
     is_known: Annotated[bool, Wire("Known", FLAG)] = False
     peers: Annotated[int, Wire("Peers", U64)] = 0
@@ -60,7 +73,7 @@ class Agreement(Body):
 
 
 class Overview(Body):
-    """The response to overview; `events` are the latest, newest first."""
+    """The response to ``overview``. `events` holds the most recent events, newest first."""
 
     observer: Annotated[str, Wire("Observer", TEXT)] = ""
     now: Annotated[int, Wire("Now", U64)] = 0

@@ -1,11 +1,17 @@
-"""Both ends of a conversation in Serf's IPC, without I/O (serf-wire 0.3 and 6.1-6.4).
+"""The server and client sides of Serf's IPC protocol, without I/O.
 
-Requests and responses are bare msgpack objects one after the other, so a reader must know which headers have
-a body before it reads the next byte. Only the tables below state that; one body too many or too few
-desynchronises a connection for good.
+A connection carries a sequence of msgpack objects with no framing. Each message is a header, optionally
+followed by a body. The header does not say whether a body follows, so the reader must know that from the
+command. The tables `REQUEST_BODIES`, `RESPONSE_BODIES` and `RECORDS` are the only source of this knowledge.
+If either side writes one body too many or too few, the connection is permanently out of sync.
 
-A server feeds a `RequestReader` and writes `encode_response` and `encode_record`; a client owns a
-`ClientConversation`. Feed bytes, then take messages until None comes back, then feed more.
+The client gives each request a sequence number, and the response repeats that number. The commands in
+`RECORDS` also open a *subscription*: after its response, the agent keeps sending *records* with the same
+sequence number.
+
+The agent reads with a `RequestReader`, and writes with `encode_response` and `encode_record`. A client uses a
+`ClientConversation`. On both sides, pass in received bytes, take messages until None is returned, and only
+then pass in more bytes. See docs/protocol 0.3 and 6.1-6.4.
 """
 
 from collections.abc import Mapping
@@ -52,19 +58,22 @@ from gossip.wire.object_reader import ObjectReader
 IPC_VERSION = 1
 
 MAX_REQUEST_BYTES = 64 * 1024
-"""An agent's limit for one header or body; a join of 2,000 addresses fits."""
+"""The maximum length of a request's header or body. A join with 2,000 addresses fits."""
 MAX_REQUEST_ITEMS = 4096
-"""An agent's limit for one list or map in a request."""
+"""The maximum number of items in one list or map of a request."""
 MAX_REQUEST_LISTS = 64
-"""An agent's limit for the lists and maps in one header or body; a query with filters has four."""
+"""The maximum number of lists and maps in a request's header or body. A query with filters has four."""
 MAX_RESPONSE_BYTES = 16 * 1024 * 1024
-"""A client's limit for one header or body; 20,000 members with full tags fit."""
+"""The maximum length of a response's header or body. A list of 20,000 members with full tags fits."""
 MAX_RESPONSE_ITEMS = 65_536
-"""A client's limit for one list or map in a response."""
+"""The maximum number of items in one list or map of a response."""
 MAX_RESPONSE_LISTS = 2 * MAX_RESPONSE_ITEMS + 16
-"""A client's limit for the lists and maps in one header or body; each member is a map and has one of tags."""
+"""The maximum number of lists and maps in a response's header or body.
+
+Each member needs two maps: one for itself and one for its tags.
+"""
 MAX_PENDING = 256
-"""A client's limit for unanswered requests and for open subscriptions."""
+"""The maximum number of unanswered requests plus open subscriptions that a client may have."""
 
 UNSUPPORTED_COMMAND = "Unsupported command"
 UNSUPPORTED_VERSION = "Unsupported IPC version"
@@ -81,11 +90,11 @@ UNKNOWN_LOG_LEVEL = "Unknown log level: {level}"
 LOG_LEVELS = ("TRACE", "DEBUG", "INFO", "WARN", "ERR")
 
 BODILESS_ERRORS = frozenset((AUTHENTICATION_REQUIRED, HANDSHAKE_REQUIRED, UNSUPPORTED_COMMAND))
-"""Errors found before the command was examined: they have no body."""
+"""The errors that the agent detects before it dispatches a command. Their responses never have a body."""
 
 
 class Command(StrEnum):
-    """The commands of this project; the last ones are its own."""
+    """The IPC commands. ``explain``, ``doctor`` and ``overview`` are extensions that Serf does not have."""
 
     HANDSHAKE = "handshake"
     AUTH = "auth"
@@ -131,39 +140,40 @@ REQUEST_BODIES: Final[Mapping[str, type[RequestBody]]] = {
     Command.EXPLAIN: Explain,
     Command.GET_COORDINATE: GetCoordinate,
 }
-"""The commands that have a request body."""
+"""The commands that have a request body, and the class of that body."""
 
-NO_MEMBERS, NO_CONTACT, NO_STATS, NO_KEYS = MemberList(()), JoinCount(0), Stats({}), KeyReport()
+NO_MEMBERS, NO_JOINS, NO_STATS, NO_KEYS = MemberList(()), JoinCount(0), Stats({}), KeyReport()
 NO_EXPLANATION, NO_DIAGNOSIS, NO_OVERVIEW = Explanation(), Diagnosis(), Overview()
-NOWHERE = FoundCoordinate(is_known=False)
+NO_COORDINATE = FoundCoordinate(is_known=False)
 RESPONSE_BODIES: Final[Mapping[str, ResponseBody]] = {
     Command.MEMBERS: NO_MEMBERS,
     Command.MEMBERS_FILTERED: NO_MEMBERS,
-    Command.JOIN: NO_CONTACT,
+    Command.JOIN: NO_JOINS,
     Command.STATS: NO_STATS,
     Command.INSTALL_KEY: NO_KEYS,
     Command.USE_KEY: NO_KEYS,
     Command.REMOVE_KEY: NO_KEYS,
     Command.LIST_KEYS: NO_KEYS,
     Command.EXPLAIN: NO_EXPLANATION,
-    Command.GET_COORDINATE: NOWHERE,
+    Command.GET_COORDINATE: NO_COORDINATE,
     Command.DOCTOR: NO_DIAGNOSIS,
     Command.OVERVIEW: NO_OVERVIEW,
 }
-"""The commands that have a response body, and the body to send with an error."""
+"""The commands that have a response body, and the empty body that is sent along with an error."""
 
 RECORDS: Final[Mapping[str, type[Record]]] = {
     Command.STREAM: StreamEvent,
     Command.MONITOR: LogLine,
     Command.QUERY: QueryRecord,
 }
-"""The commands that open a subscription, and the records it carries."""
+"""The commands that open a subscription, and the class of its records."""
 
 
 class Request(NamedTuple):
     """A client's request.
 
-    Answer an unknown `command` with `UNSUPPORTED_COMMAND`, and close: it is unknown whether it has a body.
+    If `command` is unknown, the agent must respond with `UNSUPPORTED_COMMAND` and close the connection,
+    because it cannot know whether a body follows.
     """
 
     command: str
@@ -172,7 +182,7 @@ class Request(NamedTuple):
 
 
 class Response(NamedTuple):
-    """An agent's answer to the request numbered `seq`; `error` is "" on success."""
+    """The agent's response to the request with the sequence number `seq`. `error` is "" on success."""
 
     command: str
     seq: int
@@ -181,35 +191,35 @@ class Response(NamedTuple):
 
 
 class Pushed(NamedTuple):
-    """A record of the subscription that was opened with `seq`."""
+    """A record of the subscription that was opened by the request with the sequence number `seq`."""
 
     seq: int
     record: Record
 
 
 class RequestReader:
-    """An agent's reading side: bytes in, requests out."""
+    """The agent's side of a connection: parses received bytes into requests."""
 
     def __init__(self) -> None:
         self._messages = ObjectReader(
             max_bytes=MAX_REQUEST_BYTES, max_items=MAX_REQUEST_ITEMS, max_lists=MAX_REQUEST_LISTS
         )
-        self._header: tuple[str, int] | None = None  # read, while its body is still to come
-        self._seq = 0  # a header without Seq repeats the previous one, as in Serf
+        self._header: tuple[str, int] | None = None  # a header whose body has not arrived yet
+        self._seq = 0  # as in Serf, a header without Seq reuses the previous sequence number
 
     def receive_data(self, data: bytes) -> None:
-        """Take bytes from the client; answer every request of `next_request` before giving more.
+        """Buffer bytes from the client. Handle all requests from `next_request` before passing in more.
 
         Raises:
-            RemoteProtocolError: a request is too long; close the connection without an answer.
+            RemoteProtocolError: a request is too long. Close the connection without a response.
         """
         self._messages.receive_data(data)
 
     def next_request(self) -> Request | None:
-        """Return the next request with its body; None if more data is needed.
+        """Return the next request with its body, or None if more data is needed.
 
         Raises:
-            RemoteProtocolError: it is not a request; close the connection without an answer.
+            RemoteProtocolError: the bytes are not a valid request. Close the connection without a response.
         """
         if self._header is None:
             message = self._messages.next_object()
@@ -232,9 +242,9 @@ class RequestReader:
 
 
 def encode_response(request: Request, *, error: str = "", body: ResponseBody | None = None) -> bytes:
-    """Return the answer to `request`: the header, and the body if its command has one.
+    """Encode the response to `request`: the header, followed by the body if the command has one.
 
-    With an `error`, leave `body` out: an empty one is sent if the client expects one.
+    With an `error`, `body` can be omitted. An empty body is then sent if the client expects a body.
     """
     header = _encode({"Error": error, "Seq": request.seq})
     empty = RESPONSE_BODIES.get(request.command)
@@ -246,24 +256,24 @@ def encode_response(request: Request, *, error: str = "", body: ResponseBody | N
 
 
 def encode_record(seq: int, record: Record) -> bytes:
-    """Return `record` for the subscription opened with `seq`; write it in one piece."""
+    """Encode `record` for the subscription `seq`. Do not interleave the result with other writes."""
     return _encode({"Error": "", "Seq": seq}) + _encode(record.to_fields())
 
 
 class ClientConversation:
-    """A client's side of one connection: numbers the requests, and matches responses with them."""
+    """The client's side of a connection: numbers the requests, and matches responses to them."""
 
     def __init__(self) -> None:
         self._messages = ObjectReader(
             max_bytes=MAX_RESPONSE_BYTES, max_items=MAX_RESPONSE_ITEMS, max_lists=MAX_RESPONSE_LISTS
         )
         self._last_seq = 0
-        self._pending: dict[int, str] = {}  # command by sequence number
-        self._subscriptions: dict[int, str] = {}  # the same for open subscriptions, whose records may come
-        self._header: tuple[int, str] | None = None  # read, while its body is still to come
+        self._pending: dict[int, str] = {}  # the commands of unanswered requests, by sequence number
+        self._subscriptions: dict[int, str] = {}  # the commands of open subscriptions, by sequence number
+        self._header: tuple[int, str] | None = None  # a header whose body has not arrived yet
 
     def send(self, command: Command, body: RequestBody | None = None) -> tuple[int, bytes]:
-        """Return the sequence number of a new request and the bytes to write."""
+        """Register a new request. Return its sequence number and the bytes to write."""
         assert type(body) is REQUEST_BODIES.get(command, type(None)), f"wrong body for {command}"
         assert len(self._pending) + len(self._subscriptions) < MAX_PENDING, "too many open requests"
         self._last_seq += 1
@@ -272,7 +282,7 @@ class ClientConversation:
         return self._last_seq, header if body is None else header + _encode(body.to_fields())
 
     def receive_data(self, data: bytes) -> None:
-        """Take bytes from the agent; take everything from `next_event` before giving more.
+        """Buffer bytes from the agent. Take all events from `next_event` before passing in more.
 
         Raises:
             RemoteProtocolError: a message is too long.
@@ -280,10 +290,11 @@ class ClientConversation:
         self._messages.receive_data(data)
 
     def next_event(self) -> Response | Pushed | None:
-        """Return the next response or record; None if more data is needed.
+        """Return the next response or record, or None if more data is needed.
 
         Raises:
-            RemoteProtocolError: the agent does not speak Serf's IPC, or answers a request that was not made.
+            RemoteProtocolError: the bytes are not valid IPC, or they respond to a request that was never
+                sent.
         """
         if self._header is None:
             message = self._messages.next_object()
@@ -291,7 +302,7 @@ class ClientConversation:
                 return None
             fields = as_fields(message[0])
             if "Seq" not in fields or "Error" not in fields:
-                raise RemoteProtocolError("header has no Error and Seq")
+                raise RemoteProtocolError("response header lacks the Error or Seq field")
             self._header = number(fields, "Seq"), text(fields, "Error")
         seq, error = self._header
         event: Response | Pushed | None
@@ -300,20 +311,20 @@ class ClientConversation:
         elif seq in self._subscriptions:
             event = self._next_record(seq)
         else:
-            raise RemoteProtocolError(f"answer to request {seq}, which was not asked")
+            raise RemoteProtocolError(f"response to request {seq}, which was never sent")
         if event is not None:
             self._header = None
         return event
 
     def _next_response(self, seq: int, error: str) -> Response | None:
         command = self._pending[seq]
-        zero = RESPONSE_BODIES.get(command)
+        empty = RESPONSE_BODIES.get(command)
         body = None
-        if zero is not None and error not in BODILESS_ERRORS:
+        if empty is not None and error not in BODILESS_ERRORS:
             fields = self._next_body()
             if fields is None:
                 return None
-            body = type(zero).from_fields(fields)
+            body = type(empty).from_fields(fields)
         del self._pending[seq]
         if command in RECORDS and not error:
             self._subscriptions[seq] = command

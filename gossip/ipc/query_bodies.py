@@ -1,4 +1,4 @@
-"""Bodies of the commands for the whole cluster: user events, queries and keys (serf-wire 6.3, 6.4)."""
+"""The bodies of the cluster-wide commands: user events, queries and keys (docs/protocol 6.3, 6.4)."""
 
 from collections.abc import Mapping
 from typing import Annotated
@@ -27,7 +27,7 @@ def _counts(fields: Fields, key: str) -> dict[str, int]:
 
 
 class SendEvent(Body):
-    """Send a user event; with `coalesce`, only the newest event of its name need be reported."""
+    """A request to send a user event. With `coalesce`, members may report only the newest event per name."""
 
     name: Annotated[str, Wire("Name", TEXT)]
     payload: Annotated[bytes, Wire("Payload", PAYLOAD)] = b""
@@ -35,7 +35,7 @@ class SendEvent(Body):
 
 
 class SendQuery(Body):
-    """Ask the cluster; `timeout_ns` is in nanoseconds, 0 for the agent's default."""
+    """A request to send a query to the cluster. `timeout_ns` is in nanoseconds, or 0 for the default."""
 
     name: Annotated[str, Wire("Name", TEXT)]
     payload: Annotated[bytes, Wire("Payload", PAYLOAD)] = b""
@@ -47,24 +47,25 @@ class SendQuery(Body):
 
 
 class SendResponse(Body):
-    """Answer the query that a stream of this connection delivered under the number `id`."""
+    """A request to respond to the query `id`, which arrived on an event stream of this connection."""
 
     id: Annotated[int, Wire("ID", U64)]
     payload: Annotated[bytes, Wire("Payload", BYTES)] = b""
 
 
 class KeyChange(Body):
-    """Install, use or remove `key` (base64) on every member."""
+    """A request to install, use or remove the base64 `key` on every member."""
 
     key: Annotated[str, Wire("Key", TEXT)]
 
 
 class KeyReport(Body):
-    """The response to the key commands: messages from members, and the number of members per key."""
+    """The response to the key commands: the members' messages, and how many members have each key."""
 
-    messages: Annotated[Mapping[str, str], Wire("Messages", TAGS)] = {}  # by member, only if it sent one
+    # By member name, for members that sent a message.
+    messages: Annotated[Mapping[str, str], Wire("Messages", TAGS)] = {}
     keys: Annotated[Mapping[str, int] | None, Wire("Keys", nullable(WireType(_counts, dict)))] = (
-        None  # by key in base64
+        None  # number of members by base64 key
     )
     num_nodes: Annotated[int, Wire("NumNodes", U64)] = 0
     num_err: Annotated[int, Wire("NumErr", U64)] = 0
@@ -72,7 +73,7 @@ class KeyReport(Body):
 
 
 class QueryRecord(Body):
-    """A record of a query: its `type` is ack, response or done."""
+    """A record of a ``query`` subscription. `type` is ack, response or done."""
 
     type: Annotated[str, Wire("Type", TEXT)]
     origin: Annotated[str, Wire("From", TEXT)] = ""

@@ -1,7 +1,7 @@
-"""SWIM's parameters and the times derived from them (memberlist `config.go`, `util.go`; Lifeguard section 4).
+"""SWIM's parameters, and the timeouts and limits that are derived from them.
 
-`SwimConfig` holds what an operator chooses; the functions turn it and the cluster's size into time-outs.
-All times are seconds.
+`SwimConfig` holds the values that an operator chooses. The functions scale those values with the size of the
+cluster. All times are in seconds. See memberlist's `config.go` and `util.go`, and Lifeguard section 4.
 """
 
 from math import ceil, log, log2, log10
@@ -9,18 +9,28 @@ from math import ceil, log, log2, log10
 from msgspec import Struct
 
 PUSH_PULL_SCALE_THRESHOLD = 32
-"""Up to this many members push/pull keeps its interval; each doubling beyond adds one interval."""
+"""The cluster size above which the push/pull interval grows.
+
+Each doubling of the size adds one more base interval.
+"""
 
 LAMBDA_PER_MULT = 0.75
-"""SWIM's lambda for each unit of memberlist's `RetransmitMult`: 3 for the LAN profile's 4."""
+"""Converts memberlist's `RetransmitMult` to SWIM's lambda.
+
+The LAN profile's multiplier of 4 gives a lambda of 3.
+"""
 
 
 VERIFIERS = 5
-"""Members that check a suspect: enough for the confirmations that count, even if some doubt themselves."""
+"""The average number of members that probe a suspect to verify the suspicion.
+
+Five are enough to supply the required confirmations even if some members skip the probe because their own
+local health is poor.
+"""
 
 
 class SwimConfig(Struct, frozen=True, kw_only=True):
-    """Protocol parameters; the defaults are memberlist's LAN profile, and its rules."""
+    """Protocol parameters. The defaults reproduce memberlist's LAN profile and behaviour."""
 
     probe_interval: float = 1.0
     probe_timeout: float = 0.5
@@ -28,18 +38,25 @@ class SwimConfig(Struct, frozen=True, kw_only=True):
     gossip_interval: float = 0.2
     gossip_nodes: int = 3
     retransmit_mult: int = 4
-    memberlist_gossip: bool = False  # random targets and fewer transmissions, for comparison
+    # For comparisons: gossip as memberlist does, to random targets and with fewer transmissions.
+    memberlist_gossip: bool = False
     suspicion_mult: int = 4
-    suspicion_max_mult: int = 6  # 1: the time-out is fixed and confirmations do not count
-    confirmations: int | None = None  # needed to reach the minimum time-out; None: suspicion_mult - 2
-    verifiers: int = 0  # that check a suspect; needs a driver that calls `stream_ping_accepted`
-    restart_grace: float = 3.0  # a process that restarts within this time is never declared dead early
+    suspicion_max_mult: int = 6  # With 1, the suspicion timeout is fixed and confirmations do not shorten it
+    # Confirmations needed to reach the minimum suspicion timeout. None means `suspicion_mult - 2`.
+    confirmations: int | None = None
+    # How many members probe a suspect. A value above 0 needs a driver that calls `stream_ping_accepted`.
+    verifiers: int = 0
+    # Verification never declares a member dead early if its process restarts within this time.
+    restart_grace: float = 3.0
     push_pull_interval: float = 30.0
-    gossip_to_the_dead: float = 30.0  # and to the left, so that the victim of a forged leave refutes at once
+    # How long dead and left members still receive gossip. Left members are included so that the victim of a
+    # forged leave message can refute it immediately.
+    gossip_to_the_dead: float = 30.0
     stream_timeout: float = 10.0
-    awareness_max: int = 8  # 1: local health is not used, and relays are not asked for nacks
-    tell_suspects: bool = True  # in the ping that probes them (Lifeguard's buddy system)
-    packet_budget: int = 1400  # bytes of one datagram before CRC, encryption and label
+    awareness_max: int = 8  # With 1, local health is disabled and relays are not asked for nacks
+    # Include the suspect message when pinging a suspect (Lifeguard's buddy system).
+    tell_suspects: bool = True
+    packet_budget: int = 1400  # maximum bytes in a datagram before CRC, encryption and label
     packet_overhead: int = 0  # bytes that encryption and label add to a datagram
     max_members: int = 16_384
     max_relays: int = 1024
@@ -82,10 +99,11 @@ class SwimConfig(Struct, frozen=True, kw_only=True):
 
 
 def transmissions(config: SwimConfig, n: int) -> int:
-    """Return how often one broadcast is sent in a cluster of `n` members.
+    """Return how many times each broadcast is sent in a cluster of `n` members.
 
-    ceil(0.75 * mult * ln(n+1)): with the LAN profile's multiplier this is SWIM's own lambda = 3 (section 5).
-    memberlist's log10 steps give as many just above a power of ten, but too few below the next one.
+    The formula is ceil(0.75 * mult * ln(n+1)). With the LAN profile's multiplier, this equals lambda = 3 in
+    section 5 of the SWIM paper. memberlist's formula rises in steps of log10 instead. It gives the same count
+    just above a power of ten, but too few transmissions just below the next power of ten.
     """
     if config.memberlist_gossip:
         return retransmit_limit(config.retransmit_mult, n)
@@ -95,22 +113,26 @@ def transmissions(config: SwimConfig, n: int) -> int:
 def retransmit_limit(mult: int, n: int) -> int:
     """Return memberlist's number of transmissions for `n` members: mult * ceil(log10(n+1)).
 
-    Whoever waits for a broadcast goes on after as many: nearly all members know it by then.
+    A caller that waits for a broadcast continues after this many transmissions, because nearly all members
+    have received the broadcast by then.
     """
     return mult * ceil(log10(n + 1))
 
 
 def suspicion_minimum(mult: int, n: int, probe_interval: float) -> float:
-    """Return the shortest suspicion for `n` members: mult * max(1, log10 n) * probe_interval.
+    """Return the minimum suspicion timeout for `n` members: mult * max(1, log10 n) * probe_interval.
 
-    The scale is cut to three decimals, as memberlist computes it in milliseconds.
+    The scale factor is truncated to three decimals, because memberlist computes it in milliseconds.
     """
     scale = int(max(1.0, log10(max(1, n))) * 1000) / 1000
     return mult * scale * probe_interval
 
 
 def push_pull_delay(interval: float, n: int) -> float:
-    """Return the time between push/pulls for `n` members: it grows by one interval per doubling past 32."""
+    """Return the time between push/pulls for `n` members.
+
+    Above 32 members, each doubling of the cluster size adds one `interval`.
+    """
     if n <= PUSH_PULL_SCALE_THRESHOLD:
         return interval
     return interval * (ceil(log2(n) - log2(PUSH_PULL_SCALE_THRESHOLD)) + 1)

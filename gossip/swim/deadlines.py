@@ -1,7 +1,11 @@
-"""The timer heap of a core: every wait is a `Timer` with a deadline, and drivers ask only for the next one.
+"""The timer heap of a node.
 
-Cancelled and moved entries stay in the heap until they reach its top; the heap is rebuilt when they outnumber
-the live entries, so its size is bounded by the number of timers.
+The protocol code never sleeps. To wait, it sets a `Timer` with a deadline. The driver asks for the earliest
+deadline and calls the node at that time.
+
+When a timer is cancelled or rescheduled, its old entry stays in the heap until the entry reaches the top. The
+heap is rebuilt when such stale entries outnumber the live ones, so its size stays proportional to the number
+of pending timers.
 """
 
 from heapq import heapify, heappop, heappush
@@ -11,14 +15,20 @@ from msgspec import Struct
 
 
 class Timer(Struct, frozen=True, gc=False):
-    """A reason to wake up. Each kind is a subclass, with a field for its subject if it has one."""
+    """Base class of all timers.
+
+    Each kind of timer is a subclass. Its fields, if any, identify the subject, such as a member's name.
+    """
 
 
 LEFTOVERS_TOLERATED = 64
 
 
 class Deadlines:
-    """Deadlines by timer; timers with equal deadlines fire in the order in which they were set."""
+    """The pending timers and their deadlines.
+
+    Timers with equal deadlines fire in the order in which they were set.
+    """
 
     __slots__ = ("_at", "_heap", "_serial")
 
@@ -32,15 +42,15 @@ class Deadlines:
         return len(self._at)
 
     def __contains__(self, timer: Timer) -> bool:
-        """Tell whether `timer` is pending."""
+        """Return whether `timer` is pending."""
         return timer in self._at
 
     def when(self, timer: Timer) -> float:
-        """Return the deadline of `timer`, `math.inf` if it is not pending."""
+        """Return the deadline of `timer`, or `math.inf` if the timer is not pending."""
         return self._at[timer][0] if timer in self._at else inf
 
     def set(self, timer: Timer, at: float) -> None:
-        """Set the deadline of `timer` to `at`, replacing an earlier one."""
+        """Schedule `timer` for the time `at`, replacing any deadline that it already has."""
         self._serial += 1
         entry = self._at[timer] = (at, self._serial, timer)
         heappush(self._heap, entry)
@@ -61,7 +71,7 @@ class Deadlines:
         return timer
 
     def next(self) -> float:
-        """Return the earliest deadline, `math.inf` if no timer is pending."""
+        """Return the earliest deadline, or `math.inf` if no timer is pending."""
         heap = self._heap
         while heap:
             entry = heap[0]

@@ -1,7 +1,7 @@
-"""The seam between SWIM and the layer above it (memberlist `delegate.go` and the like).
+"""The interface between SWIM and the layer above it, which is Serf (memberlist `delegate.go`).
 
-SWIM calls these synchronously while it handles an input; an implementation changes its own state and emits
-effects, and never calls back into SWIM, so that it can be constructed first.
+SWIM calls the delegate synchronously while it handles an input. The delegate may change its own state and
+emit effects. It must never call back into SWIM, which allows the delegate to be constructed first.
 """
 
 from typing import Protocol
@@ -11,44 +11,53 @@ from gossip.swim.member import Member
 
 
 class Delegate(Protocol):
-    """Callbacks to the layer above, and that layer's contributions to packets and streams."""
+    """Receives membership events from SWIM, and supplies the upper layer's data for SWIM to send."""
 
     def member_joined(self, member: Member, now: float) -> None:
-        """A member that was unknown, dead or left is alive."""
+        """Called when a member that was unknown, dead or left becomes alive."""
 
     def member_updated(self, member: Member, now: float) -> None:
-        """An alive member changed its metadata."""
+        """Called when a live member changes its metadata or its address."""
 
     def member_gone(self, member: Member, evidence: Evidence, now: float) -> None:
-        """A member is dead or has left; a dead one may still turn out to have left."""
+        """Called when a member is declared dead or has left.
+
+        A second call can follow if a member that was declared dead turns out to have left.
+        """
 
     def member_suspected(self, member: Member, evidence: Evidence, now: float) -> None:
-        """A member did not answer the accuser; its name is empty if the suspicion came by push/pull."""
+        """Called when a member becomes a suspect because it did not answer a probe.
+
+        `evidence.accuser` is empty if the suspicion arrived by push/pull.
+        """
 
     def suspicion_confirmed(self, member: Member, evidence: Evidence, now: float) -> None:
-        """The reporter could not reach the suspected member either."""
+        """Called when another member, `evidence.reporter`, also failed to reach the suspect."""
 
     def suspicion_refuted(self, member: Member, evidence: Evidence, now: float) -> None:
-        """A suspected member announced itself with a greater incarnation."""
+        """Called when a suspect refutes the suspicion with a higher incarnation number."""
 
     def pending_broadcasts(self) -> int:
         """Return how many broadcasts of the upper layer are queued."""
 
     def take_broadcasts(self, budget: int, room: int) -> list[bytes]:
-        """Return whole user messages (type byte included) that fit into `budget` bytes, plus two for each."""
+        """Return at most `room` queued user messages that together fit into `budget` bytes.
+
+        Each message includes its type byte, and costs two bytes of the budget in addition to its length.
+        """
 
     def broadcast_finished(self, token: int, now: float) -> None:
-        """The broadcast queued under `token` was sent as often as it will be, or was replaced."""
+        """Called when the broadcast queued with `token` has been sent often enough, or was replaced."""
 
     def ack_payload(self) -> bytes | None:
-        """Return the payload of acks to members."""
+        """Return the payload to include in acks that are sent to known members."""
 
     def ping_completed(self, name: str, rtt: float, payload: bytes) -> None:
-        """The member `name` answered our ping after `rtt` seconds, and its answer carried `payload`.
+        """Called when the member `name` acks this node's ping after `rtt` seconds, with `payload`.
 
         Raises:
-            RemoteProtocolError: the payload is broken; nothing changed.
+            RemoteProtocolError: the payload is invalid. No state has changed.
         """
 
     def local_user_state(self) -> bytes:
-        """Return the upper layer's part of a push/pull."""
+        """Return the upper layer's state, to be included in a push/pull."""

@@ -1,8 +1,21 @@
-"""The failure detector: probes members in turn and accuses silent ones (SWIM section 3, Lifeguard 4.1, 4.3).
+"""The failure detector: probes members and suspects those that do not respond.
 
-One probe runs in turn. After a success, the next probe starts at the next tick of the probe interval; a
-failure takes interval x (1 + local health), and the next probe starts at once. A ping to a suspect comes with
-the suspicion (buddy system). Checks are probes out of turn, of members that somebody has reason to doubt.
+A probe has up to three steps (SWIM section 3, Lifeguard sections 4.1 and 4.3):
+
+1. Send a ping to the target over UDP. If the target is already a suspect, the suspect message goes into the
+   same packet, so that the target can refute it immediately (Lifeguard's buddy system).
+2. If the ack is late (`PingLate`), ask a few other members, the *relays*, to ping the target. Also ping the
+   target over TCP.
+3. If no ack has arrived by any path at the deadline (`VerdictDue`), suspect the target.
+
+The *periodic probe* visits the members one at a time. After a successful probe, the next probe starts one
+probe interval after the previous start. A failed probe takes `probe_interval * (1 + local health score)`, and
+the next probe starts immediately.
+
+A *check* is an additional probe of one member, requested because there is reason to believe that the member
+has failed. Checks run concurrently with the periodic probe.
+
+The detector also acts as a relay for the indirect pings of other members.
 """
 
 from __future__ import annotations
@@ -34,42 +47,45 @@ if TYPE_CHECKING:
 
 
 class ProbeDue(Timer, frozen=True, gc=False):
-    """Time for the next probe."""
+    """Fires when the next periodic probe should start."""
 
 
 PROBE = ProbeDue()
 
 
 class PingLate(Timer, frozen=True, gc=False):
-    """The direct ping is late."""
+    """Fires when the direct ping of a probe has not been acked in time."""
 
-    check: int = 0  # the number of a check, 0 for the probe in turn
+    check: int = 0  # the sequence number of a check, or 0 for the periodic probe
 
 
 PROBE_TIMEOUT = PingLate()
 
 
 class VerdictDue(Timer, frozen=True, gc=False):
-    """The probe cycle ends."""
+    """Fires at the deadline of a probe, when its result is evaluated."""
 
-    check: int = 0  # as in `PingLate`
+    check: int = 0  # the sequence number of a check, or 0 for the periodic probe
 
 
 VERDICT = VerdictDue()
 
 
 class RelayLate(Timer, frozen=True, gc=False):
-    """A ping relayed for another member, with our number `seq`, is late."""
+    """Fires when the ping `seq`, sent on behalf of another member, has not been acked in time."""
 
     seq: int
 
 
 MAX_CHECKS = 16
-"""Checks begun within a probe interval; each may cost three requests to relays and a stream."""
+"""The maximum number of checks per probe interval.
+
+Each check can cost three indirect pings and a TCP connection.
+"""
 
 
 class FailureDetector:
-    """Probes members of the view, relays pings for others, and accuses members that do not answer."""
+    """Probes members, suspects those that do not respond, and relays pings for other members."""
 
     def __init__(  # noqa: PLR0913, PLR0917 - its inputs, its outputs and the shared runtime
         self,
@@ -93,13 +109,14 @@ class FailureDetector:
         self._emit = emit
         self._deadlines = runtime.deadlines
         self._rng = runtime.rng
-        self._probe: Probe | None = None  # in turn
-        self.checks: dict[int, Probe] = {}  # by number; those that were answered stay until their verdict
+        self._probe: Probe | None = None  # the periodic probe in progress
+        # Checks by sequence number. An acked check stays here until its deadline.
+        self.checks: dict[int, Probe] = {}
         self._round_trips = RoundTrips()
         self.relays = Relays(config.max_relays)
         self.probes = 0
         self.failed_probes = 0
-        self.stream_only_probes = 0  # answered by stream only: datagrams do not get through
+        self.stream_only_probes = 0  # acked only over TCP, which means that UDP is not getting through
 
     def start(self, now: float) -> None:
         """Begin probing, at a random offset so that a cluster's probes are not synchronized."""
@@ -108,7 +125,7 @@ class FailureDetector:
     # --- timers -----------------------------------------------------------------------------------------
 
     def probe_next(self, now: float) -> None:
-        """Start the next probe cycle, or wait an interval if there is no member to probe."""
+        """Start the next periodic probe, or wait one interval if there is no member to probe."""
         target = self._next_target(now)
         if target is None:
             self._deadlines.set(PROBE, now + self._config.probe_interval)
@@ -116,11 +133,13 @@ class FailureDetector:
         self._probe = self._begin(target, self._pings.new_seq(), now)
 
     def check(self, target: Member, now: float, *, by_all_paths: bool = False) -> bool:
-        """Probe `target` now, beside the probe in turn; return whether it is being checked.
+        """Probe `target` now, in addition to the periodic probe.
 
-        With `by_all_paths`, relays and a stream are tried at once, not only when the direct ping is late.
-        A check takes up its place until its verdict would be due, even if it is answered at once. So nobody
-        can cause more than `MAX_CHECKS` in a probe interval, or two of one member.
+        Return True if a check of `target` was started or is already in progress. With `by_all_paths`, the
+        indirect pings and the TCP ping are sent immediately instead of after the direct ping times out.
+
+        A check keeps its slot until its deadline, even if it is acked immediately. A peer therefore cannot
+        trigger more than `MAX_CHECKS` checks per probe interval, or two checks of the same member.
         """
         if any(check.target is target for check in self.checks.values()):
             return True
@@ -133,9 +152,9 @@ class FailureDetector:
         return True
 
     def ping_timed_out(self, check: int) -> None:
-        """The direct ping is late: ask relays to ping the target, and ping it over a stream."""
+        """Handle a late direct ping: ask relays to ping the target, and ping the target over TCP."""
         probe = self.checks[check] if check else self._probe
-        assert probe is not None  # its end cancels this timer
+        assert probe is not None  # ending a probe cancels this timer
         target = probe.target
         relays = self._table.choose(self._config.indirect_checks, lambda m: self._may_relay(m, target))
         for relay in relays:
@@ -143,17 +162,17 @@ class FailureDetector:
             probe.ask(relay, can_nack=can_nack)
             self._piggyback.send(relay.address, self._pings.indirect(probe.seq, target, nack=can_nack))
         if target.protocol_max >= STREAM_PING_SINCE_PROTOCOL:
-            probe.try_stream()
+            probe.record_stream_ping()
             ping = self._pings.direct(probe.seq, target.name)
             self._emit(OpenStreamPing(target.address, target.name, probe.seq, ping, probe.deadline))
 
-    def give_verdict(self, now: float, check: int) -> Probe:
-        """The cycle is over: accuse the target unless it answered by some path; return the probe."""
+    def finish_probe(self, now: float, check: int) -> Probe:
+        """Finish a probe at its deadline and return it. Suspect the target if no ack has arrived."""
         probe = self.checks.pop(check) if check else self._probe
-        assert probe is not None  # its end cancels this timer
+        assert probe is not None  # ending a probe cancels this timer
         if check:
             self._deadlines.cancel(PingLate(check))
-            self._count(probe)
+            self._record_result(probe)
         else:
             self._end(probe, next_at=max(now, probe.started + self._config.probe_interval))
         if probe.succeeded:
@@ -161,24 +180,26 @@ class FailureDetector:
             return probe
         self.failed_probes += 1
         target = probe.target
-        # The name may have moved during the cycle, or gone to another row: its new owner was not probed.
+        # During the probe, the name may have moved to another address or to a new `Member`. The new holder of
+        # the name was not probed, so it must not be suspected.
         if self._table.by_name.get(target.name) is target and target.address == probe.address:
             self._view.accuse(target.name, probe.incarnation, now, probe.record())
         return probe
 
     def relay_timed_out(self, seq: int) -> None:
-        """A relayed ping is late: send a nack if the requester asked for one."""
+        """Handle a late relayed ping: send a nack if the requester asked for one."""
         relay = self.relays.pop(seq)
-        assert relay is not None  # its ack cancels this timer
+        assert relay is not None  # an ack cancels this timer
         if relay.wants_nack:
             self._reply(relay.requester, encode(Nack(relay.seq)))
 
     # --- messages ---------------------------------------------------------------------------------------
 
     def receive_ping(self, ping: Ping, source: Address) -> Address | None:
-        """Answer a ping addressed to this node; only members get the payload and piggyback.
+        """Ack a ping that is addressed to this node.
 
-        Returns the sender's address, None if the ping was for another member.
+        Only acks to known members carry the delegate's payload and piggybacked broadcasts. Return the
+        sender's address, or None if the ping was addressed to another member.
         """
         if ping.node and ping.node != self._table.me.name:
             return None
@@ -191,7 +212,7 @@ class FailureDetector:
         return to
 
     def receive_indirect_ping(self, request: IndirectPing, source: Address, now: float) -> None:
-        """Ping the target in our own name and remember the requester."""
+        """Act as a relay: ping the target, and remember to whom its ack must be forwarded."""
         if self.relays.is_full:
             return
         target = unpack_address(request.target, request.port or self._table.me.alive.port)
@@ -201,58 +222,60 @@ class FailureDetector:
         self._deadlines.set(RelayLate(seq), now + self._config.probe_timeout)
 
     def receive_ack(self, ack: Ack, now: float) -> Probe | None:
-        """Handle an ack for our probe or for a relayed ping; ignore one that is no longer expected.
+        """Handle an ack for one of this node's probes or for a relayed ping. Ignore unexpected acks.
 
-        Returns our own probe if the ack decided it, which proves that packets pass in both directions.
+        If this is the first ack for one of this node's probes, return that probe. Such an ack proves that
+        packets get through in both directions.
         """
         relay = self.relays.pop(ack.seq)
         if relay is not None:
             self._deadlines.cancel(RelayLate(ack.seq))
             self._reply(relay.requester, encode(Ack(relay.seq)))
             return None
-        probe = self._numbered(ack.seq)
+        probe = self._find_probe(ack.seq)
         if probe is None or probe.is_acked:
             return None
         probe.receive_ack(ack.seq)
         self._round_trips.add(now - probe.started)
         if probe is self._probe:
-            pause = self._config.probe_interval + self._health.patience(now)
-            self._end(probe, next_at=max(now, probe.started + pause))
+            interval = self._config.probe_interval + self._health.patience(now)
+            self._end(probe, next_at=max(now, probe.started + interval))
         else:
             self._deadlines.cancel(PingLate(ack.seq))
         return probe
 
     def receive_nack(self, nack: Nack, source: Address, now: float) -> None:
-        """Handle a nack: the relay's ping is late, but the relay is alive."""
-        if (probe := self._numbered(nack.seq)) is not None:
+        """Handle a nack, which means that the relay is reachable but has had no ack from the target."""
+        if (probe := self._find_probe(nack.seq)) is not None:
             probe.receive_nack(nack.seq, source)
-            if probe.is_complete and probe.finds_nobody:
-                self._hasten(probe, max(now, probe.started + self._patience(now)))
+            if probe.is_complete and probe.is_target_absent:
+                self._advance_deadline(probe, max(now, probe.started + self._ack_timeout(now)))
 
     def receive_stream_ack(self, seq: int) -> None:
-        """The target of a probe answered over a stream."""
-        if (probe := self._numbered(seq)) is not None:
+        """Record that the target of probe `seq` acked the TCP ping."""
+        if (probe := self._find_probe(seq)) is not None:
             probe.receive_stream_ack(seq)
 
     def receive_stream_accepted(self, seq: int) -> None:
-        """The host of a probe's target accepted the stream; the target has not answered yet."""
-        if (probe := self._numbered(seq)) is not None:
+        """Record that the target's host accepted the TCP connection of probe `seq`."""
+        if (probe := self._find_probe(seq)) is not None:
             probe.receive_stream_accepted(seq)
 
     def receive_stream_failure(self, seq: int, reason: str, now: float, *, refused: bool) -> None:
-        """The stream to the target of a probe could not be opened, or broke."""
-        if (probe := self._numbered(seq)) is not None:
+        """Record that the TCP connection of probe `seq` could not be opened, or broke."""
+        if (probe := self._find_probe(seq)) is not None:
             probe.receive_stream_failure(seq, reason, refused=refused)
             if refused:
-                self._hasten(probe, now + self._patience(now))  # relays may still reach it
+                # Wait one more ack timeout, because a relay may still reach the target.
+                self._advance_deadline(probe, now + self._ack_timeout(now))
 
-    # --- parts of the above -----------------------------------------------------------------------------
+    # --- helpers ----------------------------------------------------------------------------------------
 
     def _reply(self, to: Address, message: bytes) -> None:
-        """Send the answer to a request. Only members get piggyback.
+        """Send `message` in response to a request, with piggybacked broadcasts only for known members.
 
-        Anyone can name any address in a ping: strangers would use up broadcasts, and 20 bytes received would
-        cause 1,400 bytes to be sent.
+        A ping can name any reply address. Piggybacking to unknown addresses would waste the transmissions of
+        broadcasts. It would also let an attacker amplify a 20-byte ping into a 1,400-byte reply.
         """
         if to in self._table.name_at:
             self._piggyback.send(to, message)
@@ -267,40 +290,43 @@ class FailureDetector:
         return target
 
     def _begin(self, target: Member, seq: int, now: float, check: int = 0) -> Probe:
-        patience = self._health.patience(now)
-        deadline = now + self._health.scale(self._config.probe_interval) + 2 * patience
+        lag_allowance = self._health.patience(now)
+        deadline = now + self._health.scale(self._config.probe_interval) + 2 * lag_allowance
         probe = Probe(target, seq, now, deadline, self._health.score, self._health.lag(now))
         self.probes += 1
         self._send_ping(probe, target)
-        self._deadlines.set(PingLate(check), now + self._patience(now))
+        self._deadlines.set(PingLate(check), now + self._ack_timeout(now))
         self._deadlines.set(VerdictDue(check), deadline)
         return probe
 
-    def _patience(self, now: float) -> float:
-        """Return how long an answer to a ping may take."""
+    def _ack_timeout(self, now: float) -> float:
+        """Return how many seconds to wait for the ack to a ping."""
         longest = self._config.probe_timeout
         usual = self._round_trips.timeout(longest) if self._config.verifiers else longest
         return usual + self._health.patience(now)
 
-    def _hasten(self, probe: Probe, at: float) -> None:
-        """End the cycle of `probe` at `at`, unless this node doubts itself and so waits for the full time."""
+    def _advance_deadline(self, probe: Probe, at: float) -> None:
+        """Move the deadline of `probe` forward to `at`.
+
+        A node with poor local health keeps the full deadline, because the fault may be its own.
+        """
         verdict = VERDICT if probe is self._probe else VerdictDue(probe.seq)
         if self._config.verifiers and not self._health.score and at < self._deadlines.when(verdict) < inf:
             self._deadlines.set(verdict, at)
             probe.deadline = at
 
-    def _numbered(self, seq: int) -> Probe | None:
-        """Return the probe or check whose pings have this number, None if there is none."""
+    def _find_probe(self, seq: int) -> Probe | None:
+        """Return the periodic probe or the check with sequence number `seq`, or None."""
         probe = self._probe
         return probe if probe is not None and probe.seq == seq else self.checks.get(seq)
 
-    def _count(self, probe: Probe) -> None:
+    def _record_result(self, probe: Probe) -> None:
         probe.target.is_heard |= probe.succeeded
         self._health.apply(probe.health_delta)
 
     def _end(self, probe: Probe, next_at: float) -> None:
         self._probe = None
-        self._count(probe)
+        self._record_result(probe)
         self._deadlines.cancel(PROBE_TIMEOUT)
         self._deadlines.cancel(VERDICT)
         self._deadlines.set(PROBE, next_at)
@@ -310,7 +336,7 @@ class FailureDetector:
         if target.state is MemberState.ALIVE or not self._config.tell_suspects:
             self._piggyback.send(target.address, ping)
             return
-        # Buddy system: the suspicion goes first, so that the suspect can refute at once.
+        # Buddy system: send the suspect message with the ping, so that the suspect can refute it at once.
         accusation = Suspect(target.incarnation, target.name, self._table.me.name)
         self._piggyback.send_to_member(target, (ping, encode(accusation)))
 
@@ -319,7 +345,7 @@ class FailureDetector:
 
 
 def _reply_address(message: Ping | IndirectPing, source: Address) -> Address:
-    """Return the address for the answer: the one given in the request, else the source of the packet."""
+    """Return the reply address that the request names, or the packet's source if it names none."""
     if message.source_addr and message.source_port:
         return unpack_address(message.source_addr, message.source_port)
     return source

@@ -1,8 +1,15 @@
-"""Transmit-limited broadcasts (SWIM section 4.1, memberlist `queue.go`).
+"""The transmit-limited broadcast queue (SWIM section 4.1, memberlist `queue.go`).
 
-Each broadcast is sent a number of times that grows with the logarithm of the cluster and is then forgotten.
-The least-sent broadcasts go first; among equals the longest that still fits, then the newest. A broadcast
-with a key replaces the one queued under the same key. Bytes are queued as received and never encoded again.
+Each broadcast is sent a limited number of times and is then dropped. The limit grows with the logarithm of
+the cluster size.
+
+When a packet is filled, the broadcasts that have been sent least often are chosen first. Among those, the
+longest broadcast that still fits is preferred, and then the newest. To make this choice cheap, the queue
+groups broadcasts into *tiers* by transmission count, and within each tier by length.
+
+A broadcast can have a *key*, usually a member's name. It then replaces any queued broadcast with the same
+key. It can also have a *token*, a number that the queue reports once the broadcast has been sent often
+enough. Messages are queued as the bytes that were received, and are never encoded again.
 """
 
 from bisect import bisect_left
@@ -13,41 +20,42 @@ from gossip.wire.packet import MAX_PARTS_SENT
 
 COMPOUND_HEADER_BYTES = 2
 COMPOUND_ENTRY_BYTES = 2
-"""Cost of each message in a packet, besides its own bytes: its length."""
+"""The overhead of each message in a compound packet: the two bytes that hold its length."""
 
 
 class Broadcast:
-    """Bytes on their way to all members."""
+    """An encoded message that is being gossiped to all members."""
 
     __slots__ = ("data", "key", "serial", "token", "transmits")
 
     def __init__(self, key: str | Address | None, data: bytes, token: int, serial: int) -> None:
         self.key = key
         self.data = data
-        self.token = token  # 0: nobody waits for it, or it is known
+        self.token = token  # 0 if no caller is waiting, or if the token has already been reported
         self.serial = serial  # newer broadcasts have greater numbers
         self.transmits = 0
 
 
 Tier = dict[int, list[Broadcast]]
-"""Broadcasts with the same number of transmissions: by length, oldest first."""
+"""The broadcasts that have been sent equally often, grouped by length. Each list is ordered oldest first."""
 
 _serial = attrgetter("serial")
 
 
 class BroadcastQueue:
-    """Broadcasts in tiers by transmissions so far.
+    """A queue of broadcasts, grouped into tiers by how often they have been sent.
 
-    The tokens of broadcasts that are finished, or known, are appended to `finished`, which the owner drains.
+    When a broadcast has been sent often enough or is dropped, its token is appended to the `finished` list.
+    The owner of the queue must drain that list.
     """
 
     __slots__ = ("_by_key", "_finished", "_longest", "_max_depth", "_serial", "_size", "dropped", "tiers")
 
     def __init__(self, max_depth: int, longest: int, finished: list[int]) -> None:
         self.tiers: list[Tier] = []
-        self.dropped = 0  # broadcasts that made room for others
+        self.dropped = 0  # broadcasts dropped because the queue was full
         self._max_depth = max_depth
-        self._longest = longest  # bytes of a broadcast that has a packet to itself
+        self._longest = longest  # length of the longest broadcast that fits into a packet
         self._by_key: dict[str | Address, Broadcast] = {}
         self._size = 0
         self._serial = 0
@@ -58,10 +66,11 @@ class BroadcastQueue:
         return self._size
 
     def enqueue(self, data: bytes, *, key: str | Address | None = None, token: int = 0) -> None:
-        """Queue `data`, replacing the broadcast queued under `key`.
+        """Queue `data`, replacing any broadcast that is queued under `key`.
 
-        At `max_depth` the most transmitted broadcast is dropped. One that fits into no packet is finished at
-        once, as it would wait forever.
+        If the queue already holds `max_depth` broadcasts, the one that has been sent most often is dropped. A
+        broadcast that is too long for any packet is finished immediately, because it would otherwise stay
+        queued forever.
         """
         if key is not None and key in self._by_key:
             self._drop(self._by_key[key])
@@ -76,24 +85,25 @@ class BroadcastQueue:
         if key is not None:
             self._by_key[key] = broadcast
         self._size += 1
-        self._place([broadcast])
+        self._insert([broadcast])
 
     def discard(self, key: object) -> None:
-        """Drop the broadcast queued under `key`, if any; it counts as finished."""
+        """Drop the broadcast that is queued under `key`, if any, and report it as finished."""
         if key in self._by_key:
             self._drop(self._by_key[key])
 
     def take(
         self, budget: int, limit: int, room: int = MAX_PARTS_SENT, known: int | None = None
     ) -> list[bytes]:
-        """Return at most `room` broadcasts that fit into `budget` bytes, each with its entry's cost.
+        """Return the broadcasts for one packet: at most `room` of them, in at most `budget` bytes.
 
-        Each is counted as transmitted; at `limit` transmissions it is finished, and whoever waits for it goes
-        on after `known`.
+        Each broadcast costs its length plus `COMPOUND_ENTRY_BYTES`, and counts as transmitted once more. Its
+        token is reported after `known` transmissions. It leaves the queue after `limit` transmissions.
         """
         if not self._size:
             return []
-        taken: list[list[Broadcast]] = []  # each of equal length and transmissions, oldest first
+        # Groups of broadcasts with equal length and transmission count, each ordered oldest first.
+        taken: list[list[Broadcast]] = []
         for tier in self.tiers:
             if not tier:
                 continue
@@ -109,7 +119,7 @@ class BroadcastQueue:
                 del stack[-count:]
                 if not stack:
                     del tier[length]
-        # Only now, so that no broadcast is taken twice.
+        # Move broadcasts to their next tier only after the loop above, so that none is taken twice.
         for group in taken:
             self._count_transmission(group, limit, limit if known is None else known)
         return [broadcast.data for group in taken for broadcast in reversed(group)]
@@ -125,10 +135,13 @@ class BroadcastQueue:
             broadcast.transmits = transmits
             if broadcast.token and transmits >= known:
                 self._report(broadcast)
-        self._place(group)
+        self._insert(group)
 
-    def _place(self, group: list[Broadcast]) -> None:
-        """Put broadcasts of equal length and transmissions, oldest first, into their tier."""
+    def _insert(self, group: list[Broadcast]) -> None:
+        """Insert `group` into its tier.
+
+        The broadcasts must have the same length and transmission count, and be ordered oldest first.
+        """
         transmits, length = group[0].transmits, len(group[0].data)
         while len(self.tiers) <= transmits:
             self.tiers.append({})
@@ -160,6 +173,6 @@ class BroadcastQueue:
         broadcast.token = 0
 
     def _most_transmitted(self) -> Broadcast:
-        """Return the most expendable broadcast: sent most often, then shortest, then oldest."""
+        """Return the broadcast to drop first: the most transmitted, then the shortest, then the oldest."""
         tier = next(filter(None, reversed(self.tiers)))
         return tier[min(tier)][0]

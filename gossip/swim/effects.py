@@ -1,7 +1,7 @@
-"""Effects: SWIM's requests to its driver, as values.
+"""Effects: values that describe the I/O that SWIM needs, or an event that it reports.
 
-A driver drains `effects()` after every input and carries each one out. The direct message comes first in a
-packet; the rest is piggyback.
+SWIM does no I/O itself. The *driver*, which is the agent or the simulator, drains the node's `effects()`
+after every input and carries out each effect.
 """
 
 from msgspec import Struct
@@ -10,7 +10,11 @@ from gossip.wire.address import Address
 
 
 class SendPacket(Struct, frozen=True, gc=False):
-    """Send `parts` as one datagram; `crc` only towards peers known to understand protocol 5."""
+    """Send `parts` as one datagram.
+
+    If the packet has a direct message, such as a ping, that message comes first. The other parts are
+    piggybacked broadcasts. `crc` is set only if the peer is known to support protocol version 5.
+    """
 
     to: Address
     parts: tuple[bytes, ...]
@@ -18,9 +22,10 @@ class SendPacket(Struct, frozen=True, gc=False):
 
 
 class OpenPushPull(Struct, frozen=True, gc=False):
-    """Open a stream to `to`, send `local_state(join=join)`, and merge the reply, with `replay`.
+    """Connect to `to` over TCP, send `local_state(join=join)`, and merge the reply.
 
-    Replay even for a join: this node asks a member that it knows, and has missed the events since.
+    Merge with `replay` set, even for a join. This node is contacting a member that it already knows, and
+    needs the user events that it has missed since their last contact.
     """
 
     to: Address
@@ -29,7 +34,10 @@ class OpenPushPull(Struct, frozen=True, gc=False):
 
 
 class OpenStreamPing(Struct, frozen=True, gc=False):
-    """Send the encoded `ping` over a stream; report a matching ack until `deadline` (same clock as `now`)."""
+    """Send the encoded `ping` over TCP, and report a matching ack that arrives before `deadline`.
+
+    `deadline` uses the same monotonic clock as `now`.
+    """
 
     to: Address
     node: str
@@ -39,37 +47,40 @@ class OpenStreamPing(Struct, frozen=True, gc=False):
 
 
 class BroadcastFinished(Struct, frozen=True, gc=False):
-    """The broadcast enqueued under `token` is known to nearly all members, or was replaced."""
+    """The broadcast queued with `token` has reached nearly all members, or was replaced."""
 
     token: int
 
 
 class MessageRejected(Struct, frozen=True, gc=False):
-    """A peer's message broke the protocol and changed nothing; log it at a bounded rate."""
+    """A peer's message violated the protocol and was ignored. Log this with a rate limit."""
 
     source: str
     reason: str
 
 
 class NameConflict(Struct, frozen=True, gc=False):
-    """`theirs` claims the name of the member at `mine`; the claim was ignored."""
+    """An agent at `theirs` claims the name of the member at `mine`. The claim was ignored."""
 
     name: str
     mine: Address
     theirs: Address
     is_older: bool = False
-    """If the name is this node's own: whether the other agent bore it first."""
+    """Whether the other agent had the name first. Only set if the conflict is over this node's own name."""
 
 
 class PingFromElsewhere(Struct, frozen=True, gc=False):
-    """A ping in the name of `node` came from a host other than the one that the member announces."""
+    """A ping from the member `node` came from a host other than the one that the member advertises."""
 
     node: str
     source: Address
 
 
 class PathsChecked(Struct, frozen=True, gc=False):
-    """Which pings of a check `node` answered: a small datagram, one of full length, one over a stream."""
+    """The result of a path check: which of the three pings the member `node` acked.
+
+    `small` is a normal UDP ping, `full` is a UDP ping of the maximum packet size, and `stream` is a TCP ping.
+    """
 
     node: str
     small: bool

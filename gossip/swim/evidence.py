@@ -1,7 +1,8 @@
-"""Evidence for a suspicion or a failure: the reporters, and this node's own probes.
+"""The evidence for a suspicion or a failure: who reported it, and what this node's probes found.
 
-The protocol does not use these values (SWIM section 4.2, Lifeguard 4.1 and 4.2); they explain a failure to an
-operator. They are made when a suspicion begins, is confirmed, is refuted, or ends in a failure.
+The protocol does not use these values. They exist to explain a failure to an operator. A snapshot of the
+evidence is taken when a suspicion starts, is confirmed, is refuted, or ends in a failure. See SWIM section
+4.2 and Lifeguard sections 4.1 and 4.2.
 """
 
 from enum import Enum
@@ -10,7 +11,7 @@ from msgspec import Struct
 
 
 class Channel(Enum):
-    """How the message that began a suspicion reached this node."""
+    """How the message that started a suspicion reached this node."""
 
     OWN_PROBE = "own probe"
     GOSSIP = "gossip"
@@ -18,52 +19,74 @@ class Channel(Enum):
 
 
 class Origin(Struct, frozen=True, gc=False):
-    """The source of an accusation."""
+    """Where a suspect message came from."""
 
     channel: Channel = Channel.GOSSIP
     sender: str = ""
-    """The sender: a member's name, else ``host:port``; empty for our own probe."""
+    """The sender's name, or its ``host:port`` if it is not a known member.
+
+    Empty for this node's own probe.
+    """
 
 
 class ProbeRecord(Struct, frozen=True, gc=False):
-    """A failed probe of our own. Relays that match no member are listed as ``host:port``."""
+    """The details of a probe by this node that failed.
+
+    A relay whose address does not match any member is listed as ``host:port``.
+    """
 
     started: float
-    """When the direct ping was sent, monotonic seconds."""
+    """When the direct ping was sent, in monotonic seconds."""
     relays: tuple[str, ...]
-    """Relays that were asked for an indirect ping; at most `indirect_checks`."""
+    """The relays that were asked for an indirect ping. There are at most `indirect_checks` of them."""
     nacked: tuple[str, ...]
-    """Relays that sent a nack. The others stayed silent, so our own link may be bad."""
+    """The relays that sent a nack. If other relays did not respond, this node's own link may be at fault."""
     deadline: float = 0.0
-    """When an answer by any path stopped counting, monotonic seconds."""
+    """The time after which an ack no longer counted, in monotonic seconds."""
     health: int = 0
-    """Lifeguard's local health when the probe began, 0 (healthy) upwards; it stretched the deadline."""
+    """The local health score when the probe started. 0 is healthy, and higher scores extend the deadline."""
     stream: str | None = None
-    """Why the ping over a stream failed; "" if it was not answered, None if no such ping was sent."""
+    """Why the TCP ping failed. Empty if it got no response, and None if no TCP ping was sent."""
 
 
 class Evidence(Struct, frozen=True, gc=False):
-    """The reporters of a suspicion or failure, and its course."""
+    """Who reported a suspicion or a failure, and how the suspicion developed."""
 
     reporter: str = ""
-    """The last member that suspected, confirmed or declared it; the member itself if it refuted or left."""
+    """The last member that reported the suspicion, confirmed it, or declared the failure.
+
+    If the member refuted the suspicion or left the cluster, this is the member itself.
+    """
     accuser: str = ""
-    """The first member that suspected it; empty without a suspicion, or if it came by push/pull."""
+    """The first member that reported the suspicion.
+
+    Empty if there was no suspicion, or if the suspicion arrived by push/pull.
+    """
     witnesses: tuple[str, ...] = ()
     """The members that confirmed the suspicion, in order of arrival."""
     suspected_at: float = 0.0
-    """When the suspicion began here, monotonic seconds; 0 if there was none."""
+    """When the suspicion started on this node, in monotonic seconds. 0 if there was no suspicion."""
     probe: ProbeRecord | None = None
-    """This node's own last failed probe during the suspicion, or the one that began it."""
+    """This node's most recent failed probe of the suspect, which may be the probe that started the suspicion.
+    """
     origin: Origin = Origin()
     """How the suspicion reached this node."""
     deadline: float = 0.0
-    """Time by which the member must refute, monotonic seconds; each confirmation brings it closer."""
+    """When the suspect must have refuted, in monotonic seconds.
+
+    Each confirmation makes the deadline earlier.
+    """
     minimum: float = 0.0
-    """Length in seconds of a suspicion that has all the confirmations that count."""
+    """The suspicion timeout in seconds once all required confirmations have arrived."""
     confirmations: int = 0
-    """How many confirmations count; with 0 the suspicion lasts `minimum` seconds."""
+    """How many confirmations reduce the timeout to `minimum`.
+
+    With 0, the timeout is `minimum` from the start.
+    """
     health: int = 0
-    """This node's local health when the suspicion began; above 0, this node itself may have been at fault."""
+    """This node's local health score when the suspicion started.
+
+    Above 0, this node may have been at fault.
+    """
     incarnation: int = 0
-    """The incarnation that is suspected or gone, or the one with which the member refuted."""
+    """The incarnation that was suspected, died or left. After a refutation, the member's new incarnation."""

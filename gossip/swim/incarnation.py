@@ -1,8 +1,13 @@
-"""Limits on the rise of incarnations (SWIM section 4.2; memberlist `state.go`, nextIncarnation).
+"""Limits on how fast incarnation numbers may increase.
 
-Only a member itself raises its incarnation, by one for each refutation and each change of metadata. A forged
-claim must not use up the 32 bits, so the rise of each member is limited over time, and so is the incarnation
-at which a member may first appear.
+Only a member itself increases its incarnation number: by one for each refutation and for each change of
+metadata (SWIM section 4.2, `nextIncarnation` in memberlist's `state.go`). The number has 32 bits. A forged
+message with a very high number could exhaust that range and leave the member unable to refute. This module
+therefore limits how far a member's incarnation may increase in a given time, and how high the incarnation of
+a new member may be.
+
+This agent starts with the current Unix time as its incarnation, so that each run starts above all of its
+previous runs. Serf agents always start at 1.
 """
 
 from gossip.errors import RemoteProtocolError
@@ -10,37 +15,40 @@ from gossip.swim.member import Member
 from gossip.wire.messages import MAX_U32
 
 MAX_INCARNATION_RISE = 2**16
-"""How far a known member's incarnation may rise within `RISE_WINDOW`.
+"""How far a known member's incarnation may increase within `RISE_WINDOW`.
 
-A real member would need it only if it refuted a thousand times a second. Forged claims need 45 days to raise
-a member from the first incarnation to the last.
+A real member would reach this limit only by refuting a thousand times per second. At this rate, forged
+messages need 45 days to push a member from the lowest incarnation to the highest.
 """
 
 RISE_WINDOW = 60.0
-"""Seconds over which `MAX_INCARNATION_RISE` is counted."""
+"""The period, in seconds, to which `MAX_INCARNATION_RISE` applies."""
 
 MAX_STEP = 4
-"""How far an incarnation may rise at any time; a refutation is therefore never refused."""
+"""An increase of up to this size is always allowed, so that a refutation is never rejected."""
 
 LAST_INCARNATION = MAX_U32 - 1
-"""The last incarnation that is accepted: the number after it could not be refuted."""
+"""The highest incarnation that is accepted. A message with the next number could not be refuted."""
 
 MAX_FIRST_INCARNATION = 2**32 - 2**24
-"""The highest incarnation of a member that is not known yet, and of this node's own earlier life.
+"""The highest incarnation accepted for a new member, or for a previous run of this node.
 
-Lives begin at the seconds since 1970, which fit until the year 2105. The room above it is
-for refutations.
+Unix time stays below this value until the year 2105. The numbers above it are reserved for refutations.
 """
 
 
-EARLIEST_LIFE = 2**30
-"""Lives that begin at the seconds since 1970 are above this; Serf's begin at 1, whatever their age."""
+MIN_TIMESTAMP_INCARNATION = 2**30
+"""Incarnations that started from Unix time are above this value.
+
+Serf agents start at 1, so their incarnation does not show when they started.
+"""
 
 
 def first_incarnation(seconds: float) -> int:
-    """Return the first incarnation of a life that starts `seconds` after 1970, above all earlier lives.
+    """Return the initial incarnation for an agent that starts at the Unix time `seconds`.
 
-    A wrong clock gives a valid incarnation too; the member then refutes messages about its earlier life.
+    The result is normally above the incarnations of all previous runs. If the clock is wrong, the result is
+    still valid, and the member refutes any messages about its previous run.
     """
     return max(1, min(int(seconds), MAX_FIRST_INCARNATION))
 
@@ -49,7 +57,7 @@ def verify_first(name: str, incarnation: int) -> None:
     """Check the incarnation of a member that is not known yet.
 
     Raises:
-        RemoteProtocolError: it is above `MAX_FIRST_INCARNATION`.
+        RemoteProtocolError: the incarnation is above `MAX_FIRST_INCARNATION`.
     """
     if incarnation > MAX_FIRST_INCARNATION:
         raise RemoteProtocolError(
@@ -58,20 +66,20 @@ def verify_first(name: str, incarnation: int) -> None:
 
 
 def verify_accusation(member: Member, incarnation: int, now: float, present: int = 0) -> None:
-    """Check that `member` may be accused at `incarnation`: it must be able to refute.
+    """Check that `member` would be able to refute a suspect or dead message with `incarnation`.
 
     Raises:
-        RemoteProtocolError: see `verify_rise`.
+        RemoteProtocolError: the refutation would need an incarnation that `verify_rise` rejects.
     """
     if incarnation > member.incarnation:
         verify_rise(member, incarnation + 1, now, present)
 
 
 def verify_rise(member: Member, incarnation: int, now: float, present: int = 0) -> None:
-    """Check that `member` may be at `incarnation`, which `highest_incarnation` limits.
+    """Check that `incarnation` does not exceed the `highest_incarnation` allowed for `member`.
 
     Raises:
-        RemoteProtocolError: it would rise too far.
+        RemoteProtocolError: the incarnation would increase too far.
     """
     limit = highest_incarnation(member, now, present)
     if incarnation > limit:
@@ -82,12 +90,17 @@ def verify_rise(member: Member, incarnation: int, now: float, present: int = 0) 
 
 
 def highest_incarnation(member: Member, now: float, present: int = 0) -> int:
-    """Return the highest incarnation that `member` may have now.
+    """Return the highest incarnation that is currently acceptable for `member`.
 
-    It may rise by `MAX_STEP`, or by `MAX_INCARNATION_RISE` within `RISE_WINDOW` or above `present`, but never
-    past `LAST_INCARNATION`. Lives begin at the seconds since 1970: a member that restarts rises by the time
-    since its last start. The core has no such clock; `present` is the incarnation at which this node would
-    begin now.
+    The result never exceeds `LAST_INCARNATION`. Apart from that, it is the highest of these values:
+
+    - The member's current incarnation plus `MAX_STEP`.
+    - The member's incarnation at the start of the current `RISE_WINDOW`, plus `MAX_INCARNATION_RISE`.
+    - `present` plus `MAX_INCARNATION_RISE`.
+
+    The last value allows for restarts: a restarted member jumps to the current Unix time. The protocol code
+    has no wall clock, so the caller passes `present`, the incarnation that this node would get if it started
+    now.
     """
     if now - member.rise_since >= RISE_WINDOW:
         member.rise_from, member.rise_since = member.incarnation, now

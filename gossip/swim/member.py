@@ -1,6 +1,6 @@
-"""One row of SWIM's member table, and the precedence of messages about it (SWIM section 4.2).
+"""One entry of SWIM's member table, and the rules for which messages override its state.
 
-`LEAST_RISE` alone decides whether a message overrides the known state.
+The table `MIN_INCARNATION_INCREASE` holds all of these precedence rules (SWIM section 4.2).
 """
 
 from gossip.wire.address import Address, unpack_address
@@ -13,7 +13,7 @@ STREAM_PING_SINCE_PROTOCOL = 3
 
 ALIVE, SUSPECT, DEAD, LEFT = MemberState
 
-LEAST_RISE = {
+MIN_INCARNATION_INCREASE = {
     # (state in the message, known state): how much greater the message's incarnation must be
     (ALIVE, ALIVE): 1,
     (ALIVE, SUSPECT): 1,
@@ -26,18 +26,25 @@ LEAST_RISE = {
     (LEFT, SUSPECT): 0,
     (LEFT, DEAD): 0,
 }
-"""The precedence of messages. A pair that is missing never overrides, such as a suspicion of a dead member or
-a second death. *Left* comes from the member itself, so it beats a death at the same incarnation."""
+"""The precedence rules for messages about a member.
+
+If a pair is not listed, the message never overrides the known state. For example, a suspect or dead message
+about a dead member is ignored. A leave message comes from the member itself, so it overrides the dead state
+at the same incarnation.
+"""
 
 
 def supersedes(state: MemberState, incarnation: int, old_state: MemberState, old_incarnation: int) -> bool:
-    """Tell whether a message of `state` at `incarnation` overrides the known one, by `LEAST_RISE`."""
-    least = LEAST_RISE.get((state, old_state))
+    """Return whether a message with `state` and `incarnation` overrides the known state."""
+    least = MIN_INCARNATION_INCREASE.get((state, old_state))
     return least is not None and incarnation - old_incarnation >= least
 
 
 class Member:
-    """A member as SWIM knows it. `alive` is the last accepted announcement, shared by reference."""
+    """SWIM's state for one member.
+
+    `alive` is the most recently accepted alive message. The object is shared, not copied.
+    """
 
     __slots__ = ("alive", "incarnation", "is_heard", "name", "rise_from", "rise_since", "since", "state")
 
@@ -45,14 +52,14 @@ class Member:
         self.name = alive.node
         self.alive = alive
         self.incarnation = alive.incarnation
-        self.is_heard = False  # whether a packet ever came from its address, or it answered a probe
+        self.is_heard = False  # whether a packet ever came from its address, or it acked a probe
         self.state = MemberState.ALIVE
         self.since = now  # when `state` was entered
         self.rise_from = alive.incarnation  # the incarnation at `rise_since`
         self.rise_since = now
 
     def enter(self, state: MemberState, incarnation: int, now: float) -> None:
-        """Accept a message; `since` changes only when the state does."""
+        """Set the state and the incarnation. `since` is updated only if the state changes."""
         if state is not self.state:
             self.since = now
         self.state = state
@@ -65,16 +72,16 @@ class Member:
 
     @property
     def protocol_max(self) -> int:
-        """The newest memberlist protocol that the member understands."""
+        """The highest memberlist protocol version that the member supports."""
         return self.alive.versions[1]
 
     @property
     def is_gone(self) -> bool:
-        """Dead or left."""
+        """Whether the member is dead or has left."""
         return self.state >= MemberState.DEAD
 
     def row(self) -> NodeState:
-        """Return the member as a row of a push/pull."""
+        """Return the member's entry for a push/pull."""
         alive = self.alive
         return NodeState(
             self.name, alive.addr, alive.port, alive.meta, self.incarnation, self.state, alive.versions

@@ -1,12 +1,15 @@
-"""The member table and its ring (SWIM section 4.3, memberlist `state.go`, nextNode and resetNodes).
+"""The member table, and the order in which members are probed and gossiped to.
 
-A `Member` is a row, the `MemberTable` holds all rows, and the `View` applies messages about members to them.
-Serf's table, which also keeps members that SWIM has forgotten, is the `Roster`.
+`MemberTable` holds one `Member` for each known member. `View` applies incoming messages to those entries.
+Serf has a separate table, `Roster`, which also keeps members that SWIM has already removed.
 
-The ring is a list that probes walk in order, shuffled at each end, so that every member is probed once per
-round; newcomers enter at a random place. Gossip walks the same ring from a position of its own, many times
-per round of probes, so that successive targets differ. Choices draw from the ring, never from a set or in
-dict order.
+The table keeps its members in a list called the *ring*. Probes go through the ring in order, so every member
+is probed once per round. The ring is shuffled after each round, and a new member is inserted at a random
+position. See SWIM section 4.3, and `nextNode` and `resetNodes` in memberlist's `state.go`.
+
+Gossip goes through the same ring with its own index, so that consecutive gossip targets differ. It passes
+through the ring many times per probe round. Random choices are always drawn from the ring, and never depend
+on the iteration order of a set or a dict.
 """
 
 from __future__ import annotations
@@ -22,11 +25,11 @@ if TYPE_CHECKING:
     from gossip.wire.address import Address
 
 TRIES_PER_CHOICE = 4
-"""Random draws per wanted member before the whole ring is searched; most choices need one."""
+"""Random draws per requested member before `choose` scans the whole ring. One draw is usually enough."""
 
 
 class MemberTable:
-    """All members by name, by address and as a ring; `me` is this node's own row."""
+    """All members, indexed by name and by address, and ordered in a ring. `me` is this node's entry."""
 
     __slots__ = ("_gossip_place", "_probe_place", "_ring", "_rng", "by_name", "me", "name_at")
 
@@ -41,31 +44,32 @@ class MemberTable:
         self._insert(me)
 
     def __len__(self) -> int:
-        """Return the number of rows in any state."""
+        """Return the number of members in any state, including this node."""
         return len(self._ring)
 
     def add(self, member: Member) -> None:
-        """Insert another member at a random place of the ring."""
+        """Insert a new member at a random position in the ring."""
         self._insert(member)
         self.list_address(member)
 
     def drop(self, member: Member) -> None:
-        """Remove `member`, at any point of the round."""
-        place = self._ring.index(member)
-        del self._ring[place]
+        """Remove `member`. This is safe in the middle of a probe round."""
+        index = self._ring.index(member)
+        del self._ring[index]
         del self.by_name[member.name]
         self.unlist_address(member)
-        self._probe_place -= place < self._probe_place
-        self._gossip_place -= place < self._gossip_place
+        self._probe_place -= index < self._probe_place
+        self._gossip_place -= index < self._gossip_place
 
     def list_address(self, member: Member) -> None:
-        """Map the announced address to `member`; the latest member to announce an address gets it."""
+        """Index `member` by its address. If members share an address, the last one indexed wins."""
         self.name_at[member.address] = member.name
 
     def unlist_address(self, member: Member) -> None:
-        """Remove the address of `member` before it changes.
+        """Remove `member` from the address index. Call this before the member's address changes.
 
-        By then another member may have the address, as containers reuse addresses.
+        The entry is kept if another member has taken the address, which happens when containers reuse
+        addresses.
         """
         if self.name_at.get(member.address) == member.name:
             del self.name_at[member.address]
@@ -73,7 +77,7 @@ class MemberTable:
     def next_target(self) -> Member | None:
         """Return the next member to probe, or None at the end of the round.
 
-        After None the caller reaps and shuffles by calling `start_round`.
+        After None, the caller must call `start_round` to reap dead members and shuffle the ring.
         """
         ring = self._ring
         while self._probe_place < len(ring):
@@ -84,7 +88,10 @@ class MemberTable:
         return None
 
     def start_round(self, forget_before: float) -> list[Member]:
-        """Drop and return other members dead or left since before `forget_before`; shuffle the rest."""
+        """Start a new probe round: reap members, shuffle the ring, and return the reaped members.
+
+        A member is reaped if it died or left before `forget_before`. This node is never reaped.
+        """
         dropped = [m for m in self._ring if m.is_gone and m.since < forget_before and m is not self.me]
         for member in dropped:
             del self.by_name[member.name]
@@ -95,8 +102,11 @@ class MemberTable:
         self._probe_place = 0
         return dropped
 
-    def next_listeners(self, k: int, eligible: Callable[[Member], bool]) -> Iterator[Member]:
-        """Yield up to `k` different eligible members from the ring; any not consumed stay next in line."""
+    def next_gossip_targets(self, k: int, eligible: Callable[[Member], bool]) -> Iterator[Member]:
+        """Yield the next `k` eligible members of the ring, or fewer if there are not enough.
+
+        If the caller stops iterating early, the next call continues with the members that were not yielded.
+        """
         for _ in range(len(self._ring)):
             if k <= 0:
                 return
@@ -124,7 +134,7 @@ class MemberTable:
         return chosen
 
     def has_others_alive(self, count: int = 1) -> bool:
-        """Tell whether at least `count` other members are alive or suspected, as far as we know."""
+        """Return whether at least `count` other members are alive or suspect."""
         others = (m for m in self._ring if m is not self.me and not m.is_gone)
         return sum(1 for _ in islice(others, count)) == count
 
@@ -132,5 +142,5 @@ class MemberTable:
         ring = self._ring
         ring.append(member)
         self.by_name[member.name] = member
-        place = int(self._rng.random() * len(ring))
-        ring[place], ring[-1] = ring[-1], ring[place]
+        index = int(self._rng.random() * len(ring))
+        ring[index], ring[-1] = ring[-1], ring[index]

@@ -1,9 +1,23 @@
-"""`SwimNode`: memberlist's semantics without its sockets, clocks and locks (SWIM; Lifeguard; serf-wire 3).
+"""`SwimNode`: the memberlist protocol as a state machine, without sockets, clocks or locks.
 
-It takes packets, streams' contents and the time, and dispatches them to the parts: `View` (messages about
-members), `FailureDetector` (probes), `Piggyback` and `BroadcastQueue` (dissemination), `Deadlines` (timers).
-It contains no arithmetic of its own. Its owner passes `now` as monotonic seconds that never go back, carries
-out the emitted effects, and pops `deadlines` when they are due.
+The node receives three kinds of input: messages from the network, expired timers, and commands such as
+`leave`. It dispatches each input to one of its components, and contains no protocol calculations itself:
+
+- `View` applies alive, suspect and dead messages to the `MemberTable`.
+- `FailureDetector` probes members, and `Verification` probes members that others suspect.
+- `BroadcastQueue`, `Piggyback` and `GossipTicker` spread messages to the other members.
+- `Reclaims` decides whether a member's name may move to a new address.
+- `Strangers` starts a push/pull with an unknown peer that pings this node.
+- `PathChecks` tests the network paths to a member for an operator.
+- `Deadlines` holds the timers of all components.
+
+The code that owns the node has three duties:
+
+1. Pass the current time as `now` with each input, in monotonic seconds that never decrease.
+2. Carry out the effects that the node emits, such as `SendPacket` (see `gossip.swim.effects`).
+3. Pop each timer from `deadlines` when it is due, and pass it to `handle_timeout`.
+
+The protocol is described in the SWIM and Lifeguard papers, and in docs/protocol/3-membership.md.
 """
 
 from __future__ import annotations
@@ -54,16 +68,16 @@ if TYPE_CHECKING:
 
 
 class PushPullDue(Timer, frozen=True, gc=False):
-    """Time for anti-entropy with a random member."""
+    """Fires when the next periodic push/pull with a random member is due."""
 
 
 PUSH_PULL = PushPullDue()
 
 
 class PushPullStagger(Timer, frozen=True, gc=False):
-    """The random delay after which the first interval of anti-entropy begins, as in memberlist.
+    """Fires after a random delay at startup, and starts the first push/pull interval.
 
-    Members that start together therefore have no anti-entropy at first, except for their joins.
+    memberlist does the same. Members that start together therefore do no push/pulls at first, except to join.
     """
 
 
@@ -73,14 +87,21 @@ NO_BYTE = -1
 ALIVE_BYTE = int(MessageType.ALIVE)
 USER_BYTE = int(MessageType.USER)
 MAX_REPORTED_ROWS = 16
-"""Rejected rows of one push/pull that are reported; all are counted. A stranger may send 131,072 rows."""
-MAX_REQUESTS = 2
-"""Pings, and indirect pings, answered in one datagram; members put one request into a datagram.
+"""How many rejected entries of one push/pull are reported. All rejected entries are counted.
 
-Each costs the sender about twenty bytes and makes this node send a datagram to an address of its choice.
+Without this limit, an unknown peer could cause a report for each of up to 131,072 entries.
+"""
+MAX_REQUESTS = 2
+"""How many pings, and how many indirect pings, are answered per datagram.
+
+Real members send only one request per datagram. Each request costs its sender about twenty bytes, and makes
+this node send a datagram to an address that the sender chooses.
 """
 MAX_QUEUED_MESSAGES = 65_536
-"""Limit of SWIM's own queue; one message per name can wait, so `max_members` is reached first."""
+"""The size limit of SWIM's broadcast queue.
+
+The queue holds one message per member name, so `max_members` is normally reached first.
+"""
 
 
 class SwimNode:
@@ -98,10 +119,12 @@ class SwimNode:
     ) -> None:
         rng = runtime.rng
         self.config = config
-        self._size = 0  # of the cluster, when the retransmit limit was last computed
-        self.rejected = 0  # messages that broke the protocol
-        self.last_heard = float("-inf")  # packet or stream of a known, not suspect member; or our probe's ack
-        self._asked: list[bytes] = []  # requests of the current datagram that were answered
+        self._size = 0  # the cluster size when the retransmit limit was last computed
+        self.rejected = 0  # number of messages that violated the protocol
+        # When this node last received a packet or stream from a member in the alive state, or an ack to one
+        # of its own probes.
+        self.last_heard = float("-inf")
+        self._asked: list[bytes] = []  # the requests in the current datagram that have been answered
         self._delegate = delegate
         self._rng = rng
         self._emit = emit
@@ -126,23 +149,24 @@ class SwimNode:
         phase = now + rng.random() * config.gossip_interval
         self._ticker = GossipTicker(config, self.table, self._piggyback, self.health, self.deadlines, phase)
         self.deadlines.set(PUSH_PULL_STAGGER, now + rng.random() * config.push_pull_interval)
-        self._follow_size()
+        self._update_retransmit_limits()
 
     # --- inputs -----------------------------------------------------------------------------------------
 
     def receive_packet(self, parts: Sequence[bytes], source: Address, now: float) -> Sequence[bytes]:
-        """Handle the messages of one datagram; return those of the upper layer, in their order.
+        """Handle the messages of one datagram, and return the upper layer's messages in order.
 
-        Malformed ones are counted and reported; the rest are still handled. The upper layer calls
-        `heard_from` for each message that it accepts.
+        A malformed message is counted and reported, and the other messages are still handled. The upper layer
+        must call `heard_from` for each returned message that it accepts.
         """
         user_messages: list[bytes] = []
         by_name = self.table.by_name
         rejected = self.rejected
         self._asked.clear()
         for part in parts:
-            # The hot path of a join storm: an announcement that is already known costs one memo look-up.
-            # The memo hands out the same object for the same bytes, so identity suffices.
+            # This is the hot path when many members join at once. A known alive message costs only one cache
+            # lookup: `decode_gossip` returns the same object for the same bytes, so `is` is enough to
+            # compare.
             try:
                 kind = part[0] if part else NO_BYTE
                 if kind == ALIVE_BYTE:
@@ -159,28 +183,31 @@ class SwimNode:
                 self.reject(str(source), error)
         if self.rejected - rejected < len(parts) - len(user_messages):
             self.heard_from(source, now)
-        self._settle(now)
+        self._after_input(now)
         return user_messages
 
     def local_state(self, *, join: bool) -> PushPull:
-        """Return this node's rows for a push/pull, on either side of it."""
+        """Return this node's state for a push/pull request or response."""
         return PushPull(join, self.rows(), self._delegate.local_user_state())
 
     def rows(self) -> tuple[NodeState, ...]:
-        """Return all members as rows of a push/pull."""
+        """Return the push/pull entries of all members."""
         return tuple(member.row() for member in self.table.by_name.values())
 
     def merge_remote_state(
         self, remote: PushPull, now: float, *, joining: bool = False, peer: str = ""
     ) -> None:
-        """Merge a peer's rows; the upper layer merges its own part afterwards.
+        """Merge the member list that a peer sent in a push/pull.
 
-        `joining`: this node asked to join the peer's cluster, which may know an earlier life of it. A row
-        that breaks the protocol is rejected on its own: one bad member must not cut us off from its peers.
-        `peer` is the sender, a name or ``host:port``, used only as evidence.
+        The upper layer merges its own part of the push/pull afterwards. An invalid entry is rejected
+        individually, so that one bad member cannot cut this node off from every peer that lists it.
+
+        `joining` means that this node asked to join the peer's cluster, which may remember a previous run of
+        this node. `peer` is the sender's name or ``host:port``, and is only recorded as evidence.
 
         Raises:
-            RemoteProtocolError: none of the alive rows has versions that fit ours; nothing was merged.
+            RemoteProtocolError: none of the peer's alive members has compatible protocol versions. Nothing
+                was merged.
         """
         self.view.versions.verify_any(remote.nodes)
         self.view.is_joining = joining
@@ -191,23 +218,23 @@ class SwimNode:
             except RemoteProtocolError as error:
                 self.reject(row.name, error, report=self.rejected < reported)
         self.view.is_joining = False
-        self._settle(now)
+        self._after_input(now)
 
     def answer_stream_ping(self, ping: Ping) -> Ack | None:
-        """Return the ack for a ping over a stream; None if it is for another member."""
+        """Return the ack for a TCP ping, or None if the ping is addressed to another member."""
         return None if ping.node and ping.node != self.table.me.name else Ack(ping.seq)
 
     def stream_ping_answered(self, seq: int) -> None:
-        """The driver carried out `OpenStreamPing` and got the matching ack."""
+        """Report that the TCP ping of an `OpenStreamPing` effect was acked."""
         self.detector.receive_stream_ack(seq)
         self._path_checks.receive_ack(seq)
 
     def stream_ping_accepted(self, seq: int) -> None:
-        """The host accepted the stream of `OpenStreamPing`, so the peer may only be slow."""
+        """Report that the connection for an `OpenStreamPing` was accepted, so the peer's host is up."""
         self.detector.receive_stream_accepted(seq)
 
     def stream_ping_failed(self, seq: int, reason: str, now: float, *, refused: bool = False) -> None:
-        """The driver could not carry out `OpenStreamPing`; kept as evidence in case the probe fails."""
+        """Report that an `OpenStreamPing` failed. The reason is kept as evidence if the probe fails."""
         self.detector.receive_stream_failure(seq, reason, now, refused=refused)
 
     # --- time -------------------------------------------------------------------------------------------
@@ -216,9 +243,9 @@ class SwimNode:
         """Handle `timer`, which the owner popped from `deadlines` because it is due."""
         try:
             self._fire(timer, now)
-        except RemoteProtocolError as error:  # what a peer said earlier proves impossible only now
+        except RemoteProtocolError as error:  # a message that was stored earlier has turned out to be invalid
             self.reject(getattr(timer, "name", type(timer).__name__), error)
-        self._settle(now)
+        self._after_input(now)
 
     def _fire(self, timer: Timer, now: float) -> None:  # noqa: C901, PLR0912 - a case for each timer
         match timer:
@@ -229,15 +256,15 @@ class SwimNode:
             case PingLate(check):
                 self.detector.ping_timed_out(check)
             case VerdictDue(check):
-                self._verification.probed(self.detector.give_verdict(now, check), now)
+                self._verification.probed(self.detector.finish_probe(now, check), now)
             case LookAgain(name):
-                self._verification.look_again(name, now)
+                self._verification.probe_again(name, now)
             case RelayLate(seq):
                 self.detector.relay_timed_out(seq)
             case SuspicionEnds(name):
                 self.view.suspicion_expired(name, now)
             case PushPullStagger():
-                self._await_push_pull(now)
+                self._schedule_push_pull(now)
             case PushPullDue():
                 self._push_pull(now)
             case ReclaimDue(name):
@@ -252,35 +279,41 @@ class SwimNode:
     # --- commands ---------------------------------------------------------------------------------------
 
     def announce(self, meta: bytes, now: float, token: int) -> None:
-        """Change this node's metadata. Raises LocalProtocolError while leaving."""
+        """Change this node's metadata and broadcast it. Raises LocalProtocolError while leaving."""
         self.view.announce(meta, token)
-        self._settle(now)
+        self._after_input(now)
 
     def move(self, addr: bytes, now: float) -> None:
-        """Announce this node at another address, by gossip and to a few members at once.
+        """Advertise a new address for this node, by gossip and by push/pull with a few members.
 
         Raises:
-            LocalProtocolError: the node is leaving; nothing changed.
+            LocalProtocolError: the node is leaving. No state has changed.
         """
         self.view.move(addr)
-        for member in self.table.choose(self.config.gossip_nodes, self._may_answer):
+        for member in self.table.choose(self.config.gossip_nodes, self._is_live_peer):
             self.push_pull_with(member)
-        self._settle(now)
+        self._after_input(now)
 
     def leave(self, now: float, token: int) -> None:
-        """Send the leave broadcast; the node keeps answering until its driver stops."""
+        """Broadcast that this node is leaving. The node keeps responding until its driver stops."""
         self.view.leave(token, now)
-        self._settle(now)
+        self._after_input(now)
 
     def check_member(self, name: str, now: float) -> bool:
-        """Probe a member out of turn. False: unknown name, gone, or over the limit."""
+        """Probe the member `name` now, in addition to the periodic probes.
+
+        Return False if the member is unknown, dead or left, or if too many checks are in progress.
+        """
         member = self.table.by_name.get(name)
         is_checked = member is not None and self.detector.check(member, now)
-        self._settle(now)
+        self._after_input(now)
         return is_checked
 
     def check_paths(self, name: str, now: float) -> bool:
-        """Ping a member in three ways; `PathsChecked` follows. False: unknown name, or over the limit."""
+        """Test the network paths to the member `name`. The result is emitted as `PathsChecked`.
+
+        Return False if the member is unknown or is already being tested, or if too many tests are running.
+        """
         member = self.table.by_name.get(name)
         return member is not None and self._path_checks.begin(member, now)
 
@@ -289,15 +322,15 @@ class SwimNode:
         self._emit(OpenPushPull(member.address, member.name, join))
 
     def send_user(self, to: Address, payload: bytes) -> None:
-        """Send a message of the upper layer to one address, alone in its packet."""
+        """Send an upper-layer message to one address, without piggybacked broadcasts."""
         self._piggyback.send_alone(to, USER + payload)
 
     def wake(self, now: float) -> None:
-        """Arm the gossip timer, after the upper layer has queued broadcasts."""
-        self._settle(now)
+        """Arm the gossip timer. The upper layer calls this after it has queued broadcasts."""
+        self._after_input(now)
 
     def heard_from(self, source: Address, now: float) -> None:
-        """Note that a message from `source` was accepted, by either layer."""
+        """Record that SWIM or the upper layer accepted a message from `source`."""
         name = self.table.name_at.get(source)
         if name is None:
             return
@@ -307,7 +340,7 @@ class SwimNode:
             self.last_heard = now
 
     def reject(self, source: str, error: RemoteProtocolError, *, report: bool = True) -> None:
-        """Count a broken message from `source`, and report it."""
+        """Count an invalid message from `source`, and emit `MessageRejected` if `report` is set."""
         self.rejected += 1
         if report:
             self._emit(MessageRejected(source, str(error)))
@@ -317,13 +350,15 @@ class SwimNode:
         """How often each broadcast is sent at the current cluster size."""
         return self._piggyback.limit
 
-    # --- parts of the above -----------------------------------------------------------------------------
+    # --- helpers ----------------------------------------------------------------------------------------
 
     def _receive(self, encoded: bytes, source: Address, now: float) -> None:
-        """Handle one message that is neither an announcement nor the upper layer's."""
+        """Dispatch a message of any type other than alive and user."""
         receive = RECEIVERS.get(encoded[0]) if encoded else None
         if receive is None:
-            raise RemoteProtocolError(f"message of type {encoded[:1].hex() or 'none'} in a datagram")
+            raise RemoteProtocolError(
+                f"unexpected message of type {encoded[:1].hex() or 'none'} in a datagram"
+            )
         receive(self, encoded, source, now)
 
     def _receive_suspect(self, encoded: bytes, source: Address, now: float) -> None:
@@ -333,16 +368,16 @@ class SwimNode:
         is_new = message.node not in self.view.suspicions
         self.view.handle_suspect(message, encoded, now, Origin(Channel.GOSSIP, sender))
         self._verification.heard(message.node, now, is_new=is_new)
-        self._repeat_leave(message)
+        self._resend_leave(message)
 
     def _receive_dead(self, encoded: bytes, _source: Address, now: float) -> None:
         message = decode_gossip(encoded)
         assert isinstance(message, Dead)
         self.view.handle_dead(message, encoded, now)
-        self._repeat_leave(message)
+        self._resend_leave(message)
 
     def _receive_ping(self, encoded: bytes, source: Address, now: float) -> None:
-        if self._is_answered(encoded):
+        if self._admit_request(encoded):
             ping = decode(encoded)
             assert isinstance(ping, Ping)
             sender = self.detector.receive_ping(ping, source)
@@ -350,7 +385,7 @@ class SwimNode:
                 self._strangers.pinged(sender, now)
 
     def _receive_indirect_ping(self, encoded: bytes, source: Address, now: float) -> None:
-        if self._is_answered(encoded):
+        if self._admit_request(encoded):
             request = decode(encoded)
             assert isinstance(request, IndirectPing)
             self.detector.receive_indirect_ping(request, source, now)
@@ -369,16 +404,17 @@ class SwimNode:
         if probe is None:
             return
         self._verification.probed(probe, now)
-        self.last_heard = now  # from any address, as the peer may have several
+        self.last_heard = now  # the ack may come from any address, because a peer can have several
         rtt = now - probe.started
-        if ack.payload and rtt < self.config.probe_timeout:  # a later one may have been relayed
+        # A later ack may have come through a relay, so its round-trip time would be wrong.
+        if ack.payload and rtt < self.config.probe_timeout:
             self._delegate.ping_completed(probe.target.name, rtt, ack.payload)
 
-    def _repeat_leave(self, message: Suspect | Dead) -> None:
-        """Tell the reporter that the member it accuses has left: the reporter missed the leave broadcast.
+    def _resend_leave(self, message: Suspect | Dead) -> None:
+        """If `message` accuses a member that has left, send the leave message to the reporter.
 
-        Costs one packet per accusation. Otherwise the reporter would declare a failure, and keep it until the
-        next push/pull.
+        The reporter has evidently missed the leave broadcast. Without this reply, the reporter would mark the
+        member as failed until its next push/pull. The reply costs one packet per accusation.
         """
         accused, reporter = map(self.table.by_name.get, (message.node, message.reporter))
         if (
@@ -391,8 +427,11 @@ class SwimNode:
             left = Dead(accused.incarnation, accused.name, accused.name)
             self._piggyback.send_to_member(reporter, (encode(left),))
 
-    def _is_answered(self, request: bytes) -> bool:
-        """Tell whether to answer a request of the current datagram: no repeats, and a limited number."""
+    def _admit_request(self, request: bytes) -> bool:
+        """Return whether to answer `request`, which is False for a duplicate within one datagram.
+
+        Raises RemoteProtocolError if the datagram has more than `MAX_REQUESTS` requests of one type.
+        """
         if request in self._asked:
             return False
         if sum(known[0] == request[0] for known in self._asked) >= MAX_REQUESTS:
@@ -404,23 +443,23 @@ class SwimNode:
         me = self.table.me
         for member in self.table.choose(1, lambda m: m is not me and m.state is MemberState.ALIVE):
             self.push_pull_with(member)
-        self._await_push_pull(now)
+        self._schedule_push_pull(now)
 
-    def _await_push_pull(self, now: float) -> None:
+    def _schedule_push_pull(self, now: float) -> None:
         delay = push_pull_delay(self.config.push_pull_interval, len(self.table))
         self.deadlines.set(PUSH_PULL, now + delay)
 
-    def _may_answer(self, member: Member) -> bool:
+    def _is_live_peer(self, member: Member) -> bool:
         return member is not self.table.me and not member.is_gone
 
-    def _settle(self, now: float) -> None:
-        """After any input: follow the cluster's size, report finished broadcasts, arm the gossip timer."""
-        self._follow_size()
+    def _after_input(self, now: float) -> None:
+        """Update the retransmit limits, report finished broadcasts, and arm the gossip timer."""
+        self._update_retransmit_limits()
         while self.finished:
             self._delegate.broadcast_finished(self.finished.pop(0), now)
         self._ticker.arm(now)
 
-    def _follow_size(self) -> None:
+    def _update_retransmit_limits(self) -> None:
         n = len(self.table)
         if n != self._size:
             self._size = n
@@ -428,7 +467,8 @@ class SwimNode:
             self._piggyback.known = retransmit_limit(self.config.retransmit_mult, n)
 
 
-# Handlers of `_receive` by type byte; the other two types are handled earlier, on the hot path.
+# The handlers that `_receive` dispatches to, by type byte. `receive_packet` handles alive and user messages
+# itself, because they are on the hot path.
 RECEIVERS: dict[int, Callable[[SwimNode, bytes, Address, float], None]] = {
     MessageType.PING: SwimNode._receive_ping,
     MessageType.INDIRECT_PING: SwimNode._receive_indirect_ping,

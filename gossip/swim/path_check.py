@@ -1,8 +1,10 @@
-"""Checks of the paths to one member, on demand: a small datagram, a full one, and a stream.
+"""On-demand tests of the network paths to one member.
 
-The checks help an operator to find a fault; the failure detector does not use their results. Each is
-memberlist's own ping (serf-wire 1.4), which every peer answers; the full one carries an extra field, which
-peers skip.
+A path check sends three pings: a small UDP ping, a UDP ping of the maximum packet size, and a TCP ping. The
+results help an operator to find a network fault. The failure detector does not use them.
+
+All three are ordinary memberlist pings (docs/protocol 1.4), so every peer acks them. The large ping is padded
+with an extra field, which peers ignore.
 """
 
 from __future__ import annotations
@@ -24,18 +26,18 @@ if TYPE_CHECKING:
 
 
 class PathCheckLate(Timer, frozen=True, gc=False):
-    """The answers to the checks of the member `name` are late."""
+    """Fires when the path check of the member `name` times out."""
 
     name: str
 
 
 MAX_PATH_CHECKS = 32
-"""Members whose paths may be checked at the same time; each costs two datagrams and a stream."""
+"""How many members can be checked at the same time. Each check costs two datagrams and a TCP connection."""
 SMALL, FULL, STREAM = range(3)
 
 
 class PathCheck:
-    """The checks of one member in progress: the number of each ping, and the answers so far."""
+    """A path check in progress: the sequence number of each ping, and which pings have been acked."""
 
     __slots__ = ("answered", "seqs")
 
@@ -45,7 +47,7 @@ class PathCheck:
 
 
 class PathChecks:
-    """All checks under way, by the name of the member."""
+    """All path checks in progress, by member name."""
 
     __slots__ = ("_checks", "_config", "_emit", "_piggyback", "_pings", "_runtime")
 
@@ -65,10 +67,12 @@ class PathChecks:
         self._checks: dict[str, PathCheck] = {}
 
     def begin(self, member: Member, now: float) -> bool:
-        """Send the pings; `PathsChecked` follows within a probe interval. False: in progress, or too many.
+        """Send the three pings to `member`. `PathsChecked` is emitted within one probe interval.
 
-        The full datagram is as long as the longest that gossip sends. Its padding is random, so that
-        compression cannot shorten it.
+        Return False if the member is already being checked, or if too many checks are in progress.
+
+        The large ping has the size of the largest gossip packet. Its padding is random, so that compression
+        cannot shrink it.
         """
         name = member.name
         if name in self._checks or len(self._checks) >= MAX_PATH_CHECKS:
@@ -84,7 +88,7 @@ class PathChecks:
         return True
 
     def receive_ack(self, seq: int) -> None:
-        """Handle an ack by datagram or stream; ignore it if it is for another ping."""
+        """Handle a UDP or TCP ack. Ignore the ack if it does not belong to a path check."""
         for name, check in self._checks.items():
             if seq in check.seqs:
                 check.answered[check.seqs.index(seq)] = True
@@ -93,7 +97,7 @@ class PathChecks:
                 return
 
     def finish(self, name: str) -> None:
-        """Emit the results of a member's checks, once all are answered or the time is up."""
+        """Emit the result for the member `name`. Called once all pings are acked, or on timeout."""
         self._runtime.deadlines.cancel(PathCheckLate(name))
         small, full, stream = self._checks.pop(name).answered
         self._emit(PathsChecked(name, small, full, stream))

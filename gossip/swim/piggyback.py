@@ -1,8 +1,9 @@
-"""Composes all outgoing packets: a direct message and queued broadcasts (SWIM section 4.1).
+"""Builds every outgoing packet from a direct message and queued broadcasts (SWIM section 4.1).
 
-The space that a message leaves in its datagram is offered to queued broadcasts: SWIM's first, then those
-of the layer above. The byte budget is enforced here; no other module composes packets. Output: `SendPacket`
-effects.
+A direct message, such as a ping or an ack, rarely fills a datagram. The remaining space is filled with queued
+broadcasts, which is called *piggybacking*. SWIM's broadcasts go first, then those of the upper layer. Each
+packet is emitted as a `SendPacket` effect. No other module builds packets, so the size limit is enforced only
+here.
 """
 
 from __future__ import annotations
@@ -27,17 +28,17 @@ if TYPE_CHECKING:
 
 
 def packet_room(config: SwimConfig) -> int:
-    """Return the bytes that messages may fill in a packet, including `COMPOUND_ENTRY_BYTES` for each."""
+    """Return the bytes available for messages in a packet, including their length prefixes."""
     return config.packet_budget - config.packet_overhead - COMPOUND_HEADER_BYTES
 
 
 def longest_broadcast(config: SwimConfig) -> int:
-    """Return the length of the longest broadcast, which takes a packet of its own, in bytes."""
+    """Return the length in bytes of the longest broadcast that fits into an otherwise empty packet."""
     return packet_room(config) - COMPOUND_ENTRY_BYTES
 
 
 class Piggyback:
-    """Composes packets and emits them."""
+    """Builds packets and emits them as `SendPacket` effects."""
 
     __slots__ = ("_budget", "_delegate", "_emit", "_queue", "known", "limit")
 
@@ -48,22 +49,22 @@ class Piggyback:
         self._queue = queue
         self._delegate = delegate
         self._emit = emit
-        self.limit = 0  # transmissions per broadcast; the owner follows the size of the cluster
-        self.known = 0  # of these, how many until nearly all members know it
+        self.limit = 0  # transmissions per broadcast; `SwimNode` updates this with the cluster size
+        self.known = 0  # transmissions after which nearly all members have received a broadcast
 
     def send(self, to: Address, message: bytes) -> None:
-        """Send `message` to an address, with as much piggyback as fits."""
+        """Send `message` to an address, with as many piggybacked broadcasts as fit."""
         extra: list[bytes] = []
         if self.pending():
             extra = self._take(self._budget - len(message) - COMPOUND_ENTRY_BYTES, MAX_PARTS_SENT - 1)
         self._emit(SendPacket(to, (message, *extra)))
 
     def send_alone(self, to: Address, message: bytes) -> None:
-        """Send `message` to an address without piggyback."""
+        """Send `message` to an address, without piggybacked broadcasts."""
         self._emit(SendPacket(to, (message,)))
 
     def send_to_member(self, member: Member, parts: tuple[bytes, ...]) -> None:
-        """Send `parts` without piggyback to a known member, with a checksum if it understands one."""
+        """Send only `parts` to a known member, with a CRC if the member's protocol version supports it."""
         self._emit(SendPacket(member.address, parts, member.protocol_max >= CRC_SINCE_PROTOCOL))
 
     def gossip_to(self, member: Member) -> bool:

@@ -1,7 +1,7 @@
-"""The pings of this node (serf-wire 1.4), with sequence numbers that cannot be guessed.
+"""Builds this node's pings, with unpredictable sequence numbers (docs/protocol 1.4).
 
-An ack with such a number proves that its sender received the ping. The source address of the ack proves
-nothing, as members with several addresses answer from any of them.
+Because the sequence number cannot be guessed, a matching ack proves that its sender received the ping. The
+source address of an ack proves nothing, because a member with several addresses can reply from any of them.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class Pings:
-    """Writes the pings that the member `me` sends."""
+    """Builds the pings that the local member `me` sends."""
 
     __slots__ = ("_me", "_rng")
 
@@ -27,22 +27,25 @@ class Pings:
         self._rng = rng
 
     def new_seq(self) -> int:
-        """Return a fresh sequence number, 1 to 2^32 - 1."""
+        """Return a random sequence number from 1 to 2^32 - 1."""
         return int(self._rng.random() * MAX_U32) + 1
 
     def new(self, name: str) -> Ping:
-        """Return a ping with a fresh sequence number that only `name` answers."""
-        return self._numbered(self.new_seq(), name)
+        """Return a ping for the member `name`, with a new sequence number."""
+        return self._ping(self.new_seq(), name)
 
     def direct(self, seq: int, name: str) -> bytes:
-        """Return a ping that only `name` answers, encoded."""
-        return encode(self._numbered(seq, name))
+        """Return an encoded ping for the member `name`. Other members do not ack it."""
+        return encode(self._ping(seq, name))
 
     def indirect(self, seq: int, target: Member, *, nack: bool) -> bytes:
-        """Return the request to ping `target`; with `nack`, the relay reports if there is no answer."""
-        me, it = self._me.alive, target.alive
-        return encode(IndirectPing(seq, it.addr, it.port, it.node, nack, me.addr, me.port, me.node))
+        """Return an encoded request for a relay to ping `target`.
 
-    def _numbered(self, seq: int, name: str) -> Ping:
+        With `nack`, the relay is asked to send a nack if the target does not respond.
+        """
+        me, to = self._me.alive, target.alive
+        return encode(IndirectPing(seq, to.addr, to.port, to.node, nack, me.addr, me.port, me.node))
+
+    def _ping(self, seq: int, name: str) -> Ping:
         me = self._me.alive
         return Ping(seq, name, me.addr, me.port, me.node)

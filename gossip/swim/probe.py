@@ -1,6 +1,8 @@
-"""One probe cycle: direct ping, then indirect and stream pings, then a verdict (SWIM 3.1, Lifeguard 4.1).
+"""The state of one probe: which pings were sent, and which responses arrived.
 
-A `Probe` records the members asked and the answers; its owner decides when to evaluate them.
+A probe starts with a direct ping. If the ack is late, indirect pings and a TCP ping follow (SWIM section 3.1,
+Lifeguard section 4.1). `Probe` only records what happens. `FailureDetector` sends the pings and decides when
+to evaluate the result.
 """
 
 from gossip.swim.evidence import ProbeRecord
@@ -8,14 +10,15 @@ from gossip.swim.member import Member
 from gossip.wire.address import Address
 
 MAX_REASON_LENGTH = 200
-"""Characters kept of the reason that a stream failed; a peer may have chosen the text."""
+"""The failure reason of a TCP ping is truncated to this many characters, because a peer may control the text.
+"""
 
 ACCEPTED = "no answer, but the host accepts streams"
-"""The reason if the target lets a stream be opened and says nothing."""
+"""The failure reason that is recorded if the target's host accepts the TCP connection but no ack follows."""
 
 
 class Probe:
-    """The cycle in progress for one target."""
+    """A probe in progress for one target."""
 
     __slots__ = (
         "_is_acked",
@@ -41,91 +44,101 @@ class Probe:
     ) -> None:
         self.target = target
         self.address = target.address
-        self.incarnation = target.incarnation  # a newer one seen during the cycle must not be accused
+        # The target's incarnation at the start. A newer incarnation seen later must not be suspected.
+        self.incarnation = target.incarnation
         self.seq = seq
         self.started = now
         self.deadline = deadline
-        self.health = health  # our own, which stretched the deadline
-        self.lag = lag  # the same
+        self.health = health  # this node's local health score, which extended the deadline
+        self.lag = lag  # this node's timer lag, which also extended the deadline
         self._is_acked = False
         self._is_answered_by_stream = False
-        self._is_host_up = False  # the target's host accepted a stream, though nobody may have answered
-        self.is_refused = False  # or refused it: there is no agent
+        self._is_host_up = False  # the host accepted the TCP connection, whether or not an ack followed
+        self.is_refused = False  # the host refused the TCP connection, so no agent is listening
         self._relays: dict[Address, str] = {}  # names of the relays by address
-        self._stream: str | None = None  # why the ping over a stream failed; "" while there is no answer
+        # Why the TCP ping failed. Empty while there is no response, and None if no TCP ping was sent.
+        self._stream: str | None = None
         self._nacks_expected = 0
-        self._nacks: list[Address] = []  # sources of nacks, each once
+        self._nacks: list[Address] = []  # the distinct source addresses of the nacks received
 
     def ask(self, relay: Member, *, can_nack: bool) -> None:
-        """Add a relay that was asked; with `can_nack` it must send a nack if its own ping is late."""
+        """Record that `relay` was asked for an indirect ping.
+
+        With `can_nack`, the relay is expected to send a nack if the target does not respond.
+        """
         self._relays[relay.address] = relay.name
         self._nacks_expected += can_nack
 
     def receive_ack(self, seq: int) -> bool:
-        """Count an ack, direct or relayed; return whether it ends this cycle."""
+        """Record a direct or relayed ack. Return whether the ack belongs to this probe."""
         if seq != self.seq:
             return False
         self._is_acked = True
         return True
 
     def receive_nack(self, seq: int, source: Address) -> None:
-        """Count a relay's nack: the relay is alive and so is our link to it.
+        """Record a nack, which shows that a relay is alive and that this node can reach it.
 
-        Each source counts once, however often the network repeats its packet. It need not be an address of a
-        relay: a relay may have several addresses.
+        Each source address counts once, even if the network duplicates the packet. The source does not have
+        to match a relay's advertised address, because a relay can have several addresses.
         """
-        is_owed = len(self._nacks) < self._nacks_expected
-        if seq == self.seq and is_owed and source not in self._nacks:
+        is_expected = len(self._nacks) < self._nacks_expected
+        if seq == self.seq and is_expected and source not in self._nacks:
             self._nacks.append(source)
 
     def receive_stream_ack(self, seq: int) -> None:
-        """Remember that the target answered over a stream: alive, but datagrams do not pass."""
+        """Record an ack over TCP, which shows that the target is alive even if UDP is blocked."""
         if seq == self.seq:
             self._is_answered_by_stream = True
 
-    def try_stream(self) -> None:
-        """Remember that the target is pinged over a stream as well."""
+    def record_stream_ping(self) -> None:
+        """Record that a TCP ping was sent to the target."""
         self._stream = ""
 
     def receive_stream_accepted(self, seq: int) -> None:
-        """Remember that the target's host accepted the stream; the target itself may only be slow."""
+        """Record that the target's host accepted the TCP connection. The target may just be slow."""
         if seq == self.seq:
             self._is_host_up = True
             self._stream = ACCEPTED
 
     def receive_stream_failure(self, seq: int, reason: str, *, refused: bool) -> None:
-        """Remember why there is no stream to the target, and whether its host `refused` it."""
+        """Record why the TCP ping failed, and whether the target's host `refused` the connection."""
         if seq == self.seq:
             self._stream = reason[:MAX_REASON_LENGTH]
             self.is_refused = refused
 
     @property
     def is_acked(self) -> bool:
-        """Whether the target answered by datagram."""
+        """Whether the target acked over UDP, directly or through a relay."""
         return self._is_acked
 
     @property
     def succeeded(self) -> bool:
-        """Whether the target answered by any path."""
+        """Whether the target acked over UDP or TCP."""
         return self._is_acked or self._is_answered_by_stream
 
     @property
-    def finds_nobody(self) -> bool:
-        """Whether nobody is there: the host refused a stream, or ignored it though relays answer us."""
+    def is_target_absent(self) -> bool:
+        """Whether the probe shows that the target's process is absent, and not merely slow.
+
+        This is the case if the host refused the TCP connection. It is also the case if the connection attempt
+        got no response, while a nack shows that this node's own network works.
+        """
         if self.succeeded or self._is_host_up:
             return False
         return self.is_refused or (self._stream == "" and bool(self._nacks))
 
     @property
     def is_complete(self) -> bool:
-        """Whether all relays have said that the target is silent: there is nobody left to wait for."""
+        """Whether every relay has sent a nack, so that no further response is expected."""
         return 0 < self._nacks_expected == len(self._relays) == len(self._nacks)
 
     @property
     def health_delta(self) -> int:
-        """The change in local health: -1 for an answer, else the number of missing nacks.
+        """The change to the local health score: -1 on success, otherwise the number of missing nacks.
 
-        If no relay supports nacks, a failure counts as 1. A refusal is an answer of the host.
+        If no relay supports nacks, a failed probe counts as 1. A refused connection counts as 0, because the
+        refusal shows that this node's network works.
         """
         if self.succeeded:
             return -1
@@ -134,7 +147,7 @@ class Probe:
         return self._nacks_expected - len(self._nacks) if self._nacks_expected else 1
 
     def record(self) -> ProbeRecord:
-        """Return the record of a failed cycle."""
+        """Return the evidence record for this probe after it has failed."""
         nacked = tuple(self._relays.get(source, str(source)) for source in self._nacks)
         relays = tuple(self._relays.values())
         return ProbeRecord(self.started, relays, nacked, self.deadline, self.health, self._stream)

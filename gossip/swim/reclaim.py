@@ -1,12 +1,21 @@
-"""Decides whether a member's name may move to another address (memberlist canReclaim).
+"""Decides whether a member's name may move to another address (memberlist's `canReclaim`).
 
-A container may restart under its old name at a new address; a stranger may also forge such an
-announcement. Both addresses are pinged: the name moves if the old address is silent and the new one answers.
-A member that is believed to be alive is pinged more often before its name moves. If both answer, two
-agents have one name.
+An alive message sometimes has a known name but a new address. This happens when a container restarts under
+its old name, when two agents are given the same name, or when the message is forged. Such a message is stored
+as a `Claim`. The *owner* is the member at the known address, and the *claimant* is the agent at the new
+address.
 
-An announcement is kept as a `Claim` for up to `CLAIM_LIFETIME`, because an old process answers until it has
-stopped. This node's own name never moves: a claim to it only checks whether another agent answers there.
+This node pings both addresses several times, and uses more pings if it believes that the owner is alive:
+
+- If only the claimant responds, the name moves to the new address.
+- If both respond, two agents share the name. The name stays, and `NameConflict` is emitted.
+- If the claimant does not respond, the name stays.
+
+While the owner responds, the claim is kept for up to `CLAIM_LIFETIME` and can be tried again, because an old
+process keeps responding until it has shut down.
+
+This node's own name never moves. For a claim to that name, the pings only establish whether another agent
+really runs at the claimed address.
 """
 
 from __future__ import annotations
@@ -16,7 +25,7 @@ from typing import TYPE_CHECKING
 from gossip.errors import RemoteProtocolError
 from gossip.swim.deadlines import Timer
 from gossip.swim.effects import Effect, NameConflict
-from gossip.swim.incarnation import EARLIEST_LIFE
+from gossip.swim.incarnation import MIN_TIMESTAMP_INCARNATION
 from gossip.wire.address import unpack_address
 from gossip.wire.codec import encode
 from gossip.wire.messages import Dead, MemberState
@@ -35,38 +44,48 @@ if TYPE_CHECKING:
 
 
 class ReclaimDue(Timer, frozen=True, gc=False):
-    """It is time to evaluate the pings of a claim to `name`, or the claim has expired."""
+    """Fires when the claim to `name` needs another ping, is ready to be evaluated, or has expired."""
 
     name: str
 
 
 PINGS = 3
-"""Pings to each address, so that one or two lost packets do not give a name away.
+"""The number of pings to each address if the owner is dead or has left.
 
-At 10 % packet loss, an owner that answers is taken for silent once in 150 times; it refutes before that.
+Several pings are sent so that one or two lost packets cannot move a name. At 10% packet loss, a running owner
+appears unresponsive in 1 of 150 cases, and it refutes its death before then.
 """
 
 PINGS_OF_THE_LIVING = 5
-"""Pings to each address while the owner is believed to be alive.
+"""The number of pings to each address if the owner is believed to be alive.
 
-At 10 % packet loss, an owner that answers is taken for silent once in 4,000 times.
+At 10% packet loss, a running owner appears unresponsive in 1 of 4,000 cases.
 """
 
 PING_SPACING = 0.5
-"""Time between two pings, in probe timeouts. A whole timeout follows the last one: two or three in total."""
+"""The time between two pings, as a fraction of the probe timeout.
+
+One full timeout follows the last ping, so a whole series takes two or three probe timeouts.
+"""
 
 RETRY_AFTER = 2.0
-"""Seconds until an owner that answered is pinged again: after a leave, its process answers until it stops."""
+"""Seconds to wait before an owner that responded is pinged again.
+
+A member that has left keeps responding until its process exits.
+"""
 
 CLAIM_LIFETIME = 60.0
-"""Seconds that a claim is kept: noticing a failure can take up to 30 s."""
+"""Seconds for which a claim is kept. Detecting that the owner has failed can take up to 30 s."""
 
 MAX_CLAIMS = 64
-"""Claims at the same time. Each causes ten pings in 1.5 s, half of them to an unverified address."""
+"""The maximum number of open claims.
+
+Each claim causes ten pings in 1.5 s, and half of them go to an unverified address.
+"""
 
 
 class Claim:
-    """An announcement of a known name at another address, and which of the two addresses answered."""
+    """An alive message with a known name and a new address, and which of the two addresses responded."""
 
     __slots__ = (
         "alive",
@@ -83,11 +102,11 @@ class Claim:
         self.alive = alive
         self.encoded = encoded
         self.expires = expires
-        self.ask_again_at = 0.0  # set once both have been asked and the name stayed
+        self.ask_again_at = 0.0  # set when a series of pings ends without moving the name
         self.pings = 0
         self.owner_answers = False
         self.claimant_answers = False
-        self.is_proven = False  # whether it has ever answered at its address
+        self.is_proven = False  # whether the claimant has ever responded at its address
 
     @property
     def address(self) -> Address:
@@ -96,7 +115,7 @@ class Claim:
 
 
 class Reclaims:
-    """The claims to names of members at other addresses, at most one for each name."""
+    """The open claims. There is at most one claim for each name."""
 
     __slots__ = ("_claims", "_config", "_deadlines", "_emit", "_piggyback", "_pinged", "_pings", "_table")
 
@@ -116,14 +135,16 @@ class Reclaims:
         self._emit = emit
         self._deadlines = deadlines
         self._claims: dict[str, Claim] = {}
-        self._pinged: dict[int, tuple[str, bool]] = {}  # sequence number: name, whether its owner was pinged
+        # Maps the sequence number of each ping to the claimed name, and to whether the ping went to the
+        # owner.
+        self._pinged: dict[int, tuple[str, bool]] = {}
 
     def __len__(self) -> int:
         """Return how many claims are kept."""
         return len(self._claims)
 
     def consider(self, member: Member, alive: Alive, encoded: bytes | None, now: float) -> None:
-        """Keep the claim `alive` to the name of `member`, and start the pings.
+        """Store `alive` as a claim to the name of `member`, and start pinging both addresses.
 
         Raises:
             RemoteProtocolError: there are too many claims.
@@ -132,33 +153,36 @@ class Reclaims:
         if claim is None:
             if len(self._claims) >= MAX_CLAIMS:
                 raise RemoteProtocolError(
-                    f"member {member.name!r} at another address: {MAX_CLAIMS} such claims are open"
+                    f"member {member.name!r} at another address: {MAX_CLAIMS} address changes are pending"
                 )
             claim = self._claims[member.name] = Claim(alive, encoded, now + CLAIM_LIFETIME)
             self._ping(member, claim, now)
         elif not claim.pings:
-            claim.alive, claim.encoded = alive, encoded  # keep the newest until the pings start
+            claim.alive, claim.encoded = alive, encoded  # between series of pings, the newest message wins
             if now >= claim.ask_again_at:
                 self._ping(member, claim, now)
 
     def member_gone(self, member: Member, now: float) -> None:
-        """Start the pings for a claim to the name of `member`, if there is one and the member is gone."""
+        """Start the pings for any waiting claim to the name of `member`, which has died or left."""
         claim = self._claims.get(member.name)
         if claim is not None and not claim.pings:
             self._ping(member, claim, now)
 
     def drop(self, name: str) -> None:
-        """Forget the claim to `name`: the owner's row was removed, so the name is free."""
+        """Drop the claim to `name`. Called when the owner is removed from the table, freeing the name."""
         if name in self._claims:
             self._forget(name)
             self._deadlines.cancel(ReclaimDue(name))
 
     def is_claimant(self, address: Address) -> bool:
-        """Tell whether an agent that claims the name of a member has answered at `address`."""
+        """Return whether `address` belongs to a claimant that has responded to a ping."""
         return any(claim.is_proven and claim.address == address for claim in self._claims.values())
 
     def receive_ack(self, seq: int) -> None:
-        """Record which address answered; send an answering owner its death, so that it refutes."""
+        """Record whether the owner or the claimant acked the ping `seq`.
+
+        If the owner responds although it is listed as dead or left, send it that dead message to refute.
+        """
         pinged = self._pinged.pop(seq, None)
         if pinged is None:
             return
@@ -173,38 +197,51 @@ class Reclaims:
             self._piggyback.send_to_member(member, (encode(Dead(member.incarnation, name, reporter)),))
 
     def timed_out(self, name: str, now: float) -> Claim | None:
-        """Evaluate the pings of a claim, send further ones, or drop it; return it if the name may move."""
+        """Handle the timer of the claim to `name`: ping again, evaluate the pings, or drop the claim.
+
+        Return the claim if the name may move to the new address, otherwise None.
+        """
         claim, member = self._claims[name], self._table.by_name[name]
         if now >= claim.expires:
             self._forget(name)
         elif member.is_gone and not claim.pings:
             self._ping(member, claim, now)
         elif member.is_gone and claim.owner_answers:
-            self._rest(member, claim, now + RETRY_AFTER, now)
+            self._suspend(member, claim, now + RETRY_AFTER, now)
         elif claim.pings < (PINGS if member.is_gone else PINGS_OF_THE_LIVING):
             self._ping(member, claim, now)
         elif claim.owner_answers or member is self._table.me:
-            self._rest(member, claim, claim.expires, now)
+            self._suspend(member, claim, claim.expires, now)
         else:
             self._forget(name)
             if claim.claimant_answers:
                 return claim
         return None
 
-    def _rest(self, member: Member, claim: Claim, until: float, now: float) -> None:
-        """Keep the name where it is, and pause the pings until `until` or until a later claim."""
+    def _suspend(self, member: Member, claim: Claim, until: float, now: float) -> None:
+        """End a series of pings without moving the name, and report a conflict if the claimant responded.
+
+        The pings stay suspended until the time `until`, or until the claim is received again.
+        """
         if claim.claimant_answers:
-            is_older = member is self._table.me and self._is_older(claim)
+            is_older = member is self._table.me and self._is_claimant_older(claim)
             self._emit(NameConflict(member.name, member.address, claim.address, is_older))
         claim.pings, claim.owner_answers, claim.claimant_answers = 0, False, False
         claim.ask_again_at = now + RETRY_AFTER
-        self._stop_listening(member.name)
+        self._forget_pings(member.name)
         self._deadlines.set(ReclaimDue(member.name), until)
 
-    def _is_older(self, claim: Claim) -> bool:
-        """Tell whether another agent with our name began first; of two from one second, one did."""
+    def _is_claimant_older(self, claim: Claim) -> bool:
+        """Return whether the claimant to this node's own name started before this node.
+
+        If both agents started in the same second, their addresses break the tie.
+        """
         me, other = self._table.me, claim.alive
-        return other.incarnation >= EARLIEST_LIFE and (other.incarnation, other.addr, other.port) < (
+        return other.incarnation >= MIN_TIMESTAMP_INCARNATION and (
+            other.incarnation,
+            other.addr,
+            other.port,
+        ) < (
             me.incarnation,
             me.alive.addr,
             me.alive.port,
@@ -224,7 +261,7 @@ class Reclaims:
 
     def _forget(self, name: str) -> None:
         del self._claims[name]
-        self._stop_listening(name)
+        self._forget_pings(name)
 
-    def _stop_listening(self, name: str) -> None:
+    def _forget_pings(self, name: str) -> None:
         self._pinged = {seq: pinged for seq, pinged in self._pinged.items() if pinged[0] != name}

@@ -1,4 +1,7 @@
-"""Pings on behalf of other members, for their indirect probes (SWIM 3.1; nacks: Lifeguard 4.1)."""
+"""Tracks the pings that this node sends as a relay for the indirect probes of other members.
+
+See SWIM section 3.1, and Lifeguard section 4.1 for nacks.
+"""
 
 from msgspec import Struct
 
@@ -6,7 +9,7 @@ from gossip.wire.address import Address
 
 
 class Relay(Struct, frozen=True, gc=False):
-    """The requester and its sequence number."""
+    """An indirect ping request: who sent it, with which sequence number, and whether to send a nack."""
 
     requester: Address
     seq: int
@@ -14,7 +17,7 @@ class Relay(Struct, frozen=True, gc=False):
 
 
 class Relays:
-    """Relayed pings in flight, by our own sequence number; at most `limit` at a time."""
+    """The relayed pings in flight, by this node's sequence number. At most `limit` are kept."""
 
     __slots__ = ("_by_seq", "_limit")
 
@@ -28,13 +31,13 @@ class Relays:
 
     @property
     def is_full(self) -> bool:
-        """Whether further requests are refused; the requester then counts this node as unreachable."""
+        """Whether new requests must be dropped. Their senders then consider this node unreachable."""
         return len(self._by_seq) >= self._limit
 
     def add(self, seq: int, relay: Relay) -> None:
-        """Remember that our ping `seq` was made for `relay`."""
+        """Record that this node sent the ping `seq` for the request `relay`."""
         self._by_seq[seq] = relay
 
     def pop(self, seq: int) -> Relay | None:
-        """Remove and return the relay of our ping `seq`, None if there is none."""
+        """Remove and return the request for which the ping `seq` was sent, or None if there is none."""
         return self._by_seq.pop(seq, None)

@@ -1,6 +1,7 @@
-"""State shared by both layers of a node: timers, random numbers, and tokens of finished broadcasts.
+"""The state that the SWIM and Serf layers of one node share.
 
-It is created before all parts, so that the parts of both layers are complete once constructed.
+The `Runtime` is created first and is passed to the components of both layers, so that every component is
+fully initialised by its constructor.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class Runtime:
-    """The timers and random generator of a node, and the tokens of finished broadcasts of all queues."""
+    """A node's timers, its random generator, and the tokens of finished broadcasts from all queues."""
 
     __slots__ = ("deadlines", "finished", "rng")
 

@@ -1,7 +1,10 @@
-"""Members that know this node, but are unknown to it: they ping it by its name.
+"""Starts a push/pull with an unknown peer that pings this node by name.
 
-An agent that crashed and runs again before anybody noticed is alive to all others, so nobody looks for it. If
-it has no seed of its own, it would be alone until a push/pull happens to reach it, as in memberlist.
+If an agent crashes and restarts before the cluster notices, the other members still list it as alive, so none
+of them tries to reconnect to it. The restarted agent knows no members. In memberlist, unless the agent has a
+join address, it stays alone until a periodic push/pull happens to reach it.
+
+The other members do keep probing the agent, however. This module uses those pings to find the cluster again.
 """
 
 from __future__ import annotations
@@ -20,19 +23,25 @@ if TYPE_CHECKING:
 
 
 class StrangerDue(Timer, frozen=True, gc=False):
-    """Time to ask the stranger, or the end of the pause after that."""
+    """Fires when the unknown peer should be contacted, and again when the cooldown ends."""
 
 
-STRANGER = StrangerDue()
+UNKNOWN_PEER_TIMER = StrangerDue()
 
-PATIENCE = 1.0
-"""Seconds in which the announcement of a newcomer that pings us usually arrives by itself."""
-PAUSE = 10.0
-"""Seconds between two push/pulls with strangers: anyone may write any address into a ping."""
+CONTACT_DELAY = 1.0
+"""Seconds to wait before an unknown peer is contacted.
+
+If the peer is simply a new member, its alive message usually arrives within this time.
+"""
+COOLDOWN = 10.0
+"""The minimum number of seconds between push/pulls with unknown peers.
+
+The limit is needed because anyone can send a ping with any reply address.
+"""
 
 
 class Strangers:
-    """The one stranger that this node is going to ask."""
+    """Schedules a push/pull with one unknown peer at a time."""
 
     __slots__ = ("_asked", "_deadlines", "_emit", "_table")
 
@@ -40,21 +49,22 @@ class Strangers:
         self._table = table
         self._emit = emit
         self._deadlines = deadlines
-        self._asked: Address | None = None  # None during the pause
+        self._asked: Address | None = None  # the peer to contact; None during the cooldown
 
     def pinged(self, sender: Address, now: float) -> None:
-        """A ping for this node came from `sender`."""
-        if STRANGER not in self._deadlines and self._is_unknown(sender):
+        """Handle a ping from `sender`. Schedule a push/pull if the sender is unknown and no timer is set."""
+        if UNKNOWN_PEER_TIMER not in self._deadlines and self._is_unknown(sender):
             self._asked = sender
-            self._deadlines.set(STRANGER, now + PATIENCE)
+            self._deadlines.set(UNKNOWN_PEER_TIMER, now + CONTACT_DELAY)
 
     def due(self, now: float) -> None:
-        """Exchange states with the stranger, unless it has become a member; then pause."""
-        asked, self._asked = self._asked, None
-        if asked is not None and self._is_unknown(asked):
-            # A lone node joins: clocks there may be far ahead, and its earlier life may be listed as dead.
-            self._emit(OpenPushPull(asked, str(asked), join=not self._table.has_others_alive()))
-            self._deadlines.set(STRANGER, now + PAUSE)
+        """Start the push/pull and the cooldown, unless the peer has become a known member meanwhile."""
+        peer, self._asked = self._asked, None
+        if peer is not None and self._is_unknown(peer):
+            # A node without peers treats this as a join, because the cluster's Lamport clocks may be far
+            # ahead, and the cluster may list this node's previous run as dead.
+            self._emit(OpenPushPull(peer, str(peer), join=not self._table.has_others_alive()))
+            self._deadlines.set(UNKNOWN_PEER_TIMER, now + COOLDOWN)
 
     def _is_unknown(self, address: Address) -> bool:
         return address not in self._table.name_at and address != self._table.me.address

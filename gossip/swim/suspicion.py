@@ -1,24 +1,29 @@
-"""A suspicion of a member; its deadline shrinks as other members confirm it (Lifeguard section 4.2).
+"""A suspicion of a member, whose timeout shrinks as other members confirm it (Lifeguard section 4.2).
 
-A confirmation is independent only if its reporter probed the member itself. A row of a push/pull repeats
-an accusation without naming the accuser, so it may begin a suspicion, as `HEARSAY`, but never confirms one.
-The module knows nothing of messages or timers: the owner reads `deadline` after each confirmation.
+A confirmation is independent only if its reporter probed the member itself. A push/pull entry repeats a
+suspicion without naming the accuser. Such a second-hand report (`UNKNOWN_REPORTER`) can start a
+suspicion but never confirms one.
+
+This module does not handle messages or timers. The caller reads `deadline` after each confirmation.
 """
 
 from math import floor, log
 
 from gossip.swim.evidence import Evidence, Origin, ProbeRecord
 
-HEARSAY = ""
-"""The reporter of an accusation that came as a row of a push/pull. The accusation is gossiped like any other,
-so that the accused can refute it. No member has an empty name."""
+UNKNOWN_REPORTER = ""
+"""The reporter name for a second-hand suspicion that came from a push/pull entry.
+
+The suspicion is gossiped like any other, so that the suspect can refute it. The value cannot be mistaken for
+a member, because no member has an empty name.
+"""
 
 
 def remaining_suspicion(confirmations: int, k: int, elapsed: float, minimum: float, maximum: float) -> float:
-    """Return the seconds left after `confirmations` of the `k` that count (may be negative).
+    """Return the seconds left after `confirmations` out of `k` have arrived. The result may be negative.
 
-    Formula of memberlist's `suspicion.go`: max - (max - min) x ln(c+1)/ln(k+1), floored to a millisecond,
-    never under the minimum.
+    This is the formula of memberlist's `suspicion.go`: max - (max - min) x ln(c+1)/ln(k+1). The timeout is
+    rounded down to a millisecond, and is never below the minimum.
     """
     fraction = log(confirmations + 1) / log(k + 1)
     total = floor(1000 * (maximum - fraction * (maximum - minimum))) / 1000
@@ -47,13 +52,13 @@ class Suspicion:
     def __init__(self, reporter: str, k: int, minimum: float, maximum: float, now: float) -> None:
         self.reporter = reporter
         self.confirmers: list[str] = []  # in the order of arrival; at most k
-        self.probe: ProbeRecord | None = None  # our own last failed probe of the member
+        self.probe: ProbeRecord | None = None  # this node's most recent failed probe of the suspect
         self.origin = Origin()
-        self.health = 0  # our own, when it began
-        # What this node's own probes found; see `gossip.swim.verification`.
-        self.absent_since: float | None = None  # start of the first of those that found nobody there
-        self.is_verified = False  # the last one found nobody, long after the first
-        self.is_refused = False  # and the host said so
+        self.health = 0  # this node's local health score when the suspicion started
+        # The next three fields hold the results of this node's probes. See `gossip.swim.verification`.
+        self.absent_since: float | None = None  # start of the first probe that found the suspect absent
+        self.is_verified = False  # a probe at least `restart_grace` later also found the suspect absent
+        self.is_refused = False  # in the latest probe, the suspect's host refused the TCP connection
         self.k = k
         self.minimum = minimum
         self.maximum = maximum
@@ -62,13 +67,14 @@ class Suspicion:
         self.deadline = now + (minimum if k < 1 else maximum)
 
     def confirm(self, reporter: str) -> bool:
-        """Count `reporter` as an independent confirmation; return whether to re-gossip its message.
+        """Count `reporter` as an independent confirmation. Return whether to re-gossip its message.
 
-        The first named reporter after `HEARSAY` becomes the accuser: the hearsay may have been its own.
+        If the suspicion started second-hand, the first named reporter becomes the accuser and does not count
+        as a confirmation, because the second-hand report may have originated from that same member.
         """
-        if reporter == HEARSAY:
+        if reporter == UNKNOWN_REPORTER:
             return False
-        if self.reporter == HEARSAY:
+        if self.reporter == UNKNOWN_REPORTER:
             self.reporter = reporter
             return self.k > 0
         if len(self.confirmers) >= self.k or reporter == self.reporter or reporter in self.confirmers:
@@ -80,9 +86,9 @@ class Suspicion:
         return True
 
     def evidence(self, reporter: str, incarnation: int) -> Evidence:
-        """Return the evidence at the time when `reporter` begins, confirms, or ends the suspicion.
+        """Return a snapshot of the evidence, when `reporter` starts, confirms or ends the suspicion.
 
-        `incarnation` is the suspected one, or the one that refutes.
+        `incarnation` is the suspected incarnation, or the new incarnation if the suspect refuted.
         """
         return Evidence(
             reporter,

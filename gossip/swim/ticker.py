@@ -1,7 +1,8 @@
-"""Sends queued broadcasts to a few members at each tick, as long as there are any (SWIM section 4.1).
+"""The gossip timer: sends queued broadcasts to a few members at each tick (SWIM section 4.1).
 
-Ticks keep their own phase, as a free-running ticker would, but fire only while needed. They are counted, so
-that a rounding error cannot make one fire twice.
+Ticks fall on a fixed schedule, `phase + n * gossip_interval`, as they would with a free-running ticker. The
+timer is armed only while there is something to send. The tick number `n` is stored, so that a rounding error
+cannot make the same tick fire twice.
 """
 
 from __future__ import annotations
@@ -21,14 +22,14 @@ if TYPE_CHECKING:
 
 
 class GossipDue(Timer, frozen=True, gc=False):
-    """Time to send queued broadcasts; set only while there are any."""
+    """Fires when queued broadcasts should be sent. It is armed only while broadcasts are queued."""
 
 
 GOSSIP = GossipDue()
 
 
 class GossipTicker:
-    """Arms its timer while broadcasts wait and somebody can hear them."""
+    """Keeps the gossip timer armed while there are queued broadcasts and members to send them to."""
 
     __slots__ = ("_config", "_deadlines", "_health", "_phase", "_piggyback", "_table", "_tick")
 
@@ -50,8 +51,8 @@ class GossipTicker:
         self._tick = -1  # number of the last tick that was armed, counted from the phase
 
     def arm(self, now: float) -> None:
-        """Set the timer for the next tick, if there is something to send; a late node leaves ticks out."""
-        if GOSSIP in self._deadlines or not self._piggyback.pending() or not self._has_audience(now):
+        """Arm the timer for the next tick if there is something to send. A lagging node skips ticks."""
+        if GOSSIP in self._deadlines or not self._piggyback.pending() or not self._has_targets(now):
             return
         interval = self._config.gossip_interval
         next_tick = floor((now + self._health.patience(now) - self._phase) / interval) + 1
@@ -59,18 +60,18 @@ class GossipTicker:
         self._deadlines.set(GOSSIP, self._phase + self._tick * interval)
 
     def tick(self, now: float) -> None:
-        """Send broadcasts to a few members; each gets its own selection."""
+        """Send one packet of broadcasts to each of a few members. Each packet is filled separately."""
         is_random = self._config.memberlist_gossip
-        choose = self._table.choose if is_random else self._table.next_listeners
-        for member in choose(self._config.gossip_nodes, lambda m: self._hears(m, now)):
+        choose = self._table.choose if is_random else self._table.next_gossip_targets
+        for member in choose(self._config.gossip_nodes, lambda m: self._is_target(m, now)):
             if not self._piggyback.gossip_to(member) or not self._piggyback.pending():
-                return  # before the ring advances, so that the next tick starts with this member
+                return  # do not advance the ring, so that the next tick starts with the next member
 
-    def _has_audience(self, now: float) -> bool:
-        return any(self._hears(member, now) for member in self._table.by_name.values())
+    def _has_targets(self, now: float) -> bool:
+        return any(self._is_target(member, now) for member in self._table.by_name.values())
 
-    def _hears(self, member: Member, now: float) -> bool:
+    def _is_target(self, member: Member, now: float) -> bool:
         if member is self._table.me:
             return False
-        # Gossip to dead and left members for a while, so that one that is in fact alive can refute.
+        # Keep gossiping to dead and left members for a while, so that they can refute if they are alive.
         return not member.is_gone or now - member.since <= self._config.gossip_to_the_dead

@@ -1,11 +1,18 @@
-"""Verification of suspicions: some of those who hear of one probe the suspect, and need not wait as long.
+"""Verifies suspicions, so that a member that has clearly crashed is declared dead sooner.
 
-SWIM gives every suspect the same time to refute, because silence may have any cause (section 4.2). A few
-members that hear of a suspicion therefore probe the suspect themselves. A living one refutes sooner, since
-the ping tells it what it is accused of. If *nobody is there*, i.e. the host refuses streams or ignores them
-while relays answer, a second look follows, `restart_grace` after the first. If still nobody is there, and
-enough others have accused the member, it is dead. An agent that accepts streams but does not answer may only
-be slow: it has all the time that Lifeguard gives it.
+SWIM gives every suspect the same time to refute, because a missing ack can have any cause (section 4.2). This
+module tells a crashed member apart from a slow one:
+
+1. When a new suspicion arrives, a few randomly chosen members probe the suspect themselves. This also helps a
+   live suspect to refute sooner, because the ping carries the suspect message.
+2. A probe finds the suspect *absent* if its host refuses the TCP connection, or if the connection attempt
+   gets no response while relays do respond.
+3. An absent suspect is probed again `restart_grace` after the first probe, in case it was only restarting.
+4. If the suspect is still absent and enough other members have confirmed the suspicion, the suspect is
+   declared dead without waiting for the suspicion timeout.
+
+A suspect whose host accepts the TCP connection may only be slow, even if no ack follows. It gets the full
+suspicion timeout that Lifeguard specifies.
 """
 
 from __future__ import annotations
@@ -26,21 +33,25 @@ if TYPE_CHECKING:
 
 
 TOLERATED_LAG = 0.25
-"""Seconds by which this node's timers may be late when it takes silence for absence, or looks for others.
+"""The maximum timer lag, in seconds, at which this node still takes part in verification.
 
-News wake all agents of a machine at once, so most are late by some hundredths. A greater lag that was known
-when the probe began has stretched its time-outs. A refusal is true however late it is read.
+With more lag, this node does not volunteer to probe suspects, and does not take a missing response as proof
+of absence. Some lag must be tolerated: a broadcast wakes all agents on a machine at once, so most of them run
+a few hundredths of a second late.
+
+There are two exceptions. A higher lag is acceptable if it was known when the probe started, because the
+probe's timeouts already allow for it. A refused connection counts regardless of the lag.
 """
 
 
 class LookAgain(Timer, frozen=True, gc=False):
-    """Time to look again whether anybody is where `name` was."""
+    """Fires when the absent suspect `name` should be probed again."""
 
     name: str
 
 
 class Verification:
-    """Decides whom to check because others suspect it, and who is dead beyond doubt."""
+    """Decides which suspects this node probes, and which of them can be declared dead early."""
 
     __slots__ = ("_config", "_deadlines", "_detector", "_health", "_rng", "_table", "_view")
 
@@ -62,28 +73,28 @@ class Verification:
         self._rng = runtime.rng
 
     def heard(self, name: str, now: float, *, is_new: bool) -> None:
-        """Somebody else has accused `name`: check it if the suspicion `is_new` and the draw falls on us.
+        """Handle another member's suspect message about `name`.
 
-        On average `verifiers` members check it, however large the cluster is. Members that doubt themselves
-        do not.
+        If the suspicion `is_new`, probe the suspect with a probability such that, on average, `verifiers`
+        members do so regardless of the cluster size. A node with poor local health does not take part.
         """
         suspicion = self._view.suspicions.get(name)
         if suspicion is None:
             return
-        is_sound = not self._health.score and self._health.lag(now) <= TOLERATED_LAG
-        others = len(self._table) - 2  # neither the suspect nor this node
-        if is_new and is_sound and self._rng.random() * others < self._config.verifiers:
+        is_healthy = not self._health.score and self._health.lag(now) <= TOLERATED_LAG
+        others = len(self._table) - 2  # excludes the suspect and this node
+        if is_new and is_healthy and self._rng.random() * others < self._config.verifiers:
             self._detector.check(self._table.by_name[name], now)
-        self._conclude(name, suspicion, now)
+        self._declare_dead_if_verified(name, suspicion, now)
 
     def probed(self, probe: Probe, now: float) -> None:
-        """Draw conclusions from the end of a probe or check of our own."""
+        """Update the suspicion of the probe's target, if any, with the result of a finished probe."""
         name = probe.target.name
         suspicion = self._view.suspicions.get(name)
         if suspicion is None or not self._config.verifiers:
             return
-        is_late = self._health.lag(now) > max(TOLERATED_LAG, probe.lag) and not probe.is_refused
-        if not probe.finds_nobody or is_late:
+        is_lagging = self._health.lag(now) > max(TOLERATED_LAG, probe.lag) and not probe.is_refused
+        if not probe.is_target_absent or is_lagging:
             suspicion.is_verified, suspicion.absent_since = False, None
             return
         if suspicion.absent_since is None:
@@ -92,21 +103,22 @@ class Verification:
         elif probe.started >= suspicion.absent_since + self._config.restart_grace:
             suspicion.is_verified = True
         suspicion.is_refused = probe.is_refused
-        self._conclude(name, suspicion, now)
+        self._declare_dead_if_verified(name, suspicion, now)
 
-    def look_again(self, name: str, now: float) -> None:
-        """Check whether anybody is back; look again each probe interval until the suspicion ends."""
+    def probe_again(self, name: str, now: float) -> None:
+        """Probe an absent suspect again, and repeat every probe interval while it is unverified."""
         suspicion = self._view.suspicions.get(name)
         if suspicion is not None and suspicion.absent_since is not None and not suspicion.is_verified:
             self._detector.check(self._table.by_name[name], now, by_all_paths=True)
             self._deadlines.set(LookAgain(name), now + self._config.probe_interval)
 
-    def _conclude(self, name: str, suspicion: Suspicion, now: float) -> None:
-        """Declare a verified suspect dead if enough members have accused it: two if its host refuses streams.
+    def _declare_dead_if_verified(self, name: str, suspicion: Suspicion, now: float) -> None:
+        """Declare a verified suspect dead if enough members have reported it.
 
-        If it is merely silent, as many are needed as for Lifeguard's minimum time-out.
+        If the suspect's host refuses TCP connections, the accuser and one confirmation are enough. If the
+        host does not respond at all, as many confirmations are needed as for Lifeguard's minimum timeout.
         """
         needed = min(1, suspicion.k) if suspicion.is_refused else suspicion.k
         if suspicion.is_verified and len(suspicion.confirmers) >= needed:
-            suspicion.deadline = now  # as evidence: this was all the time that the member had
+            suspicion.deadline = now  # so that the evidence shows how long the suspect really had to refute
             self._view.suspicion_expired(name, now)

@@ -1,8 +1,9 @@
-"""Protocol compatibility of the members of one table (memberlist `memberlist.go`, verifyProtocol).
+"""Checks that the protocol versions of all members are compatible (memberlist's `verifyProtocol`).
 
-Six bytes per member: minimum, maximum and current version, of memberlist's protocol and of Serf's. Every
-member must understand the version that every other member speaks; otherwise a peer refuses the whole
-push/pull. An incompatible row would make the cluster unjoinable, so it is kept out of the table.
+Each member advertises six bytes: the minimum, maximum and current version of memberlist's protocol, and the
+same three for Serf's protocol. Every member must support the current version of every other member. If a
+member list breaks this rule, a Serf peer rejects the whole push/pull. A single incompatible member would
+therefore make the cluster impossible to join, so such a member is kept out of the table.
 """
 
 from collections.abc import Iterable
@@ -12,11 +13,11 @@ from gossip.wire.layout import VERSION_BYTES
 from gossip.wire.messages import MemberState, NodeState
 
 KINDS = (("protocol", 0, 1, 2), ("delegate protocol", 3, 4, 5))
-"""The name of each version range, and the positions of its minimum, maximum and current version."""
+"""For each protocol: its name, and the byte positions of its minimum, maximum and current version."""
 
 
 class Versions:
-    """The versions of all members of a table, counted by position and value."""
+    """Counts, for each of the six version bytes, how many members advertise each value."""
 
     __slots__ = ("_counts",)
 
@@ -24,22 +25,22 @@ class Versions:
         self._counts: list[dict[int, int]] = [{} for _ in range(VERSION_BYTES)]
 
     def add(self, versions: bytes) -> None:
-        """Count a member's six bytes."""
+        """Add a member's six version bytes to the counts."""
         for counts, version in zip(self._counts, versions, strict=True):
             counts[version] = counts.get(version, 0) + 1
 
     def remove(self, versions: bytes) -> None:
-        """Remove a member's six bytes from the count."""
+        """Remove a member's six version bytes from the counts."""
         for counts, version in zip(self._counts, versions, strict=True):
             counts[version] -= 1
             if not counts[version]:
                 del counts[version]
 
     def verify(self, name: str, versions: bytes) -> None:
-        """Check that all members would still understand each other with `name` in the table.
+        """Check that the member `name` with `versions` is compatible with all counted members.
 
         Raises:
-            RemoteProtocolError: the versions are incompatible; the member must stay out.
+            RemoteProtocolError: the versions are incompatible, so the member must not be added.
         """
         for kind, low, high, current in KINDS:
             floor = max(versions[low], *self._counts[low])
@@ -53,20 +54,21 @@ class Versions:
             if versions[low] > lowest or versions[high] < highest:
                 raise RemoteProtocolError(
                     f"node {name!r} understands {kind} versions [{versions[low]}, {versions[high]}]: "
-                    f"others speak [{lowest}, {highest}]"
+                    f"other members use [{lowest}, {highest}]"
                 )
 
     def verify_any(self, rows: Iterable[NodeState]) -> None:
-        """Check that at least one of the alive `rows`, if there are any, could be in the table.
+        """Check that at least one alive member in a push/pull has compatible versions.
 
-        An incompatible peer sends only incompatible rows. Any other peer has each row judged on its own: one
-        incompatible member among its rows is no reason to refuse the peer.
+        The check also passes if `rows` has no alive members. An incompatible peer sends only incompatible
+        entries. The entries of any other peer are checked individually later, because one incompatible member
+        is not a reason to reject the peer that lists it.
 
         Raises:
-            RemoteProtocolError: none is compatible; the whole merge must be refused.
+            RemoteProtocolError: no alive member is compatible, so the whole push/pull must be rejected.
         """
         problem: RemoteProtocolError | None = None
-        tried: set[bytes] = set()  # a cluster has a handful of different versions
+        tried: set[bytes] = set()  # a cluster has only a few distinct version combinations
         for row in rows:
             if row.state is not MemberState.ALIVE or row.versions in tried:
                 continue

@@ -1,8 +1,27 @@
-"""This node's view of the cluster: messages applied to members (serf-wire 3.3 to 3.7, memberlist `state.go`).
+"""The membership state machine: applies alive, suspect and dead messages to the member table.
 
-Messages (alive, suspect, dead) come from packets, from anti-entropy and from our own probes; one handler each
-decides, records, re-gossips the *same bytes*, and tells the delegate. The view owns incarnation, refutation
-and suspicion; it knows nothing of probing or of packets.
+Each member is in one of four states:
+
+- *alive*: the normal state. An alive message with a higher incarnation number brings a member back to this
+  state from any other.
+- *suspect*: a probe of the member failed. A timer runs, during which the member can refute.
+- *dead*: the suspicion timed out, on this node or on another member.
+- *left*: the member announced its own departure, with a dead message that names itself as the reporter.
+
+Messages come from gossip packets, from push/pull and from this node's own probes. All three sources use the
+same handlers: `handle_alive`, `handle_suspect` and `handle_dead`. Each handler does the following:
+
+1. It checks whether the message overrides the known state (see `gossip.swim.member.supersedes`).
+2. It updates the member table.
+3. It queues the message for further gossip, as the same bytes that were received.
+4. It notifies the delegate.
+
+A message that accuses this node itself is not applied. Instead, the node *refutes* it by broadcasting an
+alive message with a higher incarnation number. An alive message with a known name but a new address is passed
+to `gossip.swim.reclaim`.
+
+This module does not deal with probes or packets. It corresponds to memberlist's `state.go`, and is specified
+in docs/protocol 3.3 to 3.7.
 """
 
 from __future__ import annotations
@@ -22,7 +41,7 @@ from gossip.swim.incarnation import (
     verify_rise,
 )
 from gossip.swim.member import DEAD, LEFT, Member, supersedes
-from gossip.swim.suspicion import HEARSAY, Suspicion
+from gossip.swim.suspicion import UNKNOWN_REPORTER, Suspicion
 from gossip.swim.versions import Versions
 from gossip.wire.address import ADDRESS_LENGTHS, unpack_address
 from gossip.wire.codec import decode_gossip, encode
@@ -50,13 +69,19 @@ if TYPE_CHECKING:
     from gossip.wire.address import Address
 
 MAX_FORMER_ADDRESSES = 8
-"""Earlier addresses to remember: a message about an older one is a name conflict, which this node loses."""
+"""How many of its previous addresses this node remembers.
+
+An alive message with an even older address is treated as a name conflict, which this node loses.
+"""
 EVICTION_INTERVAL = 0.1
-"""Seconds between two searches for a member to drop, so that a flood of announcements is no flood of work."""
+"""The minimum number of seconds between searches for a member to evict.
+
+This limits the CPU time that a flood of alive messages can consume when the table is full.
+"""
 
 
 class SuspicionEnds(Timer, frozen=True, gc=False):
-    """The deadline of a suspicion."""
+    """Fires when the suspicion of the member `name` times out."""
 
     name: str
 
@@ -88,19 +113,20 @@ class View:
         self.suspicions: dict[str, Suspicion] = {}
         self.versions = Versions()
         self.versions.add(self._me.alive.versions)
-        self._former: list[Address] = []  # earlier addresses of this node, in this life
+        self._former: list[Address] = []  # the addresses that this node had earlier in the current run
         self.is_leaving = False
-        self.is_joining = False  # true while merging a cluster that may know an earlier life of this node
+        # True while merging the state of a cluster that may remember a previous run of this node.
+        self.is_joining = False
         self.refutations = 0
-        self.refused_members = 0  # newcomers refused because of `max_members`
-        self.evicted_members = 0  # dropped to make room for newcomers
-        self._searched_at = float("-inf")  # for a member to evict
+        self.refused_members = 0  # new members rejected because of `max_members`
+        self.evicted_members = 0  # members dropped to make room for new members
+        self._searched_at = float("-inf")  # time of the last search for a member to evict
         queue.enqueue(encode(self._me.alive), key=self._me.name)
 
     # --- messages ---------------------------------------------------------------------------------------
 
     def handle_alive(self, alive: Alive, encoded: bytes | None, now: float) -> None:
-        """Handle an alive message; `encoded` is its bytes as received, None to encode it here."""
+        """Handle an alive message. `encoded` holds the bytes as received, or is None to encode it here."""
         if not _is_usable(alive):
             return
         _verify_length(alive)
@@ -108,7 +134,7 @@ class View:
         if member is None:
             self._admit(alive, encoded, now)
         elif member is self._me:
-            self._hear_of_myself(alive, now)
+            self._handle_alive_about_self(alive, now)
         else:
             self._renew(member, alive, encoded, now)
 
@@ -120,7 +146,7 @@ class View:
         origin: Origin = Origin(),  # noqa: B008 - frozen
         probe: ProbeRecord | None = None,
     ) -> None:
-        """Handle a suspect message; `probe` is our own failed probe, if that is its source."""
+        """Handle a suspect message. `probe` is set if this node's own failed probe caused the message."""
         member = self._table.by_name.get(suspect.node)
         if member is None or suspect.incarnation < member.incarnation:
             return
@@ -151,7 +177,7 @@ class View:
         )
 
     def handle_dead(self, dead: Dead, encoded: bytes | None, now: float, token: int = 0) -> None:
-        """Handle a dead message: the member has died, or has left if it is the sender itself."""
+        """Handle a dead message. If the reporter is the member itself, the member has left gracefully."""
         member = self._table.by_name.get(dead.node)
         if member is None:
             return
@@ -173,50 +199,54 @@ class View:
         self._reclaims.member_gone(member, now)
 
     def merge(self, row: NodeState, now: float, peer: str = "") -> None:
-        """Merge a row of a push/pull with `peer`.
+        """Merge one entry of a push/pull with `peer`.
 
-        A member that the peer considers dead is only suspected here, and can still refute. Such a suspicion
-        is hearsay. (memberlist attributes it to the receiver, so that every push/pull confirms it again.)
+        If the peer lists a member as dead, this node only suspects the member, so that it can still refute.
+        The suspicion is second-hand and has no named reporter. (memberlist names the receiving node as the
+        reporter, so that every push/pull confirms the suspicion again.)
         """
         if row.state is MemberState.ALIVE:
             known = self._table.by_name.get(row.name)
-            if known is None or known is self._me or _says_more(row, known):
-                self.handle_alive(_announcement(row), None, now)
+            if known is None or known is self._me or _has_new_information(row, known):
+                self.handle_alive(_alive_from_entry(row), None, now)
         elif row.state is MemberState.LEFT:
             self.handle_dead(Dead(row.incarnation, row.name, row.name), None, now)
         else:
-            message = Suspect(row.incarnation, row.name, HEARSAY)
+            message = Suspect(row.incarnation, row.name, UNKNOWN_REPORTER)
             self.handle_suspect(message, None, now, Origin(Channel.PUSH_PULL, peer))
 
     # --- own decisions ----------------------------------------------------------------------------------
 
     def accuse(self, name: str, incarnation: int, now: float, probe: ProbeRecord) -> None:
-        """Suspect a member whose `probe` failed; `incarnation` is the member's when the probe began."""
+        """Suspect a member whose `probe` failed, at the `incarnation` it had when the probe started."""
         message = Suspect(incarnation, name, self._me.name)
         self.handle_suspect(message, None, now, Origin(Channel.OWN_PROBE), probe)
 
     def suspicion_expired(self, name: str, now: float) -> None:
-        """A suspected member did not refute in time: declare it dead."""
+        """Declare the suspect `name` dead, because it did not refute in time."""
         member = self._table.by_name[name]
         self.handle_dead(Dead(member.incarnation, name, self._me.name), None, now)
 
     def announce(self, meta: bytes, token: int) -> None:
-        """Announce this node with `meta`, under a new incarnation.
+        """Broadcast an alive message for this node, with the metadata `meta` and a new incarnation.
 
         Raises:
-            LocalProtocolError: the node is leaving, or its incarnations are used up.
+            LocalProtocolError: the node is leaving, or has run out of incarnation numbers.
         """
         if self.is_leaving:
             raise LocalProtocolError("cannot announce new metadata: the node is leaving")
         if self._me.incarnation >= LAST_INCARNATION:
             raise LocalProtocolError(
-                f"cannot announce new metadata: no incarnation after {LAST_INCARNATION}; restart"
+                f"cannot announce new metadata: no incarnation after {LAST_INCARNATION}; restart the agent"
             )
-        self._become(self._me.incarnation + 1, meta)
+        self._set_incarnation(self._me.incarnation + 1, meta)
         self._queue.enqueue(encode(self._me.alive), key=self._me.name, token=token)
 
     def move(self, addr: bytes) -> None:
-        """Announce this node at `addr`, under a new incarnation; raises as `announce` does."""
+        """Broadcast an alive message for this node, with the address `addr` and a new incarnation.
+
+        Raises the same errors as `announce`.
+        """
         me = self._me.alive
         self._former = [*self._former, self._me.address][-MAX_FORMER_ADDRESSES:]
         self._me.alive = Alive(me.incarnation, me.node, addr, me.port, me.meta, me.versions)
@@ -227,15 +257,15 @@ class View:
             raise
 
     def leave(self, token: int, now: float) -> None:
-        """Declare that this node has left."""
+        """Mark this node as left, and broadcast the leave message."""
         self.is_leaving = True
         self.handle_dead(Dead(self._me.incarnation, self._me.name, self._me.name), None, now, token)
 
     def reclaim_timed_out(self, name: str, now: float) -> None:
-        """Evaluate the pings for a claim to `name`; the name moves if its owner was silent.
+        """Handle the timer of a claim to `name`. Move the name if only the claimant responded.
 
         Raises:
-            RemoteProtocolError: the name would move, but the claim is not a valid announcement.
+            RemoteProtocolError: the name would move, but the claimant's alive message is invalid.
         """
         claim = self._reclaims.timed_out(name, now)
         if claim is not None:
@@ -247,7 +277,7 @@ class View:
             self.versions.remove(member.alive.versions)
             self._reclaims.drop(member.name)
 
-    # --- parts of the above -----------------------------------------------------------------------------
+    # --- helpers ----------------------------------------------------------------------------------------
 
     def _admit(self, alive: Alive, encoded: bytes | None, now: float) -> None:
         verify_first(alive.node, alive.incarnation)
@@ -261,23 +291,24 @@ class View:
         self._gossip(member.name, encoded)
         self._delegate.member_joined(member, now)
 
-    def _make_room(self, newcomer: str, now: float) -> None:
-        """Drop a member from the full table, which memberlist does not limit, or refuse the newcomer.
+    def _make_room(self, new_name: str, now: float) -> None:
+        """Evict a member from the full table, or reject the new member if none can be evicted.
 
-        A table with room takes newcomers at any rate, because all members of a booting cluster arrive within
-        a second. A program that depends on members, such as a load balancer, must prefer those that it
+        memberlist has no limit on the table size. While the table has room, new members are accepted without
+        a rate limit, because all members of a booting cluster arrive within a second. A program that depends
+        on the member list, such as a load balancer, must therefore give priority to the members that it
         already knows.
         """
         if now - self._searched_at >= EVICTION_INTERVAL:
             self._searched_at = now
             others = [member for member in self._table.by_name.values() if member is not self._me]
-            evicted = _least_missed(others, now - self._config.gossip_to_the_dead)
+            evicted = _eviction_candidate(others, now - self._config.gossip_to_the_dead)
             if evicted is not None:
                 self._evict(evicted, now)
                 return
         self.refused_members += 1
         raise RemoteProtocolError(
-            f"no room for member {newcomer!r}: {self._config.max_members} members, "
+            f"no room for member {new_name!r}: {self._config.max_members} members, "
             f"{self.refused_members} refused so far"
         )
 
@@ -298,12 +329,13 @@ class View:
             self._accept(member, alive, encoded, now)
 
     def _accept(self, member: Member, alive: Alive, encoded: bytes | None, now: float) -> None:
-        """Update `member` from `alive`, whose address and incarnation may both be new.
+        """Update `member` from the message `alive`, which may have a new address and a new incarnation.
 
         Raises:
-            RemoteProtocolError: the incarnation rises too fast, or the versions fit no other member.
+            RemoteProtocolError: the incarnation increases too fast, or the protocol versions are incompatible
+                with the other members.
         """
-        verify_rise(member, alive.incarnation, now, self._present(now))
+        verify_rise(member, alive.incarnation, now, self._incarnation_if_started_now(now))
         alive, encoded = _shared(alive, encoded)
         self._change_versions(member, alive)
         suspicion = self._drop_suspicion(member.name)
@@ -323,14 +355,14 @@ class View:
 
     def _verify_accusation(self, member: Member, incarnation: int, now: float) -> None:
         if member is not self._me:
-            verify_accusation(member, incarnation, now, self._present(now))
+            verify_accusation(member, incarnation, now, self._incarnation_if_started_now(now))
         elif self.is_joining:
             verify_first(member.name, incarnation)
-        else:  # unlike one of another member: peers that accepted the claim also accept one step above it
-            verify_rise(member, incarnation, now, self._present(now))
+        else:  # No margin is needed here: peers that accepted the message also accept the next incarnation.
+            verify_rise(member, incarnation, now, self._incarnation_if_started_now(now))
 
-    def _present(self, now: float) -> int:
-        """Return the incarnation at which this node would begin if it started now."""
+    def _incarnation_if_started_now(self, now: float) -> int:
+        """Return the initial incarnation that this node would get if it started now."""
         return self._first_incarnation + int(now - self._born)
 
     def _change_versions(self, member: Member, alive: Alive) -> None:
@@ -344,7 +376,7 @@ class View:
             raise
         self.versions.add(alive.versions)
 
-    def _hear_of_myself(self, alive: Alive, now: float) -> None:
+    def _handle_alive_about_self(self, alive: Alive, now: float) -> None:
         me = self._me
         if self.is_leaving:
             return
@@ -367,22 +399,24 @@ class View:
             raise RemoteProtocolError(
                 f"message about this node at the last incarnation ({accused}): cannot refute"
             )
-        is_highest = accused >= highest_incarnation(self._me, now, self._present(now))
-        self._become(max(self._me.incarnation, accused) + 1, self._me.alive.meta)
+        is_highest = accused >= highest_incarnation(self._me, now, self._incarnation_if_started_now(now))
+        self._set_incarnation(max(self._me.incarnation, accused) + 1, self._me.alive.meta)
         self._health.refuted(now)
         self.refutations += 1
-        # Keyed by address, as in memberlist: it must not replace a queued message about ourselves. Nor may
-        # messages of other members replace it: the key is not a string, because a member may have any name.
+        # Key the refutation by address, as memberlist does, so that it does not replace a queued message that
+        # is keyed by this node's name. The key is not a string, because a member can have any name, and a
+        # message about that member must not replace the refutation.
         self._queue.enqueue(encode(self._me.alive), key=self._me.address)
         if is_highest:
-            # Members that have not heard the claim refuse an answer above it, unless they get there first.
-            self._gossip(self._me.name, encode(self._at(accused, self._me.alive.meta)))
+            # The refutation is above the incarnation limit of members that have not seen the accusation. Also
+            # gossip an alive message at the accused incarnation, which brings them within one step of it.
+            self._gossip(self._me.name, encode(self._own_alive(accused, self._me.alive.meta)))
 
-    def _become(self, incarnation: int, meta: bytes) -> None:
-        self._me.alive = self._at(incarnation, meta)
+    def _set_incarnation(self, incarnation: int, meta: bytes) -> None:
+        self._me.alive = self._own_alive(incarnation, meta)
         self._me.incarnation = incarnation
 
-    def _at(self, incarnation: int, meta: bytes) -> Alive:
+    def _own_alive(self, incarnation: int, meta: bytes) -> Alive:
         me = self._me.alive
         return Alive(incarnation, me.node, me.addr, me.port, meta, me.versions)
 
@@ -393,9 +427,10 @@ class View:
         n = len(self._table)
         config = self._config
         k = config.suspicion_mult - 2 if config.confirmations is None else config.confirmations
-        # The suspect is one of the others. memberlist counts the dead as well: the last one waits for them.
+        # k confirmations need k + 1 other live members, because the suspect is one of them. memberlist also
+        # counts dead members here, so its last survivor waits for confirmations that cannot arrive.
         if k < 1 or config.suspicion_max_mult <= 1 or not self._table.has_others_alive(k + 1):
-            k = 0  # too few others to confirm, or no range to shrink: SWIM's own fixed time-out
+            k = 0  # Too few members can confirm, or the timeout cannot shrink. Use SWIM's fixed timeout
         minimum = suspicion_minimum(config.suspicion_mult, n, config.probe_interval)
         return Suspicion(reporter, k, minimum, config.suspicion_max_mult * minimum, now)
 
@@ -406,25 +441,26 @@ class View:
         return suspicion
 
 
-def _least_missed(members: Sequence[Member], forget_before: float) -> Member | None:
-    """Return which of `members`, in the order of their admission, to drop; None if all are needed.
+def _eviction_candidate(members: Sequence[Member], forget_before: float) -> Member | None:
+    """Return the member to evict, or None if all are needed. `members` is ordered oldest first.
 
-    Rows that should have been forgotten by `forget_before` go first, then members that were never heard:
-    forged announcements fill a table long before real members do. Of these the longest-known goes first, so
-    that a newcomer is never dropped before older forgeries.
+    The first choice is a member that died or left before `forget_before`, and so is due to be reaped. The
+    second choice is a member that this node has never heard from, because a full table is far more likely to
+    be caused by forged alive messages than by real members. The oldest candidate is chosen, so that a new
+    member is never evicted before older forged entries.
     """
-    # A full table has thousands of rows: look at attributes, not at properties.
+    # A full table has thousands of entries, so read attributes directly instead of calling properties.
     gone = [member for member in members if member.state is DEAD or member.state is LEFT]
-    forgotten = (member for member in gone if member.since < forget_before)
-    silent = (member for member in members if not member.is_heard)
-    return next(forgotten, None) or next(silent, None)
+    reapable = (member for member in gone if member.since < forget_before)
+    never_heard = (member for member in members if not member.is_heard)
+    return next(reapable, None) or next(never_heard, None)
 
 
 def _is_usable(alive: Alive) -> bool:
-    """Tell whether the announcement is valid: an incarnation, versions, an address to send to.
+    """Return whether `alive` has a name, an incarnation, protocol versions and a usable address.
 
-    Only peers from before memberlist's protocol 2 leave versions out, or send port 0 for their own port.
-    If a row without versions were admitted here, every other peer would refuse our push/pulls.
+    Only peers older than memberlist protocol 2 omit the versions, or send port 0 to mean their own port. If
+    this node admitted a member without versions, every other peer would reject this node's push/pulls.
     """
     versions = alive.versions
     return bool(
@@ -447,18 +483,18 @@ def _verify_length(alive: Alive) -> None:
         )
 
 
-def _says_more(row: NodeState, known: Member) -> bool:
-    """Tell whether a row could change the table; most rows of a push/pull are already known."""
+def _has_new_information(row: NodeState, known: Member) -> bool:
+    """Return whether a push/pull entry could change the table. Most entries are already known."""
     alive = known.alive
     return row.incarnation > known.incarnation or row.addr != alive.addr or row.port != alive.port
 
 
-def _announcement(row: NodeState) -> Alive:
+def _alive_from_entry(row: NodeState) -> Alive:
     return Alive(row.incarnation, row.name, row.addr, row.port, row.meta, row.versions)
 
 
 def _shared(alive: Alive, encoded: bytes | None) -> tuple[Alive, bytes]:
-    """Return the announcement object that all receivers of the same bytes share, and those bytes."""
+    """Return the cached `Alive` object that all receivers of the same bytes share, and those bytes."""
     if encoded is not None:
         return alive, encoded
     encoded = encode(alive)

@@ -1,8 +1,9 @@
-"""Addresses in the form of the wire (raw bytes) and in the form of sockets (text).
+"""Converts between wire addresses (raw bytes) and socket addresses (text).
 
-A member's address is kept as the raw bytes it announced, because Serf compares them byte by byte: an IPv4
-address has a form of 4 bytes and one of 16. Here `Address` values are compared. Only this module converts
-between the bytes and text.
+An IPv4 address has two wire forms: 4 bytes, or 16 bytes when it is mapped into IPv6. Serf compares addresses
+byte by byte, so a member's address is stored in exactly the form that the member advertised. This project
+compares `Address` values instead, which are equal for both forms. Only this module converts between the bytes
+and the text.
 """
 
 from functools import lru_cache
@@ -14,15 +15,15 @@ from gossip.errors import RemoteProtocolError
 from gossip.host_port import MAX_PORT, host_port
 
 REMEMBERED_ADDRESSES = 2048
-"""Limit of the memo below; a larger cluster only converts addresses more often."""
+"""The size of the `unpack_address` cache. In a larger cluster, addresses are simply converted more often."""
 
 
 BROADCAST = IPv4Address("255.255.255.255")
 ADDRESS_LENGTHS = (4, 16)
-"""Bytes of an address on the wire: IPv4, and IPv6 or IPv4 mapped into it."""
+"""The valid lengths of a wire address: 4 bytes for IPv4, and 16 bytes for IPv6 or IPv4-mapped IPv6."""
 
 MAPPED_PREFIX = bytes(10) + b"\xff\xff"
-"""What precedes the 4 bytes of an IPv4 address in its form of 16."""
+"""The first 12 bytes of an IPv4-mapped IPv6 address."""
 
 METADATA_SERVICES = frozenset(
     map(
@@ -36,23 +37,26 @@ METADATA_SERVICES = frozenset(
         ),
     )
 )
-"""Addresses at which clouds give credentials to any process on a machine: never a member or server."""
+"""The addresses of cloud metadata services, which give credentials to any process on a machine.
+
+They are never accepted as the address of a member or a server.
+"""
 
 
 class Address(Struct, frozen=True, gc=False):
-    """The destination of a datagram: an IP address as text (never a name) and a port."""
+    """The destination of a datagram: an IP address as text (never a host name) and a port."""
 
     host: str
     port: int
 
     def __str__(self) -> str:
-        """Return ``host:port``, an IPv6 host in brackets."""
+        """Return ``host:port``, with an IPv6 host in brackets."""
         return host_port(self.host, self.port)
 
 
 @lru_cache(maxsize=REMEMBERED_ADDRESSES)
 def unpack_address(raw: bytes, port: int) -> Address:
-    """Turn a member's raw address into one for a socket; v4-mapped bytes become IPv4 text.
+    """Convert a member's raw address to a socket address. An IPv4-mapped address becomes plain IPv4.
 
     Raises:
         RemoteProtocolError: `raw` is neither 4 nor 16 bytes, or `port` is not in 0..65535.
@@ -74,19 +78,21 @@ def pack_address(host: str) -> bytes:
 
 
 def pack_chosen_address(host: str) -> bytes:
-    """Return the 16 raw bytes of `host`, which an agent bound to all addresses has chosen to announce.
+    """Return the 16-byte form of `host`, for an agent that is bound to all addresses and picked `host`.
 
-    Serf then announces IPv4 mapped into IPv6, and 4 bytes otherwise. Where one program takes the place of the
-    other, Serf's members take another form for another address, and keep the old one.
+    When Serf picks its own advertise address, it sends IPv4 in the 16-byte mapped form. Otherwise it sends 4
+    bytes. This agent must do the same so that either program can replace the other on a host. Serf members
+    would treat a different form as a different address, and would keep the old entry.
     """
     packed = pack_address(host)
     return packed if len(packed) == 16 else MAPPED_PREFIX + packed
 
 
 def misfit(host: str) -> str:
-    """Return the kind of the IP address `host` if it is not the address of one host, else an empty text.
+    """Return why the IP address `host` does not identify a single usable host, or "" if it does.
 
-    Loopback is the address of a host, this one; the caller decides whether that is acceptable.
+    The result is a short description such as "multicast". A loopback address identifies this host, so the
+    result is "". The caller decides whether loopback is acceptable.
 
     Raises:
         ValueError: `host` is not an IP address.

@@ -1,11 +1,12 @@
-"""memberlist's messages as bytes: a type byte, then a msgpack map (memberlist `net.go`; serf-wire 1.4, 2.2).
+"""Encodes and decodes memberlist's messages: a type byte followed by a msgpack map.
 
-The fields of each message are declared in `messages`; this module finds the declaration by type. It does not
-know packets and streams, which carry these bytes, nor Serf, whose messages are the opaque payload of a user
-message.
+The fields of each message are declared in `messages`, and this module looks up the declaration by type. It
+does not deal with the packets and streams that carry the messages. Serf's messages are opaque here, as the
+payload of a user message. See memberlist's `net.go`, and docs/protocol 1.4 and 2.2.
 
-Gossip (alive, suspect, dead) reaches a member many times, so `decode_gossip` has a memo: a hit costs less
-than a tenth of a decode, and equal bytes give the identical object, which callers may rely on for speed.
+A member receives the same gossip message (alive, suspect or dead) many times, so `decode_gossip` caches its
+results. A cache hit takes less than a tenth of the time of decoding. Equal bytes return the same object, and
+callers may use that for fast comparisons.
 """
 
 from collections.abc import Callable
@@ -38,15 +39,18 @@ from gossip.wire.messages import (
 )
 
 MAX_GOSSIP_BYTES = 2048
-"""Longest alive, suspect or dead. Peers could not pass on more: memberlist's packets hold 1400 bytes."""
+"""The maximum length of an alive, suspect or dead message.
 
-REMEMBERED_GOSSIP = 1024
-"""Decoded gossip messages kept: those of the last seconds, even while a thousand nodes join."""
+Peers could not forward a longer message, because memberlist's packets hold 1400 bytes.
+"""
+
+GOSSIP_CACHE_SIZE = 1024
+"""The size of the `decode_gossip` cache. It covers the last few seconds, even while a thousand nodes join."""
 
 PADDING_HEADER_BYTES = 11
-"""Bytes of the field `Padding` besides its value: its name, and a length of two bytes."""
-SHORTEST_PADDING = 256
-"""From this many bytes on, the length takes two bytes in every dialect."""
+"""The overhead of the `Padding` field: its name and a two-byte length."""
+MIN_PADDING_BYTES = 256
+"""The minimum padding. From this size on, every msgpack dialect encodes the length in two bytes."""
 
 
 class _PaddedPing(Ping, frozen=True, gc=False):
@@ -63,18 +67,18 @@ NODE_STATE = Layout(NodeState)
 PUSH_PULL_HEADER = Layout(PushPullHeader)
 USER_HEADER = Layout(UserMessageHeader)
 
-_LEAVES = {layout.head: layout for layout in (PING, ACK, Layout(IndirectPing), Layout(Nack))}
+_PROBE_MESSAGES = {layout.head: layout for layout in (PING, ACK, Layout(IndirectPing), Layout(Nack))}
 _GOSSIP = {layout.head: layout for layout in (Layout(Suspect), Layout(Dead), Layout(Alive))}
 _BY_KIND: dict[type, Layout[Any]] = {
-    layout.kind: layout for layout in (*_LEAVES.values(), *_GOSSIP.values(), ERROR)
+    layout.kind: layout for layout in (*_PROBE_MESSAGES.values(), *_GOSSIP.values(), ERROR)
 }
 
 
 def encode(message: PacketMessage | ErrorMessage) -> bytes:
-    """Return `message` as its type byte and body.
+    """Encode `message` as its type byte followed by its body.
 
     Raises:
-        LocalProtocolError: an alive's `versions` has one to five bytes, which crashes old peers.
+        LocalProtocolError: the `versions` of an alive message has one to five bytes, which crashes old peers.
     """
     if isinstance(message, UserMessage):
         return USER + message.payload
@@ -82,14 +86,14 @@ def encode(message: PacketMessage | ErrorMessage) -> bytes:
 
 
 def decode(part: bytes) -> PacketMessage:
-    """Return the message in one leaf part of a packet.
+    """Decode one message from a packet. Compound and compress layers must already be removed.
 
     Raises:
-        RemoteProtocolError: `part` is empty, of a type that no packet carries, or malformed.
+        RemoteProtocolError: `part` is empty or malformed, or its type is not allowed in a packet.
     """
     kind = part[:1]
-    if kind in _LEAVES:
-        return _LEAVES[kind].decode(part)
+    if kind in _PROBE_MESSAGES:
+        return _PROBE_MESSAGES[kind].decode(part)
     if kind in _GOSSIP:
         if len(part) > MAX_GOSSIP_BYTES:
             raise RemoteProtocolError(f"gossip of {len(part)} bytes: expected at most {MAX_GOSSIP_BYTES}")
@@ -99,12 +103,12 @@ def decode(part: bytes) -> PacketMessage:
     raise RemoteProtocolError(f"message type {kind.hex() or 'missing'}: no packet carries it")
 
 
-@lru_cache(maxsize=REMEMBERED_GOSSIP)
+@lru_cache(maxsize=GOSSIP_CACHE_SIZE)
 def decode_gossip(part: bytes) -> Alive | Suspect | Dead:
-    """Return the alive, suspect or dead message in `part`: the identical object for equal bytes.
+    """Decode an alive, suspect or dead message. Equal bytes return the same cached object.
 
     Raises:
-        RemoteProtocolError: `part` is another message, malformed, or longer than `MAX_GOSSIP_BYTES`.
+        RemoteProtocolError: `part` has another type, is malformed, or is longer than `MAX_GOSSIP_BYTES`.
     """
     message = decode(part)
     if not isinstance(message, Alive | Suspect | Dead):
@@ -113,40 +117,40 @@ def decode_gossip(part: bytes) -> Alive | Suspect | Dead:
 
 
 def encode_push_pull(state: PushPull) -> bytes:
-    """Return `state` as type byte, header, rows and user state.
+    """Encode `state` as the type byte, the header, the member entries and the user state.
 
     Raises:
-        LocalProtocolError: a row's `versions` has one to five bytes, which crashes old peers.
+        LocalProtocolError: the `versions` of an entry has one to five bytes, which crashes old peers.
     """
     header = PushPullHeader(len(state.nodes), len(state.user_state), state.join)
     return PUSH_PULL_HEADER.pack(header) + b"".join(map(NODE_STATE.pack, state.nodes)) + state.user_state
 
 
 def read_node_state(fields: Fields) -> NodeState | None:
-    """Return the row of a push/pull, or None if it is well-formed but describes no possible member.
+    """Return one push/pull entry, or None if its address, state or versions are invalid.
 
-    A Go peer may keep, and repeat, a row with an impossible address or state; if the exchange were refused
-    because of it, one bad member could cut off all others.
+    A Go peer can store such an entry and pass it on. If the entry caused the whole push/pull to be rejected,
+    one bad member could cut this node off from all others.
 
     Raises:
         RemoteProtocolError: a field has the wrong type or range.
     """
     row = NODE_STATE.read(fields)
-    is_possible = (
+    is_valid = (
         type(row.state) is MemberState
         and len(row.addr) in ADDRESS_LENGTHS
         and len(row.versions) in (0, VERSION_BYTES)
     )
-    return row if is_possible else None
+    return row if is_valid else None
 
 
 def padded_ping(ping: Ping, length: int, padding: Callable[[int], bytes]) -> bytes:
-    """Return `ping` as `length` bytes, the rest in a field that every receiver skips (serf-wire 0.2).
+    """Encode `ping`, padded to `length` bytes with a field that receivers ignore (docs/protocol 0.2).
 
-    `padding` returns the given number of bytes. A ping that is almost as long, or longer, is returned as it
-    is.
+    `padding(n)` must return `n` bytes. If fewer than `MIN_PADDING_BYTES` bytes of padding would fit, the ping
+    is returned without padding.
     """
     missing = length - len(encode(ping)) - PADDING_HEADER_BYTES
-    if missing < SHORTEST_PADDING:
+    if missing < MIN_PADDING_BYTES:
         return encode(ping)
     return _PADDED_PING.pack(_PaddedPing(**asdict(ping), padding=padding(missing)))

@@ -1,4 +1,4 @@
-"""The compress message: another message inside, compressed (memberlist `util.go`; serf-wire 1.3, 4.1)."""
+"""The compress message, which wraps another message (memberlist `util.go`; docs/protocol 1.3, 4.1)."""
 
 from gossip.errors import RemoteProtocolError
 from gossip.wire.layout import Layout
@@ -6,22 +6,22 @@ from gossip.wire.lzw import compress, decompress
 from gossip.wire.messages import Compressed
 
 LZW = 0
-"""The only algorithm."""
+"""The ID of LZW, the only compression algorithm that memberlist defines."""
 
 COMPRESSED = Layout(Compressed)
 
 
 def pack_compressed(message: bytes) -> bytes:
-    """Return `message` inside a compress message, which may be longer."""
+    """Wrap `message` in a compress message. The result can be longer than the input."""
     return COMPRESSED.pack(Compressed(LZW, compress(message)))
 
 
 def expand(message: Compressed, limit: int) -> bytes:
-    """Return the message inside `message`.
+    """Decompress `message` and return the encoded message inside it.
 
     Raises:
-        RemoteProtocolError: the algorithm is unknown, the data is broken or expands to more than `limit`
-            bytes.
+        RemoteProtocolError: the algorithm is unknown, the data is corrupt, or the result would be longer than
+            `limit` bytes.
     """
     if message.algorithm != LZW:
         raise RemoteProtocolError(f"unknown compression algorithm {message.algorithm}")

@@ -1,7 +1,8 @@
-"""Network coordinates as bytes, the payload of acks to direct pings (Serf `ping_delegate.go`; serf-wire 5.9).
+"""Encodes and decodes network coordinates, which are the payload of acks to direct pings.
 
-A version byte, then a msgpack map. A coordinate that no honest member can have is refused: every member that
-receives one moves towards it.
+The format is a version byte followed by a msgpack map (Serf `ping_delegate.go`; docs/protocol 5.9). An
+implausible coordinate is rejected, because every member that receives a coordinate adjusts its own coordinate
+towards it.
 """
 
 from math import hypot
@@ -12,13 +13,14 @@ from gossip.errors import RemoteProtocolError
 from gossip.wire.dialect import Fields, kind_of, pack_struct, read_list, unpack_struct
 
 DIMENSIONS = 8
-"""Dimensions of the Euclidean part; Serf refuses any other number."""
+"""The number of dimensions of the Euclidean vector. Serf rejects any other number."""
 MAX_ERROR = 1.5
-"""The largest error estimate: that of a member that has measured nothing."""
+"""The largest error estimate, which a member has before its first measurement."""
 MAX_EXTENT = 10.0
-"""The largest distance from the origin, height and adjustment, in seconds.
+"""The limit, in seconds, for a coordinate's distance from the origin, its height and its adjustment.
 
-Round trips above 10 s are not counted, and members are constantly drawn towards the origin.
+Real coordinates stay within this limit, because round trips above 10 s are ignored and all members are
+constantly pulled towards the origin.
 """
 PING_VERSION = b"\x01"
 
@@ -26,10 +28,11 @@ _FIELDS = (b"Vec", b"Error", b"Adjustment", b"Height")
 
 
 class Coordinate(Struct, frozen=True, gc=False):
-    """A member's position, such that distances estimate round trips; all but `error` are in seconds.
+    """A member's Vivaldi coordinate. The distance between two coordinates estimates their round-trip time.
 
-    `vec` is the Euclidean part, `height` the way to it, `adjustment` a correction from measurements, and
-    `error` the uncertainty: 0 is certain, 1.5 is a position without any measurement.
+    `vec` is the Euclidean vector. `height` models the delay of the member's own access link. `adjustment` is
+    a correction derived from recent measurements. These three are in seconds. `error` is the uncertainty,
+    from 0 (certain) to 1.5 (no measurements yet).
     """
 
     vec: tuple[float, ...]
@@ -39,8 +42,8 @@ class Coordinate(Struct, frozen=True, gc=False):
 
     @property
     def is_possible(self) -> bool:
-        """Whether an honest member can have this position."""
-        # NaN is within no bounds, and hypot() does not overflow as a sum of squares does.
+        """Whether the coordinate is within the range that a correctly working member can reach."""
+        # NaN fails every comparison. hypot() is used because a sum of squares could overflow.
         return (
             len(self.vec) == DIMENSIONS
             and 0.0 <= self.error <= MAX_ERROR
@@ -51,7 +54,7 @@ class Coordinate(Struct, frozen=True, gc=False):
 
 
 def encode_coordinate(coordinate: Coordinate) -> bytes:
-    """Return `coordinate` as the payload of an ack: 130 bytes."""
+    """Encode `coordinate` as the payload of an ack. The result has 130 bytes."""
     return PING_VERSION + pack_struct(
         {
             "Adjustment": coordinate.adjustment,
@@ -63,10 +66,11 @@ def encode_coordinate(coordinate: Coordinate) -> bytes:
 
 
 def decode_coordinate(payload: bytes) -> Coordinate:
-    """Return the coordinate in the payload of an ack.
+    """Decode the coordinate in the payload of an ack.
 
     Raises:
-        RemoteProtocolError: it is of another version, malformed, or not a possible coordinate.
+        RemoteProtocolError: the payload has an unknown version or is malformed, or the coordinate is out of
+            range.
     """
     if payload[:1] != PING_VERSION:
         raise RemoteProtocolError(f"ack payload of version {payload[:1].hex() or 'missing'}: expected 01")
@@ -97,5 +101,5 @@ def _as_float(value: object, name: str) -> float:
     if isinstance(value, float):
         return value
     if isinstance(value, int) and not isinstance(value, bool):
-        return float(value)  # of 64 bits at most
+        return float(value)  # cannot overflow: msgpack integers have at most 64 bits
     raise RemoteProtocolError(f"{name} is {kind_of(value)}, expected a number")

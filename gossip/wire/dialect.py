@@ -1,12 +1,21 @@
-"""HashiCorp's dialect of msgpack: values and their types, independent of the messages they belong to.
+"""Reads and writes msgpack values the way HashiCorp's go-msgpack library does.
 
-Written: maps with sorted text keys, text and bytes both in the old "raw" family, never ``bin`` nor ``str8``
-(serf-wire 0.1). Read: everything that go-msgpack reads (serf-wire 0.2), so that both implementations judge a
-message alike: every width of integer, ``bin`` in place of text, nil for a zero value, unknown keys with any
-value, a struct as an array in the order of its declaration, bytes as an array of numbers, and anything after
-the object, which is ignored. Refused: negative, fractional or too wide numbers, and values of another kind.
+**Writing** (docs/protocol 0.1). Maps have string keys in sorted order. Both strings and bytes use the old
+"raw" type family. The ``bin`` and ``str8`` types are never written.
 
-All readers raise `RemoteProtocolError` and nothing else, whatever the bytes.
+**Reading** (docs/protocol 0.2). This module accepts everything that go-msgpack accepts, so that both
+implementations agree on which messages are valid:
+
+- integers of any width
+- ``bin`` in place of a string
+- nil in place of a zero value
+- unknown keys with any value
+- a struct encoded as an array, with its fields in declaration order
+- bytes encoded as an array of numbers
+- trailing bytes after the object, which are ignored
+
+A value of the wrong type is rejected. So is a number that is negative, fractional or too large for its field.
+Whatever the input, the reading functions raise only `RemoteProtocolError`.
 """
 
 from collections.abc import Callable, Mapping
@@ -16,36 +25,41 @@ from msgpack import ExtraData, UnpackException, packb, unpackb
 from gossip.errors import RemoteProtocolError
 
 MAX_ELEMENTS = 256
-"""Elements of one array or map inside a message; msgpack allocates the announced size at each level."""
+"""The maximum number of elements in one array or map of a message.
 
-PACKED_BYTES = 2048
-"""What msgpack allocates to pack a value, more if it turns out to be longer; any message of a packet fits.
+The limit is needed because msgpack allocates the declared size up front, at each level of nesting.
+"""
 
-Its own 256 KiB are so large that the system maps and clears them anew for each ping.
+PACK_BUFFER_BYTES = 2048
+"""The initial size of msgpack's packing buffer, which grows if needed. Any message in a packet fits.
+
+msgpack's default of 256 KiB is so large that the kernel would map and zero new memory for every ping.
 """
 
 MAX_U8 = 2**8 - 1
 MAX_U16 = 2**16 - 1
 
 MALFORMED = (ValueError, UnpackException, RecursionError, OverflowError)
-"""Every exception that msgpack raises on unexpected bytes."""
+"""All exceptions that msgpack raises for invalid input."""
 
 Fields = Mapping[bytes, object]
-"""A struct as received: keys are Go's field names, values are not checked yet."""
+"""A received struct. The keys are Go's field names, and the values have not been validated yet."""
 
 
 def pack_value(value: object) -> bytes:
-    """Return any value: texts, bytes, numbers, lists and maps of them, None for nil."""
-    packed: bytes = packb(value, use_bin_type=False, unicode_errors="surrogateescape", buf_size=PACKED_BYTES)
+    """Encode a string, bytes, a number, None (as nil), or a list or map of these."""
+    packed: bytes = packb(
+        value, use_bin_type=False, unicode_errors="surrogateescape", buf_size=PACK_BUFFER_BYTES
+    )
     return packed
 
 
 pack_struct: Callable[[Mapping[str, object]], bytes] = pack_value
-"""Return a map of fields; the caller lists the keys in ASCII order, as Go's encoder does."""
+"""Encode a map of fields. The caller must list the keys in ASCII order, to match Go's encoder."""
 
 
 def unpack_value(body: bytes) -> object:
-    """Return the msgpack object at the start of `body`, with raw bytes for text.
+    """Decode the msgpack object at the start of `body`. Strings are returned as bytes.
 
     Raises:
         RemoteProtocolError: `body` does not start with a complete object within the limits.
@@ -60,11 +74,11 @@ def unpack_value(body: bytes) -> object:
 
 
 def unpack_struct(body: bytes, order: tuple[bytes, ...]) -> Fields:
-    """Return the fields of the struct at the start of `body`.
+    """Decode the struct at the start of `body` and return its fields.
 
     Args:
-        body: Starts with a map, or nil (no field set), or an array in the order of `order`.
-        order: The field names in the order of Go's declaration.
+        body: Must start with a map, with nil (no fields set), or with an array of the fields in `order`.
+        order: The field names, in the order in which Go declares them.
 
     Raises:
         RemoteProtocolError: `body` starts with something else, or with an incomplete object.
@@ -74,7 +88,7 @@ def unpack_struct(body: bytes, order: tuple[bytes, ...]) -> Fields:
 
 
 def as_struct(value: object, order: tuple[bytes, ...]) -> Fields:
-    """Return `value`, already unpacked, as fields; see `unpack_struct`."""
+    """Return the fields of a struct that has already been unpacked. See `unpack_struct`."""
     if isinstance(value, dict):
         return value
     if value is None:
@@ -85,16 +99,19 @@ def as_struct(value: object, order: tuple[bytes, ...]) -> Fields:
 
 
 def read_uint(fields: Fields, key: bytes, highest: int) -> int:
-    """Return the unsigned number `key`, 0 if absent or nil.
+    """Return the field `key` as an unsigned integer, or 0 if it is missing or nil.
 
     Raises:
-        RemoteProtocolError: it is not an integer, is negative, or is above `highest`.
+        RemoteProtocolError: the value is not an integer, is negative, or is above `highest`.
     """
     return as_int(fields.get(key), key, 0, highest)
 
 
 def as_int(value: object, key: bytes, lowest: int, highest: int) -> int:
-    """Return the unpacked `value` of field `key` as a number; see `read_uint`."""
+    """Return `value` as an integer from `lowest` to `highest`, or 0 for nil.
+
+    Raises RemoteProtocolError, naming the field `key`, for any other value.
+    """
     if value is None:
         return 0
     if type(value) is not int:
@@ -105,10 +122,10 @@ def as_int(value: object, key: bytes, lowest: int, highest: int) -> int:
 
 
 def as_bool(value: object, key: bytes) -> bool:
-    """Return the unpacked `value` of field `key` as a truth value, False if absent or nil.
+    """Return `value` as a boolean, or False for nil. `key` names the field in errors.
 
     Raises:
-        RemoteProtocolError: it is something else.
+        RemoteProtocolError: the value is not a boolean.
     """
     if value is None:
         return False
@@ -118,33 +135,35 @@ def as_bool(value: object, key: bytes) -> bool:
 
 
 def read_text(fields: Fields, key: bytes) -> str:
-    """Return the text `key`, empty if absent or nil; bytes that are not UTF-8 become surrogates.
+    """Return the field `key` as a string, or "" if it is missing or nil.
+
+    Bytes that are not valid UTF-8 are decoded as surrogate escapes.
 
     Raises:
-        RemoteProtocolError: it is something else.
+        RemoteProtocolError: the value is not a string.
     """
     value = fields.get(key)
     return "" if value is None else as_text(value, key)
 
 
 def as_text(value: object, key: bytes) -> str:
-    """Return the unpacked `value` of field `key` as text; see `read_text`."""
+    """Return `value` as a string, decoded as in `read_text`. `key` names the field in errors."""
     if not isinstance(value, bytes):
         raise RemoteProtocolError(f"{_name(key)} is {kind_of(value)}, expected text")
     return value.decode("utf-8", "surrogateescape")
 
 
 def read_bytes(fields: Fields, key: bytes) -> bytes:
-    """Return the bytes `key`, empty if absent or nil.
+    """Return the field `key` as bytes, or b"" if it is missing or nil.
 
     Raises:
-        RemoteProtocolError: it is neither bytes nor an array of numbers in 0..255.
+        RemoteProtocolError: the value is neither bytes nor an array of numbers in 0..255.
     """
     return as_bytes(fields.get(key), key) or b""
 
 
 def as_bytes(value: object, key: bytes) -> bytes | None:
-    """Return the unpacked `value` of field `key` as bytes; see `read_bytes`."""
+    """Return `value` as bytes, or None for nil. `key` names the field in errors."""
     if value is None or isinstance(value, bytes):
         return value
     if not isinstance(value, list):
@@ -155,16 +174,16 @@ def as_bytes(value: object, key: bytes) -> bytes | None:
 
 
 def read_list(fields: Fields, key: bytes) -> list[object]:
-    """Return the elements of the array `key`, none if absent or nil.
+    """Return the field `key` as a list, or an empty list if it is missing or nil.
 
     Raises:
-        RemoteProtocolError: it is something else.
+        RemoteProtocolError: the value is not an array.
     """
     return as_list(fields.get(key), key)
 
 
 def as_list(value: object, key: bytes) -> list[object]:
-    """Return the unpacked `value` of field `key` as a list; see `read_list`."""
+    """Return `value` as a list, or an empty list for nil. `key` names the field in errors."""
     if value is None:
         return []
     if not isinstance(value, list):
@@ -173,12 +192,12 @@ def as_list(value: object, key: bytes) -> list[object]:
 
 
 def kind_of(value: object) -> str:
-    """Return the kind of `value`, in words of bounded length."""
+    """Return the name of the type of `value`, for error messages. The value itself could be huge."""
     return "nil" if value is None else type(value).__name__
 
 
 def reason(error: Exception) -> str:
-    """Return msgpack's message, or at least the name of its exception."""
+    """Return the message of a msgpack exception, or the exception's name if the message is empty."""
     return str(error) or type(error).__name__
 
 

@@ -1,11 +1,13 @@
-"""AES-GCM as memberlist uses it, and the ordered ring of keys (serf-wire 4.2, 4.3).
+"""AES-GCM encryption as memberlist uses it, and the keyring (docs/protocol 4.2, 4.3).
 
 An encrypted payload is ``version | nonce (12) | ciphertext | tag (16)``. Version 1 encrypts the plaintext
-as it is; version 0, which only old peers send, pads it to 16 bytes first. The first key encrypts; every key
-may decrypt, so a cluster can change keys without interruption.
+unchanged. Version 0, which only old peers send, first pads the plaintext to a multiple of 16 bytes.
 
-`cryptography` takes 7 MiB of memory, so it is imported only when a ring is made. Nonces come from the caller:
-this module draws no random numbers.
+The *primary key* encrypts, and every key in the keyring is tried for decryption. A cluster can therefore
+rotate its keys without interruption.
+
+The `cryptography` package uses 7 MiB of memory, so it is imported only when a keyring is created. The caller
+supplies the nonces. This module generates no random numbers.
 """
 
 from base64 import b64decode
@@ -21,17 +23,17 @@ UNPADDED = 1
 OVERHEAD = 1 + NONCE_BYTES + TAG_BYTES
 BLOCK = 16
 
-NO_KEYS = "cannot make a keyring of no keys"
+NO_KEYS = "a keyring needs at least one key"
 WRONG_KEY_LENGTH = "key size must be 16, 24 or 32 bytes"
 NOT_IN_KEYRING = "Requested key is not in the keyring"
-PRIMARY_STAYS = "Removing the primary key is not allowed"
+CANNOT_REMOVE_PRIMARY = "Removing the primary key is not allowed"
 
 
 def decode_base64(text: str) -> bytes:
-    """Return the bytes of `text` in standard base64, the only form in which people and Serf write keys.
+    """Decode standard base64, which is the only format in which operators and Serf write keys.
 
     Raises:
-        ValueError: it is not base64. The error does not repeat the text.
+        ValueError: `text` is not base64. The error message does not include `text`, which may be a secret.
     """
     try:
         return b64decode(text.strip(), validate=True)
@@ -40,10 +42,11 @@ def decode_base64(text: str) -> bytes:
 
 
 def decode_key(text: str) -> bytes:
-    """Return the key in `text`, which is base64.
+    """Decode a base64 key and check its length.
 
     Raises:
-        ValueError: it is not base64 of 16, 24 or 32 bytes. The error does not repeat the text.
+        ValueError: `text` is not the base64 of 16, 24 or 32 bytes. The error message does not include `text`,
+            which may be a secret.
     """
     key = decode_base64(text)
     if len(key) not in KEY_BYTES:
@@ -52,18 +55,18 @@ def decode_key(text: str) -> bytes:
 
 
 class Keyring:
-    """The keys of a cluster, the primary one first."""
+    """The encryption keys of a cluster. The first key is the primary key."""
 
     __slots__ = ("_ciphers", "_invalid_tag", "_make_cipher", "opened_with")
 
     overhead = OVERHEAD
-    """Bytes that encryption adds to what this program sends (version 1)."""
+    """The bytes that encryption adds to each outgoing message (encryption version 1)."""
 
     def __init__(self, keys: Sequence[bytes]) -> None:
-        """Make a ring of `keys`, the first of which is primary.
+        """Create a keyring from `keys`. The first key becomes the primary key.
 
         Raises:
-            LocalProtocolError: there are no keys, or one is not 16, 24 or 32 bytes long.
+            LocalProtocolError: there are no keys, or a key is not 16, 24 or 32 bytes long.
         """
         from cryptography.exceptions import InvalidTag
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
@@ -75,14 +78,14 @@ class Keyring:
         self._ciphers: dict[bytes, AESGCM] = {}
         for key in keys:
             self.add(key)
-        self.opened_with = keys[0]  # the key that opened the latest payload
+        self.opened_with = keys[0]  # the key that decrypted the most recent payload
 
     @classmethod
     def from_base64(cls, texts: Iterable[str]) -> "Keyring":
-        """Make a ring of keys in standard base64, as people write them in flags and files.
+        """Create a keyring from base64 keys, as operators write them in flags and files.
 
         Raises:
-            ConfigError: a text is not base64, or not a key of 16, 24 or 32 bytes; or there are no texts.
+            ConfigError: `texts` is empty, or an entry is not the base64 of 16, 24 or 32 bytes.
         """
         keys = []
         for number, text in enumerate(texts, start=1):
@@ -101,14 +104,14 @@ class Keyring:
 
     @property
     def keys(self) -> tuple[bytes, ...]:
-        """All keys, the primary one first."""
+        """All keys, starting with the primary key."""
         return tuple(self._ciphers)
 
     def add(self, key: bytes) -> None:
-        """Append `key`; do nothing if the ring has it.
+        """Add `key` to the keyring. Do nothing if it is already installed.
 
         Raises:
-            LocalProtocolError: it is not 16, 24 or 32 bytes long; the ring is unchanged.
+            LocalProtocolError: `key` is not 16, 24 or 32 bytes long. The keyring is unchanged.
         """
         if len(key) not in KEY_BYTES:
             raise LocalProtocolError(WRONG_KEY_LENGTH)
@@ -116,33 +119,33 @@ class Keyring:
             self._ciphers[key] = self._make_cipher(key)
 
     def use(self, key: bytes) -> None:
-        """Make `key` the primary one.
+        """Make `key` the primary key.
 
         Raises:
-            LocalProtocolError: it is not in the ring.
+            LocalProtocolError: `key` is not in the keyring.
         """
         if key not in self._ciphers:
             raise LocalProtocolError(NOT_IN_KEYRING)
         self._ciphers = {key: self._ciphers[key]} | self._ciphers
 
     def remove(self, key: bytes) -> None:
-        """Remove `key`; do nothing if the ring does not have it.
+        """Remove `key` from the keyring. Do nothing if it is not installed.
 
         Raises:
-            LocalProtocolError: it is the primary one; the ring is unchanged.
+            LocalProtocolError: `key` is the primary key. The keyring is unchanged.
         """
         if key == self.keys[0]:
-            raise LocalProtocolError(PRIMARY_STAYS)
+            raise LocalProtocolError(CANNOT_REMOVE_PRIMARY)
         self._ciphers.pop(key, None)
 
     def encrypt(self, version: int, nonce: bytes, plaintext: bytes, aad: bytes) -> bytes:
         """Return `plaintext` encrypted with the primary key.
 
         Args:
-            version: 1, or 0 to pad as very old peers do.
-            nonce: 12 bytes that were never used with this key; draw them at random.
+            version: The encryption version: 1, or 0 to pad the plaintext as very old peers do.
+            nonce: 12 random bytes that have never been used with this key.
             plaintext: The bytes to encrypt.
-            aad: Additional data, sent in the clear and authenticated.
+            aad: Additional data that is authenticated but not encrypted.
 
         Raises:
             LocalProtocolError: `version` or the length of `nonce` is wrong.
@@ -162,8 +165,8 @@ class Keyring:
         """Return the plaintext of `payload`, trying all keys in order.
 
         Raises:
-            RemoteProtocolError: its version is unknown, it is too short, no key opens it, or its padding
-                is broken.
+            RemoteProtocolError: the payload has an unknown version, is too short, cannot be decrypted with
+                any key, or has invalid padding.
         """
         version = payload[0] if payload else -1
         if version not in (PADDED, UNPADDED):
@@ -186,19 +189,19 @@ class Keyring:
 
 
 def nonce_of(payload: bytes) -> bytes:
-    """Return the nonce of an encrypted payload; less than 12 bytes if the payload is truncated."""
+    """Return the nonce of an encrypted payload. A truncated payload gives fewer than 12 bytes."""
     return payload[1 : 1 + NONCE_BYTES]
 
 
 def fingerprint(key: bytes) -> str:
-    """Return a short name of `key` for logs: 32 bits of its SHA-256, useless to an attacker."""
-    from hashlib import sha256  # most agents have no key
+    """Return a short identifier of `key` that is safe to log: the first 32 bits of its SHA-256."""
+    from hashlib import sha256  # imported late, because most agents have no key
 
     return sha256(key).hexdigest()[:8]
 
 
 def _unpad(padded: bytes) -> bytes:
-    """Strip PKCS7 padding of 1 to 16 bytes, and verify it, which Go does not."""
+    """Verify and remove 1 to 16 bytes of PKCS7 padding. memberlist does not verify the padding."""
     length = padded[-1]
     if not 1 <= length <= BLOCK or not padded.endswith(bytes((length,)) * length):
         raise RemoteProtocolError(f"encrypted payload has broken padding ({length})")

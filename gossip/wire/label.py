@@ -1,10 +1,12 @@
-"""The label header, which separates clusters that share a network (memberlist `label.go`; serf-wire 1.3).
+"""The label header, which keeps clusters on a shared network apart.
 
-The header precedes everything else, in the clear: ``f4``, the length of the label in one byte, the label.
-Encryption authenticates the label as additional data. The Serf agent has no labels, so the default is none.
+The header comes before everything else in a packet or stream, and is not encrypted. It consists of the byte
+``f4``, one byte for the label's length, and the label. If encryption is on, the label is authenticated as
+additional data. The Serf agent does not support labels, so there is no label by default. See memberlist's
+`label.go` and docs/protocol 1.3.
 
-A refused stream is answered with an error, so that a join with the wrong label fails with a reason. The error
-does not repeat the label: strangers have no use for it.
+A stream with the wrong label is answered with an error message, so that a failed join shows its reason. The
+message does not reveal this cluster's label to the unknown peer.
 """
 
 from gossip.errors import LocalProtocolError, RemoteProtocolError
@@ -16,11 +18,11 @@ HEADER_BYTES = 2
 
 
 class WrongLabelError(RemoteProtocolError):
-    """A packet or stream of another cluster, or of one without labels."""
+    """A packet or stream has the wrong label, lacks the required label, or has an unexpected label."""
 
 
 def label_header(label: bytes) -> bytes:
-    """Return the header for `label`; empty for the empty label.
+    """Return the header for `label`, or b"" if the label is empty.
 
     Raises:
         LocalProtocolError: `label` is longer than 255 bytes.
@@ -31,15 +33,15 @@ def label_header(label: bytes) -> bytes:
 
 
 def label_overhead(label: bytes) -> int:
-    """Return the bytes that the header of `label` takes in a packet."""
+    """Return how many bytes the header for `label` adds to a packet."""
     return HEADER_BYTES + len(label) if label else 0
 
 
 def strip_label(datagram: bytes, label: bytes) -> bytes:
-    """Return `datagram` without its label header, which must be exactly that of `label`.
+    """Check that `datagram` starts with the header for `label`, and return the rest.
 
     Raises:
-        WrongLabelError: it has an unexpected header, a second one or another label, or lacks the header.
+        WrongLabelError: the header is missing, unexpected or duplicated, or has a different label.
     """
     header = label_header(label)
     if not datagram.startswith(header):
@@ -53,5 +55,5 @@ DOUBLE_LABEL = "more than one label header"
 
 
 def wrong_label(label: bytes) -> str:
-    """Return the error text for a header that is not that of `label`, without revealing the label."""
+    """Return the error message for a header that does not match `label`, without revealing `label`."""
     return "wrong or missing label (see --label)" if label else "labelled, but no label is configured"

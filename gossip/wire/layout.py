@@ -1,12 +1,14 @@
-"""From a message's declaration to its bytes: the one codec for all structs on the wire (serf-wire 0.1, 0.2).
+"""A declarative codec that generates the encoder and decoder of each wire message.
 
-A message is declared once, as a Struct in `messages` and `serf_messages`: its fields in the order of Go's
-declaration, each with its name and type on the wire,
+Each message is declared once, as a Struct in `messages` or `serf_messages`. The fields are listed in the
+order in which Go declares them. Each field is annotated with its name and type on the wire:
 
     seq: Annotated[int, Wire("SeqNo", U32)]
 
-and the type byte that precedes it as `TYPE`. A `Layout` is made from that. It writes the fields in ASCII
-order, which reproduces Go's bytes, and reads them under the rules of `dialect`.
+The class attribute `TYPE` gives the type byte that precedes the message.
+
+A `Layout` is built from such a declaration. It writes the fields in ASCII order, which reproduces Go's output
+byte for byte. It reads them by the rules in `dialect`. See docs/protocol 0.1 and 0.2.
 """
 
 from collections.abc import Callable
@@ -20,7 +22,10 @@ from gossip.wire.address import ADDRESS_LENGTHS
 from gossip.wire.dialect import Fields, as_bool, as_bytes, as_int, as_text, pack_struct, unpack_struct
 
 VERSION_BYTES = 6
-"""pmin, pmax, pcur, dmin, dmax, dcur; with fewer bytes, memberlist 0.2.2 panics."""
+"""The length of a member's version field: pmin, pmax, pcur, dmin, dmax and dcur.
+
+memberlist 0.2.2 panics if it receives a shorter field that is not empty.
+"""
 
 M = TypeVar("M", bound=Struct)
 
@@ -28,8 +33,9 @@ M = TypeVar("M", bound=Struct)
 class WireType(Struct, frozen=True):
     """How to read and write the value of a field.
 
-    `read` takes the unpacked value, None if the field is absent or nil, and the field's name for its error.
-    `write` turns the value into one that msgpack packs; None if no conversion is needed.
+    `read` receives the unpacked value, which is None if the field is missing or nil. It also receives the
+    field's name, for error messages. `write` converts the value to something that msgpack can pack, and is
+    None if no conversion is needed.
     """
 
     read: Callable[[object, bytes], object]
@@ -45,7 +51,7 @@ class Wire(Struct, frozen=True):
 
 
 def uint(highest: int) -> WireType:
-    """Return the type of unsigned numbers up to `highest`."""
+    """Return the wire type for unsigned integers up to `highest`."""
 
     def read(value: object, key: bytes) -> int:
         if type(value) is int and 0 <= value <= highest:
@@ -97,7 +103,7 @@ def _read_any_versions(value: object, key: bytes) -> bytes:
 
 def _write_versions(versions: bytes) -> bytes:
     if 0 < len(versions) < VERSION_BYTES:
-        raise LocalProtocolError(f"cannot send {len(versions)} version bytes: a peer would crash; send six")
+        raise LocalProtocolError(f"cannot send {len(versions)} version bytes: peers crash on fewer than six")
     return versions
 
 
@@ -114,30 +120,31 @@ BOOL = WireType(as_bool)
 TEXT = WireType(_read_text)
 BYTES = WireType(_read_bytes)
 BYTES_OR_NIL = WireType(as_bytes)
-"""Nil and empty are distinguished."""
+"""Bytes, where nil (None) is distinct from empty."""
 PAYLOAD = WireType(_read_bytes, _nil_if_empty)
-"""Go writes an empty payload as nil."""
+"""Bytes that are written as nil if they are empty, as Go does."""
 ADDRESS = WireType(_read_address)
-"""4 or 16 raw bytes, as received."""
+"""An IP address of 4 or 16 raw bytes, kept in the form in which it was received."""
 VERSIONS = WireType(_read_versions, _write_versions)
 ANY_VERSIONS = WireType(_read_any_versions, _write_versions)
-"""In a row: a wrong length is accepted here, and judged with the rest of the row."""
+"""The versions in a push/pull entry. Any length is accepted here, and `read_node_state` checks it later."""
 SOURCE_ADDRESS = WireType(_read_source_address, omit_empty=True)
 SOURCE_PORT = WireType(U16.read, omit_empty=True)
 SOURCE_NODE = WireType(TEXT.read, omit_empty=True)
-"""The sender of a ping: the only fields that are left out if they are empty."""
+"""The three `SOURCE_*` types describe the sender of a ping. Only they are omitted when empty."""
 
 
 class Layout(Generic[M]):
-    """The bytes of one kind of message.
+    """The encoder and decoder for one message type.
 
-    `pack`, `read` and `decode` are functions compiled from the declaration, as `dataclasses` compiles its
-    methods: a loop over the fields takes 1.5 times as long, and every packet passes through here. Each is
-    compiled when it is first used: an agent at rest needs a third of them.
+    `pack`, `read` and `decode` are functions that are compiled from the declaration, in the way that
+    `dataclasses` compiles its methods. Every packet passes through them, and a generic loop over the fields
+    would take 1.5 times as long. Each function is compiled on first use, because an idle agent needs only a
+    third of them.
     """
 
     def __init__(self, kind: type[M]) -> None:
-        """Make the layout of the messages that `kind` declares."""
+        """Create the layout for the message class `kind`."""
         self._declared = _declared(kind)
         number: int | None = getattr(kind, "TYPE", None)
         self.kind = kind
@@ -146,10 +153,10 @@ class Layout(Generic[M]):
 
     @cached_property
     def pack(self) -> Callable[[M], bytes]:
-        """Return a message as its type byte, if it has one, and a map.
+        """Encode a message as its type byte, if it has one, followed by a map.
 
         Raises:
-            LocalProtocolError: a value must not be sent.
+            LocalProtocolError: a field has a value that must not be sent.
         """
         names: dict[str, Any] = {"HEAD": self.head, "EMPTY": {}, "pack_struct": pack_struct}
         items = []
@@ -162,32 +169,33 @@ class Layout(Generic[M]):
             if wire.type.omit_empty:
                 item = f"**({{{item}}} if {value} else EMPTY)"
             items.append(item)
-        return self._compiled("pack(message)", f"return HEAD + pack_struct({{{', '.join(items)}}})", names)
+        return self._compile("pack(message)", f"return HEAD + pack_struct({{{', '.join(items)}}})", names)
 
     @cached_property
     def read(self) -> Callable[[Fields], M]:
-        """Return the message with the fields given.
+        """Build a message from unpacked fields.
 
         Raises:
             RemoteProtocolError: a field has the wrong type or range.
         """
-        values, names = self._values()
-        return self._compiled("read(fields)", f"return Kind({values})", names)
+        values, names = self._read_expressions()
+        return self._compile("read(fields)", f"return Kind({values})", names)
 
     @cached_property
     def decode(self) -> Callable[[bytes], M]:
-        """Return the message in bytes of which the first is its type.
+        """Decode a message from bytes that start with its type byte.
 
         Raises:
-            RemoteProtocolError: as in `read`, or the bytes are not a whole msgpack map.
+            RemoteProtocolError: the bytes are not a complete msgpack map, or a field has the wrong type or
+                range.
         """
-        values, names = self._values()
+        values, names = self._read_expressions()
         names |= {"ORDER": self.order, "unpack_struct": unpack_struct}
         body = f"fields = unpack_struct(part[1:], ORDER); return Kind({values})"
-        return self._compiled("decode(part)", body, names)
+        return self._compile("decode(part)", body, names)
 
-    def _values(self) -> tuple[str, dict[str, Any]]:
-        """Return the expressions that read all fields, and what their names stand for."""
+    def _read_expressions(self) -> tuple[str, dict[str, Any]]:
+        """Return the source code that reads all fields, and the namespace that this code needs."""
         names: dict[str, Any] = {"Kind": self.kind}
         reads = []
         for name, wire in self._declared.items():
@@ -195,21 +203,22 @@ class Layout(Generic[M]):
             reads.append(f"read_{name}(fields.get({wire.name.encode()!r}), {wire.name.encode()!r})")
         return ", ".join(reads), names
 
-    def _compiled(self, head: str, body: str, names: dict[str, Any]) -> Callable[[Any], Any]:
-        """Return a function. What is compiled are names from our declarations, never input."""
+    def _compile(self, head: str, body: str, names: dict[str, Any]) -> Callable[[Any], Any]:
+        """Compile a function. Its source comes only from the message declarations, never from input."""
         code = compile(f"def {head}: {body}", f"<layout of {self.kind.__name__}>", "exec")
-        exec(code, names)  # noqa: S102 - see above
+        exec(code, names)  # noqa: S102 - no input reaches this code
         function: Callable[[Any], Any] = names[head.partition("(")[0]]
         return function
 
 
 def _declared(kind: type[Struct]) -> dict[str, Wire]:
-    """Return the fields of `kind` in the order of their declaration."""
+    """Return the wire annotations of the fields of `kind`, in declaration order."""
     hints: dict[str, Any] = {}
     for base in reversed(kind.__mro__):
-        hints |= getattr(base, "__annotations__", {})  # its own ones; `vars` shows none from Python 3.14 on
+        # Read each class's own annotations. From Python 3.14 on, `vars` no longer shows them.
+        hints |= getattr(base, "__annotations__", {})
     declared: dict[str, Wire] = {}
     for name in kind.__struct_fields__:
-        assert get_origin(hints[name]) is Annotated, f"{kind.__name__}.{name}: what is it on the wire?"
+        assert get_origin(hints[name]) is Annotated, f"{kind.__name__}.{name} lacks a Wire annotation"
         declared[name] = next(extra for extra in get_args(hints[name]) if isinstance(extra, Wire))
     return declared

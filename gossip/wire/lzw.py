@@ -1,11 +1,12 @@
-"""The LZW of Go's `compress/lzw`: least significant bit first, 8-bit literals, codes of 9 to 12 bits.
+"""LZW compression that is compatible with Go's `compress/lzw` (docs/protocol 4.1).
 
-It is the variant of GIF: code 256 clears the table, 257 ends the stream, 258 is the first entry, and codes
-grow by a bit as soon as the next entry needs it. `compress` chooses exactly what Go's writer chooses, so
-its outputs are equal byte for byte. See serf-wire 4.1.
+This is the variant used by GIF. Bits are packed least significant first, literals have 8 bits, and codes have
+9 to 12 bits. Code 256 clears the table, code 257 ends the stream, and code 258 is the first table entry.
+Codes grow by one bit as soon as the next entry needs it. `compress` makes the same choices as Go's writer, so
+the two produce identical bytes.
 
-Both loops run for every compressed packet in plain Python, so they keep their state in local names, and
-process codes in blocks of bits instead of single bytes.
+This pure Python code runs for every compressed packet. For speed, both loops keep their state in local
+variables, and process the bits in large blocks instead of byte by byte.
 """
 
 from gossip.errors import RemoteProtocolError
@@ -17,13 +18,19 @@ MAX_WIDTH = 12
 TABLE_SIZE = 2**MAX_WIDTH
 
 BLOCK_CODES = 64
-"""Codes taken from one block: longer blocks make each shift slower, shorter ones mean more blocks."""
+"""How many codes `decompress` reads from one block of bits.
+
+Longer blocks make each shift slower. Shorter blocks add more overhead per code.
+"""
 
 BLOCK_BITS = 512
-"""Bits collected before they are written out as bytes, for the same reason."""
+"""How many bits `compress` collects before it writes them out. The trade-off is as for `BLOCK_CODES`."""
 
 MAX_EARLY_CLEARS = 16
-"""Clears of a table that is not full. Go makes one, at the start; endless ones would only waste our time."""
+"""How many clear codes are accepted while the table is not full.
+
+Go sends one, at the start. An endless series of clear codes would only waste CPU time.
+"""
 
 _LITERALS = [bytes((value,)) for value in range(256)] + [b""]
 
@@ -31,7 +38,7 @@ _LITERALS = [bytes((value,)) for value in range(256)] + [b""]
 def compress(data: bytes) -> bytes:
     """Return `data` compressed; the result may be longer than `data`."""
     if not data:
-        return b"\x00\x03\x02"  # clear, end
+        return b"\x00\x03\x02"  # a clear code followed by the end code
     output = bytearray()
     bits, size, width = CLEAR, FIRST_WIDTH, FIRST_WIDTH
     table: dict[int, int] = {}
@@ -48,7 +55,7 @@ def compress(data: bytes) -> bytes:
         code = literal
         newest += 1
         if newest == TABLE_SIZE - 1:
-            # Go leaves the last code unused and starts again, without an entry for this step.
+            # Go leaves the last code unused. It clears the table here, and adds no entry for this step.
             bits |= CLEAR << size
             size += width
             table.clear()
@@ -65,7 +72,7 @@ def compress(data: bytes) -> bytes:
 
 
 def _close(bits: int, size: int, newest: int, width: int) -> bytes:
-    """Return the last bytes: the rest of `bits`, possibly a last clear, and the end code."""
+    """Return the final bytes: the remaining `bits`, a clear code if the table is full, and the end code."""
     if newest == TABLE_SIZE - 1:
         bits |= CLEAR << size
         size += width
@@ -76,23 +83,25 @@ def _close(bits: int, size: int, newest: int, width: int) -> bytes:
 
 
 def decompress(data: bytes, limit: int) -> bytes:
-    """Return the data that `data` was compressed from; bytes after the end code are ignored, as in Go.
+    """Decompress `data`. Bytes after the end code are ignored, as in Go.
 
     Args:
         data: The output of `compress`, or of Go's writer.
-        limit: The most bytes to return. Memory use is hardly higher: one block of codes, 256 KiB.
+        limit: The maximum length of the result. Memory use exceeds this limit by at most the output of one
+            block of codes, 256 KiB.
 
     Raises:
         RemoteProtocolError: a code is not in the table, the end code is missing, the table is cleared too
             often, or `limit` is exceeded.
     """
     whole = bytearray()
-    output: list[bytes] = []  # the expansion of the latest codes
+    output: list[bytes] = []  # the decoded bytes of the most recent codes
     table = _LITERALS.copy()
     early_clears = 0
     room, width, position, end = limit, FIRST_WIDTH, 0, 8 * len(data)
     while True:
-        # The width cannot change before the table is full for it; a full table of 12 bits keeps its width.
+        # Read only as many codes as are certain to have the current width. The width grows when the table is
+        # full for that width, except at the maximum of 12 bits.
         count = min((end - position) // width, BLOCK_CODES, ((1 << width) - len(table)) or BLOCK_CODES)
         if count == 0:
             raise RemoteProtocolError(f"compressed data of {len(data)} bytes ends without its end code")
@@ -101,7 +110,7 @@ def decompress(data: bytes, limit: int) -> bytes:
         held = len(output)
         done = _expand(bits, width, count, table, output)
         room -= sum(map(len, output[held:]))
-        if held > TABLE_SIZE:  # each piece on its own takes several times its length
+        if held > TABLE_SIZE:  # join the pieces, because each small bytes object has a large overhead
             whole += b"".join(output[:held])
             del output[:held]
         if room < 0:
@@ -114,17 +123,17 @@ def decompress(data: bytes, limit: int) -> bytes:
         else:
             early_clears += len(table) < TABLE_SIZE - 1
             if early_clears > MAX_EARLY_CLEARS:
-                raise RemoteProtocolError("compressed data clears its table again and again")
+                raise RemoteProtocolError("compressed data clears its table too often")
             position += (done + 1) * width
             width = FIRST_WIDTH
             del table[END:]
 
 
 def _expand(bits: int, width: int, count: int, table: list[bytes], output: list[bytes]) -> int:
-    """Append the expansion of the next `count` codes to `output`, and add the new entries to `table`.
+    """Decode up to `count` codes from `bits`, appending to `output` and adding entries to `table`.
 
-    The entry after the literals and the clear code, in the place of the end code, is never looked up; it
-    makes the first code after a clear an ordinary one.
+    The table entry at the index of the end code is a dummy that is never looked up. The first code after a
+    clear fills that entry, so that code needs no special case.
 
     Returns:
         The number of codes before a clear or end code: `count` if there was none.
@@ -143,7 +152,7 @@ def _expand(bits: int, width: int, count: int, table: list[bytes], output: list[
         elif code == size:
             entry = previous + previous[:1]
         else:
-            raise RemoteProtocolError(f"compressed data has code {code}, the table only {size}")
+            raise RemoteProtocolError(f"compressed data has code {code}, but the table size is {size}")
         if grows:
             table.append(previous + entry[:1])
             size += 1

@@ -1,8 +1,11 @@
-"""memberlist's messages, each declared once (memberlist `net.go`; serf-wire 1.1, 1.4, 2.2).
+"""The declarations of memberlist's messages (memberlist `net.go`; docs/protocol 1.1, 1.4, 2.2).
 
-Each declaration gives the type byte and the fields, in the order of Go's declaration, with their names and
-types on the wire. `gossip.wire.codec` reads and writes bytes by these declarations alone. Text fields hold
-UTF-8 decoded with ``surrogateescape``, so that any byte string a peer uses as a name survives unchanged.
+Each declaration gives the type byte, and the name and type of each field on the wire. The fields are in the
+order in which Go declares them. `gossip.wire.codec` encodes and decodes the messages from these declarations
+alone.
+
+String fields are decoded as UTF-8 with ``surrogateescape``, so a name survives unchanged whatever bytes a
+peer uses in it.
 """
 
 from enum import IntEnum
@@ -31,19 +34,30 @@ from gossip.wire.layout import (
 MAX_U32 = 2**32 - 1
 
 MAX_NAME_BYTES = 512
-"""Longest name of a member in UTF-8: two host names. Serf has no limit, but two must fit into a ping."""
+"""The maximum length of a member's name in UTF-8, which is twice the longest host name.
+
+Serf has no limit, but a ping contains two names and must fit into a packet.
+"""
 
 MAX_META_BYTES = 512
-"""Longest metadata of a member; memberlist's own limit (`net.go`, MetaMaxSize)."""
+"""The maximum length of a member's metadata. This is memberlist's `MetaMaxSize` in `net.go`."""
 
 MAX_NODES = 2**15
-"""Rows of a push/pull: twice the members that a node admits. Rows may be one byte long, and compressed."""
+"""The maximum number of entries in a push/pull, which is twice the default `max_members`.
+
+A limit on bytes would not be enough, because an entry can be one byte long and can be compressed.
+"""
 
 MAX_USER_BYTES = 8 * 2**20
-"""The user state of a push/pull, or a user message over TCP; memberlist accepts 20 MiB."""
+"""The maximum length of a push/pull's user state, or of a user message over TCP.
+
+memberlist accepts 20 MiB.
+"""
 
 PROTOCOL_VERSIONS = bytes((1, 5, 2, 2, 5, 5))
-"""Announced versions: memberlist protocol minimum, maximum, current; Serf's minimum, maximum, current."""
+"""The versions that this agent advertises: the minimum, maximum and current memberlist protocol version,
+followed by the same three for Serf.
+"""
 
 
 class MessageType(IntEnum):
@@ -67,16 +81,16 @@ class MessageType(IntEnum):
 
     @property
     def byte(self) -> bytes:
-        """The type as the byte before a message."""
+        """The type as a single byte, which precedes the encoded message."""
         return bytes((self,))
 
 
 USER = MessageType.USER.byte
-"""The type byte in front of every message of the layer above."""
+"""The type byte that precedes every message of the upper layer, which is Serf."""
 
 
 class MemberState(IntEnum):
-    """A member's state as push/pull carries it; the numbers are the wire's."""
+    """A member's state. The numbers are the values that a push/pull uses on the wire."""
 
     ALIVE = 0
     SUSPECT = 1
@@ -93,23 +107,23 @@ def _read_state(value: object, key: bytes) -> object:
 
 
 STATE = WireType(_read_state, int)
-"""A number above those of `MemberState` is accepted here, and judged with the rest of the row."""
+"""A member's state. Unknown numbers are accepted here, and `read_node_state` checks them later."""
 
 
 class Ping(Struct, frozen=True, gc=False):
-    """A probe. The member named `node` answers with an ack to the source."""
+    """A liveness probe. The member named `node` replies with an ack to the source address."""
 
     TYPE: ClassVar = MessageType.PING
 
     seq: Annotated[int, Wire("SeqNo", U32)]
-    node: Annotated[str, Wire("Node", TEXT)] = ""  # the member addressed; empty for any
+    node: Annotated[str, Wire("Node", TEXT)] = ""  # the intended receiver; empty for any member
     source_addr: Annotated[bytes, Wire("SourceAddr", SOURCE_ADDRESS)] = b""
     source_port: Annotated[int, Wire("SourcePort", SOURCE_PORT)] = 0
     source_node: Annotated[str, Wire("SourceNode", SOURCE_NODE)] = ""
 
 
 class IndirectPing(Struct, frozen=True, gc=False):
-    """A request to probe `target`:`port` on behalf of the source."""
+    """A request to ping `target`:`port` on behalf of the sender, and to forward the ack."""
 
     TYPE: ClassVar = MessageType.INDIRECT_PING
 
@@ -117,23 +131,23 @@ class IndirectPing(Struct, frozen=True, gc=False):
     target: Annotated[bytes, Wire("Target", ADDRESS)]
     port: Annotated[int, Wire("Port", U16)]
     node: Annotated[str, Wire("Node", TEXT)]
-    nack: Annotated[bool, Wire("Nack", BOOL)] = False  # whether to send a nack when the target is late
+    nack: Annotated[bool, Wire("Nack", BOOL)] = False  # whether to send a nack if the target does not ack
     source_addr: Annotated[bytes, Wire("SourceAddr", SOURCE_ADDRESS)] = b""
     source_port: Annotated[int, Wire("SourcePort", SOURCE_PORT)] = 0
     source_node: Annotated[str, Wire("SourceNode", SOURCE_NODE)] = ""
 
 
 class Ack(Struct, frozen=True, gc=False):
-    """The answer to a ping."""
+    """The response to a ping."""
 
     TYPE: ClassVar = MessageType.ACK
 
     seq: Annotated[int, Wire("SeqNo", U32)]
-    payload: Annotated[bytes | None, Wire("Payload", BYTES_OR_NIL)] = None  # a coordinate, or nothing
+    payload: Annotated[bytes | None, Wire("Payload", BYTES_OR_NIL)] = None  # a network coordinate, if any
 
 
 class Nack(Struct, frozen=True, gc=False):
-    """A relay's answer that its own probe is late (Lifeguard)."""
+    """A relay's response that the target of an indirect ping has not acked in time (Lifeguard)."""
 
     TYPE: ClassVar = MessageType.NACK
 
@@ -141,7 +155,7 @@ class Nack(Struct, frozen=True, gc=False):
 
 
 class Suspect(Struct, frozen=True, gc=False):
-    """`reporter` could not reach `node` at `incarnation`."""
+    """`reporter` suspects `node` at `incarnation`, because it could not reach that member."""
 
     TYPE: ClassVar = MessageType.SUSPECT
 
@@ -151,7 +165,7 @@ class Suspect(Struct, frozen=True, gc=False):
 
 
 class Dead(Struct, frozen=True, gc=False):
-    """`reporter` declares `node` dead at `incarnation`; a node that reports itself has left."""
+    """`reporter` declares `node` dead at `incarnation`. If the two names are equal, `node` has left."""
 
     TYPE: ClassVar = MessageType.DEAD
 
@@ -170,11 +184,15 @@ class Alive(Struct, frozen=True, gc=False):
     addr: Annotated[bytes, Wire("Addr", ADDRESS)]
     port: Annotated[int, Wire("Port", U16)]
     meta: Annotated[bytes, Wire("Meta", BYTES)]
-    versions: Annotated[bytes, Wire("Vsn", VERSIONS)]  # six bytes, as `PROTOCOL_VERSIONS`; empty: unknown
+    # Six bytes in the format of `PROTOCOL_VERSIONS`, or empty if the versions are unknown.
+    versions: Annotated[bytes, Wire("Vsn", VERSIONS)]
 
 
 class UserMessage(Struct, frozen=True, gc=False):
-    """Bytes for the layer above, opaque here: one Serf message. In a packet it has no framing of its own."""
+    """One Serf message, which is opaque to memberlist.
+
+    In a packet, the payload directly follows the type byte, without a length or other framing.
+    """
 
     TYPE: ClassVar = MessageType.USER
 
@@ -182,7 +200,7 @@ class UserMessage(Struct, frozen=True, gc=False):
 
 
 class UserMessageHeader(Struct, frozen=True, gc=False):
-    """The header of a user message over TCP; the bytes follow."""
+    """The header of a user message over TCP. The `size` bytes of the payload follow it."""
 
     TYPE: ClassVar = MessageType.USER
 
@@ -190,7 +208,7 @@ class UserMessageHeader(Struct, frozen=True, gc=False):
 
 
 class ErrorMessage(Struct, frozen=True, gc=False):
-    """The reason why the other side of a stream refuses to go on."""
+    """An error that a peer sends over a stream to explain why it rejects the exchange."""
 
     TYPE: ClassVar = MessageType.ERROR
 
@@ -198,7 +216,7 @@ class ErrorMessage(Struct, frozen=True, gc=False):
 
 
 class NodeState(Struct, frozen=True, gc=False):
-    """One row of a push/pull."""
+    """One member's entry in a push/pull."""
 
     name: Annotated[str, Wire("Name", TEXT)]
     addr: Annotated[bytes, Wire("Addr", BYTES)]
@@ -210,7 +228,7 @@ class NodeState(Struct, frozen=True, gc=False):
 
 
 class PushPullHeader(Struct, frozen=True, gc=False):
-    """The header of a push/pull; `nodes` rows and `user_bytes` bytes of user state follow."""
+    """The header of a push/pull. It is followed by `nodes` entries and `user_bytes` bytes of user state."""
 
     TYPE: ClassVar = MessageType.PUSH_PULL
 
@@ -220,7 +238,7 @@ class PushPullHeader(Struct, frozen=True, gc=False):
 
 
 class PushPull(Struct, frozen=True, gc=False):
-    """A full exchange of state: every row, and the upper layer's own bytes."""
+    """One side of a full state exchange: the entries of all members, and the upper layer's state."""
 
     join: bool
     nodes: tuple[NodeState, ...]
@@ -228,11 +246,11 @@ class PushPull(Struct, frozen=True, gc=False):
 
 
 class Compressed(Struct, frozen=True, gc=False):
-    """Another message, compressed."""
+    """A wrapper around another message in compressed form."""
 
     TYPE: ClassVar = MessageType.COMPRESS
 
-    algorithm: Annotated[int, Wire("Algo", uint(2**8 - 1))]  # 0, LZW: the only one there is
+    algorithm: Annotated[int, Wire("Algo", uint(2**8 - 1))]  # always 0, which means LZW
     data: Annotated[bytes, Wire("Buf", BYTES)]
 
 

@@ -1,8 +1,10 @@
-"""Cuts a stream of bytes from anywhere into msgpack objects, in memory proportional to what was sent.
+"""Splits an untrusted byte stream into msgpack objects, using memory in proportion to the input.
 
-msgpack allocates the announced size of every list at once: 3 kB of nested, unfinished lists take 27 MB. So
-each object is first passed over, which makes nothing, until all of its bytes are there. Only then is it made,
-and never with more lists and maps than the reader's owner expects.
+msgpack allocates the declared size of every list up front, so 3 kB of nested, unfinished lists would take 27
+MB. To prevent that, each object is read in two passes:
+
+1. Skip over the object, which allocates nothing, until all of its bytes have arrived.
+2. Build the object, with a limit on the number of lists and maps that it may contain.
 """
 
 from msgpack import BufferFull, OutOfData, Unpacker, UnpackException, unpackb
@@ -11,92 +13,97 @@ from gossip.errors import RemoteProtocolError
 
 MALFORMED = (ValueError, UnpackException)
 LENGTH_BYTES = {0xDC: 2, 0xDD: 4, 0xDE: 2, 0xDF: 4}
-"""How many bytes tell the size of a long list or map, by the byte before them."""
+"""The size of the length field of a long list or map, by its msgpack type byte."""
 CHUNK_BYTES = 64 * 1024
-"""The most that is fed to a reader at once."""
+"""The maximum number of bytes to pass to `ObjectReader.receive_data` in one call."""
 
 
 class ObjectReader:
-    """Bytes in, objects out; text that is not UTF-8 has surrogates.
+    """An incremental msgpack decoder with limits. Invalid UTF-8 is decoded as surrogate escapes.
 
-    Every method raises `RemoteProtocolError` once the stream is broken, as there is no way to resynchronise.
+    After a `RemoteProtocolError`, the reader cannot be used any more, because msgpack offers no way to find
+    the start of the next object.
     """
 
-    __slots__ = ("_finder", "_held", "_max_bytes", "_max_items", "_max_lists", "_start")
+    __slots__ = ("_buffer", "_max_bytes", "_max_items", "_max_lists", "_scanner", "_start")
 
     def __init__(self, *, max_bytes: int, max_items: int, max_lists: int) -> None:
-        """Start at the beginning of a stream.
+        """Create a reader at the beginning of a stream.
 
         Args:
-            max_bytes: Length of one object.
-            max_items: Items of one list or map.
-            max_lists: Lists and maps in one object, itself included; they are nested no deeper either.
+            max_bytes: The maximum length of one object.
+            max_items: The maximum number of items in one list or map.
+            max_lists: The maximum number of lists and maps in one object, counting the object itself. This
+                also limits the nesting depth.
         """
-        self._finder = Unpacker(max_buffer_size=max_bytes + CHUNK_BYTES)  # finds ends, makes nothing
-        self._held = bytearray()
-        self._start = 0  # position in the stream of the first byte held
+        # Only finds the end of each object, and never builds one.
+        self._scanner = Unpacker(max_buffer_size=max_bytes + CHUNK_BYTES)
+        self._buffer = bytearray()
+        self._start = 0  # the stream position of the first buffered byte
         self._max_bytes = max_bytes
         self._max_items = max_items
         self._max_lists = max_lists
 
     @property
     def position(self) -> int:
-        """Where the next object starts in the stream."""
+        """The position in the stream at which the next object starts."""
         return self._start
 
     def receive_data(self, data: bytes) -> None:
-        """Take at most `CHUNK_BYTES`; take all objects before giving more.
+        """Buffer up to `CHUNK_BYTES` of input. Read all complete objects before calling this again.
 
         Raises:
-            RemoteProtocolError: the bytes so far cannot belong to an object within the limits.
+            RemoteProtocolError: the buffered bytes exceed the maximum length of an object.
         """
         try:
-            self._finder.feed(data)
+            self._scanner.feed(data)
         except BufferFull:
             raise self._too_long() from None
-        self._held += data
+        self._buffer += data
 
     def next_object(self) -> tuple[object] | None:
-        """Return the next complete object, wrapped because it may be nil; None if more data is needed.
+        """Return the next complete object, or None if more data is needed.
+
+        The object is wrapped in a tuple, because a nil object would otherwise also be None.
 
         Raises:
             RemoteProtocolError: the bytes are not msgpack, or exceed a limit.
         """
         try:
-            self._finder.skip()
+            self._scanner.skip()
         except OutOfData:
-            self._check_start()
+            self._check_incomplete_object()
             return None
         except MALFORMED as error:
             raise _malformed(error) from None
-        size = self._finder.tell() - self._start
+        size = self._scanner.tell() - self._start
         if size > self._max_bytes:
             raise self._too_long()
-        made = self._make(bytes(self._held[:size]))
-        del self._held[:size]
+        value = self._build(bytes(self._buffer[:size]))
+        del self._buffer[:size]
         self._start += size
-        return (made,)
+        return (value,)
 
-    def _check_start(self) -> None:
-        """Refuse an unfinished object that can only end beyond the limits."""
-        if len(self._held) > self._max_bytes:
+    def _check_incomplete_object(self) -> None:
+        """Reject an incomplete object early if it is already certain to exceed a limit."""
+        if len(self._buffer) > self._max_bytes:
             raise self._too_long()
-        length = self._held[1 : 1 + LENGTH_BYTES.get(self._held[0], 0)] if self._held else b""
+        length = self._buffer[1 : 1 + LENGTH_BYTES.get(self._buffer[0], 0)] if self._buffer else b""
         if int.from_bytes(length, "big") > self._max_items:
             raise _malformed(ValueError(f"a list or map of more than {self._max_items} items"))
 
-    def _make(self, data: bytes) -> object:
-        left = self._max_lists
+    def _build(self, data: bytes) -> object:
+        remaining = self._max_lists
 
-        def count(made: object) -> object:
-            nonlocal left
-            left -= 1
-            if left < 0:
+        def count(value: object) -> object:
+            nonlocal remaining
+            remaining -= 1
+            if remaining < 0:
                 raise ValueError(f"more than {self._max_lists} lists and maps")
-            return made
+            return value
 
         try:
-            made: object = unpackb(
+            value: object = unpackb(
                 data,
                 raw=False,
                 unicode_errors="surrogateescape",
@@ -109,7 +116,7 @@ class ObjectReader:
             )
         except MALFORMED as error:
             raise _malformed(error) from None
-        return made
+        return value
 
     def _too_long(self) -> RemoteProtocolError:
         return RemoteProtocolError(f"message is longer than {self._max_bytes} bytes")

@@ -1,10 +1,18 @@
-"""Packs encoded messages into a datagram (`seal`) and unpacks them (`unseal`); serf-wire 1.2 and 1.3.
+"""Packs encoded messages into a datagram (`seal`) and unpacks them again (`unseal`).
 
-Layers, from the inside out: messages; a compound if there are several; compression if it saves bytes; a
-checksum; encryption; a label. `unseal` removes them in reverse order. Compounds and compression may be
-nested in each other, the checksum may not. The reference is memberlist's `net.go` and `label.go`.
+`seal` applies these layers, from the inside out, and `unseal` removes them in reverse order:
 
-Datagrams come from strangers, so every expansion is limited: nesting, number of parts, bytes in and out.
+1. A compound message, if there is more than one message.
+2. Compression, if it saves bytes.
+3. A CRC checksum.
+4. Encryption.
+5. The label header.
+
+Compound and compress messages may be nested inside each other, but the checksum may not be nested. A message
+that is not one of these wrappers is called a *leaf*.
+
+Anyone can send a datagram, so `unseal` limits the nesting depth, the number of messages, and the number of
+bytes before and after decompression. See memberlist's `net.go` and `label.go`, and docs/protocol 1.2 and 1.3.
 """
 
 import struct
@@ -22,25 +30,31 @@ from gossip.wire.replay import ReplayWindow
 
 MAX_DATAGRAM_BYTES = 65_535
 MAX_UNSEALED_BYTES = 16_384
-"""Decompressed bytes of one datagram in total; a member packs at most 1,400 into one."""
+"""The maximum total size of one datagram after decompression. A real member sends at most 1,400 bytes."""
 
 MAX_EXPANSION = 32
-"""Decompressed bytes for each byte received; LZW makes 1,400 equal bytes 17 times smaller."""
+"""The maximum compression ratio. Even 1,400 identical bytes shrink only by a factor of 17 with LZW."""
 
 MAX_COMPRESSED_BYTES = 4096
-"""Compressed bytes expanded for one datagram: a millisecond of work.
+"""The maximum number of compressed bytes that are processed per datagram, about a millisecond of work.
 
-Failed attempts count; otherwise 666 bytes could keep an agent busy for 15 ms.
+Failed attempts count as well. Otherwise a datagram of 666 bytes could keep an agent busy for 15 ms.
 """
 
 MAX_PARTS = 128
-"""Leaf messages in one datagram; about 60 of the smallest fit into a member's 1,400 bytes."""
+"""The maximum number of leaf messages in a datagram.
+
+About 60 of the smallest messages fit into 1,400 bytes.
+"""
 
 MAX_NESTING = 4
-"""Nested compounds and compressions; senders produce two levels."""
+"""The maximum nesting depth of compound and compress messages. Real senders use two levels."""
 
 MAX_PARTS_SENT = 127
-"""memberlist 0.2.2 computes the length of the length table in eight bits and breaks above this."""
+"""The maximum number of messages in an outgoing compound message.
+
+With more, memberlist 0.2.2 fails, because it computes the size of the length table in eight bits.
+"""
 
 COMPOUND, COMPRESS, HAS_CRC = MessageType.COMPOUND.byte, MessageType.COMPRESS.byte, MessageType.HAS_CRC.byte
 CRC_HEADER = 5
@@ -60,15 +74,15 @@ def seal(
     """Return the datagram that carries `parts`.
 
     Args:
-        parts: Encoded messages, 1 to 127.
-        compress: Compress, if that makes it strictly smaller.
-        crc: Add a checksum; only for peers that speak protocol 5.
-        encryption: Encrypt with its primary key.
-        nonce: 12 random bytes, never used before; ignored without `encryption`.
-        label: The cluster's label, up to 255 bytes, which precedes everything else.
+        parts: From 1 to 127 encoded messages.
+        compress: Whether to compress the payload if that makes it smaller.
+        crc: Whether to add a checksum. Set this only for peers that support protocol version 5.
+        encryption: The keyring whose primary key encrypts the datagram, or None for no encryption.
+        nonce: 12 random bytes that have never been used before. Ignored without `encryption`.
+        label: The cluster's label, up to 255 bytes.
 
     Raises:
-        LocalProtocolError: an argument breaks a limit, or the datagram would be longer than UDP allows.
+        LocalProtocolError: an argument exceeds a limit, or the datagram would be longer than UDP allows.
     """
     payload = parts[0] if len(parts) == 1 else _join(parts)
     if compress:
@@ -94,22 +108,23 @@ def unseal(
     replays: ReplayWindow | None = None,
     now: float = 0.0,
 ) -> list[bytes]:
-    """Return the leaf messages in `datagram`: at least one, none of them empty, not decoded yet.
+    """Return the still encoded leaf messages in `datagram`. There is at least one, and none is empty.
 
-    An inner part that cannot be expanded is returned unchanged, so that only its own decoding fails; of a
-    truncated compound, the complete leading parts are returned.
+    If a nested compound or compress message is invalid, it is returned unchanged, so that only that part
+    fails when it is decoded. If a compound message is truncated, its complete leading parts are returned.
 
     Args:
-        datagram: What the socket received.
-        encryption: The keys to decrypt the datagram with; None: it must not be encrypted.
-        label: The label of the cluster, which encryption authenticates.
-        header: The label that the header must carry, if a proxy has already removed `label`.
-        replays: Remembers decrypted datagrams and refuses copies.
-        now: Monotonic seconds, for `replays`.
+        datagram: The bytes that the socket received.
+        encryption: The keys to decrypt the datagram with. If None, the datagram must not be encrypted.
+        label: The cluster's label, which encryption authenticates.
+        header: The label to expect in the header, if it differs from `label` because a proxy has already
+            removed the header.
+        replays: The window that records decrypted datagrams and rejects duplicates.
+        now: The time in monotonic seconds, for `replays`.
 
     Raises:
-        RemoteProtocolError: a layer is broken or missing, a limit is exceeded, or there is no message; a
-            `WrongLabelError` or a `ReplayError` where one of these is the reason.
+        RemoteProtocolError: a layer is invalid or missing, a limit is exceeded, or there is no message. The
+            subclasses `WrongLabelError` and `ReplayError` are raised where they apply.
     """
     if len(datagram) > MAX_DATAGRAM_BYTES:
         raise RemoteProtocolError(f"datagram of {len(datagram)} bytes: expected at most {MAX_DATAGRAM_BYTES}")
@@ -152,20 +167,20 @@ def _strip_crc(payload: bytes) -> bytes:
     return message
 
 
-def _expand(payload: bytes, room: int) -> list[bytes]:
-    """Return the leaf messages of `payload` in order, with compounds and compression removed.
+def _expand(payload: bytes, output_budget: int) -> list[bytes]:
+    """Return the leaf messages of `payload` in order, unwrapping compound and compress messages.
 
     Args:
-        payload: A message.
-        room: The most bytes that decompression may produce, in all of `payload` together.
+        payload: An encoded message.
+        output_budget: The maximum number of bytes that all decompression in `payload` may produce together.
     """
     if payload[:1] == COMPOUND:
         parts = _split(payload)
         if len(parts) <= MAX_PARTS and all(parts) and NESTING.isdisjoint(map(_first_byte, parts)):
-            return parts  # the usual case
+            return parts  # fast path for the usual case: one flat compound message
     leaves: list[bytes] = []
     pending = [(payload, 0)] if payload else []
-    effort = MAX_COMPRESSED_BYTES
+    input_budget = MAX_COMPRESSED_BYTES
     while pending:
         part, depth = pending.pop()
         kind = part[:1]
@@ -176,13 +191,13 @@ def _expand(payload: bytes, room: int) -> list[bytes]:
             if kind == COMPOUND:
                 inner = _split(part)
             else:
-                effort -= len(part)  # even on failure, which takes as long
-                inner = [_decompress(part, room, effort)]
-                room -= len(inner[0])
+                input_budget -= len(part)  # charged even if decompression fails, which takes just as long
+                inner = [_decompress(part, output_budget, input_budget)]
+                output_budget -= len(inner[0])
         except RemoteProtocolError:
             if depth == 0:
                 raise
-            leaves.append(part)  # the decoder will refuse it, and only it
+            leaves.append(part)  # the decoder will reject this part and still handle the others
             continue
         pending += [(each, depth + 1) for each in reversed(inner) if each]
         if len(leaves) + len(pending) > MAX_PARTS:
@@ -205,7 +220,7 @@ def _split(compound: bytes) -> list[bytes]:
     return parts
 
 
-def _decompress(message: bytes, room: int, effort: int) -> bytes:
-    if effort < 0:
+def _decompress(message: bytes, output_budget: int, input_budget: int) -> bytes:
+    if input_budget < 0:
         raise RemoteProtocolError(f"datagram with more than {MAX_COMPRESSED_BYTES} compressed bytes")
-    return expand(COMPRESSED.decode(message), room)
+    return expand(COMPRESSED.decode(message), output_budget)

@@ -1,7 +1,10 @@
-"""Payloads of queries: filters, relays, and the answers to Serf's internal queries (serf-wire 5.1, 5.6).
+"""Encodes and decodes the payloads that belong to Serf's queries (docs/protocol 5.1, 5.6).
 
-A relay is a header with the member to forward to, then a whole message. Filters are a type byte and a body.
-Conflict and key messages are payloads of responses to the queries whose names begin with ``_serf_``.
+- A *filter* selects the members that a query is for. It consists of a type byte and a body.
+- A *relay* message asks a member to forward a response. It consists of a header that names the destination,
+  followed by the complete message to forward.
+- *Conflict* and *key* messages are the payloads of Serf's internal queries, whose names begin with
+  ``_serf_``, and of the responses to those queries.
 """
 
 from collections.abc import Mapping
@@ -40,20 +43,20 @@ _CONFLICT_RESPONSE = bytes((SerfMessageType.CONFLICT_RESPONSE,))
 
 
 class NodeFilter(Struct, frozen=True):
-    """The query is only for the members with these names."""
+    """A filter that selects the members with these names."""
 
     nodes: tuple[str, ...]
 
 
 class TagFilter(Struct, frozen=True):
-    """The query is for members whose tag matches a regular expression; a missing tag counts as empty."""
+    """A filter that selects members whose tag matches a regular expression. A missing tag counts as ""."""
 
     tag: Annotated[str, Wire("Tag", TEXT)]
     expression: Annotated[str, Wire("Expr", TEXT)]
 
 
 class RelayedMessage(Struct, frozen=True, gc=False):
-    """A message to be forwarded, unchanged, to a member; `addr` is 4 or 16 raw bytes."""
+    """A message to be forwarded unchanged to a member. `addr` is 4 or 16 raw bytes."""
 
     addr: bytes
     port: int
@@ -62,7 +65,10 @@ class RelayedMessage(Struct, frozen=True, gc=False):
 
 
 class KnownMember(Struct, frozen=True, kw_only=True):
-    """A member's answer about another in a name conflict; `status` is Serf's number, `versions` six bytes."""
+    """What a responder knows about the member whose name is in conflict.
+
+    `status` is Serf's numeric member status, and `versions` holds the six protocol version bytes.
+    """
 
     name: str
     addr: bytes
@@ -73,11 +79,11 @@ class KnownMember(Struct, frozen=True, kw_only=True):
 
 
 class KeyRequest(Struct, frozen=True):
-    """The subject of a key query."""
+    """The payload of a key query: the key to install, use or remove."""
 
     TYPE: ClassVar = SerfMessageType.KEY_REQUEST
 
-    key: Annotated[bytes, Wire("Key", BYTES)]  # raw; empty for a list
+    key: Annotated[bytes, Wire("Key", BYTES)]  # raw bytes; empty when the query lists the keys
 
 
 def _read_texts(value: object, key: bytes) -> tuple[str, ...]:
@@ -88,7 +94,7 @@ TEXTS = WireType(_read_texts, lambda texts: texts or None)
 
 
 class KeyResponse(Struct, frozen=True):
-    """A member's answer to a key query; keys in base64."""
+    """A member's response to a key query. The keys are in base64."""
 
     TYPE: ClassVar = SerfMessageType.KEY_RESPONSE
 
@@ -104,23 +110,23 @@ _KEY_RESPONSE = Layout(KeyResponse)
 
 
 def encode_filter(wanted: NodeFilter | TagFilter) -> bytes:
-    """Return a filter in the form of an element of a query's filters."""
+    """Encode a filter as one element of a query's `Filters` field."""
     if isinstance(wanted, NodeFilter):
         return bytes((NODE_FILTER,)) + pack_value(list(wanted.nodes))
     return bytes((TAG_FILTER,)) + _TAG_FILTER.pack(wanted)
 
 
 def decode_filter(data: bytes) -> NodeFilter | TagFilter:
-    """Return the filter in an element of a query's filters.
+    """Decode one element of a query's `Filters` field.
 
     Raises:
-        RemoteProtocolError: it is of an unknown type, or malformed.
+        RemoteProtocolError: the filter has an unknown type or is malformed.
     """
     kind, body = data[:1], data[1:]
     if kind == bytes((NODE_FILTER,)):
         nodes = unpack_value(body)
         if not isinstance(nodes, list):
-            raise RemoteProtocolError("node filter is no list of names")
+            raise RemoteProtocolError("node filter is not a list of names")
         return NodeFilter(tuple(as_text(node, b"Filters") for node in nodes))
     if kind == bytes((TAG_FILTER,)):
         return _TAG_FILTER.decode(data)
@@ -128,13 +134,13 @@ def decode_filter(data: bytes) -> NodeFilter | TagFilter:
 
 
 def encode_relay(relay: RelayedMessage) -> bytes:
-    """Return the body of a relay message, without its type byte."""
+    """Encode the body of a relay message, without its type byte."""
     address = {"IP": relay.addr, "Port": relay.port, "Zone": ""}
     return pack_struct({"DestAddr": address, "DestName": relay.name}) + relay.message
 
 
 def decode_relay(body: bytes) -> RelayedMessage:
-    """Return the relay in the body of a relay message.
+    """Decode the body of a relay message.
 
     Raises:
         RemoteProtocolError: the header is malformed, or nothing follows it.
@@ -160,7 +166,7 @@ def decode_relay(body: bytes) -> RelayedMessage:
 
 
 def encode_conflict_response(member: KnownMember | None) -> bytes:
-    """Return the payload that answers a conflict query; None: the name is not known."""
+    """Encode the response to a conflict query. `member` is None if this node does not know the name."""
     if member is None:
         return _CONFLICT_RESPONSE + pack_value(None)
     versions = dict(zip(VERSION_KEYS, member.versions, strict=True))
@@ -170,10 +176,10 @@ def encode_conflict_response(member: KnownMember | None) -> bytes:
 
 
 def decode_conflict_response(payload: bytes) -> tuple[bytes, int]:
-    """Return the raw address and the port that a member knows for the name in conflict.
+    """Return the raw address and the port that the responder has for the name in conflict.
 
     Raises:
-        RemoteProtocolError: the payload is something else, or malformed.
+        RemoteProtocolError: the payload is not a conflict response, or is malformed.
     """
     _verify_type(payload, _CONFLICT_RESPONSE)
     fields = unpack_struct(payload[1:], _MEMBER_FIELDS)
@@ -181,40 +187,40 @@ def decode_conflict_response(payload: bytes) -> tuple[bytes, int]:
 
 
 def decode_conflict_status(payload: bytes) -> int:
-    """Return the status in which a member knows the name in conflict, 0 if it does not know it.
+    """Return the status that the responder has for the name in conflict, or 0 if the name is unknown.
 
     Raises:
-        RemoteProtocolError: the payload is something else, or malformed.
+        RemoteProtocolError: the payload is not a conflict response, or is malformed.
     """
     _verify_type(payload, _CONFLICT_RESPONSE)
     return read_uint(unpack_struct(payload[1:], _MEMBER_FIELDS), b"Status", 0xFF)
 
 
 def encode_key_request(key: bytes) -> bytes:
-    """Return the payload of a key query; `key` is raw, empty for a list."""
+    """Encode the payload of a key query. `key` is raw bytes, and is empty to list the keys."""
     return _KEY_REQUEST.pack(KeyRequest(key))
 
 
 def decode_key_request(payload: bytes) -> bytes:
-    """Return the raw key of a key query, empty for a list.
+    """Return the raw key in a key query. The result is empty for a query that lists the keys.
 
     Raises:
-        RemoteProtocolError: the payload is something else, or malformed.
+        RemoteProtocolError: the payload is not a key request, or is malformed.
     """
     _verify_type(payload, _KEY_REQUEST.head)
     return _KEY_REQUEST.decode(payload).key
 
 
 def encode_key_response(response: KeyResponse) -> bytes:
-    """Return the payload that answers a key query."""
+    """Encode the response to a key query."""
     return _KEY_RESPONSE.pack(response)
 
 
 def decode_key_response(payload: bytes) -> KeyResponse:
-    """Return a member's answer to a key query.
+    """Decode a member's response to a key query.
 
     Raises:
-        RemoteProtocolError: the payload is something else, or malformed.
+        RemoteProtocolError: the payload is not a key response, or is malformed.
     """
     _verify_type(payload, _KEY_RESPONSE.head)
     return _KEY_RESPONSE.decode(payload)

@@ -1,20 +1,22 @@
-"""Detection of replayed encrypted messages (serf-wire 4.4). memberlist has no such check.
+"""Replay protection for encrypted messages (docs/protocol 4.4). memberlist has no such check.
 
-Each encrypted packet and frame carries a nonce of twelve random bytes, and no sender uses one twice. A
-nonce repeated within the window therefore marks a copy, made by the network or by an attacker without the
-key, who can repeat recorded messages but not write new ones. Copies are dropped and counted.
+Each encrypted packet and stream frame carries a nonce of twelve random bytes, which no sender uses twice. A
+repeated nonce therefore identifies a duplicate. The duplicate comes either from the network, or from an
+attacker who lacks the key and can only resend recorded messages. Duplicates are dropped and counted.
 
-Only messages that a key has opened are remembered. Otherwise anyone could use up a nonce, read from the wire,
-with a forged packet that overtakes the genuine one.
+A nonce is recorded only after its message has been decrypted successfully. Otherwise an attacker could copy a
+nonce from the wire into a forged packet that arrives first, and the genuine packet would be dropped.
 """
 
 from gossip.errors import RemoteProtocolError
 
 REPLAY_SECONDS = 30.0
-"""A nonce is remembered for at least this long, unless more than `MAX_NONCES` messages arrive meanwhile."""
+"""A nonce is remembered for at least this many seconds, unless more than `MAX_NONCES` messages arrive in that
+time.
+"""
 
 MAX_NONCES = 16_384
-"""Nonces in one generation; two are kept. This suffices for 546 messages per second."""
+"""The maximum number of nonces in each of the two generations. This is enough for 546 messages per second."""
 
 
 class ReplayError(RemoteProtocolError):
@@ -22,37 +24,41 @@ class ReplayError(RemoteProtocolError):
 
 
 class ReplayWindow:
-    """The nonces of the last 30 to 60 seconds, in two generations; the older one is dropped as a whole."""
+    """The nonces of the last 30 to 60 seconds.
+
+    The nonces are kept in two sets, called generations. When the newer generation is old or full, the older
+    generation is discarded and a new one begins.
+    """
 
     __slots__ = ("_began", "_newer", "_older")
 
     def __init__(self) -> None:
         self._newer: set[bytes] = set()
         self._older: set[bytes] = set()
-        self._began = 0.0  # start of the newer generation
+        self._began = 0.0  # when the newer generation began
 
     def __len__(self) -> int:
         """Return how many nonces are remembered."""
         return len(self._newer) + len(self._older)
 
     def refuse_known(self, nonce: bytes) -> None:
-        """Refuse a `nonce` that is remembered; call this before decryption, which costs more.
+        """Reject a `nonce` that was seen before. Call this before the more expensive decryption.
 
         Raises:
-            ReplayError: it is remembered.
+            ReplayError: the nonce was seen before.
         """
         if nonce in self._newer or nonce in self._older:
             raise ReplayError("encrypted message repeated: its nonce was seen before")
 
     def remember(self, nonce: bytes, now: float) -> None:
-        """Remember the `nonce` of a message that a key opened at `now` (monotonic seconds).
+        """Record the `nonce` of a message that was decrypted at `now`, in monotonic seconds.
 
         Raises:
-            ReplayError: it is already remembered; a copy was opened in the meantime.
+            ReplayError: the nonce is already recorded, because a duplicate was decrypted in the meantime.
         """
         self.refuse_known(nonce)
         if now - self._began >= REPLAY_SECONDS or len(self._newer) >= MAX_NONCES:
-            # After two windows of silence the nonces of the newer generation are too old as well.
+            # After two full windows, the nonces of the newer generation have expired as well.
             self._older = self._newer if now - self._began < 2 * REPLAY_SECONDS else set()
             self._newer = set()
             self._began = now

@@ -1,10 +1,12 @@
-"""Serf's messages as bytes: a type byte, then a msgpack map (Serf `messages.go`; serf-wire 5.1, 5.4).
+"""Encodes and decodes Serf's messages: a type byte followed by a msgpack map.
 
-These bytes travel as the payload of memberlist's user messages; push/pull state follows the rows of
-memberlist's own push/pull. Payloads inside queries (types 6 to 9) are passed on undecoded.
+Serf's messages travel as the payload of memberlist's user messages. Serf's push/pull state follows the member
+entries in memberlist's push/pull. Message types 6 to 9 belong to queries, and are returned undecoded for
+`query_codec`. See Serf's `messages.go`, and docs/protocol 5.1 and 5.4.
 
-Push/pull state may be 20 MiB of a stranger's bytes, so it is read element by element with flat limits: if it
-were unpacked at once, hostile nested empty maps would take sixty bytes of memory per byte.
+A push/pull state can be up to 20 MiB of untrusted input, so it is read element by element, with a limit on
+each container. If it were unpacked in one step, a hostile message of nested empty maps would use sixty bytes
+of memory per byte of input.
 """
 
 import re
@@ -43,22 +45,34 @@ from gossip.wire.serf_messages import (
 )
 
 MAX_SERF_GOSSIP_BYTES = 9 * 1024
-"""Longest intent, event or query; Serf's own hard limit for an event."""
+"""The maximum length of an intent, event or query. This is Serf's own hard limit for an event."""
 
-REMEMBERED_SERF_GOSSIP = 1024
-"""Decoded messages kept; when a thousand nodes join, each of their intents arrives sixteen times."""
+SERF_GOSSIP_CACHE_SIZE = 1024
+"""The size of the cache of decoded messages.
 
-LONGEST_REMEMBERED = 512
-"""Bytes of the longest one kept: any intent, and an event of Serf's default limit. Both limit memory."""
+When a thousand nodes join, each intent arrives sixteen times.
+"""
+
+MAX_CACHED_BYTES = 512
+"""Longer messages are not cached, which bounds the cache's memory.
+
+Any intent fits, and so does an event within Serf's default size limit.
+"""
 
 MAX_MEMBERS = 2**17
-"""Names in a push/pull: far more than a cluster can have in which all members know each other."""
+"""The maximum number of names in a push/pull.
+
+It is far above the size of any practical cluster in which all members know each other.
+"""
 
 MAX_PAST_TIMES = 2048
-"""Lamport times in a push/pull, empty ones included; Serf sends its ring of 512."""
+"""The maximum number of event slots in a push/pull, including empty slots.
+
+Each slot holds the events of one Lamport time. Serf sends its whole ring buffer of 512 slots.
+"""
 
 MAX_EVENTS_PER_TIME = 256
-"""Events kept for one Lamport time: the first ones."""
+"""The maximum number of events that are kept for one Lamport time. Later events in the slot are skipped."""
 
 NIL = b"\xc0"
 _NOT_NIL = re.compile(rb"[^\xc0]")
@@ -72,7 +86,7 @@ _BY_TYPE: dict[int, Layout[Any]] = {layout.head[0]: layout for layout in _LAYOUT
 
 
 def encode_serf(message: SerfMessage) -> bytes:
-    """Return `message` as its type byte and body."""
+    """Encode `message` as its type byte followed by its body."""
     if isinstance(message, SerfPushPull):
         return _pack_push_pull(message)
     if isinstance(message, OtherSerfMessage):
@@ -81,7 +95,7 @@ def encode_serf(message: SerfMessage) -> bytes:
 
 
 def decode_serf(payload: bytes) -> SerfMessage:
-    """Return the message in `payload`, the bytes of a user message or the user state of a push/pull.
+    """Decode the payload of a memberlist user message, or the user state of a push/pull.
 
     Raises:
         RemoteProtocolError: `payload` is empty, of an unknown type, or malformed.
@@ -99,12 +113,13 @@ def decode_serf(payload: bytes) -> SerfMessage:
 
 
 def decode_serf_gossip(payload: bytes) -> SerfGossip:
-    """Return the intent, event or query in `payload`: the identical object for equal, short bytes.
+    """Decode an intent, event or query. Short messages are cached, so equal bytes return the same object.
 
     Raises:
-        RemoteProtocolError: it is another message, malformed, or longer than `MAX_SERF_GOSSIP_BYTES`.
+        RemoteProtocolError: `payload` has another type, is malformed, or is longer than
+            `MAX_SERF_GOSSIP_BYTES`.
     """
-    return remembered_serf_gossip(payload) if len(payload) <= LONGEST_REMEMBERED else _decode_gossip(payload)
+    return cached_serf_gossip(payload) if len(payload) <= MAX_CACHED_BYTES else _decode_gossip(payload)
 
 
 def _decode_gossip(payload: bytes) -> SerfGossip:
@@ -118,7 +133,7 @@ def _decode_gossip(payload: bytes) -> SerfGossip:
     return message
 
 
-remembered_serf_gossip = lru_cache(maxsize=REMEMBERED_SERF_GOSSIP)(_decode_gossip)
+cached_serf_gossip = lru_cache(maxsize=SERF_GOSSIP_CACHE_SIZE)(_decode_gossip)
 
 
 def _pack_push_pull(state: SerfPushPull) -> bytes:
@@ -151,11 +166,11 @@ def _decode_push_pull(payload: bytes) -> SerfPushPull:
 
 
 class _PushPullReader:
-    """Reads one push/pull state from start to end; may raise msgpack's exceptions."""
+    """Reads one Serf push/pull state, element by element. The caller must catch msgpack's exceptions."""
 
     def __init__(self, body: bytes) -> None:
         self._body = body
-        # This unpacker never builds nested objects: containers are entered by their headers.
+        # This unpacker never builds a list or map. It reads only their headers, and then each element.
         self._unpacker = Unpacker(None, raw=True, max_buffer_size=len(body), max_array_len=0, max_map_len=0)
         self._unpacker.feed(body)
         self._clocks: dict[bytes, int] = {}
@@ -191,7 +206,10 @@ class _PushPullReader:
                 self._unpacker.skip()
 
     def _next_times(self, count: int) -> dict[str, int]:
-        """Return `count` names with a Lamport time each, read directly: they are the bulk of a push/pull."""
+        """Read `count` pairs of a name and a Lamport time.
+
+        These pairs make up most of a push/pull, so valid pairs are checked inline for speed.
+        """
         unpack = self._unpacker.unpack
         times: dict[str, int] = {}
         for _ in range(count):
@@ -203,7 +221,7 @@ class _PushPullReader:
         return times
 
     def _next_slots(self, count: int) -> Iterator[PastEvents]:
-        """Yield the slots that are not nil; a real agent sends its whole ring, mostly nil."""
+        """Yield the event slots that are not nil. Serf sends its whole ring buffer, which is mostly nil."""
         while count > 0:
             start = self._unpacker.tell()
             found = _NOT_NIL.search(self._body, start)
@@ -223,8 +241,8 @@ class _PushPullReader:
                 case b"Events":
                     count = self._enter_array(b"Events", MAX_U32)
                     events = [self._next_past_event() for _ in range(min(count, MAX_EVENTS_PER_TIME))]
-                    # Cut, not refused: a member that overfills a slot of our peers must not cut us off from
-                    # them.
+                    # Skip the excess events instead of rejecting the push/pull. Otherwise a member that
+                    # overfills a slot on the other peers could cut this node off from them.
                     self._skip(count - len(events))
                 case _:
                     self._unpacker.skip()
@@ -259,7 +277,7 @@ class _PushPullReader:
         return self._enter(self._unpacker.read_array_header, name, limit)
 
     def _enter(self, read_header: Callable[[], int], name: bytes, limit: int) -> int:
-        """Enter the next container and return its number of elements; nil has none."""
+        """Read the header of the next list or map and return its length. Nil counts as empty."""
         if self._body.startswith(NIL, self._unpacker.tell()):
             self._unpacker.skip()
             return 0

@@ -1,8 +1,10 @@
-"""Serf's messages, each declared once (Serf `messages.go`; serf-wire 5.1).
+"""The declarations of Serf's messages (Serf `messages.go`; docs/protocol 5.1).
 
-Each declaration gives the type byte and the fields, in the order of Go's declaration, with their names and
-types on the wire. `gossip.wire.serf_codec` reads and writes bytes by them; only the push/pull state, which
-may be large, is read piece by piece there. All travel inside memberlist's user messages and push/pull.
+Each declaration gives the type byte, and the name and type of each field on the wire. The fields are in the
+order in which Go declares them. `gossip.wire.serf_codec` encodes and decodes the messages from these
+declarations. The exception is the push/pull state, which can be large and has its own incremental reader.
+
+All of these messages travel inside memberlist's user messages or push/pulls.
 """
 
 from collections.abc import Mapping
@@ -50,11 +52,14 @@ def _read_byte_strings(value: object, key: bytes) -> tuple[bytes, ...]:
 
 
 FILTERS = WireType(_read_byte_strings, lambda filters: filters or None)
-"""Go writes an empty list as nil."""
+"""A query's encoded filters. An empty list is written as nil, as Go does."""
 
 
 class LeaveIntent(Struct, frozen=True, gc=False):
-    """`node` leaves on purpose, announced at `ltime`; `prune` also erases it from every member list."""
+    """Announces that `node` is leaving deliberately, at the Lamport time `ltime`.
+
+    With `prune`, every member also removes `node` from its member list.
+    """
 
     TYPE: ClassVar = SerfMessageType.LEAVE
 
@@ -64,7 +69,7 @@ class LeaveIntent(Struct, frozen=True, gc=False):
 
 
 class JoinIntent(Struct, frozen=True, gc=False):
-    """`node` has joined on purpose, announced at `ltime`."""
+    """Announces that `node` has joined deliberately, at the Lamport time `ltime`."""
 
     TYPE: ClassVar = SerfMessageType.JOIN
 
@@ -73,7 +78,7 @@ class JoinIntent(Struct, frozen=True, gc=False):
 
 
 class UserEvent(Struct, frozen=True, gc=False):
-    """A user's named payload; with `coalesce`, only the newest event of a name matters."""
+    """A user event with a name and a payload. With `coalesce`, only the newest event per name matters."""
 
     TYPE: ClassVar = SerfMessageType.USER_EVENT
 
@@ -84,7 +89,7 @@ class UserEvent(Struct, frozen=True, gc=False):
 
 
 class Query(Struct, frozen=True, gc=False):
-    """A question to the cluster; `timeout_ns` is in nanoseconds, as on the wire."""
+    """A request that is gossiped to the cluster. `timeout_ns` is in nanoseconds, as on the wire."""
 
     TYPE: ClassVar = SerfMessageType.QUERY
 
@@ -102,7 +107,7 @@ class Query(Struct, frozen=True, gc=False):
 
 
 class QueryResponse(Struct, frozen=True, gc=False):
-    """A member's answer to a query, or its acknowledgement (flag 1)."""
+    """A member's response to a query, or its acknowledgement of the query if `flags` has bit 0 set."""
 
     TYPE: ClassVar = SerfMessageType.QUERY_RESPONSE
 
@@ -114,7 +119,7 @@ class QueryResponse(Struct, frozen=True, gc=False):
 
 
 class PastEvent(Struct, frozen=True, gc=False):
-    """A user event in the form of a push/pull: no origin, no coalescing flag."""
+    """A recent user event as a push/pull carries it, without an origin or a coalesce flag."""
 
     name: str
     payload: bytes = b""
@@ -128,7 +133,11 @@ class PastEvents(Struct, frozen=True, gc=False):
 
 
 class SerfPushPull(Struct, frozen=True, gc=False):
-    """Serf's part of a push/pull: clocks, status times per member, members that left, recent events."""
+    """Serf's part of a push/pull.
+
+    It holds the three Lamport clocks, the time of each member's last status change, the members that have
+    left, and the recent user events.
+    """
 
     ltime: int
     status_ltimes: Mapping[str, int]
@@ -139,7 +148,7 @@ class SerfPushPull(Struct, frozen=True, gc=False):
 
 
 class OtherSerfMessage(Struct, frozen=True, gc=False):
-    """A message that is only passed on here: conflict response, key request or response, relay."""
+    """A message that `serf_codec` leaves undecoded: a conflict response, a key message or a relay."""
 
     kind: SerfMessageType
     body: bytes

@@ -1,12 +1,21 @@
-"""A stream between two members: one message each way, over TCP (memberlist `net.go`; serf-wire 2).
+"""Reads and writes the messages of a TCP stream between two members.
 
-From the outside in: a label header (only from the side that opened the stream), an encrypted frame, a
-compress message, the message. Only the encrypted frame states its length. Everything else ends where its
-last msgpack object ends, or where a length in an earlier object says, so the reader must never read ahead.
+A stream carries one message in each direction (memberlist `net.go`; docs/protocol 2). From the outside in,
+the layers are:
 
-`StreamReader` does not know sockets: feed it received bytes and ask for the message, as with h11. Inside, it
-is one generator that stops wherever it needs more. The bytes come from strangers: each length is checked
-when it is announced, and each msgpack object is limited, before memory is used for it.
+1. The label header, which only the side that opened the stream sends.
+2. An encrypted frame, if encryption is on.
+3. A compress message, if the sender compresses.
+4. The message itself.
+
+Only the encrypted frame declares its length. Every other layer ends with its last msgpack object, or after a
+number of bytes that an earlier object declared. The reader must therefore never wait for more bytes than the
+message needs.
+
+`StreamReader` does no I/O. As with h11, the caller feeds it received bytes and then asks for the message.
+Internally, the parser is a generator that is suspended whenever it needs more bytes. The input is untrusted,
+so every declared length and every msgpack object is checked against a limit before memory is allocated for
+it.
 """
 
 from collections.abc import Callable, Generator
@@ -34,39 +43,50 @@ from gossip.wire.replay import ReplayWindow
 
 MIB = 2**20
 MAX_FRAME_BYTES = 20 * MIB
-"""Length of an encrypted frame; memberlist's limit."""
+"""The maximum length of an encrypted frame. This is memberlist's limit."""
 
 MAX_MESSAGE_BYTES = 16 * MIB
-"""Length of a message after decompression, or in the clear; 16,000 members take about 5 MB."""
+"""The maximum length of a message in uncompressed form. A push/pull of 16,000 members takes about 5 MB."""
 
 MAX_EXPANSION = 64
-"""Decompressed bytes for each compressed one; rows of a cluster shrink to a tenth."""
+"""The maximum compression ratio. A real member list shrinks by a factor of about ten."""
 
 MAX_COMPRESSED_BYTES = 4 * MIB
-"""Length of a message before decompression: about a second of our time, and ten times a large cluster."""
+"""The maximum length of a compressed message.
+
+Decompressing this much takes about a second. The push/pull of a large cluster needs a tenth of it.
+"""
 
 MAX_OBJECT_BYTES = 64 * 1024
-"""Length of one header or row; a row is a name, an address and 512 bytes of tags."""
+"""The maximum length of one header or push/pull entry.
+
+An entry has a name, an address and 512 bytes of tags.
+"""
 
 SLICE_BYTES = 4096
-"""Bytes handed to msgpack at a time, so that an oversized object is noticed before it is built."""
+"""How many bytes are passed to msgpack at a time, so that an oversized object is detected before it is built.
+"""
 
 NOT_CONFIGURED = "Remote state is encrypted and encryption is not configured"
 NOT_ENCRYPTED = "Encryption is configured but remote state is not encrypted"
-"""Texts of error messages between members; both are Serf's."""
+"""`NOT_CONFIGURED` and `NOT_ENCRYPTED` are sent to peers as error messages. Both texts are Serf's."""
 
 COMPRESS, ENCRYPT = MessageType.COMPRESS.byte, MessageType.ENCRYPT.byte
 
 T = TypeVar("T")
 Reading = Generator[bool, None, T]
-"""Returns a T in the end. Yields False when it needs more bytes, True when the next step is long."""
+"""A parser generator that eventually returns a T.
+
+It yields False when it needs more bytes, and True just before a step that can take a long time.
+"""
 
 
 class StreamReader:
-    """Reads the one message that the other side of a stream sends.
+    """Reads the single message that the peer sends over a stream.
 
-    Feed `receive_data` and call `next_event` until it returns the message. At the end of the stream call
-    `receive_eof` and then `next_event` once more. Bytes after the message are ignored.
+    Pass received bytes to `receive_data` and call `next_event`, and repeat until `next_event` returns the
+    message. At the end of the stream, call `receive_eof` and then `next_event` once more. Bytes after the
+    message are ignored.
     """
 
     __slots__ = ("_envelope", "_error", "_incoming", "_pauses", "_reading", "_rows", "has_work")
@@ -80,21 +100,22 @@ class StreamReader:
         replays: ReplayWindow | None = None,
         pauses: bool = False,
     ) -> None:
-        """Start reading.
+        """Create a reader at the beginning of a stream.
 
         Args:
-            encryption: The keys to decrypt the message with; None: it must not be encrypted.
-            label: The label of the cluster, which encryption authenticates.
-            header: The label that the stream must start with; None: `label`; empty: none, as for the reply on
-                a stream that we opened, which repeats no label.
-            replays: Refuses an encrypted frame that it remembers. Once the message is complete, the caller
-                must make it remember `nonce`.
-            pauses: Return None, with `has_work` set, before each long step: decompression, and the
-                decoding of everything after it. The next call does that step, and may run in another thread.
+            encryption: The keys to decrypt the message with. If None, the message must not be encrypted.
+            label: The cluster's label, which encryption authenticates.
+            header: The label to expect in the stream's header. None means `label`. Pass b"" to expect no
+                header, as when reading the reply on a stream that this node opened.
+            replays: The window that is used to reject a replayed encrypted frame. Once the message is
+                complete, the caller must record `nonce` in this window.
+            pauses: If True, `next_event` sets `has_work` and returns None before each slow step: decryption,
+                and decompression with the decoding that follows. The next call performs that step, and may be
+                made from another thread.
         """
         self.has_work = False
         self._pauses = pauses
-        self._incoming = _Incoming(b"", ended=False)
+        self._incoming = _InputBuffer(b"", ended=False)
         self._rows: list[NodeState] = []
         self._envelope = _Envelope(encryption, label, label if header is None else header, replays)
         reading = _read_stream(self._incoming, self._envelope, self._rows)
@@ -103,19 +124,19 @@ class StreamReader:
 
     @property
     def rows(self) -> int:
-        """Rows of a push/pull read so far: they take memory, however short they are."""
+        """The number of push/pull entries read so far. Each entry uses memory, however short its encoding."""
         return len(self._rows)
 
     @property
     def nonce(self) -> bytes:
-        """The nonce of the encrypted frame, once a key has opened it; empty without encryption."""
+        """The nonce of the encrypted frame after successful decryption, otherwise b""."""
         return self._envelope.nonce
 
     def receive_data(self, data: bytes) -> None:
-        """Take received bytes; call `next_event` afterwards.
+        """Buffer received bytes. Call `next_event` afterwards.
 
         Raises:
-            LocalProtocolError: `receive_eof` was called before.
+            LocalProtocolError: `receive_eof` has already been called.
         """
         if self._incoming.ended:
             raise LocalProtocolError(f"{len(data)} bytes after the end of the stream")
@@ -123,14 +144,16 @@ class StreamReader:
             self._incoming.append(data)
 
     def receive_eof(self) -> None:
-        """Note that no more bytes will arrive; call `next_event` afterwards."""
+        """Record that the stream has ended. Call `next_event` afterwards."""
         self._incoming.ended = True
 
     def next_event(self) -> StreamMessage | None:
-        """Return the message, once; None before (more data is needed) and after.
+        """Return the message once it is complete.
+
+        Return None while more data is needed, and on every call after the message has been returned.
 
         Raises:
-            RemoteProtocolError: the bytes so far, or their end, break the protocol; later calls raise too.
+            RemoteProtocolError: the input is invalid or ended too early. All later calls raise as well.
         """
         if self._error is not None:
             raise RemoteProtocolError(self._error)
@@ -162,30 +185,31 @@ def seal_stream(
     """Return the bytes that carry the encoded `message` over a stream.
 
     Args:
-        message: What `encode` or `encode_push_pull` returned.
-        compress: Compress, even if that makes it longer, as Serf does; but not beyond the peers' limit.
-        encryption: Encrypt with its primary key.
-        nonce: 12 random bytes, never used before; ignored without `encryption`.
-        label: The cluster's label, up to 255 bytes, which precedes everything else.
-        reply: The other side opened this stream: the label is authenticated, but not sent.
+        message: The result of `encode` or `encode_push_pull`.
+        compress: Whether to compress. As in Serf, the message is compressed even if that makes it longer. It
+            is left uncompressed if the result would exceed `MAX_COMPRESSED_BYTES`.
+        encryption: The keyring whose primary key encrypts the message, or None for no encryption.
+        nonce: 12 random bytes that have never been used before. Ignored without `encryption`.
+        label: The cluster's label, up to 255 bytes.
+        reply: Whether the peer opened this stream. In a reply, the label is authenticated but not sent.
 
     Raises:
-        LocalProtocolError: an argument breaks a limit, or the encrypted frame would.
+        LocalProtocolError: an argument or the encrypted frame exceeds a limit.
     """
     payload = pack_compressed(message) if compress else message
     if compress and len(payload) > MAX_COMPRESSED_BYTES:
-        payload = message  # readers accept ten times as much of that
+        payload = message  # readers have a much higher limit for uncompressed messages
     if encryption is not None:
         size = len(payload) + OVERHEAD
         if size > MAX_FRAME_BYTES:
-            raise LocalProtocolError(f"cannot send a frame of {size} bytes: peers take {MAX_FRAME_BYTES}")
+            raise LocalProtocolError(f"cannot send a frame of {size} bytes: the limit is {MAX_FRAME_BYTES}")
         header = ENCRYPT + size.to_bytes(4, "big")
         payload = header + encryption.encrypt(UNPADDED, nonce, payload, header + label)
     return payload if reply else label_header(label) + payload
 
 
 class _Envelope:
-    """The layers required around the message."""
+    """The label and encryption settings that the incoming message must match."""
 
     __slots__ = ("encryption", "header", "label", "nonce", "replays")
 
@@ -199,8 +223,8 @@ class _Envelope:
         self.nonce = b""
 
 
-class _Incoming:
-    """Received bytes that were not taken yet, and whether more can come."""
+class _InputBuffer:
+    """A buffer of received bytes that have not been consumed yet, with an end-of-stream flag."""
 
     __slots__ = ("_buffer", "_total", "ended")
 
@@ -214,24 +238,24 @@ class _Incoming:
         self._total += len(data)
 
     def take(self, size: int) -> Reading[bytes]:
-        """Take exactly `size` bytes."""
+        """Consume and return exactly `size` bytes."""
         while len(self._buffer) < size:
             yield from self._wait()
-        return self._cut(size)
+        return self._consume(size)
 
     def take_some(self) -> Reading[bytes]:
-        """Take at least one byte, and at most a slice."""
+        """Consume and return between 1 and `SLICE_BYTES` bytes."""
         while not self._buffer:
             yield from self._wait()
-        return self._cut(SLICE_BYTES)
+        return self._consume(SLICE_BYTES)
 
     def starts_with(self, byte: bytes) -> Reading[bool]:
-        """Check the next byte without taking it."""
+        """Return whether the next byte is `byte`, without consuming it."""
         while not self._buffer:
             yield from self._wait()
         return self._buffer.startswith(byte)
 
-    def _cut(self, size: int) -> bytes:
+    def _consume(self, size: int) -> bytes:
         with memoryview(self._buffer) as view:
             data = bytes(view[:size])
         del self._buffer[:size]
@@ -246,12 +270,12 @@ class _Incoming:
         yield False
 
 
-class _Objects:
-    """The next msgpack objects, and the bytes after them."""
+class _ObjectParser:
+    """Reads msgpack objects, and the raw bytes that follow them, from an `_InputBuffer` buffer."""
 
     __slots__ = ("_fed", "_incoming", "_limit", "_unpacker")
 
-    def __init__(self, incoming: _Incoming, limit: int, max_elements: int) -> None:
+    def __init__(self, incoming: _InputBuffer, limit: int, max_elements: int) -> None:
         self._incoming = incoming
         self._limit = limit
         self._fed = 0
@@ -267,7 +291,7 @@ class _Objects:
         return as_struct((yield from self._next(self._unpacker.unpack)), order)
 
     def next_flat_map(self) -> Reading[Fields]:
-        """Read a map piece by piece, so that `max_elements` applies only to its values."""
+        """Read a map entry by entry, so that `max_elements` limits its values but not the map itself."""
         count = yield from self._next(self._unpacker.read_map_header)
         if count > MAX_ELEMENTS:
             raise RemoteProtocolError(f"map of {count} elements: expected at most {MAX_ELEMENTS}")
@@ -280,7 +304,7 @@ class _Objects:
         return fields
 
     def take(self, size: int) -> Reading[bytes]:
-        """Take exactly `size` bytes that follow the last object."""
+        """Consume and return exactly `size` raw bytes after the last object."""
         head: bytes = self._unpacker.read_bytes(min(size, self._fed - self._unpacker.tell()))
         return head + (yield from self._incoming.take(size - len(head)))
 
@@ -307,7 +331,9 @@ class _Objects:
             )
 
 
-def _read_stream(incoming: _Incoming, envelope: _Envelope, rows: list[NodeState]) -> Reading[StreamMessage]:
+def _read_stream(
+    incoming: _InputBuffer, envelope: _Envelope, rows: list[NodeState]
+) -> Reading[StreamMessage]:
     yield from _read_label(incoming, envelope.header)
     kind = yield from incoming.take(1)
     if kind == ENCRYPT:
@@ -322,11 +348,11 @@ def _read_stream(incoming: _Incoming, envelope: _Envelope, rows: list[NodeState]
         kind = yield from incoming.take(1)
     reader = _READERS.get(kind)
     if reader is None:
-        raise RemoteProtocolError(f"message type {kind.hex()}: no stream carries it")
-    return (yield from reader(_Objects(incoming, MAX_OBJECT_BYTES, MAX_ELEMENTS), rows))
+        raise RemoteProtocolError(f"message type {kind.hex()}: not allowed in a stream")
+    return (yield from reader(_ObjectParser(incoming, MAX_OBJECT_BYTES, MAX_ELEMENTS), rows))
 
 
-def _read_label(incoming: _Incoming, label: bytes) -> Reading[None]:
+def _read_label(incoming: _InputBuffer, label: bytes) -> Reading[None]:
     if not (yield from incoming.starts_with(HAS_LABEL)):
         matches = not label
     else:
@@ -336,7 +362,7 @@ def _read_label(incoming: _Incoming, label: bytes) -> Reading[None]:
         raise WrongLabelError(wrong_label(label))
 
 
-def _read_frame(incoming: _Incoming, envelope: _Envelope) -> Reading[_Incoming]:
+def _read_frame(incoming: _InputBuffer, envelope: _Envelope) -> Reading[_InputBuffer]:
     if envelope.encryption is None:
         raise RemoteProtocolError(NOT_CONFIGURED)
     length = yield from incoming.take(4)
@@ -349,36 +375,36 @@ def _read_frame(incoming: _Incoming, envelope: _Envelope) -> Reading[_Incoming]:
     yield True
     plaintext = envelope.encryption.decrypt(frame, ENCRYPT + length + envelope.label)
     envelope.nonce = nonce_of(frame)
-    return _Incoming(plaintext, ended=True)
+    return _InputBuffer(plaintext, ended=True)
 
 
-def _read_compressed(incoming: _Incoming) -> Reading[_Incoming]:
-    objects = _Objects(incoming, MAX_COMPRESSED_BYTES, max_elements=0)
+def _read_compressed(incoming: _InputBuffer) -> Reading[_InputBuffer]:
+    objects = _ObjectParser(incoming, MAX_COMPRESSED_BYTES, max_elements=0)
     fields = yield from objects.next_flat_map()
     yield True
     message = COMPRESSED.read(fields)
     limit = min(MAX_MESSAGE_BYTES, MAX_EXPANSION * len(message.data))
-    return _Incoming(expand(message, limit), ended=True)
+    return _InputBuffer(expand(message, limit), ended=True)
 
 
-def _read_ping(objects: _Objects, _rows: list[NodeState]) -> Reading[Ping]:
+def _read_ping(objects: _ObjectParser, _rows: list[NodeState]) -> Reading[Ping]:
     return PING.read((yield from objects.next_struct(PING.order)))
 
 
-def _read_ack(objects: _Objects, _rows: list[NodeState]) -> Reading[Ack]:
+def _read_ack(objects: _ObjectParser, _rows: list[NodeState]) -> Reading[Ack]:
     return ACK.read((yield from objects.next_struct(ACK.order)))
 
 
-def _read_error(objects: _Objects, _rows: list[NodeState]) -> Reading[ErrorMessage]:
+def _read_error(objects: _ObjectParser, _rows: list[NodeState]) -> Reading[ErrorMessage]:
     return ERROR.read((yield from objects.next_struct(ERROR.order)))
 
 
-def _read_user(objects: _Objects, _rows: list[NodeState]) -> Reading[UserMessage]:
+def _read_user(objects: _ObjectParser, _rows: list[NodeState]) -> Reading[UserMessage]:
     header = USER_HEADER.read((yield from objects.next_struct(USER_HEADER.order)))
     return UserMessage((yield from objects.take(header.size)))
 
 
-def _read_push_pull(objects: _Objects, rows: list[NodeState]) -> Reading[PushPull]:
+def _read_push_pull(objects: _ObjectParser, rows: list[NodeState]) -> Reading[PushPull]:
     header = PUSH_PULL_HEADER.read((yield from objects.next_struct(PUSH_PULL_HEADER.order)))
     for _ in range(header.nodes):
         row = read_node_state((yield from objects.next_struct(NODE_STATE.order)))
@@ -388,7 +414,7 @@ def _read_push_pull(objects: _Objects, rows: list[NodeState]) -> Reading[PushPul
     return PushPull(join=header.join, nodes=tuple(rows), user_state=user_state)
 
 
-_READERS: dict[bytes, Callable[[_Objects, list[NodeState]], Reading[StreamMessage]]] = {
+_READERS: dict[bytes, Callable[[_ObjectParser, list[NodeState]], Reading[StreamMessage]]] = {
     PING.head: _read_ping,
     ACK.head: _read_ack,
     PUSH_PULL_HEADER.head: _read_push_pull,

@@ -1,4 +1,4 @@
-"""`serfclient` asks `pkg_resources` for its own version; environments of Python 3.12 and later have none."""
+"""Provides a stub `pkg_resources`, which `serfclient` imports but Python 3.12 environments no longer have."""
 
 import importlib.metadata
 import importlib.util
@@ -6,6 +6,6 @@ import sys
 from types import ModuleType
 
 if importlib.util.find_spec("pkg_resources") is None:
-    stand_in = ModuleType("pkg_resources")
-    stand_in.get_distribution = importlib.metadata.distribution  # type: ignore[attr-defined]
-    sys.modules["pkg_resources"] = stand_in
+    stub = ModuleType("pkg_resources")
+    stub.get_distribution = importlib.metadata.distribution  # type: ignore[attr-defined]
+    sys.modules["pkg_resources"] = stub

@@ -1,4 +1,4 @@
-"""An agent's end of one IPC connection that says whatever a test wants, on a real socket."""
+"""A fake agent that serves one IPC connection on a real socket, with responses that the test scripts."""
 
 from __future__ import annotations
 
@@ -13,44 +13,44 @@ from gossip.ipc.protocol import Request, RequestReader, encode_response
 from gossip.wire.object_reader import CHUNK_BYTES
 
 HOST = "127.2.1.1"
-PATIENCE = 20.0
-"""Bound, in seconds, on everything that a scripted agent waits for."""
+TIMEOUT = 20.0
+"""The timeout, in seconds, for every wait of the fake agent."""
 
 GARBAGE = (b"HTTP/1.1 400 Bad Request\r\n\r\n", b"\xc1", b"\xdd\xff\xff\xff\xff", b"\x91" * 3000)
-"""What a server of another protocol, or a hostile one, may say."""
+"""Bytes that a server of another protocol, or a hostile server, might send."""
 
 Answer = Callable[[Request], bytes | None]
-"""What to send for a request; None hangs up."""
+"""A function that returns the bytes to send for a request, or None to close the connection."""
 
 
 class LastWords(bytes):
-    """An answer after which the agent hangs up."""
+    """A response after which the fake agent closes the connection."""
 
 
 @contextmanager
 def scripted_agent(answer: Answer, *, path: Path | None = None) -> Iterator[str]:
-    """Serve one client with `answer` and yield the address; a Unix socket if there is a `path`."""
+    """Serve one client with `answer`, and yield the address. With `path`, listen on a Unix socket."""
     with socket.socket(socket.AF_UNIX if path else socket.AF_INET) as listener:
         listener.bind(str(path) if path else (HOST, 0))
         listener.listen()
-        listener.settimeout(PATIENCE)
+        listener.settimeout(TIMEOUT)
         thread = threading.Thread(target=_serve, args=(listener, answer))
         thread.start()
         try:
             yield f"unix:{path}" if path else f"{HOST}:{listener.getsockname()[1]}"
         finally:
             listener.shutdown(socket.SHUT_RDWR)
-            thread.join(PATIENCE)
+            thread.join(TIMEOUT)
             assert not thread.is_alive()
 
 
 def handshaking(answer: Answer) -> Answer:
-    """Return `answer` behind a handshake that succeeds."""
+    """Wrap `answer` so that the handshake succeeds and all other requests go to `answer`."""
     return lambda request: encode_response(request) if request.command == "handshake" else answer(request)
 
 
 def saying(data: bytes) -> Answer:
-    """Send `data` for the first request, whatever it is, and hang up at the second."""
+    """Return a script that sends `data` for the first request and closes the connection on the second."""
     rest = [data]
     return lambda _request: rest.pop() if rest else None
 
@@ -61,7 +61,7 @@ def _serve(listener: socket.socket, answer: Answer) -> None:
     except OSError:
         return
     with connection:
-        connection.settimeout(PATIENCE)
+        connection.settimeout(TIMEOUT)
         reader = RequestReader()
         try:
             while data := connection.recv(CHUNK_BYTES):

@@ -24,7 +24,7 @@ from gossip.ipc.address import TcpAddress, UnixAddress, host_text, parse_agent_a
         ("unix:gossip.sock", UnixAddress("gossip.sock")),
     ],
 )
-def test_an_agent_is_named_by_host_and_port_or_by_path(text, address):
+def test_an_agent_address_is_a_host_and_port_or_a_path(text, address):
     assert parse_agent_address(text) == address
 
 
@@ -46,7 +46,7 @@ BROKEN_TOO = ("a" * 256, "[::1", "[::1]x:1", "[::1]:", "ho\nst:1", "\udcff:1")
 
 
 @pytest.mark.parametrize("text", [*BROKEN, *BROKEN_TOO])
-def test_anything_else_is_one_line_of_complaint(text):
+def test_an_invalid_address_gives_a_one_line_error(text):
     with pytest.raises(ConfigError) as caught:
         parse_agent_address(text)
     assert str(caught.value) == f"agent address {text!r} is not HOST:PORT, [IPV6]:PORT or unix:PATH"
@@ -54,7 +54,7 @@ def test_anything_else_is_one_line_of_complaint(text):
 
 
 @pytest.mark.parametrize("text", ["127.0.0.1:7373", "[::1]:7373"])
-def test_an_address_is_shown_as_it_may_be_written(text):
+def test_an_address_is_formatted_in_its_input_syntax(text):
     assert str(parse_agent_address(text)) == text
     assert str(parse_agent_address("unix:/a")) == "/a"
 
@@ -74,6 +74,6 @@ def test_a_members_raw_address_becomes_text(raw, text):
 
 
 @given(st.text() | st.from_regex(r"\[?[0-9a-f.:]*\]?(:[0-9]*)?", fullmatch=True))
-def test_only_a_config_error_escapes(text):
+def test_arbitrary_input_raises_only_config_error(text):
     with suppress(ConfigError):
         parse_agent_address(text)

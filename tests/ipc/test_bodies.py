@@ -63,7 +63,7 @@ BODIES = st.one_of(
 
 
 @given(BODIES)
-def test_every_body_survives_the_way_through_its_map_form(body):
+def test_every_body_round_trips_through_its_map(body):
     assert type(body).from_fields(body.to_fields()) == body
 
 
@@ -94,15 +94,15 @@ def test_a_member_list_of_nil_is_empty():
     assert MemberList.from_fields({"Members": None}) == MemberList(())
 
 
-def test_a_port_beyond_65535_is_no_port():
+def test_a_port_above_65535_is_rejected():
     fields = {"Name": "n", "Port": 65536}
     with pytest.raises(RemoteProtocolError, match=r"Port is 65536: expected 0\.\.65535"):
         Member.from_fields(fields)
     assert Member.from_fields({**fields, "Port": 65535}).port == 65535
 
 
-def test_a_stream_record_that_names_no_event_is_refused():
-    with pytest.raises(RemoteProtocolError, match="names no event"):
+def test_a_stream_record_without_an_event_type_is_rejected():
+    with pytest.raises(RemoteProtocolError, match="has no event type"):
         StreamEvent.from_fields({"Members": []})
 
 

@@ -44,18 +44,18 @@ BODIES = {
 }
 
 
-def obliging(asked):
-    """Do whatever is asked, and note it."""
+def accepting(requests):
+    """Return a script that responds successfully to every request and appends it to `requests`."""
 
     def answer(request):
-        asked.append(request)
+        requests.append(request)
         return encode_response(request, body=BODIES.get(request.command))
 
     return answer
 
 
 @pytest.mark.parametrize(
-    ("ask", "result", "request_"),
+    ("call", "result", "request_"),
     [
         (Client.members, (MEMBER,), ("members", None)),
         (
@@ -73,31 +73,31 @@ def obliging(asked):
         (lambda c: c.stop(7), None, ("stop", Stop(7))),
     ],
 )
-def test_each_verb_is_one_request_after_the_handshake(ask, result, request_):
-    asked = []
-    with scripted_agent(obliging(asked)) as address, Client(address) as client:
-        assert ask(client) == result
+def test_each_method_sends_one_request_after_the_handshake(call, result, request_):
+    requests = []
+    with scripted_agent(accepting(requests)) as address, Client(address) as client:
+        assert call(client) == result
         assert client.address == address
-    assert asked == [Request("handshake", 1, Handshake(1)), Request(request_[0], 2, request_[1])]
+    assert requests == [Request("handshake", 1, Handshake(1)), Request(request_[0], 2, request_[1])]
 
 
-def test_a_token_is_shown_before_anything_else():
-    asked = []
-    with scripted_agent(obliging(asked)) as address, Client(address, auth_key="secret") as client:
+def test_auth_is_sent_directly_after_the_handshake():
+    requests = []
+    with scripted_agent(accepting(requests)) as address, Client(address, auth_key="secret") as client:
         client.stats()
-    assert asked[1] == Request("auth", 2, Auth("secret"))
+    assert requests[1] == Request("auth", 2, Auth("secret"))
 
 
 def test_an_agent_is_reached_through_a_unix_socket(tmp_path):
-    with scripted_agent(obliging([]), path=tmp_path / "s") as address, Client(address) as client:
+    with scripted_agent(accepting([]), path=tmp_path / "s") as address, Client(address) as client:
         assert client.members() == (MEMBER,)
 
 
 def test_an_agent_is_reached_by_name():
-    with scripted_agent(obliging([])) as address:
+    with scripted_agent(accepting([])) as address:
         port = address.rpartition(":")[2]
         resolved = {info[4][0] for info in socket.getaddrinfo("localhost", 1, type=socket.SOCK_STREAM)}
-        assert resolved  # the machine knows itself
+        assert resolved  # localhost must resolve for the next check to be meaningful
         with pytest.raises(AgentUnreachableError, match=f"localhost:{port}: connection refused"):
             Client(f"localhost:{port}")  # the agent listens at another address
         Client(address).close()
@@ -112,7 +112,7 @@ def test_an_agent_is_reached_by_name():
         ("a..b:1", "label"),
     ],
 )
-def test_nobody_there_is_said_with_address_and_reason(address, reason):
+def test_a_connection_failure_reports_the_address_and_the_reason(address, reason):
     with pytest.raises(AgentUnreachableError) as caught:
         Client(address)
     text = str(caught.value)
@@ -121,12 +121,12 @@ def test_nobody_there_is_said_with_address_and_reason(address, reason):
     assert text.isprintable()
 
 
-def test_a_malformed_address_is_a_persons_mistake():
+def test_a_malformed_address_is_a_config_error():
     with pytest.raises(ConfigError, match="agent address 'x:y' is not"):
         Client("x:y")
 
 
-def test_an_agent_that_takes_no_connection_in_time_is_unreachable():
+def test_a_connect_timeout_means_the_agent_is_unreachable():
     with socket.socket() as listener:
         listener.bind((HOST, 0))
         listener.listen(0)
@@ -141,7 +141,7 @@ def test_an_agent_that_takes_no_connection_in_time_is_unreachable():
             filler.close()
 
 
-def test_an_agent_that_does_not_answer_in_time_is_unreachable():
+def test_a_response_timeout_means_the_agent_is_unreachable():
     with (
         scripted_agent(lambda _request: b"") as address,
         pytest.raises(AgentUnreachableError, match=f"agent at {address} does not answer"),
@@ -149,7 +149,7 @@ def test_an_agent_that_does_not_answer_in_time_is_unreachable():
         Client(address, timeouts=Timeouts(answer=0.1))
 
 
-def test_the_time_for_an_answer_is_not_renewed_by_each_byte():
+def test_the_response_timeout_is_not_reset_by_incoming_data():
     records = encode_record(2, LogLine("x"))
 
     def chatter(request):
@@ -167,22 +167,22 @@ def test_the_time_for_an_answer_is_not_renewed_by_each_byte():
             client.stop(subscription)
 
 
-def test_no_time_left_is_not_waited_for():
+def test_an_expired_deadline_fails_immediately():
     with (
-        scripted_agent(obliging([])) as address,
+        scripted_agent(accepting([])) as address,
         pytest.raises(AgentUnreachableError, match="does not answer"),
     ):
         Client(address, timeouts=Timeouts(answer=-1.0))
 
 
-def test_a_request_that_cannot_be_written_ends_in_one_error():
-    with scripted_agent(obliging([])) as address, Client(address) as client:
+def test_a_failed_write_raises_agent_unreachable():
+    with scripted_agent(accepting([])) as address, Client(address) as client:
         client._socket.shutdown(socket.SHUT_WR)
         with pytest.raises(AgentUnreachableError, match=f"lost the agent at {address}: broken pipe"):
             client.stats()
 
 
-def test_an_agent_that_hangs_up_is_said_so():
+def test_a_closed_connection_raises_agent_closed():
     with (
         scripted_agent(lambda _request: None) as address,
         pytest.raises(AgentClosedError, match="closed the conn"),
@@ -190,7 +190,7 @@ def test_an_agent_that_hangs_up_is_said_so():
         Client(address)
 
 
-def test_a_connection_that_is_reset_is_said_so():
+def test_a_connection_reset_is_reported_with_its_reason():
     def reset():
         connection, _ = listener.accept()
         connection.recv(1)
@@ -207,7 +207,7 @@ def test_a_connection_that_is_reset_is_said_so():
         thread.join(10)
 
 
-def test_a_broken_expression_is_told_from_a_stopped_agent():
+def test_an_invalid_regular_expression_is_distinguished_from_a_stopped_agent():
     hang_up = handshaking(lambda _request: None)
     refused = pytest.raises(CommandRefusedError, match="as it does when a regular expression is invalid")
     with scripted_agent(hang_up) as address, Client(address) as client, refused:
@@ -216,7 +216,7 @@ def test_a_broken_expression_is_told_from_a_stopped_agent():
         client.members_filtered()
 
 
-def test_what_the_agent_refuses_carries_its_words_and_the_connection_goes_on():
+def test_an_error_response_carries_the_agents_message_and_keeps_the_connection_usable():
     def refuse_once(request):
         if request.seq == 2:
             return encode_response(request, error="1 error occurred:\n\t* no\n\n")
@@ -229,7 +229,7 @@ def test_what_the_agent_refuses_carries_its_words_and_the_connection_goes_on():
 
 
 @pytest.mark.parametrize("data", [*GARBAGE, encode_response(Request("handshake", 99, None)), b"\x80"])
-def test_whoever_does_not_speak_the_protocol_is_refused(data):
+def test_a_server_that_speaks_another_protocol_is_rejected(data):
     with scripted_agent(saying(data)) as address, pytest.raises(RemoteProtocolError):
         Client(address)
 
@@ -248,7 +248,7 @@ def test_records_come_in_order_and_end_with_the_connection():
         assert [pushed.record.log for pushed in client.records()] == ["b", "c"]
 
 
-def test_a_record_longer_than_one_read_is_put_together():
+def test_a_record_longer_than_one_read_is_reassembled():
     line = "x" * 3 * CHUNK_BYTES
 
     def answer(request):
@@ -260,7 +260,7 @@ def test_a_record_longer_than_one_read_is_put_together():
         assert next(client.records()).record == LogLine(line)
 
 
-def test_records_that_come_before_an_answer_are_not_lost():
+def test_records_that_arrive_before_a_response_are_kept():
     def answer(request):
         if request.command == "stream":
             return encode_record(2, LogLine("early")) + encode_response(request)
@@ -273,7 +273,7 @@ def test_records_that_come_before_an_answer_are_not_lost():
 
 
 @pytest.mark.parametrize("count", [MAX_EARLY_RECORDS, MAX_EARLY_RECORDS + 1])
-def test_records_kept_while_an_answer_is_awaited_are_bounded(count):
+def test_records_buffered_while_awaiting_a_response_are_limited_in_number(count):
     def answer(request):
         if request.command == "stream":
             records = b"".join(encode_record(2, LogLine(str(n))) for n in range(count))
@@ -286,7 +286,7 @@ def test_records_kept_while_an_answer_is_awaited_are_bounded(count):
         assert next(client.records()).record == LogLine(str(count - MAX_EARLY_RECORDS))
 
 
-def test_long_records_kept_while_an_answer_is_awaited_are_bounded_together(monkeypatch):
+def test_records_buffered_while_awaiting_a_response_are_limited_in_total_size(monkeypatch):
     monkeypatch.setattr(client_module, "MAX_EARLY_BYTES", 5 * CHUNK_BYTES)
 
     def answer(request):
@@ -298,22 +298,22 @@ def test_long_records_kept_while_an_answer_is_awaited_are_bounded_together(monke
     with scripted_agent(answer) as address, Client(address) as client:
         client.monitor()
         client.stream()
-        assert int(next(client.records()).record.log[0]) in (4, 5)  # by how the bytes happened to be read
+        assert int(next(client.records()).record.log[0]) in (4, 5)  # depends on how the reads were chunked
 
 
-def test_a_query_that_is_answered_without_end_is_given_up(monkeypatch):
+def test_endless_query_responses_raise_an_error_at_the_size_limit(monkeypatch):
     monkeypatch.setattr(client_module, "MAX_QUERY_BYTES", 1000)
 
     def answer(request):
         records = encode_record(request.seq, QueryRecord("ack", "n1")) * 100 if request.seq > 1 else b""
         return encode_response(request) + records
 
-    refused = pytest.raises(RemoteProtocolError, match="answers to a query exceed 1000 bytes")
+    refused = pytest.raises(RemoteProtocolError, match="responses to a query exceed 1000 bytes")
     with scripted_agent(answer) as address, Client(address) as client, refused:
         list(client.query(SendQuery("q")))
 
 
-def test_an_answer_that_nobody_waits_for_ends_the_connection():
+def test_an_unexpected_response_is_a_protocol_error():
     def answer(request):
         return encode_response(request) if request.seq < 3 else b""
 
@@ -321,10 +321,10 @@ def test_an_answer_that_nobody_waits_for_ends_the_connection():
         client.monitor()
         seq, _ = client._conversation.send("leave")
         client._conversation.receive_data(encode_response(Request("leave", seq, None)))
-        with pytest.raises(RemoteProtocolError, match="unexpected answer to request 3"):
+        with pytest.raises(RemoteProtocolError, match="unexpected response to request 3"):
             next(client.records())
         other, _ = client._conversation.send("leave")
         client._conversation.send("leave")
         client._conversation.receive_data(encode_response(Request("leave", other, None)))
-        with pytest.raises(RemoteProtocolError, match="unexpected answer to request 4"):
+        with pytest.raises(RemoteProtocolError, match="unexpected response to request 4"):
             client.stop(2)

@@ -35,11 +35,11 @@ def test_a_missing_key_and_nil_are_the_zero_value(read, zero, fields):
         (text_map, {"a": "b"}),
     ],
 )
-def test_a_value_of_the_right_type_comes_out(read, value):
+def test_a_value_of_the_right_type_is_returned(read, value):
     assert read({"K": value}, "K") == value
 
 
-def test_texts_come_out_as_a_tuple():
+def test_texts_returns_a_tuple():
     assert texts({"K": ["a", "b"]}, "K") == ("a", "b")
 
 
@@ -60,12 +60,12 @@ def test_texts_come_out_as_a_tuple():
         (text_map, {b"a": "b"}),
     ],
 )
-def test_a_value_of_the_wrong_type_is_the_peers_fault(read, value):
+def test_a_value_of_the_wrong_type_is_a_remote_protocol_error(read, value):
     with pytest.raises(RemoteProtocolError):
         read({"K": value}, "K")
 
 
-def test_text_for_bytes_is_taken_byte_by_byte():
+def test_a_string_is_converted_to_its_bytes():
     assert raw_bytes({"K": "\udcffa"}, "K") == b"\xffa"
 
 
@@ -83,13 +83,13 @@ def test_nil_is_a_struct_of_zero_values():
 
 
 @pytest.mark.parametrize("message", [[], "x", 1, b"x", True])
-def test_what_is_no_map_is_no_struct(message):
+def test_a_value_that_is_not_a_map_is_rejected_as_a_struct(message):
     with pytest.raises(RemoteProtocolError, match="expected a map, got"):
         as_fields(message)
 
 
 @given(VALUES)
-def test_nothing_but_the_one_error_escapes(value):
+def test_readers_raise_only_remote_protocol_error(value):
     for read in READERS:
         with suppress(RemoteProtocolError):
             read({"K": value}, "K")

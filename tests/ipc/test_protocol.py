@@ -52,13 +52,13 @@ def commands(messages):
     return [message["Command"] for message in messages if "Command" in message]
 
 
-def spoken(messages):
+def is_supported(messages):
     return set(commands(messages)) <= OURS
 
 
-# Conversations of the real command line with a real agent, and single exchanges with all error paths.
+# Recorded conversations between Serf's CLI and a Serf agent, and single exchanges for all error paths.
 CONVERSATIONS = [
-    v for v in json.loads((VECTORS / "rpc_cli.json").read_text()) if spoken(v["decoded"]["client"])
+    v for v in json.loads((VECTORS / "rpc_cli.json").read_text()) if is_supported(v["decoded"]["client"])
 ]
 CROSSING = (
     "event-with-stream",
@@ -67,11 +67,11 @@ CROSSING = (
     "respond-unknown",
     "query-serf-ping-nil-payload",
 )
-"""Recorded with records of subscriptions that were opened in another exchange."""
+"""Exchanges whose recording includes records of a subscription that another exchange opened."""
 EXCHANGES = [
     v
     for v in json.loads((VECTORS / "rpc.json").read_text())
-    if spoken(v["decoded"]["request"]) and v["name"] not in CROSSING
+    if is_supported(v["decoded"]["request"]) and v["name"] not in CROSSING
 ]
 
 
@@ -107,7 +107,7 @@ def unpack(data):
 
 
 @pytest.mark.parametrize("vector", **named(CONVERSATIONS))
-def test_requests_of_the_real_command_line_are_read_and_written_alike(vector):
+def test_requests_of_the_serf_cli_round_trip(vector):
     recorded = bytes.fromhex(vector["client_hex"])
     requests = requests_in(recorded)
     assert [request.command for request in requests] == commands(vector["decoded"]["client"])
@@ -118,7 +118,7 @@ def test_requests_of_the_real_command_line_are_read_and_written_alike(vector):
 
 
 @pytest.mark.parametrize("vector", **named(CONVERSATIONS))
-def test_answers_of_a_real_agent_are_read_and_written_alike(vector):
+def test_responses_of_a_serf_agent_round_trip(vector):
     recorded = bytes.fromhex(vector["agent_hex"])
     conversation, requests = ClientConversation(), {}
     for request in requests_in(bytes.fromhex(vector["client_hex"])):
@@ -138,11 +138,11 @@ def test_single_exchanges_leave_nothing_unread(vector):
     requests = requests_in(bytes.fromhex(vector["request_hex"]))
     assert [request.command for request in requests] == commands(vector["decoded"]["request"])
     recorded = bytes.fromhex(vector["response_hex"])
-    if not recorded:  # a broken regular expression: the agent hangs up
+    if not recorded:  # an invalid regular expression makes the agent close the connection
         assert vector["decoded"]["connection_closed_by_agent"]
         return
     conversation = ClientConversation()
-    conversation._last_seq = requests[0].seq - 1  # the exchange is cut out of a longer conversation
+    conversation._last_seq = requests[0].seq - 1  # The exchange is an excerpt from a longer conversation
     conversation.send(Command(requests[0].command), requests[0].body)
     first, *records = events_of(conversation, recorded)
     assert isinstance(first, Response)
@@ -153,7 +153,7 @@ def test_single_exchanges_leave_nothing_unread(vector):
 
 
 @pytest.mark.parametrize("vector", **named(CONVERSATIONS))
-def test_a_conversation_cut_at_any_byte_is_a_shorter_conversation(vector):
+def test_a_truncated_conversation_yields_a_prefix_of_its_messages(vector):
     client, agent = (bytes.fromhex(vector[side]) for side in ("client_hex", "agent_hex"))
     requests = requests_in(client)
     for cut in range(len(client)):
@@ -177,7 +177,7 @@ def test_members_arrive_with_raw_addresses_and_text():
     assert response.body.members[0].addr == b"\x7f\0\0\1"
 
 
-def test_text_that_is_not_utf8_comes_out_as_it_went_in():
+def test_text_that_is_not_utf8_round_trips():
     name = b"\xff\x00n".decode("utf-8", "surrogateescape")
     conversation = ClientConversation()
     _, data = conversation.send(Command.MEMBERS_FILTERED, MemberFilter(name=name))
@@ -185,11 +185,11 @@ def test_text_that_is_not_utf8_comes_out_as_it_went_in():
     assert requests_in(data) == [Request("members-filtered", 1, MemberFilter(name=name))]
 
 
-# The rules about which header has a body (serf-wire 6.1)
+# The rules for which headers are followed by a body (docs/protocol 6.1)
 
 
 @pytest.mark.parametrize("command", ["members", "leave", "stats"])
-def test_commands_without_a_body_are_whole_after_their_header(command):
+def test_commands_without_a_body_are_complete_after_their_header(command):
     assert requests_in(pack({"Command": command, "Seq": 1})) == [Request(command, 1, None)]
 
 
@@ -207,7 +207,7 @@ def test_an_unknown_command_has_no_body(header):
     assert request.body is None
 
 
-def test_a_header_without_seq_repeats_the_one_before():
+def test_a_header_without_seq_reuses_the_previous_one():
     first, second = requests_in(pack({"Command": "stats", "Seq": 9}, {"Command": "stats"}))
     assert (first.seq, second.seq) == (9, 9)
 
@@ -223,7 +223,7 @@ def test_a_header_without_seq_repeats_the_one_before():
         {b"Command": "members"},
     ],
 )
-def test_what_is_no_request_header_closes_the_connection(message):
+def test_an_invalid_request_header_is_a_protocol_error(message):
     with pytest.raises(RemoteProtocolError):
         requests_in(pack(message))
 
@@ -237,12 +237,12 @@ def test_what_is_no_request_header_closes_the_connection(message):
         ("stats", {}),
     ],
 )
-def test_an_error_of_a_command_with_a_response_body_brings_the_zero_body(command, zero):
+def test_an_error_response_includes_an_empty_body_if_the_command_has_one(command, zero):
     assert unpack(encode_response(Request(command, 3, None), error="no")) == [{"Error": "no", "Seq": 3}, zero]
 
 
 @pytest.mark.parametrize("error", [AUTHENTICATION_REQUIRED, HANDSHAKE_REQUIRED])
-def test_errors_from_before_the_command_bring_no_body(error):
+def test_errors_detected_before_dispatch_have_no_body(error):
     data = encode_response(Request("members", 1, None), error=error)
     assert unpack(data) == [{"Error": error, "Seq": 1}]
     conversation = ClientConversation()
@@ -257,7 +257,7 @@ def test_an_unknown_command_is_refused_without_a_body(command):
 
 
 @pytest.mark.parametrize("command", ["install-key", "use-key", "remove-key", "list-keys"])
-def test_serfs_client_reads_an_empty_body_beside_the_failure_of_a_key_command(command):
+def test_a_failed_key_command_includes_the_empty_body_that_serf_clients_expect(command):
     data = encode_response(Request(command, 4, None), error="no")
     counts = {"NumNodes": 0, "NumErr": 0, "NumResp": 0}
     assert unpack(data) == [{"Error": "no", "Seq": 4}, {"Messages": {}, "Keys": None, **counts}]
@@ -286,14 +286,14 @@ def test_a_response_body_is_sent_where_the_command_has_one(command, body):
     assert events_of(conversation, data) == [Response(command, 1, "", body)]
 
 
-def test_a_response_body_at_the_wrong_place_is_a_bug_of_ours():
+def test_a_missing_or_unexpected_response_body_fails_an_assertion():
     with pytest.raises(AssertionError, match="leave has no response body"):
         encode_response(Request("leave", 1, None), body=JoinCount(1))
     with pytest.raises(AssertionError, match="join needs a response body"):
         encode_response(Request("join", 1, None))
 
 
-def test_a_request_with_the_wrong_body_is_a_bug_of_ours():
+def test_a_request_with_the_wrong_body_fails_an_assertion():
     with pytest.raises(AssertionError, match="wrong body for join"):
         ClientConversation().send(Command.JOIN, Auth("x"))
     with pytest.raises(AssertionError, match="wrong body for stats"):
@@ -317,17 +317,17 @@ def test_records_belong_to_the_subscription_with_their_number():
     assert events_of(conversation, data)[2:] == [Pushed(monitor, LogLine("line")), Pushed(stream, joined)]
 
 
-def test_a_refused_subscription_carries_nothing():
+def test_a_record_for_a_rejected_subscription_is_a_protocol_error():
     conversation = ClientConversation()
     conversation.send(Command.MONITOR, MonitorLevel("loud"))
     refused = encode_response(Request("monitor", 1, None), error="Unknown log level: LOUD")
     events_of(conversation, refused)
-    with pytest.raises(RemoteProtocolError, match="answer to request 1, which was not asked"):
+    with pytest.raises(RemoteProtocolError, match="response to request 1, which was never sent"):
         events_of(conversation, encode_record(1, LogLine("x")))
 
 
 @pytest.mark.parametrize("header", [{"Seq": 1}, {"Error": ""}, None, [], {"Error": 1, "Seq": 1}])
-def test_what_is_no_response_header_ends_the_conversation(header):
+def test_an_invalid_response_header_is_a_protocol_error(header):
     conversation = ClientConversation()
     conversation.send(Command.LEAVE)
     with pytest.raises(RemoteProtocolError):
@@ -342,11 +342,11 @@ def test_open_requests_are_bounded():
         conversation.send(Command.LEAVE)
 
 
-# Bounds, at the limit and one above
+# Limits, tested at the limit and just above it
 
 
 def auth_request(size):
-    """A body of `size` bytes behind its header."""
+    """Return an auth request whose body has `size` bytes."""
     return pack({"Command": "auth", "Seq": 1}) + pack({"AuthKey": "x" * (size - 12)})
 
 
@@ -367,8 +367,8 @@ def test_a_request_body_may_be_as_long_as_the_limit():
         feed(RequestReader(), auth_request(MAX_REQUEST_BYTES + 1))
 
 
-def test_before_a_handshake_no_client_takes_more_memory_than_it_sends():
-    """Every level of these lists announces 4,096 items, for each of which msgpack would take eight bytes."""
+def test_unfinished_nested_lists_use_little_memory_before_the_handshake():
+    """Each nested list declares 4,096 items, and msgpack would allocate eight bytes for each item."""
     reader = RequestReader()
     tracemalloc.start()
     try:
@@ -379,7 +379,7 @@ def test_before_a_handshake_no_client_takes_more_memory_than_it_sends():
         tracemalloc.stop()
 
 
-def test_a_request_has_so_many_lists_and_maps_and_no_more():
+def test_the_number_of_lists_and_maps_per_request_is_limited():
     header = pack({"Command": "join", "Seq": 1})
     feed(RequestReader(), header + pack({"Existing": [], "More": [[]] * (MAX_REQUEST_LISTS - 3)}))
     with pytest.raises(RemoteProtocolError, match=f"more than {MAX_REQUEST_LISTS} lists and maps"):
@@ -435,7 +435,7 @@ def test_length_bombs_and_deep_nesting_are_refused_at_once(bomb):
         requests_in(bomb)
 
 
-# Whatever the bytes
+# Arbitrary input
 
 MUTABLE = [bytes.fromhex(v[side]) for v in CONVERSATIONS for side in ("client_hex", "agent_hex")]
 
@@ -449,7 +449,7 @@ def mutated(draw):
 
 
 @given(st.binary(max_size=200) | mutated())
-def test_nothing_but_the_one_error_escapes_from_either_reader(data):
+def test_both_readers_raise_only_remote_protocol_error(data):
     conversation = ClientConversation()
     conversation.send(Command.HANDSHAKE, Handshake(1))
     conversation.send(Command.MEMBERS)

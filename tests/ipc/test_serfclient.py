@@ -1,7 +1,8 @@
-"""The Python client `serfclient` as it is, against our agent and, call for call, against a real Serf agent.
+"""Runs the unmodified Python client `serfclient` against this agent, and compares with a real Serf agent.
 
-No other client could be tested. Tried against Serf 0.9.4 itself: `serf-python` is Python 2, `aioserf` and
-`asyncserf` need an anyio that is gone, `trio-serf` fails on today's Trio, `serf-client2` cannot be installed.
+No other Python client could be tested, because none works even against Serf 0.9.4. `serf-python` needs Python
+2. `aioserf` and `asyncserf` need a version of anyio that is no longer available. `trio-serf` fails on current
+Trio, and `serf-client2` cannot be installed.
 """
 
 from __future__ import annotations
@@ -16,14 +17,14 @@ from serfclient.connection import SerfConnectionError
 
 from tests.agents import OURS, SERF, Agent, eventually
 
-PATIENCE = 20.0
+TIMEOUT = 20.0
 SERFS_SECTIONS = ("agent", "event_handlers", "runtime", "serf", "tags")
 Call = Callable[[SerfClient], Any]
 
 
 @pytest.fixture
 def client() -> Iterator[Callable[..., SerfClient]]:
-    """Hand out clients, and close them at the end."""
+    """Yield a function that connects clients, and close those clients after the test."""
     opened: list[SerfClient] = []
 
     def connect(agent: Agent, **options: Any) -> SerfClient:
@@ -64,13 +65,15 @@ def test_members_come_with_all_their_fields(cluster, client):
     ids=lambda _: "",
 )
 def test_every_command_answers_what_serf_answers(cluster, client, call: Call):
-    """The same agents but for their address: everything else that the client gets is equal."""
-    answers = [_calm(call(client(cluster.start(program, "c1", "-tag=role=web")))) for program in (OURS, SERF)]
+    """The two agents differ only in their address, so all other parts of the responses must be equal."""
+    answers = [
+        _normalized(call(client(cluster.start(program, "c1", "-tag=role=web")))) for program in (OURS, SERF)
+    ]
     assert answers[0] == answers[1]
 
 
-def _calm(result: Any) -> tuple[Any, Any]:
-    """Return an answer without what differs between two programs: addresses, the machine, our own section."""
+def _normalized(result: Any) -> tuple[Any, Any]:
+    """Return a response without the parts that may differ: addresses, machine details and extra stats."""
     body = result.body
     if isinstance(body, dict) and "runtime" in body:
         body = {section: sorted(body[section]) for section in SERFS_SECTIONS}
@@ -79,23 +82,23 @@ def _calm(result: Any) -> tuple[Any, Any]:
 
 
 @pytest.mark.parametrize("program", [OURS, pytest.param(SERF, marks=pytest.mark.serf)])
-def test_a_join_counts_who_answered(cluster, client, program):
+def test_join_returns_the_number_of_agents_contacted(cluster, client, program):
     first, second = (cluster.start(program, name) for name in ("c1", "c2"))
     assert client(first).join([second.host]).body == {"Num": 1}
-    eventually(lambda: len(first.members()) == 2, PATIENCE, "both members")
+    eventually(lambda: len(first.members()) == 2, TIMEOUT, "both members")
 
 
 @pytest.mark.parametrize("program", [OURS, pytest.param(SERF, marks=pytest.mark.serf)])
-def test_a_stream_brings_user_events_and_members(cluster, client, program):
+def test_a_stream_delivers_user_events_and_member_events(cluster, client, program):
     first = cluster.start(program, "c1")
     second = cluster.start(program, "c2", f"-join={first.host}")
-    eventually(lambda: len(first.members()) == 2, PATIENCE, "both members")
+    eventually(lambda: len(first.members()) == 2, TIMEOUT, "both members")
     events: Iterator[Any] = client(first).stream(["member-leave", "user:deploy"]).body
     client(second).event("ignored", "x")
     client(second).event("deploy", "v2", coalesce=False)
-    told = next(events).body
-    assert (told["Event"], told["Name"], told["Payload"]) == ("user", "deploy", b"v2")
-    assert told["Coalesce"] is False
+    event = next(events).body
+    assert (event["Event"], event["Name"], event["Payload"]) == ("user", "deploy", b"v2")
+    assert event["Coalesce"] is False
     assert second.run("leave").returncode == 0
     gone = next(events).body
     assert (gone["Event"], gone["Members"][0]["Name"]) == ("member-leave", "c2")
@@ -109,20 +112,20 @@ def test_a_stream_of_several_filters_is_refused_if_one_is_wrong(cluster, client,
 
 
 @pytest.mark.parametrize("program", [OURS, pytest.param(SERF, marks=pytest.mark.serf)])
-def test_a_token_is_asked_for_and_taken(cluster, client, tmp_path, program):
+def test_authentication_is_required_and_the_right_token_is_accepted(cluster, client, tmp_path, program):
     if program == OURS:
-        agent = cluster.start(OURS, "c1", "-rpc-auth=sekrit", reply=_answers)
+        agent = cluster.start(OURS, "c1", "-rpc-auth=sekrit", reply=_accepts_connections)
     else:
         config = tmp_path / "auth.json"
         config.write_text('{"rpc_auth": "sekrit"}')
-        agent = cluster.start(SERF, "c1", f"-config-file={config}", reply=_answers)
+        agent = cluster.start(SERF, "c1", f"-config-file={config}", reply=_accepts_connections)
     assert client(agent, rpc_auth="sekrit").members().head["Error"] == ""
     assert client(agent).event("deploy").head["Error"] == "Authentication required"
     wrong = client(agent, rpc_auth="wrong")
     assert wrong.event("deploy").head["Error"] == "Authentication required"
 
 
-def _answers(agent: Agent) -> bool:
+def _accepts_connections(agent: Agent) -> bool:
     try:
         SerfClient(agent.host, 7373, timeout=10).close()
     except SerfConnectionError:

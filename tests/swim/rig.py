@@ -1,6 +1,7 @@
-"""A SWIM node on a test rig, with methods to drive it and to read its effects.
+"""A test harness that drives one `SwimNode` on virtual time and records its effects.
 
-`Rig` is the smallest driver of a `SwimNode`; `Layer` is an upper layer that queues bytes and keeps notes.
+`Rig` is a minimal driver for the node. `Layer` is a minimal delegate, which stands in for Serf: it queues
+broadcasts and records the callbacks that it receives.
 """
 
 from collections.abc import Iterable
@@ -39,7 +40,7 @@ E = TypeVar("E")
 
 
 def host(name: str) -> bytes:
-    """Return the raw address of `name`: n7 lives at 10.0.0.7, names without a number elsewhere."""
+    """Return the raw IP address of `name`: n7 gets 10.0.0.7, and other names get 10.1.0.x."""
     if name[:1] == "n" and name[1:].isdecimal():
         number = int(name[1:])
         return pack_address(f"10.0.{number // 250}.{number % 250}")
@@ -47,7 +48,7 @@ def host(name: str) -> bytes:
 
 
 def home(name: str) -> Address:
-    """Return the address of `name`."""
+    """Return the gossip address (IP and port) of `name`."""
     return unpack_address(host(name), PORT)
 
 
@@ -60,25 +61,25 @@ def alive(
     meta: bytes = b"",
     versions: bytes = PROTOCOL_VERSIONS,
 ) -> Alive:
-    """Return the announcement of `name`."""
+    """Return an alive message for `name`."""
     return Alive(incarnation, name, addr or host(name), port, meta, versions)
 
 
 def row(
     name: str, incarnation: int = 1, state: MemberState = MemberState.ALIVE, **fields: object
 ) -> NodeState:
-    """Return a row of a push/pull."""
-    told = alive(name, incarnation, **fields)
-    return NodeState(name, told.addr, told.port, told.meta, incarnation, state, told.versions)
+    """Return a push/pull entry for `name`."""
+    message = alive(name, incarnation, **fields)
+    return NodeState(name, message.addr, message.port, message.meta, incarnation, state, message.versions)
 
 
 class Layer:
-    """The layer above: it records the calls and provides its queue."""
+    """A delegate that records its callbacks and has its own broadcast queue."""
 
     def __init__(self) -> None:
         self.heard: list[tuple[str, ...]] = []
         self.finished: list[int] = []
-        self.payload: bytes | None = None  # of answers to pings
+        self.payload: bytes | None = None  # included in acks
         self.completed: list[tuple[str, float, bytes]] = []
         self.queue = BroadcastQueue(100, 1396, [])
 
@@ -120,7 +121,7 @@ class Layer:
 
 
 class Rig:
-    """A node called `me` at 10.1.0.x, its clock, and everything that it emitted."""
+    """A node named `me`, with its virtual clock and all effects that it has emitted."""
 
     def __init__(
         self,
@@ -142,45 +143,45 @@ class Rig:
     # --- driving ------------------------------------------------------------------------------------------
 
     def hear(self, *messages: PacketMessage, source: Address = STRANGER) -> None:
-        """Let one datagram with `messages` arrive."""
-        self.hear_bytes(*map(encode, messages), source=source)
+        """Deliver one datagram that contains `messages`."""
+        self.receive_bytes(*map(encode, messages), source=source)
 
-    def hear_bytes(self, *parts: bytes, source: Address = STRANGER) -> None:
-        """Let one datagram with `parts` arrive."""
+    def receive_bytes(self, *parts: bytes, source: Address = STRANGER) -> None:
+        """Deliver one datagram that contains the encoded `parts`."""
         for payload in self.node.receive_packet(parts, source, self.now):
             self.layer.heard.append(("message", payload.decode()))
 
     def meet(self, *names: str) -> None:
-        """Let each of the names announce itself, and forget the resulting effects."""
+        """Add each name as an alive member, and clear the resulting effects."""
         for name in names:
             self.hear(alive(name), source=home(name))
         self.forget()
 
     def suspect(self, name: str, reporter: str = "n99", incarnation: int = 1) -> None:
-        """Let `reporter` accuse `name`."""
+        """Deliver a suspect message about `name` from `reporter`."""
         self.hear(Suspect(incarnation, name, reporter))
 
     def bury(self, name: str, reporter: str = "n99", incarnation: int = 1) -> None:
-        """Let `reporter` declare `name` dead; a name that reports itself leaves."""
+        """Deliver a dead message about `name`. If `reporter` is `name`, the member has left."""
         self.hear(Dead(incarnation, name, reporter))
 
     def merge(self, *rows: NodeState, joining: bool = False) -> None:
-        """Let a push/pull with `rows` arrive."""
+        """Merge a push/pull with the entries `rows`."""
         self.node.merge_remote_state(PushPull(joining, rows, b""), self.now, joining=joining)
 
     def ack(self, ping: Ping, source: Address = STRANGER) -> None:
-        """Let the answer to `ping` arrive."""
+        """Deliver the ack for `ping`."""
         self.hear(Ack(ping.seq), source=source)
 
     def advance(self, seconds: float) -> None:
-        """Let time pass; timers fire when they are due."""
+        """Advance the clock by `seconds`, firing timers as they become due."""
         end = self.now + seconds
         while self.node.deadlines.next() <= end:
             self.fire()
         self.now = end
 
     def fire(self) -> Timer:
-        """Go to the next deadline, handle one timer, and return it."""
+        """Advance the clock to the next deadline, fire that timer, and return it."""
         self.now = max(self.now, self.node.deadlines.next())
         timer = self.node.deadlines.pop_due(self.now)
         assert timer is not None
@@ -193,48 +194,48 @@ class Rig:
             pass
 
     def begin_probe(self) -> tuple[Ping, Address]:
-        """Go to the start of the next probe; return its ping and its target."""
+        """Advance to the start of the next probe. Return its ping and the target's address."""
         self.forget()
         self.fire_until(ProbeDue)
         ((ping, to),) = self.sent(Ping)
         return ping, to
 
     def stop_probing(self) -> None:
-        """Disable our own probes."""
+        """Disable the node's periodic probes."""
         self.node.deadlines.cancel(PROBE)
 
     def stop_anti_entropy(self) -> None:
-        """Disable our own push/pulls."""
+        """Disable the node's periodic push/pulls."""
         self.node.deadlines.cancel(PUSH_PULL)
         self.node.deadlines.cancel(PUSH_PULL_STAGGER)
 
     def drain_queue(self) -> None:
-        """Drop everything that is queued."""
+        """Empty the node's broadcast queue."""
         while self.node.queue.take(1396, 1):
             pass
 
     def forget(self) -> None:
-        """Forget the effects and the recorded calls so far."""
+        """Clear the recorded effects and delegate callbacks."""
         self.effects.clear()
         self.layer.heard.clear()
 
-    # --- looking ------------------------------------------------------------------------------------------
+    # --- inspection ---------------------------------------------------------------------------------------
 
     def member(self, name: str) -> Member:
-        """Return the row of `name`."""
+        """Return the member table's entry for `name`."""
         return self.node.table.by_name[name]
 
     def state(self, name: str) -> MemberState:
-        """Return the node's view of `name`."""
+        """Return the state that the node has for `name`."""
         return self.member(name).state
 
     @property
     def me(self) -> Member:
-        """This node's own row."""
+        """The node's own entry in the member table."""
         return self.node.table.me
 
     def emitted(self, kind: type[E]) -> list[E]:
-        """Return the effects of a kind, oldest first."""
+        """Return the emitted effects of type `kind`, oldest first."""
         return [effect for effect in self.effects if isinstance(effect, kind)]
 
     def packets(self) -> list[SendPacket]:
@@ -242,7 +243,7 @@ class Rig:
         return self.emitted(SendPacket)
 
     def sent(self, kind: type[M]) -> list[tuple[M, Address]]:
-        """Return the messages of a kind that were sent, with their destinations."""
+        """Return the sent messages of type `kind`, each with its destination."""
         messages = [(decode(part), packet.to) for packet in self.packets() for part in packet.parts]
         return [(message, to) for message, to in messages if isinstance(message, kind)]
 

@@ -17,7 +17,7 @@ PROFILES = {"lan": SwimConfig.lan(), "wan": SwimConfig.wan(), "local": SwimConfi
 
 
 @pytest.mark.parametrize("row", FORMULAS["timers"], ids=lambda row: f"{row['profile']}-{row['n']}")
-def test_times_of_every_profile_and_size_are_memberlists(row):
+def test_timeouts_match_memberlist_for_every_profile_and_cluster_size(row):
     config, n = PROFILES[row["profile"]], row["n"]
     minimum = suspicion_minimum(config.suspicion_mult, n, config.probe_interval)
     assert minimum == pytest.approx(row["suspicion_min_s"], abs=1e-9)
@@ -30,11 +30,11 @@ def test_an_empty_cluster_retransmits_nothing():
     assert retransmit_limit(4, 0) == 0
 
 
-def test_retransmissions_step_up_where_memberlists_do():
+def test_retransmit_limit_steps_at_powers_of_ten_like_memberlist():
     assert [retransmit_limit(4, n) for n in (1, 9, 10, 99, 100)] == [4, 4, 8, 8, 12]
 
 
-def test_a_cluster_of_none_or_one_has_the_suspicion_time_of_ten():
+def test_minimum_suspicion_timeout_is_constant_up_to_ten_members():
     assert [suspicion_minimum(4, n, 1.0) for n in (0, 1, 10)] == [4.0, 4.0, 4.0]
 
 
@@ -46,22 +46,22 @@ def test_tables_are_bounded_in_every_profile():
     assert {(p.max_members, p.max_relays) for p in PROFILES.values()} == {(16_384, 1024)}
 
 
-def test_a_broadcast_is_sent_three_times_the_natural_logarithm_in_a_lan():
+def test_lan_transmissions_are_three_times_the_natural_log_of_the_cluster_size():
     sizes = (0, 1, 3, 5, 8, 16, 32, 64, 128, 512)
     assert [transmissions(SwimConfig.lan(), n) for n in sizes] == [0, 3, 5, 6, 7, 9, 11, 13, 15, 19]
 
 
-def test_on_loopback_a_broadcast_is_sent_half_as_often():
+def test_local_profile_sends_a_broadcast_half_as_often():
     assert [transmissions(SwimConfig.local(), n) for n in (3, 8, 64)] == [3, 4, 7]
 
 
 @pytest.mark.parametrize("mult", [1, 2, 4])
-def test_a_broadcast_is_sent_at_least_as_often_as_by_memberlist(mult):
+def test_transmissions_are_never_fewer_than_in_memberlist(mult):
     config = SwimConfig(retransmit_mult=mult)
     assert all(transmissions(config, n) >= retransmit_limit(mult, n) for n in range(2, 5000))
 
 
-def test_memberlists_number_can_be_chosen():
+def test_memberlist_gossip_option_uses_the_memberlist_retransmit_limit():
     config = SwimConfig(memberlist_gossip=True)
     assert [transmissions(config, n) for n in (8, 64, 512)] == [4, 8, 12]
 
@@ -74,7 +74,7 @@ def test_the_lan_profile_is_the_default_with_verification():
     assert SwimConfig.lan() == SwimConfig(verifiers=VERIFIERS)
 
 
-def test_profiles_have_memberlists_values():
+def test_profiles_match_the_memberlist_defaults():
     columns = [
         (
             p.stream_timeout,

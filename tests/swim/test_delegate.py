@@ -3,12 +3,12 @@ from gossip.wire.messages import MemberState, UserMessage
 from tests.swim.rig import Layer, Rig, alive, row
 
 
-def test_a_layer_needs_nothing_but_the_delegates_methods():
+def test_the_test_layer_implements_exactly_the_delegate_methods():
     methods = {name for name in vars(Delegate) if not name.startswith("_")}
     assert methods == {name for name in vars(Layer) if not name.startswith("_")}
 
 
-def test_the_layer_above_hears_a_members_whole_life_in_order():
+def test_delegate_receives_all_lifecycle_events_of_a_member_in_order():
     rig = Rig()
     rig.hear(alive("n1"))
     rig.hear(alive("n1", 2, meta=b"new"))
@@ -27,7 +27,7 @@ def test_the_layer_above_hears_a_members_whole_life_in_order():
     ]
 
 
-def test_a_refutation_with_other_metadata_is_both_a_refutation_and_an_update():
+def test_a_refutation_with_new_metadata_also_reports_an_update():
     rig = Rig(members=["n1"])
     rig.suspect("n1")
     rig.forget()
@@ -35,7 +35,7 @@ def test_a_refutation_with_other_metadata_is_both_a_refutation_and_an_update():
     assert rig.layer.heard == [("refuted", "n1"), ("updated", "n1")]
 
 
-def test_the_layer_hears_of_a_change_when_it_is_in_the_table():
+def test_delegate_is_called_after_the_table_is_updated():
     states = []
 
     class Reader(Layer):
@@ -47,11 +47,11 @@ def test_the_layer_hears_of_a_change_when_it_is_in_the_table():
     assert states == [MemberState.LEFT]
 
 
-def test_a_user_message_goes_to_the_layer():
+def test_a_user_message_is_passed_to_the_upper_layer():
     rig = Rig()
     rig.hear(UserMessage(b"hello"))
     assert rig.layer.heard == [("message", "hello")]
 
 
-def test_the_layers_state_travels_with_a_push_pull():
+def test_push_pull_includes_the_state_of_the_upper_layer():
     assert Rig().node.local_state(join=False).user_state == b"state above"

@@ -24,13 +24,13 @@ from gossip.wire.messages import (
 from tests.swim.rig import ME, PORT, STRANGER, Rig, alive, home, host
 
 OTHERS = ("n1", "n2", "n3", "n4", "n5")
-NACKS = bytes((1, 4, 2, 2, 5, 5))  # the first protocol with nacks
-STREAM_PINGS = bytes((1, 3, 2, 2, 5, 5))  # the first with stream pings
+NACKS = bytes((1, 4, 2, 2, 5, 5))  # the first protocol version that supports nacks
+STREAM_PINGS = bytes((1, 3, 2, 2, 5, 5))  # the first version that supports TCP pings
 NEITHER = bytes((1, 2, 2, 2, 5, 5))
 
 
-class Drawn(Random):
-    """A generator that always draws the same number."""
+class FixedRandom(Random):
+    """A random generator that always returns the same number."""
 
     def __init__(self, drawn: float) -> None:
         super().__init__(1)
@@ -57,14 +57,14 @@ def name_at(address: Address) -> str:
 # --- direct probes ----------------------------------------------------------------------------------------
 
 
-def test_a_probe_pings_a_member_and_says_who_asks():
+def test_a_probe_pings_a_member_and_names_the_sender():
     rig = rig_of("n1")
     ping, to = rig.begin_probe()
     assert to == home("n1")
     assert ping == Ping(ping.seq, "n1", host(ME), PORT, ME)
 
 
-def test_without_members_to_probe_the_next_attempt_comes_an_interval_later():
+def test_without_members_the_next_probe_attempt_is_one_interval_later():
     rig = rig_of()
     rig.fire_until(ProbeDue)
     start = rig.now
@@ -104,7 +104,7 @@ def test_after_a_failure_the_next_probe_begins_at_once():
     assert detector(rig).failed_probes == 1
 
 
-def test_poor_local_health_stretches_a_failing_probe():
+def test_poor_local_health_extends_the_probe_deadline():
     rig = rig_of("n1", "n2")
     rig.node.health.apply(2)
     rig.begin_probe()
@@ -113,7 +113,7 @@ def test_poor_local_health_stretches_a_failing_probe():
     assert rig.now == start + 3.0
 
 
-def test_poor_local_health_does_not_stretch_the_wait_for_the_direct_ack():
+def test_poor_local_health_does_not_extend_the_direct_ping_timeout():
     rig = rig_of("n1", "n2")
     rig.node.health.apply(2)
     rig.begin_probe()
@@ -122,7 +122,7 @@ def test_poor_local_health_does_not_stretch_the_wait_for_the_direct_ack():
     assert rig.now == start + 0.5
 
 
-def test_a_late_answer_in_a_stretched_probe_is_followed_at_once():
+def test_next_probe_starts_immediately_after_a_late_ack_in_an_extended_probe():
     rig = rig_of("n1", "n2")
     rig.node.health.apply(2)
     ping, _ = rig.begin_probe()
@@ -133,7 +133,7 @@ def test_a_late_answer_in_a_stretched_probe_is_followed_at_once():
     assert rig.now == start + 1.7
 
 
-def test_a_round_probes_every_member_once_in_its_own_order():
+def test_each_round_probes_every_member_once_in_a_new_order():
     rig = rig_of(*OTHERS)
     rounds = []
     for _ in range(6):
@@ -155,7 +155,7 @@ def test_an_ack_restores_health():
     assert rig.node.health.score == 1
 
 
-def test_an_ack_is_matched_by_its_number_alone():
+def test_an_ack_is_matched_by_sequence_number_only():
     rig = rig_of("n1")
     ping, _ = rig.begin_probe()
     rig.ack(ping, source=STRANGER)
@@ -182,7 +182,7 @@ def test_a_second_ack_changes_nothing():
     assert rig.node.health.score == 4
 
 
-def test_the_layer_above_hears_how_long_an_answer_took_and_what_it_carried():
+def test_delegate_receives_the_round_trip_time_and_the_ack_payload():
     rig = rig_of("n1")
     ping, _ = rig.begin_probe()
     rig.advance(0.25)
@@ -191,7 +191,7 @@ def test_the_layer_above_hears_how_long_an_answer_took_and_what_it_carried():
 
 
 @pytest.mark.parametrize(("after", "payload"), [(0.25, None), (0.25, b""), (0.5, b"there"), (0.75, b"there")])
-def test_an_answer_without_a_payload_or_after_the_timeout_gives_no_round_trip(after, payload):
+def test_an_ack_that_is_late_or_has_no_payload_reports_no_round_trip_time(after, payload):
     rig = rig_of("n1")
     ping, _ = rig.begin_probe()
     rig.advance(after)
@@ -200,7 +200,7 @@ def test_an_answer_without_a_payload_or_after_the_timeout_gives_no_round_trip(af
     assert rig.state("n1") is MemberState.ALIVE
 
 
-def test_silence_makes_a_suspect():
+def test_a_member_that_does_not_ack_becomes_a_suspect():
     rig = rig_of("n1")
     rig.begin_probe()
     rig.fire_until(VerdictDue)
@@ -209,7 +209,7 @@ def test_silence_makes_a_suspect():
     assert rig.node.health.score == 1
 
 
-def test_a_member_that_renewed_itself_during_its_probe_is_not_accused():
+def test_a_member_whose_incarnation_increased_during_the_probe_is_not_suspected():
     rig = rig_of("n1")
     rig.begin_probe()
     rig.hear(alive("n1", 2))
@@ -217,7 +217,7 @@ def test_a_member_that_renewed_itself_during_its_probe_is_not_accused():
     assert rig.state("n1") is MemberState.ALIVE
 
 
-def test_a_member_that_left_during_its_probe_is_not_accused():
+def test_a_member_that_left_during_the_probe_is_not_suspected():
     rig = rig_of("n1")
     rig.begin_probe()
     rig.bury("n1", "n1")
@@ -225,7 +225,7 @@ def test_a_member_that_left_during_its_probe_is_not_accused():
     assert rig.state("n1") is MemberState.LEFT
 
 
-def test_a_suspect_is_told_so_with_its_ping():
+def test_the_ping_to_a_suspect_includes_the_suspect_message():
     rig = rig_of("n1")
     rig.suspect("n1", "n2", incarnation=4)
     rig.drain_queue()
@@ -258,13 +258,13 @@ def test_sequence_numbers_cannot_be_guessed():
 
 
 @given(st.floats(0, 1, exclude_max=True))
-def test_sequence_numbers_fill_32_bits_without_zero(drawn):
+def test_sequence_numbers_are_nonzero_32_bit_values(drawn):
     rig = rig_of("n1")
-    rig.node.detector._pings._rng = Drawn(drawn)
+    rig.node.detector._pings._rng = FixedRandom(drawn)
     assert 1 <= rig.node.detector._pings.new_seq() <= MAX_U32
 
 
-def test_members_gone_for_long_are_forgotten_at_the_end_of_a_round():
+def test_long_dead_members_are_reaped_at_the_end_of_a_round():
     rig = rig_of("n1", "n2")
     rig.bury("n1", "n3")
     rig.stop_anti_entropy()
@@ -282,7 +282,7 @@ def test_members_gone_for_long_are_forgotten_at_the_end_of_a_round():
 # --- indirect probes --------------------------------------------------------------------------------------
 
 
-def test_when_the_direct_ack_is_late_others_are_asked_with_the_same_number():
+def test_a_late_ack_triggers_indirect_pings_with_the_same_sequence_number():
     rig = rig_of(*OTHERS)
     ping, to = rig.begin_probe()
     rig.fire_until(PingLate)
@@ -295,7 +295,7 @@ def test_when_the_direct_ack_is_late_others_are_asked_with_the_same_number():
     assert target not in relays
 
 
-def test_only_the_alive_are_asked():
+def test_only_alive_members_are_used_as_relays():
     rig = rig_of("n1", "n2", "n3", "n4")
     _, to = rig.begin_probe()
     target = name_at(to)
@@ -307,7 +307,7 @@ def test_only_the_alive_are_asked():
     assert rig.sent(IndirectPing) == []
 
 
-def test_an_indirect_ack_saves_the_member():
+def test_an_indirect_ack_prevents_a_suspicion():
     rig = rig_of(*OTHERS)
     ping, to = rig.begin_probe()
     rig.fire_until(PingLate)
@@ -317,7 +317,7 @@ def test_an_indirect_ack_saves_the_member():
     assert rig.node.health.score == 0
 
 
-def test_missing_nacks_cost_health_even_if_one_nack_comes_repeatedly():
+def test_missing_nacks_worsen_health_even_if_one_nack_is_duplicated():
     rig = rig_of(*OTHERS)
     ping, _ = rig.begin_probe()
     rig.fire_until(PingLate)
@@ -327,13 +327,13 @@ def test_missing_nacks_cost_health_even_if_one_nack_comes_repeatedly():
     assert rig.node.health.score == 2
 
 
-def test_without_local_health_no_nacks_are_requested_and_refutations_cost_nothing():
+def test_disabling_local_health_disables_nacks_and_refutation_penalties():
     rig = rig_of(*OTHERS, config=SwimConfig(awareness_max=1))
     rig.begin_probe()
     rig.fire_until(PingLate)
     assert [message.nack for message, _ in rig.sent(IndirectPing)] == [False] * 3
     rig.fire_until(VerdictDue)
-    rig.suspect(ME)  # to be refuted
+    rig.suspect(ME)  # causes a refutation
     assert rig.node.view.refutations == 1
     assert rig.node.health.score == 0
 
@@ -356,7 +356,7 @@ def test_a_nack_without_a_probe_changes_nothing():
 
 
 @pytest.mark.parametrize(("versions", "asked"), [(NACKS, True), (STREAM_PINGS, False)])
-def test_relays_are_asked_for_nacks_from_protocol_4_on(versions, asked):
+def test_nack_requests_require_protocol_4(versions, asked):
     rig = rig_of("n1")
     rig.hear(alive("n2", versions=versions))
     rig.suspect("n2", "n1")  # so that the probe goes to n1
@@ -367,15 +367,15 @@ def test_relays_are_asked_for_nacks_from_protocol_4_on(versions, asked):
     assert [message.nack for message, _ in rig.sent(IndirectPing)] == [asked]
 
 
-# --- the fallback over a stream ---------------------------------------------------------------------------
+# --- the TCP fallback ping --------------------------------------------------------------------------------
 
 
-def test_when_the_direct_ack_is_late_a_stream_is_tried_until_the_verdict():
+def test_a_late_ack_triggers_a_tcp_ping_that_lasts_until_the_probe_deadline():
     rig = rig_of("n1")
     rig.node.health.apply(1)
     ping, _ = rig.begin_probe()
     start = rig.now
-    rig.suspect(ME)  # health changes meanwhile; the verdict's time does not
+    rig.suspect(ME)  # changes the health score, but not the probe's deadline
     rig.fire_until(PingLate)
     (stream,) = rig.emitted(OpenStreamPing)
     assert stream == OpenStreamPing(home("n1"), "n1", ping.seq, encode(ping), start + 2.0)
@@ -383,7 +383,7 @@ def test_when_the_direct_ack_is_late_a_stream_is_tried_until_the_verdict():
     assert rig.now == stream.deadline
 
 
-def test_an_answer_over_a_stream_saves_the_member():
+def test_a_tcp_ack_prevents_a_suspicion():
     rig = rig_of("n1")
     ping, _ = rig.begin_probe()
     rig.fire_until(PingLate)
@@ -394,7 +394,7 @@ def test_an_answer_over_a_stream_saves_the_member():
     assert rig.node.health.score == 0
 
 
-def test_an_answer_over_a_stream_after_the_verdict_changes_nothing():
+def test_a_tcp_ack_after_the_probe_has_ended_is_ignored():
     rig = rig_of()
     rig.node.stream_ping_accepted(1)
     rig.node.stream_ping_answered(1)
@@ -402,7 +402,7 @@ def test_an_answer_over_a_stream_after_the_verdict_changes_nothing():
 
 
 @pytest.mark.parametrize(("versions", "pinged"), [(STREAM_PINGS, True), (NEITHER, False)])
-def test_members_are_pinged_over_a_stream_from_protocol_3_on(versions, pinged):
+def test_tcp_pings_require_protocol_3(versions, pinged):
     rig = rig_of()
     rig.hear(alive("n1", versions=versions))
     rig.begin_probe()
@@ -419,11 +419,11 @@ def test_a_probe_timeout_beyond_the_interval_never_fires():
     assert rig.sent(IndirectPing) == []
 
 
-# --- checks: probes out of turn -----------------------------------------------------------------------------
+# --- checks: additional probes ----------------------------------------------------------------------------
 
 
-def checking(*members: str, of: str = "n1", config: SwimConfig | None = None) -> tuple[Rig, Ping]:
-    """Return a rig that checks a member while it has nothing else to do, and the ping."""
+def start_check(*members: str, of: str = "n1", config: SwimConfig | None = None) -> tuple[Rig, Ping]:
+    """Return a rig with periodic probes disabled that is checking the member `of`, and the ping."""
     rig = rig_of(*members, config=config)
     rig.stop_probing()
     rig.forget()
@@ -433,8 +433,8 @@ def checking(*members: str, of: str = "n1", config: SwimConfig | None = None) ->
     return rig, ping
 
 
-def test_a_checked_member_that_answers_stays_alive():
-    rig, ping = checking(*OTHERS)
+def test_a_checked_member_that_acks_stays_alive():
+    rig, ping = start_check(*OTHERS)
     rig.ack(ping, source=home("n1"))
     rig.advance(2.0)
     assert rig.state("n1") is MemberState.ALIVE
@@ -442,8 +442,8 @@ def test_a_checked_member_that_answers_stays_alive():
     assert detector(rig).stream_only_probes == 0
 
 
-def test_a_checked_member_that_is_silent_by_all_paths_is_a_suspect():
-    rig, ping = checking(*OTHERS)
+def test_a_checked_member_that_acks_on_no_path_becomes_a_suspect():
+    rig, ping = start_check(*OTHERS)
     rig.fire_until(PingLate)
     assert {message.seq for message, _ in rig.sent(IndirectPing)} == {ping.seq}
     assert [effect.seq for effect in rig.emitted(OpenStreamPing)] == [ping.seq]
@@ -451,8 +451,8 @@ def test_a_checked_member_that_is_silent_by_all_paths_is_a_suspect():
     assert rig.state("n1") is MemberState.SUSPECT
 
 
-def test_an_answer_over_a_stream_saves_a_checked_member():
-    rig, ping = checking(*OTHERS)
+def test_a_tcp_ack_prevents_suspicion_of_a_checked_member():
+    rig, ping = start_check(*OTHERS)
     rig.fire_until(PingLate)
     rig.node.stream_ping_answered(ping.seq)
     rig.advance(2.0)
@@ -460,8 +460,8 @@ def test_an_answer_over_a_stream_saves_a_checked_member():
     assert detector(rig).stream_only_probes == 1
 
 
-def test_nacks_count_for_the_check_that_asked_for_them():
-    rig, ping = checking(*OTHERS)
+def test_nacks_count_towards_the_check_that_requested_them():
+    rig, ping = start_check(*OTHERS)
     rig.fire_until(PingLate)
     for name in ("n2", "n3"):
         rig.hear(Nack(ping.seq), source=home(name))
@@ -469,7 +469,7 @@ def test_nacks_count_for_the_check_that_asked_for_them():
     assert rig.node.health.score == 1
 
 
-def test_a_check_does_not_disturb_the_probe_in_turn():
+def test_a_check_does_not_disturb_the_periodic_probe():
     rig = rig_of(*OTHERS)
     ping, to = rig.begin_probe()
     start = rig.now
@@ -485,8 +485,8 @@ def test_a_check_does_not_disturb_the_probe_in_turn():
     assert {rig.state(name) for name in OTHERS} == {MemberState.ALIVE}
 
 
-def test_a_member_is_checked_once_within_a_probe_interval_even_if_it_answers():
-    rig, ping = checking("n1")
+def test_a_member_is_checked_at_most_once_per_probe_interval_even_if_it_acks():
+    rig, ping = start_check("n1")
     rig.ack(ping)
     assert rig.node.check_member("n1", rig.now)
     assert len(rig.sent(Ping)) == 1
@@ -504,7 +504,7 @@ def test_checks_within_a_probe_interval_are_bounded():
     assert rig.node.check_member(names[-1], rig.now)
 
 
-def test_strangers_the_gone_and_oneself_are_not_checked():
+def test_unknown_members_dead_members_and_this_node_are_not_checked():
     rig = rig_of("n1", "n2")
     rig.bury("n1", "n2")
     rig.forget()
@@ -512,8 +512,8 @@ def test_strangers_the_gone_and_oneself_are_not_checked():
     assert rig.sent(Ping) == []
 
 
-def test_a_timeout_beyond_the_interval_does_not_outlive_a_check():
-    rig, _ = checking(*OTHERS, config=SwimConfig(probe_interval=0.3, probe_timeout=0.5))
+def test_a_ping_timeout_longer_than_the_interval_does_not_fire_after_the_check():
+    rig, _ = start_check(*OTHERS, config=SwimConfig(probe_interval=0.3, probe_timeout=0.5))
     rig.advance(2.0)
     assert rig.sent(IndirectPing) == []
 
@@ -521,20 +521,20 @@ def test_a_timeout_beyond_the_interval_does_not_outlive_a_check():
 # --- answering --------------------------------------------------------------------------------------------
 
 
-def test_a_ping_is_answered_to_its_source_fields():
+def test_the_ack_goes_to_the_source_address_named_in_the_ping():
     rig = rig_of()
     rig.hear(Ping(5, ME, pack_address("10.7.7.7"), 99, "stranger"))
     assert rig.sent(Ack) == [(Ack(5, None), Address("10.7.7.7", 99))]
 
 
 @pytest.mark.parametrize("ping", [Ping(5), Ping(5, ME, source_port=9), Ping(5, ME, b"\x0a\7\7\7", 0)])
-def test_a_ping_without_source_fields_is_answered_to_where_it_came_from(ping):
+def test_the_ack_goes_to_the_packet_source_if_the_ping_names_none(ping):
     rig = rig_of()
     rig.hear(ping)
     assert rig.sent(Ack) == [(Ack(5, None), STRANGER)]
 
 
-def test_a_members_ping_is_answered_with_the_payload_of_the_layer_above():
+def test_only_acks_to_known_members_carry_the_delegate_payload():
     rig = rig_of("n1")
     rig.layer.payload = b"here"
     rig.hear(Ping(7, ME, host("n1"), PORT, "n1"))
@@ -556,18 +556,18 @@ REQUEST = IndirectPing(77, host("n2"), PORT, "n2", True, host("n1"), PORT, "n1")
 
 
 def relayed(rig: Rig, request: IndirectPing = REQUEST) -> int:
-    """Let a request arrive; return the sequence number of the resulting ping."""
+    """Deliver an indirect ping request. Return the sequence number of the relayed ping."""
     rig.hear(request)
     return rig.sent(Ping)[-1][0].seq
 
 
-def test_an_indirect_ping_is_made_in_our_own_name():
+def test_a_relay_sends_the_ping_under_its_own_name():
     rig = rig_of()
     seq = relayed(rig)
     assert rig.sent(Ping) == [(Ping(seq, "n2", host(ME), PORT, ME), home("n2"))]
 
 
-def test_a_relayed_ack_carries_the_requesters_number_and_no_payload():
+def test_a_relayed_ack_carries_the_original_sequence_number_and_no_payload():
     rig = rig_of()
     rig.hear(Ack(relayed(rig), b"coordinates"))
     assert rig.sent(Ack) == [(Ack(77, None), home("n1"))]
@@ -585,7 +585,7 @@ def test_port_zero_in_a_request_means_our_own_port():
     assert rig.sent(Ping)[0][1] == home("n2")
 
 
-def test_a_late_relayed_ack_is_a_nack_if_one_was_asked_for():
+def test_a_relay_sends_a_nack_on_timeout_if_requested():
     rig = rig_of()
     seq = relayed(rig)
     rig.advance(0.49)
@@ -596,7 +596,7 @@ def test_a_late_relayed_ack_is_a_nack_if_one_was_asked_for():
     assert rig.sent(Ack) == []
 
 
-def test_without_being_asked_for_a_nack_a_relay_stays_silent():
+def test_a_relay_sends_no_nack_unless_requested():
     rig = rig_of()
     rig.hear(IndirectPing(77, host("n2"), PORT, "n2", False, host("n1"), PORT, "n1"))
     rig.advance(0.5)
@@ -611,7 +611,7 @@ def test_after_a_relayed_ack_no_nack_follows():
     assert rig.sent(Nack) == []
 
 
-def test_relays_are_served_up_to_the_limit_and_not_one_more():
+def test_indirect_pings_are_relayed_only_up_to_the_limit():
     rig = rig_of(config=SwimConfig(max_relays=2))
     for _ in range(3):
         rig.hear(REQUEST)

@@ -22,23 +22,23 @@ EFFECTS = [
 
 
 @pytest.mark.parametrize("make", EFFECTS)
-def test_effects_are_values(make):
+def test_effects_compare_and_hash_by_value(make):
     assert make() == make()
     assert hash(make()) == hash(make())
 
 
 @pytest.mark.parametrize("make", EFFECTS)
-def test_effects_cannot_be_changed(make):
+def test_effects_are_immutable(make):
     effect = make()
     with pytest.raises(AttributeError, match="immutable"):
         setattr(effect, effect.__struct_fields__[0], None)
 
 
 @pytest.mark.parametrize("make", EFFECTS)
-def test_the_garbage_collector_need_not_look_at_effects(make):
-    # A join storm makes tens of thousands a second, and none can be part of a cycle.
+def test_effects_are_not_tracked_by_the_garbage_collector(make):
+    # Mass joins create tens of thousands of effects per second, and no effect can be part of a cycle.
     assert not make().__struct_config__.gc
 
 
-def test_a_packet_has_no_checksum_unless_asked_for():
+def test_a_packet_has_no_checksum_by_default():
     assert not SendPacket(HERE, ()).crc

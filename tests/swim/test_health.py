@@ -4,19 +4,19 @@ from hypothesis import strategies as st
 
 from gossip.swim.health import (
     LAG_HALF_LIFE,
+    LAG_MULTIPLIER,
     MAX_LAG,
-    NOTICED_LAG,
-    PATIENCE,
+    NEGLIGIBLE_LAG,
     REFUTATION_COST_INTERVAL,
     LocalHealth,
 )
 
 
-def test_a_new_node_trusts_itself():
+def test_the_initial_score_is_zero():
     assert LocalHealth(8, 1.0).score == 0
 
 
-def test_bad_news_counts_up_to_one_below_the_maximum():
+def test_the_score_is_capped_at_one_below_the_maximum():
     health = LocalHealth(8, 1.0)
     health.apply(7)
     assert health.score == 7
@@ -24,7 +24,7 @@ def test_bad_news_counts_up_to_one_below_the_maximum():
     assert health.score == 7
 
 
-def test_good_news_counts_down_to_zero_and_no_further():
+def test_the_score_does_not_fall_below_zero():
     health = LocalHealth(8, 1.0)
     health.apply(1)
     health.apply(-1)
@@ -40,7 +40,7 @@ def test_each_point_adds_one_interval_to_a_probe():
 
 
 @pytest.mark.parametrize(("maximum", "is_enabled"), [(1, False), (2, True), (8, True)])
-def test_health_is_enabled_where_there_is_more_than_one_score(maximum, is_enabled):
+def test_health_is_enabled_if_the_maximum_is_above_one(maximum, is_enabled):
     health = LocalHealth(maximum, 1.0)
     assert health.is_enabled is is_enabled
     health.apply(5)
@@ -55,7 +55,7 @@ def test_the_score_never_leaves_its_range(deltas):
         assert 0 <= health.score <= 7
 
 
-def test_a_burst_of_refutations_costs_all_health_at_once():
+def test_a_burst_of_refutations_reaches_the_worst_score():
     health = LocalHealth(8, 1.0)
     for _ in range(7):
         health.refuted(100.0)
@@ -63,7 +63,7 @@ def test_a_burst_of_refutations_costs_all_health_at_once():
 
 
 @pytest.mark.parametrize("rest", [14.0, 16.0, 1e6])
-def test_after_a_rest_as_many_refutations_count_as_in_a_burst_and_no_more(rest):
+def test_refutation_credit_refills_up_to_the_burst_size(rest):
     health, counted = LocalHealth(8, 1.0), []
     for now in (100.0, 100.0 + rest):
         for _ in range(9):
@@ -85,15 +85,15 @@ def test_a_refutation_beyond_the_burst_counts_again_after_two_probe_intervals():
     assert health.score == 1
 
 
-def test_refutations_without_local_health_cost_nothing():
+def test_refutations_do_not_change_the_score_if_health_is_disabled():
     health = LocalHealth(1, 1.0)
     health.refuted(100.0)
     assert health.score == 0
 
 
 @given(st.lists(st.floats(0, 1), min_size=1, max_size=300))
-def test_however_often_a_node_is_made_to_refute_its_health_recovers(pauses):
-    """An answered probe gives back a point a second; that is more than refutations take in the long run."""
+def test_counted_refutations_are_rate_limited_so_that_health_can_recover(pauses):
+    """Successful probes lower the score once per second, which is faster than refutations can raise it."""
     health, now, counted = LocalHealth(8, 1.0), 0.0, 0
     for pause in pauses:
         now += pause
@@ -103,22 +103,22 @@ def test_however_often_a_node_is_made_to_refute_its_health_recovers(pauses):
     assert counted <= 8 + now / REFUTATION_COST_INTERVAL
 
 
-def test_punctual_timers_leave_no_lag():
+def test_timers_that_fire_on_time_cause_no_lag():
     health = LocalHealth(8, 1.0)
-    health.woke(NOTICED_LAG, 1.0)
+    health.woke(NEGLIGIBLE_LAG, 1.0)
     assert (health.lag(1.0), health.patience(1.0)) == (0.0, 0.0)
 
 
-def test_a_late_timer_counts_half_after_each_half_life_and_then_not_at_all():
+def test_lag_halves_with_each_half_life_and_then_drops_to_zero():
     health = LocalHealth(8, 1.0)
     health.woke(2.0, 10.0)
     assert health.lag(10.0) == 2.0
     assert health.lag(10.0 + LAG_HALF_LIFE) == pytest.approx(1.0)
-    assert health.patience(10.0) == 2.0 * PATIENCE
+    assert health.patience(10.0) == 2.0 * LAG_MULTIPLIER
     assert health.lag(10.0 + 10 * LAG_HALF_LIFE) == 0.0
 
 
-def test_the_longest_recent_lag_counts():
+def test_the_largest_recent_lag_is_used():
     health = LocalHealth(8, 1.0)
     health.woke(2.0, 10.0)
     health.woke(0.0, 10.0 + LAG_HALF_LIFE)
@@ -127,7 +127,7 @@ def test_the_longest_recent_lag_counts():
     assert health.lag(10.0 + LAG_HALF_LIFE) == 1.5
 
 
-def test_a_clock_that_leapt_by_hours_is_no_lag_of_hours():
+def test_a_clock_jump_of_hours_is_capped_at_the_maximum_lag():
     health = LocalHealth(8, 1.0)
     health.woke(7200.0, 10_000.0)
     assert health.lag(10_000.0) == MAX_LAG

@@ -1,4 +1,4 @@
-"""The limits of SWIM are the numbers that their docstrings explain; other tests show that they hold."""
+"""Pins the values of SWIM's limits, which their docstrings justify. Other tests check their effect."""
 
 import pytest
 
@@ -23,5 +23,5 @@ from gossip.swim import deadlines, incarnation, node, path_check, probe, reclaim
         (view.MAX_FORMER_ADDRESSES, 8),
     ],
 )
-def test_a_limit_is_the_number_that_is_documented(limit, number):
+def test_limit_has_its_documented_value(limit, number):
     assert limit == number

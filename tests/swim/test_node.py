@@ -55,62 +55,62 @@ def gossip_times(rig: Rig, ticks: int) -> list[float]:
 # --- packets ----------------------------------------------------------------------------------------------
 
 
-def test_a_broken_part_is_counted_reported_and_does_not_spoil_the_others():
+def test_an_invalid_message_is_counted_and_reported_and_the_others_are_handled():
     rig = rig_of()
-    rig.hear_bytes(b"\xfe nonsense", encode(alive("n1")), b"", b"\x03\xc1")
+    rig.receive_bytes(b"\xfe nonsense", encode(alive("n1")), b"", b"\x03\xc1")
     assert rig.state("n1") is MemberState.ALIVE
     assert rig.node.rejected == 3
     assert [effect.source for effect in rig.emitted(MessageRejected)] == [str(STRANGER)] * 3
 
 
-def ask(number: int) -> Ping:
+def make_ping(number: int) -> Ping:
     return Ping(number, ME)
 
 
-def ask_to_probe(number: int) -> IndirectPing:
+def make_indirect_ping(number: int) -> IndirectPing:
     return IndirectPing(number, host("n2"), PORT, "n2")
 
 
-@pytest.mark.parametrize(("ask", "answer"), [(ask, Ack), (ask_to_probe, Ping)])
-def test_requests_in_a_datagram_are_answered_up_to_the_limit_and_not_one_more(ask, answer):
+@pytest.mark.parametrize(("make_ping", "answer"), [(make_ping, Ack), (make_indirect_ping, Ping)])
+def test_requests_in_a_datagram_are_answered_only_up_to_the_limit(make_ping, answer):
     rig = rig_of()
-    rig.hear(*map(ask, range(1, MAX_REQUESTS + 2)), alive("n1"))
+    rig.hear(*map(make_ping, range(1, MAX_REQUESTS + 2)), alive("n1"))
     assert len(rig.sent(answer)) == MAX_REQUESTS
     assert [effect.reason for effect in rig.emitted(MessageRejected)] == [
         "more than 2 requests of one kind in a datagram"
     ]
     assert rig.state("n1") is MemberState.ALIVE
     rig.forget()
-    rig.hear(ask(9))
+    rig.hear(make_ping(9))
     assert len(rig.sent(answer)) == 1
 
 
-def test_requests_of_two_kinds_do_not_count_together():
+def test_pings_and_indirect_pings_have_separate_limits():
     rig = rig_of()
-    rig.hear(ask(1), ask(2), ask_to_probe(1), ask_to_probe(2))
+    rig.hear(make_ping(1), make_ping(2), make_indirect_ping(1), make_indirect_ping(2))
     assert rig.node.rejected == 0
 
 
 def test_a_request_that_is_repeated_in_a_datagram_is_answered_once():
     rig = rig_of()
-    rig.hear(ask(1), ask(1), ask(1), ask(2))
+    rig.hear(make_ping(1), make_ping(1), make_ping(1), make_ping(2))
     assert [ack.seq for ack, _ in rig.sent(Ack)] == [1, 2]
     assert rig.node.rejected == 0
 
 
-def test_a_request_to_probe_that_is_repeated_in_a_datagram_is_carried_out_once():
+def test_an_indirect_ping_that_is_repeated_in_a_datagram_is_relayed_once():
     rig = rig_of()
-    rig.hear(ask_to_probe(1), ask_to_probe(1))
+    rig.hear(make_indirect_ping(1), make_indirect_ping(1))
     assert len(rig.sent(Ping)) == 1
 
 
-def test_an_announcement_that_does_not_decode_is_rejected():
+def test_a_truncated_alive_message_is_rejected():
     rig = rig_of()
-    rig.hear_bytes(encode(alive("n1"))[:-1])
+    rig.receive_bytes(encode(alive("n1"))[:-1])
     assert rig.node.rejected == 1
 
 
-def test_an_empty_packet_is_no_event():
+def test_an_empty_packet_has_no_effect():
     rig = rig_of("n1")
     rig.now += 1.0
     rig.node.receive_packet([], home("n1"), rig.now)
@@ -118,11 +118,11 @@ def test_an_empty_packet_is_no_event():
     assert rig.effects == []
 
 
-def test_nobody_was_heard_before_the_first_packet():
+def test_last_heard_is_unset_before_the_first_packet():
     assert Rig().node.last_heard == -inf
 
 
-def test_a_valid_packet_of_a_known_member_is_a_sign_of_life():
+def test_a_valid_packet_from_a_known_member_updates_last_heard():
     rig = rig_of("n1")
     rig.hear(Nack(1), source=home("n1"))
     assert rig.node.last_heard == rig.now
@@ -131,7 +131,7 @@ def test_a_valid_packet_of_a_known_member_is_a_sign_of_life():
 @pytest.mark.parametrize(
     "prepare", [lambda r: r.suspect("n1"), lambda r: r.bury("n1"), lambda r: r.bury("n1", "n1")]
 )
-def test_suspects_and_the_gone_are_no_sign_of_life(prepare):
+def test_packets_from_suspect_dead_or_left_members_do_not_update_last_heard(prepare):
     rig = rig_of("n1")
     prepare(rig)
     rig.now += 1.0
@@ -139,28 +139,28 @@ def test_suspects_and_the_gone_are_no_sign_of_life(prepare):
     assert rig.node.last_heard < rig.now
 
 
-def test_strangers_are_no_sign_of_life():
+def test_packets_from_unknown_peers_do_not_update_last_heard():
     rig = rig_of("n1")
     rig.now += 1.0
     rig.hear(Nack(1), source=STRANGER)
     assert rig.node.last_heard < rig.now
 
 
-def test_an_ack_that_ends_our_probe_is_a_sign_of_life_from_whatever_address():
+def test_an_ack_for_our_probe_updates_last_heard_from_any_address():
     rig = Rig(members=["n1"])
     ping, _ = rig.begin_probe()
     rig.ack(ping, source=STRANGER)
     assert rig.node.last_heard == rig.now
 
 
-def test_an_ack_that_nobody_asked_for_is_no_sign_of_life():
+def test_an_unexpected_ack_does_not_update_last_heard():
     rig = Rig(members=["n1"])
     ping, _ = rig.begin_probe()
     rig.hear(Ack(ping.seq + 1), source=STRANGER)
     assert rig.node.last_heard < rig.now
 
 
-def test_an_ack_for_somebody_elses_probe_is_no_sign_of_life():
+def test_an_ack_for_a_relayed_ping_does_not_update_last_heard():
     rig = rig_of("n1")
     rig.now += 1.0
     rig.hear(IndirectPing(5, host("n9"), PORT, "n9", True), source=STRANGER)
@@ -170,22 +170,22 @@ def test_an_ack_for_somebody_elses_probe_is_no_sign_of_life():
     assert rig.node.last_heard < rig.now
 
 
-def test_nonsense_from_a_members_address_is_no_sign_of_life():
+def test_invalid_messages_from_a_members_address_do_not_update_last_heard():
     rig = rig_of("n1")
     rig.now += 1.0
-    rig.hear_bytes(b"\xfe", b"\xff", source=home("n1"))
+    rig.receive_bytes(b"\xfe", b"\xff", source=home("n1"))
     assert rig.node.last_heard < rig.now
-    rig.hear_bytes(b"\xfe", encode(Nack(1)), source=home("n1"))
+    rig.receive_bytes(b"\xfe", encode(Nack(1)), source=home("n1"))
     assert rig.node.last_heard == rig.now
 
 
-def test_a_known_announcement_is_skipped_however_often_it_comes():
+def test_a_known_alive_message_is_ignored_every_time():
     rig = rig_of("n1", "n2")
     rig.bury("n2")
     rig.drain_queue()
     before = list(map(str, rig.node.local_state(join=False).nodes))
     for _ in range(3):
-        rig.hear_bytes(encode(alive("n1")), encode(alive("n2")), encode(alive(ME)))
+        rig.receive_bytes(encode(alive("n1")), encode(alive("n2")), encode(alive(ME)))
     assert list(map(str, rig.node.local_state(join=False).nodes)) == before
     assert rig.queued() == []
 
@@ -194,7 +194,7 @@ def test_a_known_announcement_is_skipped_however_often_it_comes():
 
 
 @pytest.mark.parametrize("claim", [Suspect(1, "n1", "n2"), Dead(1, "n1", "n2")])
-def test_a_reporter_that_accuses_a_member_that_left_is_told_of_the_leave(claim):
+def test_a_reporter_that_accuses_a_left_member_is_sent_the_leave_message(claim):
     rig = rig_of("n1", "n2")
     rig.bury("n1", "n1", incarnation=3)
     rig.forget()
@@ -205,16 +205,16 @@ def test_a_reporter_that_accuses_a_member_that_left_is_told_of_the_leave(claim):
 @pytest.mark.parametrize(
     ("accused", "incarnation", "reporter"),
     [
-        ("n1", 2, "n2"),  # it has come back since, as far as we know
-        ("n3", 1, "n2"),  # it has not left
-        ("n9", 1, "n2"),  # it is unknown
+        ("n1", 2, "n2"),  # the member has apparently rejoined since it left
+        ("n3", 1, "n2"),  # the member has not left
+        ("n9", 1, "n2"),  # the member is unknown
         ("n1", 1, "n9"),  # the reporter is unknown
-        ("n1", 1, "n4"),  # the reporter is gone
-        ("n1", 1, "n1"),  # it reports itself
+        ("n1", 1, "n4"),  # the reporter is dead
+        ("n1", 1, "n1"),  # the member is its own reporter
         ("n1", 1, ME),
     ],
 )
-def test_no_other_reporter_is_told_of_a_leave_broadcast(accused, incarnation, reporter):
+def test_the_leave_message_is_not_resent_in_other_cases(accused, incarnation, reporter):
     rig = rig_of("n1", "n2", "n3", "n4")
     rig.bury("n1", "n1")
     rig.bury("n4")
@@ -226,7 +226,7 @@ def test_no_other_reporter_is_told_of_a_leave_broadcast(accused, incarnation, re
 # --- streams ----------------------------------------------------------------------------------------------
 
 
-def test_the_local_state_has_every_row_in_any_state():
+def test_local_state_includes_members_in_every_state():
     rig = rig_of("n1", "n2", "n3", "n4")
     rig.suspect("n2")
     rig.bury("n3")
@@ -242,7 +242,7 @@ def test_the_local_state_has_every_row_in_any_state():
     ]
 
 
-def test_a_peer_of_incompatible_versions_is_refused():
+def test_a_peer_with_incompatible_versions_is_rejected():
     rig = rig_of()
     foreign = bytes((1, 9, 9, 2, 5, 5))
     with pytest.raises(RemoteProtocolError, match="protocol version"):
@@ -250,7 +250,7 @@ def test_a_peer_of_incompatible_versions_is_refused():
     assert list(rig.node.table.by_name) == [ME]
 
 
-def test_rejected_rows_are_reported_up_to_the_limit_and_all_are_counted():
+def test_rejected_entries_are_reported_up_to_the_limit_and_all_are_counted():
     rig = rig_of()
     rig.merge(*(row(f"n{number}", meta=bytes(513)) for number in range(MAX_REPORTED_ROWS + 1)))
     assert len(rig.emitted(MessageRejected)) == MAX_REPORTED_ROWS
@@ -258,12 +258,12 @@ def test_rejected_rows_are_reported_up_to_the_limit_and_all_are_counted():
 
 
 @pytest.mark.parametrize("name", [ME, ""])
-def test_a_ping_over_a_stream_is_answered_without_payload(name):
+def test_a_tcp_ping_is_acked_without_a_payload(name):
     assert rig_of().node.answer_stream_ping(Ping(5, name)) == Ack(5, None)
 
 
 @pytest.mark.parametrize("name", ["a", "z"])
-def test_a_ping_over_a_stream_for_another_name_is_not_answered(name):
+def test_a_tcp_ping_for_another_name_is_not_acked(name):
     assert rig_of().node.answer_stream_ping(Ping(5, name)) is None
 
 
@@ -275,7 +275,7 @@ def test_an_idle_node_has_no_gossip_timer():
     assert GOSSIP not in rig.node.deadlines
 
 
-def test_alone_a_node_does_not_gossip():
+def test_a_node_without_peers_does_not_gossip():
     rig = Rig()
     assert len(rig.node.queue) == 1
     assert GOSSIP not in rig.node.deadlines
@@ -335,7 +335,7 @@ def test_the_ticker_has_a_random_phase(interval):
     assert 0.9 * interval < max(phases) <= interval
 
 
-def test_news_from_a_push_pull_is_gossiped():
+def test_a_member_learned_by_push_pull_is_gossiped():
     rig = rig_of("n1")
     rig.merge(row("n2"))
     assert GOSSIP in rig.node.deadlines
@@ -351,12 +351,12 @@ def test_gossip_stops_when_everything_was_sent_often_enough():
 
 
 @pytest.mark.parametrize(("others", "limit"), [(1, 4), (2, 5), (7, 7), (63, 13), (99, 14)])
-def test_how_often_a_broadcast_is_sent_follows_the_size_of_the_cluster(others, limit):
+def test_the_retransmit_limit_follows_the_cluster_size(others, limit):
     check_transmissions(others, limit, SwimConfig())
 
 
 @pytest.mark.parametrize(("others", "limit"), [(8, 4), (9, 8), (98, 8), (99, 12)])
-def test_how_often_a_broadcast_is_sent_can_follow_memberlist(others, limit):
+def test_the_retransmit_limit_can_use_the_memberlist_formula(others, limit):
     check_transmissions(others, limit, SwimConfig(memberlist_gossip=True))
 
 
@@ -369,12 +369,12 @@ def check_transmissions(others: int, limit: int, config: SwimConfig) -> None:
     assert sum(packet.parts.count(EVENT) for packet in rig.packets()) == limit
 
 
-def test_a_new_node_knows_how_often_it_would_send():
+def test_a_new_node_starts_with_a_retransmit_limit():
     assert Rig().node.retransmit_limit == 3
 
 
-def told(rig: Rig, broadcasts: int) -> list[Address]:
-    """Let the node send broadcasts, one after the other; return the targets, in order."""
+def gossip_destinations(rig: Rig, broadcasts: int) -> list[Address]:
+    """Send several broadcasts one after another. Return the packets' destinations in order."""
     for _ in range(broadcasts):
         rig.node.queue.enqueue(EVENT)
         rig.node.wake(rig.now)
@@ -385,17 +385,17 @@ def told(rig: Rig, broadcasts: int) -> list[Address]:
 def test_every_member_gets_gossip_before_any_gets_it_again():
     rig = rig_of(*OTHERS, config=SwimConfig(retransmit_mult=1))
     rig.forget()
-    addresses = told(rig, 10)
+    addresses = gossip_destinations(rig, 10)
     limit = rig.node.retransmit_limit
     assert len(addresses) == 10 * limit
     for start in range(0, len(addresses), len(OTHERS)):
         assert len(set(addresses[start : start + len(OTHERS)])) == len(OTHERS)
 
 
-def test_memberlists_gossip_goes_to_members_at_random():
+def test_memberlist_gossip_option_picks_random_targets():
     rig = rig_of(*OTHERS, config=SwimConfig(retransmit_mult=1, memberlist_gossip=True))
     rig.forget()
-    addresses = told(rig, 50)
+    addresses = gossip_destinations(rig, 50)
     rounds = [addresses[start : start + 5] for start in range(0, len(addresses), 5)]
     assert len(addresses) == 50
     assert any(len(set(of_a_round)) < 5 for of_a_round in rounds)
@@ -410,7 +410,7 @@ def test_a_tick_sends_to_as_many_different_members_as_configured():
     assert len({packet.to for packet in rig.packets()}) == len(rig.packets()) == 3
 
 
-def test_a_tick_ends_when_nothing_is_left():
+def test_a_tick_ends_when_the_queue_is_empty():
     rig = rig_of(*OTHERS, config=SwimConfig(retransmit_mult=1, memberlist_gossip=True))
     rig.node.queue.enqueue(EVENT)
     rig.node.wake(rig.now)
@@ -419,8 +419,8 @@ def test_a_tick_ends_when_nothing_is_left():
 
 
 @pytest.mark.parametrize("reporter", ["n2", "n1"])
-@pytest.mark.parametrize(("ago", "told"), [(29.7, True), (30.1, False)])
-def test_the_dead_and_the_left_are_gossiped_to_for_the_configured_time(ago, told, reporter):
+@pytest.mark.parametrize(("ago", "is_sent"), [(29.7, True), (30.1, False)])
+def test_dead_and_left_members_receive_gossip_for_the_configured_time(ago, is_sent, reporter):
     rig = rig_of("n1")
     rig.bury("n1", reporter)
     rig.drain_queue()
@@ -428,16 +428,16 @@ def test_the_dead_and_the_left_are_gossiped_to_for_the_configured_time(ago, told
     rig.node.queue.enqueue(EVENT)
     rig.node.wake(rig.now)
     rig.advance(0.2)
-    assert bool(rig.packets()) is told
+    assert bool(rig.packets()) is is_sent
 
 
-def test_with_a_time_of_zero_the_dead_still_get_gossip_at_the_moment_of_death():
+def test_gossip_to_the_dead_of_zero_still_arms_the_timer_at_the_moment_of_death():
     rig = rig_of("n1", config=SwimConfig(gossip_to_the_dead=0.0))
     rig.bury("n1")
     assert GOSSIP in rig.node.deadlines
 
 
-def test_a_member_that_is_reported_as_left_hears_of_it():
+def test_a_member_that_is_reported_as_left_receives_that_message():
     rig = rig_of("n1", "n2")
     rig.bury("n1", "n1", incarnation=4)
     rig.advance(0.2)
@@ -465,7 +465,7 @@ def test_a_replaced_broadcast_is_reported_as_finished():
     assert rig.layer.finished == [7]
 
 
-def test_the_queue_can_hold_a_claim_about_every_member():
+def test_the_queue_can_hold_a_message_about_every_member():
     assert SwimConfig().max_members < MAX_QUEUED_MESSAGES
 
 
@@ -473,7 +473,7 @@ def test_the_queue_can_hold_a_claim_about_every_member():
 
 
 def push_pulls(rig: Rig, count: int) -> list[tuple[float, str]]:
-    """Return the times and partners of the next push/pulls."""
+    """Return the time and the peer of each of the next `count` push/pulls."""
     found = []
     while len(found) < count:
         rig.forget()
@@ -494,21 +494,21 @@ def test_anti_entropy_picks_a_random_alive_member_every_interval():
     assert gaps == {30.0}
 
 
-def test_anti_entropy_is_no_join():
+def test_a_periodic_push_pull_is_not_marked_as_a_join():
     rig = Rig(members=["n1"])
     rig.stop_probing()
     rig.fire_until(PushPullDue)
     assert rig.emitted(OpenPushPull) == [OpenPushPull(home("n1"), "n1", join=False)]
 
 
-def test_alone_a_node_asks_nobody():
+def test_a_node_without_peers_starts_no_push_pull():
     rig = Rig()
     rig.fire_until(PushPullDue)
     assert rig.emitted(OpenPushPull) == []
 
 
 @pytest.mark.rounds
-def test_the_first_push_pull_comes_a_whole_interval_after_a_random_part_of_one():
+def test_the_first_push_pull_follows_a_random_delay_plus_one_interval():
     starts = []
     for seed in range(300):
         rig = Rig(seed=seed)
@@ -525,20 +525,20 @@ def test_the_first_push_pull_waits_the_interval_for_the_cluster_size_at_that_tim
     assert 60.0 <= first - 1000.0 < 90.0
 
 
-def test_beyond_32_members_anti_entropy_is_rarer():
+def test_push_pull_is_less_frequent_above_32_members():
     rig = Rig(members=[f"n{number}" for number in range(1, 33)])
     rig.stop_probing()
     (first, _), (second, _) = push_pulls(rig, 2)
     assert second - first == pytest.approx(60.0)
 
 
-def test_a_push_pull_with_a_member_can_be_asked_for():
+def test_push_pull_with_emits_the_effect_for_that_member():
     rig = rig_of("n1")
     rig.node.push_pull_with(rig.member("n1"), join=True)
     assert rig.emitted(OpenPushPull) == [OpenPushPull(home("n1"), "n1", join=True)]
 
 
-# --- the whole --------------------------------------------------------------------------------------------
+# --- the whole node ---------------------------------------------------------------------------------------
 
 
 def test_the_next_deadline_is_the_earliest_of_all_timers():
@@ -546,14 +546,14 @@ def test_the_next_deadline_is_the_earliest_of_all_timers():
     assert rig.now <= rig.node.deadlines.next() <= rig.now + 0.2
 
 
-def test_company_is_a_member_that_would_answer():
+def test_has_others_alive_is_false_once_the_only_peer_is_dead():
     rig = rig_of("n1")
     assert rig.node.table.has_others_alive()
     rig.bury("n1")
     assert not rig.node.table.has_others_alive()
 
 
-def test_a_node_that_left_tells_everybody_and_reports_when_it_has():
+def test_leaving_broadcasts_the_leave_message_and_reports_when_it_is_sent():
     rig = rig_of("n1")
     rig.node.leave(rig.now, token=9)
     rig.advance(2.0)
@@ -561,7 +561,7 @@ def test_a_node_that_left_tells_everybody_and_reports_when_it_has():
     assert rig.layer.finished == [9]
 
 
-def test_a_node_that_left_still_answers():
+def test_a_node_that_left_still_acks_pings():
     rig = rig_of("n1")
     rig.node.leave(rig.now, token=0)
     rig.forget()
@@ -592,7 +592,7 @@ MESSAGES = st.one_of(
 @given(
     st.lists(st.tuples(st.lists(MESSAGES, max_size=3), st.floats(0.0, 3.0)), max_size=40), st.integers(0, 9)
 )
-def test_whatever_is_heard_tables_agree_with_each_other(steps, seed):
+def test_member_table_suspicions_and_timers_stay_consistent_for_any_input(steps, seed):
     rig = Rig(seed=seed)
     shuffled = Random(seed)
     for messages, pause in steps:
@@ -611,7 +611,7 @@ def test_whatever_is_heard_tables_agree_with_each_other(steps, seed):
         assert len(rig.node.queue) <= len(members) + 1
 
 
-def test_a_join_of_strangers_shares_one_object_for_one_announcement():
+def test_nodes_share_one_object_for_the_same_alive_message():
     first, second = Rig(members=["n1"]), Rig(members=["n1"])
     assert first.member("n1").alive is second.member("n1").alive
     assert first.member("n1").alive.addr == host("n1")
@@ -623,13 +623,13 @@ def test_a_push_pull_reply_is_merged_like_a_request():
     assert rig.state("n1") is MemberState.ALIVE
 
 
-def test_a_timer_that_no_part_set_is_a_bug():
+def test_an_unknown_timer_raises_an_assertion_error():
     rig = Rig()
     with pytest.raises(AssertionError, match="nobody handles"):
         rig.node.handle_timeout(Timer(), rig.now)
 
 
-def test_a_direct_message_goes_alone_to_one_address():
+def test_send_user_sends_one_message_without_piggyback():
     rig = Rig(members=("n1", "n2"))
     rig.forget()
     rig.node.send_user(home("n1"), b"payload")

@@ -1,4 +1,4 @@
-"""Checks of the paths to a member: three pings, one result, and no change of the view."""
+"""Tests of path checks, which send three pings, report one result, and never change a member's state."""
 
 import pytest
 
@@ -10,8 +10,8 @@ from gossip.wire.messages import Ack, MemberState, Ping
 from tests.swim.rig import STRANGER, Rig, home
 
 
-def checking(*, config: SwimConfig | None = None) -> tuple[Rig, Ping, Ping, Ping]:
-    """Return a rig that checks the paths to n1, and its pings: small, full, by stream."""
+def start_path_check(*, config: SwimConfig | None = None) -> tuple[Rig, Ping, Ping, Ping]:
+    """Return a rig that is checking the paths to n1, and its small, full-size and TCP pings."""
     rig = Rig(config, members=("n1", "n2"))
     rig.stop_probing()
     rig.node.queue.discard("me")
@@ -22,24 +22,24 @@ def checking(*, config: SwimConfig | None = None) -> tuple[Rig, Ping, Ping, Ping
     return rig, small, full, decode(stream.ping)
 
 
-def test_all_ways_are_tried_at_once():
-    rig, *pings = checking()
+def test_all_three_pings_are_sent_at_once():
+    rig, *pings = start_path_check()
     assert {to for _, to in rig.sent(Ping)} == {home("n1")} == {rig.emitted(OpenStreamPing)[0].to}
     assert {ping.node for ping in pings} == {"n1"}
     assert len({ping.seq for ping in pings}) == 3
 
 
 @pytest.mark.parametrize("overhead", [0, 29])
-def test_the_full_datagram_is_as_long_as_gossip_may_send(overhead):
-    rig, *_ = checking(config=SwimConfig(packet_overhead=overhead))
+def test_the_large_ping_has_the_maximum_gossip_packet_size(overhead):
+    rig, *_ = start_path_check(config=SwimConfig(packet_overhead=overhead))
     small, full = (packet.parts for packet in rig.packets())
     assert len(small) == len(full) == 1
     assert len(full[0]) == rig.config.packet_budget - overhead
     assert len(small[0]) < 100
 
 
-def test_an_answer_to_every_ping_ends_the_check_at_once():
-    rig, small, full, stream = checking()
+def test_the_check_ends_as_soon_as_all_pings_are_acked():
+    rig, small, full, stream = start_path_check()
     rig.ack(small)
     rig.ack(full)
     assert rig.emitted(PathsChecked) == []
@@ -54,7 +54,7 @@ def test_an_answer_to_every_ping_ends_the_check_at_once():
     [((), (False, False, False)), ((0,), (True, False, False)), ((0, 1), (True, True, False))],
 )
 def test_pings_unanswered_within_a_probe_interval_are_reported(answered, outcome):
-    rig, *pings = checking()
+    rig, *pings = start_path_check()
     for index in answered:
         rig.ack(pings[index])
     rig.advance(rig.config.probe_interval - 0.01)
@@ -63,8 +63,8 @@ def test_pings_unanswered_within_a_probe_interval_are_reported(answered, outcome
     assert rig.emitted(PathsChecked) == [PathsChecked("n1", *outcome)]
 
 
-def test_a_check_that_fails_changes_no_belief():
-    rig, *_ = checking()
+def test_a_failed_check_changes_neither_member_state_nor_health():
+    rig, *_ = start_path_check()
     before = rig.node.health.score
     rig.advance(2.0)
     assert rig.state("n1") is MemberState.ALIVE
@@ -72,15 +72,15 @@ def test_a_check_that_fails_changes_no_belief():
     assert rig.layer.heard == []
 
 
-def test_a_member_is_checked_once_at_a_time_and_strangers_never():
-    rig, *_ = checking()
+def test_a_check_is_refused_for_an_unknown_member_or_one_already_being_checked():
+    rig, *_ = start_path_check()
     assert not rig.node.check_paths("n1", rig.now)
     assert not rig.node.check_paths("nobody", rig.now)
     rig.advance(2.0)
     assert rig.node.check_paths("n1", rig.now)
 
 
-def test_checks_are_bounded():
+def test_concurrent_checks_are_limited():
     rig = Rig(members=[f"n{i}" for i in range(MAX_PATH_CHECKS + 1)])
     begun = [rig.node.check_paths(f"n{i}", rig.now) for i in range(MAX_PATH_CHECKS + 1)]
     assert begun == [True] * MAX_PATH_CHECKS + [False]
@@ -95,8 +95,8 @@ def test_a_ping_in_the_name_of_a_member_from_another_host_is_reported():
     assert rig.emitted(PingFromElsewhere) == [PingFromElsewhere("n1", STRANGER)]
 
 
-def test_an_answer_counts_for_the_member_that_was_asked():
-    rig, *_ = checking()
+def test_an_ack_counts_for_the_member_that_was_pinged():
+    rig, *_ = start_path_check()
     rig.forget()
     assert rig.node.check_paths("n2", rig.now)
     (small, _), _ = rig.sent(Ping)
@@ -108,7 +108,7 @@ def test_an_answer_counts_for_the_member_that_was_asked():
     }
 
 
-def test_a_stream_that_fails_while_no_probe_runs_changes_nothing():
+def test_a_tcp_ping_failure_without_a_probe_is_ignored():
     rig = Rig()
     rig.forget()
     rig.node.stream_ping_failed(7, "connection refused", rig.now)

@@ -14,7 +14,7 @@ from tests.swim.rig import STRANGER, Rig, alive, home
 
 
 def size(packet: SendPacket) -> int:
-    """Return the bytes of a packet before checksum and encryption: a compound for two or more messages."""
+    """Return a packet's size before checksum and encryption, including any compound header."""
     messages = sum(map(len, packet.parts))
     if len(packet.parts) == 1:
         return messages
@@ -27,13 +27,13 @@ def rig_of(*members: str, config: SwimConfig | None = None) -> Rig:
     return rig
 
 
-def test_with_nothing_queued_a_message_travels_alone():
+def test_a_message_is_sent_alone_if_no_broadcasts_are_queued():
     rig = rig_of("n1")
     rig.hear(Ping(5), source=STRANGER)
     assert rig.packets() == [SendPacket(STRANGER, (encode(Ack(5)),))]
 
 
-def test_a_message_comes_first_then_swims_broadcasts_then_the_upper_layers():
+def test_packet_order_is_direct_message_then_swim_broadcasts_then_upper_layer_broadcasts():
     rig = rig_of("n1")
     rig.suspect("n1", "n2")
     rig.layer.queue.enqueue(b"\x08event")
@@ -41,14 +41,14 @@ def test_a_message_comes_first_then_swims_broadcasts_then_the_upper_layers():
     assert rig.packets()[-1].parts == (encode(Ack(5)), encode(Suspect(1, "n1", "n2")), b"\x08event")
 
 
-def test_a_stranger_gets_an_answer_and_no_news():
+def test_packets_to_unknown_peers_carry_no_broadcasts():
     rig = rig_of("n1")
     rig.suspect("n1", "n2")
     rig.hear(Ping(5), IndirectPing(6, b"\xc0\0\2\3", 7, "x", nack=True), source=STRANGER)
     rig.fire_until(RelayLate)
-    to_strangers = [packet for packet in rig.packets() if packet.to != home("n1")]
-    assert [type(decode(packet.parts[0])) for packet in to_strangers] == [Ack, Ping, Nack]
-    assert {len(packet.parts) for packet in to_strangers} == {1}
+    to_unknown_peers = [packet for packet in rig.packets() if packet.to != home("n1")]
+    assert [type(decode(packet.parts[0])) for packet in to_unknown_peers] == [Ack, Ping, Nack]
+    assert {len(packet.parts) for packet in to_unknown_peers} == {1}
     assert len(rig.node.queue) == 1
 
 
@@ -59,7 +59,7 @@ def test_a_direct_message_carries_no_checksum():
 
 
 @pytest.mark.parametrize(("newest", "crc"), [(4, False), (5, True)])
-def test_gossip_carries_a_checksum_from_protocol_5_on(newest, crc):
+def test_gossip_has_a_checksum_only_for_peers_with_protocol_5(newest, crc):
     rig = rig_of()
     rig.hear(alive("n1", versions=bytes((1, newest, 2, 2, 5, 5))))
     rig.fire_until(GossipDue)
@@ -92,26 +92,26 @@ def test_a_packet_has_at_most_127_parts():
     assert [len(packet.parts) for packet in rig.packets()] == [MAX_PARTS_SENT]
 
 
-@pytest.mark.parametrize("swims", [MAX_PARTS_SENT - 1, MAX_PARTS_SENT - 2])
-def test_the_upper_layer_gets_only_the_room_that_is_left(swims):
+@pytest.mark.parametrize("swim_parts", [MAX_PARTS_SENT - 1, MAX_PARTS_SENT - 2])
+def test_the_upper_layer_gets_only_the_room_that_is_left(swim_parts):
     rig = rig_of("n1")
-    for _ in range(swims):
+    for _ in range(swim_parts):
         rig.node.queue.enqueue(b"\x08")
     for _ in range(5):
         rig.layer.queue.enqueue(b"\x08up")
     rig.hear(Ping(5), source=home("n1"))
-    assert rig.packets()[-1].parts.count(b"\x08up") == MAX_PARTS_SENT - 1 - swims
+    assert rig.packets()[-1].parts.count(b"\x08up") == MAX_PARTS_SENT - 1 - swim_parts
 
 
 LENGTHS = st.lists(st.integers(1, 1500), max_size=40)
 
 
 @given(LENGTHS, LENGTHS, st.integers(200, 1400), st.sampled_from([0, 29, 60]), st.integers(0, 300))
-def test_no_packet_exceeds_the_budget_with_overhead(swims, uppers, budget, overhead, name):
+def test_no_packet_exceeds_the_budget_with_overhead(swim_parts, upper_parts, budget, overhead, name):
     rig = rig_of("n1", config=SwimConfig(packet_budget=budget, packet_overhead=overhead))
-    for length in swims:
+    for length in swim_parts:
         rig.node.queue.enqueue(b"\x08" * length)
-    for length in uppers:
+    for length in upper_parts:
         rig.layer.queue.enqueue(b"\x08" * min(length, budget - overhead - 4))
     rig.hear(Ping(5, source_node="x" * name), source=home("n1"))
     rig.node.wake(rig.now)

@@ -9,7 +9,7 @@ def member(name: str) -> Member:
 
 
 def ask(cycle: Probe, *names: str) -> None:
-    """Ask members that can nack."""
+    """Record each named member as a relay that supports nacks."""
     for name in names:
         cycle.ask(member(name), can_nack=True)
 
@@ -18,46 +18,46 @@ def probe(seq: int = 7) -> Probe:
     return Probe(member("n1"), seq, 10.0, 11.0)
 
 
-def test_silence_is_a_failure_that_costs_one_point_of_health():
+def test_no_response_is_a_failure_that_raises_the_health_score_by_one():
     cycle = probe()
     assert not cycle.succeeded
     assert cycle.health_delta == 1
 
 
-def test_an_ack_is_a_success_that_restores_one_point():
+def test_an_ack_is_a_success_that_lowers_the_health_score_by_one():
     cycle = probe()
     assert cycle.receive_ack(7)
     assert cycle.succeeded
     assert cycle.health_delta == -1
 
 
-def test_an_ack_for_another_cycle_counts_for_nothing():
+def test_an_ack_for_another_probe_is_ignored():
     cycle = probe()
     assert not cycle.receive_ack(6)
     assert not cycle.succeeded
 
 
-def test_an_answer_over_a_stream_saves_the_member():
+def test_a_tcp_ack_makes_the_probe_succeed():
     cycle = probe()
     cycle.receive_stream_ack(7)
     assert cycle.succeeded
     assert cycle.health_delta == -1
 
 
-def test_an_answer_over_a_stream_to_another_cycle_saves_nobody():
+def test_a_tcp_ack_for_another_probe_is_ignored():
     cycle = probe()
     cycle.receive_stream_ack(6)
     assert not cycle.succeeded
 
 
-def test_every_missing_nack_costs_a_point():
+def test_each_missing_nack_raises_the_health_score_by_one():
     cycle = probe()
     ask(cycle, "n2", "n3", "n4")
     cycle.receive_nack(7, home("n2"))
     assert cycle.health_delta == 2
 
 
-def test_a_nack_that_arrives_three_times_is_one_nack():
+def test_a_duplicated_nack_counts_once():
     cycle = probe()
     ask(cycle, "n2", "n3", "n4")
     for _ in range(3):
@@ -65,7 +65,7 @@ def test_a_nack_that_arrives_three_times_is_one_nack():
     assert cycle.health_delta == 2
 
 
-def test_a_relays_nack_from_another_address_of_its_own_counts():
+def test_a_nack_from_another_address_of_a_relay_counts():
     cycle = probe()
     ask(cycle, "n2", "n3")
     cycle.receive_nack(7, STRANGER)
@@ -81,7 +81,7 @@ def test_a_nack_of_an_earlier_or_later_probe_does_not_count():
     assert cycle.record().nacked == ()
 
 
-def test_a_relay_that_cannot_nack_owes_none():
+def test_no_nack_is_expected_from_a_relay_without_nack_support():
     cycle = probe()
     cycle.ask(member("n2"), can_nack=False)
     cycle.receive_nack(7, home("n2"))
@@ -89,7 +89,7 @@ def test_a_relay_that_cannot_nack_owes_none():
     assert cycle.record().nacked == ()
 
 
-def test_a_record_has_the_relays_asked_and_those_that_answered():
+def test_the_record_lists_the_relays_and_which_of_them_sent_a_nack():
     cycle = probe()
     ask(cycle, "n2", "n3", "n4")
     cycle.receive_nack(7, home("n3"))
@@ -102,50 +102,55 @@ def test_a_record_has_the_result_of_the_stream_ping():
     cycle.receive_stream_failure(8, "of another probe", refused=True)
     cycle.receive_stream_accepted(8)
     assert cycle.record().stream is None
-    cycle.try_stream()
+    cycle.record_stream_ping()
     assert cycle.record().stream == ""
     cycle.receive_stream_failure(7, "connection refused" + "!" * MAX_REASON_LENGTH, refused=True)
     assert cycle.record().stream.startswith("connection refused!")
     assert len(cycle.record().stream) == MAX_REASON_LENGTH
 
 
-def test_nobody_is_there_if_the_host_refuses_or_ignores_streams_while_relays_answer():
+def test_target_is_absent_if_its_host_refuses_tcp_or_ignores_it_while_relays_respond():
     silent, refusing, slow, cut_off = probes = [probe() for _ in range(4)]
     for cycle in probes:
         ask(cycle, "n2")
-        cycle.try_stream()
+        cycle.record_stream_ping()
         if cycle is not cut_off:
             cycle.receive_nack(7, home("n2"))
     refusing.receive_stream_failure(7, "connection refused", refused=True)
     slow.receive_stream_accepted(7)
-    assert [cycle.finds_nobody for cycle in (silent, refusing, slow, cut_off)] == [True, True, False, False]
+    assert [cycle.is_target_absent for cycle in (silent, refusing, slow, cut_off)] == [
+        True,
+        True,
+        False,
+        False,
+    ]
     assert slow.record().stream == ACCEPTED
 
 
-def test_a_refusal_costs_no_health_though_nobody_had_time_for_a_nack():
+def test_a_refused_connection_does_not_raise_the_health_score_even_without_nacks():
     cycle = probe()
     ask(cycle, "n2")
     cycle.receive_stream_failure(7, "connection refused", refused=True)
     assert cycle.health_delta == 0
 
 
-def test_a_stream_that_could_not_be_tried_proves_nothing():
+def test_a_tcp_ping_that_could_not_be_sent_does_not_show_absence():
     cycle = probe()
     ask(cycle, "n2")
     cycle.receive_nack(7, home("n2"))
-    assert not cycle.finds_nobody
+    assert not cycle.is_target_absent
     cycle.receive_stream_failure(7, "too many streams are open", refused=False)
-    assert not cycle.finds_nobody
+    assert not cycle.is_target_absent
 
 
-def test_a_failure_with_all_nacks_costs_nothing():
+def test_a_failure_with_all_nacks_does_not_change_the_health_score():
     cycle = probe()
     ask(cycle, "n2")
     cycle.receive_nack(7, home("n2"))
     assert cycle.health_delta == 0
 
 
-def test_more_nacks_than_were_expected_earn_nothing():
+def test_extra_nacks_do_not_lower_the_health_score():
     cycle = probe()
     ask(cycle, "n2")
     cycle.receive_nack(7, home("n2"))
@@ -153,14 +158,14 @@ def test_more_nacks_than_were_expected_earn_nothing():
     assert cycle.health_delta == 0
 
 
-def test_a_nack_for_another_cycle_counts_for_nothing():
+def test_a_nack_for_another_probe_is_ignored():
     cycle = probe()
     ask(cycle, "n2")
     cycle.receive_nack(6, home("n2"))
     assert cycle.health_delta == 1
 
 
-def test_answers_are_matched_by_number_however_large_it_is():
+def test_large_sequence_numbers_are_compared_by_value():
     number = 3_000_000_000
     cycle = probe(number)
     ask(cycle, "n2")
@@ -171,7 +176,7 @@ def test_answers_are_matched_by_number_however_large_it_is():
     assert probe(number).receive_ack(int(str(number)))
 
 
-def test_the_cycle_remembers_the_incarnation_that_it_probes():
+def test_a_probe_keeps_the_incarnation_from_its_start():
     cycle = probe()
     cycle.target.incarnation = 5
     assert cycle.incarnation == 4

@@ -21,13 +21,13 @@ ALIVE, SUSPECT, DEAD, LEFT = MemberState
 NEW = pack_address("10.9.9.9")
 NEW_HOME = Address("10.9.9.9", PORT)
 CLAIM = alive("n1", addr=NEW)
-NOW = 1_800_000_000  # seconds since 1970
+NOW = 1_800_000_000  # Unix time
 TIMEOUT = 0.5
 DECIDED = 2 * TIMEOUT
 
 
 def rig_of(*members: str, gone: str = "") -> Rig:
-    """Return a rig whose member n1 is gone, reported by itself (`n1`) or another."""
+    """Return a rig in which n1 is dead or left, if `gone` names a reporter (n1 itself for left)."""
     rig = Rig(members=members or ("n1", "n2"))
     rig.stop_probing()
     rig.stop_anti_entropy()
@@ -43,7 +43,7 @@ def pings_to(rig: Rig, to: Address) -> list[Ping]:
 
 
 def answer(rig: Rig, *addresses: Address) -> None:
-    """Let the last ping to each address be answered."""
+    """Ack the most recent ping to each address."""
     for address in addresses:
         rig.ack(pings_to(rig, address)[-1])
 
@@ -52,7 +52,7 @@ GONE = pytest.mark.parametrize("gone", ["n1", "n2"], ids=["left", "dead"])
 
 
 @GONE
-def test_a_claim_to_the_name_of_a_gone_member_pings_both_addresses_and_decides_nothing_yet(gone):
+def test_a_claim_to_a_dead_or_left_members_name_pings_both_addresses_before_deciding(gone):
     rig = rig_of(gone=gone)
     rig.hear(CLAIM)
     assert [ping.node for ping in pings_to(rig, home("n1")) + pings_to(rig, NEW_HOME)] == ["n1", "n1"]
@@ -78,7 +78,7 @@ def test_the_name_passes_on_when_the_old_address_is_silent_and_the_new_one_answe
 
 @GONE
 @pytest.mark.parametrize("answers", [1, 2, 3])
-def test_the_name_stays_while_the_old_address_answers_any_of_the_pings(gone, answers):
+def test_the_name_stays_if_the_old_address_acks_any_ping(gone, answers):
     rig = rig_of(gone=gone)
     rig.hear(CLAIM)
     answer(rig, NEW_HOME)
@@ -91,14 +91,14 @@ def test_the_name_stays_while_the_old_address_answers_any_of_the_pings(gone, ans
     assert rig.emitted(NameConflict) == [NameConflict("n1", home("n1"), NEW_HOME)]
 
 
-def test_each_address_is_pinged_a_few_times_and_no_more():
+def test_each_address_is_pinged_a_fixed_number_of_times():
     rig = rig_of(gone="n1")
     rig.hear(CLAIM)
     rig.advance(CLAIM_LIFETIME)
     assert len(pings_to(rig, home("n1"))) == len(pings_to(rig, NEW_HOME)) == PINGS
 
 
-def test_a_name_does_not_pass_on_to_an_address_that_does_not_answer():
+def test_the_name_does_not_move_to_an_unresponsive_address():
     rig = rig_of(gone="n1")
     rig.hear(CLAIM)
     rig.advance(DECIDED)
@@ -107,17 +107,17 @@ def test_a_name_does_not_pass_on_to_an_address_that_does_not_answer():
 
 
 @pytest.mark.parametrize(("gone", "reporter"), [("n1", "n1"), ("n2", ME)])
-def test_an_owner_that_answers_is_sent_the_message_to_refute(gone, reporter):
+def test_a_responding_owner_is_sent_its_dead_message_to_refute(gone, reporter):
     rig = rig_of(gone=gone)
     rig.hear(CLAIM)
     rig.forget()
-    rig.hear(CLAIM)  # and is pinged once
+    rig.hear(CLAIM)  # the repeated claim causes no further pings
     assert rig.packets() == []
     rig.node.reclaims.receive_ack(next(iter(rig.node.reclaims._pinged)))
     assert rig.sent(Dead) == [(Dead(1, "n1", reporter), home("n1"))]
 
 
-def test_an_old_process_that_stops_gives_the_name_away_a_little_later():
+def test_the_name_moves_shortly_after_the_old_process_exits():
     rig = rig_of(gone="n1")
     rig.hear(CLAIM)
     answer(rig, NEW_HOME, home("n1"))
@@ -131,7 +131,7 @@ def test_an_old_process_that_stops_gives_the_name_away_a_little_later():
     assert rig.member("n1").address == NEW_HOME
 
 
-def test_a_claim_is_given_up_when_it_has_expired():
+def test_an_expired_claim_is_dropped():
     rig = rig_of(gone="n1")
     rig.hear(CLAIM)
     for _ in range(30):
@@ -145,7 +145,7 @@ def test_a_claim_is_given_up_when_it_has_expired():
     assert rig.member("n1").address == home("n1")
 
 
-def test_a_claim_to_a_name_that_was_forgotten_meanwhile_is_dropped():
+def test_a_claim_is_dropped_when_its_owner_is_reaped():
     rig = rig_of(gone="n1")
     rig.hear(CLAIM)
     answer(rig, NEW_HOME)
@@ -164,14 +164,14 @@ def test_an_ack_for_an_unknown_ping_changes_nothing():
     assert rig.effects == []
 
 
-def test_claims_are_kept_up_to_the_limit_and_not_one_more():
+def test_claims_are_kept_only_up_to_the_limit():
     names = [f"n{number}" for number in range(1, MAX_CLAIMS + 2)]
     rig = rig_of(*names)
     for name in names:
         rig.hear(alive(name, addr=NEW))
     assert len(rig.node.reclaims) == MAX_CLAIMS
     assert [effect.reason for effect in rig.emitted(MessageRejected)] == [
-        f"member {names[-1]!r} at another address: 64 such claims are open"
+        f"member {names[-1]!r} at another address: 64 address changes are pending"
     ]
 
 
@@ -183,7 +183,7 @@ def test_claims_are_kept_up_to_the_limit_and_not_one_more():
     ],
     ids=["incarnation", "versions"],
 )
-def test_a_claim_that_no_member_could_make_is_refused(claim):
+def test_a_claim_with_an_invalid_alive_message_is_rejected(claim):
     rig = rig_of(gone="n1")
     rig.hear(claim)
     answer(rig, NEW_HOME)
@@ -198,7 +198,7 @@ DECIDED_ALIVE = (0.5 * (PINGS_OF_THE_LIVING - 1) + 1) * TIMEOUT
 
 
 @pytest.mark.parametrize("suspected", [False, True])
-def test_the_name_of_a_living_member_passes_on_when_its_address_is_silent(suspected):
+def test_the_name_of_an_alive_member_moves_if_its_address_does_not_respond(suspected):
     rig = rig_of()
     if suspected:
         rig.suspect("n1", "n2")
@@ -216,7 +216,7 @@ def test_the_name_of_a_living_member_passes_on_when_its_address_is_silent(suspec
 
 
 @pytest.mark.parametrize("answers", range(1, PINGS_OF_THE_LIVING + 1))
-def test_the_name_of_a_living_member_stays_if_it_answers_any_of_the_pings(answers):
+def test_the_name_of_an_alive_member_stays_if_it_acks_any_ping(answers):
     rig = rig_of()
     rig.hear(CLAIM)
     answer(rig, NEW_HOME)
@@ -238,7 +238,7 @@ def test_a_probe_of_the_old_address_does_not_accuse_the_new_owner_of_the_name():
     assert rig.state("n1") is ALIVE
 
 
-def test_stale_news_of_an_unused_address_is_no_conflict():
+def test_a_stale_claim_for_an_unused_address_is_not_a_conflict():
     rig = rig_of()
     rig.hear(CLAIM)
     answer(rig, home("n1"))
@@ -247,7 +247,7 @@ def test_stale_news_of_an_unused_address_is_no_conflict():
     assert rig.member("n1").address == home("n1")
 
 
-def test_a_claim_that_stayed_open_is_decided_when_the_owner_is_gone():
+def test_a_suspended_claim_is_decided_when_the_owner_dies():
     rig = rig_of()
     rig.hear(CLAIM)
     answer(rig, home("n1"))
@@ -259,7 +259,7 @@ def test_a_claim_that_stayed_open_is_decided_when_the_owner_is_gone():
     assert rig.member("n1").address == NEW_HOME
 
 
-def test_a_claim_that_is_repeated_is_asked_about_again_after_a_pause():
+def test_a_repeated_claim_is_pinged_again_after_the_retry_delay():
     rig = rig_of()
     rig.hear(CLAIM)
     answer(rig, home("n1"))
@@ -272,7 +272,7 @@ def test_a_claim_that_is_repeated_is_asked_about_again_after_a_pause():
     assert len(pings_to(rig, home("n1"))) == 1
 
 
-def test_a_claim_that_came_long_before_the_death_is_forgotten():
+def test_a_claim_that_expired_before_the_owner_died_is_not_retried():
     rig = rig_of()
     rig.hear(CLAIM)
     answer(rig, home("n1"))
@@ -282,14 +282,14 @@ def test_a_claim_that_came_long_before_the_death_is_forgotten():
     assert rig.sent(Ping) == []
 
 
-@pytest.mark.parametrize("is_there", [False, True])
-def test_our_own_name_elsewhere_is_a_conflict_only_if_somebody_answers_there(is_there):
+@pytest.mark.parametrize("claimant_responds", [False, True])
+def test_a_claim_to_our_own_name_is_a_conflict_only_if_the_claimant_responds(claimant_responds):
     rig = rig_of()
     rig.hear(alive(ME, 9, addr=NEW))
-    if is_there:
+    if claimant_responds:
         answer(rig, NEW_HOME)
     rig.advance(DECIDED_ALIVE)
-    assert rig.emitted(NameConflict) == [NameConflict(ME, home(ME), NEW_HOME)] * is_there
+    assert rig.emitted(NameConflict) == [NameConflict(ME, home(ME), NEW_HOME)] * claimant_responds
     assert pings_to(rig, home(ME)) == []
     assert rig.me.incarnation == 1
     rig.advance(CLAIM_LIFETIME)
@@ -299,8 +299,8 @@ def test_our_own_name_elsewhere_is_a_conflict_only_if_somebody_answers_there(is_
 @pytest.mark.parametrize(
     ("theirs", "is_older"), [(1, False), (NOW - 1, True), (NOW, False), (NOW + 1, False)], ids=str
 )
-def test_an_agent_learns_whether_the_other_one_with_its_name_began_first(theirs, is_older):
-    """Lives begin at the seconds since 1970. Of one that begins at 1, Serf's, nothing is known."""
+def test_a_conflict_reports_whether_the_other_agent_started_first(theirs, is_older):
+    """This agent's incarnation starts at Unix time. Serf's starts at 1, so its start time is unknown."""
     rig = rig_of()
     rig.me.alive = alive(ME, NOW)
     rig.me.incarnation = NOW
@@ -310,7 +310,7 @@ def test_an_agent_learns_whether_the_other_one_with_its_name_began_first(theirs,
     assert [conflict.is_older for conflict in rig.emitted(NameConflict)] == [is_older]
 
 
-def test_a_claimant_is_known_once_it_has_answered_until_its_claim_ends():
+def test_is_claimant_is_true_from_the_first_ack_until_the_claim_expires():
     rig = rig_of()
     rig.hear(CLAIM)
     assert not rig.node.reclaims.is_claimant(NEW_HOME)
@@ -330,7 +330,7 @@ STEPS = st.lists(
 
 
 @given(STEPS)
-def test_no_sequence_of_claims_takes_a_name_from_an_owner_that_answers(steps):
+def test_no_sequence_of_claims_takes_a_name_from_a_responding_owner(steps):
     rig = rig_of()
     answered = 0
     for step in steps:
@@ -354,7 +354,7 @@ def test_no_sequence_of_claims_takes_a_name_from_an_owner_that_answers(steps):
 
 
 def answer_all(rig: Rig, answered: int) -> int:
-    """Let all pings but the first `answered` be answered; return how many pings there are now."""
+    """Ack all pings except the first `answered`. Return the total number of pings."""
     pings = rig.sent(Ping)
     for ping, _ in pings[answered:]:
         rig.ack(ping)

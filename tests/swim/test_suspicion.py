@@ -6,13 +6,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.swim.evidence import Channel, Evidence, Origin, ProbeRecord
-from gossip.swim.suspicion import HEARSAY, Suspicion, remaining_suspicion
+from gossip.swim.suspicion import UNKNOWN_REPORTER, Suspicion, remaining_suspicion
 
 FORMULAS = json.loads((Path(__file__).parents[1] / "vectors" / "formulas.json").read_text())
 
 
 @pytest.mark.parametrize("row", FORMULAS["remaining_suspicion"], ids=lambda row: f"n{row['n']}-k{row['k']}")
-def test_remaining_time_is_memberlists(row):
+def test_remaining_time_matches_memberlist(row):
     remaining = remaining_suspicion(row["n"], row["k"], row["elapsed_s"], row["min_s"], row["max_s"])
     assert remaining == pytest.approx(row["remaining_s"], abs=1e-9)
 
@@ -62,46 +62,44 @@ def test_k_confirmations_count_and_one_more_does_not():
 
 
 @pytest.mark.parametrize("k", [0, -1])  # below zero if the multiplier is 1
-def test_if_no_confirmation_counts_none_is_accepted(k):
+def test_with_k_below_one_no_confirmation_is_accepted(k):
     suspicion = Suspicion("n1", k, 2.0, 12.0, 100.0)
     assert not suspicion.confirm("n2")
     assert suspicion.deadline == 102.0
 
 
-def test_hearsay_confirms_nothing():
+def test_a_second_hand_report_is_not_a_confirmation():
     suspicion = Suspicion("n1", 3, 2.0, 12.0, 100.0)
-    assert not suspicion.confirm(HEARSAY)
+    assert not suspicion.confirm(UNKNOWN_REPORTER)
     assert suspicion.confirmers == []
     assert suspicion.deadline == 112.0
 
 
-def test_the_first_named_reporter_becomes_the_accuser_of_a_hearsay_suspicion():
-    suspicion = Suspicion(HEARSAY, 3, 2.0, 12.0, 100.0)
+def test_the_first_named_reporter_becomes_the_accuser_of_a_second_hand_suspicion():
+    suspicion = Suspicion(UNKNOWN_REPORTER, 3, 2.0, 12.0, 100.0)
     assert suspicion.confirm("n1")
     assert suspicion.reporter == "n1"
     assert suspicion.confirmers == []
     assert suspicion.deadline == 112.0
 
 
-def test_a_suspicion_from_hearsay_needs_an_accuser_and_k_others_to_end_at_the_minimum():
-    suspicion = Suspicion(HEARSAY, 3, 2.0, 12.0, 100.0)
-    for reporter in ("n1", "n1", "n2", HEARSAY, "n3"):
+def test_a_second_hand_suspicion_needs_an_accuser_and_k_confirmations_to_reach_the_minimum():
+    suspicion = Suspicion(UNKNOWN_REPORTER, 3, 2.0, 12.0, 100.0)
+    for reporter in ("n1", "n1", "n2", UNKNOWN_REPORTER, "n3"):
         suspicion.confirm(reporter)
     assert suspicion.deadline == 104.075
     assert suspicion.confirm("n4")
     assert suspicion.deadline == 102.0
 
 
-def test_if_no_confirmation_counts_an_accuser_is_kept_but_not_passed_on():
-    suspicion = Suspicion(HEARSAY, 0, 2.0, 12.0, 100.0)
+def test_with_k_zero_the_accuser_is_recorded_but_not_gossiped():
+    suspicion = Suspicion(UNKNOWN_REPORTER, 0, 2.0, 12.0, 100.0)
     assert not suspicion.confirm("n1")
     assert suspicion.reporter == "n1"
 
 
 @given(st.integers(1, 6), st.floats(0.1, 60), st.floats(1, 10), st.lists(st.sampled_from("abcdefgh")))
-def test_the_deadline_only_moves_forward_in_the_range_between_minimum_and_maximum(
-    k, minimum, factor, reporters
-):
+def test_the_deadline_only_gets_earlier_and_stays_between_minimum_and_maximum(k, minimum, factor, reporters):
     suspicion = Suspicion("z", k, minimum, factor * minimum, 0.0)
     before = suspicion.deadline
     for reporter in reporters:
@@ -112,7 +110,7 @@ def test_the_deadline_only_moves_forward_in_the_range_between_minimum_and_maximu
         assert before == pytest.approx(minimum)
 
 
-def test_the_evidence_of_a_suspicion_is_its_reporters_and_its_start():
+def test_evidence_contains_the_reporters_and_the_start_time():
     suspicion = Suspicion("n2", 2, 2.0, 12.0, 100.0)
     suspicion.confirm("n4")
     suspicion.confirm("n3")

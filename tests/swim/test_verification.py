@@ -1,4 +1,4 @@
-"""Who hears of a suspicion looks for itself, and two looks at an abandoned place suffice."""
+"""Tests of verification: members probe a suspect themselves, and declare it dead early if it is absent."""
 
 import pytest
 
@@ -13,8 +13,8 @@ OTHERS = tuple(f"n{number}" for number in range(1, 6))
 GRACE = SwimConfig().restart_grace
 
 
-def quiet(*, members: tuple[str, ...] = OTHERS, config: SwimConfig | None = None) -> Rig:
-    """Return a rig that probes nobody in turn, and knows how long answers take."""
+def idle_rig(*, members: tuple[str, ...] = OTHERS, config: SwimConfig | None = None) -> Rig:
+    """Return a rig with periodic probes disabled that has measured one round-trip time."""
     rig = Rig(config or SwimConfig.lan(), members=members)
     rig.stop_anti_entropy()
     ping, to = rig.begin_probe()
@@ -26,8 +26,8 @@ def quiet(*, members: tuple[str, ...] = OTHERS, config: SwimConfig | None = None
     return rig
 
 
-def look(rig: Rig, finds: str, late: float = 0.0) -> None:
-    """Go through the check in progress, of a target gone in one way or another; our timers may be `late`."""
+def finish_check(rig: Rig, finds: str, late: float = 0.0) -> None:
+    """Run the current check to its end, with the outcome `finds` and a timer lag of `late` seconds."""
     rig.fire_until(PingLate)
     rig.node.health.woke(late, rig.now)
     seq = rig.emitted(OpenStreamPing)[-1].seq
@@ -47,7 +47,7 @@ def accuse(rig: Rig, *reporters: str) -> None:
 
 
 def time_of_death(rig: Rig) -> float:
-    """Return when this node declares n1 dead, at the latest after its classical time."""
+    """Advance until this node declares n1 dead, and return the time."""
     start = rig.now
     while rig.state("n1") is not MemberState.DEAD:
         assert rig.now - start < 60
@@ -55,19 +55,19 @@ def time_of_death(rig: Rig) -> float:
     return rig.now
 
 
-def test_who_hears_of_a_suspicion_checks_the_suspect_and_tells_it():
-    rig = quiet()
+def test_a_new_suspicion_triggers_a_check_of_the_suspect():
+    rig = idle_rig()
     accuse(rig, "n2")
     ((ping, to),) = rig.sent(Ping)
     assert (ping.node, to) == ("n1", home("n1"))
     rig.advance(0.001)
     rig.ack(ping)
-    accuse(rig, "n3")  # a confirmation is no reason to look again
+    accuse(rig, "n3")  # a confirmation does not trigger another check
     assert len(rig.sent(Ping)) == 1
 
 
 @pytest.mark.rounds
-def test_few_of_many_members_check_a_suspect():
+def test_only_a_few_members_of_a_large_cluster_check_a_suspect():
     checking = 0
     for seed in range(200):
         rig = Rig(SwimConfig.lan(), members=[f"n{number}" for number in range(1, 100)], seed=seed)
@@ -76,10 +76,10 @@ def test_few_of_many_members_check_a_suspect():
     assert 2 <= checking <= 25  # 5 % of them, 10 on average
 
 
-@pytest.mark.parametrize("doubt", ["health", "lag"])
-def test_who_doubts_itself_checks_nobody(doubt):
-    rig = quiet()
-    if doubt == "health":
+@pytest.mark.parametrize("problem", ["health", "lag"])
+def test_a_node_with_poor_local_health_or_lag_checks_no_suspect(problem):
+    rig = idle_rig()
+    if problem == "health":
         rig.node.health.apply(1)
     else:
         rig.node.health.woke(0.5, rig.now)
@@ -87,33 +87,33 @@ def test_who_doubts_itself_checks_nobody(doubt):
     assert rig.sent(Ping) == []
 
 
-def test_forged_suspicions_of_everybody_cause_a_bounded_number_of_checks():
+def test_forged_suspicions_of_all_members_cause_a_limited_number_of_checks():
     members = tuple(f"n{number}" for number in range(1, 60))
-    rig = quiet(members=members, config=SwimConfig(verifiers=100))
+    rig = idle_rig(members=members, config=SwimConfig(verifiers=100))
     for name in members:
         rig.suspect(name, "n99")
     assert len(rig.sent(Ping)) == MAX_CHECKS
 
 
 @pytest.mark.parametrize(("finds", "accusers"), [("refusal", ["n2"]), ("silence", ["n2", "n3"])])
-def test_nobody_there_twice_is_death_once_enough_have_accused(finds, accusers):
-    rig = quiet()
+def test_a_suspect_found_absent_twice_is_declared_dead_if_enough_members_accused_it(finds, accusers):
+    rig = idle_rig()
     start = rig.now
     accuse(rig, *accusers)
-    look(rig, finds)
+    finish_check(rig, finds)
     assert rig.state("n1") is MemberState.SUSPECT
-    look(rig, finds)
+    finish_check(rig, finds)
     assert rig.state("n1") is MemberState.DEAD
     assert GRACE < rig.now - start < GRACE + 1.0 < suspicion_minimum(4, 6, 1.0) + 1.0
     assert [message.reporter for message in rig.queued() if isinstance(message, Dead)] == [ME]
 
 
 @pytest.mark.parametrize(("finds", "needed"), [("refusal", 1), ("silence", 2)])
-def test_without_enough_accusers_a_verified_suspect_has_its_time(finds, needed):
-    rig = quiet()
+def test_a_verified_suspect_is_not_declared_dead_until_enough_members_accuse_it(finds, needed):
+    rig = idle_rig()
     assert rig.node.check_member("n1", rig.now)
-    look(rig, finds)
-    look(rig, finds)
+    finish_check(rig, finds)
+    finish_check(rig, finds)
     assert rig.state("n1") is MemberState.SUSPECT
     accuse(rig, *OTHERS[1:needed])
     assert rig.state("n1") is MemberState.SUSPECT
@@ -121,10 +121,10 @@ def test_without_enough_accusers_a_verified_suspect_has_its_time(finds, needed):
     assert rig.state("n1") is MemberState.DEAD
 
 
-def test_the_second_look_takes_all_paths_at_once():
-    rig = quiet()
+def test_the_second_check_uses_all_paths_at_once():
+    rig = idle_rig()
     accuse(rig, "n2")
-    look(rig, "refusal")
+    finish_check(rig, "refusal")
     rig.forget()
     while not rig.sent(Ping):
         rig.fire()
@@ -134,40 +134,40 @@ def test_the_second_look_takes_all_paths_at_once():
     assert len(rig.sent(IndirectPing)) == 3
 
 
-def test_looks_in_quick_succession_count_as_one():
-    rig = quiet()
+def test_checks_within_the_restart_grace_period_count_as_one():
+    rig = idle_rig()
     accuse(rig, "n2", "n3", "n4")
-    look(rig, "refusal")
+    finish_check(rig, "refusal")
     first = rig.now
     assert rig.node.check_member("n1", rig.now)
-    look(rig, "refusal")
+    finish_check(rig, "refusal")
     assert rig.now < first + GRACE
     assert rig.state("n1") is MemberState.SUSPECT
 
 
-def test_nobody_looks_again_for_a_suspect_that_has_refuted():
-    rig = quiet()
+def test_a_suspect_that_has_refuted_is_not_checked_again():
+    rig = idle_rig()
     accuse(rig, "n2")
-    look(rig, "refusal")
+    finish_check(rig, "refusal")
     rig.hear(alive("n1", 2))
     rig.forget()
     rig.advance(2 * GRACE)
     assert rig.sent(Ping) == []
 
 
-def test_an_agent_whose_host_accepts_streams_has_all_its_time():
-    rig = quiet()
+def test_a_suspect_whose_host_accepts_tcp_gets_the_full_timeout():
+    rig = idle_rig()
     start = rig.now
     accuse(rig, "n2", "n3", "n4")
-    look(rig, "a slow agent")
+    finish_check(rig, "a slow agent")
     assert time_of_death(rig) == pytest.approx(start + suspicion_minimum(4, 6, 1.0))
 
 
-def test_a_process_that_is_back_when_we_look_again_is_not_declared_dead_early():
-    rig = quiet()
+def test_a_suspect_that_acks_the_second_check_is_not_declared_dead_early():
+    rig = idle_rig()
     start = rig.now
     accuse(rig, "n2", "n3", "n4")
-    look(rig, "refusal")
+    finish_check(rig, "refusal")
     rig.forget()
     while not (pings := rig.sent(Ping)):
         rig.fire()
@@ -176,26 +176,26 @@ def test_a_process_that_is_back_when_we_look_again_is_not_declared_dead_early():
     assert time_of_death(rig) == pytest.approx(start + suspicion_minimum(4, 6, 1.0))
 
 
-def test_without_verifiers_the_rules_are_memberlists():
-    rig = quiet(config=SwimConfig())
+def test_without_verifiers_a_suspicion_behaves_as_in_memberlist():
+    rig = idle_rig(config=SwimConfig())
     accuse(rig, "n2", "n3", "n4")
     assert rig.sent(Ping) == []
     start = rig.now
     assert rig.node.check_member("n1", rig.now)
-    look(rig, "refusal")
+    finish_check(rig, "refusal")
     assert time_of_death(rig) == pytest.approx(start + suspicion_minimum(4, 6, 1.0))
 
 
-def test_a_late_node_takes_silence_for_its_own_fault_but_believes_a_refusal():
+def test_a_lagging_node_distrusts_a_missing_response_but_trusts_a_refused_connection():
     members = tuple(f"n{number}" for number in range(1, 64))
     minimum = suspicion_minimum(4, 64, 1.0)
     deaths = []
-    for finds, looks in (("silence", 1), ("refusal", 2)):
-        rig = quiet(members=members, config=SwimConfig(verifiers=100))
+    for finds, checks in (("silence", 1), ("refusal", 2)):
+        rig = idle_rig(members=members, config=SwimConfig(verifiers=100))
         start = rig.now
         accuse(rig, "n2", "n3", "n4")
-        for _ in range(looks):
-            look(rig, finds, late=2 * TOLERATED_LAG)
+        for _ in range(checks):
+            finish_check(rig, finds, late=2 * TOLERATED_LAG)
         deaths.append(time_of_death(rig) - start)
     assert deaths[0] == pytest.approx(minimum)
     assert deaths[1] < minimum - 1.0

@@ -7,7 +7,7 @@ from gossip.swim.effects import MessageRejected, OpenPushPull
 from gossip.swim.evidence import Channel, Evidence, ProbeRecord
 from gossip.swim.incarnation import LAST_INCARNATION, MAX_FIRST_INCARNATION, MAX_INCARNATION_RISE
 from gossip.swim.member import Member
-from gossip.swim.suspicion import HEARSAY
+from gossip.swim.suspicion import UNKNOWN_REPORTER
 from gossip.swim.view import EVICTION_INTERVAL, MAX_FORMER_ADDRESSES, SuspicionEnds
 from gossip.wire.address import Address, pack_address, unpack_address
 from gossip.wire.codec import encode
@@ -30,7 +30,7 @@ ELSEWHERE = pack_address("10.9.9.9")
 SHORT, LONG = host("n1"), bytes(10) + b"\xff\xff" + host("n1")
 MOVES = [{"addr": ELSEWHERE}, {"addr": pack_address("9.9.9.9")}, {"port": 1}, {"port": 65535}]
 PROBE = ProbeRecord(1000.0, ("n2", "n3"), ("n3",))
-OTHERS = ("n1", "n2", "n3", "n4", "n5")  # with them k is 2 and the minimum 4 s, in the LAN profile
+OTHERS = ("n1", "n2", "n3", "n4", "n5")  # in the LAN profile, this gives k = 2 and a minimum timeout of 4 s
 
 
 def rig_of(*members: str, config: SwimConfig | None = None) -> Rig:
@@ -41,7 +41,7 @@ def rig_of(*members: str, config: SwimConfig | None = None) -> Rig:
 
 
 def refutations(rig: Rig) -> list[int]:
-    """Return the incarnations under which the node announces itself in its queue."""
+    """Return the incarnations of the node's own alive messages in its broadcast queue."""
     return [m.incarnation for m in rig.queued() if isinstance(m, Alive) and m.node == ME]
 
 
@@ -60,11 +60,11 @@ def test_an_unknown_member_is_admitted_alive_and_gossiped():
 def test_messages_are_gossiped_with_the_bytes_received():
     rig = rig_of()
     odd = encode(alive("n1")) + b"\xc0"  # bytes after the map are ignored, in Go as well
-    rig.hear_bytes(odd)
+    rig.receive_bytes(odd)
     assert rig.node.queue.take(1400, 9) == [odd]
 
 
-def test_a_raw_address_of_sixteen_bytes_stays_as_it_is():
+def test_a_16_byte_address_is_stored_unchanged():
     rig = rig_of()
     mapped = bytes(10) + b"\xff\xff" + host("n1")
     rig.hear(alive("n1", addr=mapped))
@@ -73,8 +73,8 @@ def test_a_raw_address_of_sixteen_bytes_stays_as_it_is():
 
 
 @pytest.mark.parametrize("forms", [(SHORT, LONG), (LONG, SHORT)], ids=["longer", "shorter"])
-def test_the_same_address_in_its_other_form_is_no_other_address(forms):
-    """Serf's agents use one or the other, depending on what they are bound to."""
+def test_the_4_and_16_byte_forms_of_an_address_are_the_same_address(forms):
+    """Serf agents use either form, depending on their bind address."""
     rig = rig_of()
     rig.hear(alive("n1", addr=forms[0]))
     rig.hear(alive("n1", 2, addr=forms[1], meta=b"new"))
@@ -83,20 +83,20 @@ def test_the_same_address_in_its_other_form_is_no_other_address(forms):
     assert len(rig.node.reclaims) == 0
 
 
-def test_our_own_address_in_its_other_form_is_our_earlier_life():
+def test_our_own_address_in_the_other_form_is_treated_as_a_previous_run():
     rig = rig_of()
     rig.hear(alive(ME, 5, addr=bytes(10) + b"\xff\xff" + host(ME)))
     assert (rig.me.incarnation, len(rig.node.reclaims)) == (6, 0)
 
 
-def test_an_announcement_that_is_known_already_is_not_gossiped_again():
+def test_a_known_alive_message_is_not_gossiped_again():
     rig = rig_of("n1")
     rig.hear(alive("n1"))
     assert rig.queued() == []
     assert rig.layer.heard == []
 
 
-def test_a_greater_incarnation_replaces_an_announcement():
+def test_a_higher_incarnation_replaces_the_alive_message():
     rig = rig_of("n1")
     rig.hear(alive("n1", 2, meta=b"new"))
     assert rig.member("n1").alive.meta == b"new"
@@ -104,14 +104,14 @@ def test_a_greater_incarnation_replaces_an_announcement():
     assert rig.queued() == [alive("n1", 2, meta=b"new")]
 
 
-def test_a_greater_incarnation_with_the_same_metadata_is_no_update():
+def test_a_higher_incarnation_with_the_same_metadata_reports_no_update():
     rig = rig_of("n1")
     rig.hear(alive("n1", 2))
     assert rig.member("n1").incarnation == 2
     assert rig.layer.heard == []
 
 
-def test_an_older_announcement_changes_nothing():
+def test_an_older_alive_message_is_ignored():
     rig = rig_of("n1")
     rig.hear(alive("n1", 2), alive("n1", 1, meta=b"old"))
     assert rig.member("n1").alive == alive("n1", 2)
@@ -124,7 +124,7 @@ def test_alive_with_the_same_incarnation_does_not_clear_suspicion():
     assert rig.state("n1") is SUSPECT
 
 
-def test_a_refutation_clears_suspicion_and_stops_its_clock():
+def test_a_refutation_clears_the_suspicion_and_cancels_its_timer():
     rig = rig_of("n1")
     rig.suspect("n1")
     rig.forget()
@@ -135,7 +135,7 @@ def test_a_refutation_clears_suspicion_and_stops_its_clock():
 
 
 @pytest.mark.parametrize("reporter", ["n2", "n1"])
-def test_a_member_comes_back_from_dead_and_from_left_with_a_greater_incarnation(reporter):
+def test_a_dead_or_left_member_rejoins_with_a_higher_incarnation(reporter):
     rig = rig_of("n1", "n2")
     rig.bury("n1", reporter)
     rig.forget()
@@ -160,7 +160,7 @@ def test_a_member_comes_back_from_dead_and_from_left_with_a_greater_incarnation(
     ],
     ids=["name", "incarnation", "port", "address", "minimum", "maximum", "range", "versions"],
 )
-def test_an_announcement_that_no_member_can_make_is_ignored(claim):
+def test_an_invalid_alive_message_is_ignored(claim):
     rig = rig_of()
     rig.hear(claim)
     assert list(rig.node.table.by_name) == [ME]
@@ -168,31 +168,31 @@ def test_an_announcement_that_no_member_can_make_is_ignored(claim):
 
 
 @pytest.mark.parametrize("numbers", [(2, 2, 2, 5, 5, 5), (1, 5, 3, 2, 5, 5)])
-def test_any_range_of_versions_that_all_members_speak_is_admitted(numbers):
+def test_any_version_range_compatible_with_all_members_is_admitted(numbers):
     rig = rig_of()
     rig.hear(alive("n1", versions=bytes(numbers)))
     assert rig.state("n1") is ALIVE
 
 
-def test_a_renewal_without_versions_does_not_take_them_away():
+def test_an_alive_message_without_versions_does_not_erase_the_known_versions():
     rig = rig_of("n1")
     rig.hear(alive("n1", 2, versions=b""))
     assert rig.member("n1").row().versions == PROTOCOL_VERSIONS
 
 
-FOREIGN = bytes((1, 1, 1, 2, 5, 5))
+INCOMPATIBLE = bytes((1, 1, 1, 2, 5, 5))
 
 
-def test_a_member_that_nobody_could_talk_to_is_not_admitted():
+def test_a_member_with_incompatible_versions_is_not_admitted():
     rig = rig_of()
-    rig.hear(alive("n1", versions=FOREIGN), alive("n2"))
+    rig.hear(alive("n1", versions=INCOMPATIBLE), alive("n2"))
     assert list(rig.node.table.by_name) == [ME, "n2"]
     assert "'n1' understands protocol versions [1, 1]" in rig.emitted(MessageRejected)[0].reason
 
 
-def test_a_member_cannot_change_to_versions_that_nobody_could_talk_to():
+def test_a_member_cannot_change_to_incompatible_versions():
     rig = rig_of("n1")
-    rig.hear(alive("n1", 2, versions=FOREIGN))
+    rig.hear(alive("n1", 2, versions=INCOMPATIBLE))
     assert rig.member("n1").row() == row("n1")
     rig.hear(
         alive("n1", 2, versions=bytes((1, 5, 2, 2, 5, 4))), alive("n2", versions=bytes((1, 5, 2, 5, 5, 5)))
@@ -201,13 +201,13 @@ def test_a_member_cannot_change_to_versions_that_nobody_could_talk_to():
     assert rig.node.rejected == 2
 
 
-def test_a_push_pull_with_a_row_of_foreign_versions_is_merged_without_it():
+def test_a_push_pull_is_merged_without_its_incompatible_entry():
     rig = rig_of()
-    rig.merge(row("n1", versions=FOREIGN), row("n2"))
+    rig.merge(row("n1", versions=INCOMPATIBLE), row("n2"))
     assert list(rig.node.table.by_name) == [ME, "n2"]
 
 
-def test_versions_of_members_that_were_forgotten_do_not_count():
+def test_versions_of_reaped_members_are_not_counted():
     rig = rig_of()
     rig.hear(alive("n1", versions=bytes((1, 5, 2, 5, 5, 5))))
     rig.bury("n1")
@@ -219,7 +219,7 @@ def test_versions_of_members_that_were_forgotten_do_not_count():
 
 
 @pytest.mark.parametrize("letter", ["n", "\N{LATIN SMALL LETTER E WITH ACUTE}", "\udcff"])
-def test_names_are_taken_at_the_limit_and_not_one_byte_above(letter):
+def test_names_are_accepted_up_to_the_length_limit(letter):
     rig = rig_of()
     size = len(letter.encode("utf-8", "surrogateescape"))
     name = letter * (MAX_NAME_BYTES // size)
@@ -230,7 +230,7 @@ def test_names_are_taken_at_the_limit_and_not_one_byte_above(letter):
     assert "member name of 513 bytes: expected at most 512" in rig.emitted(MessageRejected)[0].reason
 
 
-def test_metadata_is_taken_at_the_limit_and_not_one_byte_above():
+def test_metadata_is_accepted_up_to_the_length_limit():
     rig = rig_of()
     rig.hear(alive("n1", meta=bytes(MAX_META_BYTES)), alive("n2", meta=bytes(MAX_META_BYTES + 1)))
     assert list(rig.node.table.by_name) == [ME, "n1"]
@@ -238,7 +238,7 @@ def test_metadata_is_taken_at_the_limit_and_not_one_byte_above():
 
 
 def full_rig(*heard: str, silent: tuple[str, ...] = ()) -> Rig:
-    """Return a rig with a full table: members that were heard, after others that never were."""
+    """Return a rig with a full table. The `silent` members were added first and never sent a packet."""
     rig = Rig(SwimConfig(max_members=1 + len(heard) + len(silent)))
     rig.stop_probing()
     rig.hear(*map(alive, silent))
@@ -250,7 +250,7 @@ def full_rig(*heard: str, silent: tuple[str, ...] = ()) -> Rig:
     return rig
 
 
-def test_members_are_admitted_up_to_the_limit_and_not_one_more():
+def test_members_are_admitted_only_up_to_the_limit():
     rig = full_rig("n1", "n2")
     rig.hear(alive("n3"), alive("n4"))
     assert list(rig.node.table.by_name) == [ME, "n1", "n2"]
@@ -258,8 +258,8 @@ def test_members_are_admitted_up_to_the_limit_and_not_one_more():
     assert rig.emitted(MessageRejected)[1].reason == "no room for member 'n4': 3 members, 2 refused so far"
 
 
-def test_a_full_table_is_searched_for_room_once_in_an_interval():
-    """A search takes a millisecond in a large cluster, and one datagram may announce a hundred newcomers."""
+def test_a_full_table_is_searched_for_an_eviction_once_per_interval():
+    """A search takes a millisecond in a large cluster, and one datagram can announce a hundred members."""
     rig = full_rig("n1", "n2")
     rig.hear(alive("n3"))
     rig.member("n1").is_heard = False
@@ -271,7 +271,7 @@ def test_a_full_table_is_searched_for_room_once_in_an_interval():
     assert list(rig.node.table.by_name) == [ME, "n2", "n5"]
 
 
-def test_the_longest_known_of_those_never_heard_makes_room_for_a_newcomer():
+def test_the_oldest_member_never_heard_from_is_evicted_for_a_new_member():
     rig = full_rig("n1", silent=("n2", "n3"))
     rig.suspect("n2")
     rig.forget()
@@ -285,7 +285,7 @@ def test_the_longest_known_of_those_never_heard_makes_room_for_a_newcomer():
     assert rig.node.rejected == 0
 
 
-def test_members_make_room_at_a_bounded_rate():
+def test_evictions_are_rate_limited():
     rig = full_rig(silent=("n1", "n2", "n3"))
     rig.now = 0.0  # so that the sums are exact
     rig.hear(alive("n4"), alive("n5"))
@@ -297,18 +297,18 @@ def test_members_make_room_at_a_bounded_rate():
     assert list(rig.node.table.by_name) == [ME, "n3", "n4", "n6"]
 
 
-def test_a_member_that_answered_a_probe_stays():
+def test_a_member_that_acked_a_probe_is_not_evicted():
     rig = full_rig(silent=("n1", "n2"))
     rig.node.detector.start(rig.now)
     ping, to = rig.begin_probe()
-    rig.ack(ping)  # from another of its addresses
+    rig.ack(ping)  # the ack comes from another address of the member
     rig.hear(alive("n3"))
     assert ping.node in rig.node.table.by_name
     assert to in rig.node.table.name_at
 
 
 @pytest.mark.parametrize(("ago", "stays"), [(30.0, True), (30.1, False)])
-def test_a_member_gone_for_long_makes_room_without_a_word(ago, stays):
+def test_a_long_dead_member_is_evicted_without_an_event(ago, stays):
     rig = full_rig("n1", "n2")
     rig.bury("n2")
     rig.drain_queue()
@@ -319,7 +319,7 @@ def test_a_member_gone_for_long_makes_room_without_a_word(ago, stays):
     assert rig.layer.heard == ([] if stays else [("joined", "n3")])
 
 
-def test_a_member_that_makes_room_may_be_the_target_of_a_probe():
+def test_the_target_of_a_running_probe_can_be_evicted():
     rig = full_rig(silent=("n1",))
     rig.node.detector.start(rig.now)
     rig.begin_probe()
@@ -334,7 +334,7 @@ def test_a_member_that_makes_room_may_be_the_target_of_a_probe():
 
 @pytest.mark.parametrize("moved", MOVES)
 @pytest.mark.parametrize("prepare", [lambda _: None, lambda r: r.suspect("n1")])
-def test_a_claim_from_another_address_is_asked_about_and_not_accepted(moved, prepare):
+def test_an_alive_message_with_a_new_address_triggers_pings_and_is_not_applied(moved, prepare):
     rig = rig_of("n1")
     prepare(rig)
     rig.forget()
@@ -346,7 +346,7 @@ def test_a_claim_from_another_address_is_asked_about_and_not_accepted(moved, pre
 
 
 def move(rig: Rig, claim: Alive) -> None:
-    """Let a member that is gone announce itself elsewhere, and answer there."""
+    """Deliver a claim at a new address for a dead or left member, and ack the ping to that address."""
     rig.hear(claim)
     to = unpack_address(claim.addr, claim.port)
     (ping,) = (ping for ping, address in rig.sent(Ping) if address == to)
@@ -365,14 +365,14 @@ def test_a_member_that_left_may_come_back_at_another_address_with_any_incarnatio
     assert rig.layer.heard == [("joined", "n1")]
 
 
-def test_the_addresses_in_the_table_follow_the_members():
+def test_the_address_index_follows_a_member_that_moves():
     rig = rig_of("n1")
     rig.bury("n1", "n1")
     move(rig, alive("n1", addr=ELSEWHERE))
     assert rig.node.table.name_at == {Address("10.9.9.9", PORT): "n1"}
 
 
-def test_an_address_that_passed_on_stays_with_its_new_owner():
+def test_a_reused_address_stays_indexed_for_its_new_member():
     rig = rig_of("n1")
     rig.hear(alive("n2", addr=host("n1")))  # containers reuse addresses
     rig.bury("n1", "n1")
@@ -383,7 +383,7 @@ def test_an_address_that_passed_on_stays_with_its_new_owner():
 # --- suspect ----------------------------------------------------------------------------------------------
 
 
-def test_a_suspicion_is_recorded_gossiped_and_told():
+def test_a_suspicion_is_recorded_gossiped_and_reported_to_the_delegate():
     rig = rig_of("n1")
     rig.suspect("n1", "n2", incarnation=4)
     assert rig.state("n1") is SUSPECT
@@ -406,7 +406,7 @@ def test_a_suspicion_of_an_older_incarnation_is_stale():
 
 
 @pytest.mark.parametrize("reporter", ["n2", "n1"])
-def test_the_gone_cannot_be_suspected(reporter):
+def test_dead_and_left_members_cannot_be_suspected(reporter):
     rig = rig_of("n1", "n2")
     rig.bury("n1", reporter)
     state = rig.state("n1")
@@ -414,7 +414,7 @@ def test_the_gone_cannot_be_suspected(reporter):
     assert rig.state("n1") is state
 
 
-def test_an_unconfirmed_suspicion_kills_at_six_times_the_minimum():
+def test_an_unconfirmed_suspicion_times_out_at_six_times_the_minimum():
     rig = rig_of(*OTHERS)
     rig.suspect("n1", "n2")
     rig.advance(24.0 - 1e-6)
@@ -424,7 +424,7 @@ def test_an_unconfirmed_suspicion_kills_at_six_times_the_minimum():
     assert ("gone", "n1") in rig.layer.heard
 
 
-def test_the_second_of_two_confirmations_kills_at_the_minimum():
+def test_two_confirmations_reduce_the_timeout_to_the_minimum():
     rig = rig_of(*OTHERS)
     rig.suspect("n1", "n2")
     rig.suspect("n1", "n3")
@@ -458,14 +458,14 @@ def test_every_new_confirmation_is_gossiped_and_a_repeated_one_is_not():
 
 
 def test_in_a_small_cluster_without_confirmers_a_suspicion_lasts_the_minimum():
-    rig = rig_of("n1", "n2")  # three rows: k would be 2, and only one other could confirm
+    rig = rig_of("n1", "n2")  # three members: k would be 2, but only one other member could confirm
     rig.suspect("n1", "n2")
     assert rig.node.view.suspicions["n1"].k == 0
     rig.advance(4.0)
     assert rig.state("n1") is DEAD
 
 
-def test_the_last_other_member_is_not_given_time_for_confirmations_by_the_dead():
+def test_dead_members_do_not_count_as_possible_confirmers():
     rig = rig_of("n1", "n2", "n3", "n4")
     for name in ("n2", "n3", "n4"):
         rig.bury(name)
@@ -482,20 +482,20 @@ def test_four_confirmations_need_six_members(others, k):
     assert rig.node.view.suspicions["n1"].k == k
 
 
-def test_from_four_members_on_confirmations_count():
+def test_confirmations_count_in_clusters_of_four_or_more_members():
     rig = rig_of("n1", "n2", "n3")
     rig.suspect("n1", "n2")
     assert rig.node.view.suspicions["n1"].k == 2
 
 
-def test_a_suspicion_of_no_length_ends_at_once():
+def test_a_suspicion_with_a_zero_timeout_ends_immediately():
     rig = rig_of(*OTHERS, config=SwimConfig(suspicion_mult=0))
     rig.suspect("n1", "n2")
     rig.advance(1e-6)
     assert rig.state("n1") is DEAD
 
 
-def test_without_a_range_to_shrink_confirmations_are_neither_counted_nor_gossiped():
+def test_with_a_fixed_timeout_confirmations_are_neither_counted_nor_gossiped():
     rig = rig_of(*OTHERS, config=SwimConfig(suspicion_max_mult=1))
     rig.suspect("n1", "n2")
     rig.drain_queue()
@@ -509,7 +509,7 @@ def test_without_a_range_to_shrink_confirmations_are_neither_counted_nor_gossipe
 
 
 @pytest.mark.parametrize("k", [0, 1, 3])
-def test_the_confirmations_that_end_a_suspicion_can_be_chosen(k):
+def test_the_number_of_confirmations_is_configurable(k):
     rig = rig_of(*OTHERS, config=SwimConfig(confirmations=k))
     for reporter in ("n2", "n3", "n4", "n5")[: k + 1]:
         assert rig.state("n1") is not DEAD
@@ -518,14 +518,14 @@ def test_the_confirmations_that_end_a_suspicion_can_be_chosen(k):
     assert len(rig.node.view.suspicions["n1"].confirmers) == k
 
 
-def test_our_own_failed_probe_confirms_a_rumour():
+def test_our_own_failed_probe_confirms_a_suspicion():
     rig = rig_of(*OTHERS)
     rig.suspect("n1", "n2")
     rig.node.view.accuse("n1", 1, rig.now, PROBE)
     assert rig.node.view.suspicions["n1"].confirmers == [ME]
 
 
-def test_a_death_after_a_suspicion_is_announced_in_our_name():
+def test_an_expired_suspicion_is_broadcast_as_a_dead_message_from_this_node():
     rig = rig_of("n1", "n2")
     rig.suspect("n1", "n2", incarnation=3)
     rig.now += 4.0
@@ -536,7 +536,7 @@ def test_a_death_after_a_suspicion_is_announced_in_our_name():
 # --- dead -------------------------------------------------------------------------------------------------
 
 
-def test_a_death_is_recorded_gossiped_and_told():
+def test_a_death_is_recorded_gossiped_and_reported_to_the_delegate():
     rig = rig_of("n1")
     rig.bury("n1", "n2", incarnation=4)
     assert rig.state("n1") is DEAD
@@ -545,8 +545,8 @@ def test_a_death_is_recorded_gossiped_and_told():
     assert rig.layer.heard == [("gone", "n1")]
 
 
-class Reader(Layer):
-    """An upper layer that keeps the evidence."""
+class EvidenceRecorder(Layer):
+    """A delegate that records the evidence for each dead or left member."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -556,23 +556,23 @@ class Reader(Layer):
         self.evidence.append(evidence)
 
 
-def read_evidence() -> tuple[Rig, list[Evidence]]:
-    """Return a rig that knows `OTHERS`, and the evidence that its upper layer will get."""
-    reader = Reader()
-    rig = Rig(members=OTHERS, layer=reader)
+def recording_rig() -> tuple[Rig, list[Evidence]]:
+    """Return a rig with the members `OTHERS`, and the list in which its delegate records evidence."""
+    recorder = EvidenceRecorder()
+    rig = Rig(members=OTHERS, layer=recorder)
     rig.stop_probing()
-    return rig, reader.evidence
+    return rig, recorder.evidence
 
 
 @pytest.mark.parametrize("reporter", ["n1", "n2"])
-def test_a_death_out_of_the_blue_has_only_a_reporter(reporter):
-    rig, evidence = read_evidence()
+def test_evidence_for_a_death_without_a_suspicion_has_only_a_reporter(reporter):
+    rig, evidence = recording_rig()
     rig.bury("n1", reporter)
     assert evidence == [Evidence(reporter, incarnation=1)]
 
 
-def test_the_accuser_and_the_witnesses_of_a_suspicion_are_its_evidence():
-    rig, evidence = read_evidence()
+def test_evidence_lists_the_accuser_and_the_confirmers():
+    rig, evidence = recording_rig()
     since = rig.now
     for reporter in ("n2", "n3", "n4"):
         rig.suspect("n1", reporter)
@@ -584,7 +584,7 @@ def test_the_accuser_and_the_witnesses_of_a_suspicion_are_its_evidence():
 
 
 def test_our_own_failed_probe_is_evidence():
-    rig, evidence = read_evidence()
+    rig, evidence = recording_rig()
     since = rig.now
     rig.suspect("n1", "n2")
     rig.node.view.accuse("n1", 1, rig.now, PROBE)
@@ -594,8 +594,8 @@ def test_our_own_failed_probe_is_evidence():
     assert (found.suspected_at, found.probe) == (since, PROBE)
 
 
-def test_a_probe_of_a_member_that_is_gone_is_no_evidence():
-    rig, evidence = read_evidence()
+def test_a_failed_probe_of_a_dead_member_is_ignored():
+    rig, evidence = recording_rig()
     rig.bury("n1")
     rig.node.view.accuse("n1", 1, rig.now, PROBE)
     assert len(evidence) == 1
@@ -621,7 +621,7 @@ def test_a_death_at_an_older_incarnation_is_stale():
     assert rig.state("n1") is ALIVE
 
 
-def test_nobody_dies_twice():
+def test_a_second_dead_message_is_ignored():
     rig = rig_of("n1")
     rig.bury("n1")
     rig.bury("n1", "n2", incarnation=9)
@@ -629,7 +629,7 @@ def test_nobody_dies_twice():
     assert rig.layer.heard == [("gone", "n1")]
 
 
-def test_a_leave_broadcast_of_a_member_declared_dead_means_it_left():
+def test_a_leave_message_overrides_the_dead_state():
     rig = rig_of("n1")
     rig.bury("n1")
     rig.bury("n1", "n1")
@@ -638,7 +638,7 @@ def test_a_leave_broadcast_of_a_member_declared_dead_means_it_left():
     assert rig.queued() == [Dead(1, "n1", "n1")]
 
 
-def test_nobody_leaves_twice():
+def test_a_second_leave_message_is_ignored():
     rig = rig_of("n1")
     rig.bury("n1", "n1")
     rig.drain_queue()
@@ -646,7 +646,7 @@ def test_nobody_leaves_twice():
     assert rig.queued() == []
 
 
-def test_the_end_of_a_broadcast_about_another_members_death_is_not_reported():
+def test_a_finished_broadcast_without_a_token_is_not_reported():
     rig = rig_of("n1", "n2")
     rig.bury("n1")
     rig.advance(10.0)
@@ -662,7 +662,7 @@ def test_a_death_ends_the_suspicion():
     assert SuspicionEnds("n1") not in rig.node.deadlines
 
 
-# --- claims about this node -------------------------------------------------------------------------------
+# --- messages about this node -----------------------------------------------------------------------------
 
 
 def test_the_node_announces_itself_from_the_start():
@@ -670,14 +670,14 @@ def test_the_node_announces_itself_from_the_start():
 
 
 @pytest.mark.parametrize("accusation", [Suspect, Dead])
-def test_a_refutation_jumps_past_the_accuser(accusation):
+def test_a_refutation_uses_an_incarnation_above_the_accusation(accusation):
     rig = rig_of("n1")
     rig.hear(accusation(30, ME, "n1"))
     assert refutations(rig) == [31]
     assert rig.state(ME) is ALIVE
 
 
-def test_a_refutation_at_the_present_incarnation_takes_the_next():
+def test_an_accusation_at_the_current_incarnation_is_refuted_with_the_next_one():
     rig = rig_of("n1")
     rig.suspect(ME)
     assert refutations(rig) == [2]
@@ -691,7 +691,7 @@ def test_a_stale_accusation_needs_no_refutation():
     assert rig.queued() == []
 
 
-def test_a_refutation_costs_a_point_of_health():
+def test_a_refutation_raises_the_health_score_by_one():
     rig = rig_of("n1")
     rig.suspect(ME)
     assert rig.node.health.score == 1
@@ -717,14 +717,14 @@ def test_a_member_named_like_our_address_does_not_replace_a_refutation():
 @pytest.mark.parametrize(
     "claim", [alive(ME, 1, meta=b"old life"), alive(ME, 7, meta=b"old life"), alive(ME, 7)]
 )
-def test_an_announcement_of_ours_that_we_did_not_make_is_refuted(claim):
+def test_an_alive_message_about_us_that_we_did_not_send_is_refuted(claim):
     rig = rig_of("n1")
     rig.hear(claim)
     assert refutations(rig) == [claim.incarnation + 1]
     assert rig.me.alive.meta == b""
 
 
-def test_an_announcement_of_ours_that_we_did_not_make_is_refuted_at_large_incarnations_too():
+def test_an_alive_message_about_us_that_we_did_not_send_is_refuted_at_high_incarnations():
     rig = rig_of("n1")
     rig.suspect(ME, incarnation=60_000)
     rig.drain_queue()
@@ -733,14 +733,14 @@ def test_an_announcement_of_ours_that_we_did_not_make_is_refuted_at_large_incarn
 
 
 @pytest.mark.parametrize("claim", [alive(ME), alive(ME, 0, meta=b"old life")])
-def test_our_own_and_older_announcements_need_no_refutation(claim):
+def test_our_own_and_older_alive_messages_need_no_refutation(claim):
     rig = rig_of("n1")
     rig.hear(claim)
     assert rig.queued() == []
 
 
 @pytest.mark.parametrize("incarnation", [0, 1, 9])
-def test_another_that_claims_our_name_is_asked_at_any_incarnation(incarnation):
+def test_a_claimant_to_our_name_is_pinged_at_any_incarnation(incarnation):
     rig = rig_of("n1")
     rig.node.announce(b"new", rig.now, token=0)
     rig.drain_queue()
@@ -751,19 +751,19 @@ def test_another_that_claims_our_name_is_asked_at_any_incarnation(incarnation):
 
 
 @pytest.mark.parametrize("moved", MOVES)
-def test_our_name_at_any_other_address_or_port_is_asked_about(moved):
+def test_a_claim_to_our_name_at_another_address_or_port_is_pinged(moved):
     rig = rig_of("n1")
     rig.hear(alive(ME, 3, **moved))
     assert [ping.node for ping, _ in rig.sent(Ping)] == [ME]
     assert rig.me.incarnation == 1
 
 
-ABOUT = [Suspect, Dead, lambda incarnation, name, _: alive(name, incarnation, meta=b"forged")]
+MESSAGE_FACTORIES = [Suspect, Dead, lambda incarnation, name, _: alive(name, incarnation, meta=b"forged")]
 
 
 @pytest.mark.parametrize("name", [ME, "n1"])
-@pytest.mark.parametrize("claim", ABOUT)
-def test_a_claim_far_above_the_known_incarnation_is_refused(claim, name):
+@pytest.mark.parametrize("claim", MESSAGE_FACTORIES)
+def test_a_message_far_above_the_known_incarnation_is_rejected(claim, name):
     rig = rig_of("n1", "n2")
     rig.hear(claim(MAX_U32, name, "n2"), claim(2 + MAX_INCARNATION_RISE, name, "n2"))
     assert rig.member(name).incarnation == 1
@@ -773,31 +773,31 @@ def test_a_claim_far_above_the_known_incarnation_is_refused(claim, name):
     assert rig.node.rejected == 2
 
 
-@pytest.mark.parametrize("claim", ABOUT)
-def test_a_claim_about_us_at_the_limit_is_refuted(claim):
+@pytest.mark.parametrize("claim", MESSAGE_FACTORIES)
+def test_a_message_about_us_at_the_incarnation_limit_is_refuted(claim):
     rig = rig_of("n1")
     rig.hear(claim(MAX_INCARNATION_RISE, ME, "n1"))
     assert refutations(rig) == [MAX_INCARNATION_RISE + 1]
 
 
-@pytest.mark.parametrize("claim", ABOUT)
-def test_a_claim_about_us_as_high_as_others_accept_is_answered_in_two_steps(claim):
+@pytest.mark.parametrize("claim", MESSAGE_FACTORIES)
+def test_a_message_about_us_at_the_highest_accepted_incarnation_is_refuted_in_two_steps(claim):
     highest = 1 + MAX_INCARNATION_RISE
     rig = rig_of("n1")
     rig.hear(claim(highest, ME, "n1"))
     assert refutations(rig) == [highest + 1, highest]
-    told = [m for m in rig.queued() if isinstance(m, Alive) and m.node == ME]
-    assert {(m.addr, m.port, m.meta) for m in told} == {(host(ME), PORT, b"")}
+    sent = [m for m in rig.queued() if isinstance(m, Alive) and m.node == ME]
+    assert {(m.addr, m.port, m.meta) for m in sent} == {(host(ME), PORT, b"")}
 
 
-@pytest.mark.parametrize("claim", ABOUT)
-def test_the_refutation_of_a_claim_at_the_limit_is_accepted(claim):
+@pytest.mark.parametrize("claim", MESSAGE_FACTORIES)
+def test_a_refutation_just_above_the_incarnation_limit_is_accepted(claim):
     rig = rig_of("n1", "n2")
     rig.hear(claim(MAX_INCARNATION_RISE, "n1", "n2"), alive("n1", MAX_INCARNATION_RISE + 1))
     assert rig.member("n1").row() == row("n1", MAX_INCARNATION_RISE + 1)
 
 
-def test_a_confirmation_far_above_the_known_incarnation_is_not_passed_on():
+def test_a_confirmation_far_above_the_known_incarnation_is_not_gossiped():
     rig = rig_of(*OTHERS)
     rig.suspect("n1", "n2")
     rig.drain_queue()
@@ -806,20 +806,20 @@ def test_a_confirmation_far_above_the_known_incarnation_is_not_passed_on():
     assert rig.node.view.suspicions["n1"].confirmers == []
 
 
-def test_a_newcomer_at_the_limit_is_admitted_and_none_above():
+def test_a_new_member_is_admitted_only_up_to_the_first_incarnation_limit():
     rig = rig_of()
     rig.hear(alive("n1", MAX_FIRST_INCARNATION), alive("n2", MAX_FIRST_INCARNATION + 1))
     assert list(rig.node.table.by_name) == [ME, "n1"]
     assert rig.node.rejected == 1
 
 
-def test_a_joining_node_refutes_an_earlier_life_however_long_it_was():
+def test_a_joining_node_refutes_its_previous_run_at_any_valid_incarnation():
     rig = rig_of()
     rig.merge(row("n1"), row(ME, MAX_FIRST_INCARNATION, SUSPECT), joining=True)
     assert refutations(rig) == [MAX_FIRST_INCARNATION + 1, MAX_FIRST_INCARNATION]
 
 
-def test_after_the_join_the_limit_holds_again():
+def test_the_incarnation_limit_applies_again_after_the_join():
     rig = rig_of()
     rig.merge(row("n1"), row(ME, MAX_FIRST_INCARNATION + 1, SUSPECT), joining=True)
     rig.merge(row(ME, MAX_FIRST_INCARNATION, SUSPECT))
@@ -827,7 +827,7 @@ def test_after_the_join_the_limit_holds_again():
     assert rig.node.rejected == 2
 
 
-def test_a_claim_about_us_at_the_last_incarnation_is_refused():
+def test_a_message_about_us_at_the_last_incarnation_is_rejected():
     rig = rig_of("n1")
     rig.me.incarnation = LAST_INCARNATION
     rig.suspect(ME, incarnation=LAST_INCARNATION)
@@ -835,7 +835,7 @@ def test_a_claim_about_us_at_the_last_incarnation_is_refused():
     assert "last incarnation (4294967294)" in rig.emitted(MessageRejected)[0].reason
 
 
-# --- our own doing ----------------------------------------------------------------------------------------
+# --- local commands ---------------------------------------------------------------------------------------
 
 
 def test_new_metadata_is_announced_under_the_next_incarnation():
@@ -860,7 +860,7 @@ def test_metadata_cannot_change_when_the_incarnations_are_used_up():
         rig.node.announce(b"new", rig.now, token=0)
 
 
-def test_leaving_is_a_death_by_our_own_word_at_the_present_incarnation():
+def test_leaving_broadcasts_a_self_reported_dead_message_at_the_current_incarnation():
     rig = rig_of("n1")
     rig.suspect(ME)
     rig.drain_queue()
@@ -872,7 +872,7 @@ def test_leaving_is_a_death_by_our_own_word_at_the_present_incarnation():
 @pytest.mark.parametrize(
     "claim", [alive(ME, 9), Suspect(9, ME, "n1"), Dead(9, ME, "n1"), alive(ME, 9, port=1)]
 )
-def test_claims_about_us_are_ignored_once_we_left(claim):
+def test_messages_about_us_are_ignored_after_we_left(claim):
     rig = rig_of("n1")
     rig.node.leave(rig.now, token=0)
     rig.drain_queue()
@@ -886,21 +886,21 @@ def test_claims_about_us_are_ignored_once_we_left(claim):
 # --- push/pull --------------------------------------------------------------------------------------------
 
 
-def test_an_alive_row_admits_a_member_and_is_gossiped():
+def test_an_alive_entry_admits_a_member_and_is_gossiped():
     rig = rig_of()
     rig.merge(row("n1", 3))
     assert rig.state("n1") is ALIVE
     assert rig.queued() == [alive("n1", 3)]
 
 
-def test_two_who_learn_of_a_member_by_gossip_and_by_push_pull_hold_the_same_object():
+def test_gossip_and_push_pull_yield_the_same_shared_alive_object():
     first, second = rig_of(), rig_of()
     first.merge(row("n1", 3))
     second.hear(alive("n1", 3))
     assert first.member("n1").alive is second.member("n1").alive
 
 
-def test_an_alive_row_that_says_nothing_new_changes_nothing():
+def test_an_alive_entry_without_new_information_is_ignored():
     rig = rig_of("n1")
     rig.merge(row("n1", 1, meta=b"other"))
     assert rig.member("n1").alive.meta == b""
@@ -908,29 +908,29 @@ def test_an_alive_row_that_says_nothing_new_changes_nothing():
 
 
 @pytest.mark.parametrize("moved", MOVES)
-def test_an_alive_row_at_another_address_is_asked_about(moved):
+def test_an_alive_entry_with_a_new_address_triggers_pings(moved):
     rig = rig_of("n1")
     rig.merge(row("n1", 1, **moved))
     assert [ping.node for ping, _ in rig.sent(Ping)] == ["n1", "n1"]
 
 
-def test_a_left_row_is_applied_directly():
+def test_a_left_entry_is_applied_directly():
     rig = rig_of("n1")
     rig.merge(row("n1", 1, LEFT))
     assert rig.state("n1") is LEFT
 
 
 @pytest.mark.parametrize("state", [SUSPECT, DEAD])
-def test_an_accusing_row_begins_a_suspicion_without_a_reporter(state):
+def test_a_suspect_or_dead_entry_starts_a_suspicion_without_a_reporter(state):
     rig = rig_of(*OTHERS)
     rig.merge(row("n1", 1, state))
     assert rig.state("n1") is SUSPECT
-    assert rig.queued() == [Suspect(1, "n1", HEARSAY)]
-    assert rig.layer.heard == [("suspected", "n1", HEARSAY)]
+    assert rig.queued() == [Suspect(1, "n1", UNKNOWN_REPORTER)]
+    assert rig.layer.heard == [("suspected", "n1", UNKNOWN_REPORTER)]
 
 
-@pytest.mark.parametrize("reporter", ["n2", ME, HEARSAY])
-def test_no_number_of_push_pulls_confirms_a_suspicion(reporter):
+@pytest.mark.parametrize("reporter", ["n2", ME, UNKNOWN_REPORTER])
+def test_push_pulls_never_confirm_a_suspicion(reporter):
     rig = rig_of(*OTHERS)
     rig.suspect("n1", reporter)
     deadline = rig.node.view.suspicions["n1"].deadline
@@ -942,8 +942,8 @@ def test_no_number_of_push_pulls_confirms_a_suspicion(reporter):
     assert rig.queued() == []
 
 
-def test_our_own_failed_probe_gives_a_suspicion_from_hearsay_its_accuser():
-    rig, evidence = read_evidence()
+def test_our_failed_probe_makes_us_the_accuser_of_a_second_hand_suspicion():
+    rig, evidence = recording_rig()
     rig.drain_queue()
     since = rig.now
     rig.merge(row("n1", 1, DEAD))
@@ -960,7 +960,7 @@ def test_our_own_failed_probe_gives_a_suspicion_from_hearsay_its_accuser():
 
 
 def test_a_suspicion_from_hearsay_alone_ends_in_a_death_without_an_accuser():
-    rig, evidence = read_evidence()
+    rig, evidence = recording_rig()
     since = rig.now
     rig.merge(row("n1", 1, DEAD))
     rig.advance(24.0)
@@ -970,40 +970,40 @@ def test_a_suspicion_from_hearsay_alone_ends_in_a_death_without_an_accuser():
 
 
 @pytest.mark.parametrize("state", [SUSPECT, DEAD, LEFT])
-def test_a_row_that_is_not_alive_admits_no_member(state):
+def test_an_entry_that_is_not_alive_admits_no_member(state):
     rig = rig_of()
     rig.merge(row("n1", 1, state))
     assert list(rig.node.table.by_name) == [ME]
 
 
 @pytest.mark.parametrize("state", [SUSPECT, DEAD, LEFT])
-def test_a_row_that_holds_us_gone_is_refuted(state):
+def test_an_entry_that_lists_us_as_suspect_dead_or_left_is_refuted(state):
     rig = rig_of("n1")
     rig.merge(row(ME, 4, state))
     assert refutations(rig) == [5]
 
 
-def test_an_alive_row_of_a_former_life_is_refuted():
+def test_an_alive_entry_from_our_previous_run_is_refuted():
     rig = rig_of("n1")
     rig.merge(row(ME, 4, meta=b"former"))
     assert refutations(rig) == [5]
 
 
-def test_an_alive_row_at_our_incarnation_that_we_did_not_write_is_refuted():
+def test_a_differing_alive_entry_at_our_own_incarnation_is_refuted():
     rig = rig_of("n1")
     rig.merge(row(ME, 1, meta=b"former"))
     assert refutations(rig) == [2]
 
 
 @pytest.mark.parametrize("bad", [row(ME, MAX_U32, SUSPECT), row("n8", meta=bytes(4000))])
-def test_a_bad_row_is_rejected_alone(bad):
+def test_an_invalid_entry_is_rejected_without_affecting_the_others(bad):
     rig = rig_of("n1")
     rig.merge(row("n2"), bad, row("n3"))
     assert list(rig.node.table.by_name) == [ME, "n1", "n2", "n3"]
     assert [effect.source for effect in rig.emitted(MessageRejected)] == [bad.name]
 
 
-def test_a_renewal_that_is_too_long_to_be_gossiped_leaves_the_member_as_it_was():
+def test_an_entry_with_oversized_metadata_leaves_the_member_unchanged():
     rig = rig_of("n1")
     rig.suspect("n1")
     rig.merge(row("n1", 2, meta=bytes(4000)))
@@ -1012,21 +1012,21 @@ def test_a_renewal_that_is_too_long_to_be_gossiped_leaves_the_member_as_it_was()
     assert "n1" in rig.node.view.suspicions
 
 
-# --- another address of our own ---------------------------------------------------------------------------
+# --- address changes of this node -------------------------------------------------------------------------
 
 
-def test_a_node_that_moves_says_so_under_its_next_incarnation_and_tells_some_members_at_once():
+def test_moving_broadcasts_the_next_incarnation_and_starts_push_pulls():
     rig = Rig(members=["n1", "n2"])
     rig.drain_queue()
     rig.node.move(ELSEWHERE, rig.now)
-    (told,) = [message for message in rig.queued() if isinstance(message, Alive)]
-    assert (told.node, told.addr, told.port, told.incarnation) == (ME, ELSEWHERE, PORT, 2)
+    (sent,) = [message for message in rig.queued() if isinstance(message, Alive)]
+    assert (sent.node, sent.addr, sent.port, sent.incarnation) == (ME, ELSEWHERE, PORT, 2)
     assert {effect.node for effect in rig.emitted(OpenPushPull)} == {"n1", "n2"}
     assert rig.me.address == Address("10.9.9.9", PORT)
 
 
 @pytest.mark.parametrize(("incarnation", "refuted"), [(1, 2), (2, 3), (7, 8)])
-def test_a_message_about_a_nodes_former_address_is_no_conflict(incarnation, refuted):
+def test_an_alive_message_with_our_previous_address_is_not_a_conflict(incarnation, refuted):
     rig = Rig(members=["n1"])
     rig.node.move(ELSEWHERE, rig.now)
     rig.forget()
@@ -1036,7 +1036,7 @@ def test_a_message_about_a_nodes_former_address_is_no_conflict(incarnation, refu
     assert rig.me.alive.addr == ELSEWHERE
 
 
-def test_a_node_remembers_its_last_addresses_and_no_more():
+def test_only_the_most_recent_previous_addresses_are_remembered():
     rig = Rig(members=["n1"])
     for number in range(MAX_FORMER_ADDRESSES + 1):
         rig.node.move(bytes((10, 9, 9, number)), rig.now)
@@ -1047,7 +1047,7 @@ def test_a_node_remembers_its_last_addresses_and_no_more():
     assert len(rig.node.reclaims) == 1
 
 
-def test_a_node_that_leaves_does_not_move():
+def test_a_leaving_node_cannot_move():
     rig = Rig(members=["n1"])
     rig.node.leave(rig.now, 1)
     before = rig.me.alive

@@ -1,12 +1,12 @@
-"""LZW streams that Go's writer would not choose: any codes; and runs of zeros that cost little to make."""
+"""Builds LZW streams that Go's writer would never produce: arbitrary codes, and huge runs of zeros."""
 
 from gossip.wire.lzw import CLEAR, END
 
 LONGEST_RUN = 4094 - 256
 
 
-def written(codes):
-    """Return `codes` as bits, each as wide as a reader expects it there."""
+def pack_codes(codes):
+    """Pack `codes` into bytes, giving each code the width that a decoder expects at that position."""
     done, bits, size, width, known = bytearray(), 0, 0, 9, 257
     for code in codes:
         bits |= code << size
@@ -23,7 +23,7 @@ def written(codes):
 
 
 def zeros(length, prefix=b""):
-    """Return `prefix` and `length` zeros, compressed."""
+    """Return the compressed form of `prefix` followed by `length` zero bytes."""
     codes = [CLEAR, *prefix]
     while length:
         codes.append(CLEAR)
@@ -32,4 +32,4 @@ def zeros(length, prefix=b""):
             if run:
                 codes.append(256 + run if run > 1 else 0)
             length -= run
-    return written([*codes, END])
+    return pack_codes([*codes, END])

@@ -1,4 +1,7 @@
-"""The recorded traffic in `tests/vectors`, and what its authors wrote down about it, as our messages."""
+"""Loads the recorded traffic in `tests/vectors`, and converts its annotations to message objects.
+
+Each vector has the raw bytes and a `decoded` annotation, which describes what the bytes contain.
+"""
 
 import json
 from pathlib import Path
@@ -45,30 +48,30 @@ def parametrized(entries):
 
 
 def keyring_of(entry):
-    """Return the keys that the traffic of `entry` was encrypted with; None if it was not."""
+    """Return the keyring with which `entry` was encrypted, or None if it is not encrypted."""
     keys = entry.get("keys_hex") or ([entry["key_hex"]] if "key_hex" in entry else [])
     return Keyring([bytes.fromhex(key) for key in keys]) if keys else None
 
 
 def streams():
-    """Return all recorded directions of streams: (name, bytes, keys, what was written down or None)."""
+    """Yield (name, bytes, keyring, annotation or None) for each direction of each recorded stream."""
     for entry in load("tcp_streams") + load("tcp_probe_replies"):
         for way in ("request", "reply"):
             data = bytes.fromhex(entry.get(f"{way}_hex", entry.get("hex", "")))
-            written = entry["decoded"][way]
+            annotation = entry["decoded"][way]
             keys = keyring_of(entry)
-            if keys is None and isinstance(written, dict) and "key_hex" in written:
-                keys = keyring_of(written)
-            yield f"{entry['name']} {way}", data, keys, written
+            if keys is None and isinstance(annotation, dict) and "key_hex" in annotation:
+                keys = keyring_of(annotation)
+            yield f"{entry['name']} {way}", data, keys, annotation
 
 
 def raw(value):
-    """Return the bytes that a decoded value stands for, or None."""
+    """Return the bytes of an annotated value, or None."""
     return None if value is None else bytes.fromhex(value["hex"])
 
 
 def leaves(message):
-    """Yield the leaf messages in the tree that was written down for a packet, in order."""
+    """Yield the leaf messages of a packet's annotation, in order."""
     if "parts" in message:
         for part in message["parts"]:
             yield from leaves(part)
@@ -79,7 +82,7 @@ def leaves(message):
 
 
 def expected_message(leaf):
-    """Return the memberlist message that was written down; a user message with its Serf message."""
+    """Return the message that `leaf` describes. For a user message, return the Serf message inside."""
     if leaf["name"] == "user":
         return expected_serf(leaf["serf"])
     if leaf["name"] == "pushPull":
@@ -117,7 +120,7 @@ def expected_message(leaf):
 
 
 def expected_serf(serf):
-    """Return the Serf message that was written down; for one that we only hand on, its type alone."""
+    """Return the Serf message that `serf` describes, or only its type if `decode_serf` leaves it raw."""
     if serf["serf_type"] >= SerfMessageType.CONFLICT_RESPONSE:
         return SerfMessageType(serf["serf_type"])
     body = serf["body"]
@@ -147,10 +150,10 @@ def expected_serf(serf):
             )
 
 
-def expected_push_pull(written):
-    """Return the push/pull that was written down, its user state as a Serf message (None if empty)."""
-    state = written.get("user_state")
-    user_state = expected_serf_state(state) if state and written["user_state_len"] else None
+def expected_push_pull(annotation):
+    """Return the annotated push/pull, with its user state as a Serf message, or None if that is empty."""
+    state = annotation.get("user_state")
+    user_state = expected_serf_state(state) if state and annotation["user_state_len"] else None
     rows = tuple(
         NodeState(
             name=node["Name"],
@@ -161,13 +164,13 @@ def expected_push_pull(written):
             state=MemberState(node["State"]),
             versions=bytes(node["vsn_list"]),
         )
-        for node in written["nodes"]
+        for node in annotation["nodes"]
     )
-    return PushPull(written["header"]["Join"], rows, user_state)
+    return PushPull(annotation["header"]["Join"], rows, user_state)
 
 
 def expected_serf_state(state):
-    """Return Serf's part of a push/pull as it was written down."""
+    """Return Serf's part of an annotated push/pull."""
     events = tuple(
         PastEvents(
             slot["LTime"],
@@ -185,8 +188,8 @@ def expected_serf_state(state):
     )
 
 
-def in_words(message, decode_serf):
-    """Return `message` in the form that `expected_message` has: Serf's messages decoded."""
+def with_serf_decoded(message, decode_serf):
+    """Decode the Serf payloads in `message`, so that it can be compared with `expected_message`."""
     if isinstance(message, UserMessage):
         serf = decode_serf(message.payload)
         return serf.kind if isinstance(serf, OtherSerfMessage) else serf

@@ -1,4 +1,4 @@
-"""Every message, drawn by Hypothesis: any numbers, names of any bytes, addresses of both lengths."""
+"""Hypothesis strategies for every message type, with arbitrary numbers, names and addresses."""
 
 from hypothesis import strategies as st
 

@@ -21,12 +21,12 @@ RAW6 = bytes(15) + b"\x01"
 @pytest.mark.parametrize(
     ("raw", "text"), [(RAW4, "127.0.0.11:7946"), (MAPPED, "127.0.0.11:7946"), (RAW6, "[::1]:7946")]
 )
-def test_raw_bytes_become_what_a_socket_accepts(raw, text):
+def test_raw_bytes_are_converted_to_a_socket_address(raw, text):
     assert str(unpack_address(raw, 7946)) == text
 
 
 @given(st.ip_addresses())
-def test_an_address_without_a_mapped_form_comes_back(ip):
+def test_an_address_round_trips_and_mapped_ipv4_becomes_plain_ipv4(ip):
     mapped = getattr(ip, "ipv4_mapped", None)
     address = unpack_address(pack_address(str(ip)), 1)
     assert address == Address(str(mapped or ip), 1)
@@ -45,17 +45,17 @@ def test_ports_end_at_65535():
             unpack_address(RAW4, port)
 
 
-def test_a_name_is_no_address():
+def test_a_host_name_is_rejected():
     with pytest.raises(ValueError, match="localhost"):
         pack_address("localhost")
 
 
 @pytest.mark.parametrize(("host", "raw"), [("127.0.0.11", MAPPED), ("::1", RAW6)])
-def test_a_chosen_address_is_announced_in_serfs_form_of_16_bytes(host, raw):
+def test_an_automatically_chosen_address_uses_the_16_byte_form_like_serf(host, raw):
     assert pack_chosen_address(host) == raw
 
 
-def test_remembered_addresses_are_bounded():
+def test_the_address_cache_is_bounded():
     for number in range(REMEMBERED_ADDRESSES + 1):
         unpack_address(number.to_bytes(4, "big"), 1)
     assert unpack_address.cache_info().currsize == REMEMBERED_ADDRESSES
@@ -78,5 +78,5 @@ def test_remembered_addresses_are_bounded():
         ("169.254.169.253", ""),
     ],
 )
-def test_a_misfit_is_no_address_of_one_host(host, what):
+def test_misfit_describes_addresses_that_do_not_identify_one_host(host, what):
     assert misfit(host) == what

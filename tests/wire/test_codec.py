@@ -6,9 +6,9 @@ from msgpack import packb
 
 from gossip.errors import LocalProtocolError, RemoteProtocolError
 from gossip.wire.codec import (
+    GOSSIP_CACHE_SIZE,
     MAX_GOSSIP_BYTES,
     NODE_STATE,
-    REMEMBERED_GOSSIP,
     decode,
     decode_gossip,
     encode,
@@ -31,7 +31,7 @@ from gossip.wire.messages import (
     PushPull,
     Suspect,
 )
-from gossip.wire.serf_codec import decode_serf_gossip, encode_serf, remembered_serf_gossip
+from gossip.wire.serf_codec import cached_serf_gossip, decode_serf_gossip, encode_serf
 from gossip.wire.serf_messages import JoinIntent, LeaveIntent
 from tests.wire.strategies import gossip_messages, packet_messages
 
@@ -57,12 +57,12 @@ def alive(**changes):
 
 
 @given(packet_messages)
-def test_every_message_of_a_packet_survives_the_wire(message):
+def test_every_packet_message_round_trips(message):
     assert decode(encode(message)) == message
 
 
 @given(gossip_messages)
-def test_the_memoised_decoder_agrees_with_the_plain_one(message):
+def test_the_cached_decoder_agrees_with_the_uncached_one(message):
     assert decode_gossip(encode(message)) == message
 
 
@@ -90,10 +90,10 @@ def test_equal_gossip_is_the_identical_object():
     assert decode_gossip(bytes(bytearray(data))) is decode_gossip(bytes(bytearray(data)))
 
 
-def test_remembered_gossip_is_bounded():
-    for incarnation in range(REMEMBERED_GOSSIP + 1):
+def test_the_gossip_cache_is_bounded():
+    for incarnation in range(GOSSIP_CACHE_SIZE + 1):
         decode_gossip(encode(Suspect(incarnation, "n", "m")))
-    assert decode_gossip.cache_info().currsize == REMEMBERED_GOSSIP
+    assert decode_gossip.cache_info().currsize == GOSSIP_CACHE_SIZE
 
 
 @pytest.mark.parametrize("decoder", [decode, decode_gossip])
@@ -106,7 +106,7 @@ def test_gossip_is_limited_in_length(decoder):
         decoder(alive(Meta=b"x" * (room + 1)))
 
 
-def test_what_is_not_gossip_is_refused_as_gossip():
+def test_decode_gossip_rejects_other_message_types():
     with pytest.raises(RemoteProtocolError, match="message type 02 is not gossip"):
         decode_gossip(encode(Ack(1)))
 
@@ -140,17 +140,17 @@ def test_port_zero_stays_zero():
     assert decode(alive(Port=0)).port == 0
 
 
-def test_a_relay_needs_a_possible_target():
+def test_an_indirect_ping_needs_a_valid_target():
     with pytest.raises(RemoteProtocolError, match="Target has 0 bytes, expected 4 or 16"):
         decode(part(1, SeqNo=1))
 
 
 @pytest.mark.parametrize("sent", [b"", None])
-def test_a_ping_may_leave_the_address_to_its_packet(sent):
+def test_a_ping_may_omit_its_source_address(sent):
     assert decode(part(0, SeqNo=1, SourceAddr=sent)) == Ping(1)
 
 
-def test_a_ping_with_an_impossible_source_is_refused():
+def test_a_ping_with_an_invalid_source_address_is_rejected():
     with pytest.raises(RemoteProtocolError, match="SourceAddr has 3 bytes, expected 4 or 16"):
         decode(part(0, SeqNo=1, SourceAddr=b"abc"))
 
@@ -176,7 +176,7 @@ def row(**changes):
     return read_node_state(unpack_struct(packb(ROW | changes, use_bin_type=False), NODE_STATE.order))
 
 
-def test_a_row_of_a_push_pull_is_read():
+def test_a_push_pull_entry_is_decoded():
     expected = NodeState("n1", b"\x7f\0\0\x01", 1, b"", 1, MemberState.LEFT, PROTOCOL_VERSIONS)
     assert row(State=3, Vsn=PROTOCOL_VERSIONS + b"\7") == expected
 
@@ -184,17 +184,17 @@ def test_a_row_of_a_push_pull_is_read():
 @pytest.mark.parametrize(
     "change", [{"Addr": b""}, {"Addr": b"12345"}, {"State": 4}, {"Vsn": b"\1"}, {"Vsn": b"12345"}]
 )
-def test_a_row_of_no_possible_member_is_left_out(change):
+def test_an_entry_with_an_invalid_address_state_or_versions_is_skipped(change):
     assert row(**change) is None
 
 
 @pytest.mark.parametrize("change", [{"Name": 1}, {"State": -1}, {"Port": 2**16}, {"Incarnation": 2**32}])
-def test_a_malformed_row_is_an_error(change):
+def test_a_malformed_entry_is_an_error(change):
     with pytest.raises(RemoteProtocolError):
         row(**change)
 
 
-def test_a_nack_as_nil_is_all_zero():
+def test_a_nil_nack_decodes_to_zero_values():
     assert decode(b"\x0b\xc0") == Nack(0)
 
 
@@ -207,14 +207,14 @@ def test_a_padded_ping_has_its_length_and_is_read_as_the_same_ping(length):
 
 
 @pytest.mark.parametrize("length", [0, 50, 270])
-def test_a_ping_that_needs_hardly_any_padding_stays_as_it_is(length):
+def test_a_ping_is_not_padded_if_too_little_padding_would_fit(length):
     ping = Ping(7, "n2")
     assert padded_ping(ping, length, bytes) == encode(ping)
 
 
 @pytest.mark.rounds
-def test_a_cluster_in_which_members_come_and_go_all_day_costs_little_memory():
-    """Each message is heard again within seconds, then never."""
+def test_member_churn_keeps_the_caches_small():
+    """Each message is received again for a few seconds, and then never again."""
 
     def come_and_go(days):
         for number in days:
@@ -225,7 +225,7 @@ def test_a_cluster_in_which_members_come_and_go_all_day_costs_little_memory():
             decode_serf_gossip(encode_serf(LeaveIntent(number, name)))
 
     decode_gossip.cache_clear()
-    remembered_serf_gossip.cache_clear()
+    cached_serf_gossip.cache_clear()
     tracemalloc.start()
     try:
         come_and_go(range(4096))

@@ -7,7 +7,7 @@ from gossip.wire.compression import COMPRESSED, expand, pack_compressed
 
 
 @given(st.binary(max_size=1000))
-def test_a_compressed_message_comes_back(message):
+def test_a_compress_message_round_trips(message):
     packed = pack_compressed(message)
     assert packed[0] == 9
     assert expand(COMPRESSED.decode(packed), len(message)) == message

@@ -1,4 +1,4 @@
-"""Coordinates as acks carry them, against acks recorded from a real Serf."""
+"""Tests of the coordinate payload of acks, using acks recorded from a real Serf agent."""
 
 import json
 from contextlib import suppress
@@ -26,16 +26,16 @@ HERE = {"Adjustment": 0.0, "Error": 1.5, "Height": 1e-5, "Vec": VEC}
 
 
 def recorded_acks():
-    """Return payload and content of each ack with a coordinate, wherever in a packet it stands."""
+    """Return the payload and the annotation of each recorded ack that has a coordinate."""
 
-    def walk(thing):
-        if isinstance(thing, dict):
-            if "coordinate" in thing:
-                yield bytes.fromhex(thing["body"]["Payload"]["hex"]), thing["coordinate"]
-            for inner in thing.values():
+    def walk(node):
+        if isinstance(node, dict):
+            if "coordinate" in node:
+                yield bytes.fromhex(node["body"]["Payload"]["hex"]), node["coordinate"]
+            for inner in node.values():
                 yield from walk(inner)
-        elif isinstance(thing, list):
-            for inner in thing:
+        elif isinstance(node, list):
+            for inner in node:
                 yield from walk(inner)
 
     return list(walk([vector["decoded"] for vector in VECTORS]))
@@ -48,15 +48,15 @@ def payload(**fields):
 def test_serfs_acks_are_read_and_written_byte_for_byte():
     acks = recorded_acks()
     assert len(acks) >= 14
-    for data, told in acks:
+    for data, expected in acks:
         coordinate = decode_coordinate(data)
-        assert coordinate.vec == tuple(told["Vec"])
-        assert (coordinate.error, coordinate.height) == (told["Error"], told["Height"])
-        assert coordinate.adjustment == told["Adjustment"]
+        assert coordinate.vec == tuple(expected["Vec"])
+        assert (coordinate.error, coordinate.height) == (expected["Error"], expected["Height"])
+        assert coordinate.adjustment == expected["Adjustment"]
         assert encode_coordinate(coordinate) == data
 
 
-def test_whole_numbers_stand_for_fractions():
+def test_integers_are_accepted_in_place_of_floats():
     assert decode_coordinate(payload(Error=1, Height=0)).error == 1.0
 
 
@@ -91,13 +91,13 @@ def test_another_version_is_refused(data):
         {"Adjustment": -MAX_EXTENT - 1e-9},
     ],
 )
-def test_a_coordinate_that_no_member_can_have_is_refused(fields):
+def test_an_out_of_range_coordinate_is_rejected(fields):
     with pytest.raises(RemoteProtocolError, match="coordinate with"):
         decode_coordinate(payload(**fields))
 
 
 @pytest.mark.parametrize("fields", [{"Error": "1"}, {"Vec": ["0"] * 8}, {"Height": True}, {"Vec": 8}])
-def test_what_is_no_number_is_refused(fields):
+def test_non_numeric_values_are_rejected(fields):
     with pytest.raises(RemoteProtocolError):
         decode_coordinate(payload(**fields))
 
@@ -111,18 +111,18 @@ def test_what_is_no_number_is_refused(fields):
         {"Adjustment": -MAX_EXTENT},
     ],
 )
-def test_a_coordinate_at_the_limit_is_taken(fields):
+def test_a_coordinate_at_the_limit_is_accepted(fields):
     assert decode_coordinate(payload(**fields)).is_possible
 
 
 @given(st.lists(st.floats(), min_size=7, max_size=9), st.floats(), st.floats(), st.floats())
-def test_whatever_numbers_an_ack_carries_they_are_a_possible_coordinate_or_refused(vec, error, up, shift):
+def test_any_numbers_give_either_a_valid_coordinate_or_an_error(vec, error, up, shift):
     with suppress(RemoteProtocolError):
         assert decode_coordinate(payload(Vec=vec, Error=error, Height=up, Adjustment=shift)).is_possible
 
 
 @given(st.binary(max_size=200))
-def test_no_bytes_raise_anything_else(data):
-    for told in (data, b"\x01" + data):
+def test_arbitrary_bytes_raise_only_remote_protocol_error(data):
+    for candidate in (data, b"\x01" + data):
         with suppress(RemoteProtocolError):
-            decode_coordinate(told)
+            decode_coordinate(candidate)

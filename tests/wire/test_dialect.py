@@ -1,4 +1,4 @@
-"""Which msgpack is accepted as what; the shapes that go-msgpack was seen to accept are in the vectors."""
+"""Tests which msgpack encodings are accepted. The vectors record what go-msgpack was seen to accept."""
 
 import pytest
 from msgpack import packb
@@ -22,7 +22,7 @@ from tests.wire.recorded import load, parametrized
 
 ADDR = bytes.fromhex("a441646472a47f000001")
 NEWER_PEERS_SEND_IT = ("string as bin8", "map key bin8")
-"""Refused by go-msgpack 0.5.5, accepted by version 2 and by us."""
+"""Encodings that go-msgpack 0.5.5 rejects, but that its version 2 and this project accept."""
 
 
 @pytest.mark.parametrize("entry", **parametrized(load("codec_acceptance")))
@@ -40,14 +40,14 @@ def test_an_alive_is_accepted_exactly_if_real_agents_accept_it(entry):
             decode(b"\x04" + body)
 
 
-def test_a_struct_as_an_array_has_the_order_of_its_declaration():
+def test_a_struct_encoded_as_an_array_uses_declaration_order():
     body = bytes.fromhex("96cd012ca16ea47f000001cd1f0aa178a6010502020505")
     alive = Alive(300, "n", b"\x7f\0\0\x01", 7946, b"x", b"\1\5\2\2\5\5")
     assert decode(b"\x04" + body) == alive
     assert unpack_struct(body, Layout(Alive).order)[b"Incarnation"] == 300
 
 
-def test_a_short_array_leaves_the_rest_at_zero_and_a_long_one_is_cut():
+def test_a_short_array_leaves_fields_unset_and_a_long_array_is_truncated():
     assert unpack_struct(b"\x91\x01", (b"A", b"B")) == {b"A": 1}
     assert unpack_struct(b"\x93\x01\x02\x03", (b"A", b"B")) == {b"A": 1, b"B": 2}
 
@@ -109,7 +109,7 @@ def test_a_timeout_above_63_bits_is_refused():
         (read_list, b"x", "an array"),
     ],
 )
-def test_a_value_of_another_kind_is_refused(read, value, wanted):
+def test_a_value_of_the_wrong_type_is_rejected(read, value, wanted):
     with pytest.raises(RemoteProtocolError, match=f"^X is .*, expected {wanted}"):
         read({b"X": value}, b"X")
 
@@ -118,7 +118,7 @@ def test_an_array_of_small_numbers_is_bytes():
     assert as_bytes([0, 255], b"Vsn") == b"\x00\xff"
 
 
-def test_names_that_are_not_utf8_survive():
+def test_names_that_are_not_utf8_round_trip():
     name = read_text({b"Node": b"\xff\xfe\xed\xa0\x80ok"}, b"Node")
     assert pack_struct({"": name})[3:] == b"\xff\xfe\xed\xa0\x80ok"
 
@@ -148,7 +148,7 @@ def test_a_struct_that_is_neither_map_nor_array_is_refused():
     ],
     ids=lambda body: body[:6].hex() or "empty",
 )
-def test_hostile_msgpack_is_malformed_and_nothing_else(body):
+def test_hostile_msgpack_raises_a_malformed_error(body):
     with pytest.raises(RemoteProtocolError, match="malformed msgpack in "):
         unpack_value(body)
 

@@ -16,7 +16,7 @@ VERSIONS = (PADDED, UNPADDED)
 
 
 @pytest.mark.parametrize("entry", **parametrized(load("encryption")))
-def test_what_go_encrypted_is_decrypted_and_encrypted_alike(entry):
+def test_encryption_and_decryption_match_go(entry):
     ring = Keyring([bytes.fromhex(entry["key_hex"])])
     payload, aad = bytes.fromhex(entry["hex"]), bytes.fromhex(entry["aad_hex"])
     plaintext = bytes.fromhex(entry["decoded"]["plaintext_hex"])
@@ -30,7 +30,7 @@ def test_what_go_encrypted_is_decrypted_and_encrypted_alike(entry):
     st.binary(max_size=100),
     st.binary(max_size=20),
 )
-def test_what_was_encrypted_comes_back(key, version, plaintext, aad):
+def test_encryption_round_trips(key, version, plaintext, aad):
     ring = Keyring([key])
     assert ring.decrypt(ring.encrypt(version, NONCE, plaintext, aad), aad) == plaintext
 
@@ -46,7 +46,7 @@ def test_the_first_key_encrypts_and_every_key_decrypts():
     assert both.decrypt(Keyring([K32]).encrypt(UNPADDED, NONCE, b"y", b""), b"") == b"y"
 
 
-def test_adding_appends_once():
+def test_adding_a_key_twice_stores_it_once():
     ring = Keyring([K16])
     ring.add(K32)
     ring.add(K16)
@@ -60,12 +60,12 @@ def test_using_a_key_moves_it_to_the_front():
     assert Keyring([K32]).decrypt(ring.encrypt(UNPADDED, NONCE, b"x", b""), b"") == b"x"
 
 
-def test_using_a_key_that_is_not_there_is_refused():
+def test_using_a_key_that_is_not_installed_is_rejected():
     with pytest.raises(LocalProtocolError, match=r"^Requested key is not in the keyring$"):
         Keyring([K16]).use(K32)
 
 
-def test_removing_forgets_a_key_and_tolerates_an_absent_one():
+def test_remove_deletes_a_key_and_ignores_an_unknown_one():
     ring = Keyring([K16, K24])
     ring.remove(K24)
     ring.remove(K32)
@@ -85,8 +85,8 @@ def test_keys_have_16_24_or_32_bytes(length):
         Keyring([b"k" * length])
 
 
-def test_a_ring_has_at_least_one_key():
-    with pytest.raises(LocalProtocolError, match="no keys"):
+def test_a_keyring_needs_at_least_one_key():
+    with pytest.raises(LocalProtocolError, match="at least one key"):
         Keyring([])
 
 
@@ -96,24 +96,24 @@ def test_keys_are_read_from_base64():
 
 
 @pytest.mark.parametrize("text", ["not base64", "YQ", "schlüssel", "YWJj"])
-def test_a_key_that_is_not_base64_of_a_keys_length_names_its_place(text):
+def test_an_invalid_key_is_reported_with_its_position(text):
     with pytest.raises(ConfigError, match=r"^encryption key 2: expected base64 of 16, 24 or 32 bytes, got "):
         Keyring.from_base64([b64encode(K16).decode(), text])
 
 
-def test_no_keys_at_all_are_a_mistake_in_the_configuration():
-    with pytest.raises(ConfigError, match=r"^cannot use the encryption keys: .*no keys"):
+def test_an_empty_key_list_is_a_config_error():
+    with pytest.raises(ConfigError, match=r"^cannot use the encryption keys: .*at least one key"):
         Keyring.from_base64([])
 
 
-def test_a_ring_never_shows_its_keys():
+def test_repr_does_not_show_the_keys():
     assert repr(Keyring([K16, K24])) == "<Keyring of 2>"
 
 
 @pytest.mark.parametrize(
     ("version", "nonce"), [(2, NONCE), (-1, NONCE), (UNPADDED, NONCE[1:]), (PADDED, NONCE + b"x")]
 )
-def test_encrypting_wants_a_known_version_and_a_whole_nonce(version, nonce):
+def test_encrypt_requires_a_known_version_and_a_12_byte_nonce(version, nonce):
     with pytest.raises(
         LocalProtocolError, match=f"cannot encrypt as version {version} with a nonce of {len(nonce)}"
     ):
@@ -143,7 +143,7 @@ def test_a_changed_payload_or_label_or_key_is_refused(version):
     ring = Keyring([K16])
     payload = ring.encrypt(version, NONCE, b"hello", b"label")
     changed = [
-        payload[:place] + bytes((payload[place] ^ 4,)) + payload[place + 1 :] for place in range(len(payload))
+        payload[:index] + bytes((payload[index] ^ 4,)) + payload[index + 1 :] for index in range(len(payload))
     ]
     for attempt in changed[1:]:
         with pytest.raises(RemoteProtocolError, match="no installed key could decrypt"):
@@ -155,14 +155,14 @@ def test_a_changed_payload_or_label_or_key_is_refused(version):
             keys.decrypt(payload, aad)
 
 
-def test_what_no_key_opens_names_the_keys_that_were_tried():
+def test_a_decryption_failure_lists_the_installed_keys():
     payload = Keyring([K16]).encrypt(UNPADDED, NONCE, b"hello", b"")
     tried = f"{fingerprint(K24)}, {fingerprint(K32)}"
     with pytest.raises(RemoteProtocolError, match=rf"\(installed: {tried}\)"):
         Keyring([K24, K32]).decrypt(payload, b"")
 
 
-def test_the_ring_says_which_key_opened_the_latest_payload():
+def test_opened_with_is_the_key_that_decrypted_the_latest_payload():
     ring = Keyring([K24, K16])
     assert ring.opened_with == K24
     ring.decrypt(Keyring([K16]).encrypt(UNPADDED, NONCE, b"hello", b""), b"")
@@ -171,7 +171,7 @@ def test_the_ring_says_which_key_opened_the_latest_payload():
     assert ring.opened_with == K24
 
 
-def test_a_fingerprint_is_short_and_tells_keys_apart():
+def test_fingerprints_are_short_and_distinct():
     names = {fingerprint(key) for key in (K16, K24, K32)}
     assert len(names) == 3
     assert all(len(name) == 8 for name in names)

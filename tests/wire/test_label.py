@@ -19,7 +19,7 @@ PING = Ping(1, "n")
 
 
 @pytest.mark.parametrize("entry", **parametrized(PACKETS))
-def test_a_labelled_packet_is_read_and_written_alike(entry):
+def test_a_labelled_packet_round_trips(entry):
     datagram, keys = bytes.fromhex(entry["hex"]), keyring_of(entry)
     (part,) = unseal(datagram, encryption=keys, label=b"blue")
     assert decode(part) == PING
@@ -28,7 +28,7 @@ def test_a_labelled_packet_is_read_and_written_alike(entry):
     assert again == datagram
 
 
-def test_a_labelled_stream_is_read_and_written_alike():
+def test_a_labelled_stream_round_trips():
     data, keys = bytes.fromhex(STREAM["hex"]), keyring_of(STREAM)
     reader = StreamReader(encryption=keys, label=b"blue")
     reader.receive_data(data)
@@ -54,15 +54,15 @@ def test_a_broken_label_is_refused(entry, label):
 @pytest.mark.parametrize("entry", **parametrized([*PACKETS, STREAM]))
 def test_a_labelled_message_is_refused_by_members_without_or_with_another_label(entry):
     data, keys = bytes.fromhex(entry["hex"]), keyring_of(entry)
-    for label, complaint in (
+    for label, message in (
         (b"", "labelled, but no label is configured"),
         (b"blu", "wrong or missing label"),
     ):
-        with pytest.raises(RemoteProtocolError, match=complaint):
+        with pytest.raises(RemoteProtocolError, match=message):
             strip_label(data, label)
         reader = StreamReader(encryption=keys, label=label)
         reader.receive_data(data)
-        with pytest.raises(RemoteProtocolError, match=complaint):
+        with pytest.raises(RemoteProtocolError, match=message):
             reader.next_event()
 
 
@@ -87,7 +87,7 @@ def test_no_label_has_no_header():
     assert label_header(b"") == b""
 
 
-def test_the_answer_on_a_labelled_stream_authenticates_the_label_without_repeating_it():
+def test_a_stream_reply_authenticates_the_label_without_sending_it():
     keys = Keyring([b"k" * 16])
     answer = seal_stream(
         b"\x02\x80", compress=False, encryption=keys, nonce=bytes(12), label=b"blue", reply=True
@@ -113,14 +113,14 @@ def test_two_label_headers_are_refused(inner):
         reader.next_event()
 
 
-def test_complaints_do_not_tell_strangers_the_label():
-    with pytest.raises(WrongLabelError) as refusal:
+def test_errors_do_not_reveal_the_label():
+    with pytest.raises(WrongLabelError) as caught:
         strip_label(b"\xf4\x01xrest", b"secret")
-    assert "secret" not in str(refusal.value)
+    assert "secret" not in str(caught.value)
 
 
 @pytest.mark.parametrize("keys", [None, Keyring([b"k" * 16])], ids=["plain", "encrypted"])
-def test_without_the_inbound_check_the_label_must_be_gone_and_is_still_authenticated(keys):
+def test_skipping_the_inbound_check_requires_no_header_but_still_authenticates_the_label(keys):
     datagram = seal(
         [encode(PING)], compress=False, crc=False, encryption=keys, nonce=bytes(12), label=b"blue"
     )

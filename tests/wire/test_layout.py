@@ -1,4 +1,4 @@
-"""Every message is declared once, and what is declared is what is written and read."""
+"""Tests that each message is encoded and decoded exactly as it is declared."""
 
 from typing import get_args
 
@@ -20,7 +20,7 @@ DECLARED = [
 
 
 @pytest.mark.parametrize("kind", DECLARED, ids=lambda kind: kind.__name__)
-def test_a_layout_writes_the_declared_fields_in_ascii_order_behind_the_declared_type(kind):
+def test_a_layout_writes_the_type_byte_and_then_the_fields_in_ascii_order(kind):
     made = Layout(kind)
     empty = made.read({name: b"\x7f\0\0\1" for name in made.order if name in (b"Addr", b"Target")})
     body = made.pack(empty)
@@ -43,7 +43,7 @@ def test_every_message_of_a_packet_is_declared():
     assert set(get_args(PacketMessage)) - {UserMessage} <= set(DECLARED)
 
 
-def test_the_fields_of_a_ping_that_say_who_asks_are_left_out_when_empty():
+def test_empty_source_fields_of_a_ping_are_omitted():
     assert set(unpackb(encode(Ping(1))[1:])) == {"Node", "SeqNo"}
     assert set(unpackb(encode(Ping(1, source_port=7946))[1:])) == {"Node", "SeqNo", "SourcePort"}
 
@@ -53,6 +53,6 @@ def test_a_struct_may_come_as_an_array_in_the_order_of_its_declaration():
     assert decode(b"\x0b\x91\x07") == Nack(7)
 
 
-def test_a_message_without_a_type_has_no_head():
+def test_a_message_without_a_type_has_no_type_byte():
     assert Layout(messages.NodeState).head == b""
     assert len(messages.PROTOCOL_VERSIONS) == layout.VERSION_BYTES

@@ -1,4 +1,4 @@
-"""The limits of the wire are the numbers that their docstrings explain. Others show that they hold."""
+"""Pins the values of the wire limits, which their docstrings justify. Other tests check their effect."""
 
 import pytest
 
@@ -22,7 +22,7 @@ from gossip.wire import (
         (address.MAX_PORT, 65_535),
         (address.REMEMBERED_ADDRESSES, 2_048),
         (codec.MAX_GOSSIP_BYTES, 2_048),
-        (codec.REMEMBERED_GOSSIP, 1_024),
+        (codec.GOSSIP_CACHE_SIZE, 1_024),
         (coordinate_codec.MAX_ERROR, 1.5),
         (coordinate_codec.MAX_EXTENT, 10.0),
         (lzw.MAX_EARLY_CLEARS, 16),
@@ -38,8 +38,8 @@ from gossip.wire import (
         (replay.MAX_NONCES, 16_384),
         (replay.REPLAY_SECONDS, 30.0),
         (serf_codec.MAX_SERF_GOSSIP_BYTES, 9_216),
-        (serf_codec.REMEMBERED_SERF_GOSSIP, 1_024),
-        (serf_codec.LONGEST_REMEMBERED, 512),
+        (serf_codec.SERF_GOSSIP_CACHE_SIZE, 1_024),
+        (serf_codec.MAX_CACHED_BYTES, 512),
         (serf_codec.MAX_MEMBERS, 131_072),
         (serf_codec.MAX_PAST_TIMES, 2_048),
         (serf_codec.MAX_EVENTS_PER_TIME, 256),
@@ -50,5 +50,5 @@ from gossip.wire import (
         (stream.MAX_COMPRESSED_BYTES, 4_194_304),
     ],
 )
-def test_a_limit_is_the_number_that_is_documented(limit, number):
+def test_limit_has_its_documented_value(limit, number):
     assert limit == number

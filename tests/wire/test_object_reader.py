@@ -1,4 +1,4 @@
-"""Objects in a stream from anywhere: whole, in any pieces, and in memory in proportion to what was sent."""
+"""Tests that `ObjectReader` handles any chunking, and uses memory in proportion to its input."""
 
 import tracemalloc
 from contextlib import suppress
@@ -32,7 +32,7 @@ def objects(reader: ObjectReader, data: bytes) -> list[object]:
 
 
 @given(st.lists(VALUES, max_size=4), st.integers(1, 9))
-def test_objects_come_out_as_they_went_in_whatever_the_pieces(values, size):
+def test_objects_round_trip_with_any_chunk_size(values, size):
     data = b"".join(map(msgpack.packb, values))
     reader = new_reader(max_lists=1000)
     found = [made for at in range(0, len(data), size) for made in objects(reader, data[at : at + size])]
@@ -45,7 +45,7 @@ def test_objects_come_out_as_they_went_in_whatever_the_pieces(values, size):
         st.sampled_from([b"\xdc\x10\x00", b"\x91", b"\x81", b"\xde\x10\x00", b"\xdd\xff\xff\xff\xff", b"a"])
     )
 )
-def test_no_bytes_take_more_memory_than_they_deserve(parts):
+def test_memory_use_is_proportional_to_the_input(parts):
     data = b"".join(parts * 20)[:4000]
     reader = new_reader()
     tracemalloc.start()
@@ -64,27 +64,27 @@ def test_any_bytes_are_objects_or_refused(data):
 
 
 @pytest.mark.parametrize("data", [b"\xc1", b"\x91\xc1", b"\x91" * 2000, b"\x81\x90\x01", b"\xd4\x05a"])
-def test_what_is_no_object_is_refused(data):
-    """A byte without a meaning, too deep a nest, a list as a key, a type of somebody's own."""
+def test_invalid_msgpack_is_rejected(data):
+    """The inputs are a reserved byte, excessive nesting, a list as a map key, and an extension type."""
     with pytest.raises(RemoteProtocolError, match="bytes are not a valid message"):
         objects(new_reader(), data)
 
 
-def test_an_object_has_so_many_lists_and_maps_and_no_more():
+def test_the_number_of_lists_and_maps_per_object_is_limited():
     assert objects(new_reader(max_lists=3), msgpack.packb([[], {}])) == [[[], {}]]
     with pytest.raises(RemoteProtocolError, match="more than 3 lists and maps"):
         objects(new_reader(max_lists=3), msgpack.packb([[], {}, []]))
 
 
-def test_a_list_has_so_many_items_and_no_more():
+def test_the_number_of_items_per_list_is_limited():
     assert objects(new_reader(max_items=3), msgpack.packb([1, 2, 3])) == [[1, 2, 3]]
     with pytest.raises(RemoteProtocolError, match="exceeds max_array_len"):
         objects(new_reader(max_items=3), msgpack.packb([1, 2, 3, 4]))
 
 
-def test_an_object_that_never_ends_is_given_up_at_the_limit():
+def test_an_endless_object_is_rejected_at_the_size_limit():
     reader = new_reader(max_bytes=100)
-    endless = b"\xdc\x10\x00" + b"\xc0" * 97  # a list of 4096, delivered bit by bit
+    endless = b"\xdc\x10\x00" + b"\xc0" * 97  # an unfinished list of 4096 items
     for byte in endless:
         assert objects(reader, bytes((byte,))) == []
     with pytest.raises(RemoteProtocolError, match="longer than 100 bytes"):
@@ -97,12 +97,12 @@ def test_an_object_may_be_as_long_as_the_limit():
         objects(new_reader(max_bytes=100), b"\xc4\x63" + bytes(99))
 
 
-def test_more_than_the_reader_can_hold_is_refused():
+def test_overfilling_the_buffer_is_rejected():
     reader = new_reader(max_bytes=100)
     reader.receive_data(b"\xc0" * (CHUNK_BYTES + 100))
     with pytest.raises(RemoteProtocolError, match="longer than 100 bytes"):
         reader.receive_data(b"\xc0")
 
 
-def test_many_short_objects_in_one_chunk_are_no_long_object():
+def test_many_short_objects_in_one_chunk_do_not_exceed_the_size_limit():
     assert objects(new_reader(max_bytes=10), b"\xc0" * CHUNK_BYTES) == [None] * CHUNK_BYTES

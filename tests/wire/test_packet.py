@@ -53,7 +53,7 @@ leaves = st.binary(min_size=1, max_size=300).filter(lambda part: part[0] not in 
     encryption=st.sampled_from([None, KEYS]),
     label=st.binary(max_size=5),
 )
-def test_what_was_sealed_is_unsealed(parts, compress, encryption, label):
+def test_seal_and_unseal_round_trip(parts, compress, encryption, label):
     datagram = seal(parts, compress=compress, crc=True, encryption=encryption, nonce=NONCE, label=label)
     assert unseal(datagram, encryption=encryption, label=label) == parts
 
@@ -109,15 +109,15 @@ def test_plaintext_is_refused_when_keys_are_set():
 
 def test_a_checksum_is_verified():
     datagram = sealed([LEAF], crc=True)
-    for place in range(1, len(datagram)):
+    for index in range(1, len(datagram)):
         broken = bytearray(datagram)
-        broken[place] ^= 1
+        broken[index] ^= 1
         with pytest.raises(RemoteProtocolError, match=f"wrong checksum of {len(LEAF)} bytes"):
             opened(bytes(broken))
 
 
 @pytest.mark.parametrize("inside", [compound, lambda parts: pack_compressed(parts[0])])
-def test_a_checksum_counts_only_outermost(inside):
+def test_a_checksum_inside_a_compound_or_compress_message_is_rejected(inside):
     with_crc = sealed([LEAF], crc=True)
     (part,) = opened(inside([with_crc]))
     with pytest.raises(RemoteProtocolError, match="message type 0c: no packet carries it"):
@@ -134,7 +134,7 @@ def test_parts_keep_their_order():
     assert opened(compound([a, compound([b, c]), d])) == [a, b, c, d]
 
 
-def test_of_a_truncated_compound_the_leading_parts_count():
+def test_a_truncated_compound_yields_its_complete_leading_parts():
     whole = compound([LEAF, LEAF, LEAF])
     assert opened(whole[:-1]) == [LEAF, LEAF]
     assert opened(whole[: -len(LEAF) - 1]) == [LEAF]
@@ -157,7 +157,7 @@ def test_a_packet_without_a_message_is_refused(datagram):
 
 
 @pytest.mark.parametrize("broken", [b"\x09\x80", b"\x09\xc1", b"\x07\x05"])
-def test_a_broken_inner_part_leaves_its_neighbours_alone(broken):
+def test_an_invalid_inner_part_does_not_affect_the_other_parts(broken):
     assert opened(compound([LEAF, broken, LEAF])) == [LEAF, broken, LEAF]
     with pytest.raises(RemoteProtocolError, match="no packet carries it"):
         decode(broken)
@@ -183,7 +183,7 @@ def test_parts_received_are_limited_in_number():
 
 
 def filled(size, incompressible=700):
-    """Return a message of `size` bytes that compresses to a little more than its incompressible part."""
+    """Return a message of `size` bytes that compresses to slightly more than `incompressible` bytes."""
     return b"\x08" + Random(1).randbytes(incompressible) + bytes(size - 1 - incompressible)
 
 
@@ -209,7 +209,7 @@ def test_decompressed_bytes_are_limited_by_the_bytes_received():
         opened(pack_compressed(filled(size + 1, 0)))
 
 
-def test_a_full_datagram_of_a_member_may_be_as_compressible_as_it_likes():
+def test_a_maximally_compressible_full_datagram_is_accepted():
     full = b"\x08" + bytes(1399)
     assert opened(pack_compressed(full)) == [full]
 
@@ -222,14 +222,14 @@ def test_compressed_bytes_are_limited():
         opened(padded + b"\x00")
 
 
-def test_an_expansion_that_fails_is_charged_like_one_that_succeeds():
+def test_failed_decompression_counts_towards_the_limit():
     broken = pack_compressed(bytes(300))[:-2].ljust(MAX_COMPRESSED_BYTES // 2, b"\x00")
     small = pack_compressed(LEAF)
     assert opened(compound([broken, small])) == [broken, LEAF]
     assert opened(compound([broken, broken, small])) == [broken, broken, small]
 
 
-def test_bombs_take_little_memory():
+def test_decompression_bombs_use_little_memory():
     bomb = b"\x09" + packb({"Algo": 0, "Buf": zeros(30 * 2**20)}, use_bin_type=False)
     nested = pack_compressed(pack_compressed(pack_compressed(bytes(65_000))))
     tracemalloc.start()

@@ -1,4 +1,4 @@
-"""The specification in docs/protocol: its examples are decoded, and every section that code cites exists."""
+"""Tests of docs/protocol: its examples decode as shown, and every section that the code cites exists."""
 
 import re
 from pathlib import Path
@@ -19,22 +19,22 @@ DOCUMENTS = sorted((ROOT / "docs/protocol").glob("*.md"))
 VECTORS = "".join(path.read_text() for path in sorted((ROOT / "tests/vectors").glob("*.json")))
 BLOCK = re.compile(r"^```hex (\w+)(.*)\n([^`]*?)((?:^=> .*\n)+)^```$", re.MULTILINE)
 HEADING = re.compile(r"^##? (\d+(?:\.\d+)?)\.? ", re.MULTILINE)
-CITATION = re.compile(r"serf-wire (?:section )?(\d[\d., and]*)")
-SOURCES = [path for room in ("gossip", "lb", "tests") for path in sorted((ROOT / room).rglob("*.py"))]
+CITATION = re.compile(r"(?:serf-wire|docs/protocol) (?:section )?(\d[\d., and]*)")
+SOURCES = [path for package in ("gossip", "lb", "tests") for path in sorted((ROOT / package).rglob("*.py"))]
 
 
 def examples():
-    """Yield every block of hex: document and place, kind, options, data, what is said of it."""
+    """Yield each hex example as a test parameter: its kind, options, bytes and documented decoding."""
     for document in DOCUMENTS:
         for number, found in enumerate(BLOCK.finditer(document.read_text()), start=1):
-            kind, options, data, said = found.groups()
+            kind, options, data, expected = found.groups()
             options = dict(option.split("=") for option in options.split())
-            lines = [line.removeprefix("=> ") for line in said.splitlines()]
+            lines = [line.removeprefix("=> ") for line in expected.splitlines()]
             yield pytest.param(kind, options, bytes.fromhex(data), lines, id=f"{document.stem} {number}")
 
 
-def in_words(message):
-    """Return what a document says of `message`: a message of Serf stands for the one that carries it."""
+def as_documented(message):
+    """Return `message` as the documents show it, with any Serf payload decoded."""
     if isinstance(message, UserMessage):
         return repr(decode_serf(message.payload))
     if isinstance(message, PushPull) and message.user_state:
@@ -47,11 +47,11 @@ def decoded(kind, options, data):
     label = options.get("label", "").encode()
     match kind:
         case "packet":
-            return [in_words(decode(part)) for part in unseal(data, encryption=keys, label=label)]
+            return [as_documented(decode(part)) for part in unseal(data, encryption=keys, label=label)]
         case "stream" | "reply":
             reader = StreamReader(encryption=keys, label=label, header=b"" if kind == "reply" else None)
             reader.receive_data(data)
-            return [in_words(reader.next_event())]
+            return [as_documented(reader.next_event())]
         case "lzw":
             return [repr(decompress(data, 100))]
         case "ipc":
@@ -60,13 +60,13 @@ def decoded(kind, options, data):
             return [repr(item) for item in unpacker]
 
 
-@pytest.mark.parametrize(("kind", "options", "data", "said"), list(examples()))
-def test_an_example_means_what_the_document_says(kind, options, data, said):
-    assert decoded(kind, options, data) == said
+@pytest.mark.parametrize(("kind", "options", "data", "expected"), list(examples()))
+def test_each_example_decodes_as_documented(kind, options, data, expected):
+    assert decoded(kind, options, data) == expected
     assert data.hex() in VECTORS
 
 
-def test_no_block_of_hex_escapes_the_test_above():
+def test_every_hex_block_is_tested():
     blocks = sum(document.read_text().count("```hex") for document in DOCUMENTS)
     assert blocks == len(list(examples())) >= 25
 
@@ -76,7 +76,7 @@ def sections():
 
 
 def cited(text):
-    """Yield the numbers of the sections that `text` cites."""
+    """Yield the section numbers that `text` cites."""
     for citation in CITATION.findall(" ".join(text.split())):
         yield from re.findall(r"\d+(?:\.\d+)?", citation)
 
@@ -89,11 +89,11 @@ def test_every_section_that_a_docstring_cites_exists():
 
 
 def test_citations_are_found_in_all_their_forms():
-    text = "(serf-wire 1.2, 1.3) serf-wire section 7: x; (serf-wire 0.3 and\n6.1). Nine lives; serf-wire 4.1."
+    text = "(serf-wire 1.2, 1.3) serf-wire section 7: x; (serf-wire 0.3 and\n6.1). Nine; docs/protocol 4.1."
     assert list(cited(text)) == ["1.2", "1.3", "7", "0.3", "6.1", "4.1"]
 
 
-def test_the_sections_stand_in_their_order_and_none_is_missing():
+def test_sections_are_numbered_consecutively():
     for document in DOCUMENTS:
         if document.stem == "README":
             continue
@@ -102,5 +102,5 @@ def test_the_sections_stand_in_their_order_and_none_is_missing():
         assert rest == [f"{first}.{number}" for number in range(1, len(rest) + 1)]
 
 
-def test_contributors_are_told_where_the_specification_is():
+def test_contributing_links_to_the_specification():
     assert "docs/protocol" in (ROOT / "CONTRIBUTING.md").read_text()

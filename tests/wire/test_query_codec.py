@@ -1,4 +1,4 @@
-"""What queries carry: against what real agents sent, and against broken bytes."""
+"""Tests of query payloads, using traffic recorded from real agents and malformed input."""
 
 import pytest
 from hypothesis import given
@@ -41,7 +41,7 @@ READERS = (
 
 
 def recorded():
-    """Yield every Serf message that real agents were recorded to send."""
+    """Yield every Serf message in the recorded packets."""
     for entry in load("udp_packets"):
         for part in unseal(bytes.fromhex(entry["hex"]), encryption=keyring_of(entry)):
             message = decode(part)
@@ -53,7 +53,7 @@ RECORDED = list(recorded())
 PAYLOADS = [m.payload for m in RECORDED if isinstance(m, QueryResponse) and m.payload]
 
 
-def test_recorded_relays_are_read_and_written_again():
+def test_recorded_relays_round_trip():
     relays = [m.body for m in RECORDED if isinstance(m, OtherSerfMessage)]
     assert len(relays) >= 2
     for body in relays:
@@ -62,13 +62,13 @@ def test_recorded_relays_are_read_and_written_again():
         assert encode_relay(relay) == body
 
 
-def test_recorded_filters_are_read_and_written_again():
+def test_recorded_filters_round_trip():
     filters = [data for m in RECORDED if isinstance(m, Query) for data in m.filters]
     for data in filters:
         assert encode_filter(decode_filter(data)) == data
 
 
-def test_a_recorded_conflict_response_is_read_and_written_again():
+def test_a_recorded_conflict_response_round_trips():
     payload = next(p for p in PAYLOADS if p[0] == 6 and b"py1" in p)
     assert decode_conflict_response(payload) == (bytes((127, 0, 0, 77)), 7946)
     assert decode_conflict_status(payload) == 1
@@ -87,14 +87,14 @@ def test_an_unknown_member_has_no_address():
     assert decode_conflict_response(encode_conflict_response(None)) == (b"", 0)
 
 
-def test_recorded_key_responses_are_read_and_written_again():
+def test_recorded_key_responses_round_trip():
     payloads = [p for p in PAYLOADS if p[0] == 8]
     assert payloads
     for payload in payloads:
         assert encode_key_response(decode_key_response(payload)) == payload
 
 
-def test_recorded_key_requests_are_read_and_written_again():
+def test_recorded_key_requests_round_trip():
     payloads = [m.payload for m in RECORDED if isinstance(m, Query) and m.payload[:1] == b"\x07"]
     assert payloads
     for payload in payloads:
@@ -102,19 +102,19 @@ def test_recorded_key_requests_are_read_and_written_again():
 
 
 @given(st.lists(TEXT, max_size=20), TEXT, TEXT)
-def test_filters_survive(nodes, tag, expression):
+def test_filters_round_trip(nodes, tag, expression):
     for wanted in (NodeFilter(tuple(nodes)), TagFilter(tag, expression)):
         assert decode_filter(encode_filter(wanted)) == wanted
 
 
 @given(st.binary(min_size=4, max_size=4), st.integers(0, 65535), TEXT, st.binary(min_size=1, max_size=50))
-def test_relays_survive(addr, port, name, message):
+def test_relays_round_trip(addr, port, name, message):
     relay = RelayedMessage(addr, port, name, message)
     assert decode_relay(encode_relay(relay)) == relay
 
 
 @given(st.booleans(), TEXT, st.lists(TEXT, max_size=5), TEXT)
-def test_key_responses_survive(result, message, keys, primary):
+def test_key_responses_round_trip(result, message, keys, primary):
     response = KeyResponse(result=result, message=message, keys=tuple(keys), primary=primary)
     assert decode_key_response(encode_key_response(response)) == response
 
@@ -124,7 +124,7 @@ def test_key_responses_survive(result, message, keys, primary):
     [
         (decode_filter, b"", "unknown query filter type missing"),
         (decode_filter, b"\x02", "unknown query filter type 02"),
-        (decode_filter, b"\x00\x01", "no list of names"),
+        (decode_filter, b"\x00\x01", "not a list of names"),
         (decode_filter, b"\x00\x91\x01", "expected text"),
         (decode_relay, encode_relay(RelayedMessage(b"abcd", 1, "n", b"")), "relay without a message"),
         (decode_relay, b"\xc1", "malformed relay"),

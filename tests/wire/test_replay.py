@@ -1,4 +1,4 @@
-"""A nonce is taken once: what an attacker without the key repeats, and what the network duplicates."""
+"""Tests that each nonce is accepted only once, whether an attacker or the network repeats it."""
 
 import pytest
 from hypothesis import given
@@ -32,7 +32,7 @@ def is_known(window, number):
     return False
 
 
-def test_a_packet_is_opened_once():
+def test_a_packet_is_accepted_only_once():
     window = ReplayWindow()
     assert unseal(packet(), encryption=KEYS, replays=window, now=1.0) == [encode(PING)]
     with pytest.raises(ReplayError, match="its nonce was seen before"):
@@ -49,7 +49,7 @@ def test_a_forged_packet_does_not_spend_the_nonce_of_a_genuine_one():
     assert unseal(packet(), encryption=KEYS, replays=window, now=1.0) == [encode(PING)]
 
 
-def test_a_frame_is_read_once():
+def test_a_frame_is_rejected_once_its_nonce_is_recorded():
     window = ReplayWindow()
     data = seal_stream(encode(PING), compress=True, encryption=KEYS, nonce=nonce(1))
 
@@ -59,13 +59,13 @@ def test_a_frame_is_read_once():
         return reader.next_event(), reader.nonce
 
     assert read() == (PING, nonce(1))
-    assert read() == (PING, nonce(1))  # the caller did not take it
+    assert read() == (PING, nonce(1))  # accepted again, because the nonce was not recorded
     window.remember(nonce(1), 0.0)
     with pytest.raises(ReplayError):
         read()
 
 
-def test_of_two_copies_opened_at_the_same_time_the_second_is_refused():
+def test_the_second_of_two_concurrently_decrypted_copies_is_rejected():
     window = ReplayWindow()
     window.remember(nonce(1), 0.0)
     with pytest.raises(ReplayError):
@@ -94,14 +94,14 @@ def test_a_nonce_is_forgotten_after_two_windows():
     assert is_known(window, 2)
 
 
-def test_a_silent_window_is_forgotten_at_once():
+def test_both_generations_are_dropped_after_two_idle_windows():
     window = ReplayWindow()
     window.remember(nonce(1), 100.0)
     window.remember(nonce(2), 100.0 + 2 * REPLAY_SECONDS)
     assert len(window) == 1
 
 
-def test_the_window_holds_two_generations_of_nonces_and_not_one_more():
+def test_the_window_holds_at_most_two_generations_of_nonces():
     window = ReplayWindow()
     for number in range(2 * MAX_NONCES):
         window.remember(nonce(number), 1.0)

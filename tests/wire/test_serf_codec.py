@@ -8,16 +8,16 @@ from msgpack import packb
 from gossip.errors import RemoteProtocolError
 from gossip.wire.dialect import MAX_ELEMENTS
 from gossip.wire.serf_codec import (
-    LONGEST_REMEMBERED,
+    MAX_CACHED_BYTES,
     MAX_EVENTS_PER_TIME,
     MAX_MEMBERS,
     MAX_PAST_TIMES,
     MAX_SERF_GOSSIP_BYTES,
-    REMEMBERED_SERF_GOSSIP,
+    SERF_GOSSIP_CACHE_SIZE,
+    cached_serf_gossip,
     decode_serf,
     decode_serf_gossip,
     encode_serf,
-    remembered_serf_gossip,
 )
 from gossip.wire.serf_messages import (
     JoinIntent,
@@ -46,12 +46,12 @@ def state(**fields):
 
 
 @given(serf_messages)
-def test_every_serf_message_survives_the_wire(serf):
+def test_every_serf_message_round_trips(serf):
     assert decode_serf(encode_serf(serf)) == serf
 
 
 @given(serf_gossip)
-def test_the_memoised_decoder_agrees_with_the_plain_one(serf):
+def test_the_cached_decoder_agrees_with_the_uncached_one(serf):
     assert decode_serf_gossip(encode_serf(serf)) == serf
 
 
@@ -60,17 +60,17 @@ def test_equal_gossip_is_the_identical_object():
     assert decode_serf_gossip(payload) is decode_serf_gossip(bytes(bytearray(payload)))
 
 
-def test_remembered_gossip_is_bounded():
-    for ltime in range(REMEMBERED_SERF_GOSSIP + 1):
+def test_the_gossip_cache_is_bounded():
+    for ltime in range(SERF_GOSSIP_CACHE_SIZE + 1):
         decode_serf_gossip(encode_serf(JoinIntent(ltime, "n1")))
-    assert remembered_serf_gossip.cache_info().currsize == REMEMBERED_SERF_GOSSIP
+    assert cached_serf_gossip.cache_info().currsize == SERF_GOSSIP_CACHE_SIZE
 
 
-def test_only_short_gossip_is_remembered():
-    padding = LONGEST_REMEMBERED - len(encode_serf(UserEvent(1, "e", b"x" * 300))) + 300
+def test_only_short_gossip_is_cached():
+    padding = MAX_CACHED_BYTES - len(encode_serf(UserEvent(1, "e", b"x" * 300))) + 300
     at_the_limit = encode_serf(UserEvent(1, "e", b"x" * padding))
     above = encode_serf(UserEvent(1, "e", b"x" * (padding + 1)))
-    assert len(at_the_limit) == LONGEST_REMEMBERED
+    assert len(at_the_limit) == MAX_CACHED_BYTES
     assert decode_serf_gossip(at_the_limit) is decode_serf_gossip(at_the_limit)
     assert decode_serf_gossip(above) is not decode_serf_gossip(above)
     assert decode_serf_gossip(above) == decode_serf_gossip(above)
@@ -88,7 +88,7 @@ def test_gossip_is_limited_in_length():
 @pytest.mark.parametrize(
     "serf", [NOTHING, QueryResponse(1, 2, "n1", 1), OtherSerfMessage(SerfMessageType.RELAY, b"")]
 )
-def test_what_is_not_gossip_is_refused_as_gossip(serf):
+def test_decode_serf_gossip_rejects_other_message_types(serf):
     payload = encode_serf(serf)
     with pytest.raises(RemoteProtocolError, match=f"serf message type 0{payload[0]} is not gossip"):
         decode_serf_gossip(payload)
@@ -103,7 +103,7 @@ def test_unknown_types_are_refused(payload):
 
 
 @pytest.mark.parametrize("kind", [6, 7, 8, 9])
-def test_what_queries_carry_is_handed_on_as_it_is(kind):
+def test_query_payload_types_are_returned_undecoded(kind):
     assert decode_serf(bytes((kind,)) + b"\xc1?") == OtherSerfMessage(SerfMessageType(kind), b"\xc1?")
 
 
@@ -130,7 +130,7 @@ def test_empty_payloads_and_filters_are_written_as_nil_like_go():
         (5, "Flags", 2**32 - 1),
     ],
 )
-def test_numbers_keep_the_width_of_gos_fields(kind, key, highest):
+def test_numbers_are_limited_to_the_width_of_the_go_fields(kind, key, highest):
     decode_serf(message(kind, {"Addr": bytes(4), key: highest}))
     for value in (highest + 1, 1.5) if highest < 2**64 - 1 else (-1, 1.5):
         with pytest.raises(RemoteProtocolError, match=f"^{key} is "):
@@ -144,7 +144,7 @@ def test_structs_may_be_arrays_or_nil():
 
 
 @pytest.mark.parametrize("addr", [None, b"", bytes(10), bytes(17)])
-def test_a_query_from_an_impossible_address_is_refused(addr):
+def test_a_query_with_an_invalid_address_is_rejected(addr):
     with pytest.raises(RemoteProtocolError, match=r"^Addr has \d+ bytes, expected 4 or 16$"):
         decode_serf(message(4, {"Addr": addr}))
 
@@ -193,7 +193,7 @@ def test_lists_of_a_push_pull_state_are_limited():
             decode_serf(state(**fields))
 
 
-def test_an_overfull_slot_is_cut_instead_of_refused():
+def test_an_overfull_slot_is_truncated_instead_of_rejected():
     for count in (MAX_EVENTS_PER_TIME, MAX_EVENTS_PER_TIME + 1):
         slot = {"Events": [{"Name": str(number)} for number in range(count)], "LTime": 3}
         (past,) = decode_serf(state(Events=[slot], EventLTime=4)).events
@@ -257,7 +257,7 @@ BOMB_BYTES = 2**20
     ids=lambda field: field[:20].hex(),
 )
 @pytest.mark.rounds
-def test_a_nest_or_flood_of_containers_takes_no_memory(field):
+def test_deeply_nested_or_numerous_containers_use_little_memory(field):
     tracemalloc.start()
     try:
         with suppress(RemoteProtocolError):

@@ -47,7 +47,7 @@ def struct(**fields):
 
 
 def fed(reader, data, step):
-    """Feed `data` in steps; return the messages that came, and how many bytes had been fed by then."""
+    """Feed `data` in chunks of `step` bytes. Return the message or None, and the number of bytes fed."""
     for start in range(0, len(data), step):
         reader.receive_data(data[start : start + step])
         message = reader.next_event()
@@ -67,14 +67,14 @@ def user_message(payload):
 
 
 @given(stream_messages, st.booleans(), st.sampled_from([None, KEYS]), st.binary(max_size=3), st.booleans())
-def test_every_stream_message_survives_the_wire(message, compress, encryption, label, reply):
+def test_every_stream_message_round_trips(message, compress, encryption, label, reply):
     options = {"encryption": encryption, "label": label}
     sealed = seal_stream(encoded(message), compress=compress, nonce=NONCE, reply=reply, **options)
     assert read(sealed, **options, header=b"" if reply else label) == message
 
 
 @given(payloads)
-def test_a_user_message_survives_the_wire(payload):
+def test_a_user_message_round_trips(payload):
     assert read(user_message(payload)) == UserMessage(payload)
 
 
@@ -88,7 +88,7 @@ READABLE = [each for each in RECORDED if (each[1][0] == 0x0A) == (each[2] is not
 
 @pytest.mark.parametrize("step", [1, 2, 3, 7, 100])
 @pytest.mark.parametrize(("name", "data", "keys", "written"), READABLE, ids=[each[0] for each in READABLE])
-def test_any_chunking_gives_the_same_message_and_not_before_its_last_byte(name, data, keys, written, step):
+def test_any_chunk_size_yields_the_same_message_after_its_last_byte(name, data, keys, written, step):
     message, used = fed(StreamReader(encryption=keys), data, step)
     assert message == read(data, keys)
     assert used == len(data)
@@ -97,10 +97,10 @@ def test_any_chunking_gives_the_same_message_and_not_before_its_last_byte(name, 
 @given(stream_messages, st.booleans(), st.lists(st.floats(0, 1), max_size=5))
 def test_any_cuts_give_the_same_message(message, compress, cuts):
     sealed = seal_stream(encoded(message), compress=compress, encryption=None, nonce=b"")
-    places = sorted(int(cut * len(sealed)) for cut in cuts)
+    offsets = sorted(int(cut * len(sealed)) for cut in cuts)
     reader = StreamReader(encryption=None)
     events = []
-    for start, end in zip([0, *places], [*places, len(sealed)], strict=True):
+    for start, end in zip([0, *offsets], [*offsets, len(sealed)], strict=True):
         reader.receive_data(sealed[start:end])
         events.append(reader.next_event())
     assert [event for event in events if event is not None] == [message]
@@ -118,7 +118,7 @@ def test_the_message_comes_once_and_what_follows_is_ignored():
 
 
 @pytest.mark.parametrize("wrap", [lambda data: data, pack_compressed])
-def test_the_end_of_the_stream_in_the_middle_is_an_error_that_stays(wrap):
+def test_eof_inside_a_message_is_a_permanent_error(wrap):
     data = wrap(PLAIN)
     for length in range(1, len(data)):
         reader = StreamReader(encryption=None)
@@ -132,14 +132,14 @@ def test_the_end_of_the_stream_in_the_middle_is_an_error_that_stays(wrap):
                 reader.next_event()
 
 
-def test_a_stream_that_ends_at_once_says_so():
+def test_an_empty_stream_reports_that_it_ended_before_a_message():
     reader = StreamReader(encryption=None)
     reader.receive_eof()
     with pytest.raises(RemoteProtocolError, match="stream ended after 0 bytes, before a message"):
         reader.next_event()
 
 
-def test_data_after_the_end_is_a_mistake_of_the_caller():
+def test_data_after_eof_is_a_local_protocol_error():
     reader = StreamReader(encryption=None)
     reader.receive_eof()
     with pytest.raises(LocalProtocolError, match="4 bytes after the end of the stream"):
@@ -158,7 +158,7 @@ def test_ciphertext_is_refused_at_its_first_byte_without_keys():
         read(sealed[:1])
 
 
-def test_another_key_does_not_open_a_frame():
+def test_a_frame_cannot_be_decrypted_with_another_key():
     sealed = seal_stream(PLAIN, compress=False, encryption=KEYS, nonce=NONCE)
     with pytest.raises(RemoteProtocolError, match="no installed key could decrypt"):
         read(sealed, Keyring([b"x" * 16]))
@@ -167,24 +167,24 @@ def test_another_key_does_not_open_a_frame():
 @pytest.mark.parametrize("kind", [1, 3, 4, 5, 7, 11, 12, 0x55])
 def test_other_types_are_not_carried_by_streams(kind):
     for data in (bytes((kind, 1, 2)), pack_compressed(bytes((kind,)))):
-        with pytest.raises(RemoteProtocolError, match=f"message type {kind:02x}: no stream carries it"):
+        with pytest.raises(RemoteProtocolError, match=f"message type {kind:02x}: not allowed in a stream"):
             read(data)
 
 
 @pytest.mark.parametrize("layer", [pack_compressed, lambda data: b"\x0a\0\0\0\x1d" + data])
 def test_compression_and_encryption_do_not_repeat_inside_compression(layer):
-    with pytest.raises(RemoteProtocolError, match="no stream carries it"):
+    with pytest.raises(RemoteProtocolError, match="not allowed in a stream"):
         read(pack_compressed(layer(PLAIN)))
 
 
-def test_compression_that_makes_it_longer_is_written_and_read():
+def test_a_message_that_grows_when_compressed_round_trips():
     ping = encode(Ping(1, "n"))
     sealed = seal_stream(ping, compress=True, encryption=None, nonce=b"")
     assert len(sealed) > len(ping)
     assert read(sealed) == Ping(1, "n")
 
 
-def test_what_compresses_to_more_than_peers_take_is_sent_as_it_is(monkeypatch):
+def test_a_message_is_sent_uncompressed_if_its_compressed_size_exceeds_the_limit(monkeypatch):
     message = encode_push_pull(PushPull(False, (), bytes(range(256)) * 4))
     compressed = seal_stream(message, compress=True, encryption=None, nonce=b"")
     monkeypatch.setattr(stream, "MAX_COMPRESSED_BYTES", len(compressed))
@@ -195,7 +195,7 @@ def test_what_compresses_to_more_than_peers_take_is_sent_as_it_is(monkeypatch):
     assert read(plain) == PushPull(False, (), bytes(range(256)) * 4)
 
 
-def test_an_impossible_row_is_left_out_and_a_malformed_one_is_an_error():
+def test_an_invalid_entry_is_skipped_and_a_malformed_entry_is_an_error():
     header = b"\x06" + struct(Nodes=2, UserStateLen=1, Join=False)
     good = encode_push_pull(PushPull(False, (ROW,), b""))[
         len(b"\x06" + struct(Join=False, Nodes=1, UserStateLen=0)) :
@@ -267,7 +267,7 @@ def test_an_object_is_limited_in_bytes(whole):
             assert fed(reader, data, len(data) if whole else 1000)[0] == Ping(0, "x" * room)
 
 
-def test_an_object_that_never_ends_is_refused_in_time():
+def test_an_endless_object_is_rejected_early():
     reader = StreamReader(encryption=None)
     with pytest.raises(RemoteProtocolError, match=r"msgpack object of \d+ or more bytes"):
         fed(reader, b"\x00\x81\xa1x\xdb\xff\xff\xff\xff" + bytes(100_000), 500)
@@ -308,7 +308,7 @@ def compressed_zeros(length, prefix=b""):
 
 @pytest.mark.rounds
 def test_a_message_is_limited_after_decompression():
-    noise = Random(1).randbytes(200_000)  # lest the ratio is the limit that is reached
+    noise = Random(1).randbytes(200_000)  # keeps the compression ratio below its own limit
     header = b"\x06" + struct(Nodes=0, UserStateLen=MAX_USER_BYTES, Join=False)
     room = stream.MAX_MESSAGE_BYTES - len(header + noise)
     state = noise.ljust(MAX_USER_BYTES, b"\0")
@@ -317,7 +317,7 @@ def test_a_message_is_limited_after_decompression():
         read(compressed_zeros(room + 1, header + noise))
 
 
-def test_a_message_is_limited_by_what_it_was_decompressed_from():
+def test_the_compression_ratio_is_limited():
     header = b"\x06" + struct(Nodes=0, UserStateLen=1000, Join=False)
 
     def exceeds(run):
@@ -329,7 +329,7 @@ def test_a_message_is_limited_by_what_it_was_decompressed_from():
         read(compressed_zeros(run, header))
 
 
-def test_a_stream_in_the_clear_is_limited():
+def test_an_unencrypted_stream_is_limited_in_length():
     header = b"\x06" + struct(Nodes=MAX_NODES)
     row = struct(Meta=bytes(1000))
     rows = row * ((stream.MAX_MESSAGE_BYTES - len(header)) // len(row))
@@ -385,26 +385,26 @@ MANY = 2**18
     ],
     ids=lambda bomb: bomb[:12].hex(),
 )
-def test_a_bomb_takes_little_memory(bomb):
+def test_a_decompression_or_nesting_bomb_uses_little_memory(bomb):
     tracemalloc.start()
     try:
         with pytest.raises(RemoteProtocolError):
             read(bomb)
-        # One message of the full length, twice while it is put together, and a table.
+        # Allow for two copies of a maximum-length message while it is assembled, plus the LZW table.
         assert tracemalloc.get_traced_memory()[1] < 2 * stream.MAX_MESSAGE_BYTES + 16 * 2**20
     finally:
         tracemalloc.stop()
 
 
 def test_reading_byte_by_byte_costs_in_proportion_to_the_bytes(monkeypatch):
-    # Counted, not timed: how often msgpack is asked, for one byte at a time.
-    asked = 0
+    # Count the calls to msgpack instead of measuring time, so that machine speed does not matter.
+    calls = 0
     real = stream.Unpacker
 
     class Counting(real):
         def unpack(self):
-            nonlocal asked
-            asked += 1
+            nonlocal calls
+            calls += 1
             return super().unpack()
 
         def feed(self, data):
@@ -413,16 +413,16 @@ def test_reading_byte_by_byte_costs_in_proportion_to_the_bytes(monkeypatch):
 
     monkeypatch.setattr(stream, "Unpacker", Counting)
     for rows in (10, 100):
-        asked = 0
+        calls = 0
         data = encode_push_pull(PushPull(False, (ROW,) * rows, b""))
         message, _ = fed(StreamReader(encryption=None), data, 1)
         assert len(message.nodes) == rows
-        assert asked <= len(data) + rows + 1
+        assert calls <= len(data) + rows + 1
 
 
 @pytest.mark.parametrize("compress", [False, True])
 @pytest.mark.parametrize("keys", [None, KEYS])
-def test_a_reader_that_pauses_says_when_much_work_comes_next(compress, keys):
+def test_a_pausing_reader_sets_has_work_before_each_slow_step(compress, keys):
     data = seal_stream(PLAIN, compress=compress, encryption=keys, nonce=NONCE)
     reader = StreamReader(encryption=keys, pauses=True)
     reader.receive_data(data)
