@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 
 OWNER_ONLY = 0o600
-WRITE_BITS = 0o222
+ANYBODY_WRITES = 0o222
 
 
 def is_there(path: Path) -> bool:
@@ -72,7 +72,7 @@ def overwrite_file(path: Path, data: bytes) -> None:
         OSError: the file cannot be written, or its mode is read-only. A read-only mode is respected even for
             root.
     """
-    if not path.stat().st_mode & WRITE_BITS:
+    if not path.stat().st_mode & ANYBODY_WRITES:
         raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
     with path.open("r+b") as file:
         file.write(data)

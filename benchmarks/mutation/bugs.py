@@ -1,39 +1,44 @@
-"""The deliberate bugs: small, plausible, and each a rule of the protocol broken in one place.
+"""Deliberate bugs for mutation testing. Each is small and plausible, and breaks one protocol rule.
 
-The swarm misses those that probes and push/pulls make up for (`tests/sim/test_one_rule_at_a_time.py`), and
-two more. An alive with an equal incarnation does harm only if a member restarts with other tags, which the
-swarm does not draw. A Lamport clock that ignores what it sees would take a new rule: no member's status time
-reaches the clock of the node that holds it. A broadcast that never wears out keeps runs from starting: that
-is a hang.
+The swarm of random simulator scenarios does not detect all of them:
+
+- It misses the bugs that probes and push/pulls compensate for. `tests/sim/test_one_rule_at_a_time.py` covers
+  those.
+- Accepting an alive message with an equal incarnation does harm only if a member restarts with different
+  tags, which the swarm never generates.
+- Detecting a Lamport clock that ignores received times would need a new invariant: a member's status time
+  must stay below the clock of the node that stores it.
+
+A broadcast that never expires prevents the runs from starting, so that bug shows up as a hang.
 """
 
 from dataclasses import dataclass
 
 
 class BugGoneError(Exception):
-    """The text that a bug replaces is not there once, but never or several times."""
+    """The source text that a bug replaces does not occur exactly once in its module."""
 
 
 @dataclass(frozen=True)
 class Bug:
-    """One wrong line in place of a right one; `right` must stand in the module exactly once."""
+    """A bug that replaces the source text `right`, which must occur exactly once, with `wrong`."""
 
     name: str
-    module: str  # path from the root of the project
+    module: str  # path relative to the project root
     right: str
     wrong: str
 
     def put_into(self, text: str) -> str:
-        """Return the module's `text` with the bug in it.
+        """Return the module's `text` with the bug applied.
 
         Raises:
-            BugGoneError: the module has changed; the bug must be written anew.
+            BugGoneError: the module has changed, so the bug's definition must be updated.
         """
         found = text.count(self.right)
         if found != 1:
             raise BugGoneError(
-                f"cannot put {self.name!r} into {self.module}: the text to replace stands there "
-                f"{found} times, not once; write it anew in benchmarks/mutation: {self.right!r}"
+                f"cannot put {self.name!r} into {self.module}: the text to replace occurs "
+                f"{found} times, not once; update it in benchmarks/mutation: {self.right!r}"
             )
         return text.replace(self.right, self.wrong)
 
@@ -46,25 +51,25 @@ BUGS = (
         "    (ALIVE, ALIVE): 0,\n    (ALIVE, SUSPECT): 0,\n",
     ),
     Bug(
-        "a suspicion brings the dead back",
+        "a suspect message revives a dead member",
         "gossip/swim/member.py",
         "    (SUSPECT, ALIVE): 0,\n",
         "    (SUSPECT, ALIVE): 0,\n    (SUSPECT, DEAD): 0,\n    (SUSPECT, LEFT): 0,\n",
     ),
     Bug(
-        "never shrink a suspicion",
+        "confirmations never shorten a suspicion",
         "gossip/swim/suspicion.py",
         "len(self.confirmers), self.k, 0.0, self.minimum, self.maximum",
         "0, self.k, 0.0, self.minimum, self.maximum",
     ),
     Bug(
-        "the same witness confirms a suspicion twice",
+        "the same member confirms a suspicion twice",
         "gossip/swim/suspicion.py",
         " or reporter in self.confirmers:",
         ":",
     ),
     Bug(
-        "skip a witness: the first confirmation is not passed on",
+        "the first confirmation is not re-gossiped",
         "gossip/swim/view.py",
         "if suspicion.confirm(suspect.reporter):\n",
         "if suspicion.confirm(suspect.reporter) and len(suspicion.confirmers) > 1:\n",
@@ -76,7 +81,7 @@ BUGS = (
         "        return\n",
     ),
     Bug(
-        "a refutation is left to push/pull",
+        "a refutation is not broadcast, and spreads only by push/pull",
         "gossip/swim/view.py",
         "        self._queue.enqueue(encode(self._me.alive), key=self._me.address)\n",
         "",
@@ -88,19 +93,19 @@ BUGS = (
         "self._set_incarnation(max(self._me.incarnation, accused), self._me.alive.meta)",
     ),
     Bug(
-        "a death is not passed on",
+        "a dead message is not re-gossiped",
         "gossip/swim/view.py",
         "        self._queue.enqueue(encoded or encode(dead), key=member.name, token=token)\n",
         "",
     ),
     Bug(
-        "a refuted suspicion goes on",
+        "a refuted suspicion is not cancelled",
         "gossip/swim/view.py",
         "suspicion = self._drop_suspicion(member.name)\n        old_state, old_meta",
         "suspicion = self.suspicions.get(member.name)\n        old_state, old_meta",
     ),
     Bug(
-        "wrong retransmit limit: as often, however large the cluster",
+        "the retransmit limit ignores the cluster size",
         "gossip/swim/config.py",
         "return ceil(LAMBDA_PER_MULT * config.retransmit_mult * log(n + 1))",
         "return config.retransmit_mult",
@@ -112,7 +117,7 @@ BUGS = (
         "return min(1, config.retransmit_mult)",
     ),
     Bug(
-        "a broadcast never wears out",
+        "a broadcast never expires",
         "gossip/swim/dissemination.py",
         "        if transmits >= limit:\n",
         "        if transmits < 0:\n",
@@ -124,19 +129,19 @@ BUGS = (
         "self._table.choose(0,",
     ),
     Bug(
-        "a relay forgets to pass the answer on",
+        "a relay does not forward the ack",
         "gossip/swim/detector.py",
         "            self._reply(relay.requester, encode(Ack(relay.seq)))\n",
         "",
     ),
     Bug(
-        "skip a witness: the Lamport clock ignores what it sees",
+        "the Lamport clock ignores received times",
         "gossip/serf/lamport.py",
         "        self.time = self.after(time)\n",
         "        self.after(time)\n",
     ),
     Bug(
-        "a user event is news every time",
+        "duplicate user events are not detected",
         "gossip/serf/recent.py",
         "        return known == time and thing in things\n",
         "        return False\n",

@@ -41,7 +41,7 @@ class SwimConfig(Struct, frozen=True, kw_only=True):
     # For comparisons: gossip as memberlist does, to random targets and with fewer transmissions.
     memberlist_gossip: bool = False
     suspicion_mult: int = 4
-    suspicion_max_mult: int = 6  # With 1, the suspicion timeout is fixed and confirmations do not shorten it
+    suspicion_max_mult: int = 6  # with 1, the timeout is fixed and confirmations do not shorten it
     # Confirmations needed to reach the minimum suspicion timeout. None means `suspicion_mult - 2`.
     confirmations: int | None = None
     # How many members probe a suspect. A value above 0 needs a driver that calls `stream_ping_accepted`.
@@ -53,7 +53,7 @@ class SwimConfig(Struct, frozen=True, kw_only=True):
     # forged leave message can refute it immediately.
     gossip_to_the_dead: float = 30.0
     stream_timeout: float = 10.0
-    awareness_max: int = 8  # With 1, local health is disabled and relays are not asked for nacks
+    awareness_max: int = 8  # with 1, local health is disabled and relays are not asked for nacks
     # Include the suspect message when pinging a suspect (Lifeguard's buddy system).
     tell_suspects: bool = True
     packet_budget: int = 1400  # maximum bytes in a datagram before CRC, encryption and label

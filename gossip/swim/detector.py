@@ -159,7 +159,7 @@ class FailureDetector:
         relays = self._table.choose(self._config.indirect_checks, lambda m: self._may_relay(m, target))
         for relay in relays:
             can_nack = self._health.is_enabled and relay.protocol_max >= NACK_SINCE_PROTOCOL
-            probe.ask(relay, can_nack=can_nack)
+            probe.add_relay(relay, can_nack=can_nack)
             self._piggyback.send(relay.address, self._pings.indirect(probe.seq, target, nack=can_nack))
         if target.protocol_max >= STREAM_PING_SINCE_PROTOCOL:
             probe.record_stream_ping()
@@ -238,7 +238,7 @@ class FailureDetector:
         probe.receive_ack(ack.seq)
         self._round_trips.add(now - probe.started)
         if probe is self._probe:
-            interval = self._config.probe_interval + self._health.patience(now)
+            interval = self._config.probe_interval + self._health.lag_allowance(now)
             self._end(probe, next_at=max(now, probe.started + interval))
         else:
             self._deadlines.cancel(PingLate(ack.seq))
@@ -248,7 +248,7 @@ class FailureDetector:
         """Handle a nack, which means that the relay is reachable but has had no ack from the target."""
         if (probe := self._find_probe(nack.seq)) is not None:
             probe.receive_nack(nack.seq, source)
-            if probe.is_complete and probe.is_target_absent:
+            if probe.all_relays_nacked and probe.is_target_absent:
                 self._advance_deadline(probe, max(now, probe.started + self._ack_timeout(now)))
 
     def receive_stream_ack(self, seq: int) -> None:
@@ -290,7 +290,7 @@ class FailureDetector:
         return target
 
     def _begin(self, target: Member, seq: int, now: float, check: int = 0) -> Probe:
-        lag_allowance = self._health.patience(now)
+        lag_allowance = self._health.lag_allowance(now)
         deadline = now + self._health.scale(self._config.probe_interval) + 2 * lag_allowance
         probe = Probe(target, seq, now, deadline, self._health.score, self._health.lag(now))
         self.probes += 1
@@ -303,7 +303,7 @@ class FailureDetector:
         """Return how many seconds to wait for the ack to a ping."""
         longest = self._config.probe_timeout
         usual = self._round_trips.timeout(longest) if self._config.verifiers else longest
-        return usual + self._health.patience(now)
+        return usual + self._health.lag_allowance(now)
 
     def _advance_deadline(self, probe: Probe, at: float) -> None:
         """Move the deadline of `probe` forward to `at`.

@@ -53,7 +53,7 @@ class LocalHealth:
         """Add `delta` to the score, keeping the score within its range. A positive `delta` is worse."""
         self.score = min(max(self.score + delta, 0), self._ceiling)
 
-    def refuted(self, now: float) -> None:
+    def record_refutation(self, now: float) -> None:
         """Raise the score for a refutation, unless refutations are too frequent to be this node's fault."""
         regained = (now - self._credit_at) / self._cost_interval
         self._credit = min(self._credit + regained, self._ceiling + 1.0)
@@ -75,7 +75,7 @@ class LocalHealth:
         decayed = self._lag * 0.5 ** ((now - self._lag_at) / LAG_HALF_LIFE)
         return decayed if decayed > NEGLIGIBLE_LAG else 0.0
 
-    def patience(self, now: float) -> float:
+    def lag_allowance(self, now: float) -> float:
         """Return the seconds to add to a timeout to allow for this node's lag."""
         return LAG_MULTIPLIER * self.lag(now)
 

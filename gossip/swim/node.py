@@ -256,7 +256,7 @@ class SwimNode:
             case PingLate(check):
                 self.detector.ping_timed_out(check)
             case VerdictDue(check):
-                self._verification.probed(self.detector.finish_probe(now, check), now)
+                self._verification.probe_finished(self.detector.finish_probe(now, check), now)
             case LookAgain(name):
                 self._verification.probe_again(name, now)
             case RelayLate(seq):
@@ -272,7 +272,7 @@ class SwimNode:
             case PathCheckLate(name):
                 self._path_checks.finish(name)
             case StrangerDue():
-                self._strangers.due(now)
+                self._strangers.handle_timeout(now)
             case _:
                 raise AssertionError(f"nobody handles {timer}")
 
@@ -367,7 +367,7 @@ class SwimNode:
         sender = self.table.name_at.get(source) or str(source)
         is_new = message.node not in self.view.suspicions
         self.view.handle_suspect(message, encoded, now, Origin(Channel.GOSSIP, sender))
-        self._verification.heard(message.node, now, is_new=is_new)
+        self._verification.suspect_received(message.node, now, is_new=is_new)
         self._resend_leave(message)
 
     def _receive_dead(self, encoded: bytes, _source: Address, now: float) -> None:
@@ -382,7 +382,7 @@ class SwimNode:
             assert isinstance(ping, Ping)
             sender = self.detector.receive_ping(ping, source)
             if sender is not None and not self.view.is_leaving:
-                self._strangers.pinged(sender, now)
+                self._strangers.ping_received(sender, now)
 
     def _receive_indirect_ping(self, encoded: bytes, source: Address, now: float) -> None:
         if self._admit_request(encoded):
@@ -403,7 +403,7 @@ class SwimNode:
         self._path_checks.receive_ack(ack.seq)
         if probe is None:
             return
-        self._verification.probed(probe, now)
+        self._verification.probe_finished(probe, now)
         self.last_heard = now  # the ack may come from any address, because a peer can have several
         rtt = now - probe.started
         # A later ack may have come through a relay, so its round-trip time would be wrong.

@@ -61,7 +61,7 @@ class Probe:
         self._nacks_expected = 0
         self._nacks: list[Address] = []  # the distinct source addresses of the nacks received
 
-    def ask(self, relay: Member, *, can_nack: bool) -> None:
+    def add_relay(self, relay: Member, *, can_nack: bool) -> None:
         """Record that `relay` was asked for an indirect ping.
 
         With `can_nack`, the relay is expected to send a nack if the target does not respond.
@@ -129,7 +129,7 @@ class Probe:
         return self.is_refused or (self._stream == "" and bool(self._nacks))
 
     @property
-    def is_complete(self) -> bool:
+    def all_relays_nacked(self) -> bool:
         """Whether every relay has sent a nack, so that no further response is expected."""
         return 0 < self._nacks_expected == len(self._relays) == len(self._nacks)
 

@@ -143,7 +143,7 @@ class Reclaims:
         """Return how many claims are kept."""
         return len(self._claims)
 
-    def consider(self, member: Member, alive: Alive, encoded: bytes | None, now: float) -> None:
+    def add_claim(self, member: Member, alive: Alive, encoded: bytes | None, now: float) -> None:
         """Store `alive` as a claim to the name of `member`, and start pinging both addresses.
 
         Raises:

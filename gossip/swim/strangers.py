@@ -51,13 +51,13 @@ class Strangers:
         self._deadlines = deadlines
         self._asked: Address | None = None  # the peer to contact; None during the cooldown
 
-    def pinged(self, sender: Address, now: float) -> None:
+    def ping_received(self, sender: Address, now: float) -> None:
         """Handle a ping from `sender`. Schedule a push/pull if the sender is unknown and no timer is set."""
         if UNKNOWN_PEER_TIMER not in self._deadlines and self._is_unknown(sender):
             self._asked = sender
             self._deadlines.set(UNKNOWN_PEER_TIMER, now + CONTACT_DELAY)
 
-    def due(self, now: float) -> None:
+    def handle_timeout(self, now: float) -> None:
         """Start the push/pull and the cooldown, unless the peer has become a known member meanwhile."""
         peer, self._asked = self._asked, None
         if peer is not None and self._is_unknown(peer):

@@ -1,8 +1,8 @@
 """A suspicion of a member, whose timeout shrinks as other members confirm it (Lifeguard section 4.2).
 
 A confirmation is independent only if its reporter probed the member itself. A push/pull entry repeats a
-suspicion without naming the accuser. Such a second-hand report (`UNKNOWN_REPORTER`) can start a
-suspicion but never confirms one.
+suspicion without naming the accuser. Such a second-hand report (`UNKNOWN_REPORTER`) can start a suspicion,
+but never confirms one.
 
 This module does not handle messages or timers. The caller reads `deadline` after each confirmation.
 """

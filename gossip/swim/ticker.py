@@ -55,7 +55,7 @@ class GossipTicker:
         if GOSSIP in self._deadlines or not self._piggyback.pending() or not self._has_targets(now):
             return
         interval = self._config.gossip_interval
-        next_tick = floor((now + self._health.patience(now) - self._phase) / interval) + 1
+        next_tick = floor((now + self._health.lag_allowance(now) - self._phase) / interval) + 1
         self._tick = max(next_tick, self._tick + 1)
         self._deadlines.set(GOSSIP, self._phase + self._tick * interval)
 

@@ -72,7 +72,7 @@ class Verification:
         self._deadlines = runtime.deadlines
         self._rng = runtime.rng
 
-    def heard(self, name: str, now: float, *, is_new: bool) -> None:
+    def suspect_received(self, name: str, now: float, *, is_new: bool) -> None:
         """Handle another member's suspect message about `name`.
 
         If the suspicion `is_new`, probe the suspect with a probability such that, on average, `verifiers`
@@ -87,7 +87,7 @@ class Verification:
             self._detector.check(self._table.by_name[name], now)
         self._declare_dead_if_verified(name, suspicion, now)
 
-    def probed(self, probe: Probe, now: float) -> None:
+    def probe_finished(self, probe: Probe, now: float) -> None:
         """Update the suspicion of the probe's target, if any, with the result of a finished probe."""
         name = probe.target.name
         suspicion = self._view.suspicions.get(name)

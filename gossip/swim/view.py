@@ -324,7 +324,7 @@ class View:
 
     def _renew(self, member: Member, alive: Alive, encoded: bytes | None, now: float) -> None:
         if member.address != unpack_address(alive.addr, alive.port):
-            self._reclaims.consider(member, alive, encoded, now)
+            self._reclaims.add_claim(member, alive, encoded, now)
         elif supersedes(MemberState.ALIVE, alive.incarnation, member.state, member.incarnation):
             self._accept(member, alive, encoded, now)
 
@@ -387,7 +387,7 @@ class View:
                 self._refute(alive.incarnation, now)
             return
         if claimed != me.address:
-            self._reclaims.consider(me, alive, None, now)
+            self._reclaims.add_claim(me, alive, None, now)
             return
         is_mine = alive.meta == me.alive.meta and alive.versions == me.alive.versions
         if alive.incarnation > me.incarnation or (alive.incarnation == me.incarnation and not is_mine):
@@ -401,7 +401,7 @@ class View:
             )
         is_highest = accused >= highest_incarnation(self._me, now, self._incarnation_if_started_now(now))
         self._set_incarnation(max(self._me.incarnation, accused) + 1, self._me.alive.meta)
-        self._health.refuted(now)
+        self._health.record_refutation(now)
         self.refutations += 1
         # Key the refutation by address, as memberlist does, so that it does not replace a queued message that
         # is keyed by this node's name. The key is not a string, because a member can have any name, and a

@@ -1,3 +1,5 @@
+"""Tests of parsing an agent's IPC address and formatting a member's IP address."""
+
 from contextlib import suppress
 
 import pytest

@@ -1,3 +1,5 @@
+"""Tests of the conversion between IPC bodies and maps."""
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -85,7 +87,7 @@ def test_a_body_without_keys_holds_zero_values(body):
 
 
 @pytest.mark.parametrize("vec", [8, ["x"], [True], [[1.0]]])
-def test_a_coordinate_that_is_not_made_of_numbers_is_refused(vec):
+def test_a_coordinate_that_is_not_made_of_numbers_is_rejected(vec):
     with pytest.raises(RemoteProtocolError, match="Vec holds"):
         FoundCoordinate.from_fields({"Coord": {"Vec": vec}, "Ok": True})
 

@@ -1,3 +1,5 @@
+"""Tests of the blocking IPC client, against a scripted agent on a real socket."""
+
 import socket
 from struct import pack
 from threading import Thread

@@ -1,3 +1,5 @@
+"""Tests of reading typed values from IPC maps."""
+
 from contextlib import suppress
 
 import pytest

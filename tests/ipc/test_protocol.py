@@ -1,3 +1,5 @@
+"""Tests of both sides of the IPC protocol, including conversations recorded from Serf."""
+
 import json
 import tracemalloc
 from contextlib import suppress
@@ -251,7 +253,7 @@ def test_errors_detected_before_dispatch_have_no_body(error):
 
 
 @pytest.mark.parametrize("command", ["get-coordinates", "no-such-command"])
-def test_an_unknown_command_is_refused_without_a_body(command):
+def test_an_unknown_command_is_rejected_without_a_body(command):
     data = encode_response(Request(command, 4, None), error=UNSUPPORTED_COMMAND)
     assert unpack(data) == [{"Error": "Unsupported command", "Seq": 4}]
 
@@ -430,7 +432,7 @@ def test_a_response_may_be_as_long_as_the_limit():
 
 
 @pytest.mark.parametrize("bomb", [b"\xdd\xff\xff\xff\xff", b"\xdf\xff\xff\xff\xff", b"\x91" * 2000, b"\xc1"])
-def test_length_bombs_and_deep_nesting_are_refused_at_once(bomb):
+def test_length_bombs_and_deep_nesting_are_rejected_at_once(bomb):
     with pytest.raises(RemoteProtocolError, match="bytes are not a valid message"):
         requests_in(bomb)
 

@@ -106,7 +106,7 @@ def test_a_stream_delivers_user_events_and_member_events(cluster, client, progra
 
 
 @pytest.mark.parametrize("program", [OURS, pytest.param(SERF, marks=pytest.mark.serf)])
-def test_a_stream_of_several_filters_is_refused_if_one_is_wrong(cluster, client, program):
+def test_a_stream_of_several_filters_is_rejected_if_one_is_wrong(cluster, client, program):
     result = client(cluster.start(program, "c1")).stream(["member-join", "nonsense"])
     assert result.head["Error"] == "Invalid event filter"
 

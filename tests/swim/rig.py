@@ -77,29 +77,29 @@ class Layer:
     """A delegate that records its callbacks and has its own broadcast queue."""
 
     def __init__(self) -> None:
-        self.heard: list[tuple[str, ...]] = []
+        self.events: list[tuple[str, ...]] = []
         self.finished: list[int] = []
         self.payload: bytes | None = None  # included in acks
         self.completed: list[tuple[str, float, bytes]] = []
         self.queue = BroadcastQueue(100, 1396, [])
 
     def member_joined(self, member: Member, now: float) -> None:
-        self.heard.append(("joined", member.name))
+        self.events.append(("joined", member.name))
 
     def member_updated(self, member: Member, now: float) -> None:
-        self.heard.append(("updated", member.name))
+        self.events.append(("updated", member.name))
 
     def member_gone(self, member: Member, evidence: Evidence, now: float) -> None:
-        self.heard.append(("gone", member.name))
+        self.events.append(("gone", member.name))
 
     def member_suspected(self, member: Member, evidence: Evidence, now: float) -> None:
-        self.heard.append(("suspected", member.name, evidence.accuser))
+        self.events.append(("suspected", member.name, evidence.accuser))
 
     def suspicion_confirmed(self, member: Member, evidence: Evidence, now: float) -> None:
-        self.heard.append(("confirmed", member.name, evidence.reporter))
+        self.events.append(("confirmed", member.name, evidence.reporter))
 
     def suspicion_refuted(self, member: Member, evidence: Evidence, now: float) -> None:
-        self.heard.append(("refuted", member.name))
+        self.events.append(("refuted", member.name))
 
     def pending_broadcasts(self) -> int:
         return len(self.queue)
@@ -138,32 +138,32 @@ class Rig:
         self.node = SwimNode(
             self.config, alive(ME), self.layer, self.effects.append, Runtime(Random(seed)), now=self.now
         )
-        self.meet(*members)
+        self.add_members(*members)
 
     # --- driving ------------------------------------------------------------------------------------------
 
-    def hear(self, *messages: PacketMessage, source: Address = STRANGER) -> None:
+    def receive(self, *messages: PacketMessage, source: Address = STRANGER) -> None:
         """Deliver one datagram that contains `messages`."""
         self.receive_bytes(*map(encode, messages), source=source)
 
     def receive_bytes(self, *parts: bytes, source: Address = STRANGER) -> None:
         """Deliver one datagram that contains the encoded `parts`."""
         for payload in self.node.receive_packet(parts, source, self.now):
-            self.layer.heard.append(("message", payload.decode()))
+            self.layer.events.append(("message", payload.decode()))
 
-    def meet(self, *names: str) -> None:
+    def add_members(self, *names: str) -> None:
         """Add each name as an alive member, and clear the resulting effects."""
         for name in names:
-            self.hear(alive(name), source=home(name))
-        self.forget()
+            self.receive(alive(name), source=home(name))
+        self.clear_records()
 
     def suspect(self, name: str, reporter: str = "n99", incarnation: int = 1) -> None:
         """Deliver a suspect message about `name` from `reporter`."""
-        self.hear(Suspect(incarnation, name, reporter))
+        self.receive(Suspect(incarnation, name, reporter))
 
-    def bury(self, name: str, reporter: str = "n99", incarnation: int = 1) -> None:
+    def declare_dead(self, name: str, reporter: str = "n99", incarnation: int = 1) -> None:
         """Deliver a dead message about `name`. If `reporter` is `name`, the member has left."""
-        self.hear(Dead(incarnation, name, reporter))
+        self.receive(Dead(incarnation, name, reporter))
 
     def merge(self, *rows: NodeState, joining: bool = False) -> None:
         """Merge a push/pull with the entries `rows`."""
@@ -171,7 +171,7 @@ class Rig:
 
     def ack(self, ping: Ping, source: Address = STRANGER) -> None:
         """Deliver the ack for `ping`."""
-        self.hear(Ack(ping.seq), source=source)
+        self.receive(Ack(ping.seq), source=source)
 
     def advance(self, seconds: float) -> None:
         """Advance the clock by `seconds`, firing timers as they become due."""
@@ -195,7 +195,7 @@ class Rig:
 
     def begin_probe(self) -> tuple[Ping, Address]:
         """Advance to the start of the next probe. Return its ping and the target's address."""
-        self.forget()
+        self.clear_records()
         self.fire_until(ProbeDue)
         ((ping, to),) = self.sent(Ping)
         return ping, to
@@ -214,10 +214,10 @@ class Rig:
         while self.node.queue.take(1396, 1):
             pass
 
-    def forget(self) -> None:
+    def clear_records(self) -> None:
         """Clear the recorded effects and delegate callbacks."""
         self.effects.clear()
-        self.layer.heard.clear()
+        self.layer.events.clear()
 
     # --- inspection ---------------------------------------------------------------------------------------
 

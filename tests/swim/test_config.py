@@ -1,3 +1,5 @@
+"""Tests of SWIM's profiles and derived timeouts, compared with values computed by memberlist."""
+
 import json
 from pathlib import Path
 

@@ -1,3 +1,5 @@
+"""Tests of the timer heap: firing order, rescheduling, cancellation and memory use."""
+
 from math import inf
 
 from hypothesis import given

@@ -1,3 +1,5 @@
+"""Tests of the callbacks that SWIM makes to the layer above it."""
+
 from gossip.swim.delegate import Delegate
 from gossip.wire.messages import MemberState, UserMessage
 from tests.swim.rig import Layer, Rig, alive, row
@@ -10,13 +12,13 @@ def test_the_test_layer_implements_exactly_the_delegate_methods():
 
 def test_delegate_receives_all_lifecycle_events_of_a_member_in_order():
     rig = Rig()
-    rig.hear(alive("n1"))
-    rig.hear(alive("n1", 2, meta=b"new"))
+    rig.receive(alive("n1"))
+    rig.receive(alive("n1", 2, meta=b"new"))
     rig.suspect("n1", "n2", incarnation=2)
-    rig.hear(alive("n1", 3))
-    rig.bury("n1", "n2", incarnation=3)
-    rig.hear(alive("n1", 4))
-    assert rig.layer.heard == [
+    rig.receive(alive("n1", 3))
+    rig.declare_dead("n1", "n2", incarnation=3)
+    rig.receive(alive("n1", 4))
+    assert rig.layer.events == [
         ("joined", "n1"),
         ("updated", "n1"),
         ("suspected", "n1", "n2"),
@@ -30,9 +32,9 @@ def test_delegate_receives_all_lifecycle_events_of_a_member_in_order():
 def test_a_refutation_with_new_metadata_also_reports_an_update():
     rig = Rig(members=["n1"])
     rig.suspect("n1")
-    rig.forget()
-    rig.hear(alive("n1", 2, meta=b"new"))
-    assert rig.layer.heard == [("refuted", "n1"), ("updated", "n1")]
+    rig.clear_records()
+    rig.receive(alive("n1", 2, meta=b"new"))
+    assert rig.layer.events == [("refuted", "n1"), ("updated", "n1")]
 
 
 def test_delegate_is_called_after_the_table_is_updated():
@@ -49,8 +51,8 @@ def test_delegate_is_called_after_the_table_is_updated():
 
 def test_a_user_message_is_passed_to_the_upper_layer():
     rig = Rig()
-    rig.hear(UserMessage(b"hello"))
-    assert rig.layer.heard == [("message", "hello")]
+    rig.receive(UserMessage(b"hello"))
+    assert rig.layer.events == [("message", "hello")]
 
 
 def test_push_pull_includes_the_state_of_the_upper_layer():

@@ -1,3 +1,5 @@
+"""Tests of the failure detector: direct, indirect and TCP pings, checks, and acting as a relay."""
+
 from collections import Counter
 from itertools import pairwise
 from random import Random
@@ -44,7 +46,7 @@ def detector(rig: Rig) -> FailureDetector:
     return rig.node.detector
 
 
-def rig_of(*members: str, config: SwimConfig | None = None, seed: int = 1) -> Rig:
+def make_rig(*members: str, config: SwimConfig | None = None, seed: int = 1) -> Rig:
     rig = Rig(config, members=members, seed=seed)
     rig.drain_queue()
     return rig
@@ -58,14 +60,14 @@ def name_at(address: Address) -> str:
 
 
 def test_a_probe_pings_a_member_and_names_the_sender():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     ping, to = rig.begin_probe()
     assert to == home("n1")
     assert ping == Ping(ping.seq, "n1", host(ME), PORT, ME)
 
 
 def test_without_members_the_next_probe_attempt_is_one_interval_later():
-    rig = rig_of()
+    rig = make_rig()
     rig.fire_until(ProbeDue)
     start = rig.now
     assert rig.packets() == []
@@ -85,7 +87,7 @@ def test_first_probes_are_staggered_over_an_interval(interval):
 
 
 def test_after_a_success_the_next_probe_begins_exactly_one_interval_after_this_one():
-    rig = rig_of("n1", "n2")
+    rig = make_rig("n1", "n2")
     ping, _ = rig.begin_probe()
     start = rig.now
     rig.advance(0.3)
@@ -95,7 +97,7 @@ def test_after_a_success_the_next_probe_begins_exactly_one_interval_after_this_o
 
 
 def test_after_a_failure_the_next_probe_begins_at_once():
-    rig = rig_of("n1", "n2")
+    rig = make_rig("n1", "n2")
     rig.begin_probe()
     start = rig.now
     rig.fire_until(ProbeDue)
@@ -105,7 +107,7 @@ def test_after_a_failure_the_next_probe_begins_at_once():
 
 
 def test_poor_local_health_extends_the_probe_deadline():
-    rig = rig_of("n1", "n2")
+    rig = make_rig("n1", "n2")
     rig.node.health.apply(2)
     rig.begin_probe()
     start = rig.now
@@ -114,7 +116,7 @@ def test_poor_local_health_extends_the_probe_deadline():
 
 
 def test_poor_local_health_does_not_extend_the_direct_ping_timeout():
-    rig = rig_of("n1", "n2")
+    rig = make_rig("n1", "n2")
     rig.node.health.apply(2)
     rig.begin_probe()
     start = rig.now
@@ -123,7 +125,7 @@ def test_poor_local_health_does_not_extend_the_direct_ping_timeout():
 
 
 def test_next_probe_starts_immediately_after_a_late_ack_in_an_extended_probe():
-    rig = rig_of("n1", "n2")
+    rig = make_rig("n1", "n2")
     rig.node.health.apply(2)
     ping, _ = rig.begin_probe()
     start = rig.now
@@ -134,7 +136,7 @@ def test_next_probe_starts_immediately_after_a_late_ack_in_an_extended_probe():
 
 
 def test_each_round_probes_every_member_once_in_a_new_order():
-    rig = rig_of(*OTHERS)
+    rig = make_rig(*OTHERS)
     rounds = []
     for _ in range(6):
         names = []
@@ -148,7 +150,7 @@ def test_each_round_probes_every_member_once_in_a_new_order():
 
 
 def test_an_ack_restores_health():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     rig.node.health.apply(2)
     ping, _ = rig.begin_probe()
     rig.ack(ping)
@@ -156,7 +158,7 @@ def test_an_ack_restores_health():
 
 
 def test_an_ack_is_matched_by_sequence_number_only():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     ping, _ = rig.begin_probe()
     rig.ack(ping, source=STRANGER)
     rig.advance(0.9)
@@ -166,15 +168,15 @@ def test_an_ack_is_matched_by_sequence_number_only():
 
 @pytest.mark.parametrize("seq", [0, 2, 77])
 def test_an_unexpected_ack_changes_nothing(seq):
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     rig.begin_probe()
-    rig.hear(Ack(seq))
+    rig.receive(Ack(seq))
     rig.fire_until(VerdictDue)
     assert rig.state("n1") is MemberState.SUSPECT
 
 
 def test_a_second_ack_changes_nothing():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     rig.node.health.apply(5)
     ping, _ = rig.begin_probe()
     rig.ack(ping)
@@ -183,50 +185,50 @@ def test_a_second_ack_changes_nothing():
 
 
 def test_delegate_receives_the_round_trip_time_and_the_ack_payload():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     ping, _ = rig.begin_probe()
     rig.advance(0.25)
-    rig.hear(Ack(ping.seq, b"there"))
+    rig.receive(Ack(ping.seq, b"there"))
     assert rig.layer.completed == [("n1", 0.25, b"there")]
 
 
 @pytest.mark.parametrize(("after", "payload"), [(0.25, None), (0.25, b""), (0.5, b"there"), (0.75, b"there")])
 def test_an_ack_that_is_late_or_has_no_payload_reports_no_round_trip_time(after, payload):
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     ping, _ = rig.begin_probe()
     rig.advance(after)
-    rig.hear(Ack(ping.seq, payload))
+    rig.receive(Ack(ping.seq, payload))
     assert rig.layer.completed == []
     assert rig.state("n1") is MemberState.ALIVE
 
 
 def test_a_member_that_does_not_ack_becomes_a_suspect():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     rig.begin_probe()
     rig.fire_until(VerdictDue)
     assert rig.state("n1") is MemberState.SUSPECT
-    assert rig.layer.heard == [("suspected", "n1", ME)]
+    assert rig.layer.events == [("suspected", "n1", ME)]
     assert rig.node.health.score == 1
 
 
 def test_a_member_whose_incarnation_increased_during_the_probe_is_not_suspected():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     rig.begin_probe()
-    rig.hear(alive("n1", 2))
+    rig.receive(alive("n1", 2))
     rig.fire_until(VerdictDue)
     assert rig.state("n1") is MemberState.ALIVE
 
 
 def test_a_member_that_left_during_the_probe_is_not_suspected():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     rig.begin_probe()
-    rig.bury("n1", "n1")
+    rig.declare_dead("n1", "n1")
     rig.fire_until(VerdictDue)
     assert rig.state("n1") is MemberState.LEFT
 
 
 def test_the_ping_to_a_suspect_includes_the_suspect_message():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     rig.suspect("n1", "n2", incarnation=4)
     rig.drain_queue()
     rig.node.queue.enqueue(b"\x08 not in this packet")
@@ -237,7 +239,7 @@ def test_the_ping_to_a_suspect_includes_the_suspect_message():
 
 
 def test_without_the_buddy_system_a_suspect_gets_an_ordinary_ping():
-    rig = rig_of("n1", config=SwimConfig(tell_suspects=False))
+    rig = make_rig("n1", config=SwimConfig(tell_suspects=False))
     rig.suspect("n1", "n2", incarnation=4)
     rig.drain_queue()
     ping, _ = rig.begin_probe()
@@ -246,7 +248,7 @@ def test_without_the_buddy_system_a_suspect_gets_an_ordinary_ping():
 
 
 def test_sequence_numbers_cannot_be_guessed():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     seqs = []
     for _ in range(50):
         ping, _ = rig.begin_probe()
@@ -259,14 +261,14 @@ def test_sequence_numbers_cannot_be_guessed():
 
 @given(st.floats(0, 1, exclude_max=True))
 def test_sequence_numbers_are_nonzero_32_bit_values(drawn):
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     rig.node.detector._pings._rng = FixedRandom(drawn)
     assert 1 <= rig.node.detector._pings.new_seq() <= MAX_U32
 
 
 def test_long_dead_members_are_reaped_at_the_end_of_a_round():
-    rig = rig_of("n1", "n2")
-    rig.bury("n1", "n3")
+    rig = make_rig("n1", "n2")
+    rig.declare_dead("n1", "n3")
     rig.stop_anti_entropy()
     end = rig.now + 30.0
     while rig.now <= end:
@@ -283,7 +285,7 @@ def test_long_dead_members_are_reaped_at_the_end_of_a_round():
 
 
 def test_a_late_ack_triggers_indirect_pings_with_the_same_sequence_number():
-    rig = rig_of(*OTHERS)
+    rig = make_rig(*OTHERS)
     ping, to = rig.begin_probe()
     rig.fire_until(PingLate)
     asked = rig.sent(IndirectPing)
@@ -296,19 +298,19 @@ def test_a_late_ack_triggers_indirect_pings_with_the_same_sequence_number():
 
 
 def test_only_alive_members_are_used_as_relays():
-    rig = rig_of("n1", "n2", "n3", "n4")
+    rig = make_rig("n1", "n2", "n3", "n4")
     _, to = rig.begin_probe()
     target = name_at(to)
     suspect, dead, left = (name for name in OTHERS[:4] if name != target)
     rig.suspect(suspect, ME)
-    rig.bury(dead, ME)
-    rig.bury(left, left)
+    rig.declare_dead(dead, ME)
+    rig.declare_dead(left, left)
     rig.fire_until(PingLate)
     assert rig.sent(IndirectPing) == []
 
 
 def test_an_indirect_ack_prevents_a_suspicion():
-    rig = rig_of(*OTHERS)
+    rig = make_rig(*OTHERS)
     ping, to = rig.begin_probe()
     rig.fire_until(PingLate)
     rig.ack(ping, source=STRANGER)
@@ -318,17 +320,17 @@ def test_an_indirect_ack_prevents_a_suspicion():
 
 
 def test_missing_nacks_worsen_health_even_if_one_nack_is_duplicated():
-    rig = rig_of(*OTHERS)
+    rig = make_rig(*OTHERS)
     ping, _ = rig.begin_probe()
     rig.fire_until(PingLate)
     for _ in range(3):
-        rig.hear(Nack(ping.seq), source=home("n2"))
+        rig.receive(Nack(ping.seq), source=home("n2"))
     rig.fire_until(VerdictDue)
     assert rig.node.health.score == 2
 
 
 def test_disabling_local_health_disables_nacks_and_refutation_penalties():
-    rig = rig_of(*OTHERS, config=SwimConfig(awareness_max=1))
+    rig = make_rig(*OTHERS, config=SwimConfig(awareness_max=1))
     rig.begin_probe()
     rig.fire_until(PingLate)
     assert [message.nack for message, _ in rig.sent(IndirectPing)] == [False] * 3
@@ -339,30 +341,30 @@ def test_disabling_local_health_disables_nacks_and_refutation_penalties():
 
 
 def test_nacks_from_all_relays_leave_our_health_unchanged():
-    rig = rig_of(*OTHERS)
+    rig = make_rig(*OTHERS)
     ping, _ = rig.begin_probe()
     rig.fire_until(PingLate)
     for name in ("n2", "n3", "n4"):
-        rig.hear(Nack(ping.seq), source=home(name))
+        rig.receive(Nack(ping.seq), source=home(name))
     rig.fire_until(VerdictDue)
     assert rig.node.health.score == 0
 
 
 def test_a_nack_without_a_probe_changes_nothing():
-    rig = rig_of("n1")
-    rig.hear(Nack(1))
+    rig = make_rig("n1")
+    rig.receive(Nack(1))
     assert rig.node.rejected == 0
     assert rig.node.health.score == 0
 
 
 @pytest.mark.parametrize(("versions", "asked"), [(NACKS, True), (STREAM_PINGS, False)])
 def test_nack_requests_require_protocol_4(versions, asked):
-    rig = rig_of("n1")
-    rig.hear(alive("n2", versions=versions))
+    rig = make_rig("n1")
+    rig.receive(alive("n2", versions=versions))
     rig.suspect("n2", "n1")  # so that the probe goes to n1
     while rig.begin_probe()[0].node != "n1":
         pass
-    rig.hear(alive("n2", 2, versions=versions))
+    rig.receive(alive("n2", 2, versions=versions))
     rig.fire_until(PingLate)
     assert [message.nack for message, _ in rig.sent(IndirectPing)] == [asked]
 
@@ -371,7 +373,7 @@ def test_nack_requests_require_protocol_4(versions, asked):
 
 
 def test_a_late_ack_triggers_a_tcp_ping_that_lasts_until_the_probe_deadline():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     rig.node.health.apply(1)
     ping, _ = rig.begin_probe()
     start = rig.now
@@ -384,7 +386,7 @@ def test_a_late_ack_triggers_a_tcp_ping_that_lasts_until_the_probe_deadline():
 
 
 def test_a_tcp_ack_prevents_a_suspicion():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     ping, _ = rig.begin_probe()
     rig.fire_until(PingLate)
     rig.node.stream_ping_answered(ping.seq)
@@ -395,7 +397,7 @@ def test_a_tcp_ack_prevents_a_suspicion():
 
 
 def test_a_tcp_ack_after_the_probe_has_ended_is_ignored():
-    rig = rig_of()
+    rig = make_rig()
     rig.node.stream_ping_accepted(1)
     rig.node.stream_ping_answered(1)
     assert rig.effects == []
@@ -403,17 +405,17 @@ def test_a_tcp_ack_after_the_probe_has_ended_is_ignored():
 
 @pytest.mark.parametrize(("versions", "pinged"), [(STREAM_PINGS, True), (NEITHER, False)])
 def test_tcp_pings_require_protocol_3(versions, pinged):
-    rig = rig_of()
-    rig.hear(alive("n1", versions=versions))
+    rig = make_rig()
+    rig.receive(alive("n1", versions=versions))
     rig.begin_probe()
     rig.fire_until(PingLate)
     assert bool(rig.emitted(OpenStreamPing)) is pinged
 
 
 def test_a_probe_timeout_beyond_the_interval_never_fires():
-    rig = rig_of("n1", config=SwimConfig(probe_interval=0.3, probe_timeout=0.5))
+    rig = make_rig("n1", config=SwimConfig(probe_interval=0.3, probe_timeout=0.5))
     rig.begin_probe()
-    rig.bury("n1", ME)
+    rig.declare_dead("n1", ME)
     assert isinstance(rig.fire(), VerdictDue | GossipDue)
     rig.advance(2.0)
     assert rig.sent(IndirectPing) == []
@@ -424,9 +426,9 @@ def test_a_probe_timeout_beyond_the_interval_never_fires():
 
 def start_check(*members: str, of: str = "n1", config: SwimConfig | None = None) -> tuple[Rig, Ping]:
     """Return a rig with periodic probes disabled that is checking the member `of`, and the ping."""
-    rig = rig_of(*members, config=config)
+    rig = make_rig(*members, config=config)
     rig.stop_probing()
-    rig.forget()
+    rig.clear_records()
     assert rig.node.check_member(of, rig.now)
     ((ping, to),) = rig.sent(Ping)
     assert (ping.node, to) == (of, home(of))
@@ -464,13 +466,13 @@ def test_nacks_count_towards_the_check_that_requested_them():
     rig, ping = start_check(*OTHERS)
     rig.fire_until(PingLate)
     for name in ("n2", "n3"):
-        rig.hear(Nack(ping.seq), source=home(name))
+        rig.receive(Nack(ping.seq), source=home(name))
     rig.fire_until(VerdictDue)
     assert rig.node.health.score == 1
 
 
 def test_a_check_does_not_disturb_the_periodic_probe():
-    rig = rig_of(*OTHERS)
+    rig = make_rig(*OTHERS)
     ping, to = rig.begin_probe()
     start = rig.now
     other = next(name for name in OTHERS if name != ping.node)
@@ -497,7 +499,7 @@ def test_a_member_is_checked_at_most_once_per_probe_interval_even_if_it_acks():
 
 def test_checks_within_a_probe_interval_are_bounded():
     names = [f"n{number}" for number in range(MAX_CHECKS + 1)]
-    rig = rig_of(*names)
+    rig = make_rig(*names)
     rig.stop_probing()
     assert [rig.node.check_member(name, rig.now) for name in names] == [True] * MAX_CHECKS + [False]
     rig.advance(1.0)
@@ -505,9 +507,9 @@ def test_checks_within_a_probe_interval_are_bounded():
 
 
 def test_unknown_members_dead_members_and_this_node_are_not_checked():
-    rig = rig_of("n1", "n2")
-    rig.bury("n1", "n2")
-    rig.forget()
+    rig = make_rig("n1", "n2")
+    rig.declare_dead("n1", "n2")
+    rig.clear_records()
     assert not any(rig.node.check_member(name, rig.now) for name in ("n1", "nobody", ME))
     assert rig.sent(Ping) == []
 
@@ -522,30 +524,30 @@ def test_a_ping_timeout_longer_than_the_interval_does_not_fire_after_the_check()
 
 
 def test_the_ack_goes_to_the_source_address_named_in_the_ping():
-    rig = rig_of()
-    rig.hear(Ping(5, ME, pack_address("10.7.7.7"), 99, "stranger"))
+    rig = make_rig()
+    rig.receive(Ping(5, ME, pack_address("10.7.7.7"), 99, "stranger"))
     assert rig.sent(Ack) == [(Ack(5, None), Address("10.7.7.7", 99))]
 
 
 @pytest.mark.parametrize("ping", [Ping(5), Ping(5, ME, source_port=9), Ping(5, ME, b"\x0a\7\7\7", 0)])
 def test_the_ack_goes_to_the_packet_source_if_the_ping_names_none(ping):
-    rig = rig_of()
-    rig.hear(ping)
+    rig = make_rig()
+    rig.receive(ping)
     assert rig.sent(Ack) == [(Ack(5, None), STRANGER)]
 
 
 def test_only_acks_to_known_members_carry_the_delegate_payload():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     rig.layer.payload = b"here"
-    rig.hear(Ping(7, ME, host("n1"), PORT, "n1"))
-    rig.hear(Ping(8, ME, host("n2"), PORT, "n2"))
+    rig.receive(Ping(7, ME, host("n1"), PORT, "n1"))
+    rig.receive(Ping(8, ME, host("n2"), PORT, "n2"))
     assert rig.sent(Ack) == [(Ack(7, b"here"), home("n1")), (Ack(8), home("n2"))]
 
 
 @pytest.mark.parametrize("name", ["anybody else", "somebody else"])
 def test_a_ping_for_another_name_is_ignored(name):
-    rig = rig_of()
-    rig.hear(Ping(5, name, host("n1"), PORT, "n1"))
+    rig = make_rig()
+    rig.receive(Ping(5, name, host("n1"), PORT, "n1"))
     assert rig.effects == []
     assert rig.node.rejected == 0
 
@@ -557,78 +559,78 @@ REQUEST = IndirectPing(77, host("n2"), PORT, "n2", True, host("n1"), PORT, "n1")
 
 def relayed(rig: Rig, request: IndirectPing = REQUEST) -> int:
     """Deliver an indirect ping request. Return the sequence number of the relayed ping."""
-    rig.hear(request)
+    rig.receive(request)
     return rig.sent(Ping)[-1][0].seq
 
 
 def test_a_relay_sends_the_ping_under_its_own_name():
-    rig = rig_of()
+    rig = make_rig()
     seq = relayed(rig)
     assert rig.sent(Ping) == [(Ping(seq, "n2", host(ME), PORT, ME), home("n2"))]
 
 
 def test_a_relayed_ack_carries_the_original_sequence_number_and_no_payload():
-    rig = rig_of()
-    rig.hear(Ack(relayed(rig), b"coordinates"))
+    rig = make_rig()
+    rig.receive(Ack(relayed(rig), b"coordinates"))
     assert rig.sent(Ack) == [(Ack(77, None), home("n1"))]
 
 
 def test_a_relayed_ack_goes_to_the_packets_source_if_the_request_names_none():
-    rig = rig_of()
-    rig.hear(Ack(relayed(rig, IndirectPing(77, host("n2"), PORT, "n2"))))
+    rig = make_rig()
+    rig.receive(Ack(relayed(rig, IndirectPing(77, host("n2"), PORT, "n2"))))
     assert rig.sent(Ack) == [(Ack(77, None), STRANGER)]
 
 
 def test_port_zero_in_a_request_means_our_own_port():
-    rig = rig_of()
-    rig.hear(IndirectPing(77, host("n2"), 0, "n2"))
+    rig = make_rig()
+    rig.receive(IndirectPing(77, host("n2"), 0, "n2"))
     assert rig.sent(Ping)[0][1] == home("n2")
 
 
 def test_a_relay_sends_a_nack_on_timeout_if_requested():
-    rig = rig_of()
+    rig = make_rig()
     seq = relayed(rig)
     rig.advance(0.49)
     assert rig.sent(Nack) == []
     rig.advance(0.01)
     assert rig.sent(Nack) == [(Nack(77), home("n1"))]
-    rig.hear(Ack(seq))
+    rig.receive(Ack(seq))
     assert rig.sent(Ack) == []
 
 
 def test_a_relay_sends_no_nack_unless_requested():
-    rig = rig_of()
-    rig.hear(IndirectPing(77, host("n2"), PORT, "n2", False, host("n1"), PORT, "n1"))
+    rig = make_rig()
+    rig.receive(IndirectPing(77, host("n2"), PORT, "n2", False, host("n1"), PORT, "n1"))
     rig.advance(0.5)
     assert rig.sent(Nack) == []
     assert len(detector(rig).relays) == 0
 
 
 def test_after_a_relayed_ack_no_nack_follows():
-    rig = rig_of()
-    rig.hear(Ack(relayed(rig)))
+    rig = make_rig()
+    rig.receive(Ack(relayed(rig)))
     rig.advance(5.0)
     assert rig.sent(Nack) == []
 
 
 def test_indirect_pings_are_relayed_only_up_to_the_limit():
-    rig = rig_of(config=SwimConfig(max_relays=2))
+    rig = make_rig(config=SwimConfig(max_relays=2))
     for _ in range(3):
-        rig.hear(REQUEST)
+        rig.receive(REQUEST)
     assert len(rig.sent(Ping)) == 2
     assert len(detector(rig).relays) == 2
     rig.advance(0.5)
-    rig.hear(REQUEST)
+    rig.receive(REQUEST)
     assert len(rig.sent(Ping)) == 3
 
 
 def test_relaying_does_not_disturb_our_own_probe():
-    rig = rig_of("n1", "n9")
+    rig = make_rig("n1", "n9")
     ping, _ = rig.begin_probe()
-    rig.hear(REQUEST)
+    rig.receive(REQUEST)
     ours = rig.sent(Ping)[-1][0]
     assert ours.seq != ping.seq
-    rig.hear(Ack(ours.seq))
+    rig.receive(Ack(ours.seq))
     rig.ack(ping)
     rig.advance(1.0)
     assert Counter(rig.state(name) for name in ("n1", "n9")) == {MemberState.ALIVE: 2}

@@ -1,3 +1,5 @@
+"""Tests of the broadcast queue: priorities, replacement by key, and limits."""
+
 from dataclasses import dataclass, field
 
 from hypothesis import given

@@ -1,3 +1,5 @@
+"""Tests that effects are cheap, immutable values."""
+
 import pytest
 
 from gossip.swim.effects import (

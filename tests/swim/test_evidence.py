@@ -14,19 +14,19 @@ class EvidenceRecorder(Layer):
 
     def __init__(self) -> None:
         super().__init__()
-        self.events: list[tuple[str, Evidence]] = []
+        self.reports: list[tuple[str, Evidence]] = []
 
     def member_suspected(self, member, evidence, now):
-        self.events.append(("suspected", evidence))
+        self.reports.append(("suspected", evidence))
 
     def suspicion_confirmed(self, member, evidence, now):
-        self.events.append(("confirmed", evidence))
+        self.reports.append(("confirmed", evidence))
 
     def suspicion_refuted(self, member, evidence, now):
-        self.events.append(("refuted", evidence))
+        self.reports.append(("refuted", evidence))
 
     def member_gone(self, member, evidence, now):
-        self.events.append(("gone", evidence))
+        self.reports.append(("gone", evidence))
 
 
 def recording_rig(*, probing: bool = False) -> tuple[Rig, list[tuple[str, Evidence]]]:
@@ -34,7 +34,7 @@ def recording_rig(*, probing: bool = False) -> tuple[Rig, list[tuple[str, Eviden
     rig = Rig(members=OTHERS, layer=recorder)
     if not probing:
         rig.stop_probing()
-    return rig, recorder.events
+    return rig, recorder.reports
 
 
 def test_evidence_and_probe_record_fields_default_to_empty():
@@ -45,7 +45,7 @@ def test_evidence_and_probe_record_fields_default_to_empty():
 
 def test_evidence_from_gossip_names_the_accuser_and_the_sender():
     rig, events = recording_rig()
-    rig.hear(Suspect(1, "n1", "n2"), source=home("n4"))
+    rig.receive(Suspect(1, "n1", "n2"), source=home("n4"))
     ((kind, evidence),) = events
     assert (kind, evidence.reporter, evidence.accuser) == ("suspected", "n2", "n2")
     assert evidence.origin == Origin(Channel.GOSSIP, "n4")
@@ -95,6 +95,6 @@ def test_a_confirmation_names_its_reporter_and_shortens_the_deadline():
 def test_evidence_of_a_refutation_has_its_incarnation():
     rig, events = recording_rig()
     rig.suspect("n1", "n2")
-    rig.hear(alive("n1", 2))
+    rig.receive(alive("n1", 2))
     kind, evidence = events[-1]
     assert (kind, evidence.reporter, evidence.accuser, evidence.incarnation) == ("refuted", "n1", "n2", 2)

@@ -1,3 +1,5 @@
+"""Tests of the local health score and of the measured timer lag."""
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -58,7 +60,7 @@ def test_the_score_never_leaves_its_range(deltas):
 def test_a_burst_of_refutations_reaches_the_worst_score():
     health = LocalHealth(8, 1.0)
     for _ in range(7):
-        health.refuted(100.0)
+        health.record_refutation(100.0)
     assert health.score == 7
 
 
@@ -68,7 +70,7 @@ def test_refutation_credit_refills_up_to_the_burst_size(rest):
     for now in (100.0, 100.0 + rest):
         for _ in range(9):
             health.score = 0
-            health.refuted(now)
+            health.record_refutation(now)
             counted.append(health.score)
     restored = min(8, int(rest / REFUTATION_COST_INTERVAL))
     assert counted == [1] * 8 + [0] + [1] * restored + [0] * (9 - restored)
@@ -77,17 +79,17 @@ def test_refutation_credit_refills_up_to_the_burst_size(rest):
 def test_a_refutation_beyond_the_burst_counts_again_after_two_probe_intervals():
     health = LocalHealth(8, 5.0)
     for _ in range(9):
-        health.refuted(100.0)
+        health.record_refutation(100.0)
     health.apply(-7)
-    health.refuted(109.9)
+    health.record_refutation(109.9)
     assert health.score == 0
-    health.refuted(110.0)
+    health.record_refutation(110.0)
     assert health.score == 1
 
 
 def test_refutations_do_not_change_the_score_if_health_is_disabled():
     health = LocalHealth(1, 1.0)
-    health.refuted(100.0)
+    health.record_refutation(100.0)
     assert health.score == 0
 
 
@@ -98,7 +100,7 @@ def test_counted_refutations_are_rate_limited_so_that_health_can_recover(pauses)
     for pause in pauses:
         now += pause
         health.score = 0
-        health.refuted(now)
+        health.record_refutation(now)
         counted += health.score
     assert counted <= 8 + now / REFUTATION_COST_INTERVAL
 
@@ -106,7 +108,7 @@ def test_counted_refutations_are_rate_limited_so_that_health_can_recover(pauses)
 def test_timers_that_fire_on_time_cause_no_lag():
     health = LocalHealth(8, 1.0)
     health.woke(NEGLIGIBLE_LAG, 1.0)
-    assert (health.lag(1.0), health.patience(1.0)) == (0.0, 0.0)
+    assert (health.lag(1.0), health.lag_allowance(1.0)) == (0.0, 0.0)
 
 
 def test_lag_halves_with_each_half_life_and_then_drops_to_zero():
@@ -114,7 +116,7 @@ def test_lag_halves_with_each_half_life_and_then_drops_to_zero():
     health.woke(2.0, 10.0)
     assert health.lag(10.0) == 2.0
     assert health.lag(10.0 + LAG_HALF_LIFE) == pytest.approx(1.0)
-    assert health.patience(10.0) == 2.0 * LAG_MULTIPLIER
+    assert health.lag_allowance(10.0) == 2.0 * LAG_MULTIPLIER
     assert health.lag(10.0 + 10 * LAG_HALF_LIFE) == 0.0
 
 

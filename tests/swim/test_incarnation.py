@@ -1,3 +1,5 @@
+"""Tests of the limits on how fast incarnation numbers may increase."""
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,3 +1,5 @@
+"""Tests of a member's entry, and of the precedence rules for messages about a member."""
+
 import pytest
 
 from gossip.swim.member import Member, supersedes

@@ -1,3 +1,5 @@
+"""Tests of the order in which members are probed, gossiped to and chosen at random."""
+
 from collections import Counter
 from random import Random
 

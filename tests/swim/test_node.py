@@ -1,3 +1,5 @@
+"""Tests of `SwimNode` as a whole: packet dispatch, the gossip timer and periodic push/pulls."""
+
 from collections import Counter
 from itertools import pairwise
 from math import inf
@@ -33,13 +35,13 @@ OTHERS = ("n1", "n2", "n3", "n4", "n5")
 EVENT = b"\x08event"
 
 
-def rig_of(*members: str, config: SwimConfig | None = None, seed: int = 1) -> Rig:
+def make_rig(*members: str, config: SwimConfig | None = None, seed: int = 1) -> Rig:
     rig = Rig(config, members=members, seed=seed)
     rig.stop_probing()
     rig.stop_anti_entropy()
     rig.advance(10.0)
     rig.drain_queue()
-    rig.forget()
+    rig.clear_records()
     return rig
 
 
@@ -56,7 +58,7 @@ def gossip_times(rig: Rig, ticks: int) -> list[float]:
 
 
 def test_an_invalid_message_is_counted_and_reported_and_the_others_are_handled():
-    rig = rig_of()
+    rig = make_rig()
     rig.receive_bytes(b"\xfe nonsense", encode(alive("n1")), b"", b"\x03\xc1")
     assert rig.state("n1") is MemberState.ALIVE
     assert rig.node.rejected == 3
@@ -73,45 +75,45 @@ def make_indirect_ping(number: int) -> IndirectPing:
 
 @pytest.mark.parametrize(("make_ping", "answer"), [(make_ping, Ack), (make_indirect_ping, Ping)])
 def test_requests_in_a_datagram_are_answered_only_up_to_the_limit(make_ping, answer):
-    rig = rig_of()
-    rig.hear(*map(make_ping, range(1, MAX_REQUESTS + 2)), alive("n1"))
+    rig = make_rig()
+    rig.receive(*map(make_ping, range(1, MAX_REQUESTS + 2)), alive("n1"))
     assert len(rig.sent(answer)) == MAX_REQUESTS
     assert [effect.reason for effect in rig.emitted(MessageRejected)] == [
         "more than 2 requests of one kind in a datagram"
     ]
     assert rig.state("n1") is MemberState.ALIVE
-    rig.forget()
-    rig.hear(make_ping(9))
+    rig.clear_records()
+    rig.receive(make_ping(9))
     assert len(rig.sent(answer)) == 1
 
 
 def test_pings_and_indirect_pings_have_separate_limits():
-    rig = rig_of()
-    rig.hear(make_ping(1), make_ping(2), make_indirect_ping(1), make_indirect_ping(2))
+    rig = make_rig()
+    rig.receive(make_ping(1), make_ping(2), make_indirect_ping(1), make_indirect_ping(2))
     assert rig.node.rejected == 0
 
 
 def test_a_request_that_is_repeated_in_a_datagram_is_answered_once():
-    rig = rig_of()
-    rig.hear(make_ping(1), make_ping(1), make_ping(1), make_ping(2))
+    rig = make_rig()
+    rig.receive(make_ping(1), make_ping(1), make_ping(1), make_ping(2))
     assert [ack.seq for ack, _ in rig.sent(Ack)] == [1, 2]
     assert rig.node.rejected == 0
 
 
 def test_an_indirect_ping_that_is_repeated_in_a_datagram_is_relayed_once():
-    rig = rig_of()
-    rig.hear(make_indirect_ping(1), make_indirect_ping(1))
+    rig = make_rig()
+    rig.receive(make_indirect_ping(1), make_indirect_ping(1))
     assert len(rig.sent(Ping)) == 1
 
 
 def test_a_truncated_alive_message_is_rejected():
-    rig = rig_of()
+    rig = make_rig()
     rig.receive_bytes(encode(alive("n1"))[:-1])
     assert rig.node.rejected == 1
 
 
 def test_an_empty_packet_has_no_effect():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     rig.now += 1.0
     rig.node.receive_packet([], home("n1"), rig.now)
     assert rig.node.last_heard < rig.now
@@ -123,26 +125,27 @@ def test_last_heard_is_unset_before_the_first_packet():
 
 
 def test_a_valid_packet_from_a_known_member_updates_last_heard():
-    rig = rig_of("n1")
-    rig.hear(Nack(1), source=home("n1"))
+    rig = make_rig("n1")
+    rig.receive(Nack(1), source=home("n1"))
     assert rig.node.last_heard == rig.now
 
 
 @pytest.mark.parametrize(
-    "prepare", [lambda r: r.suspect("n1"), lambda r: r.bury("n1"), lambda r: r.bury("n1", "n1")]
+    "prepare",
+    [lambda r: r.suspect("n1"), lambda r: r.declare_dead("n1"), lambda r: r.declare_dead("n1", "n1")],
 )
 def test_packets_from_suspect_dead_or_left_members_do_not_update_last_heard(prepare):
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     prepare(rig)
     rig.now += 1.0
-    rig.hear(Nack(1), source=home("n1"))
+    rig.receive(Nack(1), source=home("n1"))
     assert rig.node.last_heard < rig.now
 
 
 def test_packets_from_unknown_peers_do_not_update_last_heard():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     rig.now += 1.0
-    rig.hear(Nack(1), source=STRANGER)
+    rig.receive(Nack(1), source=STRANGER)
     assert rig.node.last_heard < rig.now
 
 
@@ -156,22 +159,22 @@ def test_an_ack_for_our_probe_updates_last_heard_from_any_address():
 def test_an_unexpected_ack_does_not_update_last_heard():
     rig = Rig(members=["n1"])
     ping, _ = rig.begin_probe()
-    rig.hear(Ack(ping.seq + 1), source=STRANGER)
+    rig.receive(Ack(ping.seq + 1), source=STRANGER)
     assert rig.node.last_heard < rig.now
 
 
 def test_an_ack_for_a_relayed_ping_does_not_update_last_heard():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     rig.now += 1.0
-    rig.hear(IndirectPing(5, host("n9"), PORT, "n9", True), source=STRANGER)
+    rig.receive(IndirectPing(5, host("n9"), PORT, "n9", True), source=STRANGER)
     (ping,) = (message for message, _ in rig.sent(Ping))
-    rig.hear(Ack(ping.seq), source=STRANGER)
+    rig.receive(Ack(ping.seq), source=STRANGER)
     assert len(rig.sent(Ack)) == 1
     assert rig.node.last_heard < rig.now
 
 
 def test_invalid_messages_from_a_members_address_do_not_update_last_heard():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     rig.now += 1.0
     rig.receive_bytes(b"\xfe", b"\xff", source=home("n1"))
     assert rig.node.last_heard < rig.now
@@ -180,8 +183,8 @@ def test_invalid_messages_from_a_members_address_do_not_update_last_heard():
 
 
 def test_a_known_alive_message_is_ignored_every_time():
-    rig = rig_of("n1", "n2")
-    rig.bury("n2")
+    rig = make_rig("n1", "n2")
+    rig.declare_dead("n2")
     rig.drain_queue()
     before = list(map(str, rig.node.local_state(join=False).nodes))
     for _ in range(3):
@@ -195,10 +198,10 @@ def test_a_known_alive_message_is_ignored_every_time():
 
 @pytest.mark.parametrize("claim", [Suspect(1, "n1", "n2"), Dead(1, "n1", "n2")])
 def test_a_reporter_that_accuses_a_left_member_is_sent_the_leave_message(claim):
-    rig = rig_of("n1", "n2")
-    rig.bury("n1", "n1", incarnation=3)
-    rig.forget()
-    rig.hear(claim)
+    rig = make_rig("n1", "n2")
+    rig.declare_dead("n1", "n1", incarnation=3)
+    rig.clear_records()
+    rig.receive(claim)
     assert rig.sent(Dead) == [(Dead(3, "n1", "n1"), home("n2"))]
 
 
@@ -215,11 +218,11 @@ def test_a_reporter_that_accuses_a_left_member_is_sent_the_leave_message(claim):
     ],
 )
 def test_the_leave_message_is_not_resent_in_other_cases(accused, incarnation, reporter):
-    rig = rig_of("n1", "n2", "n3", "n4")
-    rig.bury("n1", "n1")
-    rig.bury("n4")
-    rig.forget()
-    rig.hear(Dead(incarnation, accused, reporter))
+    rig = make_rig("n1", "n2", "n3", "n4")
+    rig.declare_dead("n1", "n1")
+    rig.declare_dead("n4")
+    rig.clear_records()
+    rig.receive(Dead(incarnation, accused, reporter))
     assert rig.sent(Dead) == []
 
 
@@ -227,10 +230,10 @@ def test_the_leave_message_is_not_resent_in_other_cases(accused, incarnation, re
 
 
 def test_local_state_includes_members_in_every_state():
-    rig = rig_of("n1", "n2", "n3", "n4")
+    rig = make_rig("n1", "n2", "n3", "n4")
     rig.suspect("n2")
-    rig.bury("n3")
-    rig.bury("n4", "n4")
+    rig.declare_dead("n3")
+    rig.declare_dead("n4", "n4")
     state = rig.node.local_state(join=True)
     assert state.join
     assert [(r.name, r.state) for r in state.nodes] == [
@@ -243,7 +246,7 @@ def test_local_state_includes_members_in_every_state():
 
 
 def test_a_peer_with_incompatible_versions_is_rejected():
-    rig = rig_of()
+    rig = make_rig()
     foreign = bytes((1, 9, 9, 2, 5, 5))
     with pytest.raises(RemoteProtocolError, match="protocol version"):
         rig.merge(row("n1", versions=foreign), row("n2", versions=foreign))
@@ -251,7 +254,7 @@ def test_a_peer_with_incompatible_versions_is_rejected():
 
 
 def test_rejected_entries_are_reported_up_to_the_limit_and_all_are_counted():
-    rig = rig_of()
+    rig = make_rig()
     rig.merge(*(row(f"n{number}", meta=bytes(513)) for number in range(MAX_REPORTED_ROWS + 1)))
     assert len(rig.emitted(MessageRejected)) == MAX_REPORTED_ROWS
     assert rig.node.rejected == MAX_REPORTED_ROWS + 1
@@ -259,19 +262,19 @@ def test_rejected_entries_are_reported_up_to_the_limit_and_all_are_counted():
 
 @pytest.mark.parametrize("name", [ME, ""])
 def test_a_tcp_ping_is_acked_without_a_payload(name):
-    assert rig_of().node.answer_stream_ping(Ping(5, name)) == Ack(5, None)
+    assert make_rig().node.answer_stream_ping(Ping(5, name)) == Ack(5, None)
 
 
 @pytest.mark.parametrize("name", ["a", "z"])
 def test_a_tcp_ping_for_another_name_is_not_acked(name):
-    assert rig_of().node.answer_stream_ping(Ping(5, name)) is None
+    assert make_rig().node.answer_stream_ping(Ping(5, name)) is None
 
 
 # --- gossip -----------------------------------------------------------------------------------------------
 
 
 def test_an_idle_node_has_no_gossip_timer():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     assert GOSSIP not in rig.node.deadlines
 
 
@@ -282,7 +285,7 @@ def test_a_node_without_peers_does_not_gossip():
 
 
 def test_gossip_keeps_the_phase_of_a_free_running_ticker():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     rig.node.queue.enqueue(EVENT)
     rig.node.wake(rig.now)
     (first,) = gossip_times(rig, 1)
@@ -297,7 +300,7 @@ def test_gossip_keeps_the_phase_of_a_free_running_ticker():
 
 @pytest.mark.parametrize("late", [0.007, 0.19, 0.2, 0.75])
 def test_a_driver_that_wakes_late_does_not_move_the_phase(late):
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     rig.node.queue.enqueue(EVENT)
     rig.node.wake(rig.now)
     phase = rig.node.deadlines.when(GOSSIP)
@@ -313,7 +316,7 @@ def test_a_driver_that_wakes_late_does_not_move_the_phase(late):
 
 @given(st.floats(0.001, 3.0), st.integers(0, 2**32), st.lists(st.floats(0.0, 5.0), max_size=12))
 def test_two_gossip_ticks_are_never_closer_than_the_interval(interval, seed, pauses):
-    rig = rig_of("n1", config=SwimConfig(gossip_interval=interval, retransmit_mult=1), seed=seed)
+    rig = make_rig("n1", config=SwimConfig(gossip_interval=interval, retransmit_mult=1), seed=seed)
     times = []
     for pause in pauses:
         rig.now += pause
@@ -336,13 +339,13 @@ def test_the_ticker_has_a_random_phase(interval):
 
 
 def test_a_member_learned_by_push_pull_is_gossiped():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     rig.merge(row("n2"))
     assert GOSSIP in rig.node.deadlines
 
 
 def test_gossip_stops_when_everything_was_sent_often_enough():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     rig.node.queue.enqueue(EVENT)
     rig.node.wake(rig.now)
     rig.advance(60.0)
@@ -361,7 +364,7 @@ def test_the_retransmit_limit_can_use_the_memberlist_formula(others, limit):
 
 
 def check_transmissions(others: int, limit: int, config: SwimConfig) -> None:
-    rig = rig_of(*(f"n{number}" for number in range(1, others + 1)), config=config)
+    rig = make_rig(*(f"n{number}" for number in range(1, others + 1)), config=config)
     assert rig.node.retransmit_limit == limit
     rig.node.queue.enqueue(EVENT)
     rig.node.wake(rig.now)
@@ -383,8 +386,8 @@ def gossip_destinations(rig: Rig, broadcasts: int) -> list[Address]:
 
 
 def test_every_member_gets_gossip_before_any_gets_it_again():
-    rig = rig_of(*OTHERS, config=SwimConfig(retransmit_mult=1))
-    rig.forget()
+    rig = make_rig(*OTHERS, config=SwimConfig(retransmit_mult=1))
+    rig.clear_records()
     addresses = gossip_destinations(rig, 10)
     limit = rig.node.retransmit_limit
     assert len(addresses) == 10 * limit
@@ -393,8 +396,8 @@ def test_every_member_gets_gossip_before_any_gets_it_again():
 
 
 def test_memberlist_gossip_option_picks_random_targets():
-    rig = rig_of(*OTHERS, config=SwimConfig(retransmit_mult=1, memberlist_gossip=True))
-    rig.forget()
+    rig = make_rig(*OTHERS, config=SwimConfig(retransmit_mult=1, memberlist_gossip=True))
+    rig.clear_records()
     addresses = gossip_destinations(rig, 50)
     rounds = [addresses[start : start + 5] for start in range(0, len(addresses), 5)]
     assert len(addresses) == 50
@@ -403,7 +406,7 @@ def test_memberlist_gossip_option_picks_random_targets():
 
 
 def test_a_tick_sends_to_as_many_different_members_as_configured():
-    rig = rig_of(*OTHERS)
+    rig = make_rig(*OTHERS)
     rig.node.queue.enqueue(EVENT)
     rig.node.wake(rig.now)
     gossip_times(rig, 1)
@@ -411,7 +414,7 @@ def test_a_tick_sends_to_as_many_different_members_as_configured():
 
 
 def test_a_tick_ends_when_the_queue_is_empty():
-    rig = rig_of(*OTHERS, config=SwimConfig(retransmit_mult=1, memberlist_gossip=True))
+    rig = make_rig(*OTHERS, config=SwimConfig(retransmit_mult=1, memberlist_gossip=True))
     rig.node.queue.enqueue(EVENT)
     rig.node.wake(rig.now)
     gossip_times(rig, 1)
@@ -421,8 +424,8 @@ def test_a_tick_ends_when_the_queue_is_empty():
 @pytest.mark.parametrize("reporter", ["n2", "n1"])
 @pytest.mark.parametrize(("ago", "is_sent"), [(29.7, True), (30.1, False)])
 def test_dead_and_left_members_receive_gossip_for_the_configured_time(ago, is_sent, reporter):
-    rig = rig_of("n1")
-    rig.bury("n1", reporter)
+    rig = make_rig("n1")
+    rig.declare_dead("n1", reporter)
     rig.drain_queue()
     rig.advance(ago)
     rig.node.queue.enqueue(EVENT)
@@ -432,34 +435,34 @@ def test_dead_and_left_members_receive_gossip_for_the_configured_time(ago, is_se
 
 
 def test_gossip_to_the_dead_of_zero_still_arms_the_timer_at_the_moment_of_death():
-    rig = rig_of("n1", config=SwimConfig(gossip_to_the_dead=0.0))
-    rig.bury("n1")
+    rig = make_rig("n1", config=SwimConfig(gossip_to_the_dead=0.0))
+    rig.declare_dead("n1")
     assert GOSSIP in rig.node.deadlines
 
 
 def test_a_member_that_is_reported_as_left_receives_that_message():
-    rig = rig_of("n1", "n2")
-    rig.bury("n1", "n1", incarnation=4)
+    rig = make_rig("n1", "n2")
+    rig.declare_dead("n1", "n1", incarnation=4)
     rig.advance(0.2)
     assert (Dead(4, "n1", "n1"), home("n1")) in rig.sent(Dead)
 
 
 def test_suspects_are_gossiped_to():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     rig.suspect("n1")
     gossip_times(rig, 1)
     assert [packet.to for packet in rig.packets()] == [home("n1")]
 
 
 def test_a_finished_broadcast_is_reported_with_its_token():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     rig.node.announce(b"new", rig.now, token=7)
     rig.advance(2.0)
     assert rig.layer.finished == [7]
 
 
 def test_a_replaced_broadcast_is_reported_as_finished():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     rig.node.announce(b"new", rig.now, token=7)
     rig.node.announce(b"newer", rig.now, token=8)
     assert rig.layer.finished == [7]
@@ -476,7 +479,7 @@ def push_pulls(rig: Rig, count: int) -> list[tuple[float, str]]:
     """Return the time and the peer of each of the next `count` push/pulls."""
     found = []
     while len(found) < count:
-        rig.forget()
+        rig.clear_records()
         rig.fire_until(PushPullDue)
         found += [(rig.now, effect.node) for effect in rig.emitted(OpenPushPull)]
     return found
@@ -486,8 +489,8 @@ def test_anti_entropy_picks_a_random_alive_member_every_interval():
     rig = Rig(members=OTHERS)
     rig.stop_probing()
     rig.suspect("n1", ME)
-    rig.bury("n2")
-    rig.bury("n3", "n3")
+    rig.declare_dead("n2")
+    rig.declare_dead("n3", "n3")
     found = push_pulls(rig, 40)
     assert set(Counter(name for _, name in found)) == {"n4", "n5"}
     gaps = {round(later - earlier, 6) for (earlier, _), (later, _) in pairwise(found)}
@@ -533,7 +536,7 @@ def test_push_pull_is_less_frequent_above_32_members():
 
 
 def test_push_pull_with_emits_the_effect_for_that_member():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     rig.node.push_pull_with(rig.member("n1"), join=True)
     assert rig.emitted(OpenPushPull) == [OpenPushPull(home("n1"), "n1", join=True)]
 
@@ -547,14 +550,14 @@ def test_the_next_deadline_is_the_earliest_of_all_timers():
 
 
 def test_has_others_alive_is_false_once_the_only_peer_is_dead():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     assert rig.node.table.has_others_alive()
-    rig.bury("n1")
+    rig.declare_dead("n1")
     assert not rig.node.table.has_others_alive()
 
 
 def test_leaving_broadcasts_the_leave_message_and_reports_when_it_is_sent():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     rig.node.leave(rig.now, token=9)
     rig.advance(2.0)
     assert Counter(rig.sent(Dead)) == {(Dead(1, ME, ME), home("n1")): 4}
@@ -562,10 +565,10 @@ def test_leaving_broadcasts_the_leave_message_and_reports_when_it_is_sent():
 
 
 def test_a_node_that_left_still_acks_pings():
-    rig = rig_of("n1")
+    rig = make_rig("n1")
     rig.node.leave(rig.now, token=0)
-    rig.forget()
-    rig.hear(Ping(5, ME))
+    rig.clear_records()
+    rig.receive(Ping(5, ME))
     assert rig.sent(Ack) == [(Ack(5), STRANGER)]
 
 
@@ -597,7 +600,7 @@ def test_member_table_suspicions_and_timers_stay_consistent_for_any_input(steps,
     shuffled = Random(seed)
     for messages, pause in steps:
         source = home(shuffled.choice(OTHERS))
-        rig.hear(*messages, source=source)
+        rig.receive(*messages, source=source)
         rig.advance(pause)
         view, members = rig.node.view, rig.node.table.by_name
         suspects = {name for name, member in members.items() if member.state is MemberState.SUSPECT}
@@ -618,7 +621,7 @@ def test_nodes_share_one_object_for_the_same_alive_message():
 
 
 def test_a_push_pull_reply_is_merged_like_a_request():
-    rig = rig_of()
+    rig = make_rig()
     rig.node.merge_remote_state(PushPull(True, (row("n1"),), b""), rig.now)
     assert rig.state("n1") is MemberState.ALIVE
 
@@ -631,6 +634,6 @@ def test_an_unknown_timer_raises_an_assertion_error():
 
 def test_send_user_sends_one_message_without_piggyback():
     rig = Rig(members=("n1", "n2"))
-    rig.forget()
+    rig.clear_records()
     rig.node.send_user(home("n1"), b"payload")
     assert [(packet.to, packet.parts) for packet in rig.packets()] == [(home("n1"), (b"\x08payload",))]

@@ -15,7 +15,7 @@ def start_path_check(*, config: SwimConfig | None = None) -> tuple[Rig, Ping, Pi
     rig = Rig(config, members=("n1", "n2"))
     rig.stop_probing()
     rig.node.queue.discard("me")
-    rig.forget()
+    rig.clear_records()
     assert rig.node.check_paths("n1", rig.now)
     (small, _), (full, _) = rig.sent(Ping)
     (stream,) = rig.emitted(OpenStreamPing)
@@ -69,10 +69,10 @@ def test_a_failed_check_changes_neither_member_state_nor_health():
     rig.advance(2.0)
     assert rig.state("n1") is MemberState.ALIVE
     assert rig.node.health.score == before
-    assert rig.layer.heard == []
+    assert rig.layer.events == []
 
 
-def test_a_check_is_refused_for_an_unknown_member_or_one_already_being_checked():
+def test_a_check_is_rejected_for_an_unknown_member_or_one_already_being_checked():
     rig, *_ = start_path_check()
     assert not rig.node.check_paths("n1", rig.now)
     assert not rig.node.check_paths("nobody", rig.now)
@@ -88,19 +88,19 @@ def test_concurrent_checks_are_limited():
 
 def test_a_ping_in_the_name_of_a_member_from_another_host_is_reported():
     rig = Rig(members=("n1",))
-    rig.hear(Ping(7, "me", source_node="n1"), source=home("n1"))
+    rig.receive(Ping(7, "me", source_node="n1"), source=home("n1"))
     assert rig.emitted(PingFromElsewhere) == []
-    rig.hear(Ping(8, "me", source_node="n1"), source=STRANGER)
-    rig.hear(Ping(9, "me", source_node="nobody"), source=STRANGER)
+    rig.receive(Ping(8, "me", source_node="n1"), source=STRANGER)
+    rig.receive(Ping(9, "me", source_node="nobody"), source=STRANGER)
     assert rig.emitted(PingFromElsewhere) == [PingFromElsewhere("n1", STRANGER)]
 
 
 def test_an_ack_counts_for_the_member_that_was_pinged():
     rig, *_ = start_path_check()
-    rig.forget()
+    rig.clear_records()
     assert rig.node.check_paths("n2", rig.now)
     (small, _), _ = rig.sent(Ping)
-    rig.hear(Ack(small.seq), source=home("n2"))
+    rig.receive(Ack(small.seq), source=home("n2"))
     rig.advance(2.0)
     assert set(rig.emitted(PathsChecked)) == {
         PathsChecked("n1", False, False, False),
@@ -110,7 +110,7 @@ def test_an_ack_counts_for_the_member_that_was_pinged():
 
 def test_a_tcp_ping_failure_without_a_probe_is_ignored():
     rig = Rig()
-    rig.forget()
+    rig.clear_records()
     rig.node.stream_ping_failed(7, "connection refused", rig.now)
     assert rig.emitted(PathsChecked) == []
     assert rig.node.health.score == 0

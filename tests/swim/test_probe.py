@@ -1,3 +1,5 @@
+"""Tests of how one probe evaluates acks, nacks and the result of the TCP ping."""
+
 from gossip.swim.evidence import ProbeRecord
 from gossip.swim.member import Member
 from gossip.swim.probe import ACCEPTED, MAX_REASON_LENGTH, Probe
@@ -8,10 +10,10 @@ def member(name: str) -> Member:
     return Member(alive(name, 4), 0.0)
 
 
-def ask(cycle: Probe, *names: str) -> None:
+def add_relays(cycle: Probe, *names: str) -> None:
     """Record each named member as a relay that supports nacks."""
     for name in names:
-        cycle.ask(member(name), can_nack=True)
+        cycle.add_relay(member(name), can_nack=True)
 
 
 def probe(seq: int = 7) -> Probe:
@@ -52,14 +54,14 @@ def test_a_tcp_ack_for_another_probe_is_ignored():
 
 def test_each_missing_nack_raises_the_health_score_by_one():
     cycle = probe()
-    ask(cycle, "n2", "n3", "n4")
+    add_relays(cycle, "n2", "n3", "n4")
     cycle.receive_nack(7, home("n2"))
     assert cycle.health_delta == 2
 
 
 def test_a_duplicated_nack_counts_once():
     cycle = probe()
-    ask(cycle, "n2", "n3", "n4")
+    add_relays(cycle, "n2", "n3", "n4")
     for _ in range(3):
         cycle.receive_nack(7, home("n2"))
     assert cycle.health_delta == 2
@@ -67,14 +69,14 @@ def test_a_duplicated_nack_counts_once():
 
 def test_a_nack_from_another_address_of_a_relay_counts():
     cycle = probe()
-    ask(cycle, "n2", "n3")
+    add_relays(cycle, "n2", "n3")
     cycle.receive_nack(7, STRANGER)
     assert cycle.health_delta == 1
 
 
 def test_a_nack_of_an_earlier_or_later_probe_does_not_count():
     cycle = probe()
-    ask(cycle, "n2", "n3", "n4")
+    add_relays(cycle, "n2", "n3", "n4")
     for seq in (6, 8):
         cycle.receive_nack(seq, home("n2"))
     assert cycle.health_delta == 3
@@ -83,7 +85,7 @@ def test_a_nack_of_an_earlier_or_later_probe_does_not_count():
 
 def test_no_nack_is_expected_from_a_relay_without_nack_support():
     cycle = probe()
-    cycle.ask(member("n2"), can_nack=False)
+    cycle.add_relay(member("n2"), can_nack=False)
     cycle.receive_nack(7, home("n2"))
     assert cycle.health_delta == 1
     assert cycle.record().nacked == ()
@@ -91,7 +93,7 @@ def test_no_nack_is_expected_from_a_relay_without_nack_support():
 
 def test_the_record_lists_the_relays_and_which_of_them_sent_a_nack():
     cycle = probe()
-    ask(cycle, "n2", "n3", "n4")
+    add_relays(cycle, "n2", "n3", "n4")
     cycle.receive_nack(7, home("n3"))
     cycle.receive_nack(7, STRANGER)
     assert cycle.record() == ProbeRecord(10.0, ("n2", "n3", "n4"), ("n3", str(STRANGER)), 11.0)
@@ -112,7 +114,7 @@ def test_a_record_has_the_result_of_the_stream_ping():
 def test_target_is_absent_if_its_host_refuses_tcp_or_ignores_it_while_relays_respond():
     silent, refusing, slow, cut_off = probes = [probe() for _ in range(4)]
     for cycle in probes:
-        ask(cycle, "n2")
+        add_relays(cycle, "n2")
         cycle.record_stream_ping()
         if cycle is not cut_off:
             cycle.receive_nack(7, home("n2"))
@@ -129,14 +131,14 @@ def test_target_is_absent_if_its_host_refuses_tcp_or_ignores_it_while_relays_res
 
 def test_a_refused_connection_does_not_raise_the_health_score_even_without_nacks():
     cycle = probe()
-    ask(cycle, "n2")
+    add_relays(cycle, "n2")
     cycle.receive_stream_failure(7, "connection refused", refused=True)
     assert cycle.health_delta == 0
 
 
 def test_a_tcp_ping_that_could_not_be_sent_does_not_show_absence():
     cycle = probe()
-    ask(cycle, "n2")
+    add_relays(cycle, "n2")
     cycle.receive_nack(7, home("n2"))
     assert not cycle.is_target_absent
     cycle.receive_stream_failure(7, "too many streams are open", refused=False)
@@ -145,14 +147,14 @@ def test_a_tcp_ping_that_could_not_be_sent_does_not_show_absence():
 
 def test_a_failure_with_all_nacks_does_not_change_the_health_score():
     cycle = probe()
-    ask(cycle, "n2")
+    add_relays(cycle, "n2")
     cycle.receive_nack(7, home("n2"))
     assert cycle.health_delta == 0
 
 
 def test_extra_nacks_do_not_lower_the_health_score():
     cycle = probe()
-    ask(cycle, "n2")
+    add_relays(cycle, "n2")
     cycle.receive_nack(7, home("n2"))
     cycle.receive_nack(7, home("n3"))
     assert cycle.health_delta == 0
@@ -160,7 +162,7 @@ def test_extra_nacks_do_not_lower_the_health_score():
 
 def test_a_nack_for_another_probe_is_ignored():
     cycle = probe()
-    ask(cycle, "n2")
+    add_relays(cycle, "n2")
     cycle.receive_nack(6, home("n2"))
     assert cycle.health_delta == 1
 
@@ -168,7 +170,7 @@ def test_a_nack_for_another_probe_is_ignored():
 def test_large_sequence_numbers_are_compared_by_value():
     number = 3_000_000_000
     cycle = probe(number)
-    ask(cycle, "n2")
+    add_relays(cycle, "n2")
     cycle.receive_nack(int(str(number)), home("n2"))
     assert cycle.health_delta == 0
     cycle.receive_stream_ack(int(str(number)))

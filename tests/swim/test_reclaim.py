@@ -1,3 +1,5 @@
+"""Tests of when a member's name may move to another address."""
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -26,15 +28,15 @@ TIMEOUT = 0.5
 DECIDED = 2 * TIMEOUT
 
 
-def rig_of(*members: str, gone: str = "") -> Rig:
+def make_rig(*members: str, gone: str = "") -> Rig:
     """Return a rig in which n1 is dead or left, if `gone` names a reporter (n1 itself for left)."""
     rig = Rig(members=members or ("n1", "n2"))
     rig.stop_probing()
     rig.stop_anti_entropy()
     if gone:
-        rig.bury("n1", gone)
+        rig.declare_dead("n1", gone)
     rig.drain_queue()
-    rig.forget()
+    rig.clear_records()
     return rig
 
 
@@ -53,8 +55,8 @@ GONE = pytest.mark.parametrize("gone", ["n1", "n2"], ids=["left", "dead"])
 
 @GONE
 def test_a_claim_to_a_dead_or_left_members_name_pings_both_addresses_before_deciding(gone):
-    rig = rig_of(gone=gone)
-    rig.hear(CLAIM)
+    rig = make_rig(gone=gone)
+    rig.receive(CLAIM)
     assert [ping.node for ping in pings_to(rig, home("n1")) + pings_to(rig, NEW_HOME)] == ["n1", "n1"]
     assert rig.member("n1").address == home("n1")
     assert rig.member("n1").is_gone
@@ -63,8 +65,8 @@ def test_a_claim_to_a_dead_or_left_members_name_pings_both_addresses_before_deci
 
 @GONE
 def test_the_name_passes_on_when_the_old_address_is_silent_and_the_new_one_answers(gone):
-    rig = rig_of(gone=gone)
-    rig.hear(CLAIM)
+    rig = make_rig(gone=gone)
+    rig.receive(CLAIM)
     answer(rig, NEW_HOME)
     rig.advance(DECIDED - 0.01)
     assert rig.member("n1").is_gone
@@ -72,15 +74,15 @@ def test_the_name_passes_on_when_the_old_address_is_silent_and_the_new_one_answe
     assert rig.state("n1") is ALIVE
     assert rig.member("n1").address == NEW_HOME
     assert rig.queued() == [CLAIM]
-    assert rig.layer.heard == [("joined", "n1")]
+    assert rig.layer.events == [("joined", "n1")]
     assert len(rig.node.reclaims) == 0
 
 
 @GONE
 @pytest.mark.parametrize("answers", [1, 2, 3])
 def test_the_name_stays_if_the_old_address_acks_any_ping(gone, answers):
-    rig = rig_of(gone=gone)
-    rig.hear(CLAIM)
+    rig = make_rig(gone=gone)
+    rig.receive(CLAIM)
     answer(rig, NEW_HOME)
     for _ in range(answers - 1):
         rig.advance(TIMEOUT / 2)
@@ -92,15 +94,15 @@ def test_the_name_stays_if_the_old_address_acks_any_ping(gone, answers):
 
 
 def test_each_address_is_pinged_a_fixed_number_of_times():
-    rig = rig_of(gone="n1")
-    rig.hear(CLAIM)
+    rig = make_rig(gone="n1")
+    rig.receive(CLAIM)
     rig.advance(CLAIM_LIFETIME)
     assert len(pings_to(rig, home("n1"))) == len(pings_to(rig, NEW_HOME)) == PINGS
 
 
 def test_the_name_does_not_move_to_an_unresponsive_address():
-    rig = rig_of(gone="n1")
-    rig.hear(CLAIM)
+    rig = make_rig(gone="n1")
+    rig.receive(CLAIM)
     rig.advance(DECIDED)
     assert rig.state("n1") is LEFT
     assert len(rig.node.reclaims) == 0
@@ -108,21 +110,21 @@ def test_the_name_does_not_move_to_an_unresponsive_address():
 
 @pytest.mark.parametrize(("gone", "reporter"), [("n1", "n1"), ("n2", ME)])
 def test_a_responding_owner_is_sent_its_dead_message_to_refute(gone, reporter):
-    rig = rig_of(gone=gone)
-    rig.hear(CLAIM)
-    rig.forget()
-    rig.hear(CLAIM)  # the repeated claim causes no further pings
+    rig = make_rig(gone=gone)
+    rig.receive(CLAIM)
+    rig.clear_records()
+    rig.receive(CLAIM)  # the repeated claim causes no further pings
     assert rig.packets() == []
     rig.node.reclaims.receive_ack(next(iter(rig.node.reclaims._pinged)))
     assert rig.sent(Dead) == [(Dead(1, "n1", reporter), home("n1"))]
 
 
 def test_the_name_moves_shortly_after_the_old_process_exits():
-    rig = rig_of(gone="n1")
-    rig.hear(CLAIM)
+    rig = make_rig(gone="n1")
+    rig.receive(CLAIM)
     answer(rig, NEW_HOME, home("n1"))
     rig.advance(TIMEOUT / 2)
-    rig.forget()
+    rig.clear_records()
     rig.advance(RETRY_AFTER - 0.01)
     assert rig.packets() == []
     rig.advance(0.01)
@@ -132,10 +134,10 @@ def test_the_name_moves_shortly_after_the_old_process_exits():
 
 
 def test_an_expired_claim_is_dropped():
-    rig = rig_of(gone="n1")
-    rig.hear(CLAIM)
+    rig = make_rig(gone="n1")
+    rig.receive(CLAIM)
     for _ in range(30):
-        rig.forget()
+        rig.clear_records()
         rig.advance(RETRY_AFTER)
         if pings_to(rig, home("n1")):
             answer(rig, NEW_HOME, home("n1"))
@@ -146,8 +148,8 @@ def test_an_expired_claim_is_dropped():
 
 
 def test_a_claim_is_dropped_when_its_owner_is_reaped():
-    rig = rig_of(gone="n1")
-    rig.hear(CLAIM)
+    rig = make_rig(gone="n1")
+    rig.receive(CLAIM)
     answer(rig, NEW_HOME)
     (seq, *_) = rig.node.reclaims._pinged
     rig.node.view.forget(rig.node.table.start_round(rig.now + 1))
@@ -159,16 +161,16 @@ def test_a_claim_is_dropped_when_its_owner_is_reaped():
 
 
 def test_an_ack_for_an_unknown_ping_changes_nothing():
-    rig = rig_of(gone="n1")
+    rig = make_rig(gone="n1")
     rig.node.reclaims.receive_ack(77)
     assert rig.effects == []
 
 
 def test_claims_are_kept_only_up_to_the_limit():
     names = [f"n{number}" for number in range(1, MAX_CLAIMS + 2)]
-    rig = rig_of(*names)
+    rig = make_rig(*names)
     for name in names:
-        rig.hear(alive(name, addr=NEW))
+        rig.receive(alive(name, addr=NEW))
     assert len(rig.node.reclaims) == MAX_CLAIMS
     assert [effect.reason for effect in rig.emitted(MessageRejected)] == [
         f"member {names[-1]!r} at another address: 64 address changes are pending"
@@ -184,8 +186,8 @@ def test_claims_are_kept_only_up_to_the_limit():
     ids=["incarnation", "versions"],
 )
 def test_a_claim_with_an_invalid_alive_message_is_rejected(claim):
-    rig = rig_of(gone="n1")
-    rig.hear(claim)
+    rig = make_rig(gone="n1")
+    rig.receive(claim)
     answer(rig, NEW_HOME)
     rig.advance(DECIDED)
     assert rig.member("n1").row() == row("n1", 1, LEFT)
@@ -199,26 +201,26 @@ DECIDED_ALIVE = (0.5 * (PINGS_OF_THE_LIVING - 1) + 1) * TIMEOUT
 
 @pytest.mark.parametrize("suspected", [False, True])
 def test_the_name_of_an_alive_member_moves_if_its_address_does_not_respond(suspected):
-    rig = rig_of()
+    rig = make_rig()
     if suspected:
         rig.suspect("n1", "n2")
-    rig.layer.heard.clear()
-    rig.hear(CLAIM)
+    rig.layer.events.clear()
+    rig.receive(CLAIM)
     answer(rig, NEW_HOME)
     rig.advance(DECIDED_ALIVE - 0.01)
     assert rig.member("n1").address == home("n1")
     rig.advance(0.01)
     assert rig.member("n1").address == NEW_HOME
     assert rig.state("n1") is ALIVE
-    assert rig.layer.heard == [("refuted", "n1")] * suspected + [("updated", "n1")]
+    assert rig.layer.events == [("refuted", "n1")] * suspected + [("updated", "n1")]
     assert rig.emitted(NameConflict) == []
     assert len(rig.node.reclaims) == 0
 
 
 @pytest.mark.parametrize("answers", range(1, PINGS_OF_THE_LIVING + 1))
 def test_the_name_of_an_alive_member_stays_if_it_acks_any_ping(answers):
-    rig = rig_of()
-    rig.hear(CLAIM)
+    rig = make_rig()
+    rig.receive(CLAIM)
     answer(rig, NEW_HOME)
     rig.advance((answers - 1) * TIMEOUT / 2)
     answer(rig, home("n1"))
@@ -230,7 +232,7 @@ def test_the_name_of_an_alive_member_stays_if_it_acks_any_ping(answers):
 
 def test_a_probe_of_the_old_address_does_not_accuse_the_new_owner_of_the_name():
     rig = Rig(members=["n1"])  # the only other member is always being probed
-    rig.hear(CLAIM)
+    rig.receive(CLAIM)
     while rig.member("n1").address != NEW_HOME:
         answer(rig, NEW_HOME)
         rig.fire()
@@ -239,8 +241,8 @@ def test_a_probe_of_the_old_address_does_not_accuse_the_new_owner_of_the_name():
 
 
 def test_a_stale_claim_for_an_unused_address_is_not_a_conflict():
-    rig = rig_of()
-    rig.hear(CLAIM)
+    rig = make_rig()
+    rig.receive(CLAIM)
     answer(rig, home("n1"))
     rig.advance(DECIDED_ALIVE)
     assert rig.emitted(NameConflict) == []
@@ -248,44 +250,44 @@ def test_a_stale_claim_for_an_unused_address_is_not_a_conflict():
 
 
 def test_a_suspended_claim_is_decided_when_the_owner_dies():
-    rig = rig_of()
-    rig.hear(CLAIM)
+    rig = make_rig()
+    rig.receive(CLAIM)
     answer(rig, home("n1"))
     rig.advance(DECIDED_ALIVE)
-    rig.forget()
-    rig.bury("n1", "n2")
+    rig.clear_records()
+    rig.declare_dead("n1", "n2")
     answer(rig, NEW_HOME)
     rig.advance(DECIDED)
     assert rig.member("n1").address == NEW_HOME
 
 
 def test_a_repeated_claim_is_pinged_again_after_the_retry_delay():
-    rig = rig_of()
-    rig.hear(CLAIM)
+    rig = make_rig()
+    rig.receive(CLAIM)
     answer(rig, home("n1"))
     rig.advance(DECIDED_ALIVE)
-    rig.forget()
-    rig.hear(CLAIM)
+    rig.clear_records()
+    rig.receive(CLAIM)
     assert rig.sent(Ping) == []
     rig.advance(RETRY_AFTER)
-    rig.hear(CLAIM)
+    rig.receive(CLAIM)
     assert len(pings_to(rig, home("n1"))) == 1
 
 
 def test_a_claim_that_expired_before_the_owner_died_is_not_retried():
-    rig = rig_of()
-    rig.hear(CLAIM)
+    rig = make_rig()
+    rig.receive(CLAIM)
     answer(rig, home("n1"))
     rig.advance(CLAIM_LIFETIME)
-    rig.forget()
-    rig.bury("n1")
+    rig.clear_records()
+    rig.declare_dead("n1")
     assert rig.sent(Ping) == []
 
 
 @pytest.mark.parametrize("claimant_responds", [False, True])
 def test_a_claim_to_our_own_name_is_a_conflict_only_if_the_claimant_responds(claimant_responds):
-    rig = rig_of()
-    rig.hear(alive(ME, 9, addr=NEW))
+    rig = make_rig()
+    rig.receive(alive(ME, 9, addr=NEW))
     if claimant_responds:
         answer(rig, NEW_HOME)
     rig.advance(DECIDED_ALIVE)
@@ -301,18 +303,18 @@ def test_a_claim_to_our_own_name_is_a_conflict_only_if_the_claimant_responds(cla
 )
 def test_a_conflict_reports_whether_the_other_agent_started_first(theirs, is_older):
     """This agent's incarnation starts at Unix time. Serf's starts at 1, so its start time is unknown."""
-    rig = rig_of()
+    rig = make_rig()
     rig.me.alive = alive(ME, NOW)
     rig.me.incarnation = NOW
-    rig.hear(alive(ME, theirs, addr=pack_address("10.99.9.9")))
+    rig.receive(alive(ME, theirs, addr=pack_address("10.99.9.9")))
     answer(rig, Address("10.99.9.9", PORT))
     rig.advance(DECIDED_ALIVE)
     assert [conflict.is_older for conflict in rig.emitted(NameConflict)] == [is_older]
 
 
 def test_is_claimant_is_true_from_the_first_ack_until_the_claim_expires():
-    rig = rig_of()
-    rig.hear(CLAIM)
+    rig = make_rig()
+    rig.receive(CLAIM)
     assert not rig.node.reclaims.is_claimant(NEW_HOME)
     answer(rig, NEW_HOME, home("n1"))
     rig.advance(CLAIM_LIFETIME - 1)
@@ -331,18 +333,18 @@ STEPS = st.lists(
 
 @given(STEPS)
 def test_no_sequence_of_claims_takes_a_name_from_a_responding_owner(steps):
-    rig = rig_of()
+    rig = make_rig()
     answered = 0
     for step in steps:
         incarnation = rig.member("n1").incarnation
         if step == "claim":
-            rig.hear(alive("n1", incarnation + 1, addr=NEW))
+            rig.receive(alive("n1", incarnation + 1, addr=NEW))
         elif step == "other claim":
-            rig.hear(alive("n1", 1, port=9))
+            rig.receive(alive("n1", 1, port=9))
         elif step == "back":
-            rig.hear(alive("n1", incarnation + 1))
+            rig.receive(alive("n1", incarnation + 1))
         elif step in ("left", "dead"):
-            rig.bury("n1", "n1" if step == "left" else "n2", incarnation)
+            rig.declare_dead("n1", "n1" if step == "left" else "n2", incarnation)
         else:
             rig.now += step
         while rig.node.deadlines.next() <= rig.now:

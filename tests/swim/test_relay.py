@@ -1,3 +1,5 @@
+"""Tests of the table of pings that this node relays for other members."""
+
 import pytest
 
 from gossip.swim.relay import Relay, Relays

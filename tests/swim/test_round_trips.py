@@ -1,3 +1,5 @@
+"""Tests of the ping timeout that is estimated from measured round-trip times."""
+
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,3 +1,5 @@
+"""Tests of how confirmations shorten the suspicion timeout."""
+
 import json
 from pathlib import Path
 

@@ -22,7 +22,7 @@ def idle_rig(*, members: tuple[str, ...] = OTHERS, config: SwimConfig | None = N
     rig.ack(ping, source=to)
     rig.stop_probing()
     rig.drain_queue()
-    rig.forget()
+    rig.clear_records()
     return rig
 
 
@@ -33,11 +33,11 @@ def finish_check(rig: Rig, finds: str, late: float = 0.0) -> None:
     seq = rig.emitted(OpenStreamPing)[-1].seq
     if finds == "refusal":
         rig.node.stream_ping_failed(seq, "connection refused", rig.now, refused=True)
-    elif finds == "a slow agent":
+    elif finds == "slow agent":
         rig.node.stream_ping_accepted(seq)
     if finds != "refusal":
         for to in {to for message, to in rig.sent(IndirectPing) if message.seq == seq}:
-            rig.hear(Nack(seq), source=to)
+            rig.receive(Nack(seq), source=to)
     rig.fire_until(VerdictDue)
 
 
@@ -125,7 +125,7 @@ def test_the_second_check_uses_all_paths_at_once():
     rig = idle_rig()
     accuse(rig, "n2")
     finish_check(rig, "refusal")
-    rig.forget()
+    rig.clear_records()
     while not rig.sent(Ping):
         rig.fire()
     start = rig.now
@@ -149,8 +149,8 @@ def test_a_suspect_that_has_refuted_is_not_checked_again():
     rig = idle_rig()
     accuse(rig, "n2")
     finish_check(rig, "refusal")
-    rig.hear(alive("n1", 2))
-    rig.forget()
+    rig.receive(alive("n1", 2))
+    rig.clear_records()
     rig.advance(2 * GRACE)
     assert rig.sent(Ping) == []
 
@@ -159,7 +159,7 @@ def test_a_suspect_whose_host_accepts_tcp_gets_the_full_timeout():
     rig = idle_rig()
     start = rig.now
     accuse(rig, "n2", "n3", "n4")
-    finish_check(rig, "a slow agent")
+    finish_check(rig, "slow agent")
     assert time_of_death(rig) == pytest.approx(start + suspicion_minimum(4, 6, 1.0))
 
 
@@ -168,11 +168,11 @@ def test_a_suspect_that_acks_the_second_check_is_not_declared_dead_early():
     start = rig.now
     accuse(rig, "n2", "n3", "n4")
     finish_check(rig, "refusal")
-    rig.forget()
+    rig.clear_records()
     while not (pings := rig.sent(Ping)):
         rig.fire()
     assert rig.now >= start + GRACE
-    rig.hear(Ack(pings[0][0].seq), source=home("n1"))
+    rig.receive(Ack(pings[0][0].seq), source=home("n1"))
     assert time_of_death(rig) == pytest.approx(start + suspicion_minimum(4, 6, 1.0))
 
 

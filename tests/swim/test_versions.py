@@ -1,3 +1,5 @@
+"""Tests of the check that all members have compatible protocol versions."""
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,3 +1,5 @@
+"""Tests of the conversion between wire addresses and socket addresses."""
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

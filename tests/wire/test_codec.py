@@ -1,3 +1,5 @@
+"""Tests of encoding and decoding memberlist's messages."""
+
 import tracemalloc
 
 import pytest
@@ -126,7 +128,7 @@ def test_an_alive_needs_an_address_of_4_or_16_bytes(length):
 
 
 @pytest.mark.parametrize("length", [1, 5])
-def test_an_alive_with_too_few_versions_is_refused(length):
+def test_an_alive_with_too_few_versions_is_rejected(length):
     with pytest.raises(RemoteProtocolError, match=f"Vsn has {length} bytes, expected 6 or none"):
         decode(alive(Vsn=b"\1" * length))
 

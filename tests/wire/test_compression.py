@@ -1,3 +1,5 @@
+"""Tests of the compress message."""
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -20,6 +22,6 @@ def test_lzw_is_the_only_algorithm(algorithm):
 
 
 @pytest.mark.parametrize("fields", [{b"Algo": 256}, {b"Algo": b""}, {b"Buf": 1}, {}])
-def test_malformed_fields_are_refused(fields):
+def test_malformed_fields_are_rejected(fields):
     with pytest.raises(RemoteProtocolError):
         expand(COMPRESSED.read(fields), 10)

@@ -65,7 +65,7 @@ def test_a_field_that_is_missing_is_zero():
 
 
 @pytest.mark.parametrize("data", [b"", b"\x02" + packb(HERE), b"\x00"])
-def test_another_version_is_refused(data):
+def test_another_version_is_rejected(data):
     with pytest.raises(RemoteProtocolError, match=r"ack payload of version \w+: expected 01"):
         decode_coordinate(data)
 

@@ -91,7 +91,7 @@ def test_a_timeout_is_signed(value):
     assert I64.read(value, b"Timeout") == value
 
 
-def test_a_timeout_above_63_bits_is_refused():
+def test_a_timeout_above_63_bits_is_rejected():
     with pytest.raises(RemoteProtocolError, match="Timeout is 9223372036854775808, expected"):
         I64.read(2**63, b"Timeout")
 
@@ -123,7 +123,7 @@ def test_names_that_are_not_utf8_round_trip():
     assert pack_struct({"": name})[3:] == b"\xff\xfe\xed\xa0\x80ok"
 
 
-def test_a_struct_that_is_neither_map_nor_array_is_refused():
+def test_a_struct_that_is_neither_map_nor_array_is_rejected():
     with pytest.raises(RemoteProtocolError, match="expected a map, got int"):
         unpack_struct(b"\x01", ())
 

@@ -1,3 +1,5 @@
+"""Tests of encryption and key management, including vectors produced by memberlist."""
+
 import subprocess
 import sys
 from base64 import b64encode
@@ -72,7 +74,7 @@ def test_remove_deletes_a_key_and_ignores_an_unknown_one():
     assert ring.keys == (K16,)
 
 
-def test_removing_the_primary_key_is_refused():
+def test_removing_the_primary_key_is_rejected():
     ring = Keyring([K16, K24])
     with pytest.raises(LocalProtocolError, match=r"^Removing the primary key is not allowed$"):
         ring.remove(K16)
@@ -121,7 +123,7 @@ def test_encrypt_requires_a_known_version_and_a_12_byte_nonce(version, nonce):
 
 
 @pytest.mark.parametrize("payload", [b"", b"\x02" + bytes(44)])
-def test_an_unknown_version_is_refused(payload):
+def test_an_unknown_version_is_rejected(payload):
     with pytest.raises(
         RemoteProtocolError, match=f"unknown encryption version {payload[:1].hex() or 'missing'}"
     ):
@@ -129,7 +131,7 @@ def test_an_unknown_version_is_refused(payload):
 
 
 @pytest.mark.parametrize(("version", "shortest"), [(UNPADDED, 29), (PADDED, 45)])
-def test_a_payload_shorter_than_its_overhead_is_refused(version, shortest):
+def test_a_payload_shorter_than_its_overhead_is_rejected(version, shortest):
     ring = Keyring([K16])
     assert ring.decrypt(ring.encrypt(version, NONCE, b"", b""), b"") == b""
     with pytest.raises(
@@ -139,7 +141,7 @@ def test_a_payload_shorter_than_its_overhead_is_refused(version, shortest):
 
 
 @pytest.mark.parametrize("version", VERSIONS)
-def test_a_changed_payload_or_label_or_key_is_refused(version):
+def test_a_changed_payload_or_label_or_key_is_rejected(version):
     ring = Keyring([K16])
     payload = ring.encrypt(version, NONCE, b"hello", b"label")
     changed = [
@@ -178,7 +180,7 @@ def test_fingerprints_are_short_and_distinct():
 
 
 @pytest.mark.parametrize("end", [b"\x00", b"\x11", b"\xff", b"\x02\x01\x02"])
-def test_broken_padding_is_refused(end):
+def test_invalid_padding_is_rejected(end):
     ring = Keyring([K16])
     block = bytes(16 - len(end)) + end
     unpadded = ring.encrypt(UNPADDED, NONCE, block, b"")

@@ -1,3 +1,5 @@
+"""Tests of the label header in packets and streams."""
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -40,7 +42,7 @@ def test_a_labelled_stream_round_trips():
 
 @pytest.mark.parametrize("label", [b"", b"blue", b"a"])
 @pytest.mark.parametrize("entry", **parametrized(BAD))
-def test_a_broken_label_is_refused(entry, label):
+def test_an_invalid_label_is_rejected(entry, label):
     data = bytes.fromhex(entry["hex"])
     with pytest.raises(RemoteProtocolError):
         unseal(data, encryption=None, label=label)
@@ -52,7 +54,7 @@ def test_a_broken_label_is_refused(entry, label):
 
 
 @pytest.mark.parametrize("entry", **parametrized([*PACKETS, STREAM]))
-def test_a_labelled_message_is_refused_by_members_without_or_with_another_label(entry):
+def test_a_labelled_message_is_rejected_by_members_without_or_with_another_label(entry):
     data, keys = bytes.fromhex(entry["hex"]), keyring_of(entry)
     for label, message in (
         (b"", "labelled, but no label is configured"),
@@ -66,7 +68,7 @@ def test_a_labelled_message_is_refused_by_members_without_or_with_another_label(
             reader.next_event()
 
 
-def test_an_unlabelled_message_is_refused_by_members_with_a_label():
+def test_an_unlabelled_message_is_rejected_by_members_with_a_label():
     plain = bytes.fromhex("0082a44e6f6465a16ea55365714e6f01")
     with pytest.raises(RemoteProtocolError, match="wrong or missing label"):
         unseal(plain, encryption=None, label=b"blue")
@@ -103,7 +105,7 @@ def test_a_stream_reply_authenticates_the_label_without_sending_it():
 
 
 @pytest.mark.parametrize("inner", [b"\xf4\x04blue", b"\xf4\x03red", b"\xf4"])
-def test_two_label_headers_are_refused(inner):
+def test_two_label_headers_are_rejected(inner):
     data = label_header(b"blue") + inner + bytes.fromhex("0082a44e6f6465a16ea55365714e6f01")
     with pytest.raises(WrongLabelError, match="more than one label header"):
         unseal(data, encryption=None, label=b"blue")

@@ -1,3 +1,5 @@
+"""Tests of LZW compression, including vectors produced by Go's `compress/lzw`."""
+
 import tracemalloc
 from contextlib import suppress
 

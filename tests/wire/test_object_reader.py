@@ -58,7 +58,7 @@ def test_memory_use_is_proportional_to_the_input(parts):
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_are_objects_or_refused(data):
+def test_any_bytes_are_objects_or_rejected(data):
     with suppress(RemoteProtocolError):
         objects(new_reader(), data)
 

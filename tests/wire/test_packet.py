@@ -1,3 +1,5 @@
+"""Tests of the layers of a UDP packet, and of the limits on unpacking a packet."""
+
 import tracemalloc
 from bisect import bisect_left as bisect
 from random import Random
@@ -102,7 +104,7 @@ def test_datagrams_are_limited_in_length():
         opened(largest + b"x")
 
 
-def test_plaintext_is_refused_when_keys_are_set():
+def test_plaintext_is_rejected_when_keys_are_set():
     with pytest.raises(RemoteProtocolError):
         unseal(LEAF, encryption=KEYS)
 
@@ -143,7 +145,7 @@ def test_a_truncated_compound_yields_its_complete_leading_parts():
 
 
 @pytest.mark.parametrize("datagram", [b"\x07", b"\x07\x01", b"\x07\x02\x00\x01\x00"])
-def test_a_compound_shorter_than_its_table_is_refused(datagram):
+def test_a_compound_shorter_than_its_table_is_rejected(datagram):
     with pytest.raises(
         RemoteProtocolError, match=f"compound of {len(datagram)} bytes is shorter than its table"
     ):
@@ -151,7 +153,7 @@ def test_a_compound_shorter_than_its_table_is_refused(datagram):
 
 
 @pytest.mark.parametrize("datagram", [b"", b"\x07\x00", compound([b"", b""]), pack_compressed(b"")])
-def test_a_packet_without_a_message_is_refused(datagram):
+def test_a_packet_without_a_message_is_rejected(datagram):
     with pytest.raises(RemoteProtocolError, match=f"datagram of {len(datagram)} bytes holds no message"):
         opened(datagram)
 

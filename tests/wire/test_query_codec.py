@@ -134,13 +134,13 @@ def test_key_responses_round_trip(result, message, keys, primary):
         (decode_conflict_response, b"\x08", "message type 08, expected 06"),
     ],
 )
-def test_broken_bytes_are_refused_with_a_reason(reader, data, reason):
+def test_invalid_bytes_are_rejected_with_a_reason(reader, data, reason):
     with pytest.raises(RemoteProtocolError, match=reason):
         reader(data)
 
 
 @given(st.sampled_from(READERS), st.binary(max_size=60))
-def test_any_bytes_are_read_or_refused(reader, data):
+def test_any_bytes_are_read_or_rejected(reader, data):
     for kind in (b"", b"\x00", b"\x01", b"\x06", b"\x07", b"\x08"):
         try:
             reader(kind + data)

@@ -1,3 +1,5 @@
+"""Tests of encoding and decoding Serf's messages."""
+
 import tracemalloc
 from contextlib import suppress
 
@@ -95,7 +97,7 @@ def test_decode_serf_gossip_rejects_other_message_types(serf):
 
 
 @pytest.mark.parametrize("payload", [b"", b"\x0a\x80", b"\xff"])
-def test_unknown_types_are_refused(payload):
+def test_unknown_types_are_rejected(payload):
     with pytest.raises(
         RemoteProtocolError, match=f"unknown serf message type {payload[:1].hex() or 'missing'}"
     ):
@@ -220,7 +222,7 @@ def test_an_overfull_slot_is_truncated_instead_of_rejected():
     ],
     ids=str,
 )
-def test_a_state_of_wrong_types_is_refused(fields):
+def test_a_state_of_wrong_types_is_rejected(fields):
     with pytest.raises(RemoteProtocolError):
         decode_serf(state(**fields))
 
@@ -237,7 +239,7 @@ def test_a_state_of_wrong_types_is_refused(fields):
     ],
     ids=lambda body: body[:12].hex() or "empty",
 )
-def test_a_broken_state_is_refused(body):
+def test_an_invalid_state_is_rejected(body):
     with pytest.raises(RemoteProtocolError):
         decode_serf(b"\x02" + body)
 

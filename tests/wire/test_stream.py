@@ -1,3 +1,5 @@
+"""Tests of reading and writing TCP streams, and of the reader's limits."""
+
 import tracemalloc
 from bisect import bisect
 from random import Random
@@ -147,12 +149,12 @@ def test_data_after_eof_is_a_local_protocol_error():
 
 
 @pytest.mark.parametrize("data", [PLAIN, pack_compressed(PLAIN), encode(ErrorMessage("no"))])
-def test_plaintext_is_refused_at_its_first_byte_when_keys_are_set(data):
+def test_plaintext_is_rejected_at_its_first_byte_when_keys_are_set(data):
     with pytest.raises(RemoteProtocolError, match=f"^{stream.NOT_ENCRYPTED}$"):
         read(data[:1], KEYS)
 
 
-def test_ciphertext_is_refused_at_its_first_byte_without_keys():
+def test_ciphertext_is_rejected_at_its_first_byte_without_keys():
     sealed = seal_stream(PLAIN, compress=False, encryption=KEYS, nonce=NONCE)
     with pytest.raises(RemoteProtocolError, match=f"^{stream.NOT_CONFIGURED}$"):
         read(sealed[:1])
@@ -243,7 +245,7 @@ def test_a_frame_is_limited_by_its_length():
         read(b"\x0a" + (stream.MAX_FRAME_BYTES + 1).to_bytes(4, "big"), KEYS)
 
 
-def test_a_frame_that_peers_would_refuse_is_not_sent():
+def test_a_frame_that_peers_would_reject_is_not_sent():
     largest = bytes(stream.MAX_FRAME_BYTES - KEYS.overhead)
     assert (
         len(seal_stream(largest, compress=False, encryption=KEYS, nonce=NONCE)) == 5 + stream.MAX_FRAME_BYTES
@@ -363,7 +365,7 @@ def test_an_unencrypted_stream_is_limited_in_length():
     ],
     ids=lambda data: data[:8].hex(),
 )
-def test_malformed_streams_are_refused_without_waiting_for_more(data):
+def test_malformed_streams_are_rejected_without_waiting_for_more(data):
     keys = KEYS if data[0] == 0x0A else None
     for step in (1, len(data)):
         with pytest.raises(RemoteProtocolError):

@@ -82,7 +82,7 @@ def test_the_captured_packets_cover_every_message_type():
     assert len(CAPTURED) == 129
 
 
-def test_a_checksum_inside_compression_is_refused():
+def test_a_checksum_inside_compression_is_rejected():
     entry = next(entry for entry in PROBES if entry["name"] == "udp-crc-inside-compress")
     (part,) = parts_of(entry)
     assert part[0] == MessageType.HAS_CRC
@@ -90,7 +90,7 @@ def test_a_checksum_inside_compression_is_refused():
         decode(part)
 
 
-def test_a_recorded_packet_with_a_wrong_checksum_is_refused():
+def test_a_recorded_packet_with_a_wrong_checksum_is_rejected():
     entry = next(entry for entry in PROBES if entry["name"] == "udp-ping-bad-crc")
     with pytest.raises(RemoteProtocolError, match="wrong checksum"):
         parts_of(entry)
