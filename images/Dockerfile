@@ -20,7 +20,7 @@ RUN cd /tmp/source \
  && mv gossip lb /opt/gossip/lib/ && mv images/gossip/* /opt/gossip/ \
  && sed -i "1s/python3$/$(python3 -c 'import sys; print("python%d.%d" % sys.version_info[:2])')/" /opt/gossip/bin/* \
  && python3 -X no_debug_ranges deploy/package/bytecode.py /opt/gossip/lib \
- && cp -a /opt/gossip /opt/gossip-haproxy && cp -R images/haproxy/s6 /opt/gossip-haproxy/
+ && cp -a /opt/gossip /opt/gossip-haproxy && cp -R --remove-destination images/haproxy/s6 /opt/gossip-haproxy/
 
 # Python's own images come without a compiled standard library, which each agent would compile again as it starts: hence
 # the imports below.

@@ -196,3 +196,14 @@ def test_upgrade_from_a_release_and_back_keeps_edited_settings_without_a_questio
         assert [host.sh(show) for host in released_site] == before
         assert keys_of(released_site[1]) == {key: "2/2"}
         log.info("installed from %s: %s", folder, released_site[1].sh("gossip --version").splitlines()[0])
+
+
+def test_documented_drop_in_and_token_work(site: Site) -> None:
+    _, web = site
+    web.sh("groupadd docker")
+    web.sh(documented("howto/install.md", "Let the agent read the Docker socket"))
+    groups = web.sh(f"grep ^Groups /proc/{web.pid('gossip-agent')}/status").split()
+    assert web.sh("getent group docker").split(":")[2] in groups
+    with_token = f"{documented('design/security.md', 'Local users')}{AS_WWW_DATA} gossip keys --list"
+    assert web.sh(f"cat {KEY_FILE}") in web.sh(with_token)
+    assert "Authentication required" in web.attempt(f"{AS_WWW_DATA} gossip members")[1]
