@@ -118,6 +118,7 @@ peers: .peers/ready  ## the real programs that the tests talk to; no service is 
 	@$(INSTALL) strace patchelf
 	@[ ! -S /var/run/docker.sock ] || $(INSTALL) debootstrap
 	@[ ! -S /var/run/docker.sock ] || { docker compose version || docker-compose version; } >/dev/null 2>&1 || $(INSTALL) docker-compose
+	@[ -x .peers/podman/bin/podman ] || ! command -v micromamba >/dev/null || micromamba create -q -y -p $(CURDIR)/.peers/podman -c conda-forge podman
 
 .peers/ready:
 	@$(UNPACK) haproxy serf nginx

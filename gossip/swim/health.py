@@ -22,7 +22,7 @@ NEGLIGIBLE_LAG = 0.02
 MAX_LAG = 10.0
 LAG_HALF_LIFE = 5.0
 """Seconds after which the recorded lag has decayed to half, if timers fire on time again."""
-PATIENCE = 3.0
+LAG_MULTIPLIER = 3.0
 """The multiple of the lag that is added to timeouts.
 
 An ack can be delayed three times: by this node, by the peer, and again when the ack is read.
@@ -77,7 +77,7 @@ class LocalHealth:
 
     def lag_allowance(self, now: float) -> float:
         """Return the seconds to add to a timeout to allow for this node's lag."""
-        return PATIENCE * self.lag(now)
+        return LAG_MULTIPLIER * self.lag(now)
 
     def scale(self, interval: float) -> float:
         """Return `interval` multiplied by the local health multiplier, which is the score plus one."""

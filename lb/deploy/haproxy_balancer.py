@@ -86,6 +86,14 @@ class HAProxyBalancer:
         self._healths = {
             s: down.get(s, new) if new in (Health.UNKNOWN, Health.IDLE) else new for s, new in healths.items()
         }
+        manual = dict((await self._deployment.worker.known()).manual)
+        excluded = {
+            s for s, row in rows.items() if row.is_excluded or ServerName(s.backend, s.name) in manual
+        }
+        self._healths = {
+            server: Health.EXCLUDED if health.is_drained and server in excluded else health
+            for server, health in self._healths.items()
+        }
         return self._healths
 
     def forget_leavers(self) -> None:

@@ -58,6 +58,11 @@ class ServerStatistics(Struct, frozen=True):
         return self.weight > 0 and self.status.startswith(("UP", "no check"))
 
     @property
+    def is_excluded(self) -> bool:
+        """Whether it would get no requests even in the state ``ready``."""
+        return self.weight == 0 or self.status.startswith("NOLB")
+
+    @property
     def is_down(self) -> bool:
         """Whether HAProxy's checks say so."""
         return self.status.startswith("DOWN")

@@ -16,6 +16,7 @@ class Health(StrEnum):
     UP = "UP"
     DRAINED = "UP, drained"  # its checks pass, and it gets no new requests
     IDLE = "unknown, drained"  # the same without a verdict: it has no check, or none has ended yet
+    EXCLUDED = "UP, excluded"  # gets no requests even if we end our drain: weight 0, or an external drain
     DOWN = "DOWN"  # by its checks, or because it has requests and answers nothing
     REFUSED = "DOWN, refused"  # the same, and its host refuses connections: the process is gone
     UNCHECKED = "no check"  # the balancer does not check it, so it cannot know
@@ -24,12 +25,12 @@ class Health(StrEnum):
     @property
     def is_up(self) -> bool:
         """Whether its checks pass; somebody may have drained it all the same."""
-        return self in (Health.UP, Health.DRAINED)
+        return self in (Health.UP, Health.DRAINED, Health.EXCLUDED)
 
     @property
     def is_drained(self) -> bool:
         """Whether it gets no new requests because somebody said so."""
-        return self in (Health.DRAINED, Health.IDLE)
+        return self in (Health.DRAINED, Health.IDLE, Health.EXCLUDED)
 
     @property
     def is_down(self) -> bool:

@@ -132,7 +132,8 @@ def keep_last(
         now: monotonic seconds.
     """
     stops = {server: reason for server in servers if (reason := reason_to_stop(server, view)) is not None}
-    able = [server for server in stops if server.has_weight and not is_abandoned(server, view)]
+    able = [s for s in stops if s.has_weight and view.health(s.key) is not Health.EXCLUDED]
+    able = [server for server in able if not is_abandoned(server, view)]
     # One that HAProxy has, but has not checked since a reload, gets requests: better than one that stops.
     wanted = (s for s in servers if s.is_staying and s.has_weight and s not in stops)
     if any(view.healths.get(server.key) is Health.UNKNOWN for server in wanted):
@@ -174,7 +175,7 @@ def _preference(server: Endpoint, why: Stop, view: View, now: float) -> tuple[ob
 def doubt(server: Endpoint, view: View) -> Wait | None:
     """Return why the failure of a missing `server` does not count yet, None if both witnesses agree."""
     match view.health(server.key):
-        case Health.UP | Health.DRAINED:
+        case Health.UP | Health.DRAINED | Health.EXCLUDED:
             return Wait.DISPUTED
         case Health.UNKNOWN | Health.IDLE:
             return Wait.UNCONFIRMED

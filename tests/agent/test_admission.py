@@ -207,7 +207,7 @@ async def test_a_source_that_costs_too_much_is_dropped_and_said_so(caplog, monke
             sender.send(ping, where(a))
         await eventually(lambda: a.driver.admission.dropped == 2, "two drops")
         reasons = [getattr(record, "reason", "") for record in caplog.records]
-        assert reasons.count("its datagrams take too much time: some are dropped") == 1
+        assert reasons.count("its datagrams use too much CPU time, so some are dropped") == 1
     sender.close()
 
 

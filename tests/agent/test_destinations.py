@@ -65,7 +65,7 @@ async def test_what_a_forged_member_names_gets_neither_packets_nor_streams(caplo
         assert a.driver.transport.traffic.packets_sent == 0
         assert a.driver.transport.traffic.packets_dropped == 0
         lines = [record.reason for record in caplog.records if hasattr(record, "reason")]
-        assert "nothing is sent there: the address is multicast" in lines
+        assert "not sending to this peer: the address is multicast" in lines
         async with ipc(a) as client:
             assert await client.ask("stats", 2) == ""
     sender.close()

@@ -46,7 +46,7 @@ def test_no_member_is_suspected_under_cpu_contention():
 
 
 def test_members_are_suspected_if_timer_lag_does_not_extend_timeouts(monkeypatch):
-    monkeypatch.setattr(health, "PATIENCE", 0.0)
+    monkeypatch.setattr(health, "LAG_MULTIPLIER", 0.0)
     cluster, watcher = shared_machine_cluster(40)
     advance(cluster, 10)
     compete(cluster, 60)

@@ -6,9 +6,9 @@ from hypothesis import strategies as st
 
 from gossip.swim.health import (
     LAG_HALF_LIFE,
+    LAG_MULTIPLIER,
     MAX_LAG,
     NEGLIGIBLE_LAG,
-    PATIENCE,
     REFUTATION_COST_INTERVAL,
     LocalHealth,
 )
@@ -116,7 +116,7 @@ def test_lag_halves_with_each_half_life_and_then_drops_to_zero():
     health.woke(2.0, 10.0)
     assert health.lag(10.0) == 2.0
     assert health.lag(10.0 + LAG_HALF_LIFE) == pytest.approx(1.0)
-    assert health.lag_allowance(10.0) == 2.0 * PATIENCE
+    assert health.lag_allowance(10.0) == 2.0 * LAG_MULTIPLIER
     assert health.lag(10.0 + 10 * LAG_HALF_LIFE) == 0.0
 
 

@@ -105,7 +105,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
             "Unix socket of the container engine.",
             "--docker-socket",
             "PATH",
-            default="DOCKER_HOST, or /var/run/docker.sock",
+            default="DOCKER_HOST, or Docker's or Podman's socket",
             refine=engine_text,
         ),
     ] = ""

@@ -28,7 +28,8 @@ log = logging.getLogger("gossip.agent")
 async def announce_containers(agent: "Agent", nursery: trio.Nursery) -> None:
     """Start announcing this host's labelled containers, and return once the running ones are in the tags.
 
-    If the agent joined the cluster before that, every load balancer would briefly remove these servers.
+    If the agent joined the cluster before that, every load balancer would briefly remove these servers,
+    even the last server of a backend.
 
     Raises:
         ConfigError: DOCKER_HOST names a remote engine.
@@ -39,11 +40,12 @@ async def announce_containers(agent: "Agent", nursery: trio.Nursery) -> None:
     async def follow_engine(_: "Agent") -> None:
         async with trio.open_nursery() as tasks:
             tasks.start_soon(announcer.run)
-            await watcher.run(on_nothing_found=announcer.started.set)
+            await watcher.run()
 
     nursery.start_soon(agent.run_task, follow_engine)
     with trio.move_on_after(STARTUP_TIMEOUT):
-        await announcer.started.wait()
+        await watcher.scanned.wait()
+    announcer.announce()
 
 
 def notify_balancers(agent: "Agent") -> None:
@@ -57,7 +59,6 @@ class Announcer:
     """Keeps the agent's service tags equal to a set of servers. Removals are immediate, additions batched."""
 
     def __init__(self, agent: "Agent") -> None:
-        self.started = trio.Event()
         self._agent = agent
         self._wanted: frozenset[Server] = frozenset()
         self._announced: frozenset[Server] = frozenset()
@@ -68,7 +69,7 @@ class Announcer:
         """Set the servers to announce."""
         self._wanted = servers
         if self._announced - servers:
-            self._announce()
+            self.announce()
             notify_balancers(self._agent)
         elif servers != self._announced:
             self._has_additions.set()
@@ -76,15 +77,13 @@ class Announcer:
     async def run(self) -> None:
         """Announce additions, at most once per `BATCH_INTERVAL`."""
         self._agent.find_tags = lambda own, drained: allocate(self._announced, own, drained).tags
-        await self._has_additions.wait()  # the delay below makes one batch of the containers found at startup
         while True:
             await trio.sleep(BATCH_INTERVAL)
             await self._has_additions.wait()
             self._has_additions = trio.Event()
-            self._announce()
-            self.started.set()
+            self.announce()
 
-    def _announce(self) -> None:
+    def announce(self) -> None:
         """Update the tags of the containers' services, and leave all other tags unchanged."""
         self._announced = self._wanted
         agent = self._agent

@@ -87,9 +87,12 @@ class Watcher:
         self._refreshes: dict[str, trio.CancelScope] = {}
         self._inspection_slots = trio.CapacityLimiter(MAX_CONCURRENT_INSPECTIONS)
         self._log_limiter = Complaints()
+        self._unscanned: set[str] = set()
+        self.scanned = trio.Event()
+        """Set once each running container has been inspected and probed, or the engine is unreachable."""
 
-    async def run(self, on_nothing_found: Callable[[], None]) -> None:
-        """Follow the engine forever. Call `on_nothing_found` if it is unreachable or has no containers.
+    async def run(self) -> None:
+        """Follow the engine forever.
 
         Raises:
             StartError: the socket is a stale mount, which only a restart of the agent's container renews.
@@ -99,10 +102,10 @@ class Watcher:
             self._client = Client(first_existing(self._sockets))
             began = trio.current_time()
             try:
-                await self._follow(on_nothing_found)
+                await self._follow()
             except EngineError as error:
                 self._log_engine_error(error)
-            on_nothing_found()
+            self.scanned.set()
             await self._exit_if_socket_is_stale()
             if trio.current_time() - began > MAX_RECONNECT_DELAY:
                 delay = MIN_RECONNECT_DELAY
@@ -118,7 +121,7 @@ class Watcher:
                 "exiting, so that a restart of this container mounts the new socket"
             )
 
-    async def _follow(self, on_nothing_found: Callable[[], None]) -> None:
+    async def _follow(self) -> None:
         """Follow the engine until the connection fails."""
         engine = await self._client.negotiate()
         # Falling back to Podman while Docker restarts would withdraw all of Docker's containers.
@@ -130,8 +133,8 @@ class Watcher:
                 "following the container engine",
                 extra={"socket": self._client.path, "api": engine.api, "containers": len(running)},
             )
-            if not running:
-                on_nothing_found()
+            self._unscanned = set(running)
+            self._mark_scanned()
             self._refreshes.clear()
             async with trio.open_nursery() as nursery:
                 self._start_refreshes(nursery, running)
@@ -176,6 +179,13 @@ class Watcher:
             if self._containers.get(container_id) is not None:
                 self._refreshes[container_id] = scope = trio.CancelScope()
                 nursery.start_soon(self._refresh, container_id, scope)
+            else:
+                self._mark_scanned(container_id)
+
+    def _mark_scanned(self, *container_ids: str) -> None:
+        self._unscanned.difference_update(container_ids)
+        if not self._unscanned:
+            self.scanned.set()
 
     async def _refresh(self, container_id: str, scope: trio.CancelScope) -> None:
         """Inspect a container, publish the result, and probe its ports if necessary."""
@@ -184,11 +194,12 @@ class Watcher:
                 container = await self._inspect_with_retries(container_id)
                 self._publish()  # before the probe, which can take long: an old address must go now
                 if container is not None and container.needs_probe:
-                    await self._probe(container)
+                    await self._probe(container_id, container)
             except Exception as error:
                 self._containers.remove(container_id)
                 self._agent.bugs.report("container", error, f"{container_id[:12]} is not announced")
             self._publish()
+            self._mark_scanned(container_id)
         if self._refreshes.get(container_id) is scope:
             del self._refreshes[container_id]
 
@@ -243,12 +254,13 @@ class Watcher:
         names = owner.network_settings.networks or ()
         return resolve(network_labels={name: await self._client.network_labels(name) for name in names})
 
-    async def _probe(self, container: Container) -> None:
+    async def _probe(self, container_id: str, container: Container) -> None:
         """Wait until all endpoints of a container accept connections, then mark the container as ready."""
         addresses = {endpoint.address for endpoint in container.endpoints}
         began, interval = trio.current_time(), MIN_PROBE_INTERVAL
         while not all([await accepts_connections(address, (self._host, LOOPBACK)) for address in addresses]):
             self._log_state(container)
+            self._mark_scanned(container_id)
             await trio.sleep(interval)
             if trio.current_time() - began > FAST_PROBE_PERIOD:
                 interval = min(2 * interval, MAX_PROBE_INTERVAL)

@@ -309,7 +309,7 @@ class Driver:
 
     def _charge(self, source: Address, seconds: float) -> None:
         if self.admission.charge(source, seconds, self.now()):
-            self.complain(str(source), "its datagrams take too much time: some are dropped")
+            self.complain(str(source), "its datagrams use too much CPU time, so some are dropped")
 
     def _contain(self, error: Exception) -> None:
         """Report an unexpected exception caused by a datagram, and keep running.
@@ -387,7 +387,7 @@ class Driver:
             if self.destinations.is_own(to):
                 self.event_log.report_double(to, self.node.members, self.now())
             else:
-                self.event_log.complain(str(to), f"nothing is sent there: {refusal}", self.now())
+                self.event_log.complain(str(to), f"not sending to this peer: {refusal}", self.now())
         return not refusal
 
     def _finish(self, token: int) -> None:

@@ -203,7 +203,7 @@ class Streams:
             case UserMessage():
                 host.receive_user_message(message.payload)
             case Ack() | ErrorMessage():
-                host.complain(incoming.peer, f"{type(message).__name__} cannot open a conversation")
+                host.complain(incoming.peer, f"{type(message).__name__} cannot start a stream")
 
     async def _read(
         self, stream: trio.SocketStream, slot: Place, reader: StreamReader

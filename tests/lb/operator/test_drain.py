@@ -75,6 +75,8 @@ def test_commands_report_what_haproxy_does_at_each_balancer(tmp_path, capsys):
             "web-1 gets no new requests at lb-1 web-1 still gets requests at lb-2: its backend"
         )
         assert (first.in_haproxy()["web-1"], second.in_haproxy()["web-1"]) == ("DRAIN", "UP")
+        say("drain", "web-2")
+        assert second.in_haproxy()["web-1"] == "UP", "web-2 cannot be the last server there"
         assert "at lb-1 web-2 gets no requests at lb-2: its weight is 0" in say("undrain", "web-2")
 
         send(tmp_path / "a", "set server web/web-1 state maint")
