@@ -303,11 +303,11 @@ class Parts:
             self._advice = renderer, about_checks(renderer, self._controller.decisions.plan)
         return self._advice[1]
 
-    async def _witness(self, content: bytes, reason: str, is_new: bool) -> None:
-        """Take note of what HAProxy runs."""
+    async def _witness(self, content: bytes, reason: str, is_new: bool) -> int:
+        """Record what HAProxy runs; return the ID of the change in the history."""
         if self._drift is not None:
             self._drift.note(content)
-        await self._history.witness(content, reason, is_new)
+        return await self._history.witness(content, reason, is_new)
 
     def _overview_beside(self, agent: Agent) -> Overview:
         if self._overview is None:

@@ -17,7 +17,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.serf.members import MemberStatus
-from lb.haproxy.cli_socket import HAProxyError
+from lb.haproxy.cli_socket import AbsentError, HAProxyError
 from lb.haproxy.config_text import ServerName
 from lb.haproxy.statistics import FIRST_CHECK
 from lb.haproxy.traffic import Traffic, traffic
@@ -189,12 +189,16 @@ class Outcomes:
                 start = trio.current_time()
                 # A health check that has just ended can change the decision, so settled twice is required.
                 await self._controller.review()
-                with suppress(HAProxyError):  # a reload may be under way
+                try:
                     rows = await self._runtime.statistics()
                     is_settled = await self._is_settled(rows, backends())
                     if is_settled and was_settled:
                         return rows
                     was_settled = is_settled
+                except AbsentError:
+                    raise  # the admin socket stays open during a reload, so HAProxy is not running
+                except HAProxyError:
+                    pass  # a reload may be under way
                 # With a thousand servers a poll is slow: leave half of the time for applying the command.
                 await trio.sleep(max(POLL_INTERVAL, trio.current_time() - start))
         return await self._runtime.statistics()

@@ -40,12 +40,13 @@ NEW_SERVERS_WAIT = 2.0
 """Longest wait for old workers, in seconds, if new servers need the reload. A WebSocket can last hours."""
 
 
-Witness = Callable[[bytes, str, bool], Awaitable[None]]
-"""Is told which file HAProxy runs, why, and whether it was put there just now."""
+Witness = Callable[[bytes, str, bool], Awaitable[int]]
+"""Records which file HAProxy runs, why, and whether it is new; returns the change's ID in the history."""
 
 
-async def _nobody(_content: bytes, _reason: str, _is_new: bool) -> None:
-    """Be told."""
+async def _nobody(_content: bytes, _reason: str, _is_new: bool) -> int:
+    """Keep no history."""
+    return 0
 
 
 class DeploymentConfig(Struct, frozen=True, kw_only=True):
@@ -275,8 +276,8 @@ class Deployment:
         except HAProxyError as error:
             await self._give_up(goal, before, error)
         else:
-            await self._accept(goal, reason, is_new=must_reload)
-            extra: dict[str, object] = {"event": "lb.swap", "id": self.swaps}
+            change = await self._accept(goal, reason, is_new=must_reload)
+            extra: dict[str, object] = {"event": "lb.swap", "id": change}
             extra |= {"path": "reload" if must_reload else "runtime"}
             extra |= _changes(last.content if last else before, goal.content)
             extra |= {"digest": embedded_digest(goal.content) or done.digest}
@@ -339,8 +340,8 @@ class Deployment:
             self._wake_states.set()
         return took
 
-    async def _accept(self, goal: Goal, reason: str = "", *, is_new: bool = False) -> None:
-        """Record that this goal works, and the reason if it was just brought into effect."""
+    async def _accept(self, goal: Goal, reason: str = "", *, is_new: bool = False) -> int:
+        """Record that this goal works, and the reason if it is new; return the ID of its change."""
         content = goal.content
         if self._is_degraded or self.refusal is not None:
             extra = {"digest": embedded_digest(content)}
@@ -354,15 +355,15 @@ class Deployment:
             self.pause.earlier = None
         self.refusal = None
         self._is_degraded = False
-        await self._keep(content, reason or goal.reason, is_new=is_new)
+        return await self._keep(content, reason or goal.reason, is_new=is_new)
 
-    async def _keep(self, content: bytes, reason: str, *, is_new: bool = True) -> None:
+    async def _keep(self, content: bytes, reason: str, *, is_new: bool = True) -> int:
         """Keep what HAProxy runs, for its next start and for the next life of this program."""
         try:
             await trio.to_thread.run_sync(self._file.keep_good, content)
         except SwapError as error:
             log.warning("cannot save the last known good configuration", extra={"reason": str(error)})
-        await self.witness(content, reason, is_new)
+        return await self.witness(content, reason, is_new)
 
     def _degrade(self, reason: str) -> None:
         if not self._is_degraded:
@@ -396,8 +397,8 @@ class Deployment:
             log.error("rollback failed", extra={"event": "lb.alarm", "reason": str(error)})  # noqa: TRY400
             return
         why = self.refusal.reason if self.refusal else ""
-        await self.witness(good, f"rolled back: {why}", True)
-        extra = {"event": "lb.rollback", "id": self.swaps, "digest": embedded_digest(good)}
+        change = await self.witness(good, f"rolled back: {why}", True)
+        extra = {"event": "lb.rollback", "id": change, "digest": embedded_digest(good)}
         log.warning("rolled back to the last known good configuration", extra=extra)
 
     async def _keep_states(self) -> None:

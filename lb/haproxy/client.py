@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from gossip.errors import may_pass
 from gossip.whole_file import overwrite_file, replace_file
+from lb.haproxy import statistics
 from lb.haproxy.cli_socket import CommandSocket, HAProxyError, UnreachableError, first_present
 from lb.haproxy.config_text import (
     ServerName,
@@ -31,7 +32,6 @@ from lb.haproxy.server_state import (
     ServerRow,
     comparable,
     difference,
-    parse_servers,
 )
 from lb.haproxy.state_file import EMPTY_STATE, absent_lines, make_state
 
@@ -251,11 +251,10 @@ class HAProxy:
         try:
             # Right after a reload, when it matters most, the master is away for a moment.
             found = await self.master.wait_answer(trio.current_time() + STEERING_PATIENCE)
-            rows = await self.runtime.servers() if found.old_workers else ()
-            serving = {row.place for row in rows if row.is_serving}
+            current = await self.runtime.statistics() if found.old_workers else {}
             for worker in found.old_workers:
-                rows = parse_servers(await self.master.ask(f"@!{worker} show servers state"))
-                for command in steering(rows, serving, worker):
+                old = statistics.parse(await self.master.ask(f"@!{worker} {statistics.COMMAND}"))
+                for command in steering(old, current, worker):
                     await self.master.ask(f"experimental-mode on;@!{worker} {command}")
         except HAProxyError:
             return False

@@ -33,7 +33,7 @@ from lb.haproxy.marks import (
 )
 from lb.policy.plan import Backend, Plan, Server
 from lb.render.owner_file import OwnerFile, Place, Proxy, is_socket
-from lb.render.protection import Protection, protect
+from lb.render.protection import Protection, missing_global_lines, protect
 from lb.render.renderer import RenderConfig, Rendered
 from lb.render.verify_output import inspect
 
@@ -164,7 +164,8 @@ def _global_part(
     """Return what ``global`` lacks, and where to add it; `admin_socket` is "" if it needs none."""
     place = file.global_place()
     is_there = not admin_socket or _has_socket(file, admin_socket, variables)
-    lines = () if is_there else (_socket_line(admin_socket),)
+    lines: tuple[str, ...] = () if is_there else (_socket_line(admin_socket),)
+    lines = (*lines, *missing_global_lines(file))
     return (file.top(), ("global", *lines)) if place is None else (place, lines)
 
 

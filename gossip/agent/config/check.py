@@ -22,6 +22,7 @@ OTHER_PREFIXES = ("GOSSIP_LB_", UNIT_PREFIX)
 """Prefixes of variables that are not settings of the agent: the load balancer's and the systemd units'."""
 FOREIGN_VARIABLE = "environment variable {} sets nothing here (see --help for the settings)"
 MAX_DNS_LABEL = 63
+_DEPRECATED_ROLE = "Deprecation warning: '--role' has been replaced with '--tag role=ROLE'"
 _UNDECODABLE = re.compile("[\udc80-\udcff]")
 _PLAIN_NAME = re.compile(r"[A-Za-z0-9.-]+")
 _SECRET_REMEDIES = {"encrypt_key": "--encrypt-file or GOSSIP_ENCRYPT_KEY", "rpc_auth": "GOSSIP_RPC_AUTH"}
@@ -75,7 +76,9 @@ def config_warnings(
         if holds_other_tag(value)
     ]
     foreign = foreign_variables(AgentConfig, environ, ENVIRONMENT_PREFIX, OTHER_PREFIXES)
-    return [*in_vain, *joined, *map(FOREIGN_VARIABLE.format, foreign), *_secret_warnings(overrides, config)]
+    deprecated = [_DEPRECATED_ROLE] if overrides.get("role") else []
+    secrets = _secret_warnings(overrides, config)
+    return [*deprecated, *in_vain, *joined, *map(FOREIGN_VARIABLE.format, foreign), *secrets]
 
 
 def _secret_warnings(overrides: Mapping[str, object], config: AgentConfig) -> list[str]:

@@ -4,7 +4,6 @@ Every source is checked on its own, and the result once at the end. After that, 
 """
 
 import os
-import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -28,8 +27,6 @@ from gossip.wire.keyring import decode_key
 MAX_KEY_FILE_BYTES = 1024
 NO_KEY = "none"
 """Stands in a key file for no encryption. An empty file is an error: a key may have been lost."""
-SERVICE_NAME = re.compile(r"[A-Za-z0-9_.:-]+")
-"""What HAProxy permits in the name of a backend."""
 
 
 def load_config(
@@ -102,14 +99,6 @@ def _with_tags_from_file(config: AgentConfig) -> AgentConfig:
 
 
 def _service_tags(services: Mapping[str, str]) -> dict[str, str]:
-    for name, places in services.items():
-        if not SERVICE_NAME.fullmatch(name):
-            raise ConfigError(f"service {name!r}: a backend's name has letters, digits, '_', '.', ':' or '-'")
-        if not _has_places(places):
-            raise ConfigError(
-                f"service {name}={places}: expected a port, or HOST:PORT if it is not at this agent's "
-                "address, and a blank before each further one"
-            )
     return {f"{SERVICE}{name}": places for name, places in services.items()}
 
 

@@ -4,9 +4,7 @@ import pytest
 
 from lb.deploy.server_diff import explain_reloads, find_change, with_servers_of
 from lb.haproxy.config_text import ServerName, ServerPlace, configured_servers
-from lb.haproxy.old_workers import steering
 from lb.haproxy.server_commands import NewServer, ServerChange, commands
-from lb.haproxy.server_state import parse_servers
 from tests.lb.render.owners import ORDINARY, rendered
 
 A, B = ServerName("web", "a"), ServerName("web", "b")
@@ -103,17 +101,6 @@ def test_new_server_waits_for_its_check_only_if_others_serve():
     [waiting], [first] = list(commands(change, {"web"})), list(commands(change, set()))
     assert waiting == f"{first};set server web/b health down"
     assert "add server web/b [fd00::2]:80 " in first
-
-
-HEAD = "be_name srv_name srv_addr srv_port srv_op_state srv_admin_state srv_check_result srv_check_state"
-
-
-def test_old_worker_is_steered_only_if_it_has_a_server_to_avoid():
-    rows = parse_servers(f"1\n# {HEAD}\nweb a 10.0.0.1 80 2 0 3 6\nweb b 10.0.0.2 80 2 0 3 6\n")
-    a, b = (row.place for row in rows)
-    assert list(steering(rows, {a, b})) == []
-    assert list(steering(rows, {b})) == ["set var proc.lb_use_web str(b)"]
-    assert list(steering(rows, set())) == [], "it would have none left"
 
 
 EDITED = "    option httplog\n"

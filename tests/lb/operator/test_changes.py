@@ -22,6 +22,8 @@ def test_changes_are_told_with_their_reasons_and_files(tmp_path, capsys):
         site.add("web-2")
         eventually(lambda: "web-2 arrived" in said("history"), PATIENCE, "the last change in the history")
         *_, last = json.loads(said("history", "--format=json"))["changes"]
+        logged = f"event=lb.swap id={last['id']} "
+        eventually(lambda: logged in (tmp_path / "lb-1.log").read_text(), PATIENCE, "the same ID in the log")
         change = said("diff", str(last["id"]))
         assert "\n+    server web-2 " in change
         assert "\n-    server" not in change
