@@ -8,7 +8,7 @@ UNPACK := tests/tools/unpack_peer.sh .peers
 export PATH := $(PATH):$(CURDIR)/.peers/usr/sbin:$(CURDIR)/.peers/usr/bin
 export PYTHONDONTWRITEBYTECODE =
 
-.PHONY: help demo test quick check unit programs pure images sites haproxy-versions haproxy-all peers soak accept-lb accept-containers accept-page bench bench-dense bench-guard bench-accept fuzz papers package lock clean
+.PHONY: help demo test quick quick-tests check unit programs pure images sites haproxy-versions haproxy-all peers soak accept-lb accept-containers accept-page bench bench-dense bench-guard bench-accept fuzz papers package lock clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*##/\t/' | expand -t 14
@@ -17,6 +17,8 @@ demo: $(VENV)/ready .peers/ready  ## watch HAProxy follow a real gossip cluster 
 	$(BIN)/gossip-lb demo
 
 PACKAGE := $(if $(shell command -v micromamba),package)
+
+QUICK := tests/wire tests/swim tests/serf tests/lb/policy tests/lb/render
 
 # Most tests wait, so several kinds share the cores. Sites under load come afterwards: their tests count what a site loses
 # while it changes, and need a machine that has time left.
@@ -28,6 +30,12 @@ test unit: peers
 
 test:  ## everything that must hold before a commit lands
 unit:  ## the same without `check`
+
+quick: $(VENV)/ready  ## lint, types, and the tests that need no root, network or containers (about a minute)
+	$(MAKE) --no-print-directory --jobs --keep-going --output-sync check quick-tests
+
+quick-tests: $(VENV)/ready
+	HYPOTHESIS_PROFILE=quick $(BIN)/python -m pytest -q -n 2 -m 'not haproxy and not serf and not rounds' $(QUICK)
 
 check: $(VENV)/ready  ## style, types, layers
 	$(BIN)/ruff format --check .

@@ -21,6 +21,7 @@ PEERS = Path(__file__).resolve().parents[1] / ".peers"
 os.environ["PATH"] += f":{PEERS}/usr/sbin:{PEERS}/usr/bin"
 
 settings.register_profile("dev", max_examples=50, deadline=None)
+settings.register_profile("quick", max_examples=10, deadline=None, derandomize=True)
 settings.register_profile(
     "ci",
     max_examples=100,  # each time the same ones; `make soak` draws new ones
@@ -51,9 +52,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for item in items:
         for program in ("serf", "haproxy"):
             if item.get_closest_marker(program) and not shutil.which(program):
-                item.add_marker(
-                    pytest.mark.skip(reason=f"{program} IS NOT INSTALLED: run make peers")
-                )
+                item.add_marker(pytest.mark.skip(reason=f"{program} IS NOT INSTALLED: run make peers"))
         if lacks_engine and item.get_closest_marker("docker"):
             item.add_marker(pytest.mark.skip(reason=lacks_engine))
         if item.get_closest_marker("soak") and not wants_soak:

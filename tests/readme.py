@@ -1,7 +1,8 @@
-"""The commands that the README tells a person to type."""
+"""The commands that the README tells the reader to type."""
 
 import re
 from pathlib import Path
+from textwrap import dedent
 
 README = Path(__file__).resolve().parents[1] / "README.md"
 
@@ -9,4 +10,4 @@ README = Path(__file__).resolve().parents[1] / "README.md"
 def blocks_of(section: str) -> list[list[str]]:
     """Return the lines of each block of commands in a section."""
     text = README.read_text().partition(f"## {section}\n")[2].partition("\n## ")[0]
-    return [block.splitlines() for block in re.findall(r"```sh\n(.*?)```", text, re.DOTALL)]
+    return [dedent(block).strip().splitlines() for block in re.findall(r"```sh\n(.*?)```", text, re.DOTALL)]

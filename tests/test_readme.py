@@ -56,7 +56,7 @@ def test_a_clone_installs_and_runs_as_the_readme_says(tmp_path: Path) -> None:
     shutil.copytree(ROOT, clone, ignore=shutil.ignore_patterns(*others))
     subprocess.run([sys.executable, "-m", "venv", venv], check=True, timeout=100)
     path = {"PATH": f"{venv}/bin:/usr/bin:/bin", "HOME": str(tmp_path)}
-    _package, lines = blocks_of("Install it")
+    (lines,) = blocks_of("Try the agent on one machine")
     for line in lines:
         where = clone if line.startswith("pip") else tmp_path
         done = subprocess.run(
@@ -76,8 +76,8 @@ def test_a_clone_installs_and_runs_as_the_readme_says(tmp_path: Path) -> None:
 
 
 def test_every_make_target_in_the_readme_exists() -> None:
-    targets = re.findall(r"^make ([a-z-]+)", README.read_text(), re.MULTILINE)
-    assert {"demo", "test"} <= set(targets)
+    targets = re.findall(r"(?:^|`)make ([a-z-]+)", README.read_text(), re.MULTILINE)
+    assert {"demo", "test", "quick", "package"} <= set(targets)
     makefile = (ROOT / "Makefile").read_text()
     assert [target for target in targets if not re.search(rf"^{target}:", makefile, re.MULTILINE)] == []
 

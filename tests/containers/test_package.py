@@ -1,6 +1,7 @@
 """The packages of `make package` on Debian hosts: a site is made, upgraded and taken back, and removed."""
 
 import os
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -58,15 +59,18 @@ def files(host: Host) -> set[str]:
 
 
 def test_a_site_is_installed_upgraded_taken_back_and_removed_without_a_failed_request(
-    site: tuple[Host, Host],
+    site: tuple[Host, Host], packages: Path
 ) -> None:
     balancer, web = site
     balancer.sh("systemctl enable -q --now haproxy")
     web.sh("systemctl enable -q --now nginx")
     before = {host: files(host) for host in (balancer, web)}
-    for host, lines in zip((balancer, web), blocks_of("Serve a site"), strict=True):
-        type_at(host, lines)
-    wait_until(lambda: "web-1" in balancer.sh("gossip-lb status"), "the web server is in use")
+    (make_key,), on_balancer, on_web, (status,), deploy = blocks_of("Quick start")
+    subprocess.run(make_key, shell=True, cwd=packages, check=True)
+    type_at(balancer, on_balancer)
+    type_at(web, on_web)
+    wait_until(lambda: "web-1" in balancer.sh(status), "the web server is in use")
+    type_at(web, deploy)
 
     haproxy = balancer.pid("haproxy")
     with requests((balancer.address, 80), RATE) as tally:
@@ -77,7 +81,7 @@ def test_a_site_is_installed_upgraded_taken_back_and_removed_without_a_failed_re
         key = balancer.sh("gossip keygen")
         for host in (balancer, web):
             host.sh(f"(umask 077; echo {key} >/etc/gossip/gossip.key); systemctl restart 'gossip-*'")
-        wait_until(lambda: are_members(balancer, web), "both are back, with a key")
+        wait_until(lambda: are_members(balancer, web), "both are back, with another key")
         balancer.sh("apt-get remove -qq -y gossip-lb gossip", INSTALL_TIMEOUT)
         web.sh("apt-get purge -qq -y gossip", INSTALL_TIMEOUT)
         balancer.sh("apt-get purge -qq -y gossip-lb gossip", INSTALL_TIMEOUT)

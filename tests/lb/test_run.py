@@ -289,7 +289,7 @@ def foreign_file(site: Site) -> bytes:
     return f"""# hand-written by ops
 global
     stats socket {site.sockets.admin} mode 660 level admin expose-fd listeners
-    user haproxy
+    user nobody
     maxconn 321
 defaults
     mode http
@@ -323,7 +323,7 @@ async def test_take_over_keeps_the_original_until_there_is_a_server_and_as_a_cop
         await scene.join_server("a", 1)
         await scene.runs("a")
         text = site.config.read_text()
-        assert all(line in text for line in ("maxconn 321", "user haproxy", "timeout client 17s"))
+        assert all(line in text for line in ("maxconn 321", "user nobody", "timeout client 17s"))
     assert [path.read_bytes() for path in site.directory.glob("haproxy.cfg.bak-*")] == [foreign]
     async with balancing(site) as scene:  # what was carried over stays, without the flag as well
         await scene.join_server("b", 1)
@@ -338,7 +338,7 @@ async def test_workers_do_not_run_as_root(site: Site) -> None:
         await scene.runs()
         worker = (await ask_master(site)).worker
         status = await trio.Path(f"/proc/{worker}/status").read_text()
-        assert f"Uid:\t{pwd.getpwnam('haproxy').pw_uid}\t" in status
+        assert f"Uid:\t{pwd.getpwnam('nobody').pw_uid}\t" in status
 
 
 @pytest.mark.trio

@@ -1,6 +1,5 @@
 """A hand-written file, sorted into what a take-over carries over and what it loses."""
 
-import hashlib
 import subprocess
 from pathlib import Path
 
@@ -13,7 +12,7 @@ from lb.policy.plan import PlanConfig, make_plan
 from lb.render.renderer import MAX_CARRIED_LINES, RenderConfig, Renderer
 
 SOCKET = "/run/haproxy/admin.sock"
-PACKAGE_LIST = Path("/var/lib/dpkg/info/haproxy.list")
+PEERS = Path(__file__).parents[3] / ".peers"
 
 
 def adopted(text: str) -> Adoption:
@@ -39,15 +38,10 @@ def words_of(content: bytes, keyword: str) -> set[tuple[str, ...]]:
 
 
 def debian_file() -> bytes:
-    """The file as Debian's package brings it, untouched or not installed: from the package itself."""
-    path = Path("/etc/haproxy/haproxy.cfg")
-    if not PACKAGE_LIST.exists() or not path.exists():
-        pytest.skip("Debian's haproxy package is not installed")
-    known = subprocess.run(
-        ["dpkg-query", "-W", "-f=${Conffiles}", "haproxy"], capture_output=True, check=True
-    )
-    if hashlib.md5(path.read_bytes()).hexdigest().encode() not in known.stdout:
-        pytest.skip("/etc/haproxy/haproxy.cfg is not the package's any more")
+    """Return the haproxy.cfg of Debian's package."""
+    path = PEERS / "etc/haproxy/haproxy.cfg"
+    if not path.exists():
+        pytest.skip("DEBIAN'S HAPROXY IS NOT UNPACKED: run make peers")
     return path.read_bytes()
 
 
@@ -67,7 +61,11 @@ def test_every_line_of_debians_file_is_carried_over_or_named_as_lost(tmp_path: P
     assert ("log", "stdout", "format", "raw", "local0", "notice") not in words_of(content, "global")
     assert ("timeout", "client", "50000ms") in words_of(content, "defaults")
     path = tmp_path / "haproxy.cfg"
-    path.write_bytes(content.replace(SOCKET.encode(), str(tmp_path / "a.sock").encode()))
+    # The package is only unpacked, so its user and its error pages are not installed.
+    local = {SOCKET: f"{tmp_path}/a.sock", "/etc/haproxy": f"{PEERS}/etc/haproxy"}
+    for old, new in (local | {"user haproxy": "user nobody", "group haproxy": "group nogroup"}).items():
+        content = content.replace(old.encode(), new.encode())
+    path.write_bytes(content)
     done = subprocess.run(["haproxy", "-c", "-f", path], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
 
