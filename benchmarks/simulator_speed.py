@@ -29,7 +29,7 @@ from gossip.sim.acts import Crash
 from gossip.sim.agreement import ConvergenceCheck
 from gossip.sim.scenario import Scenario
 from gossip.sim.trace import Trace
-from gossip.sim.trial import Trial
+from gossip.sim.trial import ScenarioRun
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -66,7 +66,7 @@ class CountingTrace(Trace):
         super().packet(now, sender, target, parts)
 
 
-def _counted(trial: Trial) -> CountingTrace:
+def _counted(trial: ScenarioRun) -> CountingTrace:
     trace = CountingTrace()
     trial.cluster.trace = trial.cluster.driver.trace = trace
     return trace
@@ -88,7 +88,7 @@ def joining(nodes: int) -> Figures:
 def storm(nodes: int) -> Figures:
     """Simulate nodes that join through three seeds within ten seconds, until all views have converged."""
     scenario = Scenario(seed=1, nodes=nodes, seeds=3, spread=10.0)
-    trial = Trial(scenario, checks=False)
+    trial = ScenarioRun(scenario, checks=False)
     counter = _counted(trial)
     start = time.process_time()
     trial.start()
@@ -117,7 +117,7 @@ EXPERIMENTS: dict[str, tuple[str, Callable[[int], Figures], int]] = {
 
 def _run(scenario: Scenario, until: float) -> Figures:
     start = time.process_time()
-    trial = Trial(scenario, checks=False)
+    trial = ScenarioRun(scenario, checks=False)
     counter = _counted(trial)
     trial.start()
     for act in scenario.acts:

@@ -57,9 +57,9 @@ def path_error(text: str, error: OSError) -> ConfigError | StartError:
     give a `ConfigError`, so the agent exits with code 2 and its supervisor does not restart it. Other causes,
     such as a full disk or another agent using the path, may be temporary. These give a `StartError`.
     """
-    return StartError(text) if may_pass(error) else ConfigError(text)
+    return StartError(text) if is_transient(error) else ConfigError(text)
 
 
-def may_pass(error: OSError) -> bool:
+def is_transient(error: OSError) -> bool:
     """Return whether `error` may be temporary, so that a retry could succeed without an operator's help."""
     return error.errno not in _PERMANENT_PATH_ERRORS

@@ -27,6 +27,6 @@ def with_priority(text: str, priority: int) -> str:
     return "\n".join(f"<{priority}>{line}" for line in text.split("\n"))
 
 
-def error_on_stderr(text: str) -> str:
+def format_fatal_error(text: str) -> str:
     """Format a fatal error for standard error, adding the priority prefix if journald reads that stream."""
     return with_priority(text, ERROR) if is_journal(2) else text

@@ -12,10 +12,10 @@ from contextlib import suppress
 from pathlib import Path
 
 OWNER_ONLY = 0o600
-ANYBODY_WRITES = 0o222
+WRITE_PERMISSION_BITS = 0o222
 
 
-def is_there(path: Path) -> bool:
+def path_exists(path: Path) -> bool:
     """Return whether `path` exists, and raise if that cannot be determined.
 
     `Path.exists` is not used because, from Python 3.14 on, it returns False for every error.
@@ -72,7 +72,7 @@ def overwrite_file(path: Path, data: bytes) -> None:
         OSError: the file cannot be written, or its mode is read-only. A read-only mode is respected even for
             root.
     """
-    if not path.stat().st_mode & ANYBODY_WRITES:
+    if not path.stat().st_mode & WRITE_PERMISSION_BITS:
         raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
     with path.open("r+b") as file:
         file.write(data)

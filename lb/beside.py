@@ -29,7 +29,7 @@ RETRY_DELAY = 1.0
 MAX_RETRY_DELAY = 60.0
 
 
-class Examined:
+class RefusalProbingBalancer:
     """A balancer that may know only UP and DOWN; whether a server refuses connections is found here."""
 
     def __init__(self, balancer: Balancer) -> None:
@@ -61,7 +61,9 @@ async def run_balancer(
         ConfigError: `balancer` raised it: a person must change something first.
     """
     await agent.ready.wait()  # the first plan has all present members: it replaces that of an earlier run
-    controller = Controller(settle, beside(agent.config, plan), Examined(balancer))
+    controller = Controller(
+        settle, with_agent_listeners(agent.config, plan), RefusalProbingBalancer(balancer)
+    )
     agent.driver.observers.append(controller.observe)
     delay = RETRY_DELAY
     try:
@@ -83,7 +85,7 @@ async def run_balancer(
         agent.driver.observers.remove(controller.observe)
 
 
-def beside(agent: AgentConfig, plan: PlanConfig) -> PlanConfig:
+def with_agent_listeners(agent: AgentConfig, plan: PlanConfig) -> PlanConfig:
     """Return `plan` for a balancer beside this agent.
 
     The agent's own listeners are never servers: they would get requests for our own protocols. Loopback

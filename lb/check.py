@@ -23,7 +23,7 @@ from lb.deploy.adoption import Adoption, adopt
 from lb.deploy.config_file import ConfigFile
 from lb.deploy.foreign_edit import OnForeignEdit
 from lb.deploy.lock import LockedError
-from lb.deploy.ownership import Found, Origin, find
+from lb.deploy.ownership import FileOnDisk, FileOrigin, read_from_disk
 from lb.deploy.rescue import find_obstacle
 from lb.deploy.runtime_path import Mode
 from lb.deploy.server_diff import explain_reloads
@@ -36,17 +36,17 @@ from lb.haproxy.port_check import find_unbindable
 from lb.haproxy.process import version_of
 from lb.render.advice import about_checks, about_rings, advise
 from lb.render.marked_renderer import MarkedRenderer
-from lb.render.owner_file import OwnerFile
+from lb.render.owner_file import UserConfig
 from lb.render.rehearsal import rehearse, sample
-from lb.render.renderer import Renderer, Renders
-from lb.source import backends_by_service, find_files, find_source, shares_file, variables_of
+from lb.render.renderer import ConfigRenderer, Renderer
+from lb.source import backends_by_service, find_base_config, find_files, shares_file, variables_of
 from lb.trial import refuser, validate
 
 PASSED, FAILED = 0, 1
 Answer = TypeVar("Answer")
 
 
-class Finding(Struct, frozen=True):
+class CheckResult(Struct, frozen=True):
     """The result of one check; `problem` is "" if it passed, `notes` are worth knowing in any case.
 
     One that `is_doubtful` works, but hardly as it was meant.
@@ -68,7 +68,9 @@ def check_all(
     """
     config = load_lb_config(overrides, config_file)
     code = PASSED
-    conflicts = [Finding(warning, is_doubtful=True) for warning in conflict_warnings(overrides, config_file)]
+    conflicts = [
+        CheckResult(warning, is_doubtful=True) for warning in conflict_warnings(overrides, config_file)
+    ]
     for finding in chain(conflicts, _look(config)):
         if finding.problem:
             code = FAILED
@@ -80,11 +82,11 @@ def check_all(
     return code
 
 
-def _look(config: LbConfig) -> Iterator[Finding]:
+def _look(config: LbConfig) -> Iterator[CheckResult]:
     file = ConfigFile(config.target, config.validator)
     has_binary = shutil.which(config.haproxy_binary) is not None
     missing = f"no such program (apt-get install {config.haproxy_binary}, or see --haproxy-binary)"
-    yield Finding(f"{config.haproxy_binary} is installed", "" if has_binary else missing)
+    yield CheckResult(f"{config.haproxy_binary} is installed", "" if has_binary else missing)
     swapping = _look_at_directory(file)
     yield swapping
     found = _find(file)
@@ -95,10 +97,10 @@ def _look(config: LbConfig) -> Iterator[Finding]:
     yield _look_at_file(file, found, adoption, config)
     if isinstance(renderer, MarkedRenderer):
         origin = config.template or file.target
-        yield Finding(f"{origin} can get servers, and every line of it stays", notes=advise(renderer))
+        yield CheckResult(f"{origin} can get servers, and every line of it stays", notes=advise(renderer))
     if len(config.backends) > 1:
         yield _look_at_tags(config)
-    yield Finding("the template renders, and only its server lines depend on members", problem)
+    yield CheckResult("the template renders, and only its server lines depend on members", problem)
     haproxy = HAProxy(config.sockets, runtime_timeout=config.runtime_timeout)
     running, silence = trio.run(_ask, haproxy.master.processes)
     if rendered is not None:
@@ -109,44 +111,44 @@ def _look(config: LbConfig) -> Iterator[Finding]:
             process = "self" if running is None else running.master
             if running is not None or config.start_haproxy:
                 lack = find_missing_descriptors(rendered, process)
-                yield Finding("haproxy can open enough files", lack)
+                yield CheckResult("haproxy can open enough files", lack)
         before = found.content if running is not None else None
         if has_our_network(config.sockets.present_master()):
             problem = find_unbindable(before, rendered, variables_of(config))
-            yield Finding("haproxy can listen on the configured addresses", problem)
+            yield CheckResult("haproxy can listen on the configured addresses", problem)
     yield from _look_at_sockets(config)
     if running is None and not config.start_haproxy:
-        yield Finding("haproxy's master answers", silence)
+        yield CheckResult("haproxy's master answers", silence)
     elif running is not None:
-        yield Finding("haproxy's master answers")
+        yield CheckResult("haproxy's master answers")
         yield _look_at_files(config)
         yield _look_at_worker(config, haproxy, will_have_socket=rendered is not None)
 
 
-def _look_at_tags(config: LbConfig) -> Finding:
+def _look_at_tags(config: LbConfig) -> CheckResult:
     """Report which backend members get into."""
     others, do = backends_by_service(config)
     if others:
-        return Finding(f"only services are in backend {', '.join(others)}", notes=(do,))
+        return CheckResult(f"only services are in backend {', '.join(others)}", notes=(do,))
     note = f"a member without the tag {config.backend_tag} serves in {config.backends[0]}"
-    return Finding(f"the tag {config.backend_tag} names the backend of a member", notes=(note,))
+    return CheckResult(f"the tag {config.backend_tag} names the backend of a member", notes=(note,))
 
 
-def _look_at_health(renderer: Renders | None, config: LbConfig) -> Iterator[Finding]:
+def _look_at_health(renderer: ConfigRenderer | None, config: LbConfig) -> Iterator[CheckResult]:
     """Report backends in which an application that only answers errors goes on getting requests."""
     if renderer is not None and (note := about_checks(renderer, sample(config.plan()))):
-        yield Finding(note, is_doubtful=True)
+        yield CheckResult(note, is_doubtful=True)
 
 
-def _look_at_joins(rendered: bytes, config: LbConfig) -> Finding:
+def _look_at_joins(rendered: bytes, config: LbConfig) -> CheckResult:
     """Report what takes the way by commands away."""
     if config.mode is Mode.RELOAD:
-        return Finding("each server that joins costs a reload, as --mode=reload says")
+        return CheckResult("each server that joins costs a reload, as --mode=reload says")
     notes = tuple(explain_reloads(rendered, version_of(config.haproxy_binary)))
-    return Finding("servers join by reloads" if notes else "servers join without a reload", notes=notes)
+    return CheckResult("servers join by reloads" if notes else "servers join without a reload", notes=notes)
 
 
-def _look_at_worker(config: LbConfig, haproxy: HAProxy, *, will_have_socket: bool) -> Finding:
+def _look_at_worker(config: LbConfig, haproxy: HAProxy, *, will_have_socket: bool) -> CheckResult:
     """Ask the worker; a socket that it does not have yet is made by the first reload of a run."""
     path = config.sockets.admin
     obstacle, _ = trio.run(_ask, partial(find_obstacle, haproxy))
@@ -156,15 +158,17 @@ def _look_at_worker(config: LbConfig, haproxy: HAProxy, *, will_have_socket: boo
     except AbsentError as error:
         if will_have_socket and path.parent.is_dir():
             what = f"haproxy gets a socket for commands, {path}, by the first reload"
-            return Finding(what, notes=notes)
+            return CheckResult(what, notes=notes)
         missing = "" if path.parent.is_dir() else f"; create the directory {path.parent}"
-        return Finding("haproxy's worker answers", f"{error}{missing}")
+        return CheckResult("haproxy's worker answers", f"{error}{missing}")
     except GossipError as error:
-        return Finding("haproxy's worker answers", str(error))
-    return Finding("haproxy's worker answers", notes=notes)
+        return CheckResult("haproxy's worker answers", str(error))
+    return CheckResult("haproxy's worker answers", notes=notes)
 
 
-def _validate(file: ConfigFile, rendered: bytes, config: LbConfig, renderer: Renders | None) -> Finding:
+def _validate(
+    file: ConfigFile, rendered: bytes, config: LbConfig, renderer: ConfigRenderer | None
+) -> CheckResult:
     """Let HAProxy judge the file; its warnings are worth knowing, too."""
     what = "haproxy accepts the result"
     try:
@@ -172,68 +176,70 @@ def _validate(file: ConfigFile, rendered: bytes, config: LbConfig, renderer: Ren
             try:  # alone, so that HAProxy names the lines as their owner sees them
                 validate(file, renderer.base, config)
             except GossipError as error:
-                return Finding(what, str(error).replace(str(file.target), config.template))
+                return CheckResult(what, str(error).replace(str(file.target), config.template))
         warnings = validate(file, rendered, config)
         others = [other.content for other in find_files(config).others]
     except GossipError as error:
-        return Finding(what, str(error))
+        return CheckResult(what, str(error))
     notes = (*(f"haproxy warns: {line}" for line in warnings), *about_rings((rendered, *others)))
-    return Finding(what, notes=notes)
+    return CheckResult(what, notes=notes)
 
 
-def _look_at_directory(file: ConfigFile) -> Finding:
+def _look_at_directory(file: ConfigFile) -> CheckResult:
     what = f"files can be swapped in {file.directory}"
     try:
         trouble = file.open()
     except LockedError as error:
-        return Finding(f"gossip-lb is already running here (process {error.holder})")
+        return CheckResult(f"gossip-lb is already running here (process {error.holder})")
     except GossipError as error:
-        return Finding(what, str(error))
+        return CheckResult(what, str(error))
     file.close()
-    return Finding(what, trouble)
+    return CheckResult(what, trouble)
 
 
-def _look_at_file(file: ConfigFile, found: Found, adoption: Adoption | None, config: LbConfig) -> Finding:
+def _look_at_file(
+    file: ConfigFile, found: FileOnDisk, adoption: Adoption | None, config: LbConfig
+) -> CheckResult:
     """Report whose file it is and, before a take-over, what that would carry over and lose."""
     if adoption is not None:
         carried = adoption.carried
         kept = len(carried.settings) + len(carried.global_lines) + len(carried.defaults_lines)
         notes = [f"a take-over carries over {kept} lines of global and defaults"]
         notes += [f"a take-over loses {loss}" for loss in adoption.lost]
-        if found.content is not None and (backends := OwnerFile(found.content).backends):
+        if found.content is not None and (backends := UserConfig(found.content).backends):
             notes.append(f"--backend {backends[0]} loses nothing: it only adds servers to that backend")
         if config.take_over:
-            return Finding(f"{file.target} may be taken over", notes=tuple(notes))
-        return Finding(f"{file.target} is a file of gossip-lb", refusal(file), tuple(notes))
+            return CheckResult(f"{file.target} may be taken over", notes=tuple(notes))
+        return CheckResult(f"{file.target} is a file of gossip-lb", refusal(file), tuple(notes))
     if shares_file(config, found):
-        return Finding(f"{file.target} is yours, except for marked lines")
-    if found.content is None or found.origin is Origin.OURS:
+        return CheckResult(f"{file.target} is yours, except for marked lines")
+    if found.content is None or found.origin is FileOrigin.OURS:
         is_there = "not there yet" if found.content is None else "a file of gossip-lb"
-        return Finding(f"{file.target} is {is_there}")
+        return CheckResult(f"{file.target} is {is_there}")
     fate = (
         "the edit stays, so nothing is swapped"
         if config.on_foreign_edit is OnForeignEdit.HOLD
         else "our version is restored"
     )
     note = f"somebody else edited it: a copy will be kept, and {fate} (--on-foreign-edit)"
-    return Finding(f"{file.target} is a file of gossip-lb", notes=(note,))
+    return CheckResult(f"{file.target} is a file of gossip-lb", notes=(note,))
 
 
-def _find(file: ConfigFile) -> Found:
+def _find(file: ConfigFile) -> FileOnDisk:
     try:
-        return find(file)
+        return read_from_disk(file)
     except GossipError:
-        return Found(None, None)  # the finding about the directory has the reason
+        return FileOnDisk(None, None)  # the finding about the directory has the reason
 
 
 def _render_sample(
-    config: LbConfig, found: Found, adoption: Adoption | None
-) -> tuple[Renders | None, bytes | None, str]:
+    config: LbConfig, found: FileOnDisk, adoption: Adoption | None
+) -> tuple[ConfigRenderer | None, bytes | None, str]:
     """Render made-up servers into each backend; return renderer and file, or why there is none."""
-    renderer: Renders | None = None
+    renderer: ConfigRenderer | None = None
     try:
         if adoption is None or config.read_plain() is not None:
-            renderer = find_source(config, found).renderer
+            renderer = find_base_config(config, found).renderer
         else:
             renderer = Renderer(config.render_here(adoption.carried), config.read_template())
         return renderer, rehearse(renderer, config.plan(), str(config.sockets.admin)), ""
@@ -241,7 +247,7 @@ def _render_sample(
         return renderer, None, str(error)
 
 
-def _look_at_sockets(config: LbConfig) -> Iterator[Finding]:
+def _look_at_sockets(config: LbConfig) -> Iterator[CheckResult]:
     """Check the directories in which HAProxy and we create files; a running HAProxy has created its own."""
     sockets = config.sockets
     made_by_us = (sockets.state_file.parent,)
@@ -252,17 +258,17 @@ def _look_at_sockets(config: LbConfig) -> Iterator[Finding]:
             problem = "no such directory (create it)"
         elif not os.access(directory, os.W_OK | os.X_OK):
             problem = "permission denied (this user must be allowed to write there)"
-        yield Finding(f"sockets and state can be created in {directory}", problem)
+        yield CheckResult(f"sockets and state can be created in {directory}", problem)
 
 
-def _look_at_files(config: LbConfig) -> Finding:
+def _look_at_files(config: LbConfig) -> CheckResult:
     """Report whether the running HAProxy reads our file, and what it reads besides."""
     what = f"haproxy reads {config.target}"
     found = files_read_by(config.sockets.present_master(), config.target)
     names = ", ".join(str(path) for path in found if path != config.target)
     if found and config.target not in found:
-        return Finding(what, f"it reads {names} (see --config-path and --master-socket)")
-    return Finding(what, notes=(f"it also reads {names}: what they say counts, too",) if names else ())
+        return CheckResult(what, f"it reads {names} (see --config-path and --master-socket)")
+    return CheckResult(what, notes=(f"it also reads {names}: what they say counts, too",) if names else ())
 
 
 async def _ask(question: Callable[[], Awaitable[Answer]]) -> tuple[Answer | None, str]:

@@ -18,7 +18,7 @@ from gossip.settings.setting import Implied, Setting, Words
 from gossip.toml_file import read_bounded, read_text
 from lb.deploy.adoption import Carried
 from lb.deploy.config_file import MAX_CONFIG_BYTES
-from lb.deploy.deployer import DeploymentConfig
+from lb.deploy.deployer import ApplierSettings
 from lb.deploy.foreign_edit import OnForeignEdit
 from lb.deploy.last_view import VIEW_NAME
 from lb.deploy.runtime_path import Mode
@@ -37,7 +37,7 @@ MAX_SOCKET_PATH = 91
 """A Unix socket's path has 107 bytes, and HAProxy appends its process id and ``.tmp`` while it binds."""
 SETTLE = SettleConfig()
 RETIRED = "From earlier versions, without effect"
-DEPLOYMENT = DeploymentConfig()
+DEPLOYMENT = ApplierSettings()
 STATE_NAME = ".lb.state"
 MASTER_SOCKETS = (Path("/run/haproxy/master.sock"), Path("/run/haproxy-master.sock"))
 """Our path, and that of Debian's systemd unit."""
@@ -302,7 +302,7 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
         return config
 
     def plan(self, *, allow_loopback: bool = False) -> PlanConfig:
-        """Return the rules for which members are servers; `lb.beside.beside` adds what the agent knows."""
+        """Return the rules for which members are servers; `lb.beside.with_agent_listeners` adds what the agent knows."""
         return PlanConfig(
             role_tag=self.role_tag,
             role=self.role,
@@ -325,9 +325,9 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
         )
 
     @property
-    def deployment(self) -> DeploymentConfig:
+    def deployment(self) -> ApplierSettings:
         """The timings of reloads."""
-        return DeploymentConfig(
+        return ApplierSettings(
             min_reload_interval=self.min_reload_interval,
             max_old_workers=self.max_old_workers,
             max_old_workers_wait=self.max_old_workers_wait,

@@ -12,11 +12,11 @@ from gossip.agent.handle import Agent
 from gossip.serf.effects import Effect
 from lb.balancer import Balancer
 from lb.connect_check import MAX_CONNECTS, find_answering
-from lb.event_log import EventLog
+from lb.event_log import DecisionLog
 from lb.policy.decision import Change
-from lb.policy.health import Healths
-from lb.policy.plan import Claim, Key, Plan, PlanConfig, Server
-from lb.policy.reconciler import Reconciler, Step
+from lb.policy.health import HealthByServer
+from lb.policy.plan import Plan, PlanConfig, Registration, Server, ServerKey
+from lb.policy.reconciler import PlanStep, Reconciler
 from lb.policy.server_set import ServerSet, SettleConfig
 
 MAX_REASON_CHANGES = 5
@@ -27,7 +27,7 @@ class Controller:
 
     def __init__(self, settle: SettleConfig, plan_config: PlanConfig, balancer: Balancer) -> None:
         self.state = ""
-        self._events = EventLog()
+        self._events = DecisionLog()
         self._reconciler = Reconciler(ServerSet(settle), plan_config, self._events.complain)
         self._balancer = balancer
         self._wake = trio.Event()
@@ -38,9 +38,9 @@ class Controller:
         self._settled_in = 0.0
         self._tried = 0
         self.state_since = 0.0
-        self.on_decision: list[Callable[[Step, float], None]] = []
+        self.on_decision: list[Callable[[PlanStep, float], None]] = []
 
-    def start_from(self, claims: Iterable[Claim], *, is_replacing: bool) -> None:
+    def start_from(self, claims: Iterable[Registration], *, is_replacing: bool) -> None:
         """Begin with these servers of an old file, before gossip has reported anything.
 
         If `is_replacing`, the balancer has somebody else's configuration: it stays until there is a server.
@@ -73,7 +73,7 @@ class Controller:
         self._reconciler.drained = members
         self._wake.set()
 
-    def avoid(self, silent: frozenset[Key]) -> None:
+    def avoid(self, silent: frozenset[ServerKey]) -> None:
         """Send no new requests to servers that answer none, although the balancer's checks pass."""
         if self._reconciler.silent != silent:
             self._reconciler.silent = silent
@@ -91,7 +91,7 @@ class Controller:
         self._reconciler.begin(agent.driver.node, trio.current_time())
         while True:
             self._wake = trio.Event()
-            healths: Healths = {}
+            healths: HealthByServer = {}
             answering: frozenset[tuple[str, int]] = frozenset()
             if self._reconciler.needs_health(trio.current_time()):
                 healths = {server.key: health for server, health in (await self._balancer.healths()).items()}
@@ -103,14 +103,14 @@ class Controller:
             with trio.move_on_at(self._reconciler.next_deadline()):
                 await self._wake.wait()
 
-    def _some(self, claims: Sequence[Claim]) -> list[tuple[str, int]]:
+    def _some(self, claims: Sequence[Registration]) -> list[tuple[str, int]]:
         """Return the places to try, different ones each time."""
         places = [(claim.host, claim.port) for claim in claims]
         self._tried += MAX_CONNECTS
         first = self._tried % len(places) if places else 0
         return places[first:] + places[:first]
 
-    def _decide(self, healths: Healths, answering: frozenset[tuple[str, int]], now: float) -> None:
+    def _decide(self, healths: HealthByServer, answering: frozenset[tuple[str, int]], now: float) -> None:
         step = self._reconciler.handle_timeout(healths, now, answering)
         if step is not None:
             self._events.tell_changes(step)

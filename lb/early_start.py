@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from gossip.errors import ConfigError, GossipError
 from gossip.toml_file import read_bounded
-from gossip.whole_file import ANYBODY_WRITES, replace_file
+from gossip.whole_file import WRITE_PERMISSION_BITS, replace_file
 from lb.config import LbConfig
 from lb.config_sources import ENVIRONMENT_PREFIX, load_surroundings
 from lb.stored import load
@@ -76,7 +76,7 @@ def start_early(flags: Mapping[str, object], config_file: Path | None) -> None:
 def read_start(path: Path) -> Start | None:
     """Return what the last run left, unless somebody else may have written it: it has a command."""
     found = path.lstat()
-    is_ours = found.st_uid == os.geteuid() and not found.st_mode & ANYBODY_WRITES & ~stat.S_IWUSR
+    is_ours = found.st_uid == os.geteuid() and not found.st_mode & WRITE_PERMISSION_BITS & ~stat.S_IWUSR
     return load(path, Start, MAX_START_BYTES) if is_ours else None
 
 

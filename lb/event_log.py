@@ -9,11 +9,11 @@ import logging
 from collections.abc import Hashable, Mapping, Sequence
 
 from gossip.settings.duration import Seconds
-from lb.policy.decision import Account, Phase, Reason, State
+from lb.policy.decision import ChangeDetails, PolicyPhase, PolicyState, Reason
 from lb.policy.health import Health
 from lb.policy.plan import NO_BACKEND, MappedName, Rejection, Server
-from lb.policy.reconciler import Step
-from lb.policy.standing import Wait
+from lb.policy.reconciler import PlanStep
+from lb.policy.standing import WaitReason
 
 log = logging.getLogger("lb")
 
@@ -23,25 +23,25 @@ MAX_NAMES = 10
 """Servers named in one line."""
 
 _WAITS: Mapping[str, tuple[str, str]] = {
-    Wait.ISOLATED: (
+    WaitReason.ISOLATED: (
         "to hear from a member of the cluster",
         "check the network between this agent and its peers",
     ),
-    Wait.MOVING: (
+    WaitReason.MOVING: (
         "haproxy to report the servers DOWN, or their new addresses to answer",
         "start the servers at the announced addresses, or correct the members' tags",
     ),
-    Wait.LAST: ("another server to be UP", "start a server: the last servers of a backend are kept"),
-    Wait.DISPUTED: (
+    WaitReason.LAST: ("another server to be UP", "start a server: the last servers of a backend are kept"),
+    WaitReason.DISPUTED: (
         "haproxy to report the servers DOWN, or their members to return or leave",
         "restart the agents of these servers, or stop the servers",
     ),
-    Wait.SILENT: ("servers that answer nothing, and may be cut off, to return, 30s at most", ""),
-    Wait.MINORITY: (
+    WaitReason.SILENT: ("servers that answer nothing, and may be cut off, to return, 30s at most", ""),
+    WaitReason.MINORITY: (
         "the larger part of the cluster to return, 5m at most once others are heard",
         "check the network between this agent and its peers",
     ),
-    Wait.UNCONFIRMED: (
+    WaitReason.UNCONFIRMED: (
         "haproxy's view of the servers",
         "check the admin socket, and that the template's server lines have a check",
     ),
@@ -49,13 +49,13 @@ _WAITS: Mapping[str, tuple[str, str]] = {
 """For each detail of a state, what it waits for, and the remedy."""
 
 
-def waits_and_remedies(state: State) -> tuple[str, str]:
+def waits_and_remedies(state: PolicyState) -> tuple[str, str]:
     """Return what a state waits for, and what a person can do; empty if there is nothing."""
     waits = [_WAITS[word] for word in state.detail.split(",") if word in _WAITS]
     return "; ".join(wait for wait, _ in waits), "; ".join(remedy for _, remedy in waits if remedy)
 
 
-class EventLog:
+class DecisionLog:
     """Writes the log lines."""
 
     __slots__ = ("_full", "_known")
@@ -84,7 +84,7 @@ class EventLog:
         else:
             log.warning("member renamed", extra={"member": about.member, "server": about.server})
 
-    def tell_changes(self, step: Step) -> None:
+    def tell_changes(self, step: PlanStep) -> None:
         """Log each server that enters, changes or leaves the plan."""
         before = {server.key: server for server in step.before.servers}
         after = {server.key: server for server in step.after.servers}
@@ -94,7 +94,7 @@ class EventLog:
             if server is not None:
                 _tell(account, server, is_in=key in after, was_in=key in before)
 
-    def tell_state(self, state: State, previous: str, lasted: float, kept: Sequence[str]) -> None:
+    def tell_state(self, state: PolicyState, previous: str, lasted: float, kept: Sequence[str]) -> None:
         """Log that the state has changed after `lasted` seconds, and which servers the new one keeps."""
         fields: dict[str, object] = {"event": "lb.state", "state": str(state), "previous": previous}
         fields["for"] = Seconds(lasted)
@@ -106,7 +106,7 @@ class EventLog:
             fields["kept"] = ",".join(kept[:MAX_NAMES]) + more
         if remedies:
             fields["do"] = remedies
-        is_grave = state.phase in (Phase.HELD, Phase.DEGRADED)
+        is_grave = state.phase in (PolicyPhase.HELD, PolicyPhase.DEGRADED)
         log.log(logging.WARNING if is_grave else logging.INFO, "state changed", extra=fields)
 
     def tell_room(self, full: Mapping[str, int]) -> None:
@@ -125,7 +125,7 @@ class EventLog:
         self._full = frozenset(full)
 
 
-def _tell(account: Account, server: Server, *, is_in: bool, was_in: bool) -> None:
+def _tell(account: ChangeDetails, server: Server, *, is_in: bool, was_in: bool) -> None:
     change = account.change
     text = "server removed" if not is_in else "server changed" if was_in else "server added"
     fields: dict[str, object] = {"event": "lb.change", "server": f"{server.backend}/{server.name}"}

@@ -19,7 +19,7 @@ from lb.config import LbConfig
 from lb.controller import Controller
 from lb.deploy.config_file import MAX_CONFIG_BYTES
 from lb.deploy.custody import OWNERS_EDIT, owned
-from lb.deploy.deployer import Deployment
+from lb.deploy.deployer import ConfigApplier
 from lb.deploy.directory import SwapError
 from lb.deploy.foreign_edit import OnForeignEdit, keep_edit
 from lb.deploy.haproxy_balancer import HAProxyBalancer
@@ -28,7 +28,7 @@ from lb.haproxy.identity import files_read_by, has_our_network
 from lb.haproxy.marks import has_marks, only_marked
 from lb.haproxy.port_check import find_unbindable
 from lb.policy.plan import Plan, PlanConfig
-from lb.source import Source, variables_of
+from lb.source import BaseConfig, variables_of
 
 log = logging.getLogger("lb")
 
@@ -40,7 +40,7 @@ _EDITED = "its owner edited the file"
 Stamp = tuple[str, int, int, int]
 
 
-class OwnerEdits:
+class ConfigWatcher:
     """Brings the edits of the file behind `source` into effect.
 
     `plan_config` is without what the file itself has; `config` returns the settings in force.
@@ -48,10 +48,10 @@ class OwnerEdits:
 
     def __init__(
         self,
-        source: Source,
+        source: BaseConfig,
         plan_config: PlanConfig,
         config: Callable[[], LbConfig],
-        deployment: Deployment,
+        deployment: ConfigApplier,
         controller: Controller,
         balancer: HAProxyBalancer,
     ) -> None:
@@ -135,7 +135,7 @@ class OwnerEdits:
         self._deployment.look_again()
         return True
 
-    def _try(self, source: Source, plan: Plan, content: bytes) -> None:
+    def _try(self, source: BaseConfig, plan: Plan, content: bytes) -> None:
         """Let HAProxy judge the edit, and keep a copy of what would be lost; blocks.
 
         Raises:

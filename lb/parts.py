@@ -12,43 +12,43 @@ from gossip.agent.service import EXIT_LEFT, Agent, Panel
 from gossip.errors import ConfigError
 from gossip.settings.setting import live_settings
 from lb.config import LbConfig
-from lb.control.desk import Desk
-from lb.control.drain_exchange import DrainExchange
+from lb.control.desk import QueryHandlers
+from lb.control.drain_exchange import DrainReplication
 from lb.control.drain_report import DrainReport
-from lb.control.drains import Drains, FullError
-from lb.control.drift_watch import DriftWatch
+from lb.control.drains import DrainStore, FullError
+from lb.control.drift_watch import DriftMonitor
 from lb.control.history import FOLDER_NAME, History
 from lb.control.listener import SOCKET_NAME, serve
-from lb.control.orders import Orders
+from lb.control.orders import CommandHandlers
 from lb.control.outcome import Outcomes
 from lb.control.use_report import UseReport
 from lb.controller import Controller
-from lb.deploy.bootstrap import Inheritance, inherit
+from lb.deploy.bootstrap import RestoredServers, restore_servers
 from lb.deploy.config_file import ConfigFile, RejectedError
-from lb.deploy.deployer import Deployment
+from lb.deploy.deployer import ConfigApplier
 from lb.deploy.directory import SwapError
 from lb.deploy.foreign_edit import OnForeignEdit, keep_edit
 from lb.deploy.haproxy_balancer import HAProxyBalancer
 from lb.deploy.last_view import keep_view
-from lb.deploy.ownership import Origin, find
-from lb.deploy.rescue import Rescue
-from lb.deploy.stand_in import StandIn
+from lb.deploy.ownership import FileOrigin, read_from_disk
+from lb.deploy.rescue import HungServerFailover
+from lb.deploy.stand_in import FallbackConfig
 from lb.early_start import Start
 from lb.haproxy.cli_socket import CommandSocket, HAProxyError
 from lb.haproxy.client import HAProxy
 from lb.haproxy.identity import files_read_by
 from lb.haproxy.incumbent import RECORD_NAME, Record
 from lb.haproxy.last_requests import end_when_answered, wait_for_worker
-from lb.haproxy.outage import OutageWatch
+from lb.haproxy.outage import OutageMonitor
 from lb.haproxy.process import haproxy_command
 from lb.haproxy.supervisor import Supervisor
-from lb.owner_edits import OwnerEdits
-from lb.policy.plan import Claim, PlanConfig, make_plan
+from lb.owner_edits import ConfigWatcher
+from lb.policy.plan import PlanConfig, Registration, make_plan
 from lb.render.advice import about_checks
 from lb.render.rehearsal import rehearse
-from lb.render.renderer import Renders
-from lb.show.overview import GRACE, Overview
-from lb.source import find_source
+from lb.render.renderer import ConfigRenderer
+from lb.show.overview import GRACE, StatusReporter
+from lb.source import find_base_config
 from lb.stored import DamagedError
 
 log = logging.getLogger("lb")
@@ -57,7 +57,7 @@ LIVE_SETTINGS = live_settings(LbConfig)
 """Settings that a reload changes in a running load balancer; all others need a restart."""
 
 
-class Parts:
+class Daemon:
     """All parts of one load balancer, wired together.
 
     `open` it before the agent starts, pass `observe` and `panels` to the agent, `close` it at the end.
@@ -66,29 +66,29 @@ class Parts:
     def __init__(self, config: LbConfig, plan_config: PlanConfig) -> None:
         self._config = config
         self._file = ConfigFile(config.target, config.validator)
-        source = find_source(config, find(self._file))
+        source = find_base_config(config, read_from_disk(self._file))
         self._renderer = source.renderer
         without_file, plan_config = plan_config, source.with_own(plan_config)
         self._plan_config = plan_config
         self._haproxy = HAProxy(
             config.sockets, runtime_timeout=config.runtime_timeout, reload_timeout=config.reload_timeout
         )
-        self._stand_in = StandIn(self._file)
+        self._stand_in = FallbackConfig(self._file)
         self._supervisor = make_supervisor(config, self._haproxy, self._prepare_start)
-        self._deployment = Deployment(
+        self._deployment = ConfigApplier(
             self._file, self._haproxy, config.deployment, lambda: self._supervisor.last_alert
         )
         self._balancer = HAProxyBalancer(self._renderer, self._deployment, self._haproxy.runtime)
         self._controller = Controller(config.settle, plan_config, self._balancer)
         self._deployment.worker.review = self._controller.review
-        self._rescue = Rescue(self._balancer, self._haproxy, self._controller.avoid)
-        self._overview: Overview | None = None
-        self._drains = Drains(self._file)
+        self._rescue = HungServerFailover(self._balancer, self._haproxy, self._controller.avoid)
+        self._overview: StatusReporter | None = None
+        self._drains = DrainStore(self._file)
         self._history = History(config.target.with_name(FOLDER_NAME))
         self._deployment.witness = self._witness
-        self._drift: DriftWatch | None = None
+        self._drift: DriftMonitor | None = None
         self._deployment.custody.is_shared = source.is_shared
-        self._edits = OwnerEdits(
+        self._edits = ConfigWatcher(
             source,
             without_file,
             lambda: self._config,
@@ -96,15 +96,15 @@ class Parts:
             self._controller,
             self._balancer,
         )
-        self._advice: tuple[Renders | None, str] = None, ""  # and the renderer that it is about
-        self._origin = Origin.NOWHERE
+        self._advice: tuple[ConfigRenderer | None, str] = None, ""  # and the renderer that it is about
+        self._origin = FileOrigin.NOWHERE
         self._settled = trio.Event()  # HAProxy answers, or is not under our supervision
-        self._outages = OutageWatch(self._haproxy.runtime, self._haproxy.master, self._note_start)
+        self._outages = OutageMonitor(self._haproxy.runtime, self._haproxy.master, self._note_start)
         self.signals: AsyncIterator[int] | None = None  # SIGUSR2, if it is handled
         self._supervisor.on_exit = self._outages.note_exit
         self.observe = self._controller.observe
 
-    def open(self) -> Inheritance:
+    def open(self) -> RestoredServers:
         """Lock the file and make sure that it exists; blocks.
 
         Raises:
@@ -124,7 +124,7 @@ class Parts:
             self._haproxy.end_handover()
             self._deployment.pause.load()
             self._load_drains()
-            inheritance = inherit(self._file, self._plan_config)
+            inheritance = restore_servers(self._file, self._plan_config)
             if self._must_write():
                 # HAProxy may be started with it at any time, by us or by somebody else.
                 self._file.swap(self._render(inheritance.claims))
@@ -180,8 +180,8 @@ class Parts:
 
     def _must_write(self) -> bool:
         """Tell whether the file must be written before HAProxy reads it; keep a copy of lost content."""
-        found = find(self._file)
-        if found.origin is not Origin.REPAIRED or found.content is None:
+        found = read_from_disk(self._file)
+        if found.origin is not FileOrigin.REPAIRED or found.content is None:
             return found.content is None
         if self._config.on_foreign_edit is OnForeignEdit.HOLD or self._deployment.pause.freeze:
             return False
@@ -192,10 +192,10 @@ class Parts:
         """Unlock the file."""
         self._file.close()
 
-    def begin(self, inheritance: Inheritance) -> None:
+    def begin(self, inheritance: RestoredServers) -> None:
         """Start from the inheritance of an earlier life; call it once Trio's clock is running."""
         self._origin = inheritance.origin
-        self._controller.start_from(inheritance.claims, is_replacing=inheritance.origin is Origin.FOREIGN)
+        self._controller.start_from(inheritance.claims, is_replacing=inheritance.origin is FileOrigin.FOREIGN)
 
     @property
     def panels(self) -> Sequence[Panel]:
@@ -266,13 +266,17 @@ class Parts:
         """Answer the commands of a person on this machine."""
         overview = self._overview_beside(agent)
         runtime = self._haproxy.runtime
-        desk = Desk(overview, self._controller, self._balancer, self._deployment, runtime, self._history)
+        desk = QueryHandlers(
+            overview, self._controller, self._balancer, self._deployment, runtime, self._history
+        )
         overview.drained = lambda: self._drains.members
         overview.obstacle = lambda: self._rescue.obstacle
         overview.advice = self._advise
         outcomes = Outcomes(agent, self._controller, self._deployment, runtime, overview)
-        exchange = DrainExchange(agent, self._drains, self._controller, outcomes)
-        orders = Orders(self._balancer, self._deployment, self._history, self._drains, exchange, outcomes)
+        exchange = DrainReplication(agent, self._drains, self._controller, outcomes)
+        orders = CommandHandlers(
+            self._balancer, self._deployment, self._history, self._drains, exchange, outcomes
+        )
         self._drift = self._watch_drift(agent, exchange.peers)
         if (running := await trio.to_thread.run_sync(self._file.read_good)) is not None:
             self._drift.note(running)
@@ -288,9 +292,9 @@ class Parts:
     def _obstacle(self) -> str:
         return self._deployment.pause.words
 
-    def _watch_drift(self, agent: Agent, peers: Callable[[], Sequence[str]]) -> DriftWatch:
+    def _watch_drift(self, agent: Agent, peers: Callable[[], Sequence[str]]) -> DriftMonitor:
         config = self._config
-        watch = DriftWatch(
+        watch = DriftMonitor(
             agent, peers, f"{config.role_tag}={config.role}", config.backends, config.settle_max + GRACE
         )
         self._overview_beside(agent).drifted = lambda: watch.drifted
@@ -309,11 +313,11 @@ class Parts:
             self._drift.note(content)
         return await self._history.witness(content, reason, is_new)
 
-    def _overview_beside(self, agent: Agent) -> Overview:
+    def _overview_beside(self, agent: Agent) -> StatusReporter:
         if self._overview is None:
             wake = agent.site.wake if agent.site is not None else lambda: None
             socket = CommandSocket(self._config.sockets.admin, self._config.runtime_timeout)
-            self._overview = Overview(agent, wake, self._controller, self._deployment, socket)
+            self._overview = StatusReporter(agent, wake, self._controller, self._deployment, socket)
         return self._overview
 
     async def obey(self, _agent: Agent) -> None:
@@ -323,7 +327,7 @@ class Parts:
                 log.warning("SIGUSR2: checking file and worker; haproxy is reloaded when its file changes")
                 self._deployment.look_again()
 
-    def reconfigure(self, fresh: LbConfig, renderer: Renders) -> None:
+    def reconfigure(self, fresh: LbConfig, renderer: ConfigRenderer) -> None:
         """Apply the settings that may change at run time, and name those that need a restart."""
         before = self._config
         changed = [key for key in LbConfig.__struct_fields__ if getattr(before, key) != getattr(fresh, key)]
@@ -337,7 +341,7 @@ class Parts:
         if needs_restart := [key for key in changed if key not in LIVE_SETTINGS]:
             log.warning("configuration changed: restart to apply", extra={"keys": ",".join(needs_restart)})
 
-    def renderer_for(self, fresh: LbConfig) -> Renders:
+    def renderer_for(self, fresh: LbConfig) -> ConfigRenderer:
         """Return a tested renderer for the live part of `fresh`; blocks.
 
         Raises:
@@ -347,7 +351,7 @@ class Parts:
             raise ConfigError(f"the routes lead to a new backend, {new[0]}: restart gossip-lb for it")
         live = {key: getattr(fresh, key) for key in LIVE_SETTINGS}
         config: LbConfig = msgspec.structs.replace(self._config, **live)
-        renderer = find_source(config, find(self._file)).renderer
+        renderer = find_base_config(config, read_from_disk(self._file)).renderer
         content = rehearse(renderer, self._plan_config, str(config.sockets.admin))
         try:
             self._file.validate(content)
@@ -368,7 +372,7 @@ class Parts:
             extra = {"pid": self._supervisor.pid, "stop_with": "gossip-lb stop-haproxy"}
             log.info("haproxy keeps serving", extra=extra)
 
-    def _render(self, claims: Sequence[Claim]) -> bytes:
+    def _render(self, claims: Sequence[Registration]) -> bytes:
         return self._renderer.render(make_plan(claims, self._plan_config).plan).content
 
 

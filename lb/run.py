@@ -23,7 +23,7 @@ from gossip.agent.service import EXIT_FAILED, EXIT_LEFT, EXIT_USAGE
 from gossip.agent.tasks.signals import surviving_early_reloads
 from gossip.errors import ConfigError, GossipError
 from gossip.printable import one_line
-from lb.beside import beside
+from lb.beside import with_agent_listeners
 from lb.config import LbConfig
 from lb.config_sources import (
     conflict_warnings,
@@ -35,13 +35,13 @@ from lb.config_sources import (
 from lb.deploy.config_file import ConfigFile
 from lb.deploy.last_view import read_view, seeds
 from lb.deploy.lock import DirectoryLock, LockedError
-from lb.deploy.ownership import Found, find
-from lb.deploy.stand_in import StandIn
+from lb.deploy.ownership import FileOnDisk, read_from_disk
+from lb.deploy.stand_in import FallbackConfig
 from lb.deploy.take_over import take_over
 from lb.early_start import digest_settings, remember
 from lb.haproxy.client import HAProxy
 from lb.haproxy.marks import has_marks
-from lb.parts import Parts, make_supervisor, start_of, stop_haproxy
+from lb.parts import Daemon, make_supervisor, start_of, stop_haproxy
 from lb.source import backends_by_service, lost_frontends, shares_file
 from lb.trial import refuser
 
@@ -75,8 +75,8 @@ def prepare(config: LbConfig) -> None:
     if trouble:
         log.error("haproxy's file stays as it is: it cannot be replaced now", extra={"reason": trouble})
     try:
-        StandIn(file).give_back()
-        found = find(file)
+        FallbackConfig(file).give_back()
+        found = read_from_disk(file)
         if found.content is None and found.good is not None and has_marks(found.good) and not config.template:
             raise ConfigError(
                 f"{config.target} is gone: restore it (haproxy ran {file.good_path}), or remove both"
@@ -88,7 +88,7 @@ def prepare(config: LbConfig) -> None:
         file.close()
 
 
-def _look_at_frontends(config: LbConfig, found: Found) -> None:
+def _look_at_frontends(config: LbConfig, found: FileOnDisk) -> None:
     """Report what clients lose because a template was left out.
 
     Raises:
@@ -108,7 +108,7 @@ def _look_at_frontends(config: LbConfig, found: Found) -> None:
 async def run(
     agent_config: AgentConfig,
     config: LbConfig,
-    reload: "Callable[[Parts], AgentConfig] | None" = None,
+    reload: "Callable[[Daemon], AgentConfig] | None" = None,
     settings: str = "",
 ) -> int:
     """Run a load balancer with its agent until it has left; return the exit code.
@@ -122,7 +122,7 @@ async def run(
         SwapError: there is no file yet, and the starter configuration could not be written.
     """
     await trio.to_thread.run_sync(prepare, config)
-    balancer = Parts(config, beside(agent_config, config.plan()))
+    balancer = Daemon(config, with_agent_listeners(agent_config, config.plan()))
     inheritance = await trio.to_thread.run_sync(balancer.open)
     try:
         await balancer.check()
@@ -145,7 +145,9 @@ def _with_seeds(config: AgentConfig, extra: Sequence[str]) -> AgentConfig:
     return msgspec.structs.replace(config, retry_join=retry_join, retry_max_attempts=attempts)
 
 
-async def _serve(agent_config: AgentConfig, balancer: Parts, reload: Callable[[], AgentConfig] | None) -> int:
+async def _serve(
+    agent_config: AgentConfig, balancer: Daemon, reload: Callable[[], AgentConfig] | None
+) -> int:
     with trio.open_signal_receiver(signal.SIGUSR2) as signals:
         balancer.signals = signals
         return await service.run(
@@ -203,7 +205,7 @@ def main(
     with logging_to_stderr(agent_config.log_format, agent_config.log_level) as handler:
         _log_warnings([*lb_warnings(overrides, agent_config), *conflicts])
 
-        def reload(balancer: Parts) -> AgentConfig:
+        def reload(balancer: Daemon) -> AgentConfig:
             fresh = load()
             fresh_lb = load_lb_config(lb_overrides, lb_config_file, os.environ)
             _log_warnings(conflict_warnings(lb_overrides, lb_config_file))

@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from gossip.errors import ConfigError
 from lb.config import LbConfig
-from lb.deploy.ownership import Found
+from lb.deploy.ownership import FileOnDisk
 from lb.haproxy.bind import listeners, peers
 from lb.haproxy.config_text import DIGEST_VARIABLE, MARKS_VARIABLE, configured_servers, sections
 from lb.haproxy.file_set import FileSet, read_file_set
@@ -23,31 +23,31 @@ from lb.haproxy.marks import has_marks
 from lb.policy.allowlist import WILDCARDS
 from lb.policy.plan import PlanConfig, make_plan
 from lb.render.marked_renderer import MarkedRenderer
-from lb.render.renderer import Renderer, Renders
+from lb.render.renderer import ConfigRenderer, Renderer
 from lb.render.routes import PATH_VARIABLE
 
 _ROUTE_SAMPLE = re.compile(r"\{ \S+(?= -m (?:str|end|beg) )")
 """The start of a route's condition, up to the end of its sample expression."""
 
 
-class Source(Struct, frozen=True):
+class BaseConfig(Struct, frozen=True):
     """What the file is made from; `followed` is a person's file, None for a template.
 
     HAProxy reads `files` together with the result.
     """
 
-    renderer: Renders
+    renderer: ConfigRenderer
     followed: Path | None = None
     is_shared: bool = False  # whether HAProxy reads `followed` itself
     files: FileSet = FileSet()
 
-    def renewed(self, config: LbConfig, content: bytes, files: FileSet) -> "Source":
+    def renewed(self, config: LbConfig, content: bytes, files: FileSet) -> "BaseConfig":
         """Return the source for another `content` of the person's file, or among other `files`.
 
         Raises:
             ConfigError: it cannot take servers.
         """
-        assert self.followed is not None, "a template is read by `find_source`"
+        assert self.followed is not None, "a template is read by `find_base_config`"
         return _from_person(config, content, self.followed, files, is_shared=self.is_shared)
 
     def is_part(self, content: bytes) -> bool:
@@ -81,7 +81,7 @@ class Source(Struct, frozen=True):
         )
 
 
-def shares_file(config: LbConfig, found: Found) -> bool:
+def shares_file(config: LbConfig, found: FileOnDisk) -> bool:
     """Return whether the file stays its owner's: he named the backend that gets servers.
 
     So does one that was made from his `--template`, once that is left out: his lines are only there.
@@ -90,7 +90,7 @@ def shares_file(config: LbConfig, found: Found) -> bool:
     return has_his_lines and config.names_backend and not config.take_over and not config.template
 
 
-def lost_frontends(config: LbConfig, found: Found) -> tuple[str, ...]:
+def lost_frontends(config: LbConfig, found: FileOnDisk) -> tuple[str, ...]:
     """Return what a file of ours has for clients, and the next one will not: it had another template.
 
     Raises:
@@ -98,7 +98,7 @@ def lost_frontends(config: LbConfig, found: Found) -> tuple[str, ...]:
     """
     if found.content is None or found.is_somebodys or config.template:
         return ()
-    renderer = find_source(config, found).renderer
+    renderer = find_base_config(config, found).renderer
     kept = _frontend_lines(renderer.render(make_plan((), config.plan()).plan).content)
     return tuple(line for key, line in _frontend_lines(found.content).items() if key not in kept)
 
@@ -146,7 +146,7 @@ def variables_of(config: LbConfig) -> Mapping[str, str] | None:
     return None if found is None else {name: value for name, value in found.items() if name not in ours}
 
 
-def find_source(config: LbConfig, found: Found) -> Source:
+def find_base_config(config: LbConfig, found: FileOnDisk) -> BaseConfig:
     """Return the source that `config` and the present file ask for.
 
     Raises:
@@ -161,10 +161,12 @@ def find_source(config: LbConfig, found: Found) -> Source:
         files = find_files(config)
     except ConfigError:
         files = FileSet()  # a template says all that matters to its servers
-    return Source(Renderer(config.render_here(), config.read_template()), files=files)
+    return BaseConfig(Renderer(config.render_here(), config.read_template()), files=files)
 
 
-def _from_person(config: LbConfig, content: bytes, path: Path, files: FileSet, *, is_shared: bool) -> Source:
+def _from_person(
+    config: LbConfig, content: bytes, path: Path, files: FileSet, *, is_shared: bool
+) -> BaseConfig:
     flags = {
         "--listen": config.listen,
         "--route": config.routes,
@@ -187,4 +189,4 @@ def _from_person(config: LbConfig, content: bytes, path: Path, files: FileSet, *
         )
     except ConfigError as error:
         raise ConfigError(f"cannot add servers to {path}: {error}") from error
-    return Source(renderer, path, is_shared, files)
+    return BaseConfig(renderer, path, is_shared, files)

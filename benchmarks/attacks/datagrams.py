@@ -112,10 +112,10 @@ def cost(datagram: bytes) -> tuple[float, int]:
 def bounded(parts: list[bytes]) -> list[bytes]:
     """Return the messages in `parts` that an agent of the installed version would pass to its node."""
     try:
-        from gossip.agent.node.admission import Admission
+        from gossip.agent.node.admission import DatagramRateLimiter
     except ImportError:
         return parts
-    return list(Admission(lambda _: False, 0.0).bounded(parts, THIRD, 0.0))
+    return list(DatagramRateLimiter(lambda _: False, 0.0).bounded(parts, THIRD, 0.0))
 
 
 def main() -> None:

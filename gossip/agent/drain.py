@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from gossip.agent.node.driver import Driver
-    from gossip.agent.queries import Queries
+    from gossip.agent.queries import QueryRouter
     from gossip.serf.effects import Effect, QueryAcked, QueryFinished
     from gossip.serf.members import SerfMember
 
@@ -44,10 +44,10 @@ SCRIPT_TIME = 3.0
 log = logging.getLogger("gossip.agent")
 
 
-class Drain:
+class LeaveDrain:
     """The load balancers that may still use this agent's server; make it when the leave begins."""
 
-    def __init__(self, driver: Driver, queries: Queries) -> None:
+    def __init__(self, driver: Driver, queries: QueryRouter) -> None:
         self._driver = driver
         self._queries = queries
         self._began = trio.current_time()

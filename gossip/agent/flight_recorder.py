@@ -13,7 +13,7 @@ import trio
 
 from gossip.agent.http.message import BINARY, Request, Response, Routes, refusal
 from gossip.errors import os_reason
-from gossip.recording.recorder import Recorder, Snapshot, record
+from gossip.recording.recorder import Recorder, RecorderSnapshot, record
 from gossip.recording.recording import encode_recording, recording_name, write_recording
 from gossip.serf.node import SerfNode
 
@@ -106,7 +106,7 @@ class FlightRecorder:
 class _Taken(NamedTuple):
     """A snapshot and its time, by the wall clock and by the node's clock."""
 
-    snapshot: Snapshot
+    snapshot: RecorderSnapshot
     at: str
     now: float
 

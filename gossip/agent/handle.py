@@ -12,12 +12,12 @@ from gossip.agent.background_task import keep_running
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.systemd_unit import saved_keyring_path
 from gossip.agent.diagnosis.member_history import MemberHistory
-from gossip.agent.drain import BUDGET, Drain
+from gossip.agent.drain import BUDGET, LeaveDrain
 from gossip.agent.keys import Keys
 from gossip.agent.log.bugs import Bugs
 from gossip.agent.log.handlers import LogRing
 from gossip.agent.node.driver import Driver, Observer
-from gossip.agent.queries import Queries
+from gossip.agent.queries import QueryRouter
 from gossip.agent.readiness import STOPPING, notify
 from gossip.errors import ConfigError, StartError
 from gossip.serf.balancers import in_name, out_name
@@ -25,7 +25,6 @@ from gossip.serf.members import SerfMember
 from gossip.settings.duration import Seconds
 
 if TYPE_CHECKING:
-    from gossip.agent.diagnosis.agreement import AgreementCheck
     from gossip.agent.diagnosis.doctor import Doctor
     from gossip.agent.event_handlers.scripts import EventScripts
     from gossip.agent.events import Events
@@ -75,7 +74,7 @@ class Agent:
         self.environ = environ or {}
         self.routes: Routes = flight_recorder.routes if flight_recorder else {}  # of the control socket
         self.site: Sections | None = None  # the page, API and metrics, if there is a setting `http`
-        self.queries = Queries(driver)
+        self.queries = QueryRouter(driver)
         self.cases = MemberHistory()
         self.keys = Keys(driver, self.queries, config, saved_keyring_path(self.environ))
         self.event_scripts: EventScripts | None = None  # until the first handler is configured
@@ -217,11 +216,11 @@ class Agent:
         return Doctor(self.driver, self.queries)
 
     @cached_property
-    def agreement(self) -> "AgreementCheck":
+    def agreement(self) -> "ConsistencyCheck":
         """Asks the peers whether they see the same."""
-        from gossip.agent.diagnosis.agreement import AgreementCheck  # most agents are never looked at
+        from gossip.agent.diagnosis.agreement import ConsistencyCheck  # most agents are never looked at
 
-        return AgreementCheck(self.driver, self.queries)
+        return ConsistencyCheck(self.driver, self.queries)
 
     @property
     def is_leaving(self) -> bool:
@@ -269,7 +268,7 @@ class Agent:
 
     async def _go_through_leave(self) -> None:
         driver = self.driver
-        drain = Drain(driver, self.queries)
+        drain = LeaveDrain(driver, self.queries)
         driver.apply(lambda node, now: node.begin_leave(now))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._survive, drain.wait)

@@ -13,7 +13,7 @@ from gossip.agent.config.settings import AgentConfig
 from gossip.agent.files.key_file import read_key_file, write_key_file, write_single_key
 from gossip.agent.files.saved_keyring import save_keyring
 from gossip.agent.node.driver import Driver
-from gossip.agent.queries import Queries
+from gossip.agent.queries import QueryRouter
 from gossip.errors import GossipError, LocalProtocolError, os_reason
 from gossip.serf.queries import IncomingQuery
 from gossip.wire.keyring import Keyring
@@ -42,7 +42,7 @@ class Keys:
     """The key ring of this agent, its files, and its part in key changes of the cluster."""
 
     def __init__(
-        self, driver: Driver, desk: Queries, config: AgentConfig, saved_keyring: Path | None
+        self, driver: Driver, desk: QueryRouter, config: AgentConfig, saved_keyring: Path | None
     ) -> None:
         """Take part in changes; write them to the key file of `config` and to `saved_keyring`, if given."""
         self._ring = driver.envelope.keyring

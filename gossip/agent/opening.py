@@ -41,7 +41,7 @@ from gossip.serf.node import LocalMember, SerfNode
 from gossip.serf.saved_state import FIRST_START
 from gossip.swim.config import SwimConfig
 from gossip.swim.incarnation import first_incarnation
-from gossip.wire.address import Address, pack_address, pack_chosen_address
+from gossip.wire.address import Address, pack_address, pack_mapped_address
 from gossip.wire.keyring import Keyring
 
 if TYPE_CHECKING:
@@ -158,7 +158,7 @@ async def _open_gossip(config: AgentConfig) -> tuple[Transport, LocalMember]:
     is_chosen = not config.advertise and transport.address.host in UNSPECIFIED
     return transport, LocalMember(
         config.node_name,
-        pack_chosen_address(shown.host) if is_chosen else pack_address(shown.host),
+        pack_mapped_address(shown.host) if is_chosen else pack_address(shown.host),
         shown.port,
         config.tags,
         config.protocol,

@@ -17,7 +17,7 @@ Listener = Callable[[QueryAcked | QueryAnswered | QueryFinished], None]
 Respondent = Callable[[IncomingQuery], None]
 
 
-class Queries:
+class QueryRouter:
     """Sends queries, and passes on their responses and the queries of others."""
 
     def __init__(self, driver: Driver) -> None:

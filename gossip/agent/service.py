@@ -34,7 +34,7 @@ from gossip.agent.tasks.name_conflict import NameConflictVote
 from gossip.agent.tasks.signals import obey_signals, surviving_early_reloads
 from gossip.agent.tasks.start import join_at_start, report_rejoin, report_start
 from gossip.errors import ConfigError, StartError
-from gossip.journal import error_on_stderr
+from gossip.journal import format_fatal_error
 from gossip.printable import one_line
 
 __all__ = ["EXIT_FAILED", "EXIT_LEFT", "EXIT_USAGE", "Agent", "Panel", "main", "open_agent", "run"]
@@ -227,14 +227,14 @@ async def _start_servers(agent: Agent, opened: Opened, nursery: trio.Nursery) ->
 
         nursery.start_soon(HttpServer(opened.control, agent.routes).run)
     if opened.http is not None:
-        from gossip.agent.http.site import Site
+        from gossip.agent.http.site import HttpApp
 
-        agent.site = site = Site(agent, opened.http)
+        agent.site = site = HttpApp(agent, opened.http)
         nursery.start_soon(site.run)
 
 
 def refuse(program: str, error: ConfigError) -> int:
     """Say why `program` cannot start with its configuration, before there is a log; return the exit code."""
-    line = error_on_stderr(f"{program}: {one_line(str(error))}")
+    line = format_fatal_error(f"{program}: {one_line(str(error))}")
     sys.stderr.write(f"{line}\n")
     return EXIT_USAGE

@@ -3,7 +3,7 @@
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from gossip.ipc.case_bodies import Explanation, ToldEntry, ToldEvidence, ToldProbe
+from gossip.ipc.case_bodies import EvidenceBody, Explanation, HistoryEntryBody, ProbeBody
 
 MINUTE, HOUR, DAY = 60, 3600, 86_400
 LATEST = 253_402_300_799_000
@@ -41,7 +41,7 @@ def _headline(case: Explanation) -> str:
     return f"{case.node} is {status}, says {case.observer}."
 
 
-def _event(case: Explanation, entry: ToldEntry) -> str:
+def _event(case: Explanation, entry: HistoryEntryBody) -> str:
     evidence = entry.evidence
     if evidence is not None and entry.kind in _IN_WORDS:
         return _IN_WORDS[entry.kind](case, evidence)
@@ -54,7 +54,7 @@ def _event(case: Explanation, entry: ToldEntry) -> str:
     return texts.get(entry.kind, entry.kind)
 
 
-def _suspected(case: Explanation, evidence: ToldEvidence) -> str:
+def _suspected(case: Explanation, evidence: EvidenceBody) -> str:
     sender = evidence.sender or "a peer"
     if evidence.channel == "own probe":
         return f"suspected by {_who(case, evidence.accuser)}, whose probe got no answer"
@@ -65,12 +65,12 @@ def _suspected(case: Explanation, evidence: ToldEvidence) -> str:
     return f"suspected by {_who(case, evidence.accuser)}{passed_on}"
 
 
-def _confirmed(case: Explanation, evidence: ToldEvidence) -> str:
+def _confirmed(case: Explanation, evidence: EvidenceBody) -> str:
     left = f": now {seconds(evidence.timeout)} to refute, from the suspicion on" if evidence.timeout else ""
     return f"confirmed by {_who(case, evidence.reporter)}{left}"
 
 
-def _failed(case: Explanation, evidence: ToldEvidence) -> str:
+def _failed(case: Explanation, evidence: EvidenceBody) -> str:
     declared = f"declared failed by {_who(case, evidence.reporter)}"
     if not evidence.timeout and not evidence.accuser:
         return f"{declared}; {case.observer} had heard of no suspicion before"
@@ -80,14 +80,14 @@ def _failed(case: Explanation, evidence: ToldEvidence) -> str:
     return f"{declared}, and not refuted" + (f" ({'; '.join(said)})" if said else "")
 
 
-_IN_WORDS: Mapping[str, Callable[[Explanation, ToldEvidence], str]] = {
+_IN_WORDS: Mapping[str, Callable[[Explanation, EvidenceBody], str]] = {
     "suspected": _suspected,
     "confirmed": _confirmed,
     "failed": _failed,
 }
 
 
-def _probe(case: Explanation, probe: ToldProbe) -> Iterator[str]:
+def _probe(case: Explanation, probe: ProbeBody) -> Iterator[str]:
     waited = seconds(probe.duration)
     yield f"direct ping of {case.observer}, sent {moment(probe.started)}: no answer in {waited}"
     if probe.relays:
@@ -102,7 +102,7 @@ def _probe(case: Explanation, probe: ToldProbe) -> Iterator[str]:
         yield f"ping over TCP: {probe.stream or 'no answer'}"
 
 
-def _terms(case: Explanation, kind: str, evidence: ToldEvidence) -> Iterator[str]:
+def _terms(case: Explanation, kind: str, evidence: EvidenceBody) -> Iterator[str]:
     """Yield the conditions under which the member was suspected; some recordings do not have them."""
     if kind != "suspected" or not evidence.timeout:
         return
@@ -159,7 +159,7 @@ def as_json(case: Explanation) -> dict[str, object]:
     }
 
 
-def _entry_json(case: Explanation, entry: ToldEntry) -> dict[str, object]:
+def _entry_json(case: Explanation, entry: HistoryEntryBody) -> dict[str, object]:
     return {
         "event": entry.kind,
         "at": moment(entry.at),
@@ -170,7 +170,7 @@ def _entry_json(case: Explanation, entry: ToldEntry) -> dict[str, object]:
     }
 
 
-def _evidence_json(evidence: ToldEvidence) -> dict[str, object]:
+def _evidence_json(evidence: EvidenceBody) -> dict[str, object]:
     return {
         "said_by": evidence.reporter or None,
         "suspected_first_by": evidence.accuser or None,
@@ -185,7 +185,7 @@ def _evidence_json(evidence: ToldEvidence) -> dict[str, object]:
     }
 
 
-def _probe_json(probe: ToldProbe) -> dict[str, object]:
+def _probe_json(probe: ProbeBody) -> dict[str, object]:
     return {
         "at": moment(probe.started),
         "deadline_after": probe.duration / 1000,

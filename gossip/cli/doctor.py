@@ -5,7 +5,7 @@ import click
 from gossip.cli.connection import agent_options, connected
 from gossip.cli.dialect import SerfCommand
 from gossip.cli.output import format_option, show_json
-from gossip.ipc.doctor_bodies import Diagnosis, Finding
+from gossip.ipc.doctor_bodies import Diagnosis, DoctorFinding
 from gossip.printable import printable
 
 HEALTHY, HAS_FINDINGS = 0, 1
@@ -33,7 +33,7 @@ def doctor(output_format: str, rpc_addr: str, rpc_auth: str) -> int:
     return HAS_FINDINGS if diagnosis.findings else HEALTHY
 
 
-def _line(finding: Finding) -> str:
+def _line(finding: DoctorFinding) -> str:
     where = ", ".join(part for part in (finding.peer, finding.direction) if part)
     subject = f"{finding.check} ({where})" if where else finding.check
     return f"{finding.severity}: {subject}: {finding.seen}. Remedy: {finding.remedy}."
@@ -56,7 +56,7 @@ def _as_json(diagnosis: Diagnosis) -> dict[str, object]:
     }
 
 
-def _finding_json(finding: Finding) -> dict[str, object]:
+def _finding_json(finding: DoctorFinding) -> dict[str, object]:
     return {
         "severity": finding.severity,
         "check": finding.check,

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import click
 
-from gossip.whole_file import is_there
+from gossip.whole_file import path_exists
 
 
 class OutputFile(click.Path):
@@ -20,7 +20,7 @@ class OutputFile(click.Path):
         """Return `value` as a path."""
         path = Path(os.fsdecode(super().convert(value, param, ctx)))
         try:
-            if is_there(path):
+            if path_exists(path):
                 return path
         except OSError as error:
             self.fail(f"File '{path}' cannot be written: {error.strerror}.", param, ctx)

@@ -21,10 +21,10 @@ from gossip.errors import (
     ConfigError,
     GossipError,
     LocalProtocolError,
-    may_pass,
+    is_transient,
     os_reason,
 )
-from gossip.journal import error_on_stderr
+from gossip.journal import format_fatal_error
 from gossip.printable import one_line
 
 DONE, FAILED, MISUSED = 0, 1, 2
@@ -90,7 +90,7 @@ def _explain(name: str, error: Exception) -> int | None:
     if isinstance(error, OSError):
         if error.errno in OUTPUT_ERRORS and error.filename is None:
             return _give_up_output(name, error)
-        if error.filename is None and not may_pass(error):
+        if error.filename is None and not is_transient(error):
             return None
         return _fail(FAILED, f"{name}: the system refuses: {error}")
     if not isinstance(error, GossipError) or isinstance(error, LocalProtocolError):
@@ -115,5 +115,5 @@ def _fail(code: int, text: str) -> int:
     if len(line) > MAX_COMPLAINT:  # it repeats the input
         half = MAX_COMPLAINT // 2
         line = f"{line[:half]}…{line[-half:]}"
-    click.echo(error_on_stderr(line), err=True)
+    click.echo(format_fatal_error(line), err=True)
     return code

@@ -97,12 +97,12 @@ def members(*, file: Path, start: bool, until: float | None, output_format: str)
     """Show the member table at the end of FILE."""
     from gossip.cli.members import members_json, show_members
     from gossip.cli.recorded_steps import reading, rows_of
-    from gossip.recording.events import follow
+    from gossip.recording.events import apply_events
 
     with reading(file) as recording:
         table = recording.first_table()
         for step in () if start else recording.steps(until):
-            follow(table, step.effects)
+            apply_events(table, step.effects)
         rows = rows_of(table.values())
     if output_format == "json":
         show_json({"members": members_json(rows)})

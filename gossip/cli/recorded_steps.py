@@ -16,10 +16,10 @@ from gossip.errors import ConfigError, RemoteProtocolError
 from gossip.ipc.bodies import Member
 from gossip.ipc.case_bodies import Explanation
 from gossip.printable import one_line, printable
-from gossip.recording.events import follow
-from gossip.recording.inputs import EFFECTS, NEXT_DEADLINE, VERBS, Step
+from gossip.recording.events import apply_events
+from gossip.recording.inputs import EFFECTS, NEXT_DEADLINE, VERBS, RecordedCall
 from gossip.recording.recording import Recording, decode_recording, read_recording
-from gossip.recording.rows import RecordingError, hostile
+from gossip.recording.rows import RecordingError, as_recording_error
 from gossip.serf.effects import MemberEvent
 from gossip.wire.codec import decode
 
@@ -61,23 +61,23 @@ def rows_of(members: Iterable[SerfMember]) -> list[Member]:
     """Return members for `gossip.cli.members`, by name."""
     from gossip.ipc.events import describe as row_of
 
-    with hostile("the member table is broken"):
+    with as_recording_error("the member table is broken"):
         return sorted(map(row_of, members), key=lambda member: member.name)
 
 
 def case_of(name: str, recording: Recording) -> Explanation:
     """Return what the recording tells about a member."""
-    from gossip.agent.diagnosis.explanation import Clock, explain_case
+    from gossip.agent.diagnosis.explanation import WallClock, explain_case
     from gossip.agent.diagnosis.member_history import MemberHistory
 
     table, history = recording.first_table(), MemberHistory()
     for step in recording.steps():
-        follow(table, step.effects)
+        apply_events(table, step.effects)
         history.observe(step.effects, step.now or 0.0)
     dumped = dumped_at(recording)
     case = history.case(name)
-    with hostile("the story is broken"):
-        clock = Clock(recording.now, dumped.timestamp() if dumped else 0.0)
+    with as_recording_error("the story is broken"):
+        clock = WallClock(recording.now, dumped.timestamp() if dumped else 0.0)
         told = explain_case(name, table.get(name), case, clock)
     is_suspect = case is not None and case.entries[-1].kind in ("suspected", "confirmed")
     return told._replace(observer=recording.node, is_suspect=is_suspect)
@@ -102,10 +102,10 @@ class Narrator:
         self._began: float | None = None
         self._call = ""  # the last one, if it is not printed yet
 
-    def show(self, step: Step) -> None:
+    def show(self, step: RecordedCall) -> None:
         """Print a step, or keep it until something comes of it; RecordingError if it makes no sense."""
         self._began = step.now if self._began is None else self._began
-        with hostile(f"input {step.number} is broken"):
+        with as_recording_error(f"input {step.number} is broken"):
             if step.verb not in SILENT:
                 self._call = f"{self._when(step.now):<{INDENT}} {step.number:>6} {printable(_words(step))}"
             effects = [effect for effect in step.effects if self._is_wanted(effect)]
@@ -130,7 +130,7 @@ class Narrator:
             return f"? {since}"
 
 
-def _words(step: Step) -> str:
+def _words(step: RecordedCall) -> str:
     if step.verb == VERBS[0]:
         parts = cast(Sequence[bytes], step.arguments["parts"])
         source = cast(dict[str, object], step.arguments["source"])

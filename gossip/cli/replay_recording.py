@@ -42,7 +42,7 @@ def replay_recording(*, file: Path, until: float | None, trace: bool, output_for
     """
     from gossip.cli.recorded_steps import Narrator, open_recording, rows_of
     from gossip.recording.replay import Replay
-    from gossip.recording.rows import RecordingError, hostile
+    from gossip.recording.rows import RecordingError, as_recording_error
 
     recording = open_recording(file)
     try:
@@ -52,7 +52,7 @@ def replay_recording(*, file: Path, until: float | None, trace: bool, output_for
             if trace:
                 narrator.show(step)
         members = rows_of(replay.node.members())
-        with hostile("the state is broken"):
+        with as_recording_error("the state is broken"):
             counters = _counters(replay)
     except RecordingError as error:
         raise CommandFailedError(f"cannot replay {file}: {one_line(str(error))}") from None

@@ -22,7 +22,7 @@ from gossip.ipc.layout import (
     U8,
     U64,
     Body,
-    Wire,
+    IpcField,
     integer,
     listed,
 )
@@ -40,27 +40,27 @@ from gossip.ipc.query_bodies import (
 class Handshake(Body):
     """The first request on a connection, which states the client's IPC version."""
 
-    version: Annotated[int, Wire("Version", integer(-(2**31), 2**31 - 1))]
+    version: Annotated[int, IpcField("Version", integer(-(2**31), 2**31 - 1))]
 
 
 class Auth(Body):
     """A request that authenticates the connection with the agent's shared secret."""
 
-    auth_key: Annotated[str, Wire("AuthKey", TEXT)]
+    auth_key: Annotated[str, IpcField("AuthKey", TEXT)]
 
 
-class Join(Body):
+class JoinRequest(Body):
     """A request to join through any address in `existing`. `replay` asks for events from before the join."""
 
-    existing: Annotated[tuple[str, ...], Wire("Existing", TEXTS)]
-    replay: Annotated[bool, Wire("Replay", FLAG)] = False
+    existing: Annotated[tuple[str, ...], IpcField("Existing", TEXTS)]
+    replay: Annotated[bool, IpcField("Replay", FLAG)] = False
 
 
 class ForceLeave(Body):
     """A request to mark the failed member `node` as left. `prune` also removes it from the member list."""
 
-    node: Annotated[str, Wire("Node", TEXT)]
-    prune: Annotated[bool, Wire("Prune", FLAG)] = False
+    node: Annotated[str, IpcField("Node", TEXT)]
+    prune: Annotated[bool, IpcField("Prune", FLAG)] = False
 
 
 class MemberFilter(Body):
@@ -69,38 +69,38 @@ class MemberFilter(Body):
     An empty `name` or `status` matches every member.
     """
 
-    name: Annotated[str, Wire("Name", TEXT)] = ""
-    status: Annotated[str, Wire("Status", TEXT)] = ""
-    tags: Annotated[Mapping[str, str], Wire("Tags", TAGS)] = {}
+    name: Annotated[str, IpcField("Name", TEXT)] = ""
+    status: Annotated[str, IpcField("Status", TEXT)] = ""
+    tags: Annotated[Mapping[str, str], IpcField("Tags", TAGS)] = {}
 
 
 class TagChange(Body):
     """A request to change the agent's tags. The keys in `delete` are removed first, then `tags` are set."""
 
-    tags: Annotated[Mapping[str, str], Wire("Tags", TAGS)]
-    delete: Annotated[tuple[str, ...], Wire("DeleteTags", TEXTS)] = ()
+    tags: Annotated[Mapping[str, str], IpcField("Tags", TAGS)]
+    delete: Annotated[tuple[str, ...], IpcField("DeleteTags", TEXTS)] = ()
 
 
 class StreamFilter(Body):
     """The events to subscribe to: ``*``, or a comma-separated list such as ``member-join,user:deploy``."""
 
-    type: Annotated[str, Wire("Type", TEXT)]
+    type: Annotated[str, IpcField("Type", TEXT)]
 
 
 class MonitorLevel(Body):
     """The lowest log level that a monitor receives. The level is not case-sensitive."""
 
-    log_level: Annotated[str, Wire("LogLevel", TEXT)]
+    log_level: Annotated[str, IpcField("LogLevel", TEXT)]
 
 
-class Stop(Body):
+class StopRequest(Body):
     """A request to end the subscription that was opened with the sequence number `seq`."""
 
-    seq: Annotated[int, Wire("Stop", U64)]
+    seq: Annotated[int, IpcField("Stop", U64)]
 
 
 RequestBody = (
-    Handshake | Auth | Join | ForceLeave | MemberFilter | TagChange | StreamFilter | MonitorLevel | Stop
+    Handshake | Auth | JoinRequest | ForceLeave | MemberFilter | TagChange | StreamFilter | MonitorLevel | StopRequest
     | SendEvent | SendQuery | SendResponse | KeyChange | Explain | GetCoordinate
 )  # fmt: skip
 
@@ -108,29 +108,29 @@ RequestBody = (
 class Member(Body):
     """A member as the agent reports it. `status` is none, alive, leaving, left or failed."""
 
-    name: Annotated[str, Wire("Name", TEXT)]
-    addr: Annotated[bytes, Wire("Addr", BYTES)]
-    port: Annotated[int, Wire("Port", PORT)]
-    tags: Annotated[Mapping[str, str], Wire("Tags", TAGS)]
-    status: Annotated[str, Wire("Status", TEXT)]
-    protocol_min: Annotated[int, Wire("ProtocolMin", U8)]
-    protocol_max: Annotated[int, Wire("ProtocolMax", U8)]
-    protocol_cur: Annotated[int, Wire("ProtocolCur", U8)]
-    delegate_min: Annotated[int, Wire("DelegateMin", U8)]
-    delegate_max: Annotated[int, Wire("DelegateMax", U8)]
-    delegate_cur: Annotated[int, Wire("DelegateCur", U8)]
+    name: Annotated[str, IpcField("Name", TEXT)]
+    addr: Annotated[bytes, IpcField("Addr", BYTES)]
+    port: Annotated[int, IpcField("Port", PORT)]
+    tags: Annotated[Mapping[str, str], IpcField("Tags", TAGS)]
+    status: Annotated[str, IpcField("Status", TEXT)]
+    protocol_min: Annotated[int, IpcField("ProtocolMin", U8)]
+    protocol_max: Annotated[int, IpcField("ProtocolMax", U8)]
+    protocol_cur: Annotated[int, IpcField("ProtocolCur", U8)]
+    delegate_min: Annotated[int, IpcField("DelegateMin", U8)]
+    delegate_max: Annotated[int, IpcField("DelegateMax", U8)]
+    delegate_cur: Annotated[int, IpcField("DelegateCur", U8)]
 
 
 class MemberList(Body):
     """The response to the ``members`` and ``members-filtered`` commands."""
 
-    members: Annotated[tuple[Member, ...], Wire("Members", listed(Member))]
+    members: Annotated[tuple[Member, ...], IpcField("Members", listed(Member))]
 
 
 class JoinCount(Body):
     """The response to ``join``: the number of addresses that were contacted successfully."""
 
-    num: Annotated[int, Wire("Num", integer(0, 2**31 - 1))]
+    num: Annotated[int, IpcField("Num", integer(0, 2**31 - 1))]
 
 
 class Stats(Body):
@@ -151,7 +151,7 @@ class Stats(Body):
 class LogLine(Body):
     """A record of a ``monitor`` subscription: one log line, without its newline."""
 
-    log: Annotated[str, Wire("Log", TEXT)]
+    log: Annotated[str, IpcField("Log", TEXT)]
 
 
 class StreamEvent(Body):

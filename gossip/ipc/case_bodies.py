@@ -5,53 +5,53 @@ Serf does not have this command. All times are whole milliseconds. Timestamps co
 
 from typing import Annotated
 
-from gossip.ipc.layout import FLAG, TEXT, TEXTS, U64, Body, Wire, listed, nested, nullable
+from gossip.ipc.layout import FLAG, TEXT, TEXTS, U64, Body, IpcField, listed, nested, nullable
 
 
 class Explain(Body):
     """A request for the recorded history of suspicions and failures of the member `node`."""
 
-    node: Annotated[str, Wire("Node", TEXT)]
+    node: Annotated[str, IpcField("Node", TEXT)]
 
 
-class ToldProbe(Body):
+class ProbeBody(Body):
     """A failed probe by the agent itself.
 
     `stream` is the reason why the TCP ping failed, and is empty if that ping got no response.
     """
 
-    started: Annotated[int, Wire("Started", U64)]
-    duration: Annotated[int, Wire("Duration", U64)]
-    health: Annotated[int, Wire("Health", U64)]
-    relays: Annotated[tuple[str, ...], Wire("Relays", TEXTS)]
-    nacked: Annotated[tuple[str, ...], Wire("Nacked", TEXTS)]
-    is_stream_tried: Annotated[bool, Wire("StreamTried", FLAG)]
-    stream: Annotated[str, Wire("Stream", TEXT)]
+    started: Annotated[int, IpcField("Started", U64)]
+    duration: Annotated[int, IpcField("Duration", U64)]
+    health: Annotated[int, IpcField("Health", U64)]
+    relays: Annotated[tuple[str, ...], IpcField("Relays", TEXTS)]
+    nacked: Annotated[tuple[str, ...], IpcField("Nacked", TEXTS)]
+    is_stream_tried: Annotated[bool, IpcField("StreamTried", FLAG)]
+    stream: Annotated[str, IpcField("Stream", TEXT)]
 
 
-class ToldEvidence(Body):
+class EvidenceBody(Body):
     """The evidence for a suspicion. `channel` is "own probe", "gossip" or "push/pull"."""
 
-    reporter: Annotated[str, Wire("Reporter", TEXT)]
-    accuser: Annotated[str, Wire("Accuser", TEXT)]
-    witnesses: Annotated[tuple[str, ...], Wire("Witnesses", TEXTS)]
-    channel: Annotated[str, Wire("Channel", TEXT)]
-    sender: Annotated[str, Wire("Sender", TEXT)]
-    timeout: Annotated[int, Wire("Timeout", U64)]
-    minimum: Annotated[int, Wire("Minimum", U64)]
-    confirmations: Annotated[int, Wire("Confirmations", U64)]
-    health: Annotated[int, Wire("Health", U64)]
-    probe: Annotated[ToldProbe | None, Wire("Probe", nullable(nested(ToldProbe)))]
+    reporter: Annotated[str, IpcField("Reporter", TEXT)]
+    accuser: Annotated[str, IpcField("Accuser", TEXT)]
+    witnesses: Annotated[tuple[str, ...], IpcField("Witnesses", TEXTS)]
+    channel: Annotated[str, IpcField("Channel", TEXT)]
+    sender: Annotated[str, IpcField("Sender", TEXT)]
+    timeout: Annotated[int, IpcField("Timeout", U64)]
+    minimum: Annotated[int, IpcField("Minimum", U64)]
+    confirmations: Annotated[int, IpcField("Confirmations", U64)]
+    health: Annotated[int, IpcField("Health", U64)]
+    probe: Annotated[ProbeBody | None, IpcField("Probe", nullable(nested(ProbeBody)))]
 
 
-class ToldEntry(Body):
+class HistoryEntryBody(Body):
     """One event in the member's history. `kind` is suspected, confirmed, refuted, failed, returned, etc."""
 
-    kind: Annotated[str, Wire("Kind", TEXT)]
-    at: Annotated[int, Wire("At", U64)]
-    incarnation: Annotated[int, Wire("Incarnation", U64)]
-    address: Annotated[str, Wire("Addr", TEXT)]
-    evidence: Annotated[ToldEvidence | None, Wire("Evidence", nullable(nested(ToldEvidence)))]
+    kind: Annotated[str, IpcField("Kind", TEXT)]
+    at: Annotated[int, IpcField("At", U64)]
+    incarnation: Annotated[int, IpcField("Incarnation", U64)]
+    address: Annotated[str, IpcField("Addr", TEXT)]
+    evidence: Annotated[EvidenceBody | None, IpcField("Evidence", nullable(nested(EvidenceBody)))]
 
 
 class Explanation(Body):
@@ -61,11 +61,11 @@ class Explanation(Body):
     that have been dropped from the history.
     """
 
-    node: Annotated[str, Wire("Node", TEXT)] = ""
-    observer: Annotated[str, Wire("Observer", TEXT)] = ""
-    now: Annotated[int, Wire("Now", U64)] = 0
-    is_known: Annotated[bool, Wire("Known", FLAG)] = False
-    status: Annotated[str, Wire("Status", TEXT)] = ""
-    is_suspect: Annotated[bool, Wire("Suspect", FLAG)] = False
-    forgotten: Annotated[int, Wire("Forgotten", U64)] = 0
-    entries: Annotated[tuple[ToldEntry, ...], Wire("Entries", listed(ToldEntry))] = ()
+    node: Annotated[str, IpcField("Node", TEXT)] = ""
+    observer: Annotated[str, IpcField("Observer", TEXT)] = ""
+    now: Annotated[int, IpcField("Now", U64)] = 0
+    is_known: Annotated[bool, IpcField("Known", FLAG)] = False
+    status: Annotated[str, IpcField("Status", TEXT)] = ""
+    is_suspect: Annotated[bool, IpcField("Suspect", FLAG)] = False
+    forgotten: Annotated[int, IpcField("Forgotten", U64)] = 0
+    entries: Annotated[tuple[HistoryEntryBody, ...], IpcField("Entries", listed(HistoryEntryBody))] = ()

@@ -18,8 +18,8 @@ from gossip.ipc.bodies import (
     Auth,
     ForceLeave,
     Handshake,
-    Join,
     JoinCount,
+    JoinRequest,
     Member,
     MemberFilter,
     MemberList,
@@ -27,7 +27,7 @@ from gossip.ipc.bodies import (
     RequestBody,
     ResponseBody,
     Stats,
-    Stop,
+    StopRequest,
     StreamFilter,
     TagChange,
 )
@@ -39,8 +39,8 @@ from gossip.ipc.protocol import (
     IPC_VERSION,
     ClientConversation,
     Command,
+    IpcResponse,
     Pushed,
-    Response,
 )
 from gossip.ipc.query_bodies import (
     KeyChange,
@@ -183,7 +183,9 @@ class Client:
 
     def join(self, addresses: Sequence[str], *, replay: bool = False) -> int:
         """Make the agent join through any of `addresses`. Return how many of them responded."""
-        return self._request_body(JoinCount, Command.JOIN, Join(tuple(addresses), replay), slow=True).num
+        return self._request_body(
+            JoinCount, Command.JOIN, JoinRequest(tuple(addresses), replay), slow=True
+        ).num
 
     def leave(self) -> None:
         """Make the agent leave the cluster and shut down. This returns once the agent has left."""
@@ -257,7 +259,7 @@ class Client:
 
     def stop(self, subscription: int) -> None:
         """End a subscription. Records that the agent has already sent may still arrive."""
-        self._request(Command.STOP, Stop(subscription))
+        self._request(Command.STOP, StopRequest(subscription))
 
     def records(self) -> Iterator[Pushed]:
         """Yield the records of all subscriptions as they arrive, until the agent closes the connection."""
@@ -286,7 +288,7 @@ class Client:
         *,
         slow: bool = False,
         raise_on_error: bool = True,
-    ) -> Response:
+    ) -> IpcResponse:
         seq, request = self._conversation.send(command, body)
         self._write(request)
         limit = None if slow else self._timeouts.answer
@@ -295,10 +297,10 @@ class Client:
             raise CommandRefusedError(response.error)
         return response
 
-    def _wait_for(self, seq: int, deadline: float | None) -> Response:
+    def _wait_for(self, seq: int, deadline: float | None) -> IpcResponse:
         while True:
             event = self._conversation.next_event()
-            if isinstance(event, Response):
+            if isinstance(event, IpcResponse):
                 if event.seq == seq:
                     return event
                 raise RemoteProtocolError(f"unexpected response to request {event.seq}")

@@ -3,13 +3,13 @@
 from typing import Annotated, Self
 
 from gossip.ipc.fields import Fields, as_fields, flag
-from gossip.ipc.layout import FLAG, REAL, REALS, TEXT, Body, Wire
+from gossip.ipc.layout import FLAG, REAL, REALS, TEXT, Body, IpcField
 
 
 class GetCoordinate(Body):
     """A request for the network coordinate of the member `node`."""
 
-    node: Annotated[str, Wire("Node", TEXT)]
+    node: Annotated[str, IpcField("Node", TEXT)]
 
 
 class FoundCoordinate(Body):
@@ -18,11 +18,11 @@ class FoundCoordinate(Body):
     If `is_known` is False, all values are zero. All values except `error` are in seconds.
     """
 
-    is_known: Annotated[bool, Wire("Ok", FLAG)]
-    vec: Annotated[tuple[float, ...], Wire("Vec", REALS)] = ()
-    error: Annotated[float, Wire("Error", REAL)] = 0.0
-    adjustment: Annotated[float, Wire("Adjustment", REAL)] = 0.0
-    height: Annotated[float, Wire("Height", REAL)] = 0.0
+    is_known: Annotated[bool, IpcField("Ok", FLAG)]
+    vec: Annotated[tuple[float, ...], IpcField("Vec", REALS)] = ()
+    error: Annotated[float, IpcField("Error", REAL)] = 0.0
+    adjustment: Annotated[float, IpcField("Adjustment", REAL)] = 0.0
+    height: Annotated[float, IpcField("Height", REAL)] = 0.0
 
     @classmethod
     def from_fields(cls, fields: Fields) -> Self:

@@ -5,27 +5,27 @@ Serf does not have this command.
 
 from typing import Annotated
 
-from gossip.ipc.layout import TEXT, U64, Body, Wire, listed
+from gossip.ipc.layout import TEXT, U64, Body, IpcField, listed
 
 
-class Finding(Body):
+class DoctorFinding(Body):
     """One diagnosed problem.
 
     `check` names the kind of problem. `peer` and `direction` are empty if they do not apply.
     """
 
-    severity: Annotated[str, Wire("Severity", TEXT)]
-    check: Annotated[str, Wire("Check", TEXT)]
-    peer: Annotated[str, Wire("Peer", TEXT)]
-    direction: Annotated[str, Wire("Direction", TEXT)]
-    seen: Annotated[str, Wire("Seen", TEXT)]
-    remedy: Annotated[str, Wire("Remedy", TEXT)]
+    severity: Annotated[str, IpcField("Severity", TEXT)]
+    check: Annotated[str, IpcField("Check", TEXT)]
+    peer: Annotated[str, IpcField("Peer", TEXT)]
+    direction: Annotated[str, IpcField("Direction", TEXT)]
+    seen: Annotated[str, IpcField("Seen", TEXT)]
+    remedy: Annotated[str, IpcField("Remedy", TEXT)]
 
 
 class Diagnosis(Body):
     """The response to ``doctor``: the findings, and that `examined` out of `peers` live peers were tested."""
 
-    observer: Annotated[str, Wire("Observer", TEXT)] = ""
-    examined: Annotated[int, Wire("Examined", U64)] = 0
-    peers: Annotated[int, Wire("Peers", U64)] = 0
-    findings: Annotated[tuple[Finding, ...], Wire("Findings", listed(Finding))] = ()
+    observer: Annotated[str, IpcField("Observer", TEXT)] = ""
+    examined: Annotated[int, IpcField("Examined", U64)] = 0
+    peers: Annotated[int, IpcField("Peers", U64)] = 0
+    findings: Annotated[tuple[DoctorFinding, ...], IpcField("Findings", listed(DoctorFinding))] = ()

@@ -31,18 +31,18 @@ from gossip.ipc.fields import (
 )
 
 
-class WireType(NamedTuple):
+class IpcType(NamedTuple):
     """How to read a field from a map, and how to convert its value for msgpack if that is necessary."""
 
     read: Callable[[Fields, str], object]
     write: Callable[[Any], object] | None = None
 
 
-class Wire(NamedTuple):
+class IpcField(NamedTuple):
     """A field's key and type in the map."""
 
     key: str
-    type: WireType
+    type: IpcType
 
 
 @dataclass_transform(frozen_default=True)
@@ -96,14 +96,14 @@ class _Layout(NamedTuple):
 
 @cache
 def _layout(kind: type[Body]) -> _Layout:
-    wires: list[Wire] = [hint.__metadata__[0] for hint in kind.__annotations__.values()]
+    wires: list[IpcField] = [hint.__metadata__[0] for hint in kind.__annotations__.values()]
     return _Layout(
         tuple((wire.key, wire.type.read) for wire in wires),
         tuple(sorted((wire.key, index, wire.type.write) for index, wire in enumerate(wires))),
     )
 
 
-def integer(least: int, most: int) -> WireType:
+def integer(least: int, most: int) -> IpcType:
     """Return the wire type for integers from `least` to `most`."""
 
     def read(fields: Fields, key: str) -> int:
@@ -112,26 +112,26 @@ def integer(least: int, most: int) -> WireType:
             return value
         return number(fields, key, least=least, most=most)
 
-    return WireType(read)
+    return IpcType(read)
 
 
-def nested(kind: type[Body]) -> WireType:
+def nested(kind: type[Body]) -> IpcType:
     """Return the wire type for a body of class `kind` that is nested in another body."""
-    return WireType(lambda fields, key: kind.from_fields(as_fields(fields.get(key))), Body.to_fields)
+    return IpcType(lambda fields, key: kind.from_fields(as_fields(fields.get(key))), Body.to_fields)
 
 
-def nullable(inner: WireType) -> WireType:
+def nullable(inner: IpcType) -> IpcType:
     """Return a variant of the wire type `inner` that reads nil as None instead of as the zero value."""
     read, write = inner
-    return WireType(
+    return IpcType(
         lambda fields, key: None if fields.get(key) is None else read(fields, key),
         lambda value: None if value is None else write(value) if write else value,
     )
 
 
-def listed(kind: type[Body]) -> WireType:
+def listed(kind: type[Body]) -> IpcType:
     """Return the wire type for a list of bodies of class `kind`."""
-    return WireType(
+    return IpcType(
         lambda fields, key: tuple([kind.from_fields(as_fields(item)) for item in items(fields, key)]),
         lambda bodies: [body.to_fields() for body in bodies],
     )
@@ -145,16 +145,16 @@ def _list_or_nil(value: tuple[object, ...]) -> object:
     return list(value) or None
 
 
-TEXT = WireType(text)
-FLAG = WireType(flag)
-REAL = WireType(real)
-BYTES = WireType(raw_bytes)
-PAYLOAD = WireType(raw_bytes, _nil_if_empty)
+TEXT = IpcType(text)
+FLAG = IpcType(flag)
+REAL = IpcType(real)
+BYTES = IpcType(raw_bytes)
+PAYLOAD = IpcType(raw_bytes, _nil_if_empty)
 """Bytes that are written as nil if they are empty, as Go does."""
-TEXTS = WireType(texts, list)
-TEXTS_OR_NIL = WireType(texts, _list_or_nil)
-REALS = WireType(reals, _list_or_nil)
-TAGS = WireType(text_map, dict)
+TEXTS = IpcType(texts, list)
+TEXTS_OR_NIL = IpcType(texts, _list_or_nil)
+REALS = IpcType(reals, _list_or_nil)
+TAGS = IpcType(text_map, dict)
 U8 = integer(0, 2**8 - 1)
 PORT = integer(0, MAX_PORT)
 U64 = integer(0, MAX_UINT64)

@@ -25,8 +25,8 @@ from gossip.ipc.bodies import (
     Auth,
     ForceLeave,
     Handshake,
-    Join,
     JoinCount,
+    JoinRequest,
     LogLine,
     MemberFilter,
     MemberList,
@@ -35,7 +35,7 @@ from gossip.ipc.bodies import (
     RequestBody,
     ResponseBody,
     Stats,
-    Stop,
+    StopRequest,
     StreamEvent,
     StreamFilter,
     TagChange,
@@ -125,12 +125,12 @@ REQUEST_BODIES: Final[Mapping[str, type[RequestBody]]] = {
     Command.HANDSHAKE: Handshake,
     Command.AUTH: Auth,
     Command.MEMBERS_FILTERED: MemberFilter,
-    Command.JOIN: Join,
+    Command.JOIN: JoinRequest,
     Command.FORCE_LEAVE: ForceLeave,
     Command.TAGS: TagChange,
     Command.STREAM: StreamFilter,
     Command.MONITOR: MonitorLevel,
-    Command.STOP: Stop,
+    Command.STOP: StopRequest,
     Command.EVENT: SendEvent,
     Command.QUERY: SendQuery,
     Command.RESPOND: SendResponse,
@@ -169,7 +169,7 @@ RECORDS: Final[Mapping[str, type[Record]]] = {
 """The commands that open a subscription, and the class of its records."""
 
 
-class Request(NamedTuple):
+class IpcRequest(NamedTuple):
     """A client's request.
 
     If `command` is unknown, the agent must respond with `UNSUPPORTED_COMMAND` and close the connection,
@@ -181,7 +181,7 @@ class Request(NamedTuple):
     body: RequestBody | None
 
 
-class Response(NamedTuple):
+class IpcResponse(NamedTuple):
     """The agent's response to the request with the sequence number `seq`. `error` is "" on success."""
 
     command: str
@@ -215,7 +215,7 @@ class RequestReader:
         """
         self._messages.receive_data(data)
 
-    def next_request(self) -> Request | None:
+    def next_request(self) -> IpcRequest | None:
         """Return the next request with its body, or None if more data is needed.
 
         Raises:
@@ -238,10 +238,10 @@ class RequestReader:
                 return None
             body = kind.from_fields(as_fields(message[0]))
         self._header = None
-        return Request(command, seq, body)
+        return IpcRequest(command, seq, body)
 
 
-def encode_response(request: Request, *, error: str = "", body: ResponseBody | None = None) -> bytes:
+def encode_response(request: IpcRequest, *, error: str = "", body: ResponseBody | None = None) -> bytes:
     """Encode the response to `request`: the header, followed by the body if the command has one.
 
     With an `error`, `body` can be omitted. An empty body is then sent if the client expects a body.
@@ -289,7 +289,7 @@ class ClientConversation:
         """
         self._messages.receive_data(data)
 
-    def next_event(self) -> Response | Pushed | None:
+    def next_event(self) -> IpcResponse | Pushed | None:
         """Return the next response or record, or None if more data is needed.
 
         Raises:
@@ -305,7 +305,7 @@ class ClientConversation:
                 raise RemoteProtocolError("response header lacks the Error or Seq field")
             self._header = number(fields, "Seq"), text(fields, "Error")
         seq, error = self._header
-        event: Response | Pushed | None
+        event: IpcResponse | Pushed | None
         if seq in self._pending:
             event = self._next_response(seq, error)
         elif seq in self._subscriptions:
@@ -316,7 +316,7 @@ class ClientConversation:
             self._header = None
         return event
 
-    def _next_response(self, seq: int, error: str) -> Response | None:
+    def _next_response(self, seq: int, error: str) -> IpcResponse | None:
         command = self._pending[seq]
         empty = RESPONSE_BODIES.get(command)
         body = None
@@ -328,7 +328,7 @@ class ClientConversation:
         del self._pending[seq]
         if command in RECORDS and not error:
             self._subscriptions[seq] = command
-        return Response(command, seq, error, body)
+        return IpcResponse(command, seq, error, body)
 
     def _next_record(self, seq: int) -> Pushed | None:
         fields = self._next_body()

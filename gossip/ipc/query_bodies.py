@@ -14,8 +14,8 @@ from gossip.ipc.layout import (
     U8,
     U64,
     Body,
-    Wire,
-    WireType,
+    IpcField,
+    IpcType,
     integer,
     nullable,
 )
@@ -29,52 +29,52 @@ def _counts(fields: Fields, key: str) -> dict[str, int]:
 class SendEvent(Body):
     """A request to send a user event. With `coalesce`, members may report only the newest event per name."""
 
-    name: Annotated[str, Wire("Name", TEXT)]
-    payload: Annotated[bytes, Wire("Payload", PAYLOAD)] = b""
-    coalesce: Annotated[bool, Wire("Coalesce", FLAG)] = False
+    name: Annotated[str, IpcField("Name", TEXT)]
+    payload: Annotated[bytes, IpcField("Payload", PAYLOAD)] = b""
+    coalesce: Annotated[bool, IpcField("Coalesce", FLAG)] = False
 
 
 class SendQuery(Body):
     """A request to send a query to the cluster. `timeout_ns` is in nanoseconds, or 0 for the default."""
 
-    name: Annotated[str, Wire("Name", TEXT)]
-    payload: Annotated[bytes, Wire("Payload", PAYLOAD)] = b""
-    nodes: Annotated[tuple[str, ...], Wire("FilterNodes", TEXTS_OR_NIL)] = ()
-    tags: Annotated[Mapping[str, str] | None, Wire("FilterTags", nullable(TAGS))] = None
-    wants_acks: Annotated[bool, Wire("RequestAck", FLAG)] = True
-    relay_factor: Annotated[int, Wire("RelayFactor", U8)] = 0
-    timeout_ns: Annotated[int, Wire("Timeout", integer(0, 2**63 - 1))] = 0
+    name: Annotated[str, IpcField("Name", TEXT)]
+    payload: Annotated[bytes, IpcField("Payload", PAYLOAD)] = b""
+    nodes: Annotated[tuple[str, ...], IpcField("FilterNodes", TEXTS_OR_NIL)] = ()
+    tags: Annotated[Mapping[str, str] | None, IpcField("FilterTags", nullable(TAGS))] = None
+    wants_acks: Annotated[bool, IpcField("RequestAck", FLAG)] = True
+    relay_factor: Annotated[int, IpcField("RelayFactor", U8)] = 0
+    timeout_ns: Annotated[int, IpcField("Timeout", integer(0, 2**63 - 1))] = 0
 
 
 class SendResponse(Body):
     """A request to respond to the query `id`, which arrived on an event stream of this connection."""
 
-    id: Annotated[int, Wire("ID", U64)]
-    payload: Annotated[bytes, Wire("Payload", BYTES)] = b""
+    id: Annotated[int, IpcField("ID", U64)]
+    payload: Annotated[bytes, IpcField("Payload", BYTES)] = b""
 
 
 class KeyChange(Body):
     """A request to install, use or remove the base64 `key` on every member."""
 
-    key: Annotated[str, Wire("Key", TEXT)]
+    key: Annotated[str, IpcField("Key", TEXT)]
 
 
 class KeyReport(Body):
     """The response to the key commands: the members' messages, and how many members have each key."""
 
     # By member name, for members that sent a message.
-    messages: Annotated[Mapping[str, str], Wire("Messages", TAGS)] = {}
-    keys: Annotated[Mapping[str, int] | None, Wire("Keys", nullable(WireType(_counts, dict)))] = (
+    messages: Annotated[Mapping[str, str], IpcField("Messages", TAGS)] = {}
+    keys: Annotated[Mapping[str, int] | None, IpcField("Keys", nullable(IpcType(_counts, dict)))] = (
         None  # number of members by base64 key
     )
-    num_nodes: Annotated[int, Wire("NumNodes", U64)] = 0
-    num_err: Annotated[int, Wire("NumErr", U64)] = 0
-    num_resp: Annotated[int, Wire("NumResp", U64)] = 0
+    num_nodes: Annotated[int, IpcField("NumNodes", U64)] = 0
+    num_err: Annotated[int, IpcField("NumErr", U64)] = 0
+    num_resp: Annotated[int, IpcField("NumResp", U64)] = 0
 
 
 class QueryRecord(Body):
     """A record of a ``query`` subscription. `type` is ack, response or done."""
 
-    type: Annotated[str, Wire("Type", TEXT)]
-    origin: Annotated[str, Wire("From", TEXT)] = ""
-    payload: Annotated[bytes, Wire("Payload", PAYLOAD)] = b""
+    type: Annotated[str, IpcField("Type", TEXT)]
+    origin: Annotated[str, IpcField("From", TEXT)] = ""
+    payload: Annotated[bytes, IpcField("Payload", PAYLOAD)] = b""

@@ -120,7 +120,7 @@ def read_event(raw: object) -> MemberEvent:
     return make(**{name: values[name] for name in kind.__struct_fields__})
 
 
-def follow(table: Table, events: Iterable[object]) -> None:
+def apply_events(table: Table, events: Iterable[object]) -> None:
     """Apply the member events in `events` to `table`. Other effects are ignored."""
     for event in events:
         if isinstance(event, MemberReaped):

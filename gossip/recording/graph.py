@@ -46,7 +46,7 @@ from gossip.recording.redaction import redacted, redacted_incoming
 from gossip.recording.rows import (
     OtherVersionError,
     RecordingError,
-    hostile,
+    as_recording_error,
     pack_row,
     plain_scalar,
     unpack_rows,
@@ -95,7 +95,7 @@ def load_state(state: bytes) -> SerfNode:
         OtherVersionError: the state was written by a version whose classes have different fields.
         RecordingError: the data is corrupt or malicious.
     """
-    with hostile("the state is corrupt"):
+    with as_recording_error("the state is corrupt"):
         rows = list(islice(unpack_rows(state), MAX_OBJECTS + 2))
         if len(rows) < 2:
             raise RecordingError("the state is empty")

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from gossip.errors import GossipError
 from gossip.recording.events import Table
-from gossip.recording.inputs import Step
+from gossip.recording.inputs import RecordedCall
 from gossip.serf.effects import (
     MemberEvent,
     MemberFailed,
@@ -50,7 +50,7 @@ class EventInferrer:
         self._now = 0.0
         self._origin = Origin()
 
-    def observe(self, step: Step) -> list[MemberEvent]:
+    def observe(self, step: RecordedCall) -> list[MemberEvent]:
         """Return the member events that one recorded input implies. Malformed messages are ignored."""
         self._now = step.now or 0.0
         arguments = step.arguments

@@ -77,7 +77,7 @@ No real clock reaches this value. Beyond it, adding a short interval to a float 
 _PLAIN = frozenset((type(None), bool, int, float, str, bytes))
 
 
-class Step(Struct, frozen=True):
+class RecordedCall(Struct, frozen=True):
     """One recorded call to the node.
 
     `now` is the call's time argument. If it has none, `now` is the most recent earlier time, or None if there
@@ -109,13 +109,13 @@ def plain(value: object) -> object:
 
 
 class StepReader:
-    """Decodes the input rows of consecutive windows into `Step` objects."""
+    """Decodes the input rows of consecutive windows into `RecordedCall` objects."""
 
     def __init__(self) -> None:
         self.count = 0
         self.now: float | None = None  # time of the last input that had one
 
-    def read(self, stream: bytes) -> Iterator[Step]:
+    def read(self, stream: bytes) -> Iterator[RecordedCall]:
         """Yield the steps in one window's inputs.
 
         Raises:
@@ -139,7 +139,7 @@ class StepReader:
         """Return an error about the most recently read input; `what` describes the problem."""
         return RecordingError(f"input {self.count} {what}")
 
-    def _step(self, row: object) -> Step:
+    def _step(self, row: object) -> RecordedCall:
         if not isinstance(row, list) or not row or type(row[0]) is not int or not 0 <= row[0] < len(VERBS):
             raise self.broken("is not a call that this version knows")
         number, verb = row[0], VERBS[row[0]]
@@ -166,9 +166,9 @@ class StepReader:
         arguments: dict[str, object],
         events: Sequence[object] = (),
         checksum: int | None = None,
-    ) -> Step:
+    ) -> RecordedCall:
         now = convert(arguments["now"], float) if "now" in arguments else self.now
-        return Step(self.count, verb, arguments, now, tuple(map(read_event, events)), checksum)
+        return RecordedCall(self.count, verb, arguments, now, tuple(map(read_event, events)), checksum)
 
 
 class _Packet(Struct, array_like=True):

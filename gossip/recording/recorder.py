@@ -67,7 +67,7 @@ class Window(Struct, frozen=True):
     inputs: bytes
 
 
-class Snapshot(Struct, frozen=True):
+class RecorderSnapshot(Struct, frozen=True):
     """An immutable copy of everything that has been recorded, with the oldest window first."""
 
     node: str
@@ -110,10 +110,10 @@ class Recorder:
         self._count += 1
         self._inputs += row
 
-    def snapshot(self) -> Snapshot:
+    def snapshot(self) -> RecorderSnapshot:
         """Return the recorded windows and the node's current state, without changing the node."""
         windows = (*self._past, Window(self._start, bytes(self._inputs)))
-        return Snapshot(
+        return RecorderSnapshot(
             node=self._node.name,
             gossip=self._gossip,
             start=windows[0].start,

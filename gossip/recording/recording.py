@@ -19,9 +19,9 @@ from msgspec.structs import replace
 
 from gossip.recording.events import Table, read_member
 from gossip.recording.graph import digest
-from gossip.recording.inputs import Step, StepReader
-from gossip.recording.recorder import Snapshot
-from gossip.recording.rows import RecordingError, hostile, unpack_rows
+from gossip.recording.inputs import RecordedCall, StepReader
+from gossip.recording.recorder import RecorderSnapshot
+from gossip.recording.rows import RecordingError, as_recording_error, unpack_rows
 from gossip.toml_file import read_bounded
 from gossip.whole_file import replace_file
 
@@ -70,10 +70,10 @@ class Recording(Struct, frozen=True, kw_only=True, tag_field="kind", tag="gossip
 
     def first_table(self) -> Table:
         """Return the members at the start, by name. Raises RecordingError if the table is corrupt."""
-        with hostile("the member table is corrupt"):
+        with as_recording_error("the member table is corrupt"):
             return {member.name: member for member in map(read_member, unpack_rows(self.members))}
 
-    def steps(self, until: float | None = None) -> Iterator[Step]:
+    def steps(self, until: float | None = None) -> Iterator[RecordedCall]:
         """Yield the recorded inputs with their member events, up to `until` seconds after the first input.
 
         Raises:
@@ -94,7 +94,7 @@ class _Header(Struct):
     format: int
 
 
-def encode_recording(snapshot: Snapshot, at: str, now: float) -> bytes:
+def encode_recording(snapshot: RecorderSnapshot, at: str, now: float) -> bytes:
     """Return the contents of a recording file. See `Recording` for `at` and `now`.
 
     This hashes the saved states, which is slow for a large cluster, so call it in a thread.
@@ -138,7 +138,7 @@ def _upgraded(old: Recording) -> Recording:
     """Convert a format 1 recording to the current format."""
     from gossip.recording import format_1  # imported lazily, because agents never read recordings
 
-    with hostile("it is corrupt"):
+    with as_recording_error("it is corrupt"):
         members, windows = format_1.upgraded(old.state, [stretch.inputs for stretch in old.stretches])
     stretches = (
         replace(stretch, inputs=inputs) for stretch, inputs in zip(old.stretches, windows, strict=True)

@@ -17,10 +17,10 @@ from msgspec.structs import replace
 
 from gossip.errors import GossipError
 from gossip.recording.graph import digest, dump_state, load_state
-from gossip.recording.inputs import EFFECTS, VERBS, Step, StepReader
+from gossip.recording.inputs import EFFECTS, VERBS, RecordedCall, StepReader
 from gossip.recording.recorder import outcome
 from gossip.recording.recording import Recording
-from gossip.recording.rows import OtherVersionError, RecordingError, hostile
+from gossip.recording.rows import OtherVersionError, RecordingError, as_recording_error
 from gossip.serf.node import SerfNode
 from gossip.serf.queries import IncomingQuery, QueryRequest
 from gossip.wire.address import Address
@@ -77,7 +77,7 @@ class Replay:
         """The most recent time that an input carried."""
         return self._reader.now or 0.0
 
-    def run(self, until: float = inf) -> Iterator[Step]:
+    def run(self, until: float = inf) -> Iterator[RecordedCall]:
         """Replay and yield each step, up to `until` seconds after the first input.
 
         Raises:
@@ -90,16 +90,16 @@ class Replay:
                     if step.now - self.began > until:
                         return
                 yield self._feed(step)
-            with hostile(f"the state after window {number} is corrupt"):
+            with as_recording_error(f"the state after window {number} is corrupt"):
                 reached = digest(dump_state(self.node))
             if reached != stretch.digest:
                 self.differences.append(f"the state after window {number} differs from the recorded one")
         self.is_complete = True
 
-    def _feed(self, step: Step) -> Step:
+    def _feed(self, step: RecordedCall) -> RecordedCall:
         self.counts[step.verb] += 1
         if step.verb == VERBS[EFFECTS]:
-            with hostile(f"input {step.number} produces invalid effects"):
+            with as_recording_error(f"input {step.number} produces invalid effects"):
                 effects = tuple(self.node.effects())
                 found, _ = outcome(effects)
             self.effects += len(effects)
@@ -109,7 +109,7 @@ class Replay:
         step = replace(step, effects=())
         arguments = self._typed(step)
         try:
-            with hostile(f"input {step.number} ({step.verb}) makes the core fail"):
+            with as_recording_error(f"input {step.number} ({step.verb}) makes the core fail"):
                 getattr(self.node, step.verb)(**arguments)
         except RecordingError:
             raise
@@ -117,7 +117,7 @@ class Replay:
             return replace(step, error=str(error))
         return step
 
-    def _typed(self, step: Step) -> dict[str, object]:
+    def _typed(self, step: RecordedCall) -> dict[str, object]:
         """Convert the recorded arguments of a call to the types that the node expects."""
         try:
             typed = {

@@ -29,7 +29,7 @@ class OtherVersionError(RecordingError):
 
 
 @contextmanager
-def hostile(what: str) -> Iterator[None]:
+def as_recording_error(what: str) -> Iterator[None]:
     """Convert any unexpected exception raised while processing untrusted file contents to RecordingError.
 
     Raises:

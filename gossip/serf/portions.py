@@ -42,7 +42,7 @@ def is_small(remote: PushPull) -> bool:
     return len(remote.nodes) <= ROWS and len(remote.user_state) <= SMALL_STATE
 
 
-def portions(
+def split_into_chunks(
     remote: PushPull, state: SerfPushPull | None, clocks: tuple[int, int, int], *, joining: bool
 ) -> Iterator[PushPull]:
     """Split `remote` into chunks, and yield them in the order in which they must be merged.

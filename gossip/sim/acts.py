@@ -62,14 +62,14 @@ class Move(Act, frozen=True, tag="move"):
     to_address_of: str = ""  # reuse the address of this other host; if empty, use a new address
 
 
-class Leave(Act, frozen=True, tag="leave"):
+class LeaveCluster(Act, frozen=True, tag="leave"):
     """Make the agent on `node` leave gracefully. It drains for `drain` seconds after announcing the leave."""
 
     node: str
     drain: Seconds = 0.0
 
 
-class ForceLeave(Act, frozen=True, tag="force-leave"):
+class ForceLeaveMember(Act, frozen=True, tag="force-leave"):
     """Make `node` declare that the failed member `about` has left. `prune` also removes the member."""
 
     node: str
@@ -84,7 +84,7 @@ class SetTags(Act, frozen=True, tag="tags"):
     tags: dict[str, str]
 
 
-class SendEvent(Act, frozen=True, tag="event"):
+class SendUserEvent(Act, frozen=True, tag="event"):
     """Make `node` send a user event."""
 
     node: str
@@ -99,7 +99,7 @@ class JoinHosts(Act, frozen=True, tag="join"):
     to: Names
 
 
-class Pause(ActWithDuration, frozen=True, tag="pause"):
+class PauseAgent(ActWithDuration, frozen=True, tag="pause"):
     """Stop the agent on `node` from sending and receiving. With `freeze`, its timers stop as well."""
 
     node: str
@@ -151,28 +151,28 @@ class Heal(Act, frozen=True, tag="heal"):
     """End all network faults that are currently active."""
 
 
-class Order(Act, frozen=True, tag="order"):
+class OperatorCommand(Act, frozen=True, tag="order"):
     """Pass the text `what` to the observers, which interpret it. The cluster itself ignores the text."""
 
     what: str
 
 
-AnyAct = (
+AnyAction = (
     Crash
     | Restart
     | MassRestart
     | Move
-    | Leave
-    | ForceLeave
+    | LeaveCluster
+    | ForceLeaveMember
     | SetTags
-    | SendEvent
+    | SendUserEvent
     | JoinHosts
-    | Pause
+    | PauseAgent
     | Slow
     | Compute
     | Jump
     | Partition
     | Link
     | Heal
-    | Order
+    | OperatorCommand
 )

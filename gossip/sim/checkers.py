@@ -1,7 +1,7 @@
 """Invariants of the protocol that must hold at all times, under any network fault.
 
 Each invariant is checked by its own `Observer`, which inspects the nodes from outside and raises
-`RuleBrokenError` on a violation. A checker has two opportunities to run. When a node emits an event, the
+`InvariantViolationError` on a violation. A checker has two opportunities to run. When a node emits an event, the
 checker examines only the data that the event concerns. Once per simulated second, it can examine whole
 tables.
 
@@ -29,11 +29,11 @@ from gossip.serf.effects import (
     UserEventReceived,
 )
 from gossip.serf.members import MemberStatus
-from gossip.sim.driver import ROUNDING
+from gossip.sim.driver import TIME_TOLERANCE
 from gossip.sim.leaves import LeaveChecker
 from gossip.sim.moves import AddressChangeChecker
 from gossip.sim.observer import Observer
-from gossip.sim.rules import RuleBrokenError
+from gossip.sim.rules import InvariantViolationError
 from gossip.swim.detector import MAX_CHECKS
 from gossip.swim.member import Member
 from gossip.swim.reclaim import MAX_CLAIMS
@@ -139,13 +139,15 @@ class PrecedenceChecker(Observer):
         self._rows[key] = row
         if member.incarnation > self._highest_incarnation(name):
             detail = f"{host.name} lists {name} at incarnation {member.incarnation}, which it never announced"
-            raise RuleBrokenError("only a member itself raises its incarnation", detail, now)
+            raise InvariantViolationError("only a member itself raises its incarnation", detail, now)
         if before is not None and not _is_valid_transition(before, row):
             detail = f"{host.name} listed {name} as {before}, then {row}"
-            raise RuleBrokenError("a member's state never regresses within an incarnation", detail, now)
+            raise InvariantViolationError(
+                "a member's state never regresses within an incarnation", detail, now
+            )
         if before is not None and not _has_consistent_metadata(before, row):
             detail = f"{host.name} listed {name} as {before}, then with different metadata"
-            raise RuleBrokenError("metadata never changes within an incarnation", detail, now)
+            raise InvariantViolationError("metadata never changes within an incarnation", detail, now)
 
     def _highest_incarnation(self, name: str) -> int:
         host = self._cluster.hosts.get(name)
@@ -198,7 +200,7 @@ class LamportChecker(Observer):
                 ltime = effect.member.status_ltime
                 if ltime < self._statuses.get(key, 0):
                     detail = f"{host.name} has {ltime} for {effect.member.name} after {self._statuses[key]}"
-                    raise RuleBrokenError("the Lamport time of a status never decreases", detail, now)
+                    raise InvariantViolationError("the Lamport time of a status never decreases", detail, now)
                 self._statuses[key] = ltime
 
     def ticked(self, now: float) -> None:
@@ -210,7 +212,7 @@ class LamportChecker(Observer):
             before = self._clocks.get(host.name, (1, 1, 1))
             if any(later < earlier for later, earlier in zip(clocks, before, strict=True)):
                 detail = f"{host.name} has {clocks} after {before}"
-                raise RuleBrokenError("Lamport clocks never decrease", detail, now)
+                raise InvariantViolationError("Lamport clocks never decrease", detail, now)
             self._clocks[host.name] = clocks
 
 
@@ -232,7 +234,7 @@ class EventDeliveryChecker(Observer):
                 event = (effect.event.ltime, effect.event.name, effect.event.payload)
                 if event in self._delivered[host.name]:
                     detail = f"{host.name} received {event[1]!r} of time {event[0]} twice"
-                    raise RuleBrokenError("a user event is delivered at most once", detail, now)
+                    raise InvariantViolationError("a user event is delivered at most once", detail, now)
                 self._delivered[host.name].add(event)
 
 
@@ -249,17 +251,19 @@ class LimitChecker(Observer):
             for what, size, bound in _sizes(host.node):
                 if size > bound:
                     detail = f"{host.name} has {size} {what}, at most {bound} allowed"
-                    raise RuleBrokenError("all sizes stay within their limits", detail, now)
+                    raise InvariantViolationError("all sizes stay within their limits", detail, now)
             self._check_deadline(host, host.node, now)
 
     def _check_deadline(self, host: Host, node: SerfNode, now: float) -> None:
         deadline = node.next_deadline()
         if deadline == inf:
-            raise RuleBrokenError("a running node always has a timer", f"{host.name} has no timer", now)
+            raise InvariantViolationError(
+                "a running node always has a timer", f"{host.name} has no timer", now
+            )
         is_late = deadline < now + host.offset - host.cost - OVERDUE
         if is_late and host.stall.is_running_timers and not host.is_ready:
             detail = f"{host.name} should have been woken at {deadline - host.offset:.3f}"
-            raise RuleBrokenError("no deadline is overdue", detail, now)
+            raise InvariantViolationError("no deadline is overdue", detail, now)
 
 
 def _sizes(node: SerfNode) -> list[tuple[str, int, int]]:
@@ -307,12 +311,14 @@ class TableConsistencyChecker(Observer):
             has_suspicion = name in swim.view.suspicions
             if (row.state is MemberState.SUSPECT) is not has_suspicion:
                 detail = f"{who} lists {name} as {row.state.name.lower()}, suspicion: {has_suspicion}"
-                raise RuleBrokenError("every suspect has a suspicion timer, and no other member", detail, now)
+                raise InvariantViolationError(
+                    "every suspect has a suspicion timer, and no other member", detail, now
+                )
             member = node.member(name)
             is_gone = member is not None and member.status in (MemberStatus.FAILED, MemberStatus.LEFT)
             if member is not None and row.is_gone is not is_gone and row is not swim.table.me:
                 detail = f"{who} lists {name} as {row.state.name.lower()} and {member.status.name.lower()}"
-                raise RuleBrokenError("SWIM and Serf agree on which members are gone", detail, now)
+                raise InvariantViolationError("SWIM and Serf agree on which members are gone", detail, now)
 
 
 class SuspicionChecker(Observer):
@@ -333,11 +339,13 @@ class SuspicionChecker(Observer):
                 reporters = [suspicion.reporter, *suspicion.confirmers]
                 if len(set(reporters)) < len(reporters) or len(suspicion.confirmers) > suspicion.k:
                     detail = f"{host.name} counts {reporters} against {name}, with room for {suspicion.k}"
-                    raise RuleBrokenError("each confirmation counts once", detail, now)
+                    raise InvariantViolationError("each confirmation counts once", detail, now)
                 lasts = suspicion.deadline - suspicion.started
-                if len(suspicion.confirmers) == suspicion.k and lasts > suspicion.minimum + ROUNDING:
+                if len(suspicion.confirmers) == suspicion.k and lasts > suspicion.minimum + TIME_TOLERANCE:
                     detail = f"{host.name} gives {name} {lasts:g} s, not {suspicion.minimum:g} s"
-                    raise RuleBrokenError("a fully confirmed suspicion has the minimum timeout", detail, now)
+                    raise InvariantViolationError(
+                        "a fully confirmed suspicion has the minimum timeout", detail, now
+                    )
 
 
 class RetransmitLimitChecker(Observer):
@@ -354,7 +362,7 @@ class RetransmitLimitChecker(Observer):
             rows, limit = len(host.node.swim.table), host.node.retransmit_limit()
             if not _is_correct_limit(limit, rows, config):
                 detail = f"{host.name} sends each broadcast {limit} times with {rows} members"
-                raise RuleBrokenError("the retransmit limit matches the cluster size", detail, now)
+                raise InvariantViolationError("the retransmit limit matches the cluster size", detail, now)
 
 
 def _is_correct_limit(limit: int, rows: int, config: SwimConfig) -> bool:
@@ -367,7 +375,7 @@ def _is_correct_limit(limit: int, rows: int, config: SwimConfig) -> bool:
     if config.retransmit_mult == 0:
         return limit == 0
     step = 4 / (3 * config.retransmit_mult)
-    return exp(step * (limit - 1)) < rows + 1 <= exp(step * limit) * (1 + ROUNDING)
+    return exp(step * (limit - 1)) < rows + 1 <= exp(step * limit) * (1 + TIME_TOLERANCE)
 
 
 class PacketRateChecker(Observer):
@@ -394,4 +402,4 @@ class PacketRateChecker(Observer):
             allowed = self._timer_allowance + 2 * (host.packets_received - earlier)
             if host.packets_sent - sent > allowed:
                 detail = f"{host.name} sent {host.packets_sent - sent} packets in a second, {allowed} allowed"
-                raise RuleBrokenError("no broadcast storms", detail, now)
+                raise InvariantViolationError("no broadcast storms", detail, now)

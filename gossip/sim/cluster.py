@@ -20,7 +20,7 @@ from gossip.serf.members import MemberStatus
 from gossip.serf.node import LocalMember, SerfNode
 from gossip.serf.saved_state import FIRST_START
 from gossip.sim.driver import Driver
-from gossip.sim.host import Host, Stall, StopReason
+from gossip.sim.host import Host, PauseMode, StopReason
 from gossip.sim.network import Conditions, Latency, Network
 from gossip.sim.processor import Machine, Processor
 from gossip.sim.schedule import Schedule
@@ -39,7 +39,7 @@ RETRY_INTERVAL = 30.0
 """Seconds between join attempts, like the agent's `retry_interval` setting."""
 TICK = 1.0
 """Seconds between calls of `Observer.ticked`."""
-WORLD = "world"
+NO_HOST = "world"
 """The name that the trace uses for actions that do not belong to a single host."""
 MAX_HOSTS = 60_000
 """Maximum number of hosts in one run. Host numbers must fit into addresses and trace records."""
@@ -127,7 +127,7 @@ class Cluster:
         host.is_off = False
         host.up_since = self.now
         host.wake_at = inf
-        host.stall = Stall.NONE
+        host.stall = PauseMode.NONE
         host.incoming = host.outgoing = 0
         self.note(host.name, f"starts at {host.address}")
         for observer in self.observers:
@@ -161,7 +161,7 @@ class Cluster:
 
         Return the command's result. Return None if the agent is down or paused, or if it rejects the command.
         """
-        if host.node is None or host.stall is not Stall.NONE:
+        if host.node is None or host.stall is not PauseMode.NONE:
             return None
         self.note(host.name, what)
         try:
@@ -226,15 +226,15 @@ class Cluster:
                 "joins its seeds",
             )
 
-    def stall(self, host: Host, how: Stall) -> None:
+    def stall(self, host: Host, how: PauseMode) -> None:
         """Pause the agent on `host`."""
-        if host.node is not None and host.stall is Stall.NONE:
+        if host.node is not None and host.stall is PauseMode.NONE:
             host.stall = how
             self.note(host.name, f"pauses: {how.value}")
 
     def resume(self, host: Host) -> None:
         """End the pause of `host`. A random draw decides whether timers or queued messages come first."""
-        if host.stall is Stall.NONE:
+        if host.stall is PauseMode.NONE:
             return
         self.note(host.name, "resumes")
         self.driver.resume(host, timers_first=self.rng.random() < 0.5)
@@ -270,7 +270,7 @@ class Cluster:
     def note(self, who: str, what: str) -> None:
         """Record a command or fault in the trace and notify the observers.
 
-        `who` is the name of the affected host, or `WORLD` if the entry does not concern a single host.
+        `who` is the name of the affected host, or `NO_HOST` if the entry does not concern a single host.
         """
         self.driver.note(who, what)
 

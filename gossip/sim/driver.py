@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from gossip.serf.effects import ContactSeed, LeaveAnnounced, LeaveFinished, ResolveSeeds
-from gossip.sim.host import MAX_BACKLOG, Host, Stall, StopReason
+from gossip.sim.host import MAX_BACKLOG, Host, PauseMode, StopReason
 from gossip.sim.streams import Streams
 from gossip.swim.effects import OpenPushPull, OpenStreamPing, SendPacket
 
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 DATAGRAM_OVERHEAD_BYTES = 28
 """Combined size of the IP and UDP headers."""
 
-ROUNDING = 1e-6
+TIME_TOLERANCE = 1e-6
 """Tolerance in seconds for floating-point errors in times, which mostly come from adding clock offsets."""
 
 
@@ -117,15 +117,15 @@ class Driver:
         host.node = None
         host.stop_reason = why
         host.down_since = self._schedule.now
-        host.stall = Stall.NONE
+        host.stall = PauseMode.NONE
         host.inbox, host.outbox = [], []
         host.waiting = 0
         host.work.clear()
 
     def resume(self, host: Host, *, timers_first: bool) -> None:
         """End the pause of `host`, and schedule everything that was postponed to run now, in order."""
-        was_frozen = host.stall is Stall.ALL
-        host.stall = Stall.NONE
+        was_frozen = host.stall is PauseMode.ALL
+        host.stall = PauseMode.NONE
         waiting = [*host.outbox, *host.inbox]
         host.inbox, host.outbox = [], []
         now = self._schedule.now
@@ -196,7 +196,7 @@ class Driver:
         """Finish a leave after its drain period. A paused agent does this when it resumes."""
         if host.life != life or host.node is None:
             return
-        if host.stall is not Stall.NONE:
+        if host.stall is not PauseMode.NONE:
             host.postpone_send(partial(self._finish_leave, host, life))
             return
         self.note(host.name, "has drained")
@@ -212,7 +212,7 @@ class Driver:
 
     def _run_or_postpone(self, host: Host, action: Callable[[], None]) -> None:
         """Run the network operation `action` now, or postpone it if the agent is paused."""
-        if host.stall is Stall.NONE:
+        if host.stall is PauseMode.NONE:
             action()
         else:
             host.postpone_send(action)
@@ -227,7 +227,7 @@ class Driver:
             parts = self._path.seal(effect.parts, crc=effect.crc)
             size = DATAGRAM_OVERHEAD_BYTES + len(parts)
         host.bytes_sent += size
-        if host.stall is not Stall.NONE:
+        if host.stall is not PauseMode.NONE:
             host.postpone_send(partial(self._transmit, host, effect.to, parts, size))
             return
         self._transmit(host, effect.to, parts, size)
@@ -243,7 +243,7 @@ class Driver:
         node = target.node
         if node is None:
             return
-        if target.stall is not Stall.NONE:
+        if target.stall is not PauseMode.NONE:
             target.postpone_receive(partial(self._arrive, target, sender, source, parts))
             return
         if self.processor is not None:
@@ -279,7 +279,7 @@ class Driver:
 
     def _dequeue(self, host: Host, action: Callable[[], None]) -> None:
         host.waiting = max(0, host.waiting - 1)
-        if host.stall is not Stall.NONE:
+        if host.stall is not PauseMode.NONE:
             host.postpone_receive(
                 partial(self._queue, host, action)
             )  # queue the packet again when the pause ends
@@ -289,7 +289,7 @@ class Driver:
     def _wake(self, host: Host, life: int, at: float) -> None:
         """Handle a scheduled wake-up, unless it was superseded or the agent is frozen or has stopped."""
         node = host.node
-        if node is None or host.life != life or host.wake_at != at or host.stall is Stall.ALL:
+        if node is None or host.life != life or host.wake_at != at or host.stall is PauseMode.ALL:
             return
         host.wake_at = inf
         if self.processor is not None:
@@ -304,7 +304,7 @@ class Driver:
             return
         now = host.local_time(self._schedule.now)
         deadline = node.next_deadline()
-        if deadline - now < ROUNDING:
+        if deadline - now < TIME_TOLERANCE:
             now = host.last_now = max(now, deadline)
             node.handle_timeout(now)
         self.flush(host)

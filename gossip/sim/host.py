@@ -26,7 +26,7 @@ MAX_BACKLOG = 1024
 """Maximum number of packets queued for a slow agent."""
 
 
-class Stall(Enum):
+class PauseMode(Enum):
     """Whether an agent is paused, and which of its activities the pause stops."""
 
     NONE = "runs"
@@ -38,7 +38,7 @@ class Stall(Enum):
     @property
     def is_running_timers(self) -> bool:
         """Whether the agent's timers still fire."""
-        return self is not Stall.ALL
+        return self is not PauseMode.ALL
 
 
 class StopReason(Enum):
@@ -109,7 +109,7 @@ class Host:
         self.last_now = 0.0
         self.wake_at = 0.0  # simulated time of the only valid scheduled wake-up
         # State of process faults.
-        self.stall = Stall.NONE
+        self.stall = PauseMode.NONE
         self.inbox: list[Action] = []
         self.outbox: list[Action] = []
         self.cost = 0.0  # seconds that the agent takes to handle each packet

@@ -13,9 +13,9 @@ from msgspec import Struct
 
 from gossip.serf.effects import MemberFailed, MemberLeft, PushPullReceived
 from gossip.serf.members import MemberStatus
-from gossip.sim.host import Stall
+from gossip.sim.host import PauseMode
 from gossip.sim.observer import Observer
-from gossip.sim.rules import RuleBrokenError
+from gossip.sim.rules import InvariantViolationError
 from gossip.wire.messages import MemberState
 
 if TYPE_CHECKING:
@@ -96,7 +96,7 @@ class LeaveChecker(Observer):
     def _check_failure(self, host: Host, effect: MemberFailed, now: float) -> None:
         name, evidence = effect.member.name, effect.evidence
         if evidence.reporter == name:
-            raise RuleBrokenError(
+            raise InvariantViolationError(
                 LEAVE_IS_NOT_FAILURE, f"{host.name} treats {name}'s leave broadcast as a failure", now
             )
         departed = self._leave_broadcasts.get(name)
@@ -110,7 +110,7 @@ class LeaveChecker(Observer):
             return  # no unaffected host knew of the leave and could have passed it on
         if self._is_fault_free(name, since) and self._is_fault_free(host.name, since):
             detail = f"{host.name} shows {name} failed, which sent its leave broadcast at {departed.at:.1f}"
-            raise RuleBrokenError(LEAVE_IS_NOT_FAILURE, detail, now)
+            raise InvariantViolationError(LEAVE_IS_NOT_FAILURE, detail, now)
 
     def _lists_as_left(self, host: Host, name: str) -> bool:
         member = host.node.member(name) if host.node is not None else None
@@ -134,7 +134,7 @@ class LeaveChecker(Observer):
             self.new_members_checked += host.up_since > since
             if member is not None and member.status is MemberStatus.ALIVE:
                 detail = f"{host.name} lists {name} as alive after a push/pull, but all others as leaving"
-                raise RuleBrokenError("a new member sees which members are leaving", detail, now)
+                raise InvariantViolationError("a new member sees which members are leaving", detail, now)
 
     def _is_leave_known(self, leaving_host: Host) -> bool:
         """Return whether every node that knows the member has received its leave intent."""
@@ -152,7 +152,7 @@ class LeaveChecker(Observer):
     def _record_faults(self, now: float) -> None:
         for host in self._cluster.hosts.values():
             has_network_fault = self._cluster.network.is_disturbed(host.name)
-            if has_network_fault or host.stall is not Stall.NONE or host.cost:
+            if has_network_fault or host.stall is not PauseMode.NONE or host.cost:
                 self._last_fault_at[host.name] = now
 
     def _is_fault_free(self, name: str, since: float) -> bool:

@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from gossip.serf.effects import MemberFailed, MemberJoined, MemberLeft, MemberUpdated
-from gossip.sim.driver import ROUNDING
+from gossip.sim.driver import TIME_TOLERANCE
 from gossip.sim.observer import Observer
-from gossip.sim.rules import RuleBrokenError
-from gossip.swim.reclaim import PING_SPACING, PINGS, PINGS_OF_THE_LIVING
+from gossip.sim.rules import InvariantViolationError
+from gossip.swim.reclaim import PING_SPACING, PINGS, PINGS_IF_ALIVE
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 ADDRESS_EVENTS = (MemberJoined, MemberUpdated, MemberFailed, MemberLeft)
 """The events that a node emits when a member's address changes, or when the member goes down or returns."""
 
-PROBE_TIMEOUTS_IF_ALIVE = PING_SPACING * (PINGS_OF_THE_LIVING - 1) + 1
+PROBE_TIMEOUTS_IF_ALIVE = PING_SPACING * (PINGS_IF_ALIVE - 1) + 1
 """Duration of the pings, in probe timeouts, while the member at the old address is considered alive."""
 
 PROBE_TIMEOUTS_IF_GONE = PING_SPACING * PINGS
@@ -95,15 +95,17 @@ class AddressChangeChecker(Observer):
         detail = f"{host.name} moved {name} from {before.address} to {address}"
         old, new = self._agents.get((name, before.address)), self._agents.get((name, address))
         if new is None:
-            raise RuleBrokenError("a name moves only to an agent with that name", detail, now)
+            raise InvariantViolationError("a name moves only to an agent with that name", detail, now)
         if old is not None and old.latest > new.latest:
-            raise RuleBrokenError("a name moves only to a newer agent", detail, now)
+            raise InvariantViolationError("a name moves only to a newer agent", detail, now)
         life, began = new.others.get(host.name, (0, 0.0))
         if life != host.life:
             return  # the observing agent started after the moved one, so its local time was not recorded
         timeouts = PROBE_TIMEOUTS_IF_GONE if before.is_gone else PROBE_TIMEOUTS_IF_ALIVE
         minimum = timeouts * self._cluster.config.swim.probe_timeout
         took = now + host.offset - began
-        if took < minimum - ROUNDING:
+        if took < minimum - TIME_TOLERANCE:
             detail = f"{detail} {took:g} s after it started, at the earliest after {minimum:g} s"
-            raise RuleBrokenError("a name moves only after pings to its old address expire", detail, now)
+            raise InvariantViolationError(
+                "a name moves only after pings to its old address expire", detail, now
+            )

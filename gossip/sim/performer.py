@@ -6,27 +6,27 @@ from functools import partial
 from typing import TYPE_CHECKING, assert_never
 
 from gossip.sim.acts import (
-    AnyAct,
+    AnyAction,
     Compute,
     Crash,
-    ForceLeave,
+    ForceLeaveMember,
     Heal,
     JoinHosts,
     Jump,
-    Leave,
+    LeaveCluster,
     Link,
     MassRestart,
     Move,
-    Order,
+    OperatorCommand,
     Partition,
-    Pause,
+    PauseAgent,
     Restart,
-    SendEvent,
+    SendUserEvent,
     SetTags,
     Slow,
 )
-from gossip.sim.cluster import WORLD
-from gossip.sim.host import Stall
+from gossip.sim.cluster import NO_HOST
+from gossip.sim.host import PauseMode
 from gossip.sim.network import Conditions, NetworkFault
 
 if TYPE_CHECKING:
@@ -46,21 +46,21 @@ class ActionExecutor:
         self._cluster = cluster
         self._scenario = scenario
 
-    def perform(self, act: AnyAct) -> None:
+    def perform(self, act: AnyAction) -> None:
         """Execute `act` now. An action that does not apply, such as crashing a stopped agent, is ignored."""
         match act:
             case Partition() | Link():
                 self._inject_network_fault(act)
             case Heal():
-                self._cluster.note(WORLD, "all links heal")
+                self._cluster.note(NO_HOST, "all links heal")
                 self._cluster.network.lift_all()
-            case Order():
-                self._cluster.note(WORLD, act.what)
+            case OperatorCommand():
+                self._cluster.note(NO_HOST, act.what)
             case MassRestart():
                 self._restart_all(act)
             case Compute():
                 self._compute(act)
-            case SetTags() | SendEvent() | ForceLeave() | Leave() | JoinHosts():
+            case SetTags() | SendUserEvent() | ForceLeaveMember() | LeaveCluster() | JoinHosts():
                 self._command(act, self._cluster.hosts[act.node])
             case _:
                 self._inject_process_fault(act, self._cluster.hosts[act.node])
@@ -68,7 +68,7 @@ class ActionExecutor:
     def end_all(self) -> None:
         """End all faults: network faults, permanent packet loss, CPU load, pauses and slowdowns."""
         cluster = self._cluster
-        cluster.note(WORLD, "all faults end")
+        cluster.note(NO_HOST, "all faults end")
         cluster.network.lift_all()
         cluster.network.clear_permanent_conditions()
         if cluster.driver.processor is not None:
@@ -78,7 +78,9 @@ class ActionExecutor:
             if host.cost:
                 cluster.slow_down(host, 0.0)
 
-    def _inject_process_fault(self, act: Crash | Restart | Move | Pause | Slow | Jump, host: Host) -> None:
+    def _inject_process_fault(
+        self, act: Crash | Restart | Move | PauseAgent | Slow | Jump, host: Host
+    ) -> None:
         cluster = self._cluster
         match act:
             case Crash():
@@ -88,8 +90,8 @@ class ActionExecutor:
             case Move():
                 other = cluster.hosts[act.to_address_of] if act.to_address_of else None
                 cluster.move(host, address=other.address if other else None)
-            case Pause():
-                cluster.stall(host, Stall.ALL if act.freeze else Stall.IO)
+            case PauseAgent():
+                cluster.stall(host, PauseMode.ALL if act.freeze else PauseMode.IO)
                 self._end_after(act.lasts, partial(self._resume, host, host.life))
             case Slow():
                 cluster.slow_down(host, act.cost)
@@ -99,28 +101,30 @@ class ActionExecutor:
             case _:
                 assert_never(act)
 
-    def _command(self, act: SetTags | SendEvent | ForceLeave | Leave | JoinHosts, host: Host) -> None:
+    def _command(
+        self, act: SetTags | SendUserEvent | ForceLeaveMember | LeaveCluster | JoinHosts, host: Host
+    ) -> None:
         cluster = self._cluster
         match act:
             case SetTags():
                 tags, shown = act.tags, f"announces tags {act.tags}"
                 if cluster.command(host, lambda node, now: node.set_tags(tags, now), shown) is not None:
                     host.tags = tags
-            case SendEvent():
+            case SendUserEvent():
                 name, payload = act.name, act.payload.encode()
                 cluster.command(
                     host,
                     lambda node, now: node.user_event(name, payload, coalesce=False, now=now),
                     f"sends event {name!r}",
                 )
-            case ForceLeave():
+            case ForceLeaveMember():
                 about, prune = act.about, act.prune
                 cluster.command(
                     host,
                     lambda node, now: node.force_leave(about, prune=prune, now=now),
                     f"declares that {about} has left" + (", and erases it" if prune else ""),
                 )
-            case Leave():
+            case LeaveCluster():
                 cluster.leave(host, drain=act.drain)
             case JoinHosts():
                 names = self._scenario.expand(act.to)
@@ -142,7 +146,7 @@ class ActionExecutor:
             what = (
                 f"partition of {_format_hosts(one)} {'to' if act.one_way else 'from'} {_format_hosts(other)}"
             )
-        self._cluster.note(WORLD, f"begins: {what}")
+        self._cluster.note(NO_HOST, f"begins: {what}")
         self._cluster.network.impose(fault)
         self._end_after(act.lasts, partial(self._lift, fault, what))
 
@@ -151,7 +155,7 @@ class ActionExecutor:
         if processor is None:
             return
         lasts = act.lasts or self._scenario.duration - act.at
-        self._cluster.note(WORLD, f"{act.programs} other programs compute for {lasts:g} s")
+        self._cluster.note(NO_HOST, f"{act.programs} other programs compute for {lasts:g} s")
         for _ in range(act.programs):
             processor.compute(lasts * processor.machine.cores / act.programs)
 
@@ -175,7 +179,7 @@ class ActionExecutor:
             self._cluster.resume(host)
 
     def _lift(self, fault: NetworkFault, what: str) -> None:
-        self._cluster.note(WORLD, f"ends: {what}")
+        self._cluster.note(NO_HOST, f"ends: {what}")
         self._cluster.network.lift(fault)
 
     def _end_after(self, lasts: float, end: Callable[[], None]) -> None:

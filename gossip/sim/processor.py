@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Annotated
 
 from msgspec import Meta, Struct
 
-from gossip.sim.host import MAX_BACKLOG, Host, Stall
+from gossip.sim.host import MAX_BACKLOG, Host, PauseMode
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -103,11 +103,11 @@ class Processor:
         host.is_ready = False
         if host.life == life and host.node is not None:
             for action, cost in batch:
-                if host.stall is Stall.NONE:
+                if host.stall is PauseMode.NONE:
                     action()
                 else:
                     host.postpone_receive(partial(self.give, host, action, cost))
-            if host.stall is not Stall.ALL:
+            if host.stall is not PauseMode.ALL:
                 self._on_turn(host)
         free_at = self._schedule.now + (host.packets_sent - sent) * self.machine.sent
         self._schedule.at(free_at, self._release)

@@ -3,7 +3,7 @@
 from gossip.errors import GossipError
 
 
-class RuleBrokenError(GossipError):
+class InvariantViolationError(GossipError):
     """A checker found that the invariant `rule` was violated at the simulated time `at`."""
 
     def __init__(self, rule: str, detail: str, at: float) -> None:

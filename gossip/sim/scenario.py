@@ -19,7 +19,7 @@ from msgspec import Meta, Struct
 from gossip.errors import ConfigError, LocalProtocolError
 from gossip.serf.config import SerfConfig
 from gossip.serf.tags import encode_tags
-from gossip.sim.acts import AnyAct, Names
+from gossip.sim.acts import AnyAction, Names
 from gossip.sim.network import LONGEST, Conditions, Latency, Seconds
 from gossip.sim.processor import Machine
 from gossip.swim.config import SwimConfig
@@ -68,7 +68,7 @@ class Scenario(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True, om
     latency: Latency = Latency()
     network: Conditions = Conditions()
     machine: Machine = Machine()
-    acts: tuple[AnyAct, ...] = ()
+    acts: tuple[AnyAction, ...] = ()
 
     @property
     def names(self) -> tuple[str, ...]:

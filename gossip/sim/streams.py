@@ -18,7 +18,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from gossip.errors import RemoteProtocolError
-from gossip.sim.host import Host, Stall
+from gossip.sim.host import Host, PauseMode
 from gossip.wire.codec import decode
 from gossip.wire.messages import Ack, Ping, PushPull
 
@@ -198,7 +198,7 @@ class Streams:
         """Do the handshake and send the request. Retry later if the segments do not get through."""
         if exchange.is_over:
             return
-        if exchange.opener.stall is not Stall.NONE:
+        if exchange.opener.stall is not PauseMode.NONE:
             exchange.opener.postpone_send(partial(self._connect, exchange))
             return
         target = self._locate(exchange.to)
@@ -227,14 +227,14 @@ class Streams:
 
     def _accepted(self, exchange: TcpExchange) -> None:
         opener = exchange.opener
-        if opener.stall is not Stall.NONE:
+        if opener.stall is not PauseMode.NONE:
             opener.postpone_receive(partial(self._accepted, exchange))
         elif not exchange.is_over and opener.life == exchange.life:
             exchange.on_accept()
 
     def _refused(self, exchange: TcpExchange) -> None:
         opener = exchange.opener
-        if opener.stall is not Stall.NONE:
+        if opener.stall is not PauseMode.NONE:
             opener.postpone_receive(partial(self._refused, exchange))
             return
         if not exchange.is_over and opener.life == exchange.life:
@@ -242,13 +242,13 @@ class Streams:
         exchange.end(None)
 
     def _receive_reply(self, exchange: TcpExchange, reply: Message | bytes) -> None:
-        if exchange.opener.stall is not Stall.NONE:
+        if exchange.opener.stall is not PauseMode.NONE:
             exchange.opener.postpone_receive(partial(self._receive_reply, exchange, reply))
             return
         self._work(exchange.opener, lambda: exchange.end(self._decode(reply)), exchange.rows)
 
     def _time_out(self, exchange: TcpExchange) -> None:
-        if exchange.opener.stall is Stall.ALL:
+        if exchange.opener.stall is PauseMode.ALL:
             exchange.opener.postpone_receive(partial(self._time_out, exchange))
             return
         exchange.end(None)
@@ -257,7 +257,7 @@ class Streams:
 
     def _serve(self, exchange: TcpExchange, target: Host) -> None:
         """Handle a request that reaches `target`. The agent processes it even if the opener timed out."""
-        if target.stall is not Stall.NONE:
+        if target.stall is not PauseMode.NONE:
             target.postpone_receive(partial(self._serve, exchange, target))
             return
         if target.node is None:

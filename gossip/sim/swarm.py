@@ -10,20 +10,20 @@ from typing import TYPE_CHECKING
 
 from gossip.errors import ConfigError
 from gossip.sim.acts import (
-    AnyAct,
+    AnyAction,
     Compute,
     Crash,
-    ForceLeave,
+    ForceLeaveMember,
     JoinHosts,
     Jump,
-    Leave,
+    LeaveCluster,
     Link,
     MassRestart,
     Move,
     Partition,
-    Pause,
+    PauseAgent,
     Restart,
-    SendEvent,
+    SendUserEvent,
     SetTags,
     Slow,
 )
@@ -116,18 +116,18 @@ class _Generator:
             ),
         )
 
-    def _seed_restarts(self) -> tuple[AnyAct, ...]:
+    def _seed_restarts(self) -> tuple[AnyAction, ...]:
         """Generate stops and restarts of the only seed host, which has no seed of its own to rejoin."""
-        rng, acts = self._single_seed_rng, list[AnyAct]()
+        rng, acts = self._single_seed_rng, list[AnyAction]()
         for _ in range(rng.randrange(3)):
             at = round(rng.uniform(0.0, self._duration), 2)
             back = min(self._duration, round(at + rng.choice([0.1, 3.0, 30.0]) * rng.random(), 2))
-            stop = Leave(at=at, node="n0") if rng.random() < 0.7 else Crash(at=at, node="n0")
+            stop = LeaveCluster(at=at, node="n0") if rng.random() < 0.7 else Crash(at=at, node="n0")
             acts += [stop, Restart(at=back, node="n0", snapshot=rng.random() < 0.2)]
         # Restart last, so that no later fault prompts the other nodes to reconnect to the seed.
         if rng.random() < 0.7:
             at = round(self._duration - rng.uniform(2.0, 15.0), 2)
-            acts += [Leave(at=at, node="n0"), Restart(at=self._duration, node="n0")]
+            acts += [LeaveCluster(at=at, node="n0"), Restart(at=self._duration, node="n0")]
         return tuple(acts)
 
     def _machine(self) -> Machine:
@@ -139,7 +139,7 @@ class _Generator:
         idle_wakeups = IDLE_WAKEUPS * self._n / self._time_scale
         return Machine(cores=cores, wake=round(min(0.05, rng.choice([0.05, 0.5]) * cores / idle_wakeups), 6))
 
-    def _programs(self, machine: Machine) -> tuple[AnyAct, ...]:
+    def _programs(self, machine: Machine) -> tuple[AnyAction, ...]:
         """Maybe generate an action in which other programs compete for the CPU."""
         rng = self._machine_rng
         if not machine.cores or rng.random() < 0.5:
@@ -171,9 +171,9 @@ class _Generator:
             reorder=rng.choice([0.0, 0.0, 0.2]),
         )
 
-    def _act(self) -> AnyAct:
+    def _act(self) -> AnyAction:
         rng = self._rng
-        kinds: list[tuple[int, Callable[[float], AnyAct]]] = [
+        kinds: list[tuple[int, Callable[[float], AnyAction]]] = [
             (4, self._crash),
             (4, self._restart),
             (2, self._pause),
@@ -197,53 +197,53 @@ class _Generator:
     def _random_host(self) -> str:
         return self._rng.choice(self._names)
 
-    def _crash(self, at: float) -> AnyAct:
+    def _crash(self, at: float) -> AnyAction:
         return Crash(at=at, node=self._random_host())
 
-    def _restart(self, at: float) -> AnyAct:
+    def _restart(self, at: float) -> AnyAction:
         return Restart(at=at, node=self._random_host(), snapshot=self._rng.random() < 0.3)
 
-    def _move(self, at: float) -> AnyAct:
+    def _move(self, at: float) -> AnyAction:
         return Move(at=at, node=self._random_host())
 
-    def _restart_all(self, at: float) -> AnyAct:
+    def _restart_all(self, at: float) -> AnyAction:
         within = self._rng.choice([0.0, 1.0, 5.0])
         return MassRestart(at=at, nodes=("*",), within=within, snapshot=self._rng.random() < 0.5)
 
-    def _pause(self, at: float) -> AnyAct:
+    def _pause(self, at: float) -> AnyAction:
         lasts = round(
             self._rng.choice([0.2, 2.0, 8.0, 20.0]) * self._time_scale * self._rng.random() + 0.05, 2
         )
-        return Pause(at=at, node=self._random_host(), lasts=lasts, freeze=self._rng.random() < 0.5)
+        return PauseAgent(at=at, node=self._random_host(), lasts=lasts, freeze=self._rng.random() < 0.5)
 
-    def _slow(self, at: float) -> AnyAct:
+    def _slow(self, at: float) -> AnyAction:
         cost = self._rng.choice([0.001, 0.02, 0.2])
         return Slow(at=at, node=self._random_host(), cost=cost, lasts=self._random_duration())
 
-    def _jump(self, at: float) -> AnyAct:
+    def _jump(self, at: float) -> AnyAction:
         return Jump(at=at, node=self._random_host(), seconds=self._rng.choice([0.5, 5.0, 60.0]))
 
     # --- commands -----------------------------------------------------------------------------------------
 
-    def _tags(self, at: float) -> AnyAct:
+    def _tags(self, at: float) -> AnyAction:
         return SetTags(at=at, node=self._random_host(), tags={"version": str(self._rng.randrange(100))})
 
-    def _event(self, at: float) -> AnyAct:
-        return SendEvent(
+    def _event(self, at: float) -> AnyAction:
+        return SendUserEvent(
             at=at, node=self._random_host(), name="deploy", payload=str(self._rng.randrange(100))
         )
 
-    def _leave(self, at: float) -> AnyAct:
+    def _leave(self, at: float) -> AnyAction:
         # Most leaves include a drain. Some drains are long enough for other members to join or leave
         # meanwhile.
         longest = self._rng.choice([0.0, 2.0, 30.0, 60.0]) * self._time_scale
-        return Leave(at=at, node=self._random_host(), drain=round(longest * self._rng.random(), 2))
+        return LeaveCluster(at=at, node=self._random_host(), drain=round(longest * self._rng.random(), 2))
 
-    def _join(self, at: float) -> AnyAct:
+    def _join(self, at: float) -> AnyAction:
         return JoinHosts(at=at, node=self._random_host(), to=(self._random_host(),))
 
-    def _force_leave(self, at: float) -> AnyAct:
-        return ForceLeave(
+    def _force_leave(self, at: float) -> AnyAction:
+        return ForceLeaveMember(
             at=at, node=self._random_host(), about=self._random_host(), prune=self._rng.random() < 0.3
         )
 
@@ -259,12 +259,12 @@ class _Generator:
         chosen = [name for name in self._names if rng.random() < 0.5]
         return tuple(chosen[:-1]) if len(chosen) == self._n else tuple(chosen) or (self._random_host(),)
 
-    def _partition(self, at: float) -> AnyAct:
+    def _partition(self, at: float) -> AnyAction:
         return Partition(
             at=at, one=self._random_hosts(), one_way=self._rng.random() < 0.4, lasts=self._random_duration()
         )
 
-    def _link(self, at: float) -> AnyAct:
+    def _link(self, at: float) -> AnyAction:
         rng = self._rng
         choices = [
             Conditions(loss=rng.choice([0.1, 0.3, 0.8])),

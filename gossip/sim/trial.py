@@ -19,14 +19,14 @@ from gossip.sim.byte_path import WireCodec
 from gossip.sim.checkers import all_checkers
 from gossip.sim.cluster import Cluster
 from gossip.sim.performer import ActionExecutor
-from gossip.sim.rules import RuleBrokenError
+from gossip.sim.rules import InvariantViolationError
 from gossip.sim.scenario import Scenario
 from gossip.sim.trace import Trace, TraceEntry
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from gossip.sim.acts import AnyAct
+    from gossip.sim.acts import AnyAction
     from gossip.sim.host import Host
     from gossip.sim.observer import Observer
 
@@ -60,7 +60,7 @@ class Outcome(Struct, frozen=True):
     tail: tuple[TraceEntry, ...]  # the last entries of the trace; empty unless the run failed
 
 
-class Trial:
+class ScenarioRun:
     """One run of a scenario. `run` executes all of it, and tests can call the individual steps instead."""
 
     def __init__(
@@ -101,7 +101,7 @@ class Trial:
                 self.cluster.schedule.at(act.at, partial(self.perform, act))
             self.advance(self.scenario.duration)
             settled_after = self.settle()
-        except RuleBrokenError as broken:
+        except InvariantViolationError as broken:
             failure = Failure(broken.rule, broken.detail, broken.at)
         except Exception:
             # An exception in the protocol code is a failure too, and must be reported together with its seed.
@@ -128,7 +128,7 @@ class Trial:
         for host in hosts:
             cluster.schedule.at(scenario.spread * cluster.rng.random(), partial(self._start, host))
 
-    def perform(self, act: AnyAct) -> None:
+    def perform(self, act: AnyAction) -> None:
         """Execute the action `act` now."""
         self._executor.perform(act)
 
@@ -156,7 +156,7 @@ class Trial:
                 if cluster.now >= deadline:
                     missing = "; ".join(convergence.missing(MAX_PROBLEMS))
                     detail = f"{self.scenario.settle:g} s after the last fault {missing}"
-                    raise RuleBrokenError(LIVENESS, detail, cluster.now)
+                    raise InvariantViolationError(LIVENESS, detail, cluster.now)
             elif since is None:
                 since = cluster.now
             cluster.run(cluster.now + STEP)

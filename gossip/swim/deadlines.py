@@ -21,7 +21,7 @@ class Timer(Struct, frozen=True, gc=False):
     """
 
 
-LEFTOVERS_TOLERATED = 64
+MAX_STALE_ENTRIES = 64
 
 
 class Deadlines:
@@ -54,7 +54,7 @@ class Deadlines:
         self._serial += 1
         entry = self._at[timer] = (at, self._serial, timer)
         heappush(self._heap, entry)
-        if len(self._heap) > 2 * len(self._at) + LEFTOVERS_TOLERATED:
+        if len(self._heap) > 2 * len(self._at) + MAX_STALE_ENTRIES:
             self._heap = list(self._at.values())
             heapify(self._heap)
 

@@ -68,7 +68,7 @@ class VerdictDue(Timer, frozen=True, gc=False):
     check: int = 0  # the sequence number of a check, or 0 for the periodic probe
 
 
-VERDICT = VerdictDue()
+PROBE_DEADLINE = VerdictDue()
 
 
 class RelayLate(Timer, frozen=True, gc=False):
@@ -310,7 +310,7 @@ class FailureDetector:
 
         A node with poor local health keeps the full deadline, because the fault may be its own.
         """
-        verdict = VERDICT if probe is self._probe else VerdictDue(probe.seq)
+        verdict = PROBE_DEADLINE if probe is self._probe else VerdictDue(probe.seq)
         if self._config.verifiers and not self._health.score and at < self._deadlines.when(verdict) < inf:
             self._deadlines.set(verdict, at)
             probe.deadline = at
@@ -328,7 +328,7 @@ class FailureDetector:
         self._probe = None
         self._record_result(probe)
         self._deadlines.cancel(PROBE_TIMEOUT)
-        self._deadlines.cancel(VERDICT)
+        self._deadlines.cancel(PROBE_DEADLINE)
         self._deadlines.set(PROBE, next_at)
 
     def _send_ping(self, probe: Probe, target: Member) -> None:

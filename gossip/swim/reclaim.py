@@ -56,7 +56,7 @@ Several pings are sent so that one or two lost packets cannot move a name. At 10
 appears unresponsive in 1 of 150 cases, and it refutes its death before then.
 """
 
-PINGS_OF_THE_LIVING = 5
+PINGS_IF_ALIVE = 5
 """The number of pings to each address if the owner is believed to be alive.
 
 At 10% packet loss, a running owner appears unresponsive in 1 of 4,000 cases.
@@ -208,7 +208,7 @@ class Reclaims:
             self._ping(member, claim, now)
         elif member.is_gone and claim.owner_answers:
             self._suspend(member, claim, now + RETRY_AFTER, now)
-        elif claim.pings < (PINGS if member.is_gone else PINGS_OF_THE_LIVING):
+        elif claim.pings < (PINGS if member.is_gone else PINGS_IF_ALIVE):
             self._ping(member, claim, now)
         elif claim.owner_answers or member is self._table.me:
             self._suspend(member, claim, claim.expires, now)
@@ -255,7 +255,7 @@ class Reclaims:
             self._pinged[ping.seq] = (member.name, is_owner)
             self._piggyback.send_alone(address, encode(ping))
         claim.pings += 1
-        is_last = claim.pings >= (PINGS if member.is_gone else PINGS_OF_THE_LIVING)
+        is_last = claim.pings >= (PINGS if member.is_gone else PINGS_IF_ALIVE)
         wait = self._config.probe_timeout * (1.0 if is_last else PING_SPACING)
         self._deadlines.set(ReclaimDue(member.name), now + wait)
 

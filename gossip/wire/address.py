@@ -14,7 +14,7 @@ from msgspec import Struct
 from gossip.errors import RemoteProtocolError
 from gossip.host_port import MAX_PORT, host_port
 
-REMEMBERED_ADDRESSES = 2048
+ADDRESS_CACHE_SIZE = 2048
 """The size of the `unpack_address` cache. In a larger cluster, addresses are simply converted more often."""
 
 
@@ -54,7 +54,7 @@ class Address(Struct, frozen=True, gc=False):
         return host_port(self.host, self.port)
 
 
-@lru_cache(maxsize=REMEMBERED_ADDRESSES)
+@lru_cache(maxsize=ADDRESS_CACHE_SIZE)
 def unpack_address(raw: bytes, port: int) -> Address:
     """Convert a member's raw address to a socket address. An IPv4-mapped address becomes plain IPv4.
 
@@ -77,7 +77,7 @@ def pack_address(host: str) -> bytes:
     return ip_address(host).packed
 
 
-def pack_chosen_address(host: str) -> bytes:
+def pack_mapped_address(host: str) -> bytes:
     """Return the 16-byte form of `host`, for an agent that is bound to all addresses and picked `host`.
 
     When Serf picks its own advertise address, it sends IPv4 in the 16-byte mapped form. Otherwise it sends 4
@@ -88,7 +88,7 @@ def pack_chosen_address(host: str) -> bytes:
     return packed if len(packed) == 16 else MAPPED_PREFIX + packed
 
 
-def misfit(host: str) -> str:
+def unusable_reason(host: str) -> str:
     """Return why the IP address `host` does not identify a single usable host, or "" if it does.
 
     The result is a short description such as "multicast". A loopback address identifies this host, so the

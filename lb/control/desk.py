@@ -14,32 +14,32 @@ from lb.control.difference import unified
 from lb.deploy.directory import SwapError
 from lb.haproxy.cli_socket import HAProxyError
 from lb.haproxy.config_text import digest_variable, file_digest
-from lb.policy.decision import Phase
+from lb.policy.decision import PolicyPhase
 
 if TYPE_CHECKING:
     from gossip.agent.http.message import Routes
-    from lb.control.history import Entry, History
+    from lb.control.history import History, HistoryEntry
     from lb.controller import Controller
-    from lb.deploy.deployer import Deployment
+    from lb.deploy.deployer import ConfigApplier
     from lb.deploy.haproxy_balancer import HAProxyBalancer
-    from lb.haproxy.runtime import Runtime
-    from lb.show.overview import Overview
+    from lb.haproxy.runtime import RuntimeApi
+    from lb.show.overview import StatusReporter
 
 STATUS, PLAN, HISTORY, DIFF = "/v1/status", "/v1/plan", "/v1/history", "/v1/diff/"
 OK, HELD, BROKEN = "ok", "held", "broken"
 """Verdicts, for the exit code of ``gossip-lb status``."""
 
 
-class Desk:
+class QueryHandlers:
     """Handlers for the socket of one balancer."""
 
     def __init__(
         self,
-        overview: Overview,
+        overview: StatusReporter,
         controller: Controller,
         balancer: HAProxyBalancer,
-        deployment: Deployment,
-        runtime: Runtime,
+        deployment: ConfigApplier,
+        runtime: RuntimeApi,
         history: History,
     ) -> None:
         self._overview = overview
@@ -96,7 +96,7 @@ class Desk:
     def _verdict(self, told: dict[str, object], digests: dict[str, str]) -> str:
         if self._deployment.pause.freeze is not None:
             return HELD
-        if told["phase"] in (Phase.HELD, Phase.DEGRADED) or self._deployment.is_held:
+        if told["phase"] in (PolicyPhase.HELD, PolicyPhase.DEGRADED) or self._deployment.is_held:
             return HELD
         if told["problem"] or not digests["worker"]:
             return BROKEN
@@ -157,5 +157,5 @@ class Desk:
         before, after = (content or b"" for content in contents)
         return as_json({"diff": await trio.to_thread.run_sync(unified, before, after, names)})
 
-    async def _content(self, entry: Entry) -> bytes | None:
+    async def _content(self, entry: HistoryEntry) -> bytes | None:
         return await trio.to_thread.run_sync(self._history.content, entry)

@@ -23,8 +23,8 @@ from gossip.errors import LocalProtocolError
 from gossip.serf.effects import MemberJoined, QueryAnswered, QueryFinished
 from gossip.serf.members import MemberStatus
 from gossip.serf.queries import QueryRequest
-from lb.control.drains import Drain, Drains, FullError, read_words
-from lb.control.outcome import SEE_STATUS, SETTLE_TIMEOUT, Outcome
+from lb.control.drains import DrainRecord, DrainStore, FullError, read_words
+from lb.control.outcome import SEE_STATUS, SETTLE_TIMEOUT, CommandOutcome
 from lb.deploy.directory import SwapError
 from lb.stored import DamagedError
 
@@ -62,10 +62,10 @@ class Delivery(Struct, frozen=True):
     rejected: list[str]
 
 
-class DrainExchange:
+class DrainReplication:
     """Keeps `drains` in step with the other balancers, and `controller` in step with `drains`."""
 
-    def __init__(self, agent: Agent, drains: Drains, controller: Controller, outcomes: Outcomes) -> None:
+    def __init__(self, agent: Agent, drains: DrainStore, controller: Controller, outcomes: Outcomes) -> None:
         self._agent = agent
         self._drains = drains
         self._controller = controller
@@ -89,7 +89,7 @@ class DrainExchange:
         members = self._agent.members()[1:]
         return [member.name for member in members if self._is_peer(member, MemberStatus.FAILED)]
 
-    async def tell(self, word: Drain) -> Delivery:
+    async def tell(self, word: DrainRecord) -> Delivery:
         """Apply a drain or undrain here, and send it to all other balancers.
 
         Raises:
@@ -110,10 +110,10 @@ class DrainExchange:
             [peer for peer in peers if responses.get(peer, DONE) != DONE],
         )
 
-    async def outcomes(self, word: Drain, balancers: Sequence[str]) -> dict[str, Outcome]:
+    async def outcomes(self, word: DrainRecord, balancers: Sequence[str]) -> dict[str, CommandOutcome]:
         """Return what HAProxy does with the member's servers at each of `balancers`."""
         me = self._agent.name
-        unknown = Outcome(
+        unknown = CommandOutcome(
             unknown=f"it accepted the command but sent no result, as older versions do; {SEE_STATUS}"
         )
         found = dict.fromkeys(balancers, unknown)
@@ -126,7 +126,9 @@ class DrainExchange:
             nursery.start_soon(read_own)
             with suppress(LocalProtocolError):
                 responses = await self._ask(peers, OUTCOME_QUERY, word.name, SETTLE_TIMEOUT + PATIENCE)
-                found.update({peer: Outcome.decode(responses[peer]) for peer in peers if peer in responses})
+                found.update(
+                    {peer: CommandOutcome.decode(responses[peer]) for peer in peers if peer in responses}
+                )
         return found
 
     async def _ask(self, peers: Sequence[str], name: str, payload: bytes, seconds: float) -> dict[str, bytes]:
@@ -218,7 +220,7 @@ class DrainExchange:
             with suppress(LocalProtocolError):  # too late: the sender reports the outcome as unknown
                 self._agent.queries.respond(query, outcome.encode())
 
-    def _take(self, words: Sequence[Drain], said_at: str) -> None:
+    def _take(self, words: Sequence[DrainRecord], said_at: str) -> None:
         before = self._drains.words
         try:
             self._drains.merge(words)

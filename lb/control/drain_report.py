@@ -89,7 +89,7 @@ class Leaver:
         self.serving_in: frozenset[str] = frozenset()  # backends in which it still gets requests
         self.lonely: frozenset[str] = frozenset()  # those in which no other member has a server
         self.checked: frozenset[ServerName] = frozenset()
-        self.has_faithful = False  # clients whose cookie leads them here although the server is drained
+        self.has_sticky_clients = False  # clients whose cookie leads them here although the server is drained
         self._last_answer: int | None = None  # HAProxy's count of answers when no request will be left
 
     @property
@@ -115,7 +115,7 @@ class Leaver:
             answers = sum(row.answers or 0 for row in self._rows(look.newest))
             if self._last_answer is None:
                 self._last_answer = answers + left
-            self.has_faithful |= answers > self._last_answer
+            self.has_sticky_clients |= answers > self._last_answer
         left += sum(_count_requests(self._rows(worker)) for worker in look.old)
         self.idle_looks = 0 if is_serving or left else self.idle_looks + 1
         if self.idle_looks == LOOKS:
@@ -237,7 +237,7 @@ class DrainReport(Report[Leaver]):
                 look = await self._look()
                 for leaver in tuple(self._waiting.values()):
                     leaver.judge(look)
-                    if leaver.has_faithful:
+                    if leaver.has_sticky_clients:
                         await self._turn_away(leaver, look.worker)
         now = trio.current_time()
         for key, leaver in [each for each in self._waiting.items() if each[1].is_certain(now)]:

@@ -30,7 +30,7 @@ MAX_NAME_BYTES = 128
 MILLISECONDS = 1000
 
 
-class Drain(Struct, frozen=True, array_like=True):
+class DrainRecord(Struct, frozen=True, array_like=True):
     """A person's word about a member: drained or not, and when he said so (ms since 1970)."""
 
     name: bytes  # as gossiped: it may be no valid text
@@ -47,15 +47,15 @@ class FullError(GossipError):
     """There is no room for another drain."""
 
 
-class Drains:
+class DrainStore:
     """The words about all members, kept beside `file`."""
 
     def __init__(self, file: ConfigFile) -> None:
         self._file = file
-        self._words: dict[bytes, Drain] = {}
+        self._words: dict[bytes, DrainRecord] = {}
 
     @property
-    def words(self) -> tuple[Drain, ...]:
+    def words(self) -> tuple[DrainRecord, ...]:
         """All of them, oldest first."""
         return tuple(sorted(self._words.values(), key=lambda drain: drain.at))
 
@@ -68,14 +68,14 @@ class Drains:
         """Return whether there is a word about `member`."""
         return member.encode("utf-8", "surrogateescape") in self._words
 
-    def say(self, member: str, *, is_on: bool) -> Drain:
+    def say(self, member: str, *, is_on: bool) -> DrainRecord:
         """Return a new word about `member`, later than all others; it does not count yet."""
         name = member.encode("utf-8", "surrogateescape")
         before = self._words.get(name)
         at = round(time.time() * MILLISECONDS)
-        return Drain(name, is_on, at if before is None else max(at, before.at + 1))
+        return DrainRecord(name, is_on, at if before is None else max(at, before.at + 1))
 
-    def merge(self, words: Iterable[Drain]) -> bool:
+    def merge(self, words: Iterable[DrainRecord]) -> bool:
         """Let `words` count if they are later than the known ones; return whether any is.
 
         Raises:
@@ -110,9 +110,9 @@ class Drains:
         """
         content = self._file.read_beside(DRAINS_NAME)
         if content is not None:
-            self.merge(decode(content, tuple[Drain, ...]))
+            self.merge(decode(content, tuple[DrainRecord, ...]))
 
-    def save(self, words: Sequence[Drain]) -> None:
+    def save(self, words: Sequence[DrainRecord]) -> None:
         """Keep `words` for the next run; blocks.
 
         Raises:
@@ -132,14 +132,14 @@ class Drains:
         return True
 
 
-def read_words(payload: bytes) -> tuple[Drain, ...]:
+def read_words(payload: bytes) -> tuple[DrainRecord, ...]:
     """Read a message of another balancer.
 
     Raises:
         DamagedError: it is none.
     """
     try:
-        words = msgspec.msgpack.decode(payload, type=tuple[Drain, ...])
+        words = msgspec.msgpack.decode(payload, type=tuple[DrainRecord, ...])
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
         raise DamagedError(str(error)) from None
     if any(not 0 < len(word.name) <= MAX_NAME_BYTES or not 0 <= word.at < 2**53 for word in words):

@@ -45,7 +45,7 @@ class Word(Struct, frozen=True, array_like=True):
     digest: bytes
 
 
-class DriftWatch:
+class DriftMonitor:
     """Compares with the balancers that `peers` returns; `role` says which members are servers."""
 
     def __init__(

@@ -44,7 +44,7 @@ _OURS = re.compile(r"[0-9a-f]{64}|new\..*\.tmp")
 """Files that may be removed: a crash leaves some of the second kind."""
 
 
-class Entry(Struct, frozen=True):
+class HistoryEntry(Struct, frozen=True):
     """One change: its number, when it was in effect (ms since 1970), why, and the file's SHA-256 (hex)."""
 
     id: int
@@ -59,7 +59,7 @@ class History:
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._log = folder / LOG_NAME
-        self._last: Entry | None = None
+        self._last: HistoryEntry | None = None
         self._length = 0
         self._is_lost = False
 
@@ -77,7 +77,7 @@ class History:
         if self._last is not None and self._last.digest == digest and not again:
             return
         number = self._last.id + 1 if self._last else 1
-        entry = Entry(number, round(time.time() * 1000), _shortened(reason), digest)
+        entry = HistoryEntry(number, round(time.time() * 1000), _shortened(reason), digest)
         self._folder.mkdir(0o700, exist_ok=True)
         if not (self._folder / digest).exists():
             replace_file(self._folder / digest, content, prefix="new.")
@@ -98,7 +98,7 @@ class History:
         self._is_lost = False
         return self._last.id if self._last else 0
 
-    def entries(self) -> list[Entry]:
+    def entries(self) -> list[HistoryEntry]:
         """Return all changes that can be read, oldest first."""
         try:
             with self._log.open("rb") as file:
@@ -108,7 +108,7 @@ class History:
             return []
         return [entry for line in lines if (entry := _read(line)) is not None]
 
-    def content(self, entry: Entry) -> bytes | None:
+    def content(self, entry: HistoryEntry) -> bytes | None:
         """Return the file of a change, None if it is no longer kept, or damaged."""
         try:
             content = (self._folder / entry.digest).read_bytes()
@@ -116,7 +116,7 @@ class History:
             return None
         return content if content_digest(content) == entry.digest else None
 
-    def _append(self, entry: Entry) -> None:
+    def _append(self, entry: HistoryEntry) -> None:
         # The leading line break ends a line that a crash left incomplete.
         with os.fdopen(os.open(self._log, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600), "wb") as file:
             file.write(b"\n" + _line(entry))
@@ -134,7 +134,7 @@ class History:
             if _OURS.fullmatch(path.name) and path.name not in kept:
                 path.unlink(missing_ok=True)
 
-    def _kept(self, entries: Sequence[Entry]) -> set[str]:
+    def _kept(self, entries: Sequence[HistoryEntry]) -> set[str]:
         kept: set[str] = set()
         room = MAX_FILES_BYTES
         for digest in dict.fromkeys(entry.digest for entry in reversed(entries)):
@@ -150,14 +150,14 @@ def _shortened(reason: str) -> str:
     return reason if len(reason) <= MAX_REASON else reason[: MAX_REASON - len(ELLIPSIS)] + ELLIPSIS
 
 
-def _line(entry: Entry) -> bytes:
+def _line(entry: HistoryEntry) -> bytes:
     # Names of members may be no valid text: `json` escapes what `msgspec` refuses.
     return json.dumps(msgspec.to_builtins(entry)).encode() + b"\n"
 
 
-def _read(line: bytes) -> Entry | None:
+def _read(line: bytes) -> HistoryEntry | None:
     try:
-        entry = msgspec.convert(json.loads(line), Entry)
+        entry = msgspec.convert(json.loads(line), HistoryEntry)
     except (ValueError, RecursionError, msgspec.ValidationError):
         return None
     return entry if _FILE.fullmatch(entry.digest) else None

@@ -14,18 +14,18 @@ from gossip.agent.http.message import Request, Response, as_json, refusal
 from gossip.errors import LocalProtocolError, os_reason
 from lb.control.drains import FullError
 from lb.deploy.directory import SwapError
-from lb.deploy.goal import Goal
+from lb.deploy.goal import DesiredConfig
 from lb.show.overview import GRACE
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from gossip.agent.http.message import Routes
-    from lb.control.drain_exchange import DrainExchange
-    from lb.control.drains import Drains
-    from lb.control.history import Entry, History
+    from lb.control.drain_exchange import DrainReplication
+    from lb.control.drains import DrainStore
+    from lb.control.history import History, HistoryEntry
     from lb.control.outcome import Outcomes
-    from lb.deploy.deployer import Deployment
+    from lb.deploy.deployer import ConfigApplier
     from lb.deploy.haproxy_balancer import HAProxyBalancer
 
 log = logging.getLogger("lb")
@@ -39,16 +39,16 @@ PATIENCE = 45.0
 """Seconds that a person waits for an earlier file; then it is still wanted, and he is told why it waits."""
 
 
-class Orders:
+class CommandHandlers:
     """Handlers for the socket of one balancer."""
 
     def __init__(
         self,
         balancer: HAProxyBalancer,
-        deployment: Deployment,
+        deployment: ConfigApplier,
         history: History,
-        drains: Drains,
-        exchange: DrainExchange,
+        drains: DrainStore,
+        exchange: DrainReplication,
         outcomes: Outcomes,
     ) -> None:
         self._outcomes = outcomes
@@ -126,7 +126,7 @@ class Orders:
         reason = f"a person went back to change {entry.id}"
         log.warning("rolled back by a person", extra={**EVENT, "id": entry.id})
         try:
-            problem = await self._put_back(Goal(content, reason))
+            problem = await self._put_back(DesiredConfig(content, reason))
         except SwapError as error:
             return refusal(HTTPStatus.CONFLICT, f"cannot roll back, and nothing has changed: {error}")
         if problem:
@@ -165,7 +165,7 @@ class Orders:
             }
         )
 
-    async def _put_back(self, earlier: Goal) -> str:
+    async def _put_back(self, earlier: DesiredConfig) -> str:
         """Freeze, and bring an earlier file into effect; return why it is not, "" if it is.
 
         Raises:
@@ -188,7 +188,7 @@ class Orders:
         return deployment.problem if pause.earlier is earlier else ""
 
 
-def _find(entries: Sequence[Entry], wanted: str) -> Entry | None:
+def _find(entries: Sequence[HistoryEntry], wanted: str) -> HistoryEntry | None:
     if wanted == LAST:
         return next((entry for entry in reversed(entries) if entry.digest != entries[-1].digest), None)
     return next((entry for entry in entries if str(entry.id) == wanted), None)

@@ -21,18 +21,18 @@ from lb.haproxy.cli_socket import AbsentError, HAProxyError
 from lb.haproxy.config_text import ServerName
 from lb.haproxy.statistics import FIRST_CHECK
 from lb.haproxy.traffic import Traffic, traffic
-from lb.policy.standing import Stop
+from lb.policy.standing import DrainReason
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping
 
     from gossip.agent.handle import Agent
     from lb.controller import Controller
-    from lb.deploy.deployer import Deployment
-    from lb.haproxy.runtime import Runtime
+    from lb.deploy.deployer import ConfigApplier
+    from lb.haproxy.runtime import RuntimeApi
     from lb.haproxy.statistics import ServerStatistics
     from lb.policy.plan import Server
-    from lb.show.overview import Overview
+    from lb.show.overview import StatusReporter
 
 SETTLE_TIMEOUT = 2.0
 """Seconds that HAProxy has to apply server states and finish first health checks before a report."""
@@ -63,10 +63,10 @@ _REASONS = {
     ),
 }
 _STOP_REASONS = {
-    Stop.DRAINED: "an operator has drained it; run 'gossip-lb undrain' with its member's name",
-    Stop.LEAVING: "its own host has drained it; run 'gossip undrain' on that host",
-    Stop.GONE: "its member has left or no longer offers the service; start the agent and the service",
-    Stop.SILENT: "it does not respond to requests; check its host",
+    DrainReason.DRAINED: "an operator has drained it; run 'gossip-lb undrain' with its member's name",
+    DrainReason.LEAVING: "its own host has drained it; run 'gossip undrain' on that host",
+    DrainReason.GONE: "its member has left or no longer offers the service; start the agent and the service",
+    DrainReason.SILENT: "it does not respond to requests; check its host",
 }
 
 
@@ -79,7 +79,7 @@ class ServerGroup(Struct, frozen=True):
     servers: tuple[str, ...]
 
 
-class Outcome(Struct, frozen=True):
+class CommandOutcome(Struct, frozen=True):
     """The result of a command at one balancer: groups of servers, or why the result is `unknown`."""
 
     groups: tuple[ServerGroup, ...] = ()
@@ -98,15 +98,15 @@ class Outcome(Struct, frozen=True):
         }
         groups = tuple(ServerGroup(gets, SEE_STATUS, count, ()) for gets, count in totals.items() if count)
         return msgspec.msgpack.encode(
-            Outcome(groups, self.unknown and SEE_STATUS, self.no_server and SEE_STATUS)
+            CommandOutcome(groups, self.unknown and SEE_STATUS, self.no_server and SEE_STATUS)
         )
 
     @staticmethod
-    def decode(payload: bytes) -> Outcome:
+    def decode(payload: bytes) -> CommandOutcome:
         """Return the outcome in another balancer's response."""
         with suppress(msgspec.MsgspecError, ValueError, RecursionError):
-            return msgspec.msgpack.decode(payload, type=Outcome)
-        return Outcome(unknown=f"its response is invalid; {SEE_STATUS}")
+            return msgspec.msgpack.decode(payload, type=CommandOutcome)
+        return CommandOutcome(unknown=f"its response is invalid; {SEE_STATUS}")
 
 
 class Outcomes:
@@ -116,9 +116,9 @@ class Outcomes:
         self,
         agent: Agent,
         controller: Controller,
-        deployment: Deployment,
-        runtime: Runtime,
-        overview: Overview,
+        deployment: ConfigApplier,
+        runtime: RuntimeApi,
+        overview: StatusReporter,
     ) -> None:
         self._agent = agent
         self._controller = controller
@@ -126,7 +126,7 @@ class Outcomes:
         self._runtime = runtime
         self._overview = overview
 
-    async def of_member(self, member: str) -> Outcome:
+    async def of_member(self, member: str) -> CommandOutcome:
         """Return whether the servers of `member` get requests, compared with the operator's last command."""
         decisions = self._controller.decisions
 
@@ -136,12 +136,12 @@ class Outcomes:
         try:
             rows = await self._settled_statistics(backends)
         except HAProxyError as error:
-            return Outcome(unknown=f"cannot read HAProxy's statistics: {error}; {SEE_STATUS}")
+            return CommandOutcome(unknown=f"cannot read HAProxy's statistics: {error}; {SEE_STATUS}")
         planned, states = self._planned(), traffic(rows)
         names = [name for name, server in planned.items() if server.member == member]
         names += [name for name in self._unplanned(rows) if name.server.partition(":")[0] == member]
         if not names:
-            return Outcome(no_server=self._why_no_server(member))
+            return CommandOutcome(no_server=self._why_no_server(member))
         is_drained = member in decisions.drained
         results = {}
         for name in names:
@@ -154,7 +154,7 @@ class Outcomes:
                 results[name] = True, self._why_serving(planned.get(name))
             else:
                 results[name] = False, STICKY if row.has_cookie and state is Traffic.DRAINED else ""
-        return Outcome(_grouped(results))
+        return CommandOutcome(_grouped(results))
 
     async def of_backends(self) -> dict[str, object]:
         """Return the servers and backends that get no requests, as keys for the response to a command.

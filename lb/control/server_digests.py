@@ -42,7 +42,7 @@ def servers_digest(content: bytes, backends: Sequence[str]) -> bytes:
     return sha256(repr(servers).encode()).digest()[:DIGEST_BYTES]
 
 
-class Heard(Struct, frozen=True):
+class PeerDigest(Struct, frozen=True):
     """The word of another balancer: its digest, since when it is not ours, and when it was last heard."""
 
     digest: bytes
@@ -56,7 +56,7 @@ class ServerDigests:
     def __init__(self, patience: float) -> None:
         self.ours: bytes | None = None
         self._patience = patience
-        self._heard: dict[str, Heard] = {}
+        self._heard: dict[str, PeerDigest] = {}
         self._changed: tuple[float, float] | None = None  # first and last change that nobody was told of
         self._told_at = math.inf  # ours is not known yet
         self._asked_at = -math.inf
@@ -67,7 +67,7 @@ class ServerDigests:
             return
         for name, heard in self._heard.items():
             if heard.digest == self.ours:
-                self._heard[name] = Heard(heard.digest, now, heard.at)
+                self._heard[name] = PeerDigest(heard.digest, now, heard.at)
         self.ours = digest
         self._changed = (self._changed[0] if self._changed else now, now)
 
@@ -75,7 +75,7 @@ class ServerDigests:
         """The balancer `name` runs servers with this digest."""
         known = self._heard.get(name)
         is_as_before = known is not None and known.digest == digest and digest != self.ours
-        self._heard[name] = Heard(digest, known.since if known and is_as_before else now, now)
+        self._heard[name] = PeerDigest(digest, known.since if known and is_as_before else now, now)
 
     def ask(self, now: float) -> None:
         """All others are asked, and told our digest."""
@@ -110,8 +110,8 @@ class ServerDigests:
         return min(moments)
 
     @property
-    def _differing(self) -> dict[str, Heard]:
+    def _differing(self) -> dict[str, PeerDigest]:
         return {name: heard for name, heard in self._heard.items() if heard.digest != self.ours}
 
-    def _lasts_at(self, heard: Heard) -> float:
+    def _lasts_at(self, heard: PeerDigest) -> float:
         return heard.since + self._patience

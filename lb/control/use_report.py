@@ -17,7 +17,7 @@ from lb.haproxy.config_text import ServerName
 from lb.haproxy.statistics import FIRST_CHECK
 from lb.haproxy.traffic import Traffic, traffic
 from lb.policy.health import Health
-from lb.policy.standing import Stop
+from lb.policy.standing import DrainReason
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -61,13 +61,13 @@ def judge(
         refusal = decisions.refused().get(name)  # looks at all members
         return UNUSED + WORDS + (refusal or "it is not in the file yet").encode()
     stops = {server: decisions.draining.get(server.key) for server in mine}
-    if any(why is Stop.DRAINED for why in stops.values()):
+    if any(why is DrainReason.DRAINED for why in stops.values()):
         return HELD + WORDS + b"a person has drained it"
     return _judge_servers(stops, rows, is_late=is_late)
 
 
 def _judge_servers(
-    stops: Mapping[Server, Stop | None], rows: Mapping[ServerName, ServerStatistics], *, is_late: bool
+    stops: Mapping[Server, DrainReason | None], rows: Mapping[ServerName, ServerStatistics], *, is_late: bool
 ) -> bytes:
     """Return the response for a member's servers; `stops` has the policy's reason to drain each, if any."""
     states, held = traffic(rows), b""

@@ -9,7 +9,7 @@ from contextlib import suppress
 import trio
 
 from lb.demo.premises import GOSSIP_PORT, HTTP_PORT, RPC_PORT, STATS_PORT, Premises
-from lb.demo.processes import Processes
+from lb.demo.processes import ChildProcesses
 from lb.demo.witness import Witness
 from lb.haproxy.cli_socket import CommandSocket, HAProxyError
 from lb.haproxy.master import Master
@@ -25,7 +25,7 @@ class Cast:
     def __init__(self, premises: Premises, witness: Witness) -> None:
         self.premises = premises
         self._witness = witness
-        self._processes = Processes()
+        self._processes = ChildProcesses()
 
     async def start_lb(self, nursery: trio.Nursery) -> None:
         """Start the load balancer, which starts HAProxy."""

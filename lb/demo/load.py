@@ -46,7 +46,7 @@ class Tally:
         return sum(self.failures.values())
 
 
-class Connection:
+class ClientConnection:
     """One connection to the balancer, opened by its first request."""
 
     def __init__(self, target: Target) -> None:
@@ -94,7 +94,7 @@ class Load:
         self.tally = Tally()
         self._target = target
         self._stopped = trio.Event()
-        self._idle: list[Connection] = []
+        self._idle: list[ClientConnection] = []
         self._in_flight = 0
 
     def stop(self) -> None:
@@ -103,7 +103,7 @@ class Load:
 
     async def run_client(self, *, keep_alive: bool, think: Callable[[], float] | None = None) -> None:
         """Be one client that sends its next request after the answer, and after `think()` seconds."""
-        connection = Connection(self._target)
+        connection = ClientConnection(self._target)
         try:
             while not self._stopped.is_set():
                 if not await self._request(connection, closes=not keep_alive):
@@ -142,7 +142,7 @@ class Load:
 
     async def _one_request(self, fresh: bool) -> None:
         # Connections take turns: one at the bottom of a stack would idle until the balancer closes it.
-        connection = self._idle.pop(0) if self._idle and not fresh else Connection(self._target)
+        connection = self._idle.pop(0) if self._idle and not fresh else ClientConnection(self._target)
         reusable = False
         try:
             reusable = await self._request(connection, closes=fresh)
@@ -152,7 +152,7 @@ class Load:
             else:
                 connection.close()
 
-    async def _request(self, connection: Connection, *, closes: bool) -> bool:
+    async def _request(self, connection: ClientConnection, *, closes: bool) -> bool:
         """Send one request and count the result; return whether the connection can be used again."""
         tally = self.tally
         tally.sent += 1

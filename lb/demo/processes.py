@@ -13,7 +13,7 @@ STOP_TIMEOUT = 6.0
 KILL_TIMEOUT = 5.0
 
 
-class Processes:
+class ChildProcesses:
     """Starts processes by name; `stop_all` ends those still running."""
 
     def __init__(self) -> None:

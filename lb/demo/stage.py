@@ -16,7 +16,7 @@ from lb.demo.load import Load, Target
 from lb.demo.premises import HTTP_PORT, NoPremisesError, Premises, choose_block
 from lb.demo.screen import Screen, summary
 from lb.demo.story import ExpectationError, Story, ways_to_look
-from lb.demo.timeline import Line, Timeline
+from lb.demo.timeline import Timeline, TimelineLine
 from lb.demo.witness import Witness
 
 STORY_TIMEOUT = 75.0
@@ -140,6 +140,6 @@ class Stage:
                 self._interrupted = True
                 scope.cancel()
 
-    def _show(self, line: Line) -> None:
+    def _show(self, line: TimelineLine) -> None:
         if not self._is_live and not self._is_over:
             click.echo(str(line))

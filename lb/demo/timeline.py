@@ -6,7 +6,7 @@ from collections.abc import Callable
 from msgspec import Struct
 
 
-class Line(Struct, frozen=True):
+class TimelineLine(Struct, frozen=True):
     """One event. `at` in seconds since the start."""
 
     at: float
@@ -21,8 +21,8 @@ class Line(Struct, frozen=True):
 class Timeline:
     """Collects lines and passes each to `show` at once."""
 
-    def __init__(self, show: Callable[[Line], object]) -> None:
-        self.lines: list[Line] = []
+    def __init__(self, show: Callable[[TimelineLine], object]) -> None:
+        self.lines: list[TimelineLine] = []
         self._show = show
         self._start = time.monotonic()
 
@@ -33,6 +33,6 @@ class Timeline:
 
     def say(self, actor: str, text: str) -> None:
         """Add a line."""
-        line = Line(self.now, actor, text)
+        line = TimelineLine(self.now, actor, text)
         self.lines.append(line)
         self._show(line)

@@ -15,7 +15,7 @@ _HEALTH = re.compile(r" : Server web/(\S+) is (UP|DOWN)")
 _GOSSIP = re.compile(r"member (joined|failed|left|leaving|suspected|updated)")
 
 
-class Swap(Struct, frozen=True):
+class ConfigUpdate(Struct, frozen=True):
     """A configuration that was taken over. `at` in seconds since the start, `took` as logged."""
 
     at: float
@@ -27,7 +27,7 @@ class Witness:
     """The facts so far. Times are seconds since the start."""
 
     def __init__(self, timeline: Timeline) -> None:
-        self.swaps: list[Swap] = []
+        self.swaps: list[ConfigUpdate] = []
         self.refusals: list[str] = []
         self.status: dict[str, str] = {}  # by member, in gossip's words
         self.down_at: dict[str, float] = {}
@@ -92,7 +92,9 @@ class Witness:
         say = self._timeline.say
         match record["event"]:
             case "lb.swap":
-                swap = Swap(self._timeline.now, str(record.get("reason")), _seconds(record.get("took")))
+                swap = ConfigUpdate(
+                    self._timeline.now, str(record.get("reason")), _seconds(record.get("took"))
+                )
                 self.swaps.append(swap)
                 self.listed += _count(record, "added") - _count(record, "removed")
                 say("lb", f"haproxy.cfg swapped and taken over in {swap.took}: {swap.reason}")

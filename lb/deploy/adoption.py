@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from lb.haproxy.config_text import NOT_UTF_8, Line, Section
 from lb.policy.allowlist import is_clean
-from lb.render.owner_file import OwnerFile, has_conditions, is_socket
+from lb.render.owner_file import UserConfig, has_conditions, is_socket
 from lb.render.protection import OPTIONS
 from lb.render.renderer import MAX_CARRIED_LINES, is_duration, line_problem
 
@@ -109,7 +109,7 @@ def adopt(content: bytes, admin_socket: str) -> Adoption:
     settings: dict[str, str] = {}
     lines: dict[str, list[str]] = {"global": [], "defaults": []}
     lost: list[Loss] = []
-    file = OwnerFile(content)
+    file = UserConfig(content)
     found, defaults = file.sections, file.http_defaults()
     dropped = {s.name: s for s in found if s.name and s.keyword not in ("global", "defaults")}
     for section in found:

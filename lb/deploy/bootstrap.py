@@ -8,21 +8,21 @@ stays until there is a replacement.
 from msgspec import Struct
 
 from lb.deploy.config_file import ConfigFile
-from lb.deploy.ownership import Origin, find
+from lb.deploy.ownership import FileOrigin, read_from_disk
 from lb.haproxy.config_text import configured_servers, sections, weights
 from lb.haproxy.marks import has_marks, only_marked
 from lb.policy.allowlist import is_server_name
-from lb.policy.plan import Claim, Key, PlanConfig
+from lb.policy.plan import PlanConfig, Registration, ServerKey
 
 
-class Inheritance(Struct, frozen=True):
+class RestoredServers(Struct, frozen=True):
     """The servers of the old file, and its origin."""
 
-    origin: Origin
-    claims: tuple[Claim, ...] = ()
+    origin: FileOrigin
+    claims: tuple[Registration, ...] = ()
 
 
-def inherit(file: ConfigFile, config: PlanConfig) -> Inheritance:
+def restore_servers(file: ConfigFile, config: PlanConfig) -> RestoredServers:
     """Read the existing file; servers of backends that are not in `config` any more are left out.
 
     So are servers with reserved names: they belong to the template, not to members.
@@ -30,12 +30,12 @@ def inherit(file: ConfigFile, config: PlanConfig) -> Inheritance:
     Raises:
         SwapError: a file cannot be read.
     """
-    found = find(file)
+    found = read_from_disk(file)
     source = found.with_servers
-    return Inheritance(found.origin, () if source is None else listed_claims(source, config))
+    return RestoredServers(found.origin, () if source is None else listed_registrations(source, config))
 
 
-def listed_claims(content: bytes, config: PlanConfig) -> tuple[Claim, ...]:
+def listed_registrations(content: bytes, config: PlanConfig) -> tuple[Registration, ...]:
     """Return the servers of a file as claims; each member has the name of its server.
 
     The servers of a backend that is no longer configured are left out, unless the backend was renamed.
@@ -43,7 +43,7 @@ def listed_claims(content: bytes, config: PlanConfig) -> tuple[Claim, ...]:
     ours = only_marked(content) if has_marks(content) else content
     weight_of = weights(ours)
     old_name = _former_name(ours, config)
-    claims: dict[Key, Claim] = {}
+    claims: dict[ServerKey, Registration] = {}
     for place in configured_servers(ours):
         name = place.name
         member, _, instance = name.server.partition(":")
@@ -51,7 +51,7 @@ def listed_claims(content: bytes, config: PlanConfig) -> tuple[Claim, ...]:
         backend = config.backends[0] if name.backend == old_name and not instance else name.backend
         is_eligible = backend in config.backends and name.server not in config.reserved_names
         if is_eligible and is_server_name(name.server) and place.host is not None and place.port:
-            claim = Claim(backend, member, place.host, place.port, weight_of[name], instance)
+            claim = Registration(backend, member, place.host, place.port, weight_of[name], instance)
             claims[claim.key] = claim
     return tuple(claims.values())
 

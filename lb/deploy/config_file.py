@@ -17,8 +17,8 @@ from time import gmtime, perf_counter, strftime
 
 from msgspec import Struct
 
-from gossip.errors import ConfigError, may_pass, os_reason
-from gossip.whole_file import is_there
+from gossip.errors import ConfigError, is_transient, os_reason
+from gossip.whole_file import path_exists
 from lb.deploy.access import copy_access
 from lb.deploy.directory import Directory, SwapError
 from lb.haproxy.config_check import Validator
@@ -91,7 +91,7 @@ class ConfigFile:
         if not self.directory.is_dir():
             raise ConfigError(f"cannot write {self.target}: {self.directory} is not a directory (create it)")
         try:
-            is_something_else = is_there(self.target) and not self.target.is_file()
+            is_something_else = path_exists(self.target) and not self.target.is_file()
         except OSError as error:
             raise ConfigError(f"cannot write {self.target}: {os_reason(error)}") from None
         if is_something_else:
@@ -343,7 +343,7 @@ class ConfigFile:
             self._files.rename(candidate.name, renamed.name, sync=False)
             self._files.unlink(renamed.name)
         except SwapError as error:
-            if isinstance(error.__cause__, OSError) and may_pass(error.__cause__):
+            if isinstance(error.__cause__, OSError) and is_transient(error.__cause__):
                 return str(error)
             raise ConfigError(
                 f"{error} (the directory must be writable, and this user must be allowed to give a file "
@@ -351,7 +351,7 @@ class ConfigFile:
             ) from error
         except OSError as error:
             reason = f"cannot rename within {self.directory}: {error.strerror}"
-            if may_pass(error):
+            if is_transient(error):
                 return reason
             raise ConfigError(reason) from error
         return ""

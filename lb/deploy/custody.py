@@ -14,7 +14,7 @@ import trio
 from gossip.errors import ConfigError
 from lb.deploy.config_file import ConfigFile, Swapped
 from lb.deploy.foreign_edit import RUNTIME, keep_edit
-from lb.deploy.ownership import find
+from lb.deploy.ownership import read_from_disk
 from lb.deploy.worker import Worker
 from lb.haproxy.cli_socket import HAProxyError
 from lb.haproxy.client import HAProxy
@@ -132,7 +132,7 @@ class Custody:
         self._kept = ()
 
     def _inspect_file(self, goal: bytes) -> str:
-        found = find(self.file)
+        found = read_from_disk(self.file)
         present = found.content
         if self._left is None:
             self._left = found.left

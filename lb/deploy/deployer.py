@@ -19,7 +19,7 @@ from lb.deploy.config_file import ChangedError, ConfigFile, RejectedError, Swapp
 from lb.deploy.custody import OWNERS_EDIT, Custody
 from lb.deploy.directory import SwapError
 from lb.deploy.foreign_edit import OnForeignEdit
-from lb.deploy.goal import Goal
+from lb.deploy.goal import DesiredConfig
 from lb.deploy.pause import Pause
 from lb.deploy.runtime_path import ChangeError, Mode, RuntimePath
 from lb.haproxy.cli_socket import HAProxyError, UnreachableError
@@ -49,7 +49,7 @@ async def _nobody(_content: bytes, _reason: str, _is_new: bool) -> int:
     return 0
 
 
-class DeploymentConfig(Struct, frozen=True, kw_only=True):
+class ApplierSettings(Struct, frozen=True, kw_only=True):
     """The limits of waiting. Times in seconds."""
 
     min_reload_interval: float = 5.0
@@ -62,7 +62,7 @@ class DeploymentConfig(Struct, frozen=True, kw_only=True):
     mode: Mode = Mode.AUTO
 
 
-class Refusal(Struct, frozen=True):
+class RejectedConfig(Struct, frozen=True):
     """Content that did not work: not tried again before `retry_at`, unless it changes."""
 
     content: bytes
@@ -71,26 +71,26 @@ class Refusal(Struct, frozen=True):
     retry_at: float
 
 
-class Deployment:
+class ConfigApplier:
     """Brings the newest goal into effect. Keep `run` running; call `want` and `want_drained` at any time."""
 
     def __init__(
         self,
         file: ConfigFile,
         haproxy: HAProxy,
-        config: DeploymentConfig,
+        config: ApplierSettings,
         explain: Callable[[], str] = str,
     ) -> None:
         """Use `file` and `haproxy`; `explain` returns the newest error in HAProxy's log, if known."""
         self.swaps = 0  # files replaced since the start, including rollbacks
-        self.refusal: Refusal | None = None
+        self.refusal: RejectedConfig | None = None
         self.problem = ""  # why file and worker are not in the desired state, for a person
         self.refused_edit = ""  # why the owner's last edit of his file is not in effect
         self._file = file
         self._haproxy = haproxy
         self._config = config
         self._explain = explain
-        self._goal: Goal | None = None
+        self._goal: DesiredConfig | None = None
         self._is_waiting = False  # for its turn: work on the goal has not begun
         self._wake = trio.Event()
         self._wake_states = trio.Event()
@@ -103,10 +103,10 @@ class Deployment:
         self.witness: Witness = _nobody
         self.pause = Pause(file)
         self._runtime_path = RuntimePath(self.custody, haproxy)
-        self._achieved: Goal | None = None  # the goal that file and worker last agreed with
+        self._achieved: DesiredConfig | None = None  # the goal that file and worker last agreed with
 
     @property
-    def goal(self) -> Goal | None:
+    def goal(self) -> DesiredConfig | None:
         """The file that HAProxy should run, None before the first decision."""
         return self._goal
 
@@ -120,7 +120,7 @@ class Deployment:
         """Whether the file is right but HAProxy does not answer."""
         return self._is_degraded
 
-    def want(self, goal: Goal) -> None:
+    def want(self, goal: DesiredConfig) -> None:
         """Replace the previous goal; if work on it has not begun, its reason is kept as well."""
         if self._goal is not None and self._is_waiting:
             reasons = f"{self._goal.reason}; {goal.reason}"[:MAX_REASON_LENGTH]
@@ -129,7 +129,7 @@ class Deployment:
         self._is_waiting = True
         self._wake.set()
 
-    def reconfigure(self, config: DeploymentConfig) -> None:
+    def reconfigure(self, config: ApplierSettings) -> None:
         """Use other limits from now on."""
         self._config = config
         self.retry()
@@ -192,7 +192,7 @@ class Deployment:
         if await self.worker.recall(content):
             self._wake_states.set()
 
-    async def _change_servers(self, goal: Goal) -> bool:
+    async def _change_servers(self, goal: DesiredConfig) -> bool:
         """Do what commands can do, which waits for nothing; return whether the rest needs a reload."""
         found = await self._runtime_path.find(goal.content) if self._config.mode is Mode.AUTO else None
         if found is None:
@@ -215,7 +215,7 @@ class Deployment:
             self.problem = self.pause.words
         return self.pause.is_complete
 
-    async def _is_fulfilled(self, goal: Goal) -> bool:
+    async def _is_fulfilled(self, goal: DesiredConfig) -> bool:
         if self.custody.is_verified:  # verified just now: a table of a thousand servers takes a second
             await self._accept(goal)
             return True
@@ -250,7 +250,7 @@ class Deployment:
             return False
         return now - self._crowded_since < self._config.max_old_workers_wait
 
-    async def _take_over(self, goal: Goal, *, must_reload: bool) -> float:
+    async def _take_over(self, goal: DesiredConfig, *, must_reload: bool) -> float:
         """Bring `goal` into effect; return the seconds until the next look if its reload has to wait."""
         start, last = trio.current_time(), self._achieved
         reason = await self._reason(goal)
@@ -286,7 +286,7 @@ class Deployment:
             log.info("configuration deployed", extra=extra)
         return 0.0
 
-    async def _give_up(self, goal: Goal, before: bytes | None, error: HAProxyError) -> None:
+    async def _give_up(self, goal: DesiredConfig, before: bytes | None, error: HAProxyError) -> None:
         """Refuse a goal that HAProxy did not load, unless it has read its owner's newest edit instead."""
         if self.custody.is_shared and await trio.to_thread.run_sync(self._file.read) != goal.content:
             self._wake.set()
@@ -295,14 +295,14 @@ class Deployment:
         self._refuse(goal, f"{error}{said}")
         await self._roll_back(goal.content, before)
 
-    async def _reason(self, goal: Goal) -> str:
+    async def _reason(self, goal: DesiredConfig) -> str:
         """Return the reason to act now; a goal that was reached and then lost was undone by another cause."""
         cause = self.custody.cause or (self.problem if self._achieved is goal else "")
         if self._achieved is goal:
             return f"restored: {cause}"
         return f"{goal.reason}; {cause}" if cause else goal.reason
 
-    async def _is_held(self, goal: Goal) -> bool:
+    async def _is_held(self, goal: DesiredConfig) -> bool:
         """Keep a copy of somebody else's change to file or worker; tell whether it holds the deployment."""
         try:
             edit = await self.custody.inspect(goal.content)
@@ -340,7 +340,7 @@ class Deployment:
             self._wake_states.set()
         return took
 
-    async def _accept(self, goal: Goal, reason: str = "", *, is_new: bool = False) -> int:
+    async def _accept(self, goal: DesiredConfig, reason: str = "", *, is_new: bool = False) -> int:
         """Record that this goal works, and the reason if it is new; return the ID of its change."""
         content = goal.content
         if self._is_degraded or self.refusal is not None:
@@ -371,11 +371,11 @@ class Deployment:
         self._is_degraded = True
         self.problem = reason
 
-    def _refuse(self, goal: Goal, reason: str) -> None:
+    def _refuse(self, goal: DesiredConfig, reason: str) -> None:
         same = self.refusal is not None and self.refusal.content == goal.content
         attempts = 1 + (self.refusal.attempts if same and self.refusal is not None else 0)
         delay = Backoff(self._config.retry_delay, self._config.max_retry_delay).delay(attempts)
-        self.refusal = Refusal(goal.content, reason, attempts, trio.current_time() + delay)
+        self.refusal = RejectedConfig(goal.content, reason, attempts, trio.current_time() + delay)
         self.problem = reason
         digest = embedded_digest(goal.content)
         extra = {"event": "lb.refused", "reason": reason, "digest": digest, "retry_in": Seconds(delay)}

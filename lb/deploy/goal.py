@@ -3,7 +3,7 @@
 from msgspec import Struct
 
 
-class Goal(Struct, frozen=True):
+class DesiredConfig(Struct, frozen=True):
     """A file that HAProxy should run, and the reason."""
 
     content: bytes

@@ -9,15 +9,15 @@ from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 
 from gossip.errors import ConfigError
-from lb.deploy.deployer import Deployment
-from lb.deploy.goal import Goal
+from lb.deploy.deployer import ConfigApplier
+from lb.deploy.goal import DesiredConfig
 from lb.haproxy.cli_socket import HAProxyError
 from lb.haproxy.config_text import ServerName
-from lb.haproxy.runtime import Runtime
+from lb.haproxy.runtime import RuntimeApi
 from lb.haproxy.statistics import ServerStatistics
 from lb.policy.health import Health
 from lb.policy.plan import Plan, Server
-from lb.render.renderer import Renders
+from lb.render.renderer import ConfigRenderer
 
 log = logging.getLogger("lb")
 
@@ -29,7 +29,7 @@ Removed servers that HAProxy still has stay drained, however many they are."""
 class HAProxyBalancer:
     """One HAProxy; `deployment` does the work, `runtime` is its worker."""
 
-    def __init__(self, renderer: Renders, deployment: Deployment, runtime: Runtime) -> None:
+    def __init__(self, renderer: ConfigRenderer, deployment: ConfigApplier, runtime: RuntimeApi) -> None:
         self._renderer = renderer
         self._deployment = deployment
         self._runtime = runtime
@@ -110,7 +110,7 @@ class HAProxyBalancer:
         return self._renderer.render(plan).content
 
     def use_renderer(
-        self, renderer: Renders, reason: str = "configuration reloaded", plan: Plan | None = None
+        self, renderer: ConfigRenderer, reason: str = "configuration reloaded", plan: Plan | None = None
     ) -> None:
         """Render `plan` (default: the current one), and all later ones, with another template or settings."""
         self._renderer = renderer
@@ -130,7 +130,7 @@ class HAProxyBalancer:
             extra = {"event": "lb.refused", "reason": "; ".join(findings)}
             log.error("cannot render a configuration: keeping the current one", extra=extra)
             return
-        self._deployment.want(Goal(content, plan.reason, plan.settled_in))
+        self._deployment.want(DesiredConfig(content, plan.reason, plan.settled_in))
 
 
 def _elsewhere(row: ServerStatistics) -> Health:

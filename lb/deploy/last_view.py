@@ -17,7 +17,7 @@ from gossip.host_port import parse_port
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.node import SerfNode
 from gossip.whole_file import replace_file
-from lb.policy.plan import Claim
+from lb.policy.plan import Registration
 from lb.stored import DamagedError, load
 
 log = logging.getLogger(__name__)
@@ -58,7 +58,7 @@ def addresses_of(members: Iterable[SerfMember], me: str) -> tuple[str, ...]:
     return tuple(str(m.address) for m in others[:MAX_REMEMBERED])
 
 
-def seeds(view: Iterable[str], claims: Iterable[Claim]) -> tuple[str, ...]:
+def seeds(view: Iterable[str], claims: Iterable[Registration]) -> tuple[str, ...]:
     """Return the addresses to ask at the start: the members of the last view, then the file's servers."""
     hosts = [f"[{claim.host}]" if ":" in claim.host else claim.host for claim in claims]
     return tuple(dict.fromkeys((*view, *hosts)))[:MAX_SEEDS]

@@ -13,7 +13,7 @@ from lb.haproxy.config_text import count_digests, is_ours
 from lb.haproxy.marks import has_marks
 
 
-class Origin(Enum):
+class FileOrigin(Enum):
     """The origin of the current file."""
 
     NOWHERE = "there is none"
@@ -24,40 +24,40 @@ class Origin(Enum):
     FOREIGN = "somebody else wrote it"
 
 
-class Found(Struct, frozen=True):
+class FileOnDisk(Struct, frozen=True):
     """The file as found, and the last known good one."""
 
     content: bytes | None
     good: bytes | None
 
     @property
-    def origin(self) -> Origin:
+    def origin(self) -> FileOrigin:
         """Whose file it is.
 
         A file with a digest line is ours, edited or complete; so is the rest of a truncated one.
         """
         content, good = self.content, self.good
         if content is not None and is_ours(content):
-            return Origin.OURS
+            return FileOrigin.OURS
         has_good = good is not None and is_ours(good)
         if content is None or (has_good and good is not None and good.startswith(content)):
-            return Origin.REPAIRED if has_good else Origin.NOWHERE
+            return FileOrigin.REPAIRED if has_good else FileOrigin.NOWHERE
         if count_digests(content):
-            return Origin.REPAIRED if has_good else Origin.EDITED
-        return Origin.SHARED if has_marks(content) else Origin.FOREIGN
+            return FileOrigin.REPAIRED if has_good else FileOrigin.EDITED
+        return FileOrigin.SHARED if has_marks(content) else FileOrigin.FOREIGN
 
     @property
     def is_somebodys(self) -> bool:
         """Whether a person wrote the file; he may have left some lines to us."""
-        return self.origin in (Origin.FOREIGN, Origin.SHARED)
+        return self.origin in (FileOrigin.FOREIGN, FileOrigin.SHARED)
 
     @property
     def left(self) -> bytes | None:
         """What an earlier life left in the file; None if that is unknown, and all of it may be an edit."""
         match self.origin:
-            case Origin.REPAIRED:
+            case FileOrigin.REPAIRED:
                 return self.good
-            case Origin.EDITED:
+            case FileOrigin.EDITED:
                 return None
             case _:
                 return self.content
@@ -69,19 +69,19 @@ class Found(Struct, frozen=True):
         HAProxy has the servers of the last good file at once, while the file itself may follow late.
         """
         match self.origin:
-            case Origin.REPAIRED:
+            case FileOrigin.REPAIRED:
                 return self.good
-            case Origin.OURS | Origin.EDITED | Origin.SHARED:
+            case FileOrigin.OURS | FileOrigin.EDITED | FileOrigin.SHARED:
                 has_ours = self.good is not None and (is_ours(self.good) or has_marks(self.good))
                 return self.good if has_ours else self.content
             case _:
                 return None
 
 
-def find(file: ConfigFile) -> Found:
+def read_from_disk(file: ConfigFile) -> FileOnDisk:
     """Read the file and the last known good one.
 
     Raises:
         SwapError: the file cannot be read.
     """
-    return Found(file.read(), file.read_good())
+    return FileOnDisk(file.read(), file.read_good())

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
     from lb.deploy.config_file import ConfigFile
-    from lb.deploy.goal import Goal
+    from lb.deploy.goal import DesiredConfig
 
 PAUSE_NAME = ".lb.frozen"
 
@@ -39,7 +39,7 @@ class Pause:
 
     def __init__(self, file: ConfigFile) -> None:
         self.freeze: Freeze | None = None
-        self.earlier: Goal | None = None  # wanted back, and not in effect yet
+        self.earlier: DesiredConfig | None = None  # wanted back, and not in effect yet
         self._file = file
         self._acting = trio.Lock()
         self._turned = trio.Event()

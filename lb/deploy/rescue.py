@@ -24,13 +24,19 @@ from lb.deploy.haproxy_balancer import HAProxyBalancer
 from lb.haproxy.cli_socket import HAProxyError
 from lb.haproxy.client import HAProxy
 from lb.haproxy.config_text import ServerName
-from lb.haproxy.connections import Connection, ForbiddenError, close_connections, find_connections, may_close
+from lb.haproxy.connections import (
+    ForbiddenError,
+    TcpConnection,
+    close_connections,
+    find_connections,
+    may_close,
+)
 from lb.haproxy.identity import has_our_network
 from lb.haproxy.master import POLL_INTERVAL
 from lb.haproxy.sign_of_life import find_lifeless
 from lb.haproxy.silence import Silence
 from lb.haproxy.statistics import ServerStatistics
-from lb.policy.plan import Key, Server
+from lb.policy.plan import Server, ServerKey
 
 log = logging.getLogger("lb")
 
@@ -84,13 +90,13 @@ class _Doubt:
         self.server = _Pace()
 
 
-class Rescue:
+class HungServerFailover:
     """Watches the servers of `balancer` in `haproxy`; keep `run` running."""
 
     __slots__ = ("_avoid", "_balancer", "_doubts", "_haproxy", "_lost", "_return_at", "_silence", "obstacle")
 
     def __init__(
-        self, balancer: HAProxyBalancer, haproxy: HAProxy, avoid: Callable[[frozenset[Key]], None]
+        self, balancer: HAProxyBalancer, haproxy: HAProxy, avoid: Callable[[frozenset[ServerKey]], None]
     ) -> None:
         """Watch the servers of `balancer`; `avoid` is told which of them are lost although checks pass."""
         self._balancer = balancer
@@ -216,7 +222,7 @@ async def find_obstacle(haproxy: HAProxy) -> str:
     return "gossip-lb may not close connections (give it CAP_NET_ADMIN)"
 
 
-async def _close(connections: list[Connection]) -> None:
+async def _close(connections: list[TcpConnection]) -> None:
     await trio.to_thread.run_sync(close_connections, connections)
 
 

@@ -17,8 +17,8 @@ from lb.haproxy.config_text import (
     WITH_SERVERS,
     Line,
     Section,
+    ServerAddress,
     ServerName,
-    ServerPlace,
     configured_servers,
     renew_digest,
     sections,
@@ -27,7 +27,7 @@ from lb.haproxy.config_text import (
 from lb.haproxy.marks import has_marks, marked_lines
 from lb.haproxy.server_commands import PLAIN, NewServer, ServerChange, Version
 from lb.policy.allowlist import is_server_name, parse_weight
-from lb.render.owner_file import DEPTH, OwnerFile, Proxy
+from lb.render.owner_file import DEPTH, Proxy, UserConfig
 
 WITHOUT = ("tcp-ut",)
 """Options that no version accepts in ``add server``, and that a server does without until the next reload."""
@@ -47,7 +47,7 @@ FOR_NAMES = ("init-addr", "resolvers", "resolve-prefer", "resolve-net", "resolve
 class _Server(Struct, frozen=True):
     """A ``server`` line: `words` are its options."""
 
-    place: ServerPlace
+    place: ServerAddress
     words: tuple[str, ...]
 
     @property
@@ -70,7 +70,7 @@ class _Server(Struct, frozen=True):
 def find_change(
     running: bytes,
     wanted: bytes,
-    present: Mapping[ServerName, ServerPlace] | None = None,
+    present: Mapping[ServerName, ServerAddress] | None = None,
     version: Version = COOKIES_SINCE,
     *,
     is_certain: bool = True,
@@ -119,7 +119,7 @@ def find_change(
 
 
 def _really(
-    servers: Mapping[ServerName, _Server], present: Mapping[ServerName, ServerPlace] | None
+    servers: Mapping[ServerName, _Server], present: Mapping[ServerName, ServerAddress] | None
 ) -> Mapping[ServerName, _Server]:
     """Return those of `servers` that a worker has, at their places there."""
     if present is None:
@@ -246,7 +246,7 @@ def _refused(options: Iterable[str], version: Version) -> str:
 
 def _proxies(content: bytes, backends: Iterable[str]) -> Mapping[str, Proxy]:
     """Return those of `backends` of which it is certain what the file says."""
-    file = OwnerFile(content)
+    file = UserConfig(content)
     found = {}
     for name in backends:
         with suppress(ConfigError):  # an `.if` decides whether there is such a backend

@@ -21,7 +21,7 @@ INVALID = "invalid"
 REPLACED_NAME = ".lb.refused"
 
 
-class StandIn:
+class FallbackConfig:
     """The stand-in for `file`. All methods block."""
 
     __slots__ = ("_file",)
@@ -70,7 +70,7 @@ def main(path: str) -> None:
 
     with logging_to_stderr("logfmt", "INFO"):
         try:
-            StandIn(ConfigFile(Path(path), Validator())).lend()
+            FallbackConfig(ConfigFile(Path(path), Validator())).lend()
         except SwapError as error:
             log.error("cannot prepare haproxy's start", extra={"reason": str(error)})  # noqa: TRY400
 

@@ -15,7 +15,7 @@ from msgspec import Struct
 from gossip.errors import ConfigError
 from lb.deploy.adoption import SETTINGS, Adoption, Carried, Loss, adopt
 from lb.deploy.config_file import MAX_CONFIG_BYTES, ConfigFile
-from lb.deploy.ownership import find
+from lb.deploy.ownership import read_from_disk
 from lb.render.renderer import RenderConfig
 from lb.stored import DamagedError, load
 
@@ -54,7 +54,7 @@ def take_over(
         ConfigError: somebody else wrote the file and a take-over is not `allowed`.
         SwapError: it cannot be read, or the copy cannot be written.
     """
-    found = find(file)
+    found = read_from_disk(file)
     if found.content is None or not found.is_somebodys:
         return None
     if not allowed:

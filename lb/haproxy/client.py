@@ -13,7 +13,7 @@ from types import MappingProxyType
 import trio
 from msgspec import Struct
 
-from gossip.errors import may_pass
+from gossip.errors import is_transient
 from gossip.whole_file import overwrite_file, replace_file
 from lb.haproxy import statistics
 from lb.haproxy.cli_socket import CommandSocket, HAProxyError, UnreachableError, first_present
@@ -25,7 +25,7 @@ from lb.haproxy.config_text import (
 )
 from lb.haproxy.master import POLL_INTERVAL, Master, Processes, ReloadError
 from lb.haproxy.old_workers import steering
-from lb.haproxy.runtime import Runtime, WorkerIdentity
+from lb.haproxy.runtime import RuntimeApi, WorkerIdentity
 from lb.haproxy.server_commands import cut
 from lb.haproxy.server_state import (
     AdminState,
@@ -83,7 +83,7 @@ class HAProxy:
         reload_timeout: float = DEFAULT_RELOAD_TIMEOUT,
     ) -> None:
         self.master = Master(CommandSocket(sockets.master, runtime_timeout, sockets.other_masters))
-        self.runtime = Runtime(CommandSocket(sockets.admin, runtime_timeout))
+        self.runtime = RuntimeApi(CommandSocket(sockets.admin, runtime_timeout))
         self._state_file = sockets.state_file
         self._reload_timeout = reload_timeout
 
@@ -132,7 +132,7 @@ class HAProxy:
         try:
             self._write_state(EMPTY_STATE)
         except HAProxyError as error:
-            if not (isinstance(error.__cause__, OSError) and may_pass(error.__cause__)):
+            if not (isinstance(error.__cause__, OSError) and is_transient(error.__cause__)):
                 raise
             # On a full disk there is room where the old one is. Without one, HAProxy starts as well.
             if self._state_file.exists():

@@ -81,7 +81,7 @@ class ServerName(Struct, frozen=True, order=True):
         return f"{self.backend}/{self.server}"
 
 
-class ServerPlace(Struct, frozen=True, order=True):
+class ServerAddress(Struct, frozen=True, order=True):
     """A server and its address; `host` is None if it is not an IP address (HAProxy resolves it)."""
 
     name: ServerName
@@ -177,10 +177,10 @@ def _unknown_headers(texts: list[str]) -> frozenset[int]:
     return frozenset(found)
 
 
-def configured_servers(content: bytes) -> tuple[ServerPlace, ...]:
+def configured_servers(content: bytes) -> tuple[ServerAddress, ...]:
     """Return the servers of all backends in a configuration that HAProxy accepts."""
     places = [
-        ServerPlace(ServerName(section.name, words[1]), *_split_address(words[2]))
+        ServerAddress(ServerName(section.name, words[1]), *_split_address(words[2]))
         for section, words in _server_lines(content)
     ]
     places += _templated_servers(content)
@@ -260,14 +260,14 @@ def _server_lines(content: bytes, keyword: str = "server") -> Iterator[tuple[Sec
                     yield section, (keyword, *map(unquoted, line.words[1:3]), *line.words[3:])
 
 
-def _templated_servers(content: bytes) -> Iterator[ServerPlace]:
+def _templated_servers(content: bytes) -> Iterator[ServerAddress]:
     """Yield what ``server-template PREFIX NUMBER`` (or ``FIRST-LAST``) makes; HAProxy finds the addresses."""
     for section, words in _server_lines(content, "server-template"):
         if (found := _RANGE.fullmatch(words[2])) is not None:
             first, last = (int(found[1] or 1), int(found[2]))
             _, port = _split_address(unquoted("".join(words[3:4])))
             for number in range(first, min(last, first + MAX_TEMPLATED - 1) + 1):
-                yield ServerPlace(ServerName(section.name, f"{words[1]}{number}"), None, port)
+                yield ServerAddress(ServerName(section.name, f"{words[1]}{number}"), None, port)
 
 
 def _split_address(text: str) -> tuple[str | None, int]:

@@ -38,33 +38,33 @@ class ForbiddenError(GossipError):
     """The kernel does not let us close connections."""
 
 
-class Connection(Struct, frozen=True):
+class TcpConnection(Struct, frozen=True):
     """One TCP connection, by the kernel's identity for it, which is never used again."""
 
     family: int
     identity: bytes
 
 
-def find_connections(places: Iterable[tuple[str, int]]) -> list[Connection]:
+def find_connections(places: Iterable[tuple[str, int]]) -> list[TcpConnection]:
     """Return the TCP connections from here to each host and port.
 
     Raises:
         ForbiddenError: the kernel does not tell.
     """
-    found: list[Connection] = []
+    found: list[TcpConnection] = []
     with _kernel("cannot find connections") as kernel:
         for host, port in places:
             family = socket.AF_INET6 if ":" in host else socket.AF_INET
             address = socket.inet_pton(family, host)
             found += [
-                Connection(family, identity)
+                TcpConnection(family, identity)
                 for identity in _find(kernel, family, port)
                 if _IDENTITY.unpack(identity)[3].startswith(address)
             ]
     return found
 
 
-def close_connections(connections: Iterable[Connection]) -> None:
+def close_connections(connections: Iterable[TcpConnection]) -> None:
     """Close them; some may be gone already.
 
     Raises:

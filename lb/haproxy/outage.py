@@ -15,7 +15,7 @@ import trio
 from gossip.settings.duration import Seconds
 from lb.haproxy.cli_socket import AbsentError, HAProxyError, UnreachableError
 from lb.haproxy.master import Master
-from lb.haproxy.runtime import Runtime
+from lb.haproxy.runtime import RuntimeApi
 
 log = logging.getLogger(__name__)
 
@@ -30,12 +30,12 @@ _OUR_OWN = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EACCES, er
 """Errors of a check that say nothing about HAProxy."""
 
 
-class OutageWatch:
+class OutageMonitor:
     """Checks `runtime` again and again; `on_return` is called when HAProxy answers again."""
 
     __slots__ = ("_grace_ends", "_master", "_on_return", "_runtime", "_since", "count")
 
-    def __init__(self, runtime: Runtime, master: Master, on_return: Callable[[], None]) -> None:
+    def __init__(self, runtime: RuntimeApi, master: Master, on_return: Callable[[], None]) -> None:
         self.count = 0
         """Outages so far, the present one included."""
         self._runtime = runtime

@@ -45,14 +45,14 @@ class WorkerIdentity(Struct, frozen=True):
     started: int
 
 
-class Look(Struct, frozen=True):
+class AdminSnapshot(Struct, frozen=True):
     """One worker, and the states that commands have given to its servers."""
 
     worker: WorkerIdentity
     states: Mapping[ServerName, AdminState | None]
 
 
-class Runtime:
+class RuntimeApi:
     """The worker behind the admin socket."""
 
     __slots__ = ("_socket",)
@@ -94,7 +94,7 @@ class Runtime:
         """
         return _identity(await self._socket.ask("show info"))
 
-    async def look(self) -> Look:
+    async def look(self) -> AdminSnapshot:
         """Return the states of all servers, and whose they are: another worker may answer the next question.
 
         Raises:
@@ -102,7 +102,7 @@ class Runtime:
         """
         answer = await self._socket.ask("show info;show servers state", self._table_timeout)
         about, _, table = answer.partition("\n\n")
-        return Look(_identity(about), commanded_states(table))
+        return AdminSnapshot(_identity(about), commanded_states(table))
 
     async def statistics(self) -> Mapping[ServerName, ServerStatistics]:
         """Return the statistics of all servers.

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from gossip.errors import LocalProtocolError
 from gossip.host_port import host_port
-from lb.haproxy.config_text import ServerName, ServerPlace
+from lb.haproxy.config_text import ServerAddress, ServerName
 from lb.haproxy.server_state import AdminState
 from lb.policy.allowlist import is_clean, is_server_name
 
@@ -34,7 +34,7 @@ Version = tuple[int, int]
 class NewServer(Struct, frozen=True):
     """A server to add: its place, its options as words of a ``server`` line, and its state."""
 
-    place: ServerPlace
+    place: ServerAddress
     options: tuple[str, ...]
     state: AdminState = AdminState.READY
 
@@ -44,7 +44,7 @@ class ServerChange(Struct, frozen=True):
 
     added: tuple[NewServer, ...] = ()
     removed: tuple[ServerName, ...] = ()
-    moved: tuple[ServerPlace, ...] = ()
+    moved: tuple[ServerAddress, ...] = ()
     weighted: tuple[tuple[ServerName, int], ...] = ()
     with_cookies: frozenset[str] = frozenset()  # backends in which HAProxy makes the cookies of servers
 
@@ -137,5 +137,5 @@ def checked(name: ServerName) -> ServerName:
     return name
 
 
-def _address(place: ServerPlace) -> str:
+def _address(place: ServerAddress) -> str:
     return host_port(str(place.host), place.port)

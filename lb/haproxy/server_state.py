@@ -8,8 +8,8 @@ from msgspec import Struct
 from lb.haproxy.cli_socket import HAProxyError
 from lb.haproxy.config_text import (
     WITH_SERVERS,
+    ServerAddress,
     ServerName,
-    ServerPlace,
     canonical_host,
     configured_servers,
     sections,
@@ -49,7 +49,7 @@ _STATES = tuple(map(_state, range(_BY_COMMAND + 1)))
 class ServerRow(Struct, frozen=True):
     """One line of ``show servers state``."""
 
-    place: ServerPlace
+    place: ServerAddress
     operation: int  # srv_op_state: 0 stopped, 1 starting, 2 running, 3 stopping softly
     admin_bits: int
     line: str
@@ -129,7 +129,7 @@ def commanded_states(table: str) -> dict[ServerName, AdminState | None]:
 
 def comparable(
     content: bytes, rows: Iterable[ServerRow]
-) -> tuple[tuple[ServerPlace, ...], tuple[ServerRow, ...]]:
+) -> tuple[tuple[ServerAddress, ...], tuple[ServerRow, ...]]:
     """Return the servers that `content` and `rows` must agree on: in a person's file, only ours.
 
     Other backends are in other files of the same HAProxy.
@@ -142,7 +142,7 @@ def comparable(
     return ours, tuple(row for row in rows if row.place.name in names)
 
 
-def difference(expected: Iterable[ServerPlace], rows: Iterable[ServerRow]) -> str:
+def difference(expected: Iterable[ServerAddress], rows: Iterable[ServerRow]) -> str:
     """Return the difference between running and expected servers in words, "" if there is none."""
     running = {row.place.name: row.place for row in rows}
     configured = {place.name: place for place in expected}
@@ -161,7 +161,7 @@ def _parse_row(columns: list[str], line: str) -> ServerRow:
     row = dict(zip(columns, line.split(" "), strict=False))
     try:
         name = ServerName(row["be_name"], row["srv_name"])
-        place = ServerPlace(name, canonical_host(row["srv_addr"]), int(row["srv_port"]))
+        place = ServerAddress(name, canonical_host(row["srv_addr"]), int(row["srv_port"]))
         bits = (int(row["srv_op_state"]), int(row["srv_admin_state"]))
         check = (int(row["srv_check_result"]), int(row["srv_check_state"]))
         return ServerRow(place, *bits, line, *check)

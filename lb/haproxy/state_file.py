@@ -12,8 +12,8 @@ from itertools import pairwise
 from lb.haproxy.config_text import (
     DEFAULT_WEIGHT,
     WITH_SERVERS,
+    ServerAddress,
     ServerName,
-    ServerPlace,
     configured_servers,
     sections,
     unquoted,
@@ -99,7 +99,7 @@ def make_state(table: str, content: bytes, before: bytes | None) -> bytes:
     lines: list[str] = []
     for row in parse_servers(table):
         name = row.place.name
-        is_named = ServerPlace(name, None, row.place.port) in wanted  # HAProxy looks its address up
+        is_named = ServerAddress(name, None, row.place.port) in wanted  # HAProxy looks its address up
         if not row.is_unresolved and (is_named or row.place in wanted):
             fields = _fields(table, row) | {"srv_fqdn": "-"} | ({"srv_addr": "-"} if is_named else {})
             if old is None or row.is_in_maintenance or list(old.about(name)) != list(new.about(name)):
@@ -122,7 +122,7 @@ def _weights(old: str | None, new: str | None) -> dict[str, str]:
 
 
 def absent_lines(
-    table: str, servers: Iterable[ServerPlace], states: Mapping[ServerName, AdminState]
+    table: str, servers: Iterable[ServerAddress], states: Mapping[ServerName, AdminState]
 ) -> dict[ServerName, str]:
     """Return lines of the state file that give servers their `states` although `table` does not have them.
 

@@ -6,8 +6,8 @@ from enum import StrEnum
 from msgspec import Struct
 
 from lb.policy.health import Health
-from lb.policy.plan import Claim, Key
-from lb.policy.standing import Stop
+from lb.policy.plan import Registration, ServerKey
+from lb.policy.standing import DrainReason
 
 
 class Reason(StrEnum):
@@ -32,12 +32,12 @@ class Change(Struct, frozen=True, order=True):
     instance: str = ""
 
     @property
-    def key(self) -> Key:
+    def key(self) -> ServerKey:
         """The server that it is about."""
         return self.member, self.backend, self.instance
 
 
-class Account(Struct, frozen=True):
+class ChangeDetails(Struct, frozen=True):
     """The background of a change, for the log."""
 
     change: Change
@@ -49,14 +49,14 @@ class Account(Struct, frozen=True):
 class Decision(Struct, frozen=True):
     """The required state: these lines in the file, these servers drained and all others ready."""
 
-    members: tuple[Claim, ...]
+    members: tuple[Registration, ...]
     changes: tuple[Change, ...]  # empty: only `draining` is new, the file stays unchanged
-    draining: Mapping[Key, Stop]  # servers of `members` that get no new requests, and why
+    draining: Mapping[ServerKey, DrainReason]  # servers of `members` that get no new requests, and why
     settled_in: float  # seconds from the oldest of the changes to this decision
-    accounts: tuple[Account, ...] = ()  # one for each of `changes`
+    accounts: tuple[ChangeDetails, ...] = ()  # one for each of `changes`
 
 
-class Phase(StrEnum):
+class PolicyPhase(StrEnum):
     """The state in one word."""
 
     OBSERVE = "observing"
@@ -67,10 +67,10 @@ class Phase(StrEnum):
     EMPTY = "empty"
 
 
-class State(Struct, frozen=True):
+class PolicyState(Struct, frozen=True):
     """The state for a person, as in ``observing`` or ``held(min_backends)``."""
 
-    phase: Phase
+    phase: PolicyPhase
     detail: str = ""
 
     def __str__(self) -> str:
@@ -99,6 +99,6 @@ class Note(Struct, frozen=True, order=True):
     instance: str = ""
 
     @property
-    def key(self) -> Key:
+    def key(self) -> ServerKey:
         """The server that it is about."""
         return self.member, self.backend, self.instance

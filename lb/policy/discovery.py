@@ -21,8 +21,15 @@ from gossip.serf.effects import (
 )
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.swim.evidence import Evidence
-from lb.policy.endpoint import Sighting
-from lb.policy.plan import MemberFact, PlanConfig, Rejection, offered, read_claims, service_addresses
+from lb.policy.endpoint import MemberObservation
+from lb.policy.plan import (
+    MemberFact,
+    PlanConfig,
+    Rejection,
+    as_if_undrained,
+    read_registrations,
+    service_addresses,
+)
 
 MAX_WITNESSES = 5
 _ABOUT_A_MEMBER = (MemberJoined, MemberUpdated, MemberLeaving, MemberLeft)
@@ -39,26 +46,28 @@ class Membership:
         self._config = config
         self._complain = complain
 
-    def sight(self, member: SerfMember) -> Sighting:
+    def sight(self, member: SerfMember) -> MemberObservation:
         """Return the member's status and claims."""
         fact = fact_of(member)
-        whole = offered(fact)
-        claims, refused = read_claims(whole, self._config)
+        whole = as_if_undrained(fact)
+        claims, refused = read_registrations(whole, self._config)
         for rejection in refused:
             self._complain(rejection)
-        used = claims if whole is fact else read_claims(fact, self._config)[0]
+        used = claims if whole is fact else read_registrations(fact, self._config)[0]
         out = frozenset(claim.backend for claim in claims if claim not in used)
         addresses = service_addresses(whole, self._config)
-        return Sighting(member.name, member.status, tuple(claims), out=out, service_addresses=addresses)
+        return MemberObservation(
+            member.name, member.status, tuple(claims), out=out, service_addresses=addresses
+        )
 
     def read(
         self, effects: Sequence[Effect], is_member: Callable[[str], bool]
-    ) -> tuple[list[Sighting], bool]:
+    ) -> tuple[list[MemberObservation], bool]:
         """Return the sightings in a batch of effects, and whether there is any reason to decide again.
 
         `is_member` tells whether a name is in the member list now.
         """
-        sightings: list[Sighting] = []
+        sightings: list[MemberObservation] = []
         is_relevant = False
         for effect in effects:
             if isinstance(effect, MemberFailed):
@@ -66,17 +75,17 @@ class Membership:
             elif isinstance(effect, _ABOUT_A_MEMBER):
                 sightings.append(self.sight(effect.member))
             elif isinstance(effect, MemberReaped):
-                sightings.append(Sighting(effect.member.name, MemberStatus.LEFT))
+                sightings.append(MemberObservation(effect.member.name, MemberStatus.LEFT))
             elif isinstance(effect, PushPullReceived):
                 is_relevant = True
                 # Members that left before we joined are in no list of rows, only in the list of names.
                 gone = [name for name in effect.left if not is_member(name)]
-                sightings += [Sighting(name, MemberStatus.LEFT) for name in gone]
+                sightings += [MemberObservation(name, MemberStatus.LEFT) for name in gone]
             elif isinstance(effect, _ABOUT_SUSPICION):
                 is_relevant = True
         return sightings, is_relevant or bool(sightings)
 
-    def sight_all(self, members: Iterable[SerfMember]) -> list[Sighting]:
+    def sight_all(self, members: Iterable[SerfMember]) -> list[MemberObservation]:
         """Return sightings of all members."""
         return [self.sight(member) for member in members]
 

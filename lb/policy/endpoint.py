@@ -5,20 +5,20 @@ import math
 from msgspec import Struct
 
 from gossip.serf.members import MemberStatus
-from lb.policy.plan import Claim, Key
+from lb.policy.plan import Registration, ServerKey
 
 
-class Sighting(Struct, frozen=True):
+class MemberObservation(Struct, frozen=True):
     """A member's current status and the servers that it asks for in gossip."""
 
     member: str
     status: MemberStatus
-    claims: tuple[Claim, ...] = ()
+    claims: tuple[Registration, ...] = ()
     said_by: tuple[str, ...] = ()  # the reporters, if not the member itself
     out: frozenset[str] = frozenset()  # backends in which it wants no requests for now, although it is alive
     service_addresses: frozenset[tuple[str, int]] = frozenset()  # includes services without a backend here
 
-    def disowns(self, line: Claim) -> bool:
+    def disowns(self, line: Registration) -> bool:
         """Return whether the member reports that the application of `line` is no longer at that address.
 
         That is the case if the member withdraws a container, because the container engine gives the address
@@ -37,7 +37,7 @@ class Sighting(Struct, frozen=True):
         return away.get(status, status) if backend in self.out else status
 
 
-class Endpoint:
+class TrackedServer:
     """A server that is, was or wants to be in the file. Only changes that matter to the balancer count."""
 
     __slots__ = (
@@ -54,12 +54,14 @@ class Endpoint:
         "status",
     )
 
-    def __init__(self, key: Key, listed: Claim | None, now: float) -> None:
+    def __init__(self, key: ServerKey, listed: Registration | None, now: float) -> None:
         self.key = key
         self.status = MemberStatus.NONE  # in an old file, but not mentioned by gossip yet
         self.claim = listed  # what the member asked for last, None if it is no longer a server
         self.listed = listed  # its line in the file
-        self.is_disowned = False  # see `Sighting.disowns`; lasts until the member advertises the server again
+        self.is_disowned = (
+            False  # see `MemberObservation.disowns`; lasts until the member advertises the server again
+        )
         self.listed_at = -math.inf  # when it got this place in the file
         self.returned_at = -math.inf if listed else now  # when its member came, or came back
         self.released_until = -math.inf  # until when it is expected to stop, because it was told that it may
@@ -67,7 +69,9 @@ class Endpoint:
         self.agreed_since: float | None = None  # since when the balancer has not contradicted its failure
         self.said_by: tuple[str, ...] = ()  # the reporters of `status`
 
-    def see(self, status: MemberStatus, claim: Claim | None, said_by: tuple[str, ...], now: float) -> bool:
+    def see(
+        self, status: MemberStatus, claim: Registration | None, said_by: tuple[str, ...], now: float
+    ) -> bool:
         """Process a sighting at `now` and return whether it changes anything."""
         if status is MemberStatus.ALIVE and claim is not None:
             self.is_disowned = False
@@ -128,7 +132,7 @@ class Endpoint:
         elif self.agreed_since is None:
             self.agreed_since = now
 
-    def list(self, line: Claim | None, now: float) -> None:
+    def list(self, line: Registration | None, now: float) -> None:
         """Give it another line in the file, or none."""
         if line is None or self.listed is None or line.place != self.listed.place:
             self.listed_at = now

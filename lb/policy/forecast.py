@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from lb.policy.decision import Decision
 from lb.policy.server_set import SLOW_RECHECK, ServerSet
 from lb.policy.standing import AGREED_FOR
-from lb.policy.view import View
+from lb.policy.view import PolicyInputs
 
 HORIZON = max(AGREED_FOR.values()) + 60.0
 """Seconds to look ahead: longer than any wait that ends by itself."""
@@ -23,7 +23,7 @@ class Forecast(Struct, frozen=True):
     seconds: float
 
 
-def forecast(servers: ServerSet, view: View, now: float) -> Forecast | None:
+def forecast(servers: ServerSet, view: PolicyInputs, now: float) -> Forecast | None:
     """Return what `servers`, a copy, decides next, None if it waits for somebody; takes up to a second."""
     at = now
     for _ in range(MAX_LOOKS):

@@ -7,7 +7,7 @@ has failed only if both agree; see `lb.policy.standing`.
 from collections.abc import Mapping
 from enum import StrEnum
 
-from lb.policy.plan import Key
+from lb.policy.plan import ServerKey
 
 
 class Health(StrEnum):
@@ -38,5 +38,5 @@ class Health(StrEnum):
         return self in (Health.DOWN, Health.REFUSED)
 
 
-Healths = Mapping[Key, Health]
+HealthByServer = Mapping[ServerKey, Health]
 """The balancer's verdict by server; one that is missing is `Health.UNKNOWN`."""

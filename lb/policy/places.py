@@ -12,21 +12,24 @@ from collections.abc import Collection, Iterable, Mapping
 
 from msgspec import Struct
 
-from lb.policy.endpoint import Endpoint
-from lb.policy.plan import Claim, Key
+from lb.policy.endpoint import TrackedServer
+from lb.policy.plan import Registration, ServerKey
 
 
-class Places(Struct, frozen=True):
+class Admission(Struct, frozen=True):
     """The lines that the file should have; a server that is not in `lines` gets none."""
 
-    lines: Mapping[Key, Claim]
-    disputed: Mapping[Key, str]  # a server -> the alive member that has the address which it announces
-    turned_away: Mapping[Key, str]  # a newcomer -> the backend that is full
+    lines: Mapping[ServerKey, Registration]
+    disputed: Mapping[ServerKey, str]  # a server -> the alive member that has the address which it announces
+    turned_away: Mapping[ServerKey, str]  # a newcomer -> the backend that is full
 
 
 def assign(
-    staying: Iterable[Endpoint], kept: Mapping[Key, Claim], blocked: Collection[Key], max_servers: int
-) -> Places:
+    staying: Iterable[TrackedServer],
+    kept: Mapping[ServerKey, Registration],
+    blocked: Collection[ServerKey],
+    max_servers: int,
+) -> Admission:
     """Return the places of all servers; their order does not matter.
 
     Args:
@@ -45,8 +48,8 @@ def assign(
     holders = {line.place: key[0] for key, line in lines.items()}
     taken = Counter(line.backend for line in lines.values())
     taken.update(server.backend for server, _ in movers if server.listed is not None)
-    disputed: dict[Key, str] = {}
-    turned_away: dict[Key, str] = {}
+    disputed: dict[ServerKey, str] = {}
+    turned_away: dict[ServerKey, str] = {}
     # A place given up in this change is free for all movers; those in the file come first.
     for server, claim in sorted(movers, key=lambda each: _seniority(each[0])):
         line = claim
@@ -62,8 +65,8 @@ def assign(
             taken[claim.backend] += 1
         lines[server.key] = line
         holders[line.place] = server.member
-    return Places(lines, disputed, turned_away)
+    return Admission(lines, disputed, turned_away)
 
 
-def _seniority(server: Endpoint) -> tuple[bool, float, Key]:
+def _seniority(server: TrackedServer) -> tuple[bool, float, ServerKey]:
     return server.listed is None, server.changed_at, server.key

@@ -1,6 +1,6 @@
 """Members and their tags become backends and servers: equal inputs give equal plans, in any order.
 
-First `read_claims` judges one member on its own; then `make_plan` gives every claim a server name and an id
+First `read_registrations` judges one member on its own; then `make_plan` gives every claim a server name and an id
 that are unique in the file. Refusals and renames are returned as data: the caller logs each once.
 """
 
@@ -56,7 +56,7 @@ class PlanConfig(Struct, frozen=True, kw_only=True):
     reserved_names: frozenset[str] = frozenset()  # server names used by the template itself
     static_servers: Mapping[
         tuple[str, str, int], str
-    ] = {}  # names of a person's own servers, by `Claim.place`
+    ] = {}  # names of a person's own servers, by `Registration.place`
     own_listeners: frozenset[tuple[str, int]] = frozenset()  # the balancer's and the agent's: never servers
     own_hosts: frozenset[str] = frozenset()  # addresses of this machine, besides loopback
     default_weight: int = 100  # of 256: leaves room for percentages in both directions
@@ -87,11 +87,11 @@ class MemberFact(Struct, frozen=True):
     tags: Mapping[str, str]
 
 
-Key = tuple[str, str, str]
+ServerKey = tuple[str, str, str]
 """A server of a member: the member's name, the backend, and which one of several there."""
 
 
-class Claim(Struct, frozen=True, order=True):
+class Registration(Struct, frozen=True, order=True):
     """A place in a backend that a member asks for, checked on its own."""
 
     backend: str
@@ -102,7 +102,7 @@ class Claim(Struct, frozen=True, order=True):
     instance: str = ""  # the place, as far as it differs from the agent's; "": the member's one server there
 
     @property
-    def key(self) -> Key:
+    def key(self) -> ServerKey:
         """Which server of which member this is."""
         return self.member, self.backend, self.instance
 
@@ -154,7 +154,7 @@ class Server(Struct, frozen=True):
     instance: str = ""
 
     @property
-    def key(self) -> Key:
+    def key(self) -> ServerKey:
         """The key of the claim behind it."""
         return self.member, self.backend, self.instance
 
@@ -207,7 +207,7 @@ class Planned(Struct, frozen=True):
     mapped: tuple[MappedName, ...]
 
 
-def read_claims(fact: MemberFact, config: PlanConfig) -> tuple[list[Claim], list[Rejection]]:
+def read_registrations(fact: MemberFact, config: PlanConfig) -> tuple[list[Registration], list[Rejection]]:
     """Return the places that a member asks for, and what is refused: one thing alone, the rest counts.
 
     It has a tag ``svc.BACKEND=PORT`` for each of its services, or the role and the port of a single server.
@@ -221,7 +221,7 @@ def read_claims(fact: MemberFact, config: PlanConfig) -> tuple[list[Claim], list
     single = _read_single(fact, config)
     if isinstance(single, Rejection) or (single is not None and single.backend not in services):
         found.append(single)
-    claims = [each for each in found if isinstance(each, Claim)]
+    claims = [each for each in found if isinstance(each, Registration)]
     return claims, [each for each in found if isinstance(each, Rejection)]
 
 
@@ -232,7 +232,7 @@ def service_addresses(fact: MemberFact, config: PlanConfig) -> frozenset[tuple[s
     return frozenset(address for address in found if not isinstance(address, str))
 
 
-def offered(fact: MemberFact) -> MemberFact:
+def as_if_undrained(fact: MemberFact) -> MemberFact:
     """Return `fact` as if its member wanted requests at all its servers; one without a place has none."""
     out = {in_name(tag): value for tag, value in fact.tags.items() if value and in_name(tag) != tag}
     return replace(fact, tags={**fact.tags, **out}) if out else fact
@@ -240,7 +240,7 @@ def offered(fact: MemberFact) -> MemberFact:
 
 def _read_service(
     fact: MemberFact, backend: str, tag: str, config: PlanConfig
-) -> Iterator[Claim | Rejection]:
+) -> Iterator[Registration | Rejection]:
     shown = backend if is_clean(backend) else "?"
     if backend not in config.backends:
         yield Rejection(fact.name, NO_BACKEND, shown)
@@ -257,10 +257,10 @@ def _read_service(
         instance = own if index or ":" in word else ""
         if instance not in known:
             known.add(instance)
-            yield Claim(backend, fact.name, host, port, weight, instance)
+            yield Registration(backend, fact.name, host, port, weight, instance)
 
 
-def _read_single(fact: MemberFact, config: PlanConfig) -> Claim | Rejection | None:
+def _read_single(fact: MemberFact, config: PlanConfig) -> Registration | Rejection | None:
     """Return the claim of a member's only server, why it is refused, or None if it wants none."""
     if fact.tags.get(config.role_tag) != config.role:
         return None
@@ -275,7 +275,9 @@ def _read_single(fact: MemberFact, config: PlanConfig) -> Claim | Rejection | No
         return Rejection(fact.name, NOT_CONFIGURED)
     weight = _read_weight(fact, config)
     return (
-        Rejection(fact.name, weight) if isinstance(weight, str) else Claim(backend, fact.name, *place, weight)
+        Rejection(fact.name, weight)
+        if isinstance(weight, str)
+        else Registration(backend, fact.name, *place, weight)
     )
 
 
@@ -285,7 +287,7 @@ def _read_weight(fact: MemberFact, config: PlanConfig) -> int | str:
     return f"weight tag is not in 0..{MAX_WEIGHT}" if weight is None else weight
 
 
-def make_plan(claims: Iterable[Claim], config: PlanConfig) -> Planned:
+def make_plan(claims: Iterable[Registration], config: PlanConfig) -> Planned:
     """Return the plan in which each claim, if there is room, has its own name, id and place.
 
     Within a backend, the bytewise first member wins, so that two load balancers decide alike.
@@ -312,11 +314,11 @@ def make_plan(claims: Iterable[Claim], config: PlanConfig) -> Planned:
 
 def plan_members(facts: Iterable[MemberFact], config: PlanConfig) -> Planned:
     """Return the plan for members as they are now: alive and leaving ones are in, none is held."""
-    claims: list[Claim] = []
+    claims: list[Registration] = []
     rejections: list[Rejection] = []
     for fact in facts:
         if fact.status in (MemberStatus.ALIVE, MemberStatus.LEAVING):
-            found, refused = read_claims(offered(fact), config)
+            found, refused = read_registrations(as_if_undrained(fact), config)
             claims += found
             rejections += refused
     planned = make_plan(claims, config)
@@ -340,7 +342,7 @@ def _tag(tags: Mapping[str, str], key: str | None, default: str) -> str:
     return default if key is None else tags.get(key, default)
 
 
-def _fill(claims: list[Claim], config: PlanConfig) -> tuple[tuple[Server, ...], list[Rejection]]:
+def _fill(claims: list[Registration], config: PlanConfig) -> tuple[tuple[Server, ...], list[Rejection]]:
     """Make the servers of one backend; `claims` are sorted by the members' names."""
     servers: list[Server] = []
     refused: list[Rejection] = []

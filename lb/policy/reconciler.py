@@ -16,26 +16,26 @@ from gossip.serf.effects import Effect
 from gossip.serf.members import MemberStatus
 from gossip.serf.node import SerfNode
 from gossip.swim.effects import NameConflict
-from lb.policy.decision import Decision, Note, Phase, State, Topic
+from lb.policy.decision import Decision, Note, PolicyPhase, PolicyState, Topic
 from lb.policy.discovery import Membership, fact_of
 from lb.policy.forecast import Forecast, forecast
-from lb.policy.health import Healths
+from lb.policy.health import HealthByServer
 from lb.policy.plan import (
     NO_BACKEND,
     NOT_CONFIGURED,
-    Claim,
-    Key,
     MappedName,
     Plan,
     PlanConfig,
+    Registration,
     Rejection,
+    ServerKey,
+    as_if_undrained,
     make_plan,
-    offered,
-    read_claims,
+    read_registrations,
 )
 from lb.policy.server_set import ServerSet
-from lb.policy.standing import Stop
-from lb.policy.view import View
+from lb.policy.standing import DrainReason
+from lb.policy.view import PolicyInputs
 
 RESYNC_INTERVAL = 30.0
 """Seconds between two checks of all members, which make up for missed events."""
@@ -43,7 +43,7 @@ LOST_FOR = 300.0
 """Seconds for which a failed member counts when a balancer asks whether it is on the smaller side."""
 
 
-class Step(Struct, frozen=True):
+class PlanStep(Struct, frozen=True):
     """A decision, and the plans before and after it."""
 
     decision: Decision
@@ -87,14 +87,14 @@ class Reconciler:
         self._membership = Membership(config, complain)
         self._node: SerfNode | None = None
         self._resync_at = math.inf
-        self._members: tuple[Claim, ...] = ()
+        self._members: tuple[Registration, ...] = ()
         self.drained: Mapping[str, int] = {}  # members that a person has drained, and since when
-        self.silent: frozenset[Key] = frozenset()  # servers that have requests and answer none
+        self.silent: frozenset[ServerKey] = frozenset()  # servers that have requests and answer none
         self.plan: Plan = make_plan((), config).plan
-        self.state = State(Phase.EMPTY)  # as of the last `handle_timeout`
+        self.state = PolicyState(PolicyPhase.EMPTY)  # as of the last `handle_timeout`
         self.notes: tuple[Note, ...] = ()  # notes about individual members, as of the same time
 
-    def start_from(self, claims: Iterable[Claim], now: float) -> None:
+    def start_from(self, claims: Iterable[Registration], now: float) -> None:
         """Begin with the servers of an old file, before gossip has reported anything."""
         claims = tuple(sorted(claims))
         self._servers.seed(claims, now)
@@ -116,11 +116,11 @@ class Reconciler:
         self._membership = Membership(config, self._complain)
         self._resync_at = -math.inf
 
-    def rehearsal(self, healths: Healths, now: float) -> Callable[[], Forecast | None]:
+    def rehearsal(self, healths: HealthByServer, now: float) -> Callable[[], Forecast | None]:
         """Return a function that tells the next change if nothing else happens; any thread may call it."""
         return partial(forecast, deepcopy(self._servers), self._view(healths, now), now)
 
-    def plan_for(self, members: Iterable[Claim]) -> Plan:
+    def plan_for(self, members: Iterable[Registration]) -> Plan:
         """Return the plan with these lines."""
         return make_plan(members, self._config).plan
 
@@ -150,8 +150,8 @@ class Reconciler:
         self._servers.note_release(keys, until)
 
     def handle_timeout(
-        self, healths: Healths, now: float, answering: Collection[tuple[str, int]] = ()
-    ) -> Step | None:
+        self, healths: HealthByServer, now: float, answering: Collection[tuple[str, int]] = ()
+    ) -> PlanStep | None:
         """Return what must become true now, None if nothing has changed.
 
         Args:
@@ -169,7 +169,7 @@ class Reconciler:
             return None
         before = self.plan
         self._plan(decision.members)
-        return Step(decision, before, self.plan)
+        return PlanStep(decision, before, self.plan)
 
     def next_deadline(self) -> float:
         """Return when to call `handle_timeout` at the latest."""
@@ -186,7 +186,7 @@ class Reconciler:
         refused = {
             fact.name: "; ".join(map(str, rejections))
             for fact in facts
-            if (rejections := read_claims(fact, self._config)[1])
+            if (rejections := read_registrations(fact, self._config)[1])
         }
         words = {Topic.NO_ROOM: "its backend is full", Topic.DISPUTED: "its address is in use by"}
         return refused | {
@@ -203,18 +203,18 @@ class Reconciler:
         member = self._node.member(name) if self._node is not None else None
         if member is None:
             return None
-        claims, rejections = read_claims(offered(fact_of(member)), self._config)
+        claims, rejections = read_registrations(as_if_undrained(fact_of(member)), self._config)
         if any(rejection.reason not in (NO_BACKEND, NOT_CONFIGURED) for rejection in rejections):
             return None
         return frozenset(claim.backend for claim in claims)
 
     @property
-    def draining(self) -> Mapping[Key, Stop]:
+    def draining(self) -> Mapping[ServerKey, DrainReason]:
         """The servers that get no new requests, and why."""
         return self._servers.draining
 
     @property
-    def moves(self) -> tuple[Claim, ...]:
+    def moves(self) -> tuple[Registration, ...]:
         """New places of servers, which may be taken as soon as a server answers there."""
         return self._servers.moves
 
@@ -235,7 +235,7 @@ class Reconciler:
         self._servers.observe(self._membership.sight_all(node.members()), now)
         self._resync_at = now + RESYNC_INTERVAL
 
-    def _plan(self, members: tuple[Claim, ...]) -> None:
+    def _plan(self, members: tuple[Registration, ...]) -> None:
         self._members = members
         planned = make_plan(members, self._config)
         for rejection in planned.rejections:
@@ -244,7 +244,9 @@ class Reconciler:
             self._complain(mapped)
         self.plan = planned.plan
 
-    def _view(self, healths: Healths, now: float, answering: Collection[tuple[str, int]] = ()) -> View:
+    def _view(
+        self, healths: HealthByServer, now: float, answering: Collection[tuple[str, int]] = ()
+    ) -> PolicyInputs:
         """Return all that is known at `now`."""
         node = self._node
         assert node is not None, "a reconciler that has not begun"
@@ -256,7 +258,7 @@ class Reconciler:
         gone = [
             m for m in members if m.status in (MemberStatus.FAILED, MemberStatus.LEFT) or m.name in suspects
         ]
-        return View(
+        return PolicyInputs(
             suspects=suspects,
             probe_interval=node.config.swim.probe_interval,
             last_heard=node.last_heard,

@@ -14,13 +14,13 @@ from msgspec.structs import replace
 from gossip.serf.members import MemberStatus
 from lb.policy.allowlist import HASH_DIGITS, is_clean, replaced_name
 from lb.policy.damping import FlapConfig
-from lb.policy.decision import Account, Change, Decision, Note, Phase, Reason, State, Topic
-from lb.policy.endpoint import Endpoint, Sighting
-from lb.policy.places import Places, assign
-from lb.policy.plan import Claim, Key
+from lb.policy.decision import Change, ChangeDetails, Decision, Note, PolicyPhase, PolicyState, Reason, Topic
+from lb.policy.endpoint import MemberObservation, TrackedServer
+from lb.policy.places import Admission, assign
+from lb.policy.plan import Registration, ServerKey
 from lb.policy.standing import (
-    Stop,
-    Wait,
+    DrainReason,
+    WaitReason,
     certain_at,
     count_serving,
     doubt,
@@ -28,7 +28,7 @@ from lb.policy.standing import (
     keep_last,
     reason_to_stop,
 )
-from lb.policy.view import View
+from lb.policy.view import PolicyInputs
 
 RECHECK = 0.25
 """Seconds between two looks while a server waits for another one, or for certainty,"""
@@ -80,29 +80,31 @@ class ServerSet:
     def __init__(self, config: SettleConfig) -> None:
         """Begin without a file."""
         self._config = config
-        self._servers: dict[Key, Endpoint] = {}
+        self._servers: dict[ServerKey, TrackedServer] = {}
         self._rivals: dict[str, float] = {}  # names that two agents claim, and when that was last seen
         self._last_change = -math.inf
-        self._places = Places({}, {}, {})
-        self.draining: Mapping[Key, Stop] = {}  # servers that get no new requests, and why
-        self._replaced: Mapping[Key, str] = {}  # servers whose address another member has now, and its name
-        self._last: frozenset[Key] = frozenset()  # servers that serve on only because they are the last
+        self._places = Admission({}, {}, {})
+        self.draining: Mapping[ServerKey, DrainReason] = {}  # servers that get no new requests, and why
+        self._replaced: Mapping[
+            ServerKey, str
+        ] = {}  # servers whose address another member has now, and its name
+        self._last: frozenset[ServerKey] = frozenset()  # servers that serve on only because they are the last
         self._deadline = math.inf
         self.ignored = 0  # servers ignored because `max_members` were known already
 
-    def seed(self, listed: Iterable[Claim], now: float) -> None:
+    def seed(self, listed: Iterable[Registration], now: float) -> None:
         """Begin with the servers of an old file.
 
         A server whose member's name may not stand in a file is given under its server's name; the member is
         recognised when gossip mentions it.
         """
         for claim in listed:
-            self._servers[claim.key] = Endpoint(claim.key, claim, now)
+            self._servers[claim.key] = TrackedServer(claim.key, claim, now)
         self._deadline = min(self._deadline, now)
 
-    def observe(self, sightings: Iterable[Sighting], now: float) -> None:
+    def observe(self, sightings: Iterable[MemberObservation], now: float) -> None:
         """Process gossip's reports. A member that was erased, or is only known to have left, is LEFT."""
-        known: dict[str, list[Endpoint]] = defaultdict(list)
+        known: dict[str, list[TrackedServer]] = defaultdict(list)
         for server in self._servers.values():
             known[server.member].append(server)
         for sighting in sightings:
@@ -116,7 +118,7 @@ class ServerSet:
                 if len(self._servers) >= self._config.max_members:
                     self.ignored += 1
                     continue
-                self._servers[key] = Endpoint(key, None, now)
+                self._servers[key] = TrackedServer(key, None, now)
                 known[sighting.member].append(self._servers[key])
             for server in known[sighting.member]:
                 now_said = said.get(server.key, status)
@@ -130,13 +132,13 @@ class ServerSet:
         if any(server.member == member for server in self._servers.values()):
             self._rivals[member] = now
 
-    def note_release(self, servers: Iterable[Key], until: float) -> None:
+    def note_release(self, servers: Iterable[ServerKey], until: float) -> None:
         """Expect leaving servers to stop `until` then; of repeated answers the first one counts."""
         for server in map(self._servers.get, servers):
             if server and server.status is MemberStatus.LEAVING and server.released_until == -math.inf:
                 server.released_until = until
 
-    def handle_timeout(self, view: View, now: float) -> Decision | None:
+    def handle_timeout(self, view: PolicyInputs, now: float) -> Decision | None:
         """Return what must become true now, None if nothing has changed."""
         draining, accounts = self._look(view, now), []
         if self._due(view) <= now:
@@ -158,23 +160,23 @@ class ServerSet:
         """Return when to call `handle_timeout` at the latest, infinity if nothing is pending."""
         return self._deadline
 
-    def needs_health(self, view: View) -> bool:
+    def needs_health(self, view: PolicyInputs) -> bool:
         """Return whether the balancer's verdict matters now: some server is not simply in or out."""
         return any(True for _ in self._undecided(view))
 
-    def _undecided(self, view: View) -> Iterator[Endpoint]:
+    def _undecided(self, view: PolicyInputs) -> Iterator[TrackedServer]:
         """Yield the servers about which the balancer is asked; a drained one may be needed again at once."""
         for server in self._listed():
             if server.is_missing or server.is_moving or reason_to_stop(server, view) is not None:
                 yield server
 
     @property
-    def lines(self) -> tuple[Claim, ...]:
+    def lines(self) -> tuple[Registration, ...]:
         """The lines that the file should have, in order."""
         return tuple(sorted(server.listed for server in self._listed() if server.listed is not None))
 
     @property
-    def moves(self) -> tuple[Claim, ...]:
+    def moves(self) -> tuple[Registration, ...]:
         """New places of servers, which may be taken as soon as a server answers there."""
         claims = (server.claim for server in self._servers.values() if server.is_moving)
         return tuple(claim for claim in claims if claim is not None)
@@ -184,10 +186,12 @@ class ServerSet:
         """Backends that are full, and how many newcomers wait for room in each."""
         return Counter(self._places.turned_away.values())
 
-    def _listed(self) -> Iterator[Endpoint]:
+    def _listed(self) -> Iterator[TrackedServer]:
         return (server for server in self._servers.values() if server.listed is not None)
 
-    def _recognise(self, sighting: Sighting, known: Mapping[str, list[Endpoint]]) -> list[Endpoint]:
+    def _recognise(
+        self, sighting: MemberObservation, known: Mapping[str, list[TrackedServer]]
+    ) -> list[TrackedServer]:
         """Return the servers of an old file that have other names than the member of `sighting`."""
         member = sighting.member
         if is_clean(member):
@@ -208,7 +212,7 @@ class ServerSet:
             self._servers[server.key] = server
         return [server for server, _ in found]
 
-    def _believable(self, sighting: Sighting, now: float) -> MemberStatus:
+    def _believable(self, sighting: MemberObservation, now: float) -> MemberStatus:
         """Return the status to believe for the member at our address.
 
         If two agents claim a name, a leave under it may be that of the other one: then the server stays,
@@ -221,7 +225,7 @@ class ServerSet:
             return next((s.status for s in self._servers.values() if s.member == sighting.member), status)
         return MemberStatus.FAILED if status is MemberStatus.LEFT else status
 
-    def _look(self, view: View, now: float) -> dict[Key, Stop]:
+    def _look(self, view: PolicyInputs, now: float) -> dict[ServerKey, DrainReason]:
         """Judge all servers as of now; return those that get no new requests, and why."""
         staying = [
             server
@@ -231,13 +235,13 @@ class ServerSet:
         blocked = {server.key for server in staying if server.is_moving and not _may_move(server, view)}
         self._replaced = self._find_replaced([s for s in staying if s.key not in blocked], view)
         blocked -= self._replaced.keys()
-        backends: dict[str, list[Endpoint]] = defaultdict(list)
+        backends: dict[str, list[TrackedServer]] = defaultdict(list)
         for server in self._listed():
             if server.key not in self._replaced:
                 backends[server.backend].append(server)
-        draining: dict[Key, Stop] = {}
-        last: set[Key] = set()
-        kept_lines: dict[Key, Claim] = {}
+        draining: dict[ServerKey, DrainReason] = {}
+        last: set[ServerKey] = set()
+        kept_lines: dict[ServerKey, Registration] = {}
         for servers in backends.values():
             lacking = max(0, self._config.min_backends - count_serving(servers, view, now))
             stops, kept = keep_last(servers, view, lacking, now)
@@ -251,17 +255,17 @@ class ServerSet:
         self._places = assign(staying, kept_lines, blocked, self._config.max_servers)
         return draining
 
-    def _find_replaced(self, staying: list[Endpoint], view: View) -> dict[Key, str]:
+    def _find_replaced(self, staying: list[TrackedServer], view: PolicyInputs) -> dict[ServerKey, str]:
         """Return the servers whose address now belongs to another server, with the name of the new owner.
 
         The new owner may be in any backend. It passes the old server's health check, because containers reuse
         addresses and ports.
         """
-        owners: dict[tuple[str, int], list[Endpoint]] = defaultdict(list)
+        owners: dict[tuple[str, int], list[TrackedServer]] = defaultdict(list)
         for server in staying:
             assert server.claim is not None, "a server that stays without a claim"
             owners[server.claim.address].append(server)
-        replaced: dict[Key, str] = {}
+        replaced: dict[ServerKey, str] = {}
         for server in self._listed():
             line = server.listed
             assert line is not None, "a listed server without a line"
@@ -276,7 +280,7 @@ class ServerSet:
             replaced |= {server.key: owner} if owner else {}
         return replaced
 
-    def _due(self, view: View) -> float:
+    def _due(self, view: PolicyInputs) -> float:
         """Return when the file is to change, infinity if it is as it should be.
 
         Between two changes is half a second, so that a deploy of many servers costs a few. A newcomer waits
@@ -294,25 +298,25 @@ class ServerSet:
         has_instance = any(s.listed is None and s.claim and s.claim.instance for s in changing)
         return max(since, self._last_change) + quiet * (INSTANCE_SHARE if has_instance else 1.0)
 
-    def _changing(self) -> list[Endpoint]:
+    def _changing(self) -> list[TrackedServer]:
         """Return the servers whose lines are not as they should be."""
         lines = self._places.lines
         return [server for server in self._servers.values() if lines.get(server.key) != server.listed]
 
-    def _apply(self, view: View, now: float) -> list[Account]:
+    def _apply(self, view: PolicyInputs, now: float) -> list[ChangeDetails]:
         """Change all lines that differ from their places; return the reasons."""
-        accounts: list[Account] = []
+        accounts: list[ChangeDetails] = []
         for server in self._changing():
             line = self._places.lines.get(server.key)
             change = Change(server.member, *self._reason(server, line), *server.key[1:])
             said_by = () if server.status is MemberStatus.NONE else server.said_by
             health = view.health(server.key)
-            accounts.append(Account(change, said_by, now - server.changed_at, health))
+            accounts.append(ChangeDetails(change, said_by, now - server.changed_at, health))
             server.list(line, now)
         self._last_change = now
         return sorted(accounts, key=lambda account: account.change)
 
-    def _reason(self, server: Endpoint, line: Claim | None) -> tuple[Reason, str]:
+    def _reason(self, server: TrackedServer, line: Registration | None) -> tuple[Reason, str]:
         if line is not None:
             return (Reason.ARRIVED if server.listed is None else Reason.CHANGED), ""
         if server.key in self._replaced:
@@ -323,7 +327,7 @@ class ServerSet:
             return (Reason.FAILED if server.status is MemberStatus.FAILED else Reason.ABSENT), ""
         return Reason.REPLACED, ""  # it announced a new address, and meanwhile another one took the old one
 
-    def _next(self, view: View, now: float) -> float:
+    def _next(self, view: PolicyInputs, now: float) -> float:
         """Return when something may be due, or when the balancer should be asked again."""
         due = self._due(view)
         times = [due if due > now else now + RECHECK]
@@ -334,27 +338,27 @@ class ServerSet:
             times.append(now + SLOW_RECHECK)
         return min(times)
 
-    def _suspects(self, view: View) -> list[str]:
+    def _suspects(self, view: PolicyInputs) -> list[str]:
         """Return the suspected members that are servers of ours."""
         ours = {server.member for server in self._servers.values()}
         return [member for member in view.suspects if member in ours]
 
     # --- for people
 
-    def state(self, view: View, now: float) -> State:
+    def state(self, view: PolicyInputs, now: float) -> PolicyState:
         """Return the state as of the last `handle_timeout`, in words."""
         kept = [(server, reason) for server in self._listed() if (reason := self._kept(server, view, now))]
         if kept:
             is_surprising = any(now >= server.changed_at + SURPRISE for server, _ in kept)
             details = ",".join(sorted({why for _, why in kept}))
-            return State(Phase.HELD if is_surprising else Phase.WAITING, details)
+            return PolicyState(PolicyPhase.HELD if is_surprising else PolicyPhase.WAITING, details)
         if self._changing():
-            return State(Phase.SETTLE)
+            return PolicyState(PolicyPhase.SETTLE)
         if self.moves:
-            return State(Phase.WAITING, Wait.MOVING)
+            return PolicyState(PolicyPhase.WAITING, WaitReason.MOVING)
         if view.others_alive and view.is_isolated(now):
-            return State(Phase.DEGRADED, Wait.ISOLATED)
-        return State(Phase.OBSERVE if view.others_alive else Phase.EMPTY)
+            return PolicyState(PolicyPhase.DEGRADED, WaitReason.ISOLATED)
+        return PolicyState(PolicyPhase.OBSERVE if view.others_alive else PolicyPhase.EMPTY)
 
     @property
     def kept(self) -> tuple[str, ...]:
@@ -363,13 +367,15 @@ class ServerSet:
             sorted({s.member for s in self._listed() if s.is_missing or s.is_moving or s.key in self._last})
         )
 
-    def notes(self, view: View, now: float) -> tuple[Note, ...]:
+    def notes(self, view: PolicyInputs, now: float) -> tuple[Note, ...]:
         """Return notes about individual members as of the last `handle_timeout`."""
 
-        def note(key: Key, topic: Topic, detail: str = "") -> Note:
+        def note(key: ServerKey, topic: Topic, detail: str = "") -> Note:
             return Note(key[0], topic, detail, *key[1:])
 
-        notes = [note(key, Topic.DRAINING) for key, why in self.draining.items() if why is not Stop.DRAINED]
+        notes = [
+            note(key, Topic.DRAINING) for key, why in self.draining.items() if why is not DrainReason.DRAINED
+        ]
         notes += [Note(member, Topic.SUSPECT) for member in self._suspects(view)]
         notes += [note(key, Topic.DISPUTED, holder) for key, holder in self._places.disputed.items()]
         notes += [note(claim.key, Topic.MOVING, f"{claim.host} {claim.port}") for claim in self.moves]
@@ -379,25 +385,25 @@ class ServerSet:
                 notes.append(note(server.key, Topic.HELD, reason))
         return tuple(sorted(set(notes)))
 
-    def _kept(self, server: Endpoint, view: View, now: float) -> Wait | None:
+    def _kept(self, server: TrackedServer, view: PolicyInputs, now: float) -> WaitReason | None:
         """Return why a server stays although gossip says otherwise, None if it does not."""
         if server.key in self._last:
-            return Wait.LAST
+            return WaitReason.LAST
         if not server.is_missing or server.key not in self._places.lines:
             return None
         if reason := doubt(server, view):
             return reason
         if certain_at(server, view) > now:
-            return Wait.SILENT if view.health(server.key).is_down else Wait.UNCONFIRMED
-        return Wait.LAST
+            return WaitReason.SILENT if view.health(server.key).is_down else WaitReason.UNCONFIRMED
+        return WaitReason.LAST
 
 
-def _shares(server: Endpoint, other: Endpoint) -> bool:
+def _shares(server: TrackedServer, other: TrackedServer) -> bool:
     """Return whether one process serves both backends, and its member has drained only that of `server`."""
     return server.member == other.member and server.status is MemberStatus.LEAVING
 
 
-def _keeps_line(server: Endpoint, view: View, now: float, lacking: int) -> bool:
+def _keeps_line(server: TrackedServer, view: PolicyInputs, now: float, lacking: int) -> bool:
     """Return whether a server whose member is not alive stays in the file for now.
 
     Where servers are `lacking`, no failure removes any: if HAProxy does not check them, all may run on beside
@@ -409,7 +415,7 @@ def _keeps_line(server: Endpoint, view: View, now: float, lacking: int) -> bool:
     return lacking > 0 or server.agreed_since is None or certain_at(server, view) > now
 
 
-def _may_move(server: Endpoint, view: View) -> bool:
+def _may_move(server: TrackedServer, view: PolicyInputs) -> bool:
     """Return whether a server whose member announces another place may be moved there.
 
     It may not while the balancer may reach it at the old place and nothing answers at the new one: one forged

@@ -25,10 +25,10 @@ from collections.abc import Collection, Iterable, Mapping
 from enum import Enum, IntEnum, StrEnum, auto
 
 from gossip.serf.members import MemberStatus
-from lb.policy.endpoint import Endpoint
+from lb.policy.endpoint import TrackedServer
 from lb.policy.health import Health
-from lb.policy.plan import Key
-from lb.policy.view import View
+from lb.policy.plan import ServerKey
+from lb.policy.view import PolicyInputs
 
 AGREED_FOR = {Health.REFUSED: 0.0, Health.DOWN: 30.0, Health.UNCHECKED: 60.0}
 """Seconds for which the balancer's word must stand, without a break, until a failed server may go. A server
@@ -43,7 +43,7 @@ STOP_TIME = 2.0
 """Seconds after a leave for which a server may be about to stop; one that answers later runs on alone."""
 
 
-class Wait(StrEnum):
+class WaitReason(StrEnum):
     """What a change waits for, in one word for people."""
 
     LAST = "min_backends"  # another server that answers
@@ -55,7 +55,7 @@ class Wait(StrEnum):
     MOVING = "moving"  # an answer at the new address
 
 
-class Stop(Enum):
+class DrainReason(Enum):
     """Why a server should get no new requests; of the last ones, those with the first of these serve on."""
 
     DRAINED = "drained by a person"
@@ -75,23 +75,23 @@ class Risk(IntEnum):
     DOWN = auto()  # nothing is gained by a drain, and it may be back in a moment
 
 
-def reason_to_stop(server: Endpoint, view: View) -> Stop | None:
+def reason_to_stop(server: TrackedServer, view: PolicyInputs) -> DrainReason | None:
     """Return why `server` should get no new requests, None if it should."""
     if server.key in view.silent:
-        return Stop.SILENT
+        return DrainReason.SILENT
     if server.is_gone:
-        return Stop.GONE
+        return DrainReason.GONE
     if server.status is MemberStatus.LEAVING:
-        return Stop.LEAVING
-    return Stop.DRAINED if server.member in view.drained else None
+        return DrainReason.LEAVING
+    return DrainReason.DRAINED if server.member in view.drained else None
 
 
-def serves(server: Endpoint, view: View, now: float) -> bool:
+def serves(server: TrackedServer, view: PolicyInputs, now: float) -> bool:
     """Return whether `server` gets requests and answers them, as far as anybody can know."""
     return server.has_weight and not view.health(server.key).is_drained and answers(server, view, now)
 
 
-def is_abandoned(server: Endpoint, view: View) -> bool:
+def is_abandoned(server: TrackedServer, view: PolicyInputs) -> bool:
     """Return whether another application may be the next to answer at the address of `server`.
 
     A health check cannot tell two applications apart. So an abandoned server never serves again, not even as
@@ -101,7 +101,7 @@ def is_abandoned(server: Endpoint, view: View) -> bool:
     return server.is_disowned or has_stopped
 
 
-def answers(server: Endpoint, view: View, now: float) -> bool:
+def answers(server: TrackedServer, view: PolicyInputs, now: float) -> bool:
     """Return whether `server` would answer requests now, as far as anybody can know."""
     match view.health(server.key):
         case Health.UP | Health.DRAINED:
@@ -115,14 +115,14 @@ def answers(server: Endpoint, view: View, now: float) -> bool:
     return is_known and not server.is_missing and server.member not in view.suspects
 
 
-def count_serving(servers: Iterable[Endpoint], view: View, now: float) -> int:
+def count_serving(servers: Iterable[TrackedServer], view: PolicyInputs, now: float) -> int:
     """Return how many of `servers` serve and are to go on with it."""
     return sum(serves(server, view, now) for server in servers if reason_to_stop(server, view) is None)
 
 
 def keep_last(
-    servers: Collection[Endpoint], view: View, lacking: int, now: float
-) -> tuple[Mapping[Key, Stop], frozenset[Key]]:
+    servers: Collection[TrackedServer], view: PolicyInputs, lacking: int, now: float
+) -> tuple[Mapping[ServerKey, DrainReason], frozenset[ServerKey]]:
     """Return which `servers` of one backend get no new requests, and which serve on as the last ones.
 
     Args:
@@ -143,48 +143,50 @@ def keep_last(
     return {server.key: stops[server] for server in stops if server.key not in last}, last
 
 
-def _may_stop(server: Endpoint, why: Stop, now: float) -> bool:
+def _may_stop(server: TrackedServer, why: DrainReason, now: float) -> bool:
     """Return whether `server` is about to stop: it has just left, or was told that it may."""
-    return now < (server.changed_at + STOP_TIME if why is Stop.GONE else server.released_until)
+    return now < (server.changed_at + STOP_TIME if why is DrainReason.GONE else server.released_until)
 
 
-def _risk(server: Endpoint, why: Stop, view: View, now: float) -> Risk:
+def _risk(server: TrackedServer, why: DrainReason, view: PolicyInputs, now: float) -> Risk:
     may_stop, health = _may_stop(server, why, now), view.health(server.key)
     if answers(server, view, now):
         return Risk.STOPPING if may_stop else Risk.NONE
-    if why is Stop.LEAVING and not may_stop and health in (Health.UP, Health.UNKNOWN):
+    if why is DrainReason.LEAVING and not may_stop and health in (Health.UP, Health.UNKNOWN):
         return Risk.NEW
     if view.healths.get(server.key, Health.UNKNOWN).is_down:
         return Risk.DOWN
     return Risk.UP if health.is_up else Risk.UNKNOWN
 
 
-def _preference(server: Endpoint, why: Stop, view: View, now: float) -> tuple[object, ...]:
+def _preference(
+    server: TrackedServer, why: DrainReason, view: PolicyInputs, now: float
+) -> tuple[object, ...]:
     """Return the rank of `server` as the last one; the lowest serves on.
 
     At the same risk, it is the one that is likeliest to run on: who has outlived its agent, or was asked to
     stop last. Otherwise requests would go to a process in the moment in which it ends.
     """
-    since = view.drained.get(server.member, 0) if why is Stop.DRAINED else server.changed_at
+    since = view.drained.get(server.member, 0) if why is DrainReason.DRAINED else server.changed_at
     may_stop = _may_stop(server, why, now)
-    turn = (0, since) if why is Stop.GONE and not may_stop else (1, -since)
+    turn = (0, since) if why is DrainReason.GONE and not may_stop else (1, -since)
     is_handover = may_stop and view.health(server.key).is_drained  # to one that stops: it gains nothing
-    return _risk(server, why, view, now), is_handover, list(Stop).index(why), turn, server.key
+    return _risk(server, why, view, now), is_handover, list(DrainReason).index(why), turn, server.key
 
 
-def doubt(server: Endpoint, view: View) -> Wait | None:
+def doubt(server: TrackedServer, view: PolicyInputs) -> WaitReason | None:
     """Return why the failure of a missing `server` does not count yet, None if both witnesses agree."""
     match view.health(server.key):
         case Health.UP | Health.DRAINED | Health.EXCLUDED:
-            return Wait.DISPUTED
+            return WaitReason.DISPUTED
         case Health.UNKNOWN | Health.IDLE:
-            return Wait.UNCONFIRMED
+            return WaitReason.UNCONFIRMED
         case Health.UNCHECKED if server.status is MemberStatus.NONE:
-            return Wait.UNCONFIRMED
-    return Wait.MINORITY if view.is_minority else None
+            return WaitReason.UNCONFIRMED
+    return WaitReason.MINORITY if view.is_minority else None
 
 
-def certain_at(server: Endpoint, view: View) -> float:
+def certain_at(server: TrackedServer, view: PolicyInputs) -> float:
     """Return from when on the failure of a missing `server` is certain; both witnesses must agree now."""
     assert server.agreed_since is not None, "a failure that somebody contradicts"
     return server.agreed_since + AGREED_FOR[view.health(server.key)]

@@ -4,14 +4,14 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from lb.policy.health import Health, Healths
-from lb.policy.plan import Key
+from lb.policy.health import Health, HealthByServer
+from lb.policy.plan import ServerKey
 
 ISOLATION_PROBES = 4
 """Silence of this many probe intervals is isolation: shorter gaps occur when one of two peers dies."""
 
 
-class View(Struct, frozen=True, kw_only=True):
+class PolicyInputs(Struct, frozen=True, kw_only=True):
     """The knowledge at the time of a decision; times in seconds of the caller's monotonic clock."""
 
     suspects: frozenset[str]  # names of all suspect members
@@ -22,10 +22,10 @@ class View(Struct, frozen=True, kw_only=True):
     successors: Mapping[
         tuple[str, str], str
     ] = {}  # members that are gone or suspect, and their agents' hosts -> the living one at that address
-    healths: Healths = {}  # the balancer's word; a server that is missing is `Health.UNKNOWN`
+    healths: HealthByServer = {}  # the balancer's word; a server that is missing is `Health.UNKNOWN`
     answering: frozenset[tuple[str, int]] = frozenset()  # hosts and ports that just accepted a connection
     drained: Mapping[str, int] = {}  # members that a person has drained, and since when
-    silent: frozenset[Key] = frozenset()  # servers that have requests and answer none
+    silent: frozenset[ServerKey] = frozenset()  # servers that have requests and answer none
 
     def is_displaced(self, member: str, host: str) -> bool:
         """Return whether a suspect's server at `host` is gone: another member has its agent's address.
@@ -34,7 +34,7 @@ class View(Struct, frozen=True, kw_only=True):
         """
         return member in self.suspects and (member, host) in self.successors
 
-    def health(self, server: Key) -> Health:
+    def health(self, server: ServerKey) -> Health:
         """Return the balancer's word on a server; one that is silent is DOWN, whatever its checks say."""
         found = self.healths.get(server, Health.UNKNOWN)
         return Health.DOWN if server in self.silent and not found.is_down else found

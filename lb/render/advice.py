@@ -7,9 +7,9 @@ from lb.haproxy.config_text import sections, unquoted
 from lb.haproxy.marks import STATE_KEYWORDS
 from lb.policy.plan import Plan
 from lb.render.marked_renderer import MarkedRenderer
-from lb.render.owner_file import OwnerFile, Proxy
+from lb.render.owner_file import Proxy, UserConfig
 from lb.render.protection import asks_application
-from lb.render.renderer import Renders
+from lb.render.renderer import ConfigRenderer
 
 _OTHER_CHECKS = frozenset(("agent-check", "layer7", "no-check"))
 """Words about servers whose owner has decided how he learns that one is sick."""
@@ -24,12 +24,12 @@ def advise(renderer: MarkedRenderer) -> tuple[str, ...]:
     return (*notes, *_about_reloads(renderer.file))
 
 
-def about_checks(renderer: Renders, plan: Plan) -> str:
+def about_checks(renderer: ConfigRenderer, plan: Plan) -> str:
     """Return a note about the HTTP backends of `plan` whose servers are well while their ports are open."""
     if isinstance(renderer, MarkedRenderer):
         proxies, do = renderer.proxies, f"add 'option httpchk GET PATH' for {_ANY_PAGE}"
     else:
-        file = OwnerFile(renderer.render(plan.emptied()).content)
+        file = UserConfig(renderer.render(plan.emptied()).content)
         try:
             proxies = {name: file.proxy(name) for name in file.backends}
         except ConfigError:  # a template may have backends in .if blocks; a person's file may not
@@ -74,7 +74,7 @@ def _about_backend(renderer: MarkedRenderer, name: str) -> Iterator[str]:
             )
 
 
-def _about_reloads(file: OwnerFile) -> Iterator[str]:
+def _about_reloads(file: UserConfig) -> Iterator[str]:
     for line in file.global_lines():
         if line.words[0] == _SPREAD:
             yield f"{line.place}: {_SPREAD} lets reloads close connections in use: remove it"

@@ -15,7 +15,7 @@ from lb.haproxy.config_text import (
     BLANK_DIGEST,
     DIGEST_VARIABLE,
     MARKS_VARIABLE,
-    ServerPlace,
+    ServerAddress,
     configured_servers,
     count_digests,
     set_digest,
@@ -32,7 +32,7 @@ from lb.haproxy.marks import (
     without_marked,
 )
 from lb.policy.plan import Backend, Plan, Server
-from lb.render.owner_file import OwnerFile, Place, Proxy, is_socket
+from lb.render.owner_file import InsertionPoint, Proxy, UserConfig, is_socket
 from lb.render.protection import Protection, missing_global_lines, protect
 from lb.render.renderer import RenderConfig, Rendered
 from lb.render.verify_output import inspect
@@ -77,13 +77,13 @@ class MarkedRenderer:
             raise ConfigError(
                 f"it has a line 'setenv {DIGEST_VARIABLE}', which is for files of gossip-lb: remove it"
             )
-        self.file = file = OwnerFile(with_gaps(content), files)
+        self.file = file = UserConfig(with_gaps(content), files)
         self._above = owned_above(content)
         self.proxies: Mapping[str, Proxy] = {name: file.proxy(name) for name in backends}
         self.protections: Mapping[str, Protection] = {
             name: _protect(proxy, config) for name, proxy in self.proxies.items()
         }
-        self.servers: tuple[ServerPlace, ...] = tuple(
+        self.servers: tuple[ServerAddress, ...] = tuple(
             place for place in configured_servers(self.base) if place.name.backend in self.proxies
         )
         # HAProxy warns about each server that is down in the state file: it would refuse to start.
@@ -159,8 +159,8 @@ def _protect(proxy: Proxy, config: RenderConfig) -> Protection:
 
 
 def _global_part(
-    file: OwnerFile, admin_socket: str, variables: Variables | None
-) -> tuple[Place, tuple[str, ...]]:
+    file: UserConfig, admin_socket: str, variables: Variables | None
+) -> tuple[InsertionPoint, tuple[str, ...]]:
     """Return what ``global`` lacks, and where to add it; `admin_socket` is "" if it needs none."""
     place = file.global_place()
     is_there = not admin_socket or _has_socket(file, admin_socket, variables)
@@ -173,7 +173,7 @@ def _socket_line(path: str) -> str:
     return f"stats socket {path} mode 660 level admin expose-fd listeners"
 
 
-def _has_socket(file: OwnerFile, path: str, variables: Variables | None) -> bool:
+def _has_socket(file: UserConfig, path: str, variables: Variables | None) -> bool:
     """Return whether the owner's file has the socket for commands.
 
     Raises:

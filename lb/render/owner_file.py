@@ -25,7 +25,7 @@ DEPTH = {".if": 1, ".elif": 0, ".else": 0, ".endif": -1}
 Other words with a dot, such as `.notice`, are lines like any other."""
 
 
-class Place(Struct, frozen=True):
+class InsertionPoint(Struct, frozen=True):
     """A gap between lines: how many are above it, and the indentation there."""
 
     above: int
@@ -37,8 +37,8 @@ class Proxy(Struct, frozen=True):
 
     section: Section
     said: tuple[Line, ...]
-    end: Place
-    rules: Place
+    end: InsertionPoint
+    rules: InsertionPoint
     """Where an ``http-request`` is evaluated before the owner's."""
     is_known: bool = True
     """Whether `said` is all: a file that nobody knows yet may have its defaults."""
@@ -61,7 +61,7 @@ class Proxy(Struct, frozen=True):
         return frozenset(option for words in lines for option in server_options(words))
 
 
-class OwnerFile:
+class UserConfig:
     """The sections of one file, and of the `files` that HAProxy reads together with it."""
 
     __slots__ = ("_all", "_depths", "is_known", "sections")
@@ -126,14 +126,14 @@ class OwnerFile:
         """Whether HAProxy takes warnings for errors."""
         return any(line.words[0] == "zero-warning" for line in self.global_lines())
 
-    def global_place(self) -> Place | None:
+    def global_place(self) -> InsertionPoint | None:
         """Return where lines may be added to ``global``, None if there is no such section to rely on."""
         found = [s for s in self.sections if s.keyword == "global" and not self._depths[s.header.number][0]]
         return self._end(found[0]) if found else None
 
-    def top(self) -> Place:
+    def top(self) -> InsertionPoint:
         """Return where a section may be added: above everything but comments."""
-        return Place(min(self._depths, default=1) - 1, "")
+        return InsertionPoint(min(self._depths, default=1) - 1, "")
 
     def _said_for(self, section: Section) -> tuple[Line, ...]:
         defaults = self._defaults_of(section)
@@ -149,17 +149,17 @@ class OwnerFile:
             return None
         return candidates[-1] if candidates else None
 
-    def _end(self, section: Section) -> Place:
+    def _end(self, section: Section) -> InsertionPoint:
         outside = [line.number for line in section.lines if not self._depths[line.number][1]]
-        return Place(max(outside, default=section.header.number), _indent(section))
+        return InsertionPoint(max(outside, default=section.header.number), _indent(section))
 
-    def _rules(self, section: Section) -> Place:
+    def _rules(self, section: Section) -> InsertionPoint:
         opened = 0
         for line in section.lines:
             depth, _ = self._depths[line.number]
             opened = opened if depth else line.number
             if line.words[0] in _BEFORE_RULES:
-                return Place(opened - 1, _indent(section))
+                return InsertionPoint(opened - 1, _indent(section))
         return self._end(section)
 
 

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from lb.haproxy.old_workers import use_server
-from lb.render.owner_file import OwnerFile, Proxy
+from lb.render.owner_file import Proxy, UserConfig
 
 
 class Option(NamedTuple):
@@ -93,7 +93,7 @@ def protect(proxy: Proxy, *, retry_non_idempotent: bool = False) -> Protection:
     )
 
 
-def missing_global_lines(file: OwnerFile) -> tuple[str, ...]:
+def missing_global_lines(file: UserConfig) -> tuple[str, ...]:
     """Return the lines to add to the ``global`` section of `file`."""
     is_set = any(line.words[0] == FIRST_CHECK[0] for line in file.global_lines())
     return () if is_set else (" ".join(FIRST_CHECK),)

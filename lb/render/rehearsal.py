@@ -7,7 +7,7 @@ from gossip.serf.members import MemberStatus
 from lb.haproxy.config_text import sections
 from lb.policy.plan import MemberFact, Plan, PlanConfig, plan_members
 from lb.render.marked_renderer import MarkedRenderer
-from lb.render.renderer import Renders
+from lb.render.renderer import ConfigRenderer
 
 HOSTS = ("10.0.0.1", "10.0.0.2", "fd00::3")
 
@@ -28,7 +28,7 @@ def sample(config: PlanConfig) -> Plan:
     return plan_members(facts, rules).plan
 
 
-def rehearse(renderer: Renders, config: PlanConfig, admin_socket: str) -> bytes:
+def rehearse(renderer: ConfigRenderer, config: PlanConfig, admin_socket: str) -> bytes:
     """Return the file for made-up servers.
 
     Raises:

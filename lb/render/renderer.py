@@ -126,7 +126,7 @@ class Rendered(Struct, frozen=True):
     backends_digest: str
 
 
-class Renders(Protocol):
+class ConfigRenderer(Protocol):
     """Anything that turns plans into files."""
 
     def render(self, plan: Plan) -> Rendered:

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 if TYPE_CHECKING:
-    from lb.policy.decision import Account
-    from lb.policy.reconciler import Step
+    from lb.policy.decision import ChangeDetails
+    from lb.policy.reconciler import PlanStep
 
 MAX_CHANGES = 50
 """Changes that are remembered."""
@@ -21,7 +21,7 @@ class PastChange(Struct, frozen=True, gc=False):
     at: float
     server: str
     what: str
-    account: Account
+    account: ChangeDetails
 
 
 class ChangeHistory:
@@ -33,7 +33,7 @@ class ChangeHistory:
         self.settled_in = 0.0  # sum of the seconds from first reports to decisions
         self.decisions = 0
 
-    def note(self, step: Step, now: float) -> None:
+    def note(self, step: PlanStep, now: float) -> None:
         """Remember the changes of a decision."""
         before = {server.key: server for server in step.before.servers}
         after = {server.key: server for server in step.after.servers}

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from gossip.agent.diagnosis.explanation import Clock, duration
+from gossip.agent.diagnosis.explanation import WallClock, duration
 from gossip.agent.http.exposition import Family, single
 from lb.event_log import waits_and_remedies
 from lb.haproxy import statistics
@@ -16,8 +16,8 @@ from lb.haproxy.cli_socket import HAProxyError
 from lb.haproxy.config_text import ServerName
 from lb.haproxy.statistics import FULL_THROTTLE
 from lb.haproxy.traffic import Traffic, serving, traffic
-from lb.policy.decision import Phase, Reason, Topic
-from lb.policy.plan import Key, Server
+from lb.policy.decision import PolicyPhase, Reason, Topic
+from lb.policy.plan import Server, ServerKey
 from lb.show.changes import ChangeHistory
 
 if TYPE_CHECKING:
@@ -25,10 +25,10 @@ if TYPE_CHECKING:
 
     from gossip.agent.handle import Agent
     from lb.controller import Controller
-    from lb.deploy.deployer import Deployment
+    from lb.deploy.deployer import ConfigApplier
     from lb.haproxy.cli_socket import CommandSocket
     from lb.haproxy.statistics import ServerStatistics
-    from lb.policy.reconciler import Step
+    from lb.policy.reconciler import PlanStep
     from lb.show.changes import PastChange
 
 HEALTHS = ("UP", "DOWN", "DRAIN", "MAINT", "no check")
@@ -38,7 +38,7 @@ GRACE = 10.0
 """Seconds that a new decision may take until HAProxy runs it: reloads are some seconds apart."""
 
 
-class Overview:
+class StatusReporter:
     """Shows one balancer beside `agent`; `wake` is called after each decision."""
 
     def __init__(
@@ -46,7 +46,7 @@ class Overview:
         agent: Agent,
         wake: Callable[[], None],
         controller: Controller,
-        deployment: Deployment,
+        deployment: ConfigApplier,
         socket: CommandSocket,
     ) -> None:
         self._node = agent.driver.node
@@ -62,7 +62,7 @@ class Overview:
         self.advice: Callable[[], str] = str  # for the owner of the configuration
         controller.on_decision.append(self._note)
 
-    def _note(self, step: Step, now: float) -> None:
+    def _note(self, step: PlanStep, now: float) -> None:
         self._history.note(step, now)
         self._wake()
 
@@ -71,10 +71,10 @@ class Overview:
         known, error = await self._statistics()
         states = traffic(known)
         controller = self._controller
-        clock = Clock(trio.current_time(), time.time())
+        clock = WallClock(trio.current_time(), time.time())
         state = controller.decisions.state
         waits_for, remedy = waits_and_remedies(state)
-        notes: dict[Key, list[str]] = defaultdict(list)
+        notes: dict[ServerKey, list[str]] = defaultdict(list)
         for note in controller.decisions.notes:
             if note.topic is Topic.SUSPECT:
                 continue  # gossip's own column says so
@@ -144,7 +144,7 @@ class Overview:
                 "gossip_lb_phase",
                 "gauge",
                 "What the balancer does: 1 for its phase.",
-                {each.value: int(each is phase) for each in Phase},
+                {each.value: int(each is phase) for each in PolicyPhase},
                 "phase",
             ),
             single("gossip_lb_held", "gauge", "Servers kept although gossip calls them failed.", held),
@@ -197,7 +197,7 @@ class Overview:
         known: Mapping[ServerName, ServerStatistics],
         states: Mapping[ServerName, Traffic],
         notes: list[str],
-        clock: Clock,
+        clock: WallClock,
     ) -> dict[str, object]:
         member = self._node.member(server.member)
         status = "none" if member is None else member.status.name.lower()
@@ -226,7 +226,7 @@ class Overview:
         }
 
 
-def _told(change: PastChange, clock: Clock) -> dict[str, object]:
+def _told(change: PastChange, clock: WallClock) -> dict[str, object]:
     account = change.account
     return {
         "at": clock.moment(change.at),

@@ -17,19 +17,19 @@ from typing import TYPE_CHECKING
 
 from gossip.serf.balancers import CUT, NOT_MINE
 from gossip.serf.members import MemberStatus
-from gossip.sim.driver import ROUNDING
-from gossip.sim.host import Stall
+from gossip.sim.driver import TIME_TOLERANCE
+from gossip.sim.host import PauseMode
 from lb.control.drain_report import LOOK_INTERVAL as IDLE_LOOK_INTERVAL
 from lb.control.drain_report import MARGIN, Departures
 from lb.policy.health import Health
-from lb.policy.plan import Claim, MemberFact, PlanConfig, read_claims
+from lb.policy.plan import MemberFact, PlanConfig, Registration, read_registrations
 from lb.policy.reconciler import Reconciler
 from lb.policy.server_set import ServerSet, SettleConfig
 from lb.sim.cast import CONTAINER_POOLS, POOL, POOLS, is_container_host
 from lb.sim.clients import Clients
 from lb.sim.haproxy import HAProxy
-from lb.sim.history import History, Process
-from lb.sim.promise import Promise, Standing
+from lb.sim.history import ChangeHistory, MemberProcess
+from lb.sim.promise import AvailabilityCheck, Expectation
 from lb.sim.routing import RoutingCheck
 from lb.sim.rules import check_step
 from lb.sim.servers import Servers
@@ -42,9 +42,9 @@ if TYPE_CHECKING:
     from gossip.sim.cluster import Cluster
     from gossip.sim.host import Host
     from lb.control.drain_report import Leaver
-    from lb.policy.health import Healths
-    from lb.policy.plan import Key, MappedName, Plan, Rejection, Server
-    from lb.policy.reconciler import Step
+    from lb.policy.health import HealthByServer
+    from lb.policy.plan import MappedName, Plan, Rejection, Server, ServerKey
+    from lb.policy.reconciler import PlanStep
     from lb.sim.haproxy import Request
     from lb.sim.leave import Leave
     from lb.sim.web import Place
@@ -71,7 +71,7 @@ class SimulatedBalancer:
         settle: SettleConfig,
         log: deque[str],
     ) -> None:
-        self.history = History()
+        self.history = ChangeHistory()
         self.reconciler: Reconciler | None = None  # None while its process is down
         self.drained: Mapping[str, int] = {}  # a person's word
         self._cluster = cluster
@@ -79,18 +79,18 @@ class SimulatedBalancer:
         self._answer = answer
         self._config = settle
         self._log = log
-        self._file: tuple[Claim, ...] = ()
+        self._file: tuple[Registration, ...] = ()
         self._host = host
         self._clock = -inf  # the host's monotonic time, as last passed to the reconciler
         self._wake_at = inf  # the world's time
         self._departures = Departures()
         self._leavers: dict[str, Leaver] = {}
-        self._told: tuple[Plan | None, frozenset[Key]] = (None, frozenset())  # what HAProxy was told
+        self._told: tuple[Plan | None, frozenset[ServerKey]] = (None, frozenset())  # what HAProxy was told
         seed = f"{cluster.seed}/{host.name}"
         schedule = cluster.schedule
         self.haproxy = HAProxy(schedule, Random(f"haproxy/{seed}"), partial(servers.connect, host))
         self.haproxy.on_worker = self._watch
-        promises = {pool: Promise(host.name, partial(self._able, pool)) for pool in PLAN.backends}
+        promises = {pool: AvailabilityCheck(host.name, partial(self._able, pool)) for pool in PLAN.backends}
         self._routing = RoutingCheck(PLAN)
         self.clients = Clients(seed, schedule, self.haproxy.send, promises, self._is_misrouted, log)
         self.clients.start()
@@ -148,7 +148,7 @@ class SimulatedBalancer:
         host, now = self._host, self._cluster.now
         if host.life != life or self.reconciler is None:
             return
-        if host.stall is Stall.NONE:
+        if host.stall is PauseMode.NONE:
             look = self.haproxy.look()
             if look is not None and leaver.servers:
                 leaver.judge(look)
@@ -178,12 +178,12 @@ class SimulatedBalancer:
         if lb is None or host.life != life or self._wake_at != at:
             return
         self._wake_at = inf
-        if host.stall is Stall.ALL:
+        if host.stall is PauseMode.ALL:
             self._routing.interrupt(self._cluster.now + FROZEN_RECHECK)
             self._arm(self._cluster.now + FROZEN_RECHECK)
             return
         now = self._local_time(host)
-        if 0.0 < lb.next_deadline() - now < ROUNDING:
+        if 0.0 < lb.next_deadline() - now < TIME_TOLERANCE:
             now = self._clock = lb.next_deadline()
         self._decide(lb, self.haproxy.healths(lb.plan.servers) if lb.needs_health(now) else {}, host, now)
         self._arm(self._cluster.now + (lb.next_deadline() - now))
@@ -193,7 +193,7 @@ class SimulatedBalancer:
         self._clock = max(self._clock, host.last_now, self._cluster.now + host.offset)
         return self._clock
 
-    def _decide(self, lb: Reconciler, healths: Healths, host: Host, now: float) -> None:
+    def _decide(self, lb: Reconciler, healths: HealthByServer, host: Host, now: float) -> None:
         there = [(c.host, c.port) for c in lb.moves if self._accepts(c)]
         step = lb.handle_timeout(healths, now, there)
         if step is not None:
@@ -221,7 +221,7 @@ class SimulatedBalancer:
         self._cluster.schedule.at(self._cluster.now + WATCH_INTERVAL, self._drain_again)
 
     def _drain_again(self) -> None:
-        if self.reconciler is not None and self._host.stall is Stall.NONE:
+        if self.reconciler is not None and self._host.stall is PauseMode.NONE:
             self.haproxy.drain(self.reconciler.draining.keys())
 
     # --- the truth
@@ -230,14 +230,14 @@ class SimulatedBalancer:
         web = self._servers.connect(self._host, (server.host, server.port))
         return isinstance(web, Web) and web.backend == server.backend
 
-    def _accepts(self, claim: Claim) -> bool:
+    def _accepts(self, claim: Registration) -> bool:
         return isinstance(self._servers.connect(self._host, (claim.host, claim.port)), Web)
 
     def _is_misrouted(self, request: Request) -> bool:
         node = self._host.node
         assert request.sent_to is not None, "a response to a request that was sent nowhere"
         assert request.web is not None, "a response from no process"
-        if node is None or self._host.stall is not Stall.NONE:
+        if node is None or self._host.stall is not PauseMode.NONE:
             return False
         return self._routing.is_broken(request.sent_to, request.web, node.members(), request.since)
 
@@ -245,7 +245,7 @@ class SimulatedBalancer:
         """Tell what HAProxy says."""
         return self.haproxy.healths([server]).get(server.key, Health.UNKNOWN).is_up
 
-    def _able(self, pool: str) -> dict[Place, tuple[Web, Standing]]:
+    def _able(self, pool: str) -> dict[Place, tuple[Web, Expectation]]:
         """Return the servers of `pool` that answer, and what to make of them."""
         return {
             place: (web, self._standing(place, web))
@@ -260,39 +260,43 @@ class SimulatedBalancer:
             return False
         return (web.backend, *place) not in _advertised(member.address.host, tuple(member.tags.items()))
 
-    def _standing(self, place: Place, web: Web) -> Standing:
+    def _standing(self, place: Place, web: Web) -> Expectation:
         host = self._host
-        member = host.node.member(web.owner) if host.node is not None and host.stall is Stall.NONE else None
+        member = (
+            host.node.member(web.owner) if host.node is not None and host.stall is PauseMode.NONE else None
+        )
         if member is not None and member.status is MemberStatus.ALIVE:
             advertised = _advertised(member.address.host, tuple(member.tags.items()))
             if (web.backend, *place) in advertised:
-                return Standing.UNWANTED if web.owner in self.drained else Standing.WANTED
-        return Standing.UNWANTED if self.haproxy.lists(web.backend, place) else Standing.UNKNOWN
+                return Expectation.UNWANTED if web.owner in self.drained else Expectation.WANTED
+        return Expectation.UNWANTED if self.haproxy.lists(web.backend, place) else Expectation.UNKNOWN
 
-    def _process(self, member: str) -> Process:
+    def _process(self, member: str) -> MemberProcess:
         host = self._cluster.hosts.get(member)
         if host is None or host.node is None:
-            return Process(host.life if host is not None else 0, MemberStatus.NONE, None)
+            return MemberProcess(host.life if host is not None else 0, MemberStatus.NONE, None)
         fact = MemberFact(member, host.node.status, host.address.host, host.node.tags)
-        claims = read_claims(fact, PLAN)[0] if fact.status is MemberStatus.ALIVE else []
-        return Process(host.life, fact.status, next(iter(claims), None))
+        claims = read_registrations(fact, PLAN)[0] if fact.status is MemberStatus.ALIVE else []
+        return MemberProcess(host.life, fact.status, next(iter(claims), None))
 
 
 @lru_cache(maxsize=1024)  # the clients ask for every server before every request
 def _advertised(host: str, tags: tuple[tuple[str, str], ...]) -> frozenset[tuple[str, str, int]]:
     """Return the backend, host and port of each server that a member with these tags advertises."""
-    claims, _ = read_claims(MemberFact("", MemberStatus.ALIVE, host, dict(tags)), PLAN)
+    claims, _ = read_registrations(MemberFact("", MemberStatus.ALIVE, host, dict(tags)), PLAN)
     return frozenset(claim.place for claim in claims)
 
 
-def _in_words(step: Step) -> str:
+def _in_words(step: PlanStep) -> str:
     changes = [f"{each.member} {each.reason}" for each in step.decision.changes]
     draining = [f"{key[0]} ({why.value})" for key, why in step.decision.draining.items()]
     return f"changes: {', '.join(changes) or 'nothing'}; drains: {', '.join(draining) or 'nobody'}"
 
 
-def _claim(server: Server) -> Claim:
-    return Claim(server.backend, server.member, server.host, server.port, server.weight, server.instance)
+def _claim(server: Server) -> Registration:
+    return Registration(
+        server.backend, server.member, server.host, server.port, server.weight, server.instance
+    )
 
 
 def _ignore(_oddity: Rejection | MappedName) -> None:

@@ -10,8 +10,8 @@ from gossip.sim.riders import Riders
 from lb.policy.server_set import SettleConfig
 from lb.sim.cast import cast, is_balancer
 from lb.sim.servers import Servers
-from lb.sim.site import Site
-from lb.sim.story import draw
+from lb.sim.site import SiteActions
+from lb.sim.story import generate
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -35,7 +35,7 @@ class Balancers(Counting):
         self._config = settle
         self._log: deque[str] = deque(maxlen=MAX_LINES)
         self._servers = Servers(cluster)
-        self._site = Site(cluster, self._servers, self.by_host)
+        self._site = SiteActions(cluster, self._servers, self.by_host)
 
     def started(self, host: Host, now: float) -> None:
         """See `Observer`; a host that was a balancer once is one in each life."""
@@ -81,4 +81,4 @@ class Balancers(Counting):
         }
 
 
-RIDERS = Riders(observers=(Balancers,), cast=cast, draw=draw)
+RIDERS = Riders(observers=(Balancers,), cast=cast, draw=generate)

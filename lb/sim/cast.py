@@ -9,7 +9,7 @@ from random import Random
 
 from msgspec.structs import replace
 
-from gossip.sim.acts import AnyAct, SetTags
+from gossip.sim.acts import AnyAction, SetTags
 from gossip.sim.scenario import Scenario
 
 BALANCER = {"role": "lb"}
@@ -62,7 +62,7 @@ def outlives(tags: Mapping[str, str]) -> bool:
     return tags.get("outlives") == OUTLIVES["outlives"]
 
 
-def _in_role(act: AnyAct, roles: dict[str, dict[str, str]], rng: Random) -> AnyAct:
+def _in_role(act: AnyAction, roles: dict[str, dict[str, str]], rng: Random) -> AnyAction:
     if isinstance(act, SetTags) and act.node in roles and rng.random() < KEEPS_ROLE:
         return replace(act, tags=act.tags | roles[act.node])
     return act

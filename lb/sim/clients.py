@@ -6,16 +6,16 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING
 
-from gossip.sim.rules import RuleBrokenError
+from gossip.sim.rules import InvariantViolationError
 from lb.sim.haproxy import WRONG, Request
-from lb.sim.promise import PROMISE
+from lb.sim.promise import AVAILABILITY
 from lb.sim.routing import RIGHT_SERVICE
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
     from gossip.sim.schedule import Schedule
-    from lb.sim.promise import Promise
+    from lb.sim.promise import AvailabilityCheck
 
 PAUSE = 0.1
 """Seconds between two requests to a backend, on average."""
@@ -32,7 +32,7 @@ class Clients:
         seed: str,
         schedule: Schedule,
         send: Callable[[Request], None],
-        promises: Mapping[str, Promise],
+        promises: Mapping[str, AvailabilityCheck],
         is_misrouted: Callable[[Request], bool],
         history: Iterable[str],
     ) -> None:
@@ -84,9 +84,11 @@ class Clients:
             rule = RIGHT_SERVICE if self._is_misrouted(request) else None
         else:
             self.failed += 1
-            rule = PROMISE if self._promises[request.backend].is_broken_by(request, reason, now) else None
+            rule = (
+                AVAILABILITY if self._promises[request.backend].is_broken_by(request, reason, now) else None
+            )
         if rule is not None:
             kind = "GET" if request.is_repeatable else "POST"
             server = request.web.owner if request.web is not None else "nobody"
             detail = f"{kind} to {request.backend} of {request.since:.3f} s, last at {server}: {reason}"
-            raise RuleBrokenError(rule, "\n".join((detail, *self._history)), now)
+            raise InvariantViolationError(rule, "\n".join((detail, *self._history)), now)

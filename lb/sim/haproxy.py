@@ -14,14 +14,14 @@ from lb.control.drain_report import Look
 from lb.haproxy.config_text import ServerName
 from lb.haproxy.statistics import ServerStatistics
 from lb.policy.health import Health
-from lb.sim.web import Refusal, Web
+from lb.sim.web import ConnectFailure, Web
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping
     from random import Random
 
     from gossip.sim.schedule import Schedule
-    from lb.policy.plan import Key, Plan, Server
+    from lb.policy.plan import Plan, Server, ServerKey
     from lb.sim.web import Place
 
 INTER, FASTINTER, FALL, RISE = 0.5, 0.1, 2, 2
@@ -121,7 +121,7 @@ class Listed:
         """Whether new requests may go there."""
         return self.is_up and not self.is_drained
 
-    def judge(self, refusal: Refusal | None) -> None:
+    def judge(self, refusal: ConnectFailure | None) -> None:
         """Process the result of a check."""
         contradicts = self.is_up is (refusal is not None)
         self.streak = self.streak + 1 if contradicts else 0
@@ -131,18 +131,18 @@ class Listed:
         self.is_fresh = False
         self._tell(refusal)
 
-    def fail(self, refusal: Refusal) -> None:
+    def fail(self, refusal: ConnectFailure) -> None:
         """Count a failed connection."""
         self.errors += 1
         if self.errors >= ERROR_LIMIT and self.is_up:
             self.is_up, self.streak, self.errors = False, 0, 0
             self._tell(refusal)
 
-    def _tell(self, refusal: Refusal | None) -> None:
+    def _tell(self, refusal: ConnectFailure | None) -> None:
         if self.is_up:
             self.health = Health.UP
         elif refusal is not None:
-            self.health = Health.REFUSED if refusal is Refusal.REFUSED else Health.DOWN
+            self.health = Health.REFUSED if refusal is ConnectFailure.REFUSED else Health.DOWN
 
     @property
     def verdict(self) -> Health:
@@ -160,7 +160,7 @@ class Listed:
 class Worker:
     """One process of HAProxy."""
 
-    def __init__(self, servers: Mapping[Key, Listed]) -> None:
+    def __init__(self, servers: Mapping[ServerKey, Listed]) -> None:
         self.servers = dict(servers)
         self.removed: list[Listed] = []  # until their last requests have ended
         self.requests: dict[int, Request] = {}
@@ -175,7 +175,9 @@ class Worker:
 class HAProxy:
     """One HAProxy. `connect` returns the process that accepts a connection, or why none does."""
 
-    def __init__(self, schedule: Schedule, rng: Random, connect: Callable[[Place], Web | Refusal]) -> None:
+    def __init__(
+        self, schedule: Schedule, rng: Random, connect: Callable[[Place], Web | ConnectFailure]
+    ) -> None:
         self.on_worker: Callable[[], None] = lambda: None  # a new worker runs
         self._schedule = schedule
         self._rng = rng
@@ -191,11 +193,11 @@ class HAProxy:
         self._file = plan.servers
         self._schedule.at(self._schedule.now + CHANGE, partial(self._change, self._file))
 
-    def drain(self, keys: Collection[Key]) -> None:
+    def drain(self, keys: Collection[ServerKey]) -> None:
         """Send no new requests to these servers, nor to those that the file no longer has."""
         self._schedule.at(self._schedule.now + COMMAND, partial(self._drain, frozenset(keys)))
 
-    def healths(self, servers: Collection[Server]) -> dict[Key, Health]:
+    def healths(self, servers: Collection[Server]) -> dict[ServerKey, Health]:
         """Return the verdicts on `servers`."""
         found = self._worker.servers if self._worker is not None else {}
         return {
@@ -230,7 +232,7 @@ class HAProxy:
                 worker.servers[key] = listed = Listed(server, is_up=server.backend not in serving)
                 self._check(worker, key, listed)
 
-    def _drain(self, keys: frozenset[Key]) -> None:
+    def _drain(self, keys: frozenset[ServerKey]) -> None:
         if self._worker is None:
             return
         self._worker.is_informed = True
@@ -265,15 +267,15 @@ class HAProxy:
 
     # --- checks
 
-    def _check(self, worker: Worker, key: Key, listed: Listed) -> None:
+    def _check(self, worker: Worker, key: ServerKey, listed: Listed) -> None:
         if worker is self._worker and worker.servers.get(key) is listed:
             found = self._connect(listed.place)
             now = self._schedule.now
-            wait = CHECK_TIMEOUT if found is Refusal.SILENT else 0.0
+            wait = CHECK_TIMEOUT if found is ConnectFailure.SILENT else 0.0
             self._schedule.at(now + wait, partial(self._checked, worker, key, listed, found))
 
-    def _checked(self, worker: Worker, key: Key, listed: Listed, found: Web | Refusal) -> None:
-        listed.judge(found if isinstance(found, Refusal) else None)
+    def _checked(self, worker: Worker, key: ServerKey, listed: Listed, found: Web | ConnectFailure) -> None:
+        listed.judge(found if isinstance(found, ConnectFailure) else None)
         pause = FASTINTER if listed.streak else INTER
         self._schedule.at(self._schedule.now + pause, partial(self._check, worker, key, listed))
 
@@ -315,10 +317,10 @@ class HAProxy:
             finish = partial(self._finish, request, worker, server, web, place, request.tries)
             self._schedule.at(now + request.takes, finish)
         else:
-            wait = CONNECT_TIMEOUT if web is Refusal.SILENT else 0.0
+            wait = CONNECT_TIMEOUT if web is ConnectFailure.SILENT else 0.0
             self._schedule.at(now + wait, partial(self._refused, request, worker, server, web))
 
-    def _refused(self, request: Request, worker: Worker, server: Listed, refusal: Refusal) -> None:
+    def _refused(self, request: Request, worker: Worker, server: Listed, refusal: ConnectFailure) -> None:
         server.open -= 1
         server.fail(refusal)
         self._retry(request, worker, "503: no connection")
@@ -329,7 +331,7 @@ class HAProxy:
         """The server has worked on the request for long enough."""
         if request.tries != attempt or not web.is_running:
             return
-        if self._connect(place) is Refusal.SILENT:
+        if self._connect(place) is ConnectFailure.SILENT:
             lost = partial(self._lost, request, worker, server, attempt)
             self._schedule.at(self._schedule.now + GIVE_UP, lost)
             return

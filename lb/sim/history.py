@@ -19,19 +19,19 @@ from msgspec import Struct
 
 from gossip.serf.members import MemberStatus
 from lb.policy.decision import Change, Reason
-from lb.policy.plan import Claim, Key, Plan, Server
-from lb.policy.reconciler import Step
+from lb.policy.plan import Plan, Registration, Server, ServerKey
+from lb.policy.reconciler import PlanStep
 
 Line = tuple[str, str, int, int]
 """Backend, host, port and weight of one server."""
 
 
-class Process(Struct, frozen=True):
+class MemberProcess(Struct, frozen=True):
     """The true state of a member's process at one time, independent of what others believe."""
 
     life: int  # how many times it was started
     status: MemberStatus  # its own status; NONE if it is not running
-    claim: Claim | None  # what it asks for; None if it is not a server
+    claim: Registration | None  # what it asks for; None if it is not a server
 
 
 class Swap(Struct, frozen=True):
@@ -47,7 +47,7 @@ class _Edit(Struct, frozen=True):
 
     swap: int
     before: Line | None
-    process: Process
+    process: MemberProcess
 
     def is_undone_by(self, later: "_Edit", after: Line | None) -> bool:
         """Tell whether `later`, which leaves the line `after`, shows that this edit was for nothing."""
@@ -55,16 +55,16 @@ class _Edit(Struct, frozen=True):
         return was_wrong and self.before == after and self.process == later.process
 
 
-class History:
+class ChangeHistory:
     """All swaps of one file, through all lives of its balancer."""
 
     def __init__(self) -> None:
         self.swaps: list[Swap] = []
         self.undone: set[int] = set()  # indexes of `swaps`
         self.emptied = 0  # backends emptied by failures alone
-        self._edits: dict[Key, list[_Edit]] = {}
+        self._edits: dict[ServerKey, list[_Edit]] = {}
 
-    def record(self, step: Step, process_of: Callable[[str], Process], at: float) -> None:
+    def record(self, step: PlanStep, process_of: Callable[[str], MemberProcess], at: float) -> None:
         """Record a step; `process_of` returns the true state of a member now."""
         if step.before.digest == step.after.digest:
             return
@@ -79,11 +79,11 @@ class History:
         self.swaps.append(Swap(at, len(after), step.decision.changes))
 
 
-def _lines(plan: Plan) -> dict[Key, Line]:
+def _lines(plan: Plan) -> dict[ServerKey, Line]:
     return {s.key: (s.backend, s.host, s.port, s.weight) for s in plan.servers}
 
 
-def _emptied_by_failures(step: Step) -> Iterator[str]:
+def _emptied_by_failures(step: PlanStep) -> Iterator[str]:
     reasons = {change.key: change.reason for change in step.decision.changes}
     filled = {backend.name for backend in step.after.backends if backend.servers}
     for name, servers in groupby(step.before.servers, lambda server: server.backend):
@@ -91,5 +91,5 @@ def _emptied_by_failures(step: Step) -> Iterator[str]:
             yield name
 
 
-def _has_failed(server: Server, reasons: dict[Key, Reason]) -> bool:
+def _has_failed(server: Server, reasons: dict[ServerKey, Reason]) -> bool:
     return reasons.get(server.key) in (Reason.FAILED, Reason.ABSENT)

@@ -22,12 +22,12 @@ if TYPE_CHECKING:
     from lb.sim.haproxy import Request
     from lb.sim.web import Place, Web
 
-PROMISE = "no request fails while a server that could answer it is up"
+AVAILABILITY = "no request fails while a server that could answer it is up"
 ARRIVAL = 2.0
 REACTION = 4.0
 
 
-class Standing(Enum):
+class Expectation(Enum):
     """What the balancer should make of a server that answers."""
 
     WANTED = "its member is alive, and nobody wants it out"
@@ -40,28 +40,28 @@ class Able:
 
     __slots__ = ("since", "standing", "web")
 
-    def __init__(self, web: Web, since: float, standing: Standing) -> None:
+    def __init__(self, web: Web, since: float, standing: Expectation) -> None:
         self.web = web
         self.since = since
         self.standing = standing
 
     def serves(self, now: float) -> bool:
         """Return whether it should have requests now, also as one of many."""
-        return self.standing is Standing.WANTED and self.since <= now
+        return self.standing is Expectation.WANTED and self.since <= now
 
-    def delay(self, standing: Standing, now: float) -> None:
+    def delay(self, standing: Expectation, now: float) -> None:
         """Put off when it could answer, if the balancer loses sight of it or finds it again."""
-        if self.standing is Standing.UNKNOWN and standing is not Standing.UNKNOWN:
+        if self.standing is Expectation.UNKNOWN and standing is not Expectation.UNKNOWN:
             waits_for = self.since if self.since < inf else now
             self.since = max(waits_for, now + ARRIVAL)  # out of the file it served nobody
-        elif standing is Standing.UNKNOWN and self.since > now:
+        elif standing is Expectation.UNKNOWN and self.since > now:
             self.since = inf  # never in service, and nobody is there who could bring it in
 
 
-class Promise:
+class AvailabilityCheck:
     """The servers of one backend, as the host of one HAProxy could know them."""
 
-    def __init__(self, balancer: str, find: Callable[[], Mapping[Place, tuple[Web, Standing]]]) -> None:
+    def __init__(self, balancer: str, find: Callable[[], Mapping[Place, tuple[Web, Expectation]]]) -> None:
         """`find` returns the servers that answer now."""
         self._balancer = balancer
         self._find = find
@@ -75,16 +75,16 @@ class Promise:
         found = self._find()
         self.has_begun |= bool(found)
         is_served = any(
-            each.serves(now) and found.get(place) == (each.web, Standing.WANTED)
+            each.serves(now) and found.get(place) == (each.web, Expectation.WANTED)
             for place, each in before.items()
         )
         for place, (web, standing) in found.items():
             known = before.get(place)
             if known is not None and known.web is web:
                 known.delay(standing, now)
-                if standing is not Standing.UNKNOWN or not is_served:  # the last one counts, whoever it is
+                if standing is not Expectation.UNKNOWN or not is_served:  # the last one counts, whoever it is
                     self._able[place] = known
-            elif standing is not Standing.UNKNOWN:
+            elif standing is not Expectation.UNKNOWN:
                 self._able[place] = Able(web, now + ARRIVAL, standing)
         gone = [each for place, each in before.items() if place not in self._able]
         was_drained = any(each.web.released.get(self._balancer) == DRAINED for each in gone)
@@ -102,7 +102,7 @@ class Promise:
             if has_died and not each.serves(now):
                 each.since = max(each.since, now + REACTION)
             each.standing = found[place][1]
-            if was_drained and now >= self._died_at + REACTION and each.standing is Standing.WANTED:
+            if was_drained and now >= self._died_at + REACTION and each.standing is Expectation.WANTED:
                 each.since = min(each.since, now)
 
     def is_broken_by(self, request: Request, reason: str, now: float) -> bool:
@@ -112,7 +112,7 @@ class Promise:
             return False
         is_calm = request.since >= self._died_at + REACTION
         return any(
-            each.since <= request.since and (is_calm or each.standing is Standing.WANTED)
+            each.since <= request.since and (is_calm or each.standing is Expectation.WANTED)
             for each in self._able.values()
         )
 

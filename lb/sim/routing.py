@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 from gossip.serf.effects import MemberFailed, MemberJoined, MemberLeaving, MemberLeft, MemberUpdated
 from gossip.serf.members import MemberStatus
 from lb.policy.discovery import fact_of
-from lb.policy.plan import read_claims
+from lb.policy.plan import read_registrations
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -73,7 +73,7 @@ class RoutingCheck:
             (member.name, claim.backend)
             for member in members
             if member.status is MemberStatus.ALIVE
-            for claim in read_claims(fact_of(member), self._config)[0]
+            for claim in read_registrations(fact_of(member), self._config)[0]
             if (claim.host, claim.port) == (server.host, server.port)
         ]
         if any(backend == server.backend for _, backend in advertisers):

@@ -6,17 +6,17 @@ a backend with a server that answers still has one after the swap.
 
 from collections.abc import Callable, Iterable
 
-from gossip.sim.rules import RuleBrokenError
+from gossip.sim.rules import InvariantViolationError
 from lb.policy.decision import Reason
 from lb.policy.plan import Server
-from lb.policy.reconciler import Step
+from lb.policy.reconciler import PlanStep
 
 TWO_WITNESSES = "no server that answers is removed on gossip's word alone"
 LAST_SERVER = "no swap takes the last server that answers out of a backend"
 
 
 def check_step(
-    step: Step,
+    step: PlanStep,
     answers: Callable[[Server], bool],
     is_up: Callable[[Server], bool],
     at: float,
@@ -40,14 +40,14 @@ def check_step(
         reason = reasons.get(server.key)
         is_removed = server.key not in after and reason in (Reason.FAILED, Reason.ABSENT)
         if is_removed and answers(server) and is_up(server):
-            raise RuleBrokenError(TWO_WITNESSES, _explained(f"{server.member} {reason}", history), at)
+            raise InvariantViolationError(TWO_WITNESSES, _explained(f"{server.member} {reason}", history), at)
     for before, now in zip(step.before.backends, step.after.backends, strict=True):
         # A container that its agent has withdrawn must go, even if its successor answers at the address.
         ours = (s for s in before.servers if not (s.instance and reasons.get(s.key) is Reason.WITHDRAWN))
         if before == now or not any(answers(server) and is_up(server) for server in ours):
             continue
         if not any(answers(server) or is_up(server) for server in now.servers):
-            raise RuleBrokenError(LAST_SERVER, _explained(before.name, history), at)
+            raise InvariantViolationError(LAST_SERVER, _explained(before.name, history), at)
 
 
 def _explained(detail: str, history: Iterable[str]) -> str:

@@ -11,11 +11,11 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from gossip.serf.members import MemberStatus
-from gossip.sim.host import Stall
+from gossip.sim.host import PauseMode
 from gossip.sim.network import TCP
 from gossip.wire.address import Address
 from lb.sim.cast import BACKEND, POOL, POOLS, UNLABELLED, is_container_host, outlives
-from lb.sim.web import Refusal, Web
+from lb.sim.web import ConnectFailure, Web
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -99,21 +99,21 @@ class Servers:
         """Yield the processes that serve `backend`, wherever they are."""
         return ((place, web) for place, web in self._webs.items() if web.backend == backend)
 
-    def connect(self, source: Host, place: Place) -> Web | Refusal:
+    def connect(self, source: Host, place: Place) -> Web | ConnectFailure:
         """Return the process that accepts a connection from `source`, or what meets it instead."""
         machine = self._cluster.driver.at.get(Address(place[0], source.address.port))
-        if machine is None or machine.is_off or machine.stall is Stall.ALL:
-            return Refusal.SILENT
+        if machine is None or machine.is_off or machine.stall is PauseMode.ALL:
+            return ConnectFailure.SILENT
         network = self._cluster.network
         if network.is_disturbed(source.name) and not (
             network.is_reachable(source.name, machine.name, TCP)
             and network.is_reachable(machine.name, source.name, TCP)
         ):
-            return Refusal.SILENT
+            return ConnectFailure.SILENT
         if (
             machine.node is not None
             and machine.name not in self._known
             and not is_container_host(machine.tags)
         ):
             self.listen(machine, place[1])  # it got the role later
-        return self._webs.get(place, Refusal.REFUSED)
+        return self._webs.get(place, ConnectFailure.REFUSED)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from gossip.agent.drain import BUDGET, LEAVE_TIME, TRIES
 from gossip.serf.effects import LeaveAnnounced, MemberFailed, MemberLeaving, MemberLeft
 from gossip.serf.members import MemberStatus
-from gossip.sim.cluster import WORLD
+from gossip.sim.cluster import NO_HOST
 from lb.sim.cast import POOL, UNLABELLED, is_balancer
 from lb.sim.containers import start_container, stop_container
 from lb.sim.leave import Leave
@@ -36,7 +36,7 @@ OVERLAP = 3.0
 """Seconds for which a server that changes its port listens on both."""
 
 
-class Site:
+class SiteActions:
     """Carries out the orders."""
 
     def __init__(
@@ -71,7 +71,7 @@ class Site:
     def obey(self, what: str) -> None:
         """Carry out an order, if this line that observers are told is one."""
         who, verb, *words = what.split()
-        if who == WORLD and verb in self._verbs:
+        if who == NO_HOST and verb in self._verbs:
             self._go_on(self._verbs[verb](*words))
 
     def told(self, host: Host, effects: Sequence[Effect]) -> None:

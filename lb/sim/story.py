@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from gossip.sim.acts import Link, Order, Partition, Pause
+from gossip.sim.acts import Link, OperatorCommand, Partition, PauseAgent
 from gossip.sim.network import Conditions
 from gossip.sim.scenario import Scenario
 from gossip.sim.swarm import check_size
 from lb.sim.cast import BACKEND, BALANCER, CONTAINER_HOST, CONTAINER_POOLS, POOL, POOLS, UNLABELLED
 
 if TYPE_CHECKING:
-    from gossip.sim.acts import AnyAct
+    from gossip.sim.acts import AnyAction
 
 LAST = 60.0
 """Seconds until the last step at the latest."""
@@ -33,7 +33,7 @@ REUSE_SHARE = 0.5
 CONTAINER_PORTS = ("32768", "32769", "32770")
 
 
-def draw(seed: int, most_nodes: int) -> Scenario:
+def generate(seed: int, most_nodes: int) -> Scenario:
     """Return the site of `seed`, with at most `most_nodes` hosts."""
     check_size(most_nodes)
     scenario = _Story(seed, most_nodes).scenario()
@@ -58,7 +58,9 @@ def _with_reuse(scenario: Scenario, rng: Random) -> Scenario:
         }
         kind = rng.choice(("recreate", "recreate", *orders))
         acts += (
-            _recreate(container_host, at, rng) if kind == "recreate" else [Order(at=at, what=orders[kind])]
+            _recreate(container_host, at, rng)
+            if kind == "recreate"
+            else [OperatorCommand(at=at, what=orders[kind])]
         )
     return replace(
         scenario,
@@ -68,12 +70,12 @@ def _with_reuse(scenario: Scenario, rng: Random) -> Scenario:
     )
 
 
-def _recreate(host: str, at: float, rng: Random) -> list[Order]:
+def _recreate(host: str, at: float, rng: Random) -> list[OperatorCommand]:
     """Return the actions of ``compose down; compose up``: any service may get any port afterwards."""
     services = rng.choices((*CONTAINER_POOLS, UNLABELLED), k=len(CONTAINER_PORTS))
     up_at = round(at + _seconds(rng), 2)
-    return [Order(at=at, what=f"stop-container {host} {port}") for port in CONTAINER_PORTS] + [
-        Order(at=up_at, what=f"start-container {host} {port} {service}")
+    return [OperatorCommand(at=at, what=f"stop-container {host} {port}") for port in CONTAINER_PORTS] + [
+        OperatorCommand(at=up_at, what=f"start-container {host} {port} {service}")
         for port, service in zip(CONTAINER_PORTS, services, strict=True)
     ]
 
@@ -95,7 +97,7 @@ class _Story:
 
     def scenario(self) -> Scenario:
         rng = self._rng
-        acts: list[AnyAct] = []
+        acts: list[AnyAction] = []
         at = BEGIN
         for _ in range(rng.randint(1, MOST_STEPS)):
             at += rng.choice(PAUSES) * rng.random()
@@ -116,7 +118,7 @@ class _Story:
             acts=tuple(sorted(acts, key=lambda act: act.at)),
         )
 
-    def _step(self, at: float) -> list[AnyAct]:
+    def _step(self, at: float) -> list[AnyAction]:
         rng = self._rng
         kinds = {
             "restart": 6, "restart-agent": 6, "deploy": 4, "upgrade": 4, "kill": 2, "kill-agent": 2,
@@ -130,7 +132,7 @@ class _Story:
             case "fault":
                 return [self._fault(at)]
             case "balancer":
-                return [Order(at=at, what=f"{rng.choice(('restart', 'kill'))} {balancer} {down} 0")]
+                return [OperatorCommand(at=at, what=f"{rng.choice(('restart', 'kill'))} {balancer} {down} 0")]
             case "deploy":
                 words = f"{rng.choice(POOLS)} {down} {warm}"
             case "upgrade":
@@ -145,12 +147,15 @@ class _Story:
                 words = balancer
             case "drain":
                 later = round(at + _seconds(rng) * 5, 2)
-                return [Order(at=at, what=f"drain {host}"), Order(at=later, what=f"undrain {host}")]
+                return [
+                    OperatorCommand(at=at, what=f"drain {host}"),
+                    OperatorCommand(at=later, what=f"undrain {host}"),
+                ]
             case _:
                 words = f"{host} {down}"
-        return [Order(at=at, what=f"{verb} {words}")]
+        return [OperatorCommand(at=at, what=f"{verb} {words}")]
 
-    def _fault(self, at: float) -> AnyAct:
+    def _fault(self, at: float) -> AnyAction:
         rng = self._rng
         host, lasts = (
             rng.choice([*self._servers, *self._balancers]),
@@ -158,7 +163,7 @@ class _Story:
         )
         kind = rng.choice(("freeze", "partition", "gossip", "loss"))
         if kind == "freeze":
-            return Pause(at=at, node=host, lasts=lasts, freeze=True)
+            return PauseAgent(at=at, node=host, lasts=lasts, freeze=True)
         if kind == "partition":
             return Partition(at=at, one=(host,), lasts=lasts)
         lost = Conditions(loss=1.0, only="udp") if kind == "gossip" else Conditions(loss=0.5)

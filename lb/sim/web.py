@@ -13,7 +13,7 @@ Place = tuple[str, int]
 """Host and port."""
 
 
-class Refusal(Enum):
+class ConnectFailure(Enum):
     """What a connection meets where no server answers."""
 
     REFUSED = "refused"  # there is no such process

@@ -18,7 +18,7 @@ from typing import Any
 import trio
 from msgspec import Struct, json
 
-from lb.demo.load import Connection, Load, Target
+from lb.demo.load import ClientConnection, Load, Target
 from lb.haproxy.client import HAProxy, Sockets
 from lb.haproxy.config_text import configured_servers
 from tests.agents import free_block
@@ -86,7 +86,7 @@ class RecordingLoad(Load):
         self.requests: list[Request] = []
         self._answered = 0
 
-    async def _request(self, connection: Connection, *, closes: bool) -> bool:
+    async def _request(self, connection: ClientConnection, *, closes: bool) -> bool:
         at = trio.current_time()
         reusable = await super()._request(connection, closes=closes)
         # Nothing else has run since this request was counted.

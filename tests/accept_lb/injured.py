@@ -15,20 +15,20 @@ from gossip.agent.node.driver import Driver
 from gossip.agent.tasks.reload import Reloader
 from lb.cli import run as gossip_lb
 from lb.controller import Controller
-from lb.deploy.deployer import Deployment
-from lb.haproxy.outage import OutageWatch
+from lb.deploy.deployer import ConfigApplier
+from lb.haproxy.outage import OutageMonitor
 from lb.haproxy.supervisor import Supervisor
-from lb.parts import Parts
+from lb.parts import Daemon
 
 TASKS = {
     "supervisor": (Supervisor, "run"),
     "log_relay": (Supervisor, "_relay_log"),
-    "deployment": (Deployment, "run"),
-    "drains": (Deployment, "_keep_drained"),
+    "deployment": (ConfigApplier, "run"),
+    "drains": (ConfigApplier, "_keep_drained"),
     "balancer": (Controller, "run"),
-    "outages": (OutageWatch, "run"),
-    "signals": (Parts, "obey"),
-    "remembered_view": (Parts, "remember"),
+    "outages": (OutageMonitor, "run"),
+    "signals": (Daemon, "obey"),
+    "remembered_view": (Daemon, "remember"),
     "reloader": (Reloader, "run"),
 }
 """Those of the balancer, and the reload of the configuration: none of them may end the process."""

@@ -15,7 +15,7 @@ import trio
 
 from lb.demo.load import Load, Target
 from lb.deploy.config_file import ConfigFile, content_digest
-from lb.deploy.deployer import Deployment, DeploymentConfig, Goal
+from lb.deploy.deployer import ApplierSettings, ConfigApplier, Goal
 from lb.deploy.runtime_path import Mode
 from lb.haproxy.config_check import Validator
 from tests.killing import kill_at_random, victim
@@ -117,8 +117,8 @@ async def test_50_swaps_by_reload_under_50_000_requests_lose_none(
         async with site.running(site.content(ports)):
             file = ConfigFile(site.config, Validator(timeout=60))
             file.open()
-            deployment = Deployment(
-                file, site.haproxy, DeploymentConfig(min_reload_interval=0.0, mode=Mode.RELOAD)
+            deployment = ConfigApplier(
+                file, site.haproxy, ApplierSettings(min_reload_interval=0.0, mode=Mode.RELOAD)
             )
             load = Load(Target(HOST, site.port))
             reloads: list[float] = []

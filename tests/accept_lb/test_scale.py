@@ -12,8 +12,8 @@ import trio
 from lb.demo.load import Load, Target
 from lb.demo.web import WebServer
 from lb.deploy.config_file import ConfigFile
-from lb.deploy.deployer import Deployment, DeploymentConfig
-from lb.deploy.goal import Goal
+from lb.deploy.deployer import ApplierSettings, ConfigApplier
+from lb.deploy.goal import DesiredConfig
 from lb.deploy.runtime_path import Mode
 from lb.haproxy.config_check import Validator
 from tests.accept_lb.test_acceptance import show
@@ -29,12 +29,12 @@ MEGABYTE = 1024
 
 
 @asynccontextmanager
-async def deploying(site: Site, content: bytes, **config: object) -> AsyncIterator[Deployment]:
+async def deploying(site: Site, content: bytes, **config: object) -> AsyncIterator[ConfigApplier]:
     """Run HAProxy with `content`, and a deployment that has found it so."""
     file = ConfigFile(site.config, Validator(timeout=60))
     async with site.running(content), trio.open_nursery() as nursery:
         file.open()
-        deployment = Deployment(file, site.haproxy, DeploymentConfig(min_reload_interval=0.0, **config))
+        deployment = ConfigApplier(file, site.haproxy, ApplierSettings(min_reload_interval=0.0, **config))
         nursery.start_soon(deployment.run)
         await deploy(site, deployment, content)
         yield deployment
@@ -42,10 +42,10 @@ async def deploying(site: Site, content: bytes, **config: object) -> AsyncIterat
     file.close()
 
 
-async def deploy(site: Site, deployment: Deployment, content: bytes) -> None:
+async def deploy(site: Site, deployment: ConfigApplier, content: bytes) -> None:
     """Wait until HAProxy runs `content`."""
     good = site.directory / ".lb.good"
-    deployment.want(Goal(content, "a test"))
+    deployment.want(DesiredConfig(content, "a test"))
     await eventually(lambda: good.exists() and good.read_bytes() == content, 60)
 
 
@@ -80,7 +80,7 @@ async def test_a_server_beside_a_thousand_others_serves_soon(
         await all_down(site)  # or else requests are tried there first
         nursery.start_soon(load.run_open_loop, 100.0, 1.0, Random(1))
         start = trio.current_time()
-        deployment.want(Goal(site.content(many | ports), "new joined"))
+        deployment.want(DesiredConfig(site.content(many | ports), "new joined"))
         await eventually(lambda: load.tally.by_server["new"], 60)
         took = trio.current_time() - start
         nursery.cancel_scope.cancel()
@@ -115,7 +115,7 @@ async def test_reloads_cut_no_long_request_and_leave_nothing_behind(
         f"at most {most} workers; the master grew by {growth} kB",
     )
     assert tally.failures == {}
-    assert most <= DeploymentConfig().max_old_workers + 1
+    assert most <= ApplierSettings().max_old_workers + 1
     assert growth <= MEGABYTE
 
 
@@ -131,7 +131,7 @@ async def test_a_member_that_is_announced_before_its_server_listens_fails_no_req
     ):
         nursery.start_soon(load.run_open_loop, 100.0, 1.0, Random(1))
         port = free_port()
-        deployment.want(Goal(site.content(ports | {"late": port}), "late joined"))
+        deployment.want(DesiredConfig(site.content(ports | {"late": port}), "late joined"))
         await trio.sleep(EARLY)
         await nursery.start(late.run, HOST, port)
         start = trio.current_time()

@@ -7,7 +7,7 @@ import trio.testing
 
 from gossip.agent.tasks.address_watch import EXIT_MOVED, MAX_LOOKS_WITHOUT, watch_address
 from gossip.errors import LocalProtocolError
-from gossip.wire.address import Address, pack_chosen_address
+from gossip.wire.address import Address, pack_mapped_address
 
 HERE = [("lo", "127.0.0.1"), ("eth0", "10.0.0.1")]
 GONE = [("lo", "127.0.0.1")]
@@ -117,7 +117,7 @@ async def test_an_agent_that_listens_everywhere_tells_its_new_address(answers, m
     agent = StoppableAgent(bound=EVERYWHERE)
     with pytest.raises(EndOfTestError):
         await watch_address(agent, looks(*answers))
-    assert agent.moves == [pack_chosen_address(host) for host in moves]
+    assert agent.moves == [pack_mapped_address(host) for host in moves]
     assert agent.judged == [f"{host}:7946" for host in moves]
     assert agent.exit_code is None
 
@@ -142,7 +142,7 @@ async def test_an_agent_that_began_with_loopback_alone_tells_the_first_address_t
     agent = StoppableAgent(host="127.0.0.1", bound=EVERYWHERE)
     with pytest.raises(EndOfTestError):
         await watch_address(agent, looks(*[GONE] * 100, HERE))
-    assert agent.moves == [pack_chosen_address("10.0.0.1")]
+    assert agent.moves == [pack_mapped_address("10.0.0.1")]
     assert agent.exit_code is None
 
 

@@ -5,19 +5,19 @@ import trio
 
 from gossip.agent.node import admission as admission_module
 from gossip.agent.node.admission import (
+    ALL_UNKNOWN_HOSTS_SHARE,
     BURST,
-    MAX_ANSWER_RATIO,
     MAX_CHARGE,
+    MAX_REPLY_RATIO,
     MAX_REQUESTS,
     MEMBER_RELAYS_PER_SECOND,
     MEMBER_SHARE,
-    STRANGER_RELAYS_PER_SECOND,
-    STRANGER_SHARE,
-    STRANGERS_SHARE,
-    Admission,
-    Allowance,
+    UNKNOWN_HOST_SHARE,
+    UNKNOWN_PEER_RELAYS_PER_SECOND,
+    DatagramRateLimiter,
+    TokenBucket,
 )
-from gossip.agent.node.driver import MESSAGES_A_TURN
+from gossip.agent.node.driver import MESSAGES_PER_BATCH
 from gossip.agent.node.transport import open_transport
 from gossip.wire.address import Address, pack_address
 from gossip.wire.codec import encode
@@ -34,7 +34,7 @@ INDIRECT = encode(IndirectPing(1, b"\x0a\0\0\x07", 7946, "x"))
 
 
 def admission():
-    return Admission({MEMBER, OTHER}.__contains__, 0.0)
+    return DatagramRateLimiter({MEMBER, OTHER}.__contains__, 0.0)
 
 
 def use_up(admission, source, now):
@@ -47,14 +47,14 @@ def use_up(admission, source, now):
 
 
 def test_an_allowance_grows_back_up_to_its_most():
-    allowance = Allowance(2.0, 1.0, 0.0)
+    allowance = TokenBucket(2.0, 1.0, 0.0)
     allowance.use(1.5, 0.0)
     assert allowance.left(0.0) == -0.5
     assert allowance.left(0.5) == 0.5
     assert allowance.left(100.0) == 1.0
 
 
-@pytest.mark.parametrize(("source", "share"), [(MEMBER, MEMBER_SHARE), (STRANGER, STRANGER_SHARE)])
+@pytest.mark.parametrize(("source", "share"), [(MEMBER, MEMBER_SHARE), (STRANGER, UNKNOWN_HOST_SHARE)])
 def test_a_source_gets_its_share_of_the_time_and_no_more(source, share):
     limits = admission()
     assert use_up(limits, source, 0.0) == pytest.approx(BURST, abs=0.002)
@@ -70,7 +70,7 @@ def test_all_strangers_together_have_one_share():
     for second in range(1, 11):
         for number in range(20):
             used += use_up(limits, Address(f"10.1.{second}.{number}", 1), float(second))
-    assert used <= 10 * (STRANGERS_SHARE + BURST)
+    assert used <= 10 * (ALL_UNKNOWN_HOSTS_SHARE + BURST)
 
 
 def test_strangers_are_told_apart_by_host_whatever_their_port():
@@ -120,7 +120,7 @@ def test_few_requests_of_one_datagram_are_answered_and_its_other_messages_count(
 
 
 @pytest.mark.parametrize(
-    ("source", "rate"), [(MEMBER, MEMBER_RELAYS_PER_SECOND), (STRANGER, STRANGER_RELAYS_PER_SECOND)]
+    ("source", "rate"), [(MEMBER, MEMBER_RELAYS_PER_SECOND), (STRANGER, UNKNOWN_PEER_RELAYS_PER_SECOND)]
 )
 def test_indirect_pings_are_limited_by_the_second(source, rate):
     limits = admission()
@@ -144,7 +144,7 @@ def test_answers_to_strangers_are_bounded_by_the_datagram_that_asked():
     limits = admission()
     assert limits.may_send(9999, STRANGER)  # nobody asked
     limits.begin(100)
-    assert limits.may_send(100 * MAX_ANSWER_RATIO, STRANGER)
+    assert limits.may_send(100 * MAX_REPLY_RATIO, STRANGER)
     assert not limits.may_send(1, STRANGER)
     assert limits.may_send(9999, MEMBER)
     limits.end()
@@ -189,7 +189,7 @@ async def test_whatever_a_forged_source_asks_it_gets_at_most_three_times_the_byt
         await eventually(lambda: got > 0, "some answers")
         await trio.testing.wait_all_tasks_blocked(0.01)
         sent = a.driver.transport.traffic.bytes_sent
-        assert 0 < sent <= MAX_ANSWER_RATIO * received.bytes_received
+        assert 0 < sent <= MAX_REPLY_RATIO * received.bytes_received
         assert a.driver.admission.requests_dropped > 0
         assert a.driver.admission.answers_dropped > 0
         forged.close()
@@ -198,7 +198,7 @@ async def test_whatever_a_forged_source_asks_it_gets_at_most_three_times_the_byt
 
 
 async def test_a_source_that_costs_too_much_is_dropped_and_said_so(caplog, monkeypatch):
-    monkeypatch.setattr(admission_module, "STRANGER_SHARE", 1e-9)
+    monkeypatch.setattr(admission_module, "UNKNOWN_HOST_SHARE", 1e-9)
     monkeypatch.setattr(admission_module, "BURST", 1e-9)
     sender = open_transport("127.1.28.3", 0)
     async with running("a", "127.1.28.2") as a:
@@ -222,7 +222,9 @@ async def test_one_ping_of_a_stranger_is_answered():
     sender.close()
 
 
-@pytest.mark.parametrize(("count", "turns"), [(MESSAGES_A_TURN, 0), (MESSAGES_A_TURN + 1, 1), (100, 12)])
+@pytest.mark.parametrize(
+    ("count", "turns"), [(MESSAGES_PER_BATCH, 0), (MESSAGES_PER_BATCH + 1, 1), (100, 12)]
+)
 async def test_a_long_datagram_is_handled_in_several_turns(count, turns):
     def newcomer(number):
         addr = pack_address(f"127.1.28.{number}")
@@ -231,6 +233,6 @@ async def test_a_long_datagram_is_handled_in_several_turns(count, turns):
     async with running("a", "127.1.28.6") as a:
         datagram = compound([newcomer(number) for number in range(100, 100 + count)])
         rest = a.driver._receive(datagram, STRANGER)
-        assert len(a.driver.node.members()) == 1 + min(count, MESSAGES_A_TURN)
+        assert len(a.driver.node.members()) == 1 + min(count, MESSAGES_PER_BATCH)
         assert len(list(rest or ())) == turns
         assert len(a.driver.node.members()) == 1 + count

@@ -1,7 +1,7 @@
 """Do all members see the same? They are asked, and their answers are compared."""
 
 from gossip.agent.diagnosis import agreement
-from gossip.ipc.overview_bodies import Agreement, Opinion
+from gossip.ipc.overview_bodies import Agreement, Disagreement
 from gossip.serf.members import MemberStatus
 from tests.agent.harness import eventually, join, running
 
@@ -22,15 +22,15 @@ async def test_a_member_that_sees_another_status_is_named():
         await join(a, b, c)
         await eventually(lambda: b.driver.node.member("c") is not None, "b to know c")
         b.driver.node.member("c").status = MemberStatus.FAILED
-        opinion = Opinion("b", "c", "failed")
+        opinion = Disagreement("b", "c", "failed")
         await eventually(lambda: opinion in a.agreement.look().differing, "the difference")
         b.driver.node.member("c").status = MemberStatus.ALIVE
         await eventually(lambda: not a.agreement.look().differing, "its end")
 
 
 async def test_a_member_that_does_not_answer_is_named(monkeypatch):
-    monkeypatch.setattr(agreement, "PATIENCE", 0.1)
-    monkeypatch.setattr(agreement, "RECHECK", 0.1)
+    monkeypatch.setattr(agreement, "RESPONSE_TIMEOUT", 0.1)
+    monkeypatch.setattr(agreement, "RECHECK_INTERVAL", 0.1)
     async with running("a", "127.136.1.6") as a:
         async with running("b", "127.136.1.7") as b:
             await join(a, b)

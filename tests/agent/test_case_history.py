@@ -15,7 +15,7 @@ from gossip.serf.effects import (
 )
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.swim.evidence import Evidence
-from tests.swim.rig import alive, home
+from tests.swim.rig import address_of, alive
 
 EVIDENCE = Evidence("n2", "n2", incarnation=7)
 
@@ -55,7 +55,7 @@ def test_a_case_tells_everything_that_happened_in_order():
     assert [entry.at for entry in case.entries] == list(range(8))
     assert [entry.evidence for entry in case.entries] == [EVIDENCE] * 4 + [None] * 4
     assert [entry.incarnation for entry in case.entries] == [7] * 4 + [3] * 4
-    assert {entry.address for entry in case.entries} == {home("n1")}
+    assert {entry.address for entry in case.entries} == {address_of("n1")}
     assert case.forgotten == 0
 
 

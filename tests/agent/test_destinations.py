@@ -1,7 +1,7 @@
 import pytest
 import trio
 
-from gossip.agent.node.destinations import Destinations
+from gossip.agent.node.destinations import EgressFilter
 from gossip.agent.node.transport import open_transport
 from gossip.swim.effects import OpenPushPull, OpenStreamPing
 from gossip.wire.address import Address, pack_address
@@ -9,8 +9,8 @@ from gossip.wire.codec import encode
 from gossip.wire.messages import PROTOCOL_VERSIONS, Alive, Ping
 from tests.agent.harness import eventually, ipc, running, where
 
-ELSEWHERE = Destinations(Address("0.0.0.0", 7946), Address("10.0.0.5", 7946), 7373)
-ON_LOOPBACK = Destinations(Address("127.0.0.2", 7946), Address("127.0.0.2", 7946), 7373)
+ELSEWHERE = EgressFilter(Address("0.0.0.0", 7946), Address("10.0.0.5", 7946), 7373)
+ON_LOOPBACK = EgressFilter(Address("127.0.0.2", 7946), Address("127.0.0.2", 7946), 7373)
 
 
 @pytest.mark.parametrize(
@@ -44,7 +44,7 @@ def test_an_agent_on_loopback_has_members_there():
 
 
 def test_without_a_tcp_port_of_the_ipc_none_is_refused():
-    destinations = Destinations(Address("127.0.0.2", 7946), Address("127.0.0.2", 7946))
+    destinations = EgressFilter(Address("127.0.0.2", 7946), Address("127.0.0.2", 7946))
     assert destinations.refusal(Address("127.0.0.1", 0)) == ""
 
 

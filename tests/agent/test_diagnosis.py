@@ -4,15 +4,15 @@ import pytest
 from msgspec.structs import replace
 
 from gossip.agent.diagnosis.findings import MISSED_PUSH_PULLS, Observations, PeerReport, diagnose
-from gossip.agent.node.symptoms import Complaint, Conflict, Delay
-from tests.swim.rig import home
+from gossip.agent.node.symptoms import Conflict, Delay, PeerErrors
+from tests.swim.rig import address_of
 
 WELL = PeerReport(
-    name="n1", address=home("n1"), tries=1, small=1, full=1, stream=1, query_acked=True, heard=0.5
+    name="n1", address=address_of("n1"), tries=1, small=1, full=1, stream=1, query_acked=True, heard=0.5
 )
 SEEN = Observations(
     name="me",
-    address=home("me"),
+    address=address_of("me"),
     now=1000.0,
     running=60.0,
     peers=[WELL],
@@ -56,7 +56,7 @@ def test_one_answer_in_three_is_enough():
         (sick(small=3, full=3), ("tcp", "n1", "me -> n1")),
         (sick(small=3, stream=3), ("mtu", "n1", "me -> n1")),
         (sick(heard=2.0), ("unreachable", "n1", "me <-> n1")),
-        (sick(elsewhere=home("n9")), ("address", "n1", "")),
+        (sick(elsewhere=address_of("n9")), ("address", "n1", "")),
         (sick(refusal="the address is multicast"), ("address", "n1", "")),
     ],
 )
@@ -65,14 +65,14 @@ def test_each_pattern_of_answers_has_one_cause(peer, finding):
 
 
 def test_a_peer_that_answers_may_ping_from_wherever_it_likes():
-    assert found(replace(WELL, elsewhere=home("n9"))) == []
+    assert found(replace(WELL, elsewhere=address_of("n9"))) == []
 
 
 def test_an_agent_that_nothing_ever_reached_suspects_its_own_address():
     assert ("address", "", "peers -> me") in found(sick(stream=3), running=60.0)
     assert ("address", "", "peers -> me") not in found(sick(stream=3, heard=3.0), running=60.0)
     assert ("address", "", "peers -> me") not in found(sick(stream=3), running=1.0)
-    came = {home("n1").host: 900.0}
+    came = {address_of("n1").host: 900.0}
     assert ("address", "", "peers -> me") not in found(sick(stream=3), running=60.0, streams_from=came)
 
 
@@ -80,7 +80,7 @@ def test_streams_that_stay_out_for_long_are_a_finding():
     patience = MISSED_PUSH_PULLS * SEEN.push_pull_interval
     assert found(WELL, running=patience) == []
     assert found(WELL, running=patience + 1) == [("tcp", "n1", "n1 -> me")]
-    came = {home("n1").host: SEEN.now - patience}
+    came = {address_of("n1").host: SEEN.now - patience}
     assert found(WELL, running=2 * patience, streams_from=came) == []
     neighbour = replace(WELL, name="n2")  # on the same host: whose streams they are cannot be told
     assert found(WELL, neighbour, running=9 * patience) == []
@@ -101,17 +101,17 @@ def test_loopback_among_others_is_wrong():
     ],
 )
 def test_complaints_tell_a_wrong_key_from_a_stranger(reason, check):
-    complaint = Complaint(reason, 4, 990.0)
-    assert found(WELL, complaints={home("n1").host: complaint}) == [(check, "n1", "n1 -> me")]
+    complaint = PeerErrors(reason, 4, 990.0)
+    assert found(WELL, complaints={address_of("n1").host: complaint}) == [(check, "n1", "n1 -> me")]
     assert found(WELL, complaints={"192.0.2.1": complaint}) == [(check, "192.0.2.1", "192.0.2.1 -> me")]
 
 
 def test_a_conflict_of_names_tells_both_addresses():
-    seen = replace(SEEN, conflicts={"n5": Conflict(home("n5"), home("n6"), 3, 999.0)})
+    seen = replace(SEEN, conflicts={"n5": Conflict(address_of("n5"), address_of("n6"), 3, 999.0)})
     (finding,) = diagnose(seen)
     assert (finding.check, finding.peer) == ("name", "n5")
-    assert str(home("n5")) in finding.seen
-    assert str(home("n6")) in finding.seen
+    assert str(address_of("n5")) in finding.seen
+    assert str(address_of("n6")) in finding.seen
 
 
 def test_delays_count_from_the_time_that_peers_wait_for_an_answer():

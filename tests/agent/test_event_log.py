@@ -4,7 +4,7 @@ import logging
 
 import pytest
 
-from gossip.agent.log.members import EventLog
+from gossip.agent.log.members import MemberEventLog
 from gossip.serf.effects import MemberFailed, QueueDeep
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.swim.evidence import Evidence, ProbeRecord
@@ -32,7 +32,7 @@ FIELDS = ("reporter", "suspected_by", "witnesses", "relays", "relays_answered")
 )
 def test_a_failure_is_logged_with_who_said_so_and_who_had_been_asked(evidence, fields, caplog):
     with caplog.at_level(logging.INFO, "gossip.agent"):
-        EventLog().report(MemberFailed(MEMBER, evidence), 0.0)
+        MemberEventLog().report(MemberFailed(MEMBER, evidence), 0.0)
     (record,) = caplog.records
     assert record.message == "member failed"
     assert {name: value for name, value in vars(record).items() if name in FIELDS} == fields
@@ -50,7 +50,7 @@ def test_a_failure_is_logged_with_who_said_so_and_who_had_been_asked(evidence, f
     ],
 )
 def test_a_deep_queue_is_a_warning_that_says_whether_broadcasts_were_dropped(effect, message, fields, caplog):
-    EventLog().report(effect, 0.0)
+    MemberEventLog().report(effect, 0.0)
     (record,) = caplog.records
     assert (record.levelno, record.message) == (logging.WARNING, message)
     names = ("queue", "depth", "dropped")

@@ -96,7 +96,7 @@ async def test_a_leave_whose_answer_nobody_reads_stops_the_agent(monkeypatch):
         await trio.sleep_forever()
 
     async with running("a", "127.1.21.42") as a, ipc(a) as client:
-        monkeypatch.setattr(ipc_connection.Connection, "_write", never)
+        monkeypatch.setattr(ipc_connection.IpcConnection, "_write", never)
         await client.send("leave", 2)
         with trio.fail_after(20):
             await a.wait_stopped()

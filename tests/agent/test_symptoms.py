@@ -10,7 +10,7 @@ from gossip.agent.node.symptoms import (
 )
 from gossip.swim.effects import MessageRejected, NameConflict, PingFromElsewhere
 from gossip.wire.address import Address
-from tests.swim.rig import home
+from tests.swim.rig import address_of
 
 
 def test_symptoms_of_one_peer_are_summed_up():
@@ -23,12 +23,12 @@ def test_symptoms_of_one_peer_are_summed_up():
 
 def test_effects_of_the_node_become_symptoms():
     symptoms = Symptoms(0.0)
-    conflict = NameConflict("n1", home("n1"), home("n2"))
-    elsewhere = PingFromElsewhere("n3", home("n4"))
+    conflict = NameConflict("n1", address_of("n1"), address_of("n2"))
+    elsewhere = PingFromElsewhere("n3", address_of("n4"))
     symptoms.observe([conflict, conflict, elsewhere, MessageRejected("10.0.0.9:1", "broken")], 5.0)
     symptoms.observe([MessageRejected("n7", "a row of a push/pull, which has no address")], 6.0)
     assert symptoms.conflicts["n1"].count == 2
-    assert symptoms.elsewhere == {"n3": (home("n4"), 5.0)}
+    assert symptoms.elsewhere == {"n3": (address_of("n4"), 5.0)}
     assert list(symptoms.complaints) == ["10.0.0.9"]
 
 
@@ -42,9 +42,9 @@ def test_of_one_symptom_too_many_the_oldest_is_dropped(kept):
         elif kept == "streams":
             symptoms.stream(f"h{number}:1", 1.0)
         elif kept == "conflicts":
-            symptoms.observe([NameConflict(f"h{number}", home("n1"), home("n2"))], 1.0)
+            symptoms.observe([NameConflict(f"h{number}", address_of("n1"), address_of("n2"))], 1.0)
         else:
-            symptoms.observe([PingFromElsewhere(f"h{number}", home("n1"))], 1.0)
+            symptoms.observe([PingFromElsewhere(f"h{number}", address_of("n1"))], 1.0)
 
     for number in range(MAX_SYMPTOMS):
         add(number)
@@ -78,8 +78,8 @@ def test_what_is_long_ago_is_forgotten():
     symptoms = Symptoms(0.0)
     for now in (0.0, 1.0):
         symptoms.complaint(f"h{now}:1", "broken", now)
-        symptoms.observe([NameConflict(f"n{now}", home("n1"), home("n2"))], now)
-        symptoms.observe([PingFromElsewhere(f"n{now}", home("n1"))], now)
+        symptoms.observe([NameConflict(f"n{now}", address_of("n1"), address_of("n2"))], now)
+        symptoms.observe([PingFromElsewhere(f"n{now}", address_of("n1"))], now)
         symptoms.woke(1.0, now)
     symptoms.prune(WINDOW + 0.5)
     assert list(symptoms.complaints) == ["h1.0"]

@@ -15,7 +15,7 @@ from benchmarks.papers.rapid.experiment import (
 )
 from benchmarks.papers.rapid.views import Second, Views
 from gossip.sim.scenario import Scenario, read_scenario
-from gossip.sim.trial import Trial
+from gossip.sim.trial import ScenarioRun
 
 
 def found(**figures):
@@ -71,7 +71,7 @@ def test_victims_are_backends_and_the_scenario_can_be_replayed_from_its_text(fau
 
 
 def test_tracked_sizes_match_the_member_lists():
-    trial = Trial(Scenario(nodes=5, start="agreed"), checks=False)
+    trial = ScenarioRun(Scenario(nodes=5, start="agreed"), checks=False)
     views = Views(trial.cluster, {"n4"}, since=2.0)
     trial.cluster.observers.append(views)
     trial.start()

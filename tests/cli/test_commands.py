@@ -11,8 +11,8 @@ import pytest
 from gossip.cli.main import COMMANDS, run
 from gossip.ipc.bodies import (
     ForceLeave,
-    Join,
     JoinCount,
+    JoinRequest,
     LogLine,
     Member,
     MemberFilter,
@@ -23,7 +23,7 @@ from gossip.ipc.bodies import (
 )
 from gossip.ipc.protocol import AUTH_REFUSED, AUTHENTICATION_REQUIRED, encode_record, encode_response
 from tests.agents import eventually
-from tests.ipc.scripted_agent import GARBAGE, LastWords, handshaking, saying, scripted_agent
+from tests.ipc.scripted_agent import GARBAGE, FinalResponse, respond_once, scripted_agent, with_handshake
 
 
 def member(name, tags, addr=b"\x7f\0\0\1", status="alive"):
@@ -69,7 +69,7 @@ def body(asked):
 
 
 def refusing(error):
-    return handshaking(lambda request: encode_response(request, error=error))
+    return with_handshake(lambda request: encode_response(request, error=error))
 
 
 def test_members_are_sorted_rows_with_sorted_tags(agent, capsys):
@@ -102,7 +102,7 @@ def test_members_as_json_have_serfs_schema_and_the_host(agent, capsys):
 
 
 def test_no_members_are_an_empty_line_or_null(capsys):
-    empty = handshaking(lambda request: encode_response(request, body=MemberList(())))
+    empty = with_handshake(lambda request: encode_response(request, body=MemberList(())))
     with scripted_agent(empty) as address:
         assert run(["members", f"-rpc-addr={address}"]) == 0
     with scripted_agent(empty) as address:
@@ -132,7 +132,7 @@ def test_members_in_a_terminal_are_a_table(agent, capsys, monkeypatch):
 
 def test_join_says_how_many_answered(agent, asked, capsys):
     assert run(["join", "-replay", "a", "b:1"]) == 0
-    assert body(asked) == Join(("a", "b:1"), True)
+    assert body(asked) == JoinRequest(("a", "b:1"), True)
     assert capsys.readouterr().out == "Successfully joined cluster by contacting 1 nodes.\n"
 
 
@@ -344,9 +344,9 @@ def test_the_token_comes_from_the_environment_too(agent, asked, monkeypatch):
 @pytest.mark.parametrize("data", [*GARBAGE, b"\x81\xa1\x1b\xc0"])
 @pytest.mark.parametrize("words", [["members"], ["info"], ["monitor"]])
 def test_hostile_bytes_are_one_line_and_exit_code_1(data, words, capsys):
-    with scripted_agent(saying(data)) as address:
+    with scripted_agent(respond_once(data)) as address:
         assert run([*words, f"-rpc-addr={address}"]) == 1
-    with scripted_agent(handshaking(saying(data))) as address:
+    with scripted_agent(with_handshake(respond_once(data))) as address:
         assert run([*words, f"-rpc-addr={address}"]) == 1
     out, err = capsys.readouterr()
     assert out == ""
@@ -356,7 +356,7 @@ def test_hostile_bytes_are_one_line_and_exit_code_1(data, words, capsys):
 
 def test_hostile_names_are_escaped_in_every_form(capsys):
     evil = MemberList((member("\x1b[2J\n\udcff", {"k\r": "\u202e"}),))
-    hostile = handshaking(lambda request: encode_response(request, body=evil))
+    hostile = with_handshake(lambda request: encode_response(request, body=evil))
     for words in (["members"], ["members", "-detailed"], ["members", "-format=json"]):
         with scripted_agent(hostile) as address:
             assert run([*words, f"-rpc-addr={address}"]) == 0
@@ -437,7 +437,7 @@ def test_a_monitor_that_gets_rubbish_says_so(tail, reason, capsys):
 def test_a_monitor_whose_agent_hangs_up_has_failed(capsys):
     def answer(request):
         return (
-            LastWords(encode_response(request) + RECORDS)
+            FinalResponse(encode_response(request) + RECORDS)
             if request.command == "monitor"
             else encode_response(request)
         )
@@ -475,5 +475,5 @@ def test_an_interrupted_command_ends_with_130(capsys):
         os.kill(os.getpid(), signal.SIGINT)
         return b""
 
-    with scripted_agent(handshaking(interrupt)) as address:
+    with scripted_agent(with_handshake(interrupt)) as address:
         assert run(["leave", f"-rpc-addr={address}"]) == 130

@@ -6,19 +6,19 @@ import signal
 import pytest
 
 from gossip.cli.case_story import LATEST, ago, as_json, moment, tell
-from gossip.ipc.case_bodies import Explanation, ToldEntry, ToldEvidence, ToldProbe
+from gossip.ipc.case_bodies import EvidenceBody, Explanation, HistoryEntryBody, ProbeBody
 from tests.agents import OURS, SERF, agents, eventually
 
 T0 = 1_764_000_000_000
-PROBE = ToldProbe(T0 - 1000, 1000, 0, ("n4", "n5"), ("n4",), True, "connection refused")
-SUSPECTED = ToldEvidence("n1", "n1", (), "own probe", "", 24_000, 4_000, 2, 1, PROBE)
+PROBE = ProbeBody(T0 - 1000, 1000, 0, ("n4", "n5"), ("n4",), True, "connection refused")
+SUSPECTED = EvidenceBody("n1", "n1", (), "own probe", "", 24_000, 4_000, 2, 1, PROBE)
 
 
-def entry(kind: str, at: int, evidence: ToldEvidence | None = None) -> ToldEntry:
-    return ToldEntry(kind, T0 + at, 3, "10.0.0.9:7946", evidence)
+def entry(kind: str, at: int, evidence: EvidenceBody | None = None) -> HistoryEntryBody:
+    return HistoryEntryBody(kind, T0 + at, 3, "10.0.0.9:7946", evidence)
 
 
-def told(*entries: ToldEntry, **fields: object) -> list[str]:
+def told(*entries: HistoryEntryBody, **fields: object) -> list[str]:
     known = {"node": "n9", "observer": "n1", "now": T0 + 60_000, "is_known": True, "status": "failed"}
     return list(tell(Explanation(**(known | fields), entries=entries)))
 
@@ -72,7 +72,7 @@ def test_the_story_tells_how_a_case_ended(kind, text):
 
 
 def test_a_death_out_of_the_blue_is_told_as_such():
-    evidence = ToldEvidence("n2", "", (), "gossip", "", 0, 0, 0, 0, None)
+    evidence = EvidenceBody("n2", "", (), "gossip", "", 0, 0, 0, 0, None)
     assert told(entry("failed", 0, evidence))[1].endswith(
         "declared failed by n2; n1 had heard of no suspicion before"
     )

@@ -18,27 +18,36 @@ from hypothesis import strategies as st
 
 from gossip.cli.live.picture import SORTS, Wish, age_text, chosen, fit, picture, plain
 from gossip.cli.live.watch import after_key, within
-from gossip.ipc.case_bodies import ToldEntry
-from gossip.ipc.overview_bodies import Agreement, Happening, Opinion, Overview, Standing, Suspected
+from gossip.ipc.case_bodies import HistoryEntryBody
+from gossip.ipc.overview_bodies import (
+    ActiveSuspicion,
+    Agreement,
+    Disagreement,
+    MemberOverview,
+    Overview,
+    TimelineEvent,
+)
 from tests.agents import OURS, SERF, Agents
 
 NOW = 1_800_000_000_000
 TEXT = st.text(max_size=30)
 
 
-def member(name: str, status: str = "alive", suspicion: Suspected | None = None, **tags: str) -> Standing:
-    return Standing(name, "10.0.0.1:7946", status, NOW - 5000, suspicion, 800, tags)
+def member(
+    name: str, status: str = "alive", suspicion: ActiveSuspicion | None = None, **tags: str
+) -> MemberOverview:
+    return MemberOverview(name, "10.0.0.1:7946", status, NOW - 5000, suspicion, 800, tags)
 
 
 ALL_AGREE = Agreement(True, 3)
 
 
-def cluster(*members: Standing, agreement: Agreement = ALL_AGREE) -> Overview:
-    event = Happening("web-1", ToldEntry("joined", NOW - 5000, 1, "10.0.0.1:7946", None))
+def cluster(*members: MemberOverview, agreement: Agreement = ALL_AGREE) -> Overview:
+    event = TimelineEvent("web-1", HistoryEntryBody("joined", NOW - 5000, 1, "10.0.0.1:7946", None))
     return Overview("me", NOW, 0, members, (event,), agreement)
 
 
-SUSPICION = Suspected("web-9", ("web-8",), 2, NOW - 3000, NOW + 9000)
+SUSPICION = ActiveSuspicion("web-9", ("web-8",), 2, NOW - 3000, NOW + 9000)
 
 
 def test_trouble_comes_first_and_numbers_sort_as_numbers():
@@ -57,8 +66,8 @@ def test_a_suspicion_says_by_whom_and_what_is_missing():
         (Agreement(True, 3), "yes, 3 asked"),
         (Agreement(False, 3), "asking"),
         (Agreement(True, 3, (), ("b",)), "unknown: no answer from b"),
-        (Agreement(True, 3, (Opinion("b", "c", "failed"),)), "no: b sees c failed"),
-        (Agreement(True, 3, (Opinion("b", "c", "none"),)), "no: b does not know c"),
+        (Agreement(True, 3, (Disagreement("b", "c", "failed"),)), "no: b sees c failed"),
+        (Agreement(True, 3, (Disagreement("b", "c", "none"),)), "no: b does not know c"),
     ],
 )
 def test_agreement_is_told_in_one_line(agreement, text):

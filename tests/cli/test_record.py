@@ -25,7 +25,7 @@ from gossip.recording.recording import decode_recording, encode_recording
 from gossip.recording.rows import pack_row
 from gossip.wire.codec import encode
 from tests.recording.rig import START, Recorded
-from tests.serf.rig import alive, home
+from tests.serf.rig import alive, address_of
 
 AT = "2024-11-22T17:45:00Z"
 
@@ -33,7 +33,7 @@ AT = "2024-11-22T17:45:00Z"
 def recorded() -> Recorded:
     made = Recorded()
     names = ("n1", "evil\x1b[2J")
-    made.node.receive_packet([encode(alive(name)) for name in names], home("n1"), START)
+    made.node.receive_packet([encode(alive(name)) for name in names], address_of("n1"), START)
     made.settle()
     made.node.user_event("deploy", b"v2", coalesce=False, now=START)
     made.settle()

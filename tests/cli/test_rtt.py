@@ -9,7 +9,7 @@ from gossip.cli.main import run
 from gossip.ipc.bodies import Stats
 from gossip.ipc.coordinate_bodies import FoundCoordinate
 from gossip.ipc.protocol import encode_response
-from tests.ipc.scripted_agent import handshaking, scripted_agent
+from tests.ipc.scripted_agent import scripted_agent, with_handshake
 
 VECTORS = json.loads((Path(__file__).parents[1] / "vectors" / "rpc_cli.json").read_text())
 NAME = "cli handshake+get-coordinate+get-coordinate #1"
@@ -32,7 +32,7 @@ def agent(monkeypatch):
         found = known.get(request.body.node, FoundCoordinate(is_known=False))
         return encode_response(request, body=found)
 
-    with scripted_agent(handshaking(answer)) as address:
+    with scripted_agent(with_handshake(answer)) as address:
         monkeypatch.setenv("SERF_RPC_ADDR", address)
         yield known
 
@@ -72,7 +72,7 @@ def test_an_agent_that_does_not_say_its_name_is_an_error(capsys):
         is_stats = request.command == "stats"
         return encode_response(request, body=Stats({}) if is_stats else FoundCoordinate(is_known=False))
 
-    with scripted_agent(handshaking(answer)) as address:
+    with scripted_agent(with_handshake(answer)) as address:
         assert run(["rtt", "n1", f"--rpc-addr={address}"]) == 1
     assert capsys.readouterr().err == 'Could not find a coordinate for node "n1"\n'
 

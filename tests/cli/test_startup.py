@@ -7,7 +7,7 @@ import pytest
 
 from gossip.ipc.bodies import MemberList
 from gossip.ipc.protocol import encode_response
-from tests.ipc.scripted_agent import handshaking, scripted_agent
+from tests.ipc.scripted_agent import scripted_agent, with_handshake
 
 HEAVY = (
     "trio",
@@ -38,7 +38,7 @@ def heavy_modules(*words):
 
 
 def test_members_imports_neither_trio_nor_anything_else_that_is_heavy():
-    empty = handshaking(lambda request: encode_response(request, body=MemberList(())))
+    empty = with_handshake(lambda request: encode_response(request, body=MemberList(())))
     with scripted_agent(empty) as address:
         assert heavy_modules("members", f"-rpc-addr={address}") == []
 
@@ -62,7 +62,7 @@ def test_python_m_gossip_is_gossip():
 def test_names_reach_a_pipe_in_an_old_locale():
     from tests.cli.test_commands import member
 
-    odd = handshaking(lambda request: encode_response(request, body=MemberList((member("日本", {}),))))
+    odd = with_handshake(lambda request: encode_response(request, body=MemberList((member("日本", {}),))))
     with scripted_agent(odd) as address:
         done = subprocess.run(
             [sys.executable, "-m", "gossip", "members", f"-rpc-addr={address}"],

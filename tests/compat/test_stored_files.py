@@ -19,12 +19,12 @@ from gossip.agent.files.snapshot_text import read_snapshot
 from gossip.serf.saved_state import KnownPeer, SavedState
 from gossip.sim.scenario import read_scenario
 from gossip.wire.address import Address
-from lb.control.drains import Drains
+from lb.control.drains import DrainStore
 from lb.control.history import FOLDER_NAME, History
-from lb.deploy.bootstrap import inherit
+from lb.deploy.bootstrap import restore_servers
 from lb.deploy.config_file import ConfigFile
 from lb.deploy.last_view import read_view
-from lb.deploy.ownership import Origin
+from lb.deploy.ownership import FileOrigin
 from lb.deploy.pause import Pause
 from lb.deploy.take_over import read_carried, with_carried
 from lb.deploy.worker_record import read_record
@@ -34,7 +34,7 @@ from lb.haproxy.config_text import ServerName
 from lb.haproxy.incumbent import Record, identify
 from lb.haproxy.marks import without_marked
 from lb.haproxy.server_state import AdminState, parse_servers
-from lb.policy.plan import Claim, PlanConfig, make_plan
+from lb.policy.plan import PlanConfig, Registration, make_plan
 from lb.render.renderer import RenderConfig, Renderer
 
 FILES = Path(__file__).parent / "files"
@@ -111,8 +111,8 @@ def test_a_protocol_parameter_that_was_renamed_still_counts(name, key, value):
 
 @of(*(path.name.removeprefix("lb-") for path in SITES))
 def test_a_configuration_is_known_as_ours_and_hands_over_its_servers(site):
-    inherited = inherit(site, PlanConfig())
-    assert inherited.origin is Origin.OURS
+    inherited = restore_servers(site, PlanConfig())
+    assert inherited.origin is FileOrigin.OURS
     found = {claim.member: claim.host for claim in inherited.claims}
     assert found == SERVERS | {name: host for name, host in found.items() if name == "web-2"}
 
@@ -121,16 +121,16 @@ def test_a_configuration_is_known_as_ours_and_hands_over_its_servers(site):
 def test_the_last_known_good_configuration_replaces_a_damaged_one(site):
     whole = site.read()
     site.target.write_bytes(whole[:1000])
-    inherited = inherit(site, PlanConfig())
-    assert inherited.origin is Origin.REPAIRED
+    inherited = restore_servers(site, PlanConfig())
+    assert inherited.origin is FileOrigin.REPAIRED
     assert {claim.member for claim in inherited.claims} >= SERVERS.keys()
     assert site.read_good() == whole
 
 
 @of("marked-81c6da5")
 def test_marked_lines_in_a_persons_file_are_known_and_hand_over_their_servers(site):
-    inherited = inherit(site, PlanConfig())
-    assert inherited.origin is Origin.SHARED
+    inherited = restore_servers(site, PlanConfig())
+    assert inherited.origin is FileOrigin.SHARED
     assert {claim.member: claim.host for claim in inherited.claims} == SERVERS
     whole = site.read()
     site.target.write_bytes(without_marked(whole))
@@ -202,7 +202,7 @@ def test_the_members_of_the_last_run_are_asked_again(site):
 
 @of("cc6e4a4", "81c6da5", "432d58f")
 def test_what_a_person_told_the_balancer_still_counts(site):
-    pause, drains = Pause(site), Drains(site)
+    pause, drains = Pause(site), DrainStore(site)
     pause.load()
     drains.load()
     assert pause.freeze is not None
@@ -230,7 +230,7 @@ def test_how_haproxy_was_started_is_known(site):
 
 # --- a template of one's own ----------------------------------------------------------------------------
 
-PLAN = make_plan([Claim("web", "web-1", "10.0.0.1", 8080, 100)], PlanConfig(backends=("web",))).plan
+PLAN = make_plan([Registration("web", "web-1", "10.0.0.1", 8080, 100)], PlanConfig(backends=("web",))).plan
 
 
 @pytest.mark.haproxy

@@ -25,7 +25,7 @@ def estimate(agent: Agent, client: tuple[str, ...], *names: str) -> float | None
     return float(found[3])
 
 
-def test_either_command_line_estimates_round_trips_between_either_kind_of_member(tmp_path):
+def test_both_clis_estimate_round_trip_times_in_a_mixed_cluster(tmp_path):
     with agents(tmp_path) as cluster:
         ours = cluster.start(OURS, "ours")
         serf = cluster.start(SERF, "serf", f"-join={ours.host}")
@@ -45,7 +45,7 @@ def test_either_command_line_estimates_round_trips_between_either_kind_of_member
         assert "coordinate_resets = 0" in ours_stats
 
 
-def test_an_agent_without_coordinates_is_known_to_nobody_and_disturbs_nobody(tmp_path):
+def test_agent_with_coordinates_disabled_has_none_and_does_not_affect_others(tmp_path):
     config = tmp_path / "agent.toml"
     config.write_text("disable_coordinates = true\n")
     with agents(tmp_path) as cluster:

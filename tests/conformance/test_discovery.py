@@ -34,7 +34,7 @@ def test_agents_discover_their_own_cluster_and_not_another(net):
     wait_for_cluster(other_cluster)
 
 
-def test_one_family_and_one_interface_are_enough(net):
+def test_discovery_works_with_only_ipv6_on_one_interface(net):
     only = ("-mdns-disable-ipv4", "-mdns-iface=eth0")
     first = net.start("first", *DISCOVER, *only, starter=(*READY_FOR_IPV6, *OURS))
     second = net.start("second", *DISCOVER, *only, starter=(*READY_FOR_IPV6, *OURS))
@@ -52,7 +52,7 @@ def test_ipv6_discovery_on_all_interfaces_skips_loopback(net):
 
 @pytest.mark.serf
 @pytest.mark.parametrize("programs", [(OURS, SERF), (SERF, OURS)], ids=["ours-first", "serf-first"])
-def test_we_meet_a_real_serf_whoever_comes_first(net, programs):
+def test_our_agent_and_serf_discover_each_other_in_either_start_order(net, programs):
     if not has_serf():
         pytest.skip("serf is not installed")
     starters = [(*READY_FOR_IPV6, *SERF) if program == SERF else () for program in programs]

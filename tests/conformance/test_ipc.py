@@ -8,10 +8,10 @@ import pytest
 
 from gossip.ipc.bodies import Member, MemberList, StreamEvent
 from gossip.ipc.client import Client, CommandRefusedError, KeyChangeError
-from gossip.ipc.protocol import Command, Request, encode_record, encode_response
+from gossip.ipc.protocol import Command, IpcRequest, encode_record, encode_response
 from gossip.ipc.query_bodies import QueryRecord, SendQuery
 from tests.agents import OURS, SERF, Agents
-from tests.ipc.scripted_agent import handshaking, scripted_agent
+from tests.ipc.scripted_agent import scripted_agent, with_handshake
 
 PROGRAMS = [pytest.param(OURS, id="ours"), pytest.param(SERF, id="serf", marks=pytest.mark.serf)]
 BOTH = pytest.mark.parametrize("program", PROGRAMS)
@@ -35,7 +35,7 @@ def member(name: str) -> Member:
 
 
 @BOTH
-def test_any_number_of_queries_fits_one_connection(cluster: Agents, program: tuple[str, ...]) -> None:
+def test_one_connection_handles_many_queries(cluster: Agents, program: tuple[str, ...]) -> None:
     with Client(cluster.start(program, "c1").rpc) as client:
         for number in range(300):
             list(client.query(SendQuery(f"q{number}", timeout_ns=10 * MILLISECOND)))
@@ -43,7 +43,7 @@ def test_any_number_of_queries_fits_one_connection(cluster: Agents, program: tup
 
 
 @BOTH
-def test_a_stream_gets_one_of_several_quick_events(cluster: Agents, program: tuple[str, ...]) -> None:
+def test_rapid_events_are_coalesced_on_a_stream(cluster: Agents, program: tuple[str, ...]) -> None:
     agent = cluster.start(program, "c1")
     with Client(agent.rpc) as client, Client(agent.rpc) as sender:
         client.stream("user")
@@ -55,7 +55,7 @@ def test_a_stream_gets_one_of_several_quick_events(cluster: Agents, program: tup
 
 
 @BOTH
-def test_errors_have_serfs_words(cluster: Agents, program: tuple[str, ...]) -> None:
+def test_error_messages_match_serf(cluster: Agents, program: tuple[str, ...]) -> None:
     with Client(cluster.start(program, "c1", "-encrypt=AAECAwQFBgcICQoLDA0ODw==").rpc) as client:
         with pytest.raises(CommandRefusedError, match=r"^Encoded length of tags exceeds limit of 512 bytes$"):
             client.change_tags({"a": "b" * 600})
@@ -70,7 +70,7 @@ def test_errors_have_serfs_words(cluster: Agents, program: tuple[str, ...]) -> N
 
 
 @pytest.mark.serf
-def test_a_role_is_stronger_than_the_same_tag(cluster: Agents) -> None:
+def test_role_flag_overrides_the_role_tag_filter(cluster: Agents) -> None:
     agent = cluster.start(OURS, "c1", "-tag=role=b")
     for client in (OURS, SERF):
         assert "c1" in agent.run("members", "-tag", "role=a", "-role=b", client=client).stdout
@@ -88,7 +88,7 @@ ACKS = {
 @pytest.mark.serf
 @pytest.mark.parametrize("acks", ACKS.values(), ids=ACKS)
 def test_reachability_prints_what_serf_prints(acks: list[str]) -> None:
-    def answer(request: Request) -> bytes:
+    def answer(request: IpcRequest) -> bytes:
         if request.command == "members":
             members = (member("c1"), member("c2"), member("c3")._replace(status="failed"))
             return encode_response(request, body=MemberList(members))
@@ -97,7 +97,7 @@ def test_reachability_prints_what_serf_prints(acks: list[str]) -> None:
 
     done = []
     for program in (OURS, SERF):
-        with scripted_agent(handshaking(answer)) as address:
+        with scripted_agent(with_handshake(answer)) as address:
             words = [*program, "reachability", f"-rpc-addr={address}"]
             done.append(subprocess.run(words, capture_output=True, text=True, timeout=30, check=False))
     assert (done[0].stdout, done[0].stderr, done[0].returncode) == (

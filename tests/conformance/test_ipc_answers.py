@@ -72,7 +72,7 @@ def responses_to(agent: Agent, command: str, body: object) -> list[object]:
 
 @pytest.mark.serf
 @pytest.mark.parametrize(("command", "body"), REQUESTS, ids=lambda value: str(value)[:40])
-def test_the_answer_is_serfs(pair: list[Agent], command: str, body: object) -> None:
+def test_response_matches_serf(pair: list[Agent], command: str, body: object) -> None:
     ours, serfs = (responses_to(agent, command, body) for agent in pair)
     assert ours == serfs
 

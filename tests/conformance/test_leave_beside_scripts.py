@@ -15,7 +15,7 @@ pytestmark = pytest.mark.serf
 SECONDS = 20.0
 
 
-def test_scripts_under_serf_have_run_when_the_server_may_stop(tmp_path: Path) -> None:
+def test_serf_event_handlers_run_before_the_leaving_agent_exits(tmp_path: Path) -> None:
     heard = tmp_path / "heard"
     script = tmp_path / "handler"
     script.write_text(f"#!/bin/sh\ncat >{shlex.quote(str(heard))}\n")

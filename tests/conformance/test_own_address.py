@@ -27,7 +27,7 @@ def test_without_seeds_the_default_route_address_is_advertised_as_in_serf(net, n
         assert advertised(agent) == ("172.17.0.1" if network is ROUTE_THROUGH_THE_BRIDGE else agent.host)
 
 
-def test_with_seeds_it_is_the_one_that_they_reach(net):
+def test_with_seeds_the_address_that_reaches_them_is_advertised(net):
     first = net.start("first", "-profile=local")
     second = net.start("second", *EVERYWHERE, f"-join={first.host}", network=ROUTE_THROUGH_THE_BRIDGE)
     assert advertised(second) == second.host
@@ -58,7 +58,7 @@ IPV6_ONLY = ("addr flush dev eth0", "addr add fd00::7/64 dev eth0 nodad")
 @pytest.mark.parametrize(
     ("network", "expected"), [(LINK_LOCAL_FIRST, "10.99.1.7"), (IPV6_ONLY, "fd00::7")], ids=["IPv4", "IPv6"]
 )
-def test_an_interface_gives_the_address_that_it_gives_under_serf(net, network, expected):
+def test_iface_flag_selects_the_same_address_as_serf(net, network, expected):
     for number, program in enumerate((OURS, SERF)):
         agent = net.start(f"n{number}", "-bind=0.0.0.0", "-iface=eth0", program=program, network=network)
         assert advertised(agent).strip("[]") == expected

@@ -63,7 +63,7 @@ def rotate(agent, change):
     "setting",
     [pytest.param(s, marks=() if s == "AES-256" else pytest.mark.soak) for s in SETTINGS],
 )
-def test_events_and_queries_from_either_side_reach_all_and_are_answered_by_all(start, setting, tmp_path):
+def test_events_and_queries_work_in_both_directions(start, setting, tmp_path):
     members = start(*SETTINGS[setting])
     everybody = {"o1", "o2", "s1", "s2"}
     for asking in ("o1", "s1"):
@@ -83,7 +83,7 @@ def test_events_and_queries_from_either_side_reach_all_and_are_answered_by_all(s
 
 
 @pytest.mark.parametrize("by", ["o1", "s1"])
-def test_a_key_rotation_from_either_side_changes_the_key_of_all(start, by):
+def test_key_rotation_from_either_implementation_reaches_all_members(start, by):
     members = start(f"-encrypt={AES_128}")
     for client in (OURS, SERF):  # both CLIs query the same agent
         listed = members[by].run("keys", "-list", client=client)
@@ -98,7 +98,7 @@ def test_a_key_rotation_from_either_side_changes_the_key_of_all(start, by):
         assert set(agent.statuses().values()) == {"alive"}
 
 
-def test_the_newcomer_of_two_agents_with_one_name_stops_and_the_other_stays(start, tmp_path):
+def test_newer_agent_loses_a_name_conflict_in_a_mixed_cluster(start, tmp_path):
     members = start()
     with agents(tmp_path / "..") as others:
         others._block, others.all = members["o1"].host.rpartition(".")[0], [None] * 10
@@ -110,7 +110,7 @@ def test_the_newcomer_of_two_agents_with_one_name_stops_and_the_other_stays(star
     assert members["o1"].statuses()["s1"] == "alive"
 
 
-def test_a_key_file_of_serfs_is_read_and_rotated(start, tmp_path):
+def test_serf_keyring_file_is_read_and_rotated(start, tmp_path):
     files = {name: tmp_path / f"{name}.keyring" for name in ("o", "s")}
     for path in files.values():
         path.write_text(json.dumps([AES_256, AES_128]))

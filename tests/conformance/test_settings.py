@@ -23,7 +23,7 @@ pytestmark = pytest.mark.serf
         ((), {"encrypt_key": "AAECAwQFBgcICQoL\nDA0ODw==\n"}),
     ],
 )
-def test_the_same_settings_show_the_same_member(cluster, tmp_path, flags, file):
+def test_same_settings_produce_the_same_member(cluster, tmp_path, flags, file):
     path = tmp_path / "agent.json"
     path.write_text(json.dumps(file))
     ours, serfs = (
@@ -37,7 +37,7 @@ def test_the_same_settings_show_the_same_member(cluster, tmp_path, flags, file):
     )
 
 
-def test_one_command_line_with_every_flag_starts_either(cluster, tmp_path):
+def test_command_line_with_every_flag_starts_both_implementations(cluster, tmp_path):
     first = cluster.start(SERF, "first", f"-encrypt={KEY}")
     for program, name in ((OURS, "ours"), (SERF, "serfs")):
         (tmp_path / f"{name}.tags").write_text('{"a": "1"}')
@@ -56,7 +56,7 @@ def test_one_command_line_with_every_flag_starts_either(cluster, tmp_path):
         assert first.members()[name].tags == {"a": "1"}
 
 
-def test_one_file_with_every_key_starts_either(cluster, tmp_path):
+def test_config_file_with_every_key_starts_both_implementations(cluster, tmp_path):
     first = cluster.start(SERF, "first", f"-encrypt={KEY}")
     for program, name in ((OURS, "ours"), (SERF, "serfs")):
         path = tmp_path / f"{name}.json"
@@ -106,7 +106,7 @@ def every_key(folder, name, seed):
     }
 
 
-def test_a_directory_is_read_alike(cluster, tmp_path):
+def test_config_directory_is_merged_as_in_serf(cluster, tmp_path):
     folder = tmp_path / "conf.d"
     folder.mkdir()
     (folder / "b.json").write_text('{"tags": {"x": "b", "y": "b"}}')
@@ -117,7 +117,7 @@ def test_a_directory_is_read_alike(cluster, tmp_path):
         assert agent.members()[name].tags == {"x": "b", "y": "b", "z": "a"}
 
 
-def test_the_first_agent_of_a_list_that_all_have_stays(cluster):
+def test_agent_whose_only_seed_is_itself_keeps_running(cluster):
     retry = ("-retry-interval=1s", "-retry-max=1")
     for number, program in enumerate((OURS, SERF)):
         host = f"127.66.{number}.1"

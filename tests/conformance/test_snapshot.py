@@ -33,7 +33,7 @@ def restart_as(
 
 
 @pytest.mark.parametrize(("first", "second"), [(SERF, OURS), (OURS, SERF), (OURS, OURS)])
-def test_a_killed_agents_successor_of_either_kind_finds_the_cluster_again(first, second, tmp_path):
+def test_killed_agent_rejoins_from_a_snapshot_of_either_implementation(first, second, tmp_path):
     snapshot = tmp_path / "agent.snap"
     with agents(tmp_path) as cluster:
         agent = cluster.start(first, "moving", f"-snapshot={snapshot}")
@@ -71,7 +71,7 @@ def test_a_killed_agents_successor_of_either_kind_finds_the_cluster_again(first,
 
 
 @pytest.mark.parametrize(("first", "second"), [(SERF, OURS), (OURS, SERF)])
-def test_after_a_leave_the_successor_rejoins_only_if_told_to(first, second, tmp_path):
+def test_agent_that_left_rejoins_only_with_the_rejoin_flag(first, second, tmp_path):
     snapshot = tmp_path / "agent.snap"
     with agents(tmp_path) as cluster:
         agent = cluster.start(first, "moving", f"-snapshot={snapshot}")

@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager, suppress
 import trio
 
 from lb.demo.http import HttpError
-from lb.demo.load import Connection, Target
+from lb.demo.load import ClientConnection, Target
 from tests.containers.engine import Address
 
 PATIENCE = 2.0
@@ -33,7 +33,7 @@ class Outage:
 async def _ask(address: Address, outage: Outage) -> None:
     outage.sent += 1
     outage.failed += 1
-    connection = Connection(Target(*address))
+    connection = ClientConnection(Target(*address))
     with suppress(OSError, trio.BrokenResourceError, trio.TooSlowError, HttpError), trio.fail_after(PATIENCE):
         status, _, _ = await connection.get(closes=True)
         if status == 200:

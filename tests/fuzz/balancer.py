@@ -6,10 +6,10 @@ import msgspec
 
 from gossip.errors import ConfigError
 from lb.config_sources import load_lb_config
-from lb.control.drains import Drain, read_words
+from lb.control.drains import DrainRecord, read_words
 from lb.control.history import LOG_NAME, History
 from lb.deploy.adoption import adopt
-from lb.deploy.bootstrap import listed_claims
+from lb.deploy.bootstrap import listed_registrations
 from lb.deploy.foreign_edit import compare
 from lb.deploy.last_view import VIEW_NAME, read_view
 from lb.deploy.pause import Freeze
@@ -25,7 +25,7 @@ from lb.haproxy.server_state import difference, parse_servers
 from lb.haproxy.state_file import make_state
 from lb.policy.plan import Backend, Plan, PlanConfig, Server
 from lb.render.marked_renderer import MarkedRenderer
-from lb.render.owner_file import OwnerFile
+from lb.render.owner_file import UserConfig
 from lb.render.renderer import RenderConfig
 from lb.stored import DamagedError, decode
 from tests.fuzz.agent import folder, written
@@ -87,8 +87,8 @@ def haproxy_cfg(data: bytes) -> None:
 @target(ConfigError, seeds=lambda: [OWNED, *stored("lb-*/haproxy.cfg")])
 def owned_cfg(data: bytes) -> None:
     """Add managed blocks to a user-managed haproxy.cfg, and remove them again."""
-    backends = tuple(dict.fromkeys(OwnerFile(with_gaps(data)).backends))[:MAX_BACKENDS]
-    listed_claims(data, PlanConfig(backends=backends or ("web",)))
+    backends = tuple(dict.fromkeys(UserConfig(with_gaps(data)).backends))[:MAX_BACKENDS]
+    listed_registrations(data, PlanConfig(backends=backends or ("web",)))
     unmarked(data)
     renderer = MarkedRenderer(data, backends, RenderConfig())
     new = (Backend(name, (Server("new", "new", name, "10.9.9.9", 80, 100, 7),)) for name in backends)
@@ -137,12 +137,12 @@ def last_members(data: bytes) -> None:
 )
 def small_files(data: bytes) -> None:
     """Parse the JSON state files: worker record, freeze, admin states, start parameters and drains."""
-    for kind in (WorkerRecord, Freeze, States, Start, tuple[Drain, ...]):
+    for kind in (WorkerRecord, Freeze, States, Start, tuple[DrainRecord, ...]):
         with suppress(DamagedError):
             decode(data, kind)
 
 
-@target(DamagedError, seeds=lambda: [msgspec.msgpack.encode((Drain(b"web-1", True, 1),))])
+@target(DamagedError, seeds=lambda: [msgspec.msgpack.encode((DrainRecord(b"web-1", True, 1),))])
 def drains(data: bytes) -> None:
     """Parse the list of drained servers that another load balancer sends."""
     read_words(data)

@@ -6,7 +6,7 @@ from gossip.errors import RemoteProtocolError
 from gossip.serf.anti_entropy import read_state
 from gossip.serf.config import SerfConfig
 from gossip.serf.node import LocalMember, SerfNode
-from gossip.serf.portions import portions
+from gossip.serf.portions import split_into_chunks
 from gossip.wire.address import Address
 from gossip.wire.codec import encode
 from gossip.wire.messages import PushPull, UserMessage
@@ -62,7 +62,7 @@ def push_pull_states(data: bytes) -> None:
     """Merge the Serf state of a push/pull in chunks."""
     node = _node()
     remote = PushPull(True, (), data)
-    for chunk in portions(remote, read_state(data), node.clocks, joining=True):
+    for chunk in split_into_chunks(remote, read_state(data), node.clocks, joining=True):
         node.merge_remote_state(chunk, initiated=True, now=0.0)
     _run_timers(node)
 

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from gossip.errors import RemoteProtocolError
-from gossip.ipc.protocol import Request, RequestReader, encode_response
+from gossip.ipc.protocol import IpcRequest, RequestReader, encode_response
 from gossip.wire.object_reader import CHUNK_BYTES
 
 HOST = "127.2.1.1"
@@ -19,11 +19,11 @@ TIMEOUT = 20.0
 GARBAGE = (b"HTTP/1.1 400 Bad Request\r\n\r\n", b"\xc1", b"\xdd\xff\xff\xff\xff", b"\x91" * 3000)
 """Bytes that a server of another protocol, or a hostile server, might send."""
 
-Answer = Callable[[Request], bytes | None]
+Answer = Callable[[IpcRequest], bytes | None]
 """A function that returns the bytes to send for a request, or None to close the connection."""
 
 
-class LastWords(bytes):
+class FinalResponse(bytes):
     """A response after which the fake agent closes the connection."""
 
 
@@ -44,12 +44,12 @@ def scripted_agent(answer: Answer, *, path: Path | None = None) -> Iterator[str]
             assert not thread.is_alive()
 
 
-def handshaking(answer: Answer) -> Answer:
+def with_handshake(answer: Answer) -> Answer:
     """Wrap `answer` so that the handshake succeeds and all other requests go to `answer`."""
     return lambda request: encode_response(request) if request.command == "handshake" else answer(request)
 
 
-def saying(data: bytes) -> Answer:
+def respond_once(data: bytes) -> Answer:
     """Return a script that sends `data` for the first request and closes the connection on the second."""
     rest = [data]
     return lambda _request: rest.pop() if rest else None
@@ -71,7 +71,7 @@ def _serve(listener: socket.socket, answer: Answer) -> None:
                     if reply is None:
                         return
                     connection.sendall(reply)
-                    if isinstance(reply, LastWords):
+                    if isinstance(reply, FinalResponse):
                         return
         except (OSError, RemoteProtocolError):
             return

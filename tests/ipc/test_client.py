@@ -12,15 +12,15 @@ from gossip.ipc.bodies import (
     Auth,
     ForceLeave,
     Handshake,
-    Join,
     JoinCount,
+    JoinRequest,
     LogLine,
     Member,
     MemberFilter,
     MemberList,
     MonitorLevel,
     Stats,
-    Stop,
+    StopRequest,
     StreamFilter,
     TagChange,
 )
@@ -32,10 +32,17 @@ from gossip.ipc.client import (
     CommandRefusedError,
     Timeouts,
 )
-from gossip.ipc.protocol import Request, encode_record, encode_response
+from gossip.ipc.protocol import IpcRequest, encode_record, encode_response
 from gossip.ipc.query_bodies import QueryRecord, SendQuery
 from gossip.wire.object_reader import CHUNK_BYTES
-from tests.ipc.scripted_agent import GARBAGE, HOST, LastWords, handshaking, saying, scripted_agent
+from tests.ipc.scripted_agent import (
+    GARBAGE,
+    HOST,
+    FinalResponse,
+    respond_once,
+    scripted_agent,
+    with_handshake,
+)
 
 MEMBER = Member("n", b"\x7f\0\0\1", 7946, {"role": "web"}, "alive", 1, 5, 2, 2, 5, 5)
 BODIES = {
@@ -66,13 +73,13 @@ def accepting(requests):
             ("members-filtered", MemberFilter("n", "alive", {"role": "w.*"})),
         ),
         (Client.stats, {"agent": {"name": "n"}}, ("stats", None)),
-        (lambda c: c.join(["a", "b:1"], replay=True), 2, ("join", Join(("a", "b:1"), True))),
+        (lambda c: c.join(["a", "b:1"], replay=True), 2, ("join", JoinRequest(("a", "b:1"), True))),
         (Client.leave, None, ("leave", None)),
         (lambda c: c.force_leave("n", prune=True), None, ("force-leave", ForceLeave("n", True))),
         (lambda c: c.change_tags({"a": "b"}, delete=["c"]), None, ("tags", TagChange({"a": "b"}, ("c",)))),
         (lambda c: c.stream("user"), 2, ("stream", StreamFilter("user"))),
         (lambda c: c.monitor("debug"), 2, ("monitor", MonitorLevel("debug"))),
-        (lambda c: c.stop(7), None, ("stop", Stop(7))),
+        (lambda c: c.stop(7), None, ("stop", StopRequest(7))),
     ],
 )
 def test_each_method_sends_one_request_after_the_handshake(call, result, request_):
@@ -80,14 +87,14 @@ def test_each_method_sends_one_request_after_the_handshake(call, result, request
     with scripted_agent(accepting(requests)) as address, Client(address) as client:
         assert call(client) == result
         assert client.address == address
-    assert requests == [Request("handshake", 1, Handshake(1)), Request(request_[0], 2, request_[1])]
+    assert requests == [IpcRequest("handshake", 1, Handshake(1)), IpcRequest(request_[0], 2, request_[1])]
 
 
 def test_auth_is_sent_directly_after_the_handshake():
     requests = []
     with scripted_agent(accepting(requests)) as address, Client(address, auth_key="secret") as client:
         client.stats()
-    assert requests[1] == Request("auth", 2, Auth("secret"))
+    assert requests[1] == IpcRequest("auth", 2, Auth("secret"))
 
 
 def test_an_agent_is_reached_through_a_unix_socket(tmp_path):
@@ -210,7 +217,7 @@ def test_a_connection_reset_is_reported_with_its_reason():
 
 
 def test_an_invalid_regular_expression_is_distinguished_from_a_stopped_agent():
-    hang_up = handshaking(lambda _request: None)
+    hang_up = with_handshake(lambda _request: None)
     refused = pytest.raises(CommandRefusedError, match="as it does when a regular expression is invalid")
     with scripted_agent(hang_up) as address, Client(address) as client, refused:
         client.members_filtered(name="(")
@@ -224,15 +231,15 @@ def test_an_error_response_carries_the_agents_message_and_keeps_the_connection_u
             return encode_response(request, error="1 error occurred:\n\t* no\n\n")
         return encode_response(request, body=BODIES[request.command])
 
-    with scripted_agent(handshaking(refuse_once)) as address, Client(address) as client:
+    with scripted_agent(with_handshake(refuse_once)) as address, Client(address) as client:
         with pytest.raises(CommandRefusedError, match="1 error occurred:\n\t"):
             client.join(["x"])
         assert client.members() == (MEMBER,)
 
 
-@pytest.mark.parametrize("data", [*GARBAGE, encode_response(Request("handshake", 99, None)), b"\x80"])
+@pytest.mark.parametrize("data", [*GARBAGE, encode_response(IpcRequest("handshake", 99, None)), b"\x80"])
 def test_a_server_that_speaks_another_protocol_is_rejected(data):
-    with scripted_agent(saying(data)) as address, pytest.raises(RemoteProtocolError):
+    with scripted_agent(respond_once(data)) as address, pytest.raises(RemoteProtocolError):
         Client(address)
 
 
@@ -240,7 +247,7 @@ def test_records_come_in_order_and_end_with_the_connection():
     def answer(request):
         tail = encode_record(2, LogLine("b")) + encode_record(2, LogLine("c"))
         return (
-            LastWords(encode_response(request) + tail)
+            FinalResponse(encode_response(request) + tail)
             if request.command == "monitor"
             else encode_response(request)
         )
@@ -322,11 +329,11 @@ def test_an_unexpected_response_is_a_protocol_error():
     with scripted_agent(answer) as address, Client(address, timeouts=Timeouts(answer=5.0)) as client:
         client.monitor()
         seq, _ = client._conversation.send("leave")
-        client._conversation.receive_data(encode_response(Request("leave", seq, None)))
+        client._conversation.receive_data(encode_response(IpcRequest("leave", seq, None)))
         with pytest.raises(RemoteProtocolError, match="unexpected response to request 3"):
             next(client.records())
         other, _ = client._conversation.send("leave")
         client._conversation.send("leave")
-        client._conversation.receive_data(encode_response(Request("leave", other, None)))
+        client._conversation.receive_data(encode_response(IpcRequest("leave", other, None)))
         with pytest.raises(RemoteProtocolError, match="unexpected response to request 4"):
             client.stop(2)

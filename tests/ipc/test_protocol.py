@@ -14,8 +14,8 @@ from gossip.errors import RemoteProtocolError
 from gossip.ipc.bodies import (
     Auth,
     Handshake,
-    Join,
     JoinCount,
+    JoinRequest,
     LogLine,
     MemberFilter,
     MemberList,
@@ -37,10 +37,10 @@ from gossip.ipc.protocol import (
     UNSUPPORTED_COMMAND,
     ClientConversation,
     Command,
+    IpcRequest,
+    IpcResponse,
     Pushed,
-    Request,
     RequestReader,
-    Response,
     encode_record,
     encode_response,
 )
@@ -147,7 +147,7 @@ def test_single_exchanges_leave_nothing_unread(vector):
     conversation._last_seq = requests[0].seq - 1  # The exchange is an excerpt from a longer conversation
     conversation.send(Command(requests[0].command), requests[0].body)
     first, *records = events_of(conversation, recorded)
-    assert isinstance(first, Response)
+    assert isinstance(first, IpcResponse)
     assert first.error == vector["decoded"]["response"][0]["Error"]
     assert all(isinstance(record.record, LogLine) for record in records)
     ours = encode_response(requests[0], error=first.error, body=first.body)
@@ -184,7 +184,7 @@ def test_text_that_is_not_utf8_round_trips():
     conversation = ClientConversation()
     _, data = conversation.send(Command.MEMBERS_FILTERED, MemberFilter(name=name))
     assert b"\xff\x00n" in data
-    assert requests_in(data) == [Request("members-filtered", 1, MemberFilter(name=name))]
+    assert requests_in(data) == [IpcRequest("members-filtered", 1, MemberFilter(name=name))]
 
 
 # The rules for which headers are followed by a body (docs/protocol 6.1)
@@ -192,13 +192,13 @@ def test_text_that_is_not_utf8_round_trips():
 
 @pytest.mark.parametrize("command", ["members", "leave", "stats"])
 def test_commands_without_a_body_are_complete_after_their_header(command):
-    assert requests_in(pack({"Command": command, "Seq": 1})) == [Request(command, 1, None)]
+    assert requests_in(pack({"Command": command, "Seq": 1})) == [IpcRequest(command, 1, None)]
 
 
 def test_a_command_with_a_body_waits_for_it():
     assert requests_in(pack({"Command": "join", "Seq": 1})) == []
     assert requests_in(pack({"Command": "join", "Seq": 1}, {"Existing": ["a"]})) == [
-        Request("join", 1, Join(("a",)))
+        IpcRequest("join", 1, JoinRequest(("a",)))
     ]
 
 
@@ -240,33 +240,36 @@ def test_an_invalid_request_header_is_a_protocol_error(message):
     ],
 )
 def test_an_error_response_includes_an_empty_body_if_the_command_has_one(command, zero):
-    assert unpack(encode_response(Request(command, 3, None), error="no")) == [{"Error": "no", "Seq": 3}, zero]
+    assert unpack(encode_response(IpcRequest(command, 3, None), error="no")) == [
+        {"Error": "no", "Seq": 3},
+        zero,
+    ]
 
 
 @pytest.mark.parametrize("error", [AUTHENTICATION_REQUIRED, HANDSHAKE_REQUIRED])
 def test_errors_detected_before_dispatch_have_no_body(error):
-    data = encode_response(Request("members", 1, None), error=error)
+    data = encode_response(IpcRequest("members", 1, None), error=error)
     assert unpack(data) == [{"Error": error, "Seq": 1}]
     conversation = ClientConversation()
     conversation.send(Command.MEMBERS)
-    assert events_of(conversation, data) == [Response("members", 1, error, None)]
+    assert events_of(conversation, data) == [IpcResponse("members", 1, error, None)]
 
 
 @pytest.mark.parametrize("command", ["get-coordinates", "no-such-command"])
 def test_an_unknown_command_is_rejected_without_a_body(command):
-    data = encode_response(Request(command, 4, None), error=UNSUPPORTED_COMMAND)
+    data = encode_response(IpcRequest(command, 4, None), error=UNSUPPORTED_COMMAND)
     assert unpack(data) == [{"Error": "Unsupported command", "Seq": 4}]
 
 
 @pytest.mark.parametrize("command", ["install-key", "use-key", "remove-key", "list-keys"])
 def test_a_failed_key_command_includes_the_empty_body_that_serf_clients_expect(command):
-    data = encode_response(Request(command, 4, None), error="no")
+    data = encode_response(IpcRequest(command, 4, None), error="no")
     counts = {"NumNodes": 0, "NumErr": 0, "NumResp": 0}
     assert unpack(data) == [{"Error": "no", "Seq": 4}, {"Messages": {}, "Keys": None, **counts}]
 
 
 def test_a_coordinate_that_is_not_known_is_all_zero():
-    data = encode_response(Request("get-coordinate", 4, None), body=FoundCoordinate(is_known=False))
+    data = encode_response(IpcRequest("get-coordinate", 4, None), body=FoundCoordinate(is_known=False))
     coordinate = {"Adjustment": 0.0, "Error": 0.0, "Height": 0.0, "Vec": None}
     assert unpack(data) == [{"Error": "", "Seq": 4}, {"Coord": coordinate, "Ok": False}]
 
@@ -282,17 +285,17 @@ def test_a_coordinate_that_is_not_known_is_all_zero():
 )
 def test_a_response_body_is_sent_where_the_command_has_one(command, body):
     conversation = ClientConversation()
-    request = Join(("a",)) if command == "join" else None
+    request = JoinRequest(("a",)) if command == "join" else None
     conversation.send(Command(command), request)
-    data = encode_response(Request(command, 1, request), body=body)
-    assert events_of(conversation, data) == [Response(command, 1, "", body)]
+    data = encode_response(IpcRequest(command, 1, request), body=body)
+    assert events_of(conversation, data) == [IpcResponse(command, 1, "", body)]
 
 
 def test_a_missing_or_unexpected_response_body_fails_an_assertion():
     with pytest.raises(AssertionError, match="leave has no response body"):
-        encode_response(Request("leave", 1, None), body=JoinCount(1))
+        encode_response(IpcRequest("leave", 1, None), body=JoinCount(1))
     with pytest.raises(AssertionError, match="join needs a response body"):
-        encode_response(Request("join", 1, None))
+        encode_response(IpcRequest("join", 1, None))
 
 
 def test_a_request_with_the_wrong_body_fails_an_assertion():
@@ -311,8 +314,8 @@ def test_records_belong_to_the_subscription_with_their_number():
     monitor, _ = conversation.send(Command.MONITOR, MonitorLevel("info"))
     joined = StreamEvent("member-join", {"Event": "member-join", "Members": []})
     data = (
-        encode_response(Request("stream", stream, None))
-        + encode_response(Request("monitor", monitor, None))
+        encode_response(IpcRequest("stream", stream, None))
+        + encode_response(IpcRequest("monitor", monitor, None))
         + encode_record(monitor, LogLine("line"))
         + encode_record(stream, joined)
     )
@@ -322,7 +325,7 @@ def test_records_belong_to_the_subscription_with_their_number():
 def test_a_record_for_a_rejected_subscription_is_a_protocol_error():
     conversation = ClientConversation()
     conversation.send(Command.MONITOR, MonitorLevel("loud"))
-    refused = encode_response(Request("monitor", 1, None), error="Unknown log level: LOUD")
+    refused = encode_response(IpcRequest("monitor", 1, None), error="Unknown log level: LOUD")
     events_of(conversation, refused)
     with pytest.raises(RemoteProtocolError, match="response to request 1, which was never sent"):
         events_of(conversation, encode_record(1, LogLine("x")))

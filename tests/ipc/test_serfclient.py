@@ -64,7 +64,7 @@ def test_members_come_with_all_their_fields(cluster, client):
     ],
     ids=lambda _: "",
 )
-def test_every_command_answers_what_serf_answers(cluster, client, call: Call):
+def test_every_command_responds_like_serf(cluster, client, call: Call):
     """The two agents differ only in their address, so all other parts of the responses must be equal."""
     answers = [
         _normalized(call(client(cluster.start(program, "c1", "-tag=role=web")))) for program in (OURS, SERF)

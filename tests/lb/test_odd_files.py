@@ -7,7 +7,7 @@ import pytest
 
 from gossip.errors import ConfigError
 from lb.deploy.adoption import adopt
-from lb.deploy.bootstrap import listed_claims
+from lb.deploy.bootstrap import listed_registrations
 from lb.deploy.server_diff import find_change
 from lb.haproxy.bind import listeners
 from lb.haproxy.config_text import BLANK_DIGEST, configured_servers, weights
@@ -56,7 +56,7 @@ READERS: tuple[Callable[[bytes], object], ...] = (
     find_missing_descriptors,
     only_marked,
     unmarked,
-    lambda content: listed_claims(content, PlanConfig()),
+    lambda content: listed_registrations(content, PlanConfig()),
     lambda content: find_change(FILE.encode(), content),
     lambda content: find_change(content, content + b"backend new\n server c 10.0.0.3:80\n"),
     lambda content: adopt(content, "/run/haproxy.sock"),

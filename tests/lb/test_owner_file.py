@@ -13,7 +13,7 @@ import trio
 from gossip.errors import ConfigError
 from lb.cli import run as gossip_lb
 from lb.deploy.config_file import ConfigFile
-from lb.deploy.ownership import find
+from lb.deploy.ownership import read_from_disk
 from lb.haproxy.config_text import is_ours
 from lb.haproxy.marks import BEGIN, END, has_marks, without_marked
 from lb.owner_edits import LOOK_INTERVAL
@@ -426,9 +426,11 @@ def test_files_of_gossip_lb_stay_wholly_its_own(site: Site) -> None:
     site.config.write_bytes(site.content({}))
     config = lb_config(site, **FLAGS)
     file = ConfigFile(site.config, config.validator)
-    assert not shares_file(config, find(file))
+    assert not shares_file(config, read_from_disk(file))
     write(site)
-    assert shares_file(config, find(file))
-    assert not shares_file(lb_config(site, **FLAGS, take_over=True), find(file))
-    assert not shares_file(lb_config(site, listen=()), find(file)), "nobody named a backend"
-    assert shares_file(lb_config(site, backends=("web",)), find(file)), "the default's name, but given"
+    assert shares_file(config, read_from_disk(file))
+    assert not shares_file(lb_config(site, **FLAGS, take_over=True), read_from_disk(file))
+    assert not shares_file(lb_config(site, listen=()), read_from_disk(file)), "nobody named a backend"
+    assert shares_file(lb_config(site, backends=("web",)), read_from_disk(file)), (
+        "the default's name, but given"
+    )

@@ -14,17 +14,17 @@ from gossip.agent import service
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.service import EXIT_LEFT, Agent
 from gossip.errors import ConfigError
-from lb.beside import beside
+from lb.beside import with_agent_listeners
 from lb.cli import run as gossip_lb
 from lb.config import LbConfig
 from lb.config_sources import DEFAULT_TAGS, load_lb_config
 from lb.controller import _words
 from lb.deploy.haproxy_balancer import MAX_REMEMBERED_DRAINS
-from lb.deploy.ownership import Origin
+from lb.deploy.ownership import FileOrigin
 from lb.haproxy.client import HAProxy
 from lb.haproxy.config_text import configured_servers
 from lb.haproxy.master import Processes
-from lb.parts import Parts
+from lb.parts import Daemon
 from lb.policy.decision import Change, Reason
 from lb.policy.plan import PlanConfig
 from lb.render.renderer import default_template
@@ -71,7 +71,7 @@ class Balanced:
     def __init__(self, site: Site, nursery: trio.Nursery) -> None:
         self.site = site
         self.agent: Agent
-        self.balancer: Parts
+        self.balancer: Daemon
         self.haproxy = HAProxy(site.sockets, runtime_timeout=5)
         self._nursery = nursery
         self._peers: dict[str, trio.CancelScope] = {}
@@ -108,7 +108,7 @@ class Balanced:
 @asynccontextmanager
 async def balancing(site: Site, **more: object) -> AsyncIterator[Balanced]:
     config = lb_config(site, **more)
-    balancer = Parts(config, config.plan(allow_loopback=True))
+    balancer = Daemon(config, config.plan(allow_loopback=True))
     inheritance = await trio.to_thread.run_sync(balancer.open)
     try:
         await balancer.check()
@@ -206,11 +206,11 @@ async def test_own_listeners_are_no_servers(site: Site, caplog: pytest.LogCaptur
 
 def test_agents_own_endpoints_are_no_servers() -> None:
     config = AgentConfig(node_name="x", bind="10.0.0.1", advertise="10.0.0.2", rpc_addr="10.0.0.1:7373")
-    assert beside(config, PlanConfig()).own_listeners == {
+    assert with_agent_listeners(config, PlanConfig()).own_listeners == {
         *(("10.0.0.1", 7946), ("10.0.0.2", 7946), ("10.0.0.1", 7373))
     }
     config = AgentConfig(node_name="x", bind="[::]:1", rpc_addr="unix:/x")
-    assert beside(config, PlanConfig()).own_listeners == {("::", 1)}
+    assert with_agent_listeners(config, PlanConfig()).own_listeners == {("::", 1)}
 
 
 @pytest.mark.trio
@@ -417,7 +417,7 @@ async def test_haproxy_that_does_not_exist_is_found_out_before_gossip_begins(sit
 @pytest.mark.trio
 async def test_loopback_members_are_for_agents_on_loopback_only(site: Site) -> None:
     def seeds_for(bind: str) -> bool:
-        return beside(AgentConfig(node_name="x", bind=bind), PlanConfig()).allow_loopback
+        return with_agent_listeners(AgentConfig(node_name="x", bind=bind), PlanConfig()).allow_loopback
 
     assert [seeds_for(b) for b in ("127.0.0.1", "[::1]:1", "localhost", "0.0.0.0", "example.org")] == [
         True,
@@ -430,14 +430,14 @@ async def test_loopback_members_are_for_agents_on_loopback_only(site: Site) -> N
 
 def test_nothing_is_left_locked_when_the_start_fails(site: Site) -> None:
     config = lb_config(site, validate_command=("false", "{file}"))
-    balancer = Parts(config, config.plan(allow_loopback=True))
+    balancer = Daemon(config, config.plan(allow_loopback=True))
     with pytest.raises(Exception, match="false refused"):
         balancer.open()
     config = lb_config(site)
-    balancer = Parts(config, config.plan(allow_loopback=True))
-    assert balancer.open().origin is Origin.NOWHERE
+    balancer = Daemon(config, config.plan(allow_loopback=True))
+    assert balancer.open().origin is FileOrigin.NOWHERE
     with pytest.raises(ConfigError, match="holds it"):
-        Parts(config, config.plan(allow_loopback=True)).open()
+        Daemon(config, config.plan(allow_loopback=True)).open()
     balancer.close()
 
 
@@ -606,7 +606,7 @@ def test_second_load_balancer_on_the_same_file_is_refused(
     site: Site, capsys: pytest.CaptureFixture[str]
 ) -> None:
     config = lb_config(site)
-    balancer = Parts(config, config.plan(allow_loopback=True))
+    balancer = Daemon(config, config.plan(allow_loopback=True))
     balancer.open()
     assert gossip_lb(command(site)) == 2
     assert f"process {os.getpid()} holds it" in capsys.readouterr().err

@@ -11,7 +11,7 @@ import trio
 from gossip.serf.members import MemberStatus
 from lb.policy.plan import MemberFact, PlanConfig, plan_members
 from lb.render.marked_renderer import MarkedRenderer
-from lb.render.renderer import Frontend, RenderConfig, Renderer, Renders
+from lb.render.renderer import ConfigRenderer, Frontend, RenderConfig, Renderer
 from tests.lb.render.owners import DEFAULTS
 from tests.real_haproxy import HOST, Site
 
@@ -44,7 +44,7 @@ async def applications(answers: Mapping[str, str]) -> AsyncIterator[tuple[dict[s
         nursery.cancel_scope.cancel()
 
 
-def owners(site: Site, defaults: str = "", backend: str = "") -> Renders:
+def owners(site: Site, defaults: str = "", backend: str = "") -> ConfigRenderer:
     """Return the renderer of a person's file with these lines of his."""
     text = (
         f"{DEFAULTS}{defaults}frontend www\n    bind {HOST}:{site.port}\n    default_backend web\n"
@@ -54,7 +54,7 @@ def owners(site: Site, defaults: str = "", backend: str = "") -> Renders:
     return MarkedRenderer(text.encode(), ("web",), config)
 
 
-def ours(site: Site) -> Renders:
+def ours(site: Site) -> ConfigRenderer:
     """Return the renderer of the built-in template with the line in `defaults_lines`."""
     return Renderer(
         RenderConfig(

@@ -48,7 +48,7 @@ from gossip.wire.serf_messages import MAX_U64, JoinIntent, LeaveIntent, Query, U
 from gossip.wire.stream import MAX_COMPRESSED_BYTES, MAX_FRAME_BYTES
 from tests.properties.claims import PARTS
 from tests.properties.test_forged_claims import NAMES, VICTIM, forge, formed, is_whole, nodes
-from tests.serf.rig import ME, PORT, Rig, home, host
+from tests.serf.rig import ME, PORT, Rig, address_of, host
 from tests.sim.rig import advance, until
 from tests.wire.lzw_writer import zeros
 
@@ -87,7 +87,7 @@ def deliver_datagram(rig, datagram, envelope=PLAIN):
         parts = envelope.open_packet(datagram, rig.now)
     except RemoteProtocolError:
         return 1
-    rig.node.receive_packet(parts, home("n4"), rig.now)
+    rig.node.receive_packet(parts, address_of("n4"), rig.now)
     return rig.node.rejected - before
 
 

@@ -9,13 +9,13 @@ from gossip.errors import RemoteProtocolError
 from gossip.serf.config import SerfConfig
 from gossip.serf.roster import GONE
 from gossip.swim.config import SwimConfig
-from gossip.swim.deadlines import LEFTOVERS_TOLERATED
+from gossip.swim.deadlines import MAX_STALE_ENTRIES
 from gossip.swim.effects import SendPacket
 from gossip.swim.reclaim import PINGS
 from gossip.wire.messages import PushPull
 from gossip.wire.packet import MAX_PARTS_SENT
 from tests.properties.claims import PARTS, STATES
-from tests.serf.rig import STRANGER, Rig
+from tests.serf.rig import UNKNOWN_PEER, Rig
 
 TIGHT = SerfConfig(
     swim=SwimConfig(max_members=4, max_relays=2, packet_budget=300),
@@ -54,7 +54,7 @@ def check(rig: Rig) -> None:
     assert len(swim.reclaims._pinged) <= 2 * PINGS * len(swim.reclaims)
     timers = FIXED_TIMERS + members + 2 * members + swim.config.max_relays + len(swim.reclaims)
     assert len(swim.deadlines) <= timers
-    assert len(swim.deadlines._heap) <= 2 * timers + LEFTOVERS_TOLERATED
+    assert len(swim.deadlines._heap) <= 2 * timers + MAX_STALE_ENTRIES
     for packet in rig.emitted(SendPacket):
         assert len(packet.parts) <= MAX_PARTS_SENT
     rig.forget()
@@ -73,7 +73,7 @@ def test_tables_and_queues_stay_within_their_limits(steps):
             with contextlib.suppress(RemoteProtocolError):
                 rig.node.merge_remote_state(heard, initiated=False, now=rig.now)
         else:
-            rig.node.receive_packet(heard, STRANGER, rig.now)
+            rig.node.receive_packet(heard, UNKNOWN_PEER, rig.now)
         check(rig)
         rig.advance(pause)
         check(rig)
@@ -82,7 +82,7 @@ def test_tables_and_queues_stay_within_their_limits(steps):
 @given(st.lists(PARTS, max_size=30))
 def test_packets_exceed_the_budget_only_if_they_cannot_be_split(parts):
     rig = Rig(TIGHT, members=["n1", "n2"])
-    rig.node.receive_packet(parts, STRANGER, rig.now)
+    rig.node.receive_packet(parts, UNKNOWN_PEER, rig.now)
     rig.advance(5.0)
     packets = [packet.parts for packet in rig.emitted(SendPacket) if len(packet.parts) > 1]
     buddies = {0, 3}  # a ping and its suspect message (Lifeguard's buddy system) are never split

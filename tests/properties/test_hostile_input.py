@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from gossip.errors import RemoteProtocolError
 from gossip.swim.effects import MessageRejected
 from tests.properties.claims import HOSTILE, PARTS, STATES
-from tests.serf.rig import ME, Rig, home
+from tests.serf.rig import ME, Rig, address_of
 
 
 def fingerprint(rig: Rig) -> object:
@@ -46,7 +46,7 @@ def test_rejected_message_changes_nothing(parts):
     for part in parts:
         rig.forget()
         before, rejected = fingerprint(rig), rig.node.rejected
-        rig.node.receive_packet([part], home("n4"), rig.now)
+        rig.node.receive_packet([part], address_of("n4"), rig.now)
         if rig.node.rejected > rejected:
             assert fingerprint(rig) == before
             assert [type(effect) for effect in rig.effects()] == [MessageRejected]
@@ -56,7 +56,7 @@ def test_rejected_message_changes_nothing(parts):
 def test_no_packet_or_later_timer_raises(packets):
     rig = populated_rig()
     for parts, pause in packets:
-        rig.node.receive_packet(parts, home("n1"), rig.now)
+        rig.node.receive_packet(parts, address_of("n1"), rig.now)
         rig.advance(pause)
         rig.node.local_state(join=False)
         assert all(isinstance(tag, str) for member in rig.node.members() for tag in member.tags)
@@ -78,7 +78,7 @@ def test_node_can_send_events_and_leave_after_any_input(inputs):
     rig = populated_rig()
     for state in inputs:
         if isinstance(state, bytes):
-            rig.node.receive_packet([state], home("n4"), rig.now)
+            rig.node.receive_packet([state], address_of("n4"), rig.now)
             continue
         try:
             rig.merge(None, *state.nodes)

@@ -10,7 +10,7 @@ from gossip.wire.address import pack_address
 from gossip.wire.codec import decode
 from gossip.wire.messages import Ack, Dead, MemberState, Ping, PushPull
 from tests.properties.claims import PARTS, STATES
-from tests.serf.rig import ME, STRANGER, Rig, alive, host
+from tests.serf.rig import ME, UNKNOWN_PEER, Rig, alive, host
 from tests.sim.rig import LOCAL, advance, block, cluster_of
 
 RANK = {MemberState.ALIVE: 0, MemberState.SUSPECT: 1, MemberState.DEAD: 2, MemberState.LEFT: 2}
@@ -53,7 +53,7 @@ def test_messages_only_move_a_member_forward(heard):
                     continue
                 check_progress(before, view(rig.node))
         else:
-            rig.node.receive_packet([claim], STRANGER, rig.now)
+            rig.node.receive_packet([claim], UNKNOWN_PEER, rig.now)
             check_progress(before, view(rig.node))
 
 
@@ -68,7 +68,7 @@ def test_node_always_considers_itself_alive(heard):
             except RemoteProtocolError:
                 continue
         else:
-            rig.node.receive_packet([claim], STRANGER, rig.now)
+            rig.node.receive_packet([claim], UNKNOWN_PEER, rig.now)
         row = rig.node.swim.table.by_name[ME]
         assert row.state is MemberState.ALIVE
         assert row.incarnation == row.alive.incarnation >= incarnation
@@ -86,7 +86,7 @@ def test_clocks_never_go_back(heard):
             except RemoteProtocolError:
                 continue
         else:
-            rig.node.receive_packet([claim], STRANGER, rig.now)
+            rig.node.receive_packet([claim], UNKNOWN_PEER, rig.now)
         stats = rig.node.stats()
         after = [int(stats[f"{clock}_time"]) for clock in ("member", "event", "query")]
         assert all(new >= old for old, new in zip(before, after, strict=True))

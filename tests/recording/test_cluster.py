@@ -8,7 +8,7 @@ from gossip.recording.graph import dump_state
 from gossip.recording.recorder import Recorder, record
 from gossip.serf.node import SerfNode
 from gossip.sim.swarm import swarm
-from gossip.sim.trial import Trial
+from gossip.sim.trial import ScenarioRun
 from tests.recording.rig import Recorded
 
 WINDOW = 50
@@ -17,7 +17,7 @@ WINDOW = 50
 
 def run(seed: int) -> str:
     # Form the cluster by joining. A pre-formed cluster is set up without calling the recorded methods.
-    outcome = Trial(replace(swarm(seed, most_nodes=6), start="join")).run()
+    outcome = ScenarioRun(replace(swarm(seed, most_nodes=6), start="join")).run()
     assert outcome.failure is None, report(outcome)
     return outcome.digest
 

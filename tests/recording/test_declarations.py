@@ -30,7 +30,7 @@ from gossip.settings.setting import Declared, settings_of
 from gossip.wire.codec import encode
 from gossip.wire.messages import Alive
 from tests.recording.rig import START, Recorded
-from tests.serf.rig import alive, home
+from tests.serf.rig import alive, address_of
 
 LEAST_ABOVE = 1e-9
 SETTINGS = settings_of(AgentConfig)
@@ -72,10 +72,10 @@ def test_agent_with_any_settings_replays_a_failed_join_and_a_member_failure(choi
     config = load_config(environ={f"GOSSIP_{name.upper()}": text for name, text in (chosen | others).items()})
     recorded = recorded_agent(config)
     node = recorded.node
-    node.seeds_resolved(1, {"seed": (home("n1"),)}, (), START)
-    node.contact_ended(1, home("n1"), "refused", now=START)
+    node.seeds_resolved(1, {"seed": (address_of("n1"),)}, (), START)
+    node.contact_ended(1, address_of("n1"), "refused", now=START)
     recorded.settle()
-    node.receive_packet([encode(alive("n1"))], home("n1"), START)
+    node.receive_packet([encode(alive("n1"))], address_of("n1"), START)
     recorded.settle()
     recorded.advance(60.0)
     assert recorded.check().effects

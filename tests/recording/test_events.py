@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from msgspec import ValidationError
 
 from gossip.errors import GossipError
-from gossip.recording.events import EVENTS, event_row, follow, member_row, read_event, read_member
+from gossip.recording.events import EVENTS, apply_events, event_row, member_row, read_event, read_member
 from gossip.recording.inputs import plain
 from gossip.recording.rows import RecordingError, pack_row, unpack_rows
 from gossip.serf.effects import MemberEvent, MemberFailed
@@ -45,7 +45,7 @@ def test_final_member_table_is_reconstructed_from_the_events(inputs):
     recording = recorded.dump()
     table = recording.first_table()
     for step in recording.steps():
-        follow(table, step.effects)
+        apply_events(table, step.effects)
     assert [row[:7] for row in sorted_rows(table)] == [
         member_row(member)[:7] for member in sorted(recorded.bare.members(), key=lambda member: member.name)
     ]

@@ -29,7 +29,7 @@ from gossip.swim.config import SwimConfig
 from gossip.swim.deadlines import Timer
 from gossip.wire.codec import encode
 from tests.recording.rig import START, new_node
-from tests.serf.rig import alive, home
+from tests.serf.rig import alive, address_of
 
 
 def rows_of(state: bytes) -> list[list[object]]:
@@ -296,7 +296,7 @@ def test_member_metadata_is_not_redacted():
     """Metadata may happen to start with the same bytes as a query. Redacting it would corrupt the state."""
     node = new_node()
     meta = b"\x08\x04 no query"
-    node.receive_packet([encode(alive("n1", meta=meta))], home("n1"), START)
+    node.receive_packet([encode(alive("n1", meta=meta))], address_of("n1"), START)
     assert load_state(dump_state(node)).member("n1").alive.meta == meta
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from gossip.recording.hearsay import EventInferrer
-from gossip.recording.inputs import Step, plain
+from gossip.recording.inputs import RecordedCall, plain
 from gossip.serf.effects import (
     MemberFailed,
     MemberJoined,
@@ -20,7 +20,7 @@ from gossip.wire.messages import Dead, MemberState, NodeState, PushPull, Suspect
 from gossip.wire.serf_codec import encode_serf
 from gossip.wire.serf_messages import LeaveIntent
 from tests.recording.rig import START
-from tests.serf.rig import ME, alive, home
+from tests.serf.rig import ME, alive, address_of
 
 
 def inferred_events(*messages: object) -> list[object]:
@@ -30,8 +30,8 @@ def inferred_events(*messages: object) -> list[object]:
     found: list[object] = []
     for number, message in enumerate(messages):
         part = message if isinstance(message, bytes) else encode(message)
-        arguments = {"parts": (part,), "source": plain(home("n2"))}
-        found += inferrer.observe(Step(number, "receive_packet", arguments, START + number))
+        arguments = {"parts": (part,), "source": plain(address_of("n2"))}
+        found += inferrer.observe(RecordedCall(number, "receive_packet", arguments, START + number))
     return found
 
 
@@ -81,7 +81,9 @@ def test_events_are_inferred_from_a_push_pull():
     states = (MemberState.ALIVE, MemberState.SUSPECT, MemberState.DEAD, MemberState.LEFT)
     remote = PushPull(join=False, nodes=tuple(map(row, "abcd", states)), user_state=b"")
     table = {ME: SerfMember(alive(ME), MemberStatus.ALIVE, 0, START)}
-    step = Step(1, "merge_remote_state", {"remote": {"nodes": plain_rows(remote)}, "peer": "n2"}, START)
+    step = RecordedCall(
+        1, "merge_remote_state", {"remote": {"nodes": plain_rows(remote)}, "peer": "n2"}, START
+    )
     found = [(type(event), event.member.name) for event in EventInferrer(table, ME).observe(step)]
     assert found == [
         *((MemberJoined, "a"), (MemberJoined, "b"), (MemberSuspected, "b")),
@@ -96,8 +98,8 @@ def plain_rows(remote: PushPull) -> list[object]:
 def test_events_are_inferred_from_local_commands():
     table = {ME: SerfMember(alive(ME), MemberStatus.ALIVE, 0, START)}
     inferrer = EventInferrer(table, ME)
-    (updated,) = inferrer.observe(Step(1, "set_tags", {"tags": {"role": "db"}}, START))
+    (updated,) = inferrer.observe(RecordedCall(1, "set_tags", {"tags": {"role": "db"}}, START))
     assert isinstance(updated, MemberUpdated)
     assert updated.member.tags == {"role": "db"}
-    (leaving,) = inferrer.observe(Step(2, "begin_leave", {}, START))
+    (leaving,) = inferrer.observe(RecordedCall(2, "begin_leave", {}, START))
     assert isinstance(leaving, MemberLeaving)

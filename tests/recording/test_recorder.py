@@ -9,7 +9,7 @@ from gossip.recording.rows import unpack_rows
 from gossip.serf.node import SerfNode
 from gossip.wire.codec import encode
 from tests.recording.rig import START, Recorded, new_node
-from tests.serf.rig import alive, home
+from tests.serf.rig import alive, address_of
 
 READS = {
     "answer_stream_ping",
@@ -47,7 +47,7 @@ def test_every_public_method_is_recorded_or_read_only():
 
 def test_reads_change_nothing():
     recorded = Recorded()
-    recorded.node.receive_packet([encode(alive("n1")), encode(alive("n2"))], home("n1"), START)
+    recorded.node.receive_packet([encode(alive("n1")), encode(alive("n2"))], address_of("n1"), START)
     before = dump_state(recorded.bare)
     arguments = {
         "answer_stream_ping": [inspect],
@@ -99,9 +99,9 @@ def test_window_ends_at_its_byte_limit():
     recorded = Recorded(max_bytes=100)
     part = bytes(40)
     for _ in range(2):
-        recorded.node.receive_packet([part], home("n1"), START)
+        recorded.node.receive_packet([part], address_of("n1"), START)
     assert recorded.recorder.renewals == 0
-    recorded.node.receive_packet([part], home("n1"), START)
+    recorded.node.receive_packet([part], address_of("n1"), START)
     assert recorded.recorder.renewals == 1
     recorded.check()
 
@@ -120,7 +120,7 @@ def test_dump_covers_at_least_one_full_window_once_one_has_filled():
 def test_recorder_memory_is_bounded():
     recorded = Recorded(max_inputs=10**9, max_bytes=2000)
     for number in range(500):
-        recorded.node.receive_packet([bytes(50)], home("n1"), START + number)
+        recorded.node.receive_packet([bytes(50)], address_of("n1"), START + number)
         recorded.settle()
     snapshot = recorded.recorder.snapshot()
     assert sum(map(len, snapshot.inputs)) <= 2 * (2000 + 100)

@@ -15,7 +15,7 @@ from gossip.wire.serf_codec import decode_serf, encode_serf
 from gossip.wire.serf_messages import OtherSerfMessage, Query, QueryResponse, SerfMessageType, UserEvent
 from tests.properties.claims import HOSTILE, PARTS
 from tests.recording.rig import START, Recorded, new_node
-from tests.serf.rig import PORT, alive, home, host
+from tests.serf.rig import PORT, alive, address_of, host
 
 KEY = base64.b64encode(bytes(range(32)))
 
@@ -76,17 +76,17 @@ def test_user_queries_and_events_are_not_redacted(payload):
 @given(PARTS | HOSTILE)
 def test_a_redacted_message_has_the_same_effect(message):
     original, scrubbed = new_node(), new_node()
-    original.receive_packet([message], home("n1"), START)
-    scrubbed.receive_packet([redacted(message)], home("n1"), START)
+    original.receive_packet([message], address_of("n1"), START)
+    scrubbed.receive_packet([redacted(message)], address_of("n1"), START)
     assert dump_state(original) == dump_state(scrubbed)
     assert redacted(redacted(message)) == redacted(message)
 
 
 def test_name_conflict_query_is_not_redacted_and_replays():
     recorded = Recorded()
-    recorded.node.receive_packet([encode(alive("n1"))], home("n1"), START)
+    recorded.node.receive_packet([encode(alive("n1"))], address_of("n1"), START)
     asked = part(key_query("_serf_conflict", b"n1"))
-    recorded.node.receive_packet([asked], home("n1"), START)
+    recorded.node.receive_packet([asked], address_of("n1"), START)
     recorded.node.query(QueryRequest(name="_serf_conflict", payload=b"n1"), START)
     recorded.settle()
     assert redacted(asked) == asked
@@ -97,11 +97,11 @@ def test_name_conflict_query_is_not_redacted_and_replays():
 def test_no_input_path_leaks_a_key_into_a_recording(settles):
     recorded = Recorded(max_inputs=7)
     response = encode_serf(QueryResponse(3, 9, "n1", 0, b"\x08" + KEY))
-    recorded.node.receive_packet([encode(alive("n1"))], home("n1"), START)
+    recorded.node.receive_packet([encode(alive("n1"))], address_of("n1"), START)
     for number in range(4):
         original = Query(3 + number, 9, host("n1"), PORT, "n1", (), 0, 0, 10**9, "_serf_use-key", KEY)
         recorded.node.receive_packet(
-            [part(encode_serf(original)), part(response)], home("n1"), START + number
+            [part(encode_serf(original)), part(response)], address_of("n1"), START + number
         )
         recorded.node.receive_user_message(key_query(), START + number)
         recorded.node.handle_timeout(START + number + 0.5)

@@ -17,14 +17,14 @@ from gossip.recording.replay import ARGUMENTS, Replay
 from gossip.recording.rows import RecordingError, pack_row, unpack_rows
 from gossip.serf.anti_entropy import read_state
 from gossip.serf.node import SerfNode
-from gossip.serf.portions import portions
+from gossip.serf.portions import split_into_chunks
 from gossip.serf.queries import IncomingQuery, QueryRequest
 from gossip.wire.codec import encode
 from gossip.wire.messages import PushPull
 from gossip.wire.serf_codec import encode_serf
 from tests.properties.claims import HOSTILE, NAMES, PARTS, STATES
 from tests.recording.rig import START, Recorded, new_node
-from tests.serf.rig import ME, alive, home, past, state
+from tests.serf.rig import ME, alive, address_of, past, state
 
 TAGS = st.dictionaries(st.sampled_from(["role", "\udcff", "x"]), st.sampled_from(["", "web", "w" * 600]))
 PACKETS = st.tuples(
@@ -38,7 +38,7 @@ REQUESTS = st.builds(
     tags=TAGS,
     timeout=st.none() | st.floats(1, 9),
 )
-PLACES = st.dictionaries(st.sampled_from(["seed", "n1"]), st.sampled_from([(), (home("n1"), home("n2"))]))
+PLACES = st.dictionaries(st.sampled_from(["seed", "n1"]), st.sampled_from([(), (address_of("n1"), address_of("n2"))]))
 CALLS = st.one_of(
     st.tuples(st.just("announce_join")),
     st.tuples(st.just("begin_leave")),
@@ -72,7 +72,7 @@ def feed(recorded: Recorded, step: tuple[object, ...]) -> None:
     node, now = recorded.node, recorded.now
     match step:
         case ("packet", parts, source):
-            node.receive_packet(parts, home(source), now)
+            node.receive_packet(parts, address_of(source), now)
         case ("wait", seconds):
             recorded.advance(seconds)
         case ("force_leave", name, prune):
@@ -94,7 +94,7 @@ def feed(recorded: Recorded, step: tuple[object, ...]) -> None:
         case ("remember_seeds", seeds):
             node.remember_seeds(seeds)
         case ("contact_ended", attempt, error, met_others):
-            node.contact_ended(attempt, home("n1"), error, met_others=met_others, now=now)
+            node.contact_ended(attempt, address_of("n1"), error, met_others=met_others, now=now)
         case ("merge_remote_state", state, initiated, replay):
             node.merge_remote_state(state, initiated=initiated, now=now, replay=replay)
         case (verb, *args):
@@ -138,7 +138,7 @@ def test_chunked_merge_replays():
     recorded = Recorded()
     serf = encode_serf(state(7, {"n1": 3, "\udcff": 4}, ["n1"], 5, [past(4, "deploy")], 6))
     remote = PushPull(False, (), serf)
-    for portion in portions(remote, read_state(serf), recorded.node.clocks, joining=False):
+    for portion in split_into_chunks(remote, read_state(serf), recorded.node.clocks, joining=False):
         recorded.node.merge_remote_state(portion, initiated=False, now=START)
         recorded.settle()
     assert recorded.node.clocks == (6, 4, 5)

@@ -33,9 +33,9 @@ from gossip.wire.serf_messages import (
     SerfMessage,
     SerfPushPull,
 )
-from tests.swim.rig import ME, PORT, STRANGER, alive, home, host
+from tests.swim.rig import ME, PORT, UNKNOWN_PEER, address_of, alive, host
 
-__all__ = ["ME", "PORT", "STRANGER", "Rig", "alive", "home", "host", "past", "query", "rig_of", "state"]
+__all__ = ["ME", "PORT", "UNKNOWN_PEER", "Rig", "alive", "address_of", "host", "past", "query", "rig_of", "state"]
 
 E = TypeVar("E")
 
@@ -82,7 +82,7 @@ class Rig:
 
     # --- driving ------------------------------------------------------------------------------------------
 
-    def hear(self, *messages: PacketMessage, source: Address = STRANGER) -> None:
+    def hear(self, *messages: PacketMessage, source: Address = UNKNOWN_PEER) -> None:
         """Deliver one datagram that contains the memberlist `messages`."""
         self.node.receive_packet([encode(message) for message in messages], source, self.now)
 
@@ -93,7 +93,7 @@ class Rig:
     def meet(self, *names: str, meta: bytes = b"") -> None:
         """Deliver an alive message for each of `names`, and discard the effects so far."""
         for name in names:
-            self.hear(alive(name, meta=meta), source=home(name))
+            self.hear(alive(name, meta=meta), source=address_of(name))
             self.forget()
 
     def retag(self, name: str, incarnation: int = 2, **tags: str) -> None:

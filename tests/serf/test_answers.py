@@ -12,7 +12,7 @@ from gossip.wire.messages import Ack, Ping
 from gossip.wire.query_codec import RelayedMessage, encode_relay
 from gossip.wire.serf_codec import encode_serf
 from gossip.wire.serf_messages import OtherSerfMessage, Query, QueryResponse, SerfMessageType
-from tests.serf.rig import ME, PORT, Rig, alive, home, host
+from tests.serf.rig import ME, PORT, Rig, alive, address_of, host
 
 UNKNOWN_HOST = host("n77")
 
@@ -38,14 +38,14 @@ def sent_replies(rig):
 def test_query_that_requests_an_ack_is_acked_immediately():
     rig = Rig(members=["n1"])
     incoming = deliver_query(rig, flags=WANTS_ACK)
-    assert sent_replies(rig) == [(home("n1"), encode_serf(QueryResponse(3, 1, ME, WANTS_ACK)))]
+    assert sent_replies(rig) == [(address_of("n1"), encode_serf(QueryResponse(3, 1, ME, WANTS_ACK)))]
     assert (incoming.name, incoming.payload, incoming.deadline) == ("uptime", b"payload", rig.now + 1)
 
 
 def test_response_is_sent_to_the_querying_member():
     rig = Rig(members=["n1"])
     rig.node.respond(deliver_query(rig), b"12 days", rig.now)
-    assert sent_replies(rig) == [(home("n1"), encode_serf(QueryResponse(3, 1, ME, 0, b"12 days")))]
+    assert sent_replies(rig) == [(address_of("n1"), encode_serf(QueryResponse(3, 1, ME, 0, b"12 days")))]
 
 
 def test_second_response_to_a_query_is_rejected():
@@ -73,7 +73,7 @@ def test_oversized_response_is_rejected_and_can_be_retried():
     rig.node.respond(incoming, bytes(longest), rig.now)
 
 
-def test_no_answer_goes_to_an_address_without_a_member():
+def test_no_reply_is_sent_to_a_non_member_address():
     rig = Rig(members=["n1"])
     incoming = deliver_query(rig, flags=WANTS_ACK, addr=UNKNOWN_HOST)
     rig.node.respond(incoming, b"", rig.now)
@@ -131,7 +131,7 @@ def test_failed_and_old_protocol_members_are_not_used_as_relays():
     rig.hear(alive("n3", versions=bytes((1, RELAYS_SINCE_PROTOCOL - 1, 2, 2, 5, 4))))
     rig.fail("n2")
     deliver_query(rig, flags=WANTS_ACK, relay_factor=3)
-    assert relays(rig) == [home("n1").host]
+    assert relays(rig) == [address_of("n1").host]
 
 
 def test_relayed_response_is_subject_to_the_size_limit():
@@ -152,7 +152,7 @@ def test_a_relayed_message_is_forwarded_unchanged():
     rig = Rig(members=["n1"])
     message, inner = relay_to(host("n1"))
     rig.say(message)
-    assert sent_replies(rig) == [(home("n1"), inner)]
+    assert sent_replies(rig) == [(address_of("n1"), inner)]
 
 
 def test_relayed_message_is_not_forwarded_to_an_unknown_peer():
@@ -164,11 +164,11 @@ def test_relayed_message_is_not_forwarded_to_an_unknown_peer():
 def test_agent_with_a_conflicting_name_gets_replies_after_acking_a_ping():
     """That agent is not in the member table. Without replies, it could not learn that it lost the vote."""
     rig = Rig(members=["n1"])
-    rig.hear(alive("n1", 9, addr=UNKNOWN_HOST), source=home("n77"))
+    rig.hear(alive("n1", 9, addr=UNKNOWN_HOST), source=address_of("n77"))
     pings = [(decode(part), packet.to) for packet in rig.emitted(SendPacket) for part in packet.parts]
-    (ping,) = [ping for ping, to in pings if isinstance(ping, Ping) and to == home("n77")]
+    (ping,) = [ping for ping, to in pings if isinstance(ping, Ping) and to == address_of("n77")]
     assert deliver_query(rig, addr=UNKNOWN_HOST, flags=WANTS_ACK) is not None
     assert sent_replies(rig) == []
-    rig.hear(Ack(ping.seq), source=home("n77"))
+    rig.hear(Ack(ping.seq), source=address_of("n77"))
     deliver_query(rig, addr=UNKNOWN_HOST, flags=WANTS_ACK, number=2)
-    assert [to for to, _ in sent_replies(rig)] == [home("n77")]
+    assert [to for to, _ in sent_replies(rig)] == [address_of("n77")]

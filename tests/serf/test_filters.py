@@ -107,7 +107,7 @@ HOSTILE = {
 
 
 @pytest.mark.parametrize("filters", HOSTILE.values(), ids=HOSTILE)
-def test_filters_that_take_too_long_are_refused_unseen(filters):
+def test_expensive_filters_are_rejected_without_evaluation(filters):
     rig = Rig(members=["n1"])
     rig.drain_queues()
     clocks, start = rig.node.clocks, thread_time()

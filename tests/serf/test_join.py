@@ -8,7 +8,7 @@ from gossip.serf.effects import ContactSeed, JoinEnded, ResolveSeeds
 from gossip.serf.join import MAX_ATTEMPTS, MAX_CONTACTS, MAX_JOIN_ADDRESSES
 from gossip.wire.address import Address
 from gossip.wire.serf_messages import JoinIntent
-from tests.serf.rig import ME, home, rig_of
+from tests.serf.rig import ME, address_of, rig_of
 
 SEED = Address("192.0.2.7", 7946)
 
@@ -39,28 +39,28 @@ def test_join_resolves_its_seeds_before_contacting_them():
 def test_every_address_of_every_seed_is_contacted_once():
     rig = rig_of()
     attempt = rig.node.join(["a", "b"], replay=True)
-    rig.node.seeds_resolved(attempt, {"a": (SEED, home("n1")), "b": (SEED,)}, (), rig.now)
+    rig.node.seeds_resolved(attempt, {"a": (SEED, address_of("n1")), "b": (SEED,)}, (), rig.now)
     assert rig.emitted(ContactSeed) == [
         ContactSeed(attempt, SEED, replay=True),
-        ContactSeed(attempt, home("n1"), replay=True),
+        ContactSeed(attempt, address_of("n1"), replay=True),
     ]
 
 
 def test_only_the_first_successful_contact_sends_a_join_intent():
     rig = rig_of("n1")
     attempt = rig.node.join(["seed"])
-    resolve(rig, attempt, SEED, home("n1"))
+    resolve(rig, attempt, SEED, address_of("n1"))
     assert rig.queued() == []
     end_contact(rig, attempt)
-    end_contact(rig, attempt, home("n1"))
+    end_contact(rig, attempt, address_of("n1"))
     assert rig.queued() == [JoinIntent(1, ME)]
 
 
 def test_a_join_ends_when_all_addresses_have_answered_or_failed():
     rig = rig_of()
     attempt = rig.node.join(["seed", "gone"])
-    resolve(rig, attempt, SEED, home("n1"), errors=("no such host",))
-    end_contact(rig, attempt, home("n1"), error="refused")
+    resolve(rig, attempt, SEED, address_of("n1"), errors=("no such host",))
+    end_contact(rig, attempt, address_of("n1"), error="refused")
     assert rig.emitted(JoinEnded) == []
     end_contact(rig, attempt, met_others=False)
     assert rig.emitted(JoinEnded) == [JoinEnded(attempt, 1, ("no such host", "refused"), 0)]
@@ -76,8 +76,8 @@ def test_join_without_any_address_ends_immediately():
 def test_errors_are_in_the_order_of_the_addresses():
     rig = rig_of()
     attempt = rig.node.join(["seed"])
-    resolve(rig, attempt, SEED, home("n1"))
-    end_contact(rig, attempt, home("n1"), error="second")
+    resolve(rig, attempt, SEED, address_of("n1"))
+    end_contact(rig, attempt, address_of("n1"), error="second")
     end_contact(rig, attempt, SEED, error="first")
     assert rig.emitted(JoinEnded)[0].errors == ("first", "second")
 

@@ -2,7 +2,7 @@
 
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.tags import encode_tags
-from tests.swim.rig import alive, home
+from tests.swim.rig import address_of, alive
 
 
 def member() -> SerfMember:
@@ -11,7 +11,7 @@ def member() -> SerfMember:
 
 def test_name_address_and_tags_come_from_the_alive_message():
     row = member()
-    assert (row.name, row.address, row.tags) == ("n1", home("n1"), {"role": "web"})
+    assert (row.name, row.address, row.tags) == ("n1", address_of("n1"), {"role": "web"})
     assert repr(row) == "<n1 10.0.0.1:7946 alive>"
 
 

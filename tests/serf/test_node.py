@@ -46,7 +46,7 @@ from gossip.wire.serf_messages import (
     QueryResponse,
     UserEvent,
 )
-from tests.serf.rig import ME, PORT, STRANGER, Rig, alive, home, host, past, query, rig_of, state
+from tests.serf.rig import ME, PORT, UNKNOWN_PEER, Rig, alive, address_of, host, past, query, rig_of, state
 from tests.swim.rig import row
 
 ALIVE, LEAVING, LEFT, FAILED = (
@@ -167,7 +167,7 @@ def test_local_health_and_last_heard_come_from_swim():
     rig = rig_of("n1")
     assert Rig().node.last_heard == -inf
     rig.suspect(ME)
-    rig.hear(Nack(1), source=home("n1"))
+    rig.hear(Nack(1), source=address_of("n1"))
     assert rig.node.local_health == 1
     assert rig.node.last_heard == rig.now
 
@@ -319,7 +319,7 @@ def test_a_member_stuck_in_leaving_gets_the_intent_and_can_refute_it():
     assert rig.sent(LeaveIntent) == []
     rig.advance(15.2)
     assert rig.sent(LeaveIntent) == [LeaveIntent(7, "n1")] * 2
-    assert {packet.to for packet in rig.emitted(SendPacket)} == {home("n1")}
+    assert {packet.to for packet in rig.emitted(SendPacket)} == {address_of("n1")}
     rig.say(JoinIntent(8, "n1"))
     rig.drain_queues()
     rig.advance(30.0)
@@ -712,7 +712,7 @@ def test_counters_report_flaps_and_dropped_broadcasts():
     rig = rig_of("n1", config=SerfConfig(max_queue_depth=3))
     assert rig.node.counters() == {"member_flaps": "0", "dropped_broadcasts": "0"}
     rig.fail("n1")
-    rig.hear(alive("n1", 2), source=home("n1"))
+    rig.hear(alive("n1", 2), source=address_of("n1"))
     for number in range(1, 6):
         rig.say(UserEvent(number, "e"))
     assert rig.node.counters() == {"member_flaps": "1", "dropped_broadcasts": "2"}
@@ -728,7 +728,7 @@ def test_the_next_deadline_is_the_earliest_of_both_layers():
 def test_malformed_message_is_reported_with_its_source():
     rig = rig_of()
     rig.hear(UserMessage(b"\xff"))
-    assert [effect.source for effect in rig.emitted(MessageRejected)] == [str(STRANGER)]
+    assert [effect.source for effect in rig.emitted(MessageRejected)] == [str(UNKNOWN_PEER)]
 
 
 def test_packets_carry_messages_of_both_layers():
@@ -770,7 +770,7 @@ def test_a_node_that_moves_announces_its_new_address():
     rig = rig_of("n1")
     rig.quiet()
     rig.node.move(host("n7"), rig.now)
-    assert rig.node.member(ME).address == home("n7")
+    assert rig.node.member(ME).address == address_of("n7")
     assert len(rig.node.swim.queue) == 1
 
 

@@ -8,7 +8,7 @@ from gossip.swim.effects import MessageRejected
 from gossip.wire.coordinate_codec import Coordinate, decode_coordinate, encode_coordinate
 from gossip.wire.messages import Ack, Ping
 from gossip.wire.serf_messages import LeaveIntent
-from tests.serf.rig import ME, PORT, Rig, home, host
+from tests.serf.rig import ME, PORT, Rig, address_of, host
 
 PEER_COORDINATE = Coordinate((0.003, *(0.0,) * 7), 0.5, 0.0, 1e-4)
 
@@ -24,13 +24,13 @@ def probing(*, config: SerfConfig | None = None) -> tuple[Rig, Ping]:
 
 def send_ack(rig: Rig, ping: Ping, payload: bytes | None, after: float = 0.02) -> None:
     rig.advance(after)
-    rig.hear(Ack(ping.seq, payload), source=home("n1"))
+    rig.hear(Ack(ping.seq, payload), source=address_of("n1"))
 
 
 def payload_for(rig: Rig, name: str) -> bytes | None:
     """Return the payload of the ack that this node sends when `name` pings it."""
     rig.forget()
-    rig.hear(Ping(7, ME, host(name), PORT, name), source=home(name))
+    rig.hear(Ping(7, ME, host(name), PORT, name), source=address_of(name))
     (ack,) = rig.sent(Ack)
     return ack.payload
 
@@ -41,7 +41,7 @@ def test_new_node_sends_the_origin_as_its_coordinate():
     assert decode_coordinate(payload_for(rig, "n1")) == ORIGIN
 
 
-def test_strangers_are_not_told():
+def test_coordinate_is_not_sent_to_unknown_peers():
     assert payload_for(Rig(members=["n1"]), "n2") is None
 
 
@@ -68,7 +68,7 @@ def test_ack_with_a_malformed_coordinate_is_reported_but_still_counts(payload):
     rig, ping = probing()
     send_ack(rig, ping, payload)
     assert rig.node.rejected == 1
-    assert [effect.source for effect in rig.emitted(MessageRejected)] == [str(home("n1"))]
+    assert [effect.source for effect in rig.emitted(MessageRejected)] == [str(address_of("n1"))]
     assert rig.node.coordinate("n1") is None
     assert rig.node.coordinate(ME) == ORIGIN
     rig.advance(0.9)

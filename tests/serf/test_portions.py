@@ -6,7 +6,7 @@ import pytest
 
 from gossip.serf.anti_entropy import read_state
 from gossip.serf.lamport import MAX_JOIN_TIME, MAX_TIME_AHEAD
-from gossip.serf.portions import ENTRIES, ROWS, SMALL_STATE, PushPullChunk, is_small, portions
+from gossip.serf.portions import ENTRIES, ROWS, SMALL_STATE, PushPullChunk, is_small, split_into_chunks
 from gossip.wire.messages import MemberState, PushPull
 from gossip.wire.serf_codec import encode_serf
 from gossip.wire.serf_messages import PastEvent, PastEvents, SerfPushPull
@@ -32,7 +32,7 @@ def random_state(seed: int, *, joining: bool) -> PushPull:
 
 
 def split(rig: Rig, remote: PushPull, *, joining: bool = False) -> list[PushPull]:
-    return list(portions(remote, read_state(remote.user_state), rig.node.clocks, joining=joining))
+    return list(split_into_chunks(remote, read_state(remote.user_state), rig.node.clocks, joining=joining))
 
 
 def known_after(rig: Rig, *remotes: PushPull, joining: bool) -> object:

@@ -10,7 +10,7 @@ from gossip.serf.tags import encode_tags
 from gossip.wire.dialect import unpack_value
 from gossip.wire.query_codec import decode_conflict_response
 from gossip.wire.serf_messages import OtherSerfMessage, Query, QueryResponse, SerfMessageType
-from tests.serf.rig import ME, PORT, Rig, home, host, query
+from tests.serf.rig import ME, PORT, Rig, address_of, host, query
 
 
 def send_query(rig, **fields):
@@ -97,7 +97,7 @@ def test_a_conflict_query_is_answered_with_the_address_that_we_know():
     rig = Rig(members=["n1", "n2"])
     rig.say(internal("_serf_conflict", b"n2"))
     (response,) = rig.sent(QueryResponse)
-    assert decode_conflict_response(response.payload) == (host("n2"), home("n2").port)
+    assert decode_conflict_response(response.payload) == (host("n2"), address_of("n2").port)
 
 
 @pytest.mark.parametrize(("limit", "tags"), [(1024, {"role": "w" * 400}), (400, {}), (100, None), (1, None)])

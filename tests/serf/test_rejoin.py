@@ -14,7 +14,7 @@ from gossip.serf.saved_state import KnownPeer, SavedState
 from gossip.serf.seeds import RECHECK_PERIOD
 from gossip.swim.effects import OpenPushPull
 from gossip.wire.messages import MemberState
-from tests.serf.rig import ME, PORT, Rig, home, host, past, rig_of, state
+from tests.serf.rig import ME, PORT, Rig, address_of, host, past, rig_of, state
 from tests.swim.rig import row
 
 DEAD = MemberState.DEAD
@@ -60,7 +60,7 @@ def rig_with_fixed_random(value, failed, others):
 def peers(first, end=0):
     """Return saved peers numbered like `range(first)`, or like `range(first, end)` if `end` is given."""
     numbers = range(first, end) if end else range(first)
-    return tuple(KnownPeer(f"n{number}", home(f"n{number}")) for number in numbers)
+    return tuple(KnownPeer(f"n{number}", address_of(f"n{number}")) for number in numbers)
 
 
 def restarted_rig(*, seed=1, **saved):
@@ -137,7 +137,7 @@ def test_backoff_doubles_up_to_the_rejoin_interval():
 def test_a_reconnect_does_not_ignore_the_events_of_the_other_side():
     rig = rig_with_fixed_random(0.0, failed=1, others=1)
     rig.advance(5.0)
-    assert rig.emitted(OpenPushPull)[0] == OpenPushPull(home("n0"), "n0", join=False)
+    assert rig.emitted(OpenPushPull)[0] == OpenPushPull(address_of("n0"), "n0", join=False)
     rig.merge(state(1, event_ltime=30, events=[past(20, "missed")]), initiated=True)
     assert rig.events() == ["missed"]
 
@@ -146,7 +146,7 @@ def test_node_without_peers_reconnects_with_a_join():
     rig = rig_of("n1")
     rig.fail("n1")
     rig.advance(5.0)
-    assert rig.emitted(OpenPushPull)[0] == OpenPushPull(home("n1"), "n1", join=True)
+    assert rig.emitted(OpenPushPull)[0] == OpenPushPull(address_of("n1"), "n1", join=True)
 
 
 def test_second_failure_does_not_delay_the_first_attempt():
@@ -228,7 +228,7 @@ def test_nodes_that_restart_together_try_different_members_first():
 
 
 def test_node_that_moved_does_not_try_its_own_old_address():
-    rig = restarted_rig(peers=(KnownPeer(ME, home("elsewhere")), *peers(1)))
+    rig = restarted_rig(peers=(KnownPeer(ME, address_of("elsewhere")), *peers(1)))
     rig.advance(60.0)
     assert set(tried(rig)) == {"n0"}
 
@@ -299,7 +299,7 @@ def test_seed_at_a_live_members_address_is_not_contacted_and_lookups_stop():
     rig.leave("n1")
     for _ in range(int(RECHECK_PERIOD) + 20):
         rig.advance(1.0)
-        resolve_all(rig, {"seed": (home("n2"),)})
+        resolve_all(rig, {"seed": (address_of("n2"),)})
         assert rig.emitted(ContactSeed) == []
         rig.forget()
     rig.advance(300.0)
@@ -313,9 +313,9 @@ def test_seed_that_responded_while_leaving_is_still_retried():
     for _ in range(300):
         rig.advance(1.0)
         for effect in rig.emitted(ResolveSeeds):
-            rig.node.seeds_resolved(effect.attempt, {"seed": (home("seed"),)}, (), rig.now)
+            rig.node.seeds_resolved(effect.attempt, {"seed": (address_of("seed"),)}, (), rig.now)
             error = "" if rig.now < 1003.0 else "refused"
-            rig.node.contact_ended(effect.attempt, home("seed"), error, met_others=True, now=rig.now)
+            rig.node.contact_ended(effect.attempt, address_of("seed"), error, met_others=True, now=rig.now)
         rig.forget()
     rig.advance(20.0)
     assert seed_lookups(rig) == [("seed",)]
@@ -328,8 +328,8 @@ def test_node_with_peers_sends_no_join_intent_after_reaching_a_seed():
     rig.advance(2.0)
     (attempt,) = [effect.attempt for effect in rig.emitted(ResolveSeeds)]
     rig.quiet()
-    rig.node.seeds_resolved(attempt, {"seed": (home("n2"),)}, (), rig.now)
-    rig.node.contact_ended(attempt, home("n2"), "", met_others=True, now=rig.now)
+    rig.node.seeds_resolved(attempt, {"seed": (address_of("n2"),)}, (), rig.now)
+    rig.node.contact_ended(attempt, address_of("n2"), "", met_others=True, now=rig.now)
     assert rig.node.stats()["intent_queue"] == "0"
 
 
@@ -341,8 +341,8 @@ def test_node_without_peers_sends_a_join_intent_after_reaching_a_seed():
     rig.advance(2.0)
     (attempt,) = [effect.attempt for effect in rig.emitted(ResolveSeeds)]
     rig.quiet()
-    rig.node.seeds_resolved(attempt, {"seed": (home("n1"),)}, (), rig.now)
-    rig.node.contact_ended(attempt, home("n1"), "", met_others=True, now=rig.now)
+    rig.node.seeds_resolved(attempt, {"seed": (address_of("n1"),)}, (), rig.now)
+    rig.node.contact_ended(attempt, address_of("n1"), "", met_others=True, now=rig.now)
     assert rig.node.stats()["intent_queue"] == "1"
 
 
@@ -355,8 +355,8 @@ def test_successful_rejoin_ends_the_retry_join():
     rig.forget()
     rig.advance(2.0)
     (attempt,) = [effect.attempt for effect in rig.emitted(ResolveSeeds)]
-    rig.node.seeds_resolved(attempt, {"seed": (home("n1"),)}, (), rig.now)
-    rig.node.contact_ended(attempt, home("n1"), "", met_others=True, now=rig.now)
+    rig.node.seeds_resolved(attempt, {"seed": (address_of("n1"),)}, (), rig.now)
+    rig.node.contact_ended(attempt, address_of("n1"), "", met_others=True, now=rig.now)
     (ended,) = rig.emitted(JoinEnded)
     assert (ended.is_retry, ended.others, ended.retry_in, ended.gave_up) == (True, 1, 0.0, False)
     assert JOIN not in rig.node._deadlines
@@ -401,8 +401,8 @@ def test_seed_contact_rate_does_not_grow_with_the_cluster_size(others, most):
 def test_partly_successful_join_starts_rounds_for_the_remaining_seeds(error, is_reconnecting):
     rig = rig_of()
     attempt = rig.node.join(["here", "gone"])
-    rig.node.seeds_resolved(attempt, {"here": (home("n1"),)}, ("no such host",), rig.now)
-    rig.node.contact_ended(attempt, home("n1"), error, met_others=not error, now=rig.now)
+    rig.node.seeds_resolved(attempt, {"here": (address_of("n1"),)}, ("no such host",), rig.now)
+    rig.node.contact_ended(attempt, address_of("n1"), error, met_others=not error, now=rig.now)
     assert (REJOIN in rig.node.swim.deadlines) is is_reconnecting
 
 

@@ -10,7 +10,7 @@ from gossip.swim.config import SwimConfig
 from gossip.swim.deadlines import Deadlines
 from gossip.swim.evidence import Evidence
 from gossip.wire.serf_messages import JoinIntent, LeaveIntent
-from tests.swim.rig import alive, home
+from tests.swim.rig import address_of, alive
 
 ALIVE, LEAVING, LEFT, FAILED = (
     MemberStatus.ALIVE,
@@ -119,7 +119,7 @@ def test_dead_notification_does_not_change_a_left_or_failed_member(status):
 
 
 @pytest.mark.parametrize(("back_after", "flaps"), [(0.0, 1), (59.9, 1), (60.0, 0), (61.0, 0)])
-def test_a_failed_member_that_is_back_within_a_minute_has_flapped(back_after, flaps):
+def test_failed_member_that_returns_within_a_minute_counts_as_a_flap(back_after, flaps):
     harness = Harness()
     harness.put("n1", FAILED, now=100.0)
     harness.roster.joined(alive("n1", 2), 100.0 + back_after)
@@ -424,4 +424,4 @@ def test_members_are_counted_by_status():
         harness.put(f"n{number}", status)
     assert [m.name for m in harness.roster.with_status(FAILED)] == ["n3", "n4"]
     assert [m.name for m in harness.roster.gone_members()] == ["n2", "n3", "n4"]
-    assert harness.roster.members["n3"].address == home("n3")
+    assert harness.roster.members["n3"].address == address_of("n3")

@@ -8,7 +8,7 @@ from gossip.serf.node import LocalMember, SerfNode
 from gossip.serf.queries import QueryRequest
 from gossip.serf.saved_state import KnownPeer, SavedState
 from gossip.wire.serf_messages import UserEvent
-from tests.serf.rig import ME, PORT, Rig, home, host, query
+from tests.serf.rig import ME, PORT, Rig, address_of, host, query
 
 
 class RestartedRig(Rig):
@@ -29,12 +29,12 @@ def test_members_that_have_left_are_not_saved_and_failed_ones_are():
     rig.fail("n1")
     rig.leave("n2")
     saved = rig.node.saved_state()
-    assert saved.peers == (KnownPeer("n3", home("n3")),)
-    assert saved.failed == (KnownPeer("n1", home("n1")),)
+    assert saved.peers == (KnownPeer("n3", address_of("n3")),)
+    assert saved.failed == (KnownPeer("n1", address_of("n1")),)
 
 
 def test_saved_peer_not_seen_since_the_restart_is_saved_again():
-    first = SavedState(peers=(KnownPeer("n1", home("n1")),), failed=(KnownPeer("n2", home("n2")),))
+    first = SavedState(peers=(KnownPeer("n1", address_of("n1")),), failed=(KnownPeer("n2", address_of("n2")),))
     assert RestartedRig(first).node.saved_state() == SavedState(failed=first.peers + first.failed)
 
 

@@ -18,7 +18,7 @@ from gossip.sim.host import Host
 from gossip.sim.network import Conditions, NetworkFault
 from gossip.sim.observer import Observer
 from gossip.sim.performer import BLOCKED
-from gossip.sim.rules import RuleBrokenError
+from gossip.sim.rules import InvariantViolationError
 from gossip.swim.config import SwimConfig
 
 NEVER_HEALED = 'nodes = 3\nduration = 20\nsettle = 1\n[[acts]]\ndo = "partition"\none = ["n2"]\n'
@@ -131,7 +131,7 @@ class Watcher(Observer):
 
 def breaks(rule: str) -> AbstractContextManager[object]:
     """Expect an invariant violation whose message matches the pattern `rule`."""
-    return pytest.raises(RuleBrokenError, match=rule)
+    return pytest.raises(InvariantViolationError, match=rule)
 
 
 def printed(script: str, *, hash_seed: int) -> str:

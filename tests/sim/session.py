@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from gossip.sim.trial import Trial
+from gossip.sim.trial import ScenarioRun
 
 if TYPE_CHECKING:
-    from gossip.sim.acts import AnyAct
+    from gossip.sim.acts import AnyAction
     from gossip.sim.scenario import Scenario
 
 
@@ -18,9 +18,9 @@ class Session:
 
     def __init__(self, scenario: Scenario) -> None:
         """Start the cluster that `scenario` describes. The scenario's actions and duration are ignored."""
-        self._trial = Trial(scenario)
+        self._trial = ScenarioRun(scenario)
         self._scenario = scenario
-        self._acts: list[AnyAct] = []
+        self._acts: list[AnyAction] = []
         self._faults_ended: float | None = None
         self._trial.start()
 
@@ -34,7 +34,7 @@ class Session:
         """The hash of the trace so far."""
         return self._trial.cluster.trace.digest()
 
-    def do(self, act: AnyAct) -> None:
+    def do(self, act: AnyAction) -> None:
         """Execute `act` now, ignoring its `at` field.
 
         Raises:

@@ -7,7 +7,7 @@ from gossip.serf.effects import MemberSuspected, MemberUpdated, UserEventReceive
 from gossip.serf.members import MemberStatus
 from gossip.sim.checkers import all_checkers
 from gossip.sim.cluster import Cluster
-from gossip.sim.host import Stall
+from gossip.sim.host import PauseMode
 from gossip.sim.scenario import Scenario
 from gossip.swim.member import Member
 from gossip.swim.suspicion import Suspicion
@@ -160,9 +160,9 @@ def test_detects_table_above_its_limit():
 def test_detects_overdue_deadline_unless_the_agent_is_frozen():
     cluster = checked_cluster()
     host = cluster.hosts["n0"]
-    cluster.stall(host, Stall.ALL)
+    cluster.stall(host, PauseMode.ALL)
     cluster.run(6.0)
-    host.stall = Stall.NONE
+    host.stall = PauseMode.NONE
     with breaks("no deadline is overdue: n0 should have been woken at"):
         cluster.run(8.0)
 

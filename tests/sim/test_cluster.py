@@ -7,7 +7,7 @@ from gossip.serf.effects import MemberFailed, UserEventReceived
 from gossip.serf.members import MemberStatus
 from gossip.sim.byte_path import WireCodec
 from gossip.sim.cluster import Cluster
-from gossip.sim.host import MAX_BACKLOG, MAX_INBOX, Host, Stall, StopReason
+from gossip.sim.host import MAX_BACKLOG, MAX_INBOX, Host, PauseMode, StopReason
 from gossip.sim.network import Conditions, NetworkFault
 from gossip.sim.observer import Observer
 from gossip.wire.address import Address
@@ -92,7 +92,7 @@ def test_restart_with_a_snapshot_delivers_only_the_missed_events():
 
 def test_paused_agent_handles_its_queued_messages_after_resuming():
     cluster = cluster_of(4)
-    cluster.stall(cluster.hosts["n1"], Stall.ALL)
+    cluster.stall(cluster.hosts["n1"], PauseMode.ALL)
     cluster.run(1.5)
     waiting = len(cluster.hosts["n1"].inbox)
     cluster.resume(cluster.hosts["n1"])
@@ -102,7 +102,7 @@ def test_paused_agent_handles_its_queued_messages_after_resuming():
     assert agree(cluster, MemberStatus.ALIVE, "n1")
 
 
-@pytest.mark.parametrize("how", [Stall.ALL, Stall.IO])
+@pytest.mark.parametrize("how", [PauseMode.ALL, PauseMode.IO])
 def test_pause_longer_than_the_suspicion_timeout_fails_the_node_until_it_resumes(how):
     cluster = cluster_of(4)
     cluster.stall(cluster.hosts["n1"], how)
@@ -114,13 +114,13 @@ def test_pause_longer_than_the_suspicion_timeout_fails_the_node_until_it_resumes
 
 def test_timers_run_while_io_is_blocked_but_not_while_frozen():
     timers = {}
-    for how in (Stall.ALL, Stall.IO):
+    for how in (PauseMode.ALL, PauseMode.IO):
         cluster = cluster_of(4)
         cluster.stall(cluster.hosts["n1"], how)
         cluster.run(3.0)
         timers[how] = cluster.hosts["n1"].node.swim.detector.failed_probes
-    assert timers[Stall.ALL] == 0
-    assert timers[Stall.IO] > 0
+    assert timers[PauseMode.ALL] == 0
+    assert timers[PauseMode.IO] > 0
 
 
 def test_queues_of_a_paused_agent_are_bounded():
@@ -152,7 +152,7 @@ def test_slow_agent_stays_slow_after_repeated_pauses():
     cluster.slow_down(slow, 0.3)
     cluster.run(1.0)
     for _ in range(3):
-        cluster.stall(slow, Stall.IO)
+        cluster.stall(slow, PauseMode.IO)
         cluster.run(cluster.now + 5.0)
         assert len(slow.inbox) > 3
         handled = slow.packets_received
@@ -197,7 +197,7 @@ def test_command_returns_none_if_the_node_is_down_or_paused_or_rejects_it():
     cluster = cluster_of(3)
     host = cluster.hosts["n1"]
     assert cluster.command(host, lambda node, now: node.set_tags({"k": "v" * 600}, now), "tags") is None
-    cluster.stall(host, Stall.ALL)
+    cluster.stall(host, PauseMode.ALL)
     assert cluster.command(host, lambda node, now: node.name, "name") is None
     cluster.resume(host)
     assert cluster.command(host, lambda node, now: node.name, "name") == "n1"

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from gossip.serf.config import SerfConfig
 from gossip.serf.effects import MemberFailed
 from gossip.serf.members import MemberStatus
-from gossip.sim.host import Stall
+from gossip.sim.host import PauseMode
 from gossip.sim.network import Conditions
 from gossip.swim.config import SwimConfig
 from tests.sim.rig import Watcher, advance, agree, cluster_of, until
@@ -59,7 +59,7 @@ def test_agent_that_restarts_within_three_seconds_is_never_marked_failed(seed, n
     assert not [effect for _, effect in watcher.told_effects if isinstance(effect, MemberFailed)]
 
 
-@pytest.mark.parametrize("how", [Stall.IO, Stall.ALL])
+@pytest.mark.parametrize("how", [PauseMode.IO, PauseMode.ALL])
 def test_paused_agent_has_as_long_to_refute_as_in_memberlist(how):
     """The agent has 7.2 s of suspicion timeout, and needs 0.4 s to learn of the suspicion."""
     for seed in range(2):

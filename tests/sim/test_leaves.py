@@ -4,9 +4,9 @@ import pytest
 
 from gossip.serf.effects import MemberFailed, PushPullReceived
 from gossip.serf.members import MemberStatus
-from gossip.sim.acts import Leave
+from gossip.sim.acts import LeaveCluster
 from gossip.sim.cluster import Cluster
-from gossip.sim.host import Stall, StopReason
+from gossip.sim.host import PauseMode, StopReason
 from gossip.sim.leaves import LeaveChecker
 from gossip.sim.network import Conditions, NetworkFault
 from gossip.sim.performer import ActionExecutor
@@ -31,7 +31,7 @@ def watched_cluster() -> tuple[Cluster, LeaveChecker]:
 
 
 def leave(cluster: Cluster, drain: float) -> None:
-    ActionExecutor(cluster, Scenario(nodes=3)).perform(Leave(node=LEAVING_MEMBER, drain=drain))
+    ActionExecutor(cluster, Scenario(nodes=3)).perform(LeaveCluster(node=LEAVING_MEMBER, drain=drain))
 
 
 def status(cluster: Cluster, observer: str) -> MemberStatus:
@@ -70,7 +70,7 @@ def test_member_paused_at_the_end_of_its_drain_finishes_leaving_after_it_resumes
     cluster, _ = watched_cluster()
     leave(cluster, 5.0)
     cluster.run(14.0)
-    cluster.stall(cluster.hosts[LEAVING_MEMBER], Stall.IO)
+    cluster.stall(cluster.hosts[LEAVING_MEMBER], PauseMode.IO)
     cluster.run(17.0)
     assert cluster.hosts[LEAVING_MEMBER].node.status is MemberStatus.LEAVING
     cluster.resume(cluster.hosts[LEAVING_MEMBER])
@@ -172,7 +172,7 @@ def test_failure_reported_by_a_host_with_a_fault_is_accepted(trouble):
     leave(cluster, 3.0)
     host = cluster.hosts["n0"]
     if trouble == "pause":
-        cluster.stall(host, Stall.IO)
+        cluster.stall(host, PauseMode.IO)
     elif trouble == "slow":
         cluster.slow_down(host, 0.01)
     else:

@@ -6,14 +6,14 @@ import pytest
 
 from gossip.cli.simulator.narration import report
 from gossip.sim.scenario import read_scenario
-from gossip.sim.trial import Trial
+from gossip.sim.trial import ScenarioRun
 
 SCENARIOS = sorted((Path(__file__).parent / "scenarios").glob("*.toml"))
 
 
 @pytest.mark.parametrize("path", SCENARIOS, ids=lambda path: path.stem)
 def test_regression_scenario_passes(path):
-    outcome = Trial(read_scenario(path.read_text(), path.name)).run()
+    outcome = ScenarioRun(read_scenario(path.read_text(), path.name)).run()
     assert outcome.failure is None, report(outcome)
 
 

@@ -8,11 +8,11 @@ from hypothesis import strategies as st
 
 from gossip.cli.simulator.narration import report
 from gossip.errors import ConfigError
-from gossip.sim.acts import Crash, Link, Pause
+from gossip.sim.acts import Crash, Link, PauseAgent
 from gossip.sim.network import Conditions
 from gossip.sim.scenario import MAX_NODES, Scenario, read_scenario
 from gossip.sim.swarm import swarm
-from gossip.sim.trial import Trial
+from gossip.sim.trial import ScenarioRun
 
 EXAMPLE = """
 name = "a web server dies"
@@ -52,7 +52,7 @@ def test_toml_is_parsed_into_a_scenario():
     assert scenario.acts == (
         Crash(at=10.0, node="n3"),
         Link(at=12.5, lasts=5.0, sources=("n1", "n4..n6"), conditions=Conditions(loss=0.5, only="udp")),
-        Pause(at=20.0, node="n2", freeze=True),
+        PauseAgent(at=20.0, node="n2", freeze=True),
     )
     assert scenario.seed_names == ("n0", "n1")
 
@@ -91,7 +91,7 @@ def test_starting_tags_merge_wildcard_range_and_host_entries():
         "n2": {"host": "n2", "zone": "b", "role": "backend"},
     }
     assert read_scenario(scenario.text()) == scenario
-    trial = Trial(scenario)
+    trial = ScenarioRun(scenario)
     trial.start()
     assert trial.cluster.hosts["n2"].tags == {"host": "n2", "zone": "b", "role": "backend"}
 
@@ -149,5 +149,5 @@ def test_invalid_scenario_gives_a_one_line_error(text, message):
 def test_scenario_in_the_documentation_passes():
     page = (Path(__file__).parents[2] / "docs/design/simulator.md").read_text()
     text = page[page.index("```toml\n") + len("```toml\n") :]
-    outcome = Trial(read_scenario(text[: text.index("```")])).run()
+    outcome = ScenarioRun(read_scenario(text[: text.index("```")])).run()
     assert outcome.failure is None, report(outcome)

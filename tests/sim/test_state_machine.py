@@ -11,21 +11,21 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition,
 
 from gossip.sim.acts import (
     Crash,
-    ForceLeave,
+    ForceLeaveMember,
     Heal,
     JoinHosts,
-    Leave,
+    LeaveCluster,
     Link,
     Partition,
-    Pause,
+    PauseAgent,
     Restart,
-    SendEvent,
+    SendUserEvent,
     SetTags,
 )
 from gossip.sim.network import Conditions
-from gossip.sim.rules import RuleBrokenError
+from gossip.sim.rules import InvariantViolationError
 from gossip.sim.scenario import Scenario, read_scenario
-from gossip.sim.trial import Trial
+from gossip.sim.trial import ScenarioRun
 from tests.sim.session import Session
 
 NODES = 4
@@ -77,7 +77,7 @@ class ClusterMachine(RuleBasedStateMachine):
     def perform(self, act):
         try:
             self.session.do(act)
-        except RuleBrokenError as broken:
+        except InvariantViolationError as broken:
             self.fail(broken)
 
     def fail(self, broken):
@@ -88,7 +88,7 @@ class ClusterMachine(RuleBasedStateMachine):
     def advance(self, seconds):
         try:
             self.session.advance(seconds)
-        except RuleBrokenError as broken:
+        except InvariantViolationError as broken:
             self.fail(broken)
 
     @rule(node=NAMES)
@@ -105,7 +105,7 @@ class ClusterMachine(RuleBasedStateMachine):
 
     @rule(node=NAMES, lasts=st.sampled_from([0.3, 2.0, 9.0]), freeze=st.booleans())
     def pause(self, node, lasts, freeze):
-        self.perform(Pause(node=node, lasts=lasts, freeze=freeze))
+        self.perform(PauseAgent(node=node, lasts=lasts, freeze=freeze))
 
     @rule(node=NAMES, version=st.integers(0, 3))
     def set_tags(self, node, version):
@@ -113,7 +113,7 @@ class ClusterMachine(RuleBasedStateMachine):
 
     @rule(node=NAMES, payload=st.sampled_from(["a", "b"]))
     def user_event(self, node, payload):
-        self.perform(SendEvent(node=node, name="deploy", payload=payload))
+        self.perform(SendUserEvent(node=node, name="deploy", payload=payload))
 
     @rule(sender=NAMES, receiver=NAMES, loss=st.sampled_from([0.2, 0.8]))
     def drop(self, sender, receiver, loss):
@@ -133,20 +133,20 @@ class ClusterMachine(RuleBasedStateMachine):
     @rule(node=MAY_LEAVE, drain=st.sampled_from([0.0, 5.0, 40.0]))
     def leave(self, node, drain):
         self.has_left = True
-        self.perform(Leave(node=node, drain=drain))
+        self.perform(LeaveCluster(node=node, drain=drain))
 
     @precondition(lambda self: not self.has_partitioned)
     @rule(node=NAMES, about=MAY_LEAVE, prune=st.booleans())
     def force_leave(self, node, about, prune):
         self.has_left = True
-        self.perform(ForceLeave(node=node, about=about, prune=prune))
+        self.perform(ForceLeaveMember(node=node, about=about, prune=prune))
 
     def teardown(self):
         if not hasattr(self, "session"):
             return
         try:
             self.session.settle()
-        except RuleBrokenError as broken:
+        except InvariantViolationError as broken:
             self.fail(broken)
 
 
@@ -170,6 +170,6 @@ def test_saved_session_replays_with_the_same_trace():
     session.do(SetTags(node="n0", tags={"a": "b"}))
     session.advance(1.5)
     took = session.settle()
-    outcome = Trial(read_scenario(session.scenario().text())).run()
+    outcome = ScenarioRun(read_scenario(session.scenario().text())).run()
     assert outcome.digest == session.digest
     assert outcome.settled_after == took

@@ -7,7 +7,7 @@ from gossip.serf.members import MemberStatus
 from gossip.sim.observer import Observer
 from gossip.sim.scenario import read_scenario
 from gossip.sim.swarm import swarm
-from gossip.sim.trial import LIVENESS, NO_EXCEPTION, Trial
+from gossip.sim.trial import LIVENESS, NO_EXCEPTION, ScenarioRun
 from tests.sim.rig import printed
 
 SWARM = range(100)
@@ -15,7 +15,7 @@ SWARM = range(100)
 
 
 def run(text, **options):
-    return Trial(read_scenario(text), **options)
+    return ScenarioRun(read_scenario(text), **options)
 
 
 def test_nodes_converge_after_a_crash():
@@ -66,12 +66,12 @@ def test_exception_in_protocol_code_is_reported_as_a_failure():
 
 def test_checkers_do_not_change_the_trace():
     scenario = swarm(11, most_nodes=6)
-    assert Trial(scenario, checks=False).run().digest == Trial(scenario).run().digest
+    assert ScenarioRun(scenario, checks=False).run().digest == ScenarioRun(scenario).run().digest
 
 
 @pytest.mark.parametrize("seed", SWARM)
 def test_generated_scenario_passes(seed):
-    outcome = Trial(swarm(seed, most_nodes=16)).run()
+    outcome = ScenarioRun(swarm(seed, most_nodes=16)).run()
     assert outcome.failure is None, report(outcome)
 
 
@@ -80,7 +80,7 @@ def test_wire_encoding_does_not_change_the_trace(seed):
     scenario = swarm(seed, most_nodes=8)
     assert "bandwidth" not in scenario.text()  # size limits behave differently with wire encoding
     assert "max_bytes" not in scenario.text()
-    assert Trial(scenario, wire=True).run().digest == Trial(scenario).run().digest
+    assert ScenarioRun(scenario, wire=True).run().digest == ScenarioRun(scenario).run().digest
 
 
 def test_trace_does_not_depend_on_pythonhashseed_or_the_process():

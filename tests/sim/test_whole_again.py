@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from gossip.sim.acts import Crash, MassRestart, Move, Partition, Restart
 from gossip.sim.scenario import Scenario
-from gossip.sim.trial import Trial
+from gossip.sim.trial import ScenarioRun
 
 CONVERGENCE_LIMIT = 30.0
 TEN_MINUTES = 600.0
@@ -49,7 +49,7 @@ def outages(n: int) -> dict[str, Scenario]:
 
 def convergence_time(scenario: Scenario, seed: int) -> float:
     """Return the seconds that the cluster took to converge. Fail if it exceeded the limit."""
-    outcome = Trial(replace(scenario, seed=seed)).run()
+    outcome = ScenarioRun(replace(scenario, seed=seed)).run()
     assert outcome.failure is None, f"{outcome.failure.rule}: {outcome.failure.detail}"
     return outcome.settled_after
 

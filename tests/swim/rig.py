@@ -34,7 +34,7 @@ from gossip.wire.messages import (
 
 ME = "me"
 PORT = 7946
-STRANGER = Address("192.0.2.1", 4444)
+UNKNOWN_PEER = Address("192.0.2.1", 4444)
 M = TypeVar("M")
 E = TypeVar("E")
 
@@ -47,7 +47,7 @@ def host(name: str) -> bytes:
     return pack_address(f"10.1.0.{sum(map(ord, name)) % 250}")
 
 
-def home(name: str) -> Address:
+def address_of(name: str) -> Address:
     """Return the gossip address (IP and port) of `name`."""
     return unpack_address(host(name), PORT)
 
@@ -142,11 +142,11 @@ class Rig:
 
     # --- driving ------------------------------------------------------------------------------------------
 
-    def receive(self, *messages: PacketMessage, source: Address = STRANGER) -> None:
+    def receive(self, *messages: PacketMessage, source: Address = UNKNOWN_PEER) -> None:
         """Deliver one datagram that contains `messages`."""
         self.receive_bytes(*map(encode, messages), source=source)
 
-    def receive_bytes(self, *parts: bytes, source: Address = STRANGER) -> None:
+    def receive_bytes(self, *parts: bytes, source: Address = UNKNOWN_PEER) -> None:
         """Deliver one datagram that contains the encoded `parts`."""
         for payload in self.node.receive_packet(parts, source, self.now):
             self.layer.events.append(("message", payload.decode()))
@@ -154,7 +154,7 @@ class Rig:
     def add_members(self, *names: str) -> None:
         """Add each name as an alive member, and clear the resulting effects."""
         for name in names:
-            self.receive(alive(name), source=home(name))
+            self.receive(alive(name), source=address_of(name))
         self.clear_records()
 
     def suspect(self, name: str, reporter: str = "n99", incarnation: int = 1) -> None:
@@ -169,7 +169,7 @@ class Rig:
         """Merge a push/pull with the entries `rows`."""
         self.node.merge_remote_state(PushPull(joining, rows, b""), self.now, joining=joining)
 
-    def ack(self, ping: Ping, source: Address = STRANGER) -> None:
+    def ack(self, ping: Ping, source: Address = UNKNOWN_PEER) -> None:
         """Deliver the ack for `ping`."""
         self.receive(Ack(ping.seq), source=source)
 

@@ -5,7 +5,7 @@ from math import inf
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.swim.deadlines import LEFTOVERS_TOLERATED, Deadlines
+from gossip.swim.deadlines import MAX_STALE_ENTRIES, Deadlines
 from gossip.swim.view import SuspicionEnds
 
 A, B, C = SuspicionEnds("a"), SuspicionEnds("b"), SuspicionEnds("c")
@@ -74,9 +74,9 @@ def test_a_timer_is_pending_from_set_until_pop():
 
 def test_rescheduling_one_timer_repeatedly_keeps_the_heap_bounded():
     deadlines = Deadlines()
-    for step in range(10 * LEFTOVERS_TOLERATED):
+    for step in range(10 * MAX_STALE_ENTRIES):
         deadlines.set(A, float(step))
-        assert len(deadlines._heap) <= 2 * len(deadlines) + LEFTOVERS_TOLERATED
+        assert len(deadlines._heap) <= 2 * len(deadlines) + MAX_STALE_ENTRIES
     assert deadlines.pop_due(1e9) == A
 
 
@@ -93,9 +93,9 @@ def test_when_returns_the_latest_deadline_until_the_timer_is_cancelled():
 def test_heap_is_not_rebuilt_while_stale_entries_are_a_minority():
     deadlines = Deadlines()
     heap = deadlines._heap
-    for number in range(10 * LEFTOVERS_TOLERATED):
+    for number in range(10 * MAX_STALE_ENTRIES):
         deadlines.set((str(number), ""), float(number))
-    for number in range(4 * LEFTOVERS_TOLERATED):  # fewer than live entries
+    for number in range(4 * MAX_STALE_ENTRIES):  # fewer than live entries
         deadlines.set((str(number), ""), float(number) + 0.5)
     assert deadlines._heap is heap
 

@@ -23,7 +23,7 @@ from gossip.wire.messages import (
     Ping,
     Suspect,
 )
-from tests.swim.rig import ME, PORT, STRANGER, Rig, alive, home, host
+from tests.swim.rig import ME, PORT, UNKNOWN_PEER, Rig, address_of, alive, host
 
 OTHERS = ("n1", "n2", "n3", "n4", "n5")
 NACKS = bytes((1, 4, 2, 2, 5, 5))  # the first protocol version that supports nacks
@@ -53,7 +53,7 @@ def make_rig(*members: str, config: SwimConfig | None = None, seed: int = 1) -> 
 
 
 def name_at(address: Address) -> str:
-    return next(name for name in OTHERS if home(name) == address)
+    return next(name for name in OTHERS if address_of(name) == address)
 
 
 # --- direct probes ----------------------------------------------------------------------------------------
@@ -62,7 +62,7 @@ def name_at(address: Address) -> str:
 def test_a_probe_pings_a_member_and_names_the_sender():
     rig = make_rig("n1")
     ping, to = rig.begin_probe()
-    assert to == home("n1")
+    assert to == address_of("n1")
     assert ping == Ping(ping.seq, "n1", host(ME), PORT, ME)
 
 
@@ -160,7 +160,7 @@ def test_an_ack_restores_health():
 def test_an_ack_is_matched_by_sequence_number_only():
     rig = make_rig("n1")
     ping, _ = rig.begin_probe()
-    rig.ack(ping, source=STRANGER)
+    rig.ack(ping, source=UNKNOWN_PEER)
     rig.advance(0.9)
     assert rig.state("n1") is MemberState.ALIVE
     assert rig.sent(IndirectPing) == []
@@ -273,12 +273,12 @@ def test_long_dead_members_are_reaped_at_the_end_of_a_round():
     end = rig.now + 30.0
     while rig.now <= end:
         assert "n1" in rig.node.table.by_name
-        assert home("n1") in rig.node.table.name_at
+        assert address_of("n1") in rig.node.table.name_at
         ping, _ = rig.begin_probe()
         rig.ack(ping)
     ping, _ = rig.begin_probe()
     assert "n1" not in rig.node.table.by_name
-    assert home("n1") not in rig.node.table.name_at
+    assert address_of("n1") not in rig.node.table.name_at
 
 
 # --- indirect probes --------------------------------------------------------------------------------------
@@ -313,7 +313,7 @@ def test_an_indirect_ack_prevents_a_suspicion():
     rig = make_rig(*OTHERS)
     ping, to = rig.begin_probe()
     rig.fire_until(PingLate)
-    rig.ack(ping, source=STRANGER)
+    rig.ack(ping, source=UNKNOWN_PEER)
     rig.advance(0.4)
     assert rig.state(name_at(to)) is MemberState.ALIVE
     assert rig.node.health.score == 0
@@ -324,7 +324,7 @@ def test_missing_nacks_worsen_health_even_if_one_nack_is_duplicated():
     ping, _ = rig.begin_probe()
     rig.fire_until(PingLate)
     for _ in range(3):
-        rig.receive(Nack(ping.seq), source=home("n2"))
+        rig.receive(Nack(ping.seq), source=address_of("n2"))
     rig.fire_until(VerdictDue)
     assert rig.node.health.score == 2
 
@@ -345,7 +345,7 @@ def test_nacks_from_all_relays_leave_our_health_unchanged():
     ping, _ = rig.begin_probe()
     rig.fire_until(PingLate)
     for name in ("n2", "n3", "n4"):
-        rig.receive(Nack(ping.seq), source=home(name))
+        rig.receive(Nack(ping.seq), source=address_of(name))
     rig.fire_until(VerdictDue)
     assert rig.node.health.score == 0
 
@@ -380,7 +380,7 @@ def test_a_late_ack_triggers_a_tcp_ping_that_lasts_until_the_probe_deadline():
     rig.suspect(ME)  # changes the health score, but not the probe's deadline
     rig.fire_until(PingLate)
     (stream,) = rig.emitted(OpenStreamPing)
-    assert stream == OpenStreamPing(home("n1"), "n1", ping.seq, encode(ping), start + 2.0)
+    assert stream == OpenStreamPing(address_of("n1"), "n1", ping.seq, encode(ping), start + 2.0)
     rig.fire_until(VerdictDue)
     assert rig.now == stream.deadline
 
@@ -431,13 +431,13 @@ def start_check(*members: str, of: str = "n1", config: SwimConfig | None = None)
     rig.clear_records()
     assert rig.node.check_member(of, rig.now)
     ((ping, to),) = rig.sent(Ping)
-    assert (ping.node, to) == (of, home(of))
+    assert (ping.node, to) == (of, address_of(of))
     return rig, ping
 
 
 def test_a_checked_member_that_acks_stays_alive():
     rig, ping = start_check(*OTHERS)
-    rig.ack(ping, source=home("n1"))
+    rig.ack(ping, source=address_of("n1"))
     rig.advance(2.0)
     assert rig.state("n1") is MemberState.ALIVE
     assert rig.sent(IndirectPing) == []
@@ -466,7 +466,7 @@ def test_nacks_count_towards_the_check_that_requested_them():
     rig, ping = start_check(*OTHERS)
     rig.fire_until(PingLate)
     for name in ("n2", "n3"):
-        rig.receive(Nack(ping.seq), source=home(name))
+        rig.receive(Nack(ping.seq), source=address_of(name))
     rig.fire_until(VerdictDue)
     assert rig.node.health.score == 1
 
@@ -533,7 +533,7 @@ def test_the_ack_goes_to_the_source_address_named_in_the_ping():
 def test_the_ack_goes_to_the_packet_source_if_the_ping_names_none(ping):
     rig = make_rig()
     rig.receive(ping)
-    assert rig.sent(Ack) == [(Ack(5, None), STRANGER)]
+    assert rig.sent(Ack) == [(Ack(5, None), UNKNOWN_PEER)]
 
 
 def test_only_acks_to_known_members_carry_the_delegate_payload():
@@ -541,7 +541,7 @@ def test_only_acks_to_known_members_carry_the_delegate_payload():
     rig.layer.payload = b"here"
     rig.receive(Ping(7, ME, host("n1"), PORT, "n1"))
     rig.receive(Ping(8, ME, host("n2"), PORT, "n2"))
-    assert rig.sent(Ack) == [(Ack(7, b"here"), home("n1")), (Ack(8), home("n2"))]
+    assert rig.sent(Ack) == [(Ack(7, b"here"), address_of("n1")), (Ack(8), address_of("n2"))]
 
 
 @pytest.mark.parametrize("name", ["anybody else", "somebody else"])
@@ -566,25 +566,25 @@ def relayed(rig: Rig, request: IndirectPing = REQUEST) -> int:
 def test_a_relay_sends_the_ping_under_its_own_name():
     rig = make_rig()
     seq = relayed(rig)
-    assert rig.sent(Ping) == [(Ping(seq, "n2", host(ME), PORT, ME), home("n2"))]
+    assert rig.sent(Ping) == [(Ping(seq, "n2", host(ME), PORT, ME), address_of("n2"))]
 
 
 def test_a_relayed_ack_carries_the_original_sequence_number_and_no_payload():
     rig = make_rig()
     rig.receive(Ack(relayed(rig), b"coordinates"))
-    assert rig.sent(Ack) == [(Ack(77, None), home("n1"))]
+    assert rig.sent(Ack) == [(Ack(77, None), address_of("n1"))]
 
 
 def test_a_relayed_ack_goes_to_the_packets_source_if_the_request_names_none():
     rig = make_rig()
     rig.receive(Ack(relayed(rig, IndirectPing(77, host("n2"), PORT, "n2"))))
-    assert rig.sent(Ack) == [(Ack(77, None), STRANGER)]
+    assert rig.sent(Ack) == [(Ack(77, None), UNKNOWN_PEER)]
 
 
 def test_port_zero_in_a_request_means_our_own_port():
     rig = make_rig()
     rig.receive(IndirectPing(77, host("n2"), 0, "n2"))
-    assert rig.sent(Ping)[0][1] == home("n2")
+    assert rig.sent(Ping)[0][1] == address_of("n2")
 
 
 def test_a_relay_sends_a_nack_on_timeout_if_requested():
@@ -593,7 +593,7 @@ def test_a_relay_sends_a_nack_on_timeout_if_requested():
     rig.advance(0.49)
     assert rig.sent(Nack) == []
     rig.advance(0.01)
-    assert rig.sent(Nack) == [(Nack(77), home("n1"))]
+    assert rig.sent(Nack) == [(Nack(77), address_of("n1"))]
     rig.receive(Ack(seq))
     assert rig.sent(Ack) == []
 

@@ -4,7 +4,7 @@ from gossip.swim.detector import PingLate, VerdictDue
 from gossip.swim.evidence import Channel, Evidence, Origin, ProbeRecord
 from gossip.wire.codec import encode
 from gossip.wire.messages import MemberState, Suspect
-from tests.swim.rig import ME, STRANGER, Layer, Rig, alive, home, row
+from tests.swim.rig import ME, UNKNOWN_PEER, Layer, Rig, address_of, alive, row
 
 OTHERS = tuple(f"n{i}" for i in range(1, 8))
 
@@ -45,7 +45,7 @@ def test_evidence_and_probe_record_fields_default_to_empty():
 
 def test_evidence_from_gossip_names_the_accuser_and_the_sender():
     rig, events = recording_rig()
-    rig.receive(Suspect(1, "n1", "n2"), source=home("n4"))
+    rig.receive(Suspect(1, "n1", "n2"), source=address_of("n4"))
     ((kind, evidence),) = events
     assert (kind, evidence.reporter, evidence.accuser) == ("suspected", "n2", "n2")
     assert evidence.origin == Origin(Channel.GOSSIP, "n4")
@@ -54,8 +54,8 @@ def test_evidence_from_gossip_names_the_accuser_and_the_sender():
 
 def test_evidence_names_an_unknown_sender_by_its_address():
     rig, events = recording_rig()
-    rig.receive_bytes(encode(Suspect(1, "n1", "n2")), source=STRANGER)
-    assert events[0][1].origin == Origin(Channel.GOSSIP, str(STRANGER))
+    rig.receive_bytes(encode(Suspect(1, "n1", "n2")), source=UNKNOWN_PEER)
+    assert events[0][1].origin == Origin(Channel.GOSSIP, str(UNKNOWN_PEER))
 
 
 def test_evidence_from_a_push_pull_names_the_peer():

@@ -8,7 +8,7 @@ from gossip.swim import deadlines, incarnation, node, path_check, probe, reclaim
 @pytest.mark.parametrize(
     ("limit", "number"),
     [
-        (deadlines.LEFTOVERS_TOLERATED, 64),
+        (deadlines.MAX_STALE_ENTRIES, 64),
         (incarnation.RISE_WINDOW, 60.0),
         (incarnation.MAX_STEP, 4),
         (incarnation.LAST_INCARNATION, 4294967294),
@@ -16,7 +16,7 @@ from gossip.swim import deadlines, incarnation, node, path_check, probe, reclaim
         (node.MAX_QUEUED_MESSAGES, 65_536),
         (path_check.MAX_PATH_CHECKS, 32),
         (probe.MAX_REASON_LENGTH, 200),
-        (reclaim.PINGS_OF_THE_LIVING, 5),
+        (reclaim.PINGS_IF_ALIVE, 5),
         (reclaim.RETRY_AFTER, 2.0),
         (reclaim.CLAIM_LIFETIME, 60.0),
         (view.EVICTION_INTERVAL, 0.1),

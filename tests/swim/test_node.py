@@ -29,7 +29,7 @@ from gossip.wire.messages import (
     Suspect,
     UserMessage,
 )
-from tests.swim.rig import ME, PORT, STRANGER, Rig, alive, home, host, row
+from tests.swim.rig import ME, PORT, UNKNOWN_PEER, Rig, address_of, alive, host, row
 
 OTHERS = ("n1", "n2", "n3", "n4", "n5")
 EVENT = b"\x08event"
@@ -62,7 +62,7 @@ def test_an_invalid_message_is_counted_and_reported_and_the_others_are_handled()
     rig.receive_bytes(b"\xfe nonsense", encode(alive("n1")), b"", b"\x03\xc1")
     assert rig.state("n1") is MemberState.ALIVE
     assert rig.node.rejected == 3
-    assert [effect.source for effect in rig.emitted(MessageRejected)] == [str(STRANGER)] * 3
+    assert [effect.source for effect in rig.emitted(MessageRejected)] == [str(UNKNOWN_PEER)] * 3
 
 
 def make_ping(number: int) -> Ping:
@@ -115,7 +115,7 @@ def test_a_truncated_alive_message_is_rejected():
 def test_an_empty_packet_has_no_effect():
     rig = make_rig("n1")
     rig.now += 1.0
-    rig.node.receive_packet([], home("n1"), rig.now)
+    rig.node.receive_packet([], address_of("n1"), rig.now)
     assert rig.node.last_heard < rig.now
     assert rig.effects == []
 
@@ -126,7 +126,7 @@ def test_last_heard_is_unset_before_the_first_packet():
 
 def test_a_valid_packet_from_a_known_member_updates_last_heard():
     rig = make_rig("n1")
-    rig.receive(Nack(1), source=home("n1"))
+    rig.receive(Nack(1), source=address_of("n1"))
     assert rig.node.last_heard == rig.now
 
 
@@ -138,37 +138,37 @@ def test_packets_from_suspect_dead_or_left_members_do_not_update_last_heard(prep
     rig = make_rig("n1")
     prepare(rig)
     rig.now += 1.0
-    rig.receive(Nack(1), source=home("n1"))
+    rig.receive(Nack(1), source=address_of("n1"))
     assert rig.node.last_heard < rig.now
 
 
 def test_packets_from_unknown_peers_do_not_update_last_heard():
     rig = make_rig("n1")
     rig.now += 1.0
-    rig.receive(Nack(1), source=STRANGER)
+    rig.receive(Nack(1), source=UNKNOWN_PEER)
     assert rig.node.last_heard < rig.now
 
 
 def test_an_ack_for_our_probe_updates_last_heard_from_any_address():
     rig = Rig(members=["n1"])
     ping, _ = rig.begin_probe()
-    rig.ack(ping, source=STRANGER)
+    rig.ack(ping, source=UNKNOWN_PEER)
     assert rig.node.last_heard == rig.now
 
 
 def test_an_unexpected_ack_does_not_update_last_heard():
     rig = Rig(members=["n1"])
     ping, _ = rig.begin_probe()
-    rig.receive(Ack(ping.seq + 1), source=STRANGER)
+    rig.receive(Ack(ping.seq + 1), source=UNKNOWN_PEER)
     assert rig.node.last_heard < rig.now
 
 
 def test_an_ack_for_a_relayed_ping_does_not_update_last_heard():
     rig = make_rig("n1")
     rig.now += 1.0
-    rig.receive(IndirectPing(5, host("n9"), PORT, "n9", True), source=STRANGER)
+    rig.receive(IndirectPing(5, host("n9"), PORT, "n9", True), source=UNKNOWN_PEER)
     (ping,) = (message for message, _ in rig.sent(Ping))
-    rig.receive(Ack(ping.seq), source=STRANGER)
+    rig.receive(Ack(ping.seq), source=UNKNOWN_PEER)
     assert len(rig.sent(Ack)) == 1
     assert rig.node.last_heard < rig.now
 
@@ -176,9 +176,9 @@ def test_an_ack_for_a_relayed_ping_does_not_update_last_heard():
 def test_invalid_messages_from_a_members_address_do_not_update_last_heard():
     rig = make_rig("n1")
     rig.now += 1.0
-    rig.receive_bytes(b"\xfe", b"\xff", source=home("n1"))
+    rig.receive_bytes(b"\xfe", b"\xff", source=address_of("n1"))
     assert rig.node.last_heard < rig.now
-    rig.receive_bytes(b"\xfe", encode(Nack(1)), source=home("n1"))
+    rig.receive_bytes(b"\xfe", encode(Nack(1)), source=address_of("n1"))
     assert rig.node.last_heard == rig.now
 
 
@@ -202,7 +202,7 @@ def test_a_reporter_that_accuses_a_left_member_is_sent_the_leave_message(claim):
     rig.declare_dead("n1", "n1", incarnation=3)
     rig.clear_records()
     rig.receive(claim)
-    assert rig.sent(Dead) == [(Dead(3, "n1", "n1"), home("n2"))]
+    assert rig.sent(Dead) == [(Dead(3, "n1", "n1"), address_of("n2"))]
 
 
 @pytest.mark.parametrize(
@@ -402,7 +402,7 @@ def test_memberlist_gossip_option_picks_random_targets():
     rounds = [addresses[start : start + 5] for start in range(0, len(addresses), 5)]
     assert len(addresses) == 50
     assert any(len(set(of_a_round)) < 5 for of_a_round in rounds)
-    assert set(addresses) == {home(name) for name in OTHERS}
+    assert set(addresses) == {address_of(name) for name in OTHERS}
 
 
 def test_a_tick_sends_to_as_many_different_members_as_configured():
@@ -444,14 +444,14 @@ def test_a_member_that_is_reported_as_left_receives_that_message():
     rig = make_rig("n1", "n2")
     rig.declare_dead("n1", "n1", incarnation=4)
     rig.advance(0.2)
-    assert (Dead(4, "n1", "n1"), home("n1")) in rig.sent(Dead)
+    assert (Dead(4, "n1", "n1"), address_of("n1")) in rig.sent(Dead)
 
 
 def test_suspects_are_gossiped_to():
     rig = make_rig("n1")
     rig.suspect("n1")
     gossip_times(rig, 1)
-    assert [packet.to for packet in rig.packets()] == [home("n1")]
+    assert [packet.to for packet in rig.packets()] == [address_of("n1")]
 
 
 def test_a_finished_broadcast_is_reported_with_its_token():
@@ -501,7 +501,7 @@ def test_a_periodic_push_pull_is_not_marked_as_a_join():
     rig = Rig(members=["n1"])
     rig.stop_probing()
     rig.fire_until(PushPullDue)
-    assert rig.emitted(OpenPushPull) == [OpenPushPull(home("n1"), "n1", join=False)]
+    assert rig.emitted(OpenPushPull) == [OpenPushPull(address_of("n1"), "n1", join=False)]
 
 
 def test_a_node_without_peers_starts_no_push_pull():
@@ -538,7 +538,7 @@ def test_push_pull_is_less_frequent_above_32_members():
 def test_push_pull_with_emits_the_effect_for_that_member():
     rig = make_rig("n1")
     rig.node.push_pull_with(rig.member("n1"), join=True)
-    assert rig.emitted(OpenPushPull) == [OpenPushPull(home("n1"), "n1", join=True)]
+    assert rig.emitted(OpenPushPull) == [OpenPushPull(address_of("n1"), "n1", join=True)]
 
 
 # --- the whole node ---------------------------------------------------------------------------------------
@@ -560,7 +560,7 @@ def test_leaving_broadcasts_the_leave_message_and_reports_when_it_is_sent():
     rig = make_rig("n1")
     rig.node.leave(rig.now, token=9)
     rig.advance(2.0)
-    assert Counter(rig.sent(Dead)) == {(Dead(1, ME, ME), home("n1")): 4}
+    assert Counter(rig.sent(Dead)) == {(Dead(1, ME, ME), address_of("n1")): 4}
     assert rig.layer.finished == [9]
 
 
@@ -569,7 +569,7 @@ def test_a_node_that_left_still_acks_pings():
     rig.node.leave(rig.now, token=0)
     rig.clear_records()
     rig.receive(Ping(5, ME))
-    assert rig.sent(Ack) == [(Ack(5), STRANGER)]
+    assert rig.sent(Ack) == [(Ack(5), UNKNOWN_PEER)]
 
 
 def test_equal_seeds_and_inputs_make_equal_effects():
@@ -599,7 +599,7 @@ def test_member_table_suspicions_and_timers_stay_consistent_for_any_input(steps,
     rig = Rig(seed=seed)
     shuffled = Random(seed)
     for messages, pause in steps:
-        source = home(shuffled.choice(OTHERS))
+        source = address_of(shuffled.choice(OTHERS))
         rig.receive(*messages, source=source)
         rig.advance(pause)
         view, members = rig.node.view, rig.node.table.by_name
@@ -635,5 +635,5 @@ def test_an_unknown_timer_raises_an_assertion_error():
 def test_send_user_sends_one_message_without_piggyback():
     rig = Rig(members=("n1", "n2"))
     rig.clear_records()
-    rig.node.send_user(home("n1"), b"payload")
-    assert [(packet.to, packet.parts) for packet in rig.packets()] == [(home("n1"), (b"\x08payload",))]
+    rig.node.send_user(address_of("n1"), b"payload")
+    assert [(packet.to, packet.parts) for packet in rig.packets()] == [(address_of("n1"), (b"\x08payload",))]

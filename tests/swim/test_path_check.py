@@ -7,7 +7,7 @@ from gossip.swim.effects import OpenStreamPing, PathsChecked, PingFromElsewhere
 from gossip.swim.path_check import MAX_PATH_CHECKS
 from gossip.wire.codec import decode
 from gossip.wire.messages import Ack, MemberState, Ping
-from tests.swim.rig import STRANGER, Rig, home
+from tests.swim.rig import UNKNOWN_PEER, Rig, address_of
 
 
 def start_path_check(*, config: SwimConfig | None = None) -> tuple[Rig, Ping, Ping, Ping]:
@@ -24,7 +24,7 @@ def start_path_check(*, config: SwimConfig | None = None) -> tuple[Rig, Ping, Pi
 
 def test_all_three_pings_are_sent_at_once():
     rig, *pings = start_path_check()
-    assert {to for _, to in rig.sent(Ping)} == {home("n1")} == {rig.emitted(OpenStreamPing)[0].to}
+    assert {to for _, to in rig.sent(Ping)} == {address_of("n1")} == {rig.emitted(OpenStreamPing)[0].to}
     assert {ping.node for ping in pings} == {"n1"}
     assert len({ping.seq for ping in pings}) == 3
 
@@ -88,11 +88,11 @@ def test_concurrent_checks_are_limited():
 
 def test_a_ping_in_the_name_of_a_member_from_another_host_is_reported():
     rig = Rig(members=("n1",))
-    rig.receive(Ping(7, "me", source_node="n1"), source=home("n1"))
+    rig.receive(Ping(7, "me", source_node="n1"), source=address_of("n1"))
     assert rig.emitted(PingFromElsewhere) == []
-    rig.receive(Ping(8, "me", source_node="n1"), source=STRANGER)
-    rig.receive(Ping(9, "me", source_node="nobody"), source=STRANGER)
-    assert rig.emitted(PingFromElsewhere) == [PingFromElsewhere("n1", STRANGER)]
+    rig.receive(Ping(8, "me", source_node="n1"), source=UNKNOWN_PEER)
+    rig.receive(Ping(9, "me", source_node="nobody"), source=UNKNOWN_PEER)
+    assert rig.emitted(PingFromElsewhere) == [PingFromElsewhere("n1", UNKNOWN_PEER)]
 
 
 def test_an_ack_counts_for_the_member_that_was_pinged():
@@ -100,7 +100,7 @@ def test_an_ack_counts_for_the_member_that_was_pinged():
     rig.clear_records()
     assert rig.node.check_paths("n2", rig.now)
     (small, _), _ = rig.sent(Ping)
-    rig.receive(Ack(small.seq), source=home("n2"))
+    rig.receive(Ack(small.seq), source=address_of("n2"))
     rig.advance(2.0)
     assert set(rig.emitted(PathsChecked)) == {
         PathsChecked("n1", False, False, False),

@@ -12,7 +12,7 @@ from gossip.swim.ticker import GossipDue
 from gossip.wire.codec import decode, encode
 from gossip.wire.messages import Ack, IndirectPing, Nack, Ping, Suspect
 from gossip.wire.packet import MAX_PARTS_SENT
-from tests.swim.rig import STRANGER, Rig, alive, home
+from tests.swim.rig import UNKNOWN_PEER, Rig, address_of, alive
 
 
 def size(packet: SendPacket) -> int:
@@ -31,24 +31,24 @@ def make_rig(*members: str, config: SwimConfig | None = None) -> Rig:
 
 def test_a_message_is_sent_alone_if_no_broadcasts_are_queued():
     rig = make_rig("n1")
-    rig.receive(Ping(5), source=STRANGER)
-    assert rig.packets() == [SendPacket(STRANGER, (encode(Ack(5)),))]
+    rig.receive(Ping(5), source=UNKNOWN_PEER)
+    assert rig.packets() == [SendPacket(UNKNOWN_PEER, (encode(Ack(5)),))]
 
 
 def test_packet_order_is_direct_message_then_swim_broadcasts_then_upper_layer_broadcasts():
     rig = make_rig("n1")
     rig.suspect("n1", "n2")
     rig.layer.queue.enqueue(b"\x08event")
-    rig.receive(Ping(5), source=home("n1"))
+    rig.receive(Ping(5), source=address_of("n1"))
     assert rig.packets()[-1].parts == (encode(Ack(5)), encode(Suspect(1, "n1", "n2")), b"\x08event")
 
 
 def test_packets_to_unknown_peers_carry_no_broadcasts():
     rig = make_rig("n1")
     rig.suspect("n1", "n2")
-    rig.receive(Ping(5), IndirectPing(6, b"\xc0\0\2\3", 7, "x", nack=True), source=STRANGER)
+    rig.receive(Ping(5), IndirectPing(6, b"\xc0\0\2\3", 7, "x", nack=True), source=UNKNOWN_PEER)
     rig.fire_until(RelayLate)
-    to_unknown_peers = [packet for packet in rig.packets() if packet.to != home("n1")]
+    to_unknown_peers = [packet for packet in rig.packets() if packet.to != address_of("n1")]
     assert [type(decode(packet.parts[0])) for packet in to_unknown_peers] == [Ack, Ping, Nack]
     assert {len(packet.parts) for packet in to_unknown_peers} == {1}
     assert len(rig.node.queue) == 1
@@ -65,7 +65,7 @@ def test_gossip_has_a_checksum_only_for_peers_with_protocol_5(newest, crc):
     rig = make_rig()
     rig.receive(alive("n1", versions=bytes((1, newest, 2, 2, 5, 5))))
     rig.fire_until(GossipDue)
-    assert [packet.crc for packet in rig.packets() if packet.to == home("n1")] == [crc]
+    assert [packet.crc for packet in rig.packets() if packet.to == address_of("n1")] == [crc]
 
 
 def test_a_single_broadcast_may_fill_a_packet_to_the_last_byte():
@@ -87,7 +87,7 @@ def test_a_packet_has_at_most_127_parts():
         rig.node.queue.enqueue(b"\x08")
     for _ in range(50):
         rig.layer.queue.enqueue(b"\x08")
-    rig.receive(Ping(5), source=home("n1"))
+    rig.receive(Ping(5), source=address_of("n1"))
     assert len(rig.packets()[-1].parts) == MAX_PARTS_SENT
     rig.clear_records()
     rig.fire_until(GossipDue)
@@ -101,7 +101,7 @@ def test_the_upper_layer_gets_only_the_room_that_is_left(swim_parts):
         rig.node.queue.enqueue(b"\x08")
     for _ in range(5):
         rig.layer.queue.enqueue(b"\x08up")
-    rig.receive(Ping(5), source=home("n1"))
+    rig.receive(Ping(5), source=address_of("n1"))
     assert rig.packets()[-1].parts.count(b"\x08up") == MAX_PARTS_SENT - 1 - swim_parts
 
 
@@ -115,7 +115,7 @@ def test_no_packet_exceeds_the_budget_with_overhead(swim_parts, upper_parts, bud
         rig.node.queue.enqueue(b"\x08" * length)
     for length in upper_parts:
         rig.layer.queue.enqueue(b"\x08" * min(length, budget - overhead - 4))
-    rig.receive(Ping(5, source_node="x" * name), source=home("n1"))
+    rig.receive(Ping(5, source_node="x" * name), source=address_of("n1"))
     rig.node.wake(rig.now)
     rig.advance(0.2)
     for packet in rig.packets():

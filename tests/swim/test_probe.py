@@ -3,7 +3,7 @@
 from gossip.swim.evidence import ProbeRecord
 from gossip.swim.member import Member
 from gossip.swim.probe import ACCEPTED, MAX_REASON_LENGTH, Probe
-from tests.swim.rig import STRANGER, alive, home
+from tests.swim.rig import UNKNOWN_PEER, address_of, alive
 
 
 def member(name: str) -> Member:
@@ -55,7 +55,7 @@ def test_a_tcp_ack_for_another_probe_is_ignored():
 def test_each_missing_nack_raises_the_health_score_by_one():
     cycle = probe()
     add_relays(cycle, "n2", "n3", "n4")
-    cycle.receive_nack(7, home("n2"))
+    cycle.receive_nack(7, address_of("n2"))
     assert cycle.health_delta == 2
 
 
@@ -63,14 +63,14 @@ def test_a_duplicated_nack_counts_once():
     cycle = probe()
     add_relays(cycle, "n2", "n3", "n4")
     for _ in range(3):
-        cycle.receive_nack(7, home("n2"))
+        cycle.receive_nack(7, address_of("n2"))
     assert cycle.health_delta == 2
 
 
 def test_a_nack_from_another_address_of_a_relay_counts():
     cycle = probe()
     add_relays(cycle, "n2", "n3")
-    cycle.receive_nack(7, STRANGER)
+    cycle.receive_nack(7, UNKNOWN_PEER)
     assert cycle.health_delta == 1
 
 
@@ -78,7 +78,7 @@ def test_a_nack_of_an_earlier_or_later_probe_does_not_count():
     cycle = probe()
     add_relays(cycle, "n2", "n3", "n4")
     for seq in (6, 8):
-        cycle.receive_nack(seq, home("n2"))
+        cycle.receive_nack(seq, address_of("n2"))
     assert cycle.health_delta == 3
     assert cycle.record().nacked == ()
 
@@ -86,7 +86,7 @@ def test_a_nack_of_an_earlier_or_later_probe_does_not_count():
 def test_no_nack_is_expected_from_a_relay_without_nack_support():
     cycle = probe()
     cycle.add_relay(member("n2"), can_nack=False)
-    cycle.receive_nack(7, home("n2"))
+    cycle.receive_nack(7, address_of("n2"))
     assert cycle.health_delta == 1
     assert cycle.record().nacked == ()
 
@@ -94,9 +94,9 @@ def test_no_nack_is_expected_from_a_relay_without_nack_support():
 def test_the_record_lists_the_relays_and_which_of_them_sent_a_nack():
     cycle = probe()
     add_relays(cycle, "n2", "n3", "n4")
-    cycle.receive_nack(7, home("n3"))
-    cycle.receive_nack(7, STRANGER)
-    assert cycle.record() == ProbeRecord(10.0, ("n2", "n3", "n4"), ("n3", str(STRANGER)), 11.0)
+    cycle.receive_nack(7, address_of("n3"))
+    cycle.receive_nack(7, UNKNOWN_PEER)
+    assert cycle.record() == ProbeRecord(10.0, ("n2", "n3", "n4"), ("n3", str(UNKNOWN_PEER)), 11.0)
 
 
 def test_a_record_has_the_result_of_the_stream_ping():
@@ -117,7 +117,7 @@ def test_target_is_absent_if_its_host_refuses_tcp_or_ignores_it_while_relays_res
         add_relays(cycle, "n2")
         cycle.record_stream_ping()
         if cycle is not cut_off:
-            cycle.receive_nack(7, home("n2"))
+            cycle.receive_nack(7, address_of("n2"))
     refusing.receive_stream_failure(7, "connection refused", refused=True)
     slow.receive_stream_accepted(7)
     assert [cycle.is_target_absent for cycle in (silent, refusing, slow, cut_off)] == [
@@ -139,7 +139,7 @@ def test_a_refused_connection_does_not_raise_the_health_score_even_without_nacks
 def test_a_tcp_ping_that_could_not_be_sent_does_not_show_absence():
     cycle = probe()
     add_relays(cycle, "n2")
-    cycle.receive_nack(7, home("n2"))
+    cycle.receive_nack(7, address_of("n2"))
     assert not cycle.is_target_absent
     cycle.receive_stream_failure(7, "too many streams are open", refused=False)
     assert not cycle.is_target_absent
@@ -148,22 +148,22 @@ def test_a_tcp_ping_that_could_not_be_sent_does_not_show_absence():
 def test_a_failure_with_all_nacks_does_not_change_the_health_score():
     cycle = probe()
     add_relays(cycle, "n2")
-    cycle.receive_nack(7, home("n2"))
+    cycle.receive_nack(7, address_of("n2"))
     assert cycle.health_delta == 0
 
 
 def test_extra_nacks_do_not_lower_the_health_score():
     cycle = probe()
     add_relays(cycle, "n2")
-    cycle.receive_nack(7, home("n2"))
-    cycle.receive_nack(7, home("n3"))
+    cycle.receive_nack(7, address_of("n2"))
+    cycle.receive_nack(7, address_of("n3"))
     assert cycle.health_delta == 0
 
 
 def test_a_nack_for_another_probe_is_ignored():
     cycle = probe()
     add_relays(cycle, "n2")
-    cycle.receive_nack(6, home("n2"))
+    cycle.receive_nack(6, address_of("n2"))
     assert cycle.health_delta == 1
 
 
@@ -171,7 +171,7 @@ def test_large_sequence_numbers_are_compared_by_value():
     number = 3_000_000_000
     cycle = probe(number)
     add_relays(cycle, "n2")
-    cycle.receive_nack(int(str(number)), home("n2"))
+    cycle.receive_nack(int(str(number)), address_of("n2"))
     assert cycle.health_delta == 0
     cycle.receive_stream_ack(int(str(number)))
     assert cycle.succeeded

@@ -11,13 +11,13 @@ from gossip.swim.reclaim import (
     CLAIM_LIFETIME,
     MAX_CLAIMS,
     PINGS,
-    PINGS_OF_THE_LIVING,
+    PINGS_IF_ALIVE,
     RETRY_AFTER,
     ReclaimDue,
 )
 from gossip.wire.address import Address, pack_address
 from gossip.wire.messages import Dead, MemberState, Ping
-from tests.swim.rig import ME, PORT, Rig, alive, home, row
+from tests.swim.rig import ME, PORT, Rig, address_of, alive, row
 
 ALIVE, SUSPECT, DEAD, LEFT = MemberState
 NEW = pack_address("10.9.9.9")
@@ -57,14 +57,14 @@ GONE = pytest.mark.parametrize("gone", ["n1", "n2"], ids=["left", "dead"])
 def test_a_claim_to_a_dead_or_left_members_name_pings_both_addresses_before_deciding(gone):
     rig = make_rig(gone=gone)
     rig.receive(CLAIM)
-    assert [ping.node for ping in pings_to(rig, home("n1")) + pings_to(rig, NEW_HOME)] == ["n1", "n1"]
-    assert rig.member("n1").address == home("n1")
+    assert [ping.node for ping in pings_to(rig, address_of("n1")) + pings_to(rig, NEW_HOME)] == ["n1", "n1"]
+    assert rig.member("n1").address == address_of("n1")
     assert rig.member("n1").is_gone
     assert rig.queued() == []
 
 
 @GONE
-def test_the_name_passes_on_when_the_old_address_is_silent_and_the_new_one_answers(gone):
+def test_the_name_moves_if_only_the_new_address_responds(gone):
     rig = make_rig(gone=gone)
     rig.receive(CLAIM)
     answer(rig, NEW_HOME)
@@ -86,18 +86,18 @@ def test_the_name_stays_if_the_old_address_acks_any_ping(gone, answers):
     answer(rig, NEW_HOME)
     for _ in range(answers - 1):
         rig.advance(TIMEOUT / 2)
-    assert len(pings_to(rig, home("n1"))) == answers
-    answer(rig, home("n1"))
+    assert len(pings_to(rig, address_of("n1"))) == answers
+    answer(rig, address_of("n1"))
     rig.advance(DECIDED)
-    assert rig.member("n1").address == home("n1")
-    assert rig.emitted(NameConflict) == [NameConflict("n1", home("n1"), NEW_HOME)]
+    assert rig.member("n1").address == address_of("n1")
+    assert rig.emitted(NameConflict) == [NameConflict("n1", address_of("n1"), NEW_HOME)]
 
 
 def test_each_address_is_pinged_a_fixed_number_of_times():
     rig = make_rig(gone="n1")
     rig.receive(CLAIM)
     rig.advance(CLAIM_LIFETIME)
-    assert len(pings_to(rig, home("n1"))) == len(pings_to(rig, NEW_HOME)) == PINGS
+    assert len(pings_to(rig, address_of("n1"))) == len(pings_to(rig, NEW_HOME)) == PINGS
 
 
 def test_the_name_does_not_move_to_an_unresponsive_address():
@@ -116,13 +116,13 @@ def test_a_responding_owner_is_sent_its_dead_message_to_refute(gone, reporter):
     rig.receive(CLAIM)  # the repeated claim causes no further pings
     assert rig.packets() == []
     rig.node.reclaims.receive_ack(next(iter(rig.node.reclaims._pinged)))
-    assert rig.sent(Dead) == [(Dead(1, "n1", reporter), home("n1"))]
+    assert rig.sent(Dead) == [(Dead(1, "n1", reporter), address_of("n1"))]
 
 
 def test_the_name_moves_shortly_after_the_old_process_exits():
     rig = make_rig(gone="n1")
     rig.receive(CLAIM)
-    answer(rig, NEW_HOME, home("n1"))
+    answer(rig, NEW_HOME, address_of("n1"))
     rig.advance(TIMEOUT / 2)
     rig.clear_records()
     rig.advance(RETRY_AFTER - 0.01)
@@ -139,12 +139,12 @@ def test_an_expired_claim_is_dropped():
     for _ in range(30):
         rig.clear_records()
         rig.advance(RETRY_AFTER)
-        if pings_to(rig, home("n1")):
-            answer(rig, NEW_HOME, home("n1"))
+        if pings_to(rig, address_of("n1")):
+            answer(rig, NEW_HOME, address_of("n1"))
     rig.advance(5.0)
     assert len(rig.node.reclaims) == 0
     assert rig.node.reclaims._pinged == {}
-    assert rig.member("n1").address == home("n1")
+    assert rig.member("n1").address == address_of("n1")
 
 
 def test_a_claim_is_dropped_when_its_owner_is_reaped():
@@ -196,7 +196,7 @@ def test_a_claim_with_an_invalid_alive_message_is_rejected(claim):
 
 # --- owners that are believed to be alive ------------------------------------------------------------------
 
-DECIDED_ALIVE = (0.5 * (PINGS_OF_THE_LIVING - 1) + 1) * TIMEOUT
+DECIDED_ALIVE = (0.5 * (PINGS_IF_ALIVE - 1) + 1) * TIMEOUT
 
 
 @pytest.mark.parametrize("suspected", [False, True])
@@ -208,7 +208,7 @@ def test_the_name_of_an_alive_member_moves_if_its_address_does_not_respond(suspe
     rig.receive(CLAIM)
     answer(rig, NEW_HOME)
     rig.advance(DECIDED_ALIVE - 0.01)
-    assert rig.member("n1").address == home("n1")
+    assert rig.member("n1").address == address_of("n1")
     rig.advance(0.01)
     assert rig.member("n1").address == NEW_HOME
     assert rig.state("n1") is ALIVE
@@ -217,17 +217,17 @@ def test_the_name_of_an_alive_member_moves_if_its_address_does_not_respond(suspe
     assert len(rig.node.reclaims) == 0
 
 
-@pytest.mark.parametrize("answers", range(1, PINGS_OF_THE_LIVING + 1))
+@pytest.mark.parametrize("answers", range(1, PINGS_IF_ALIVE + 1))
 def test_the_name_of_an_alive_member_stays_if_it_acks_any_ping(answers):
     rig = make_rig()
     rig.receive(CLAIM)
     answer(rig, NEW_HOME)
     rig.advance((answers - 1) * TIMEOUT / 2)
-    answer(rig, home("n1"))
+    answer(rig, address_of("n1"))
     rig.advance(DECIDED_ALIVE)
-    assert rig.member("n1").address == home("n1")
-    assert rig.emitted(NameConflict) == [NameConflict("n1", home("n1"), NEW_HOME)]
-    assert len(pings_to(rig, home("n1"))) == PINGS_OF_THE_LIVING
+    assert rig.member("n1").address == address_of("n1")
+    assert rig.emitted(NameConflict) == [NameConflict("n1", address_of("n1"), NEW_HOME)]
+    assert len(pings_to(rig, address_of("n1"))) == PINGS_IF_ALIVE
 
 
 def test_a_probe_of_the_old_address_does_not_accuse_the_new_owner_of_the_name():
@@ -243,16 +243,16 @@ def test_a_probe_of_the_old_address_does_not_accuse_the_new_owner_of_the_name():
 def test_a_stale_claim_for_an_unused_address_is_not_a_conflict():
     rig = make_rig()
     rig.receive(CLAIM)
-    answer(rig, home("n1"))
+    answer(rig, address_of("n1"))
     rig.advance(DECIDED_ALIVE)
     assert rig.emitted(NameConflict) == []
-    assert rig.member("n1").address == home("n1")
+    assert rig.member("n1").address == address_of("n1")
 
 
 def test_a_suspended_claim_is_decided_when_the_owner_dies():
     rig = make_rig()
     rig.receive(CLAIM)
-    answer(rig, home("n1"))
+    answer(rig, address_of("n1"))
     rig.advance(DECIDED_ALIVE)
     rig.clear_records()
     rig.declare_dead("n1", "n2")
@@ -264,20 +264,20 @@ def test_a_suspended_claim_is_decided_when_the_owner_dies():
 def test_a_repeated_claim_is_pinged_again_after_the_retry_delay():
     rig = make_rig()
     rig.receive(CLAIM)
-    answer(rig, home("n1"))
+    answer(rig, address_of("n1"))
     rig.advance(DECIDED_ALIVE)
     rig.clear_records()
     rig.receive(CLAIM)
     assert rig.sent(Ping) == []
     rig.advance(RETRY_AFTER)
     rig.receive(CLAIM)
-    assert len(pings_to(rig, home("n1"))) == 1
+    assert len(pings_to(rig, address_of("n1"))) == 1
 
 
 def test_a_claim_that_expired_before_the_owner_died_is_not_retried():
     rig = make_rig()
     rig.receive(CLAIM)
-    answer(rig, home("n1"))
+    answer(rig, address_of("n1"))
     rig.advance(CLAIM_LIFETIME)
     rig.clear_records()
     rig.declare_dead("n1")
@@ -291,8 +291,8 @@ def test_a_claim_to_our_own_name_is_a_conflict_only_if_the_claimant_responds(cla
     if claimant_responds:
         answer(rig, NEW_HOME)
     rig.advance(DECIDED_ALIVE)
-    assert rig.emitted(NameConflict) == [NameConflict(ME, home(ME), NEW_HOME)] * claimant_responds
-    assert pings_to(rig, home(ME)) == []
+    assert rig.emitted(NameConflict) == [NameConflict(ME, address_of(ME), NEW_HOME)] * claimant_responds
+    assert pings_to(rig, address_of(ME)) == []
     assert rig.me.incarnation == 1
     rig.advance(CLAIM_LIFETIME)
     assert len(rig.node.reclaims) == 0
@@ -316,10 +316,10 @@ def test_is_claimant_is_true_from_the_first_ack_until_the_claim_expires():
     rig = make_rig()
     rig.receive(CLAIM)
     assert not rig.node.reclaims.is_claimant(NEW_HOME)
-    answer(rig, NEW_HOME, home("n1"))
+    answer(rig, NEW_HOME, address_of("n1"))
     rig.advance(CLAIM_LIFETIME - 1)
     assert rig.node.reclaims.is_claimant(NEW_HOME)
-    assert not rig.node.reclaims.is_claimant(home("n2"))
+    assert not rig.node.reclaims.is_claimant(address_of("n2"))
     rig.advance(2)
     assert not rig.node.reclaims.is_claimant(NEW_HOME)
 
@@ -352,7 +352,7 @@ def test_no_sequence_of_claims_takes_a_name_from_a_responding_owner(steps):
             rig.node.handle_timeout(key, rig.now)
             answered = answer_all(rig, answered)
         answered = answer_all(rig, answered)
-        assert rig.member("n1").address == home("n1")
+        assert rig.member("n1").address == address_of("n1")
 
 
 def answer_all(rig: Rig, answered: int) -> int:

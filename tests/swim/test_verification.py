@@ -7,7 +7,7 @@ from gossip.swim.detector import MAX_CHECKS, PingLate, VerdictDue
 from gossip.swim.effects import OpenStreamPing
 from gossip.swim.verification import TOLERATED_LAG
 from gossip.wire.messages import Ack, Dead, IndirectPing, MemberState, Nack, Ping
-from tests.swim.rig import ME, Rig, alive, home
+from tests.swim.rig import ME, Rig, address_of, alive
 
 OTHERS = tuple(f"n{number}" for number in range(1, 6))
 GRACE = SwimConfig().restart_grace
@@ -59,7 +59,7 @@ def test_a_new_suspicion_triggers_a_check_of_the_suspect():
     rig = idle_rig()
     accuse(rig, "n2")
     ((ping, to),) = rig.sent(Ping)
-    assert (ping.node, to) == ("n1", home("n1"))
+    assert (ping.node, to) == ("n1", address_of("n1"))
     rig.advance(0.001)
     rig.ack(ping)
     accuse(rig, "n3")  # a confirmation does not trigger another check
@@ -172,7 +172,7 @@ def test_a_suspect_that_acks_the_second_check_is_not_declared_dead_early():
     while not (pings := rig.sent(Ping)):
         rig.fire()
     assert rig.now >= start + GRACE
-    rig.receive(Ack(pings[0][0].seq), source=home("n1"))
+    rig.receive(Ack(pings[0][0].seq), source=address_of("n1"))
     assert time_of_death(rig) == pytest.approx(start + suspicion_minimum(4, 6, 1.0))
 
 

@@ -25,7 +25,7 @@ from gossip.wire.messages import (
     Ping,
     Suspect,
 )
-from tests.swim.rig import ME, PORT, STRANGER, Layer, Rig, alive, home, host, row
+from tests.swim.rig import ME, PORT, UNKNOWN_PEER, Layer, Rig, address_of, alive, host, row
 
 ALIVE, SUSPECT, DEAD, LEFT = MemberState
 ELSEWHERE = pack_address("10.9.9.9")
@@ -71,7 +71,7 @@ def test_a_16_byte_address_is_stored_unchanged():
     mapped = bytes(10) + b"\xff\xff" + host("n1")
     rig.receive(alive("n1", addr=mapped))
     assert rig.member("n1").alive.addr == mapped
-    assert rig.member("n1").address == home("n1")
+    assert rig.member("n1").address == address_of("n1")
 
 
 @pytest.mark.parametrize("forms", [(SHORT, LONG), (LONG, SHORT)], ids=["longer", "shorter"])
@@ -246,7 +246,7 @@ def full_rig(*heard: str, silent: tuple[str, ...] = ()) -> Rig:
     rig.receive(*map(alive, silent))
     rig.add_members(*heard)
     for name in heard:
-        rig.receive(Ack(1), source=home(name))
+        rig.receive(Ack(1), source=address_of(name))
     rig.drain_queue()
     rig.clear_records()
     return rig
@@ -281,7 +281,7 @@ def test_the_oldest_member_never_heard_from_is_evicted_for_a_new_member():
     assert list(rig.node.table.by_name) == [ME, "n3", "n1", "n4"]
     assert rig.layer.events == [("gone", "n2"), ("joined", "n4")]
     assert rig.queued() == [alive("n4")]
-    assert home("n2") not in rig.node.table.name_at
+    assert address_of("n2") not in rig.node.table.name_at
     assert rig.node.view.suspicions == {}
     assert rig.node.view.evicted_members == 1
     assert rig.node.rejected == 0
@@ -343,7 +343,7 @@ def test_an_alive_message_with_a_new_address_triggers_pings_and_is_not_applied(m
     rig.receive(alive("n1", 9, **moved))
     theirs = alive("n1", **moved)
     address = unpack_address(theirs.addr, theirs.port)
-    assert [to for ping, to in rig.sent(Ping) if ping.node == "n1"] == [home("n1"), address]
+    assert [to for ping, to in rig.sent(Ping) if ping.node == "n1"] == [address_of("n1"), address]
     assert rig.member("n1").incarnation == 1
 
 
@@ -379,7 +379,7 @@ def test_a_reused_address_stays_indexed_for_its_new_member():
     rig.receive(alive("n2", addr=host("n1")))  # containers reuse addresses
     rig.declare_dead("n1", "n1")
     move(rig, alive("n1", addr=ELSEWHERE))
-    assert rig.node.table.name_at[home("n1")] == "n2"
+    assert rig.node.table.name_at[address_of("n1")] == "n2"
 
 
 # --- suspect ----------------------------------------------------------------------------------------------
@@ -712,7 +712,7 @@ def test_a_refutation_is_keyed_by_address_and_replaces_only_refutations():
 def test_a_member_named_like_our_address_does_not_replace_a_refutation():
     rig = make_rig("n1")
     rig.suspect(ME)
-    rig.receive(alive(str(home(ME)), addr=ELSEWHERE))
+    rig.receive(alive(str(address_of(ME)), addr=ELSEWHERE))
     assert refutations(rig) == [2]
 
 
@@ -771,7 +771,7 @@ def test_a_message_far_above_the_known_incarnation_is_rejected(claim, name):
     assert rig.member(name).incarnation == 1
     assert rig.state(name) is ALIVE
     assert rig.queued() == []
-    assert [effect.source for effect in rig.emitted(MessageRejected)] == [str(STRANGER)] * 2
+    assert [effect.source for effect in rig.emitted(MessageRejected)] == [str(UNKNOWN_PEER)] * 2
     assert rig.node.rejected == 2
 
 
@@ -961,7 +961,7 @@ def test_our_failed_probe_makes_us_the_accuser_of_a_second_hand_suspicion():
     assert (found.suspected_at, found.probe) == (since, PROBE)
 
 
-def test_a_suspicion_from_hearsay_alone_ends_in_a_death_without_an_accuser():
+def test_a_second_hand_suspicion_ends_in_a_death_without_an_accuser():
     rig, evidence = recording_rig()
     since = rig.now
     rig.merge(row("n1", 1, DEAD))
@@ -1010,7 +1010,7 @@ def test_an_entry_with_oversized_metadata_leaves_the_member_unchanged():
     rig.suspect("n1")
     rig.merge(row("n1", 2, meta=bytes(4000)))
     assert rig.state("n1") is SUSPECT
-    assert rig.node.table.name_at == {home("n1"): "n1"}
+    assert rig.node.table.name_at == {address_of("n1"): "n1"}
     assert "n1" in rig.node.view.suspicions
 
 

@@ -14,8 +14,8 @@ from gossip.errors import ConfigError
 from gossip.settings.setting import settings_of
 from lb.config import LbConfig
 from lb.config_sources import explained_agent_config, load_lb_config
-from lb.deploy.ownership import Found
-from lb.source import find_source
+from lb.deploy.ownership import FileOnDisk
+from lb.source import find_base_config
 from tests.together.covering import Row, covering_rows
 from tests.together.program import Settings, filled, write_files
 from tests.together.values import all_values
@@ -78,7 +78,7 @@ def refusal(settings: Settings, parts: Collection[str] = ("agent", "lb")) -> str
         if set(parts) & {"lb", "haproxy"}:
             config = load_lb_config(_part(settings, "lb"), None, {})
             if config.template and config.read_plain() is not None:
-                find_source(config, Found(None, None))
+                find_base_config(config, FileOnDisk(None, None))
     except ConfigError as error:
         return str(error)
     return ""

@@ -7,12 +7,12 @@ from hypothesis import strategies as st
 from gossip.errors import RemoteProtocolError
 from gossip.host_port import MAX_PORT
 from gossip.wire.address import (
-    REMEMBERED_ADDRESSES,
+    ADDRESS_CACHE_SIZE,
     Address,
-    misfit,
     pack_address,
-    pack_chosen_address,
+    pack_mapped_address,
     unpack_address,
+    unusable_reason,
 )
 
 RAW4 = b"\x7f\0\0\x0b"
@@ -54,13 +54,13 @@ def test_a_host_name_is_rejected():
 
 @pytest.mark.parametrize(("host", "raw"), [("127.0.0.11", MAPPED), ("::1", RAW6)])
 def test_an_automatically_chosen_address_uses_the_16_byte_form_like_serf(host, raw):
-    assert pack_chosen_address(host) == raw
+    assert pack_mapped_address(host) == raw
 
 
 def test_the_address_cache_is_bounded():
-    for number in range(REMEMBERED_ADDRESSES + 1):
+    for number in range(ADDRESS_CACHE_SIZE + 1):
         unpack_address(number.to_bytes(4, "big"), 1)
-    assert unpack_address.cache_info().currsize == REMEMBERED_ADDRESSES
+    assert unpack_address.cache_info().currsize == ADDRESS_CACHE_SIZE
 
 
 @pytest.mark.parametrize(
@@ -81,4 +81,4 @@ def test_the_address_cache_is_bounded():
     ],
 )
 def test_misfit_describes_addresses_that_do_not_identify_one_host(host, what):
-    assert misfit(host) == what
+    assert unusable_reason(host) == what

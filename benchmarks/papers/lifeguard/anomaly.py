@@ -14,8 +14,8 @@ from __future__ import annotations
 from math import inf
 from typing import TYPE_CHECKING
 
-from gossip.sim.host import Stall
-from gossip.swim.detector import PROBE_TIMEOUT, VERDICT, PingLate, VerdictDue
+from gossip.sim.host import PauseMode
+from gossip.swim.detector import PROBE_DEADLINE, PROBE_TIMEOUT, PingLate, VerdictDue
 from gossip.swim.node import PUSH_PULL
 from gossip.swim.ticker import GOSSIP
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from gossip.sim.cluster import Cluster
     from gossip.sim.host import Host
 
-DIRECT, END = PROBE_TIMEOUT, VERDICT
+DIRECT, END = PROBE_TIMEOUT, PROBE_DEADLINE
 LOOPS = (GOSSIP, PUSH_PULL)
 POLL_INTERVAL = 0.1
 """Seconds between checks of the blocked agents. This is shorter than the first step of a new probe."""
@@ -41,7 +41,7 @@ class Anomaly:
     def block(self, seconds: float) -> None:
         """Block the agents, advance the simulation by `seconds`, and then unblock them."""
         for host in self._hosts:
-            self._cluster.stall(host, Stall.IO)
+            self._cluster.stall(host, PauseMode.IO)
         self._run_blocked(self._cluster.now + seconds)
         for host in self._hosts:
             self._cluster.resume(host)

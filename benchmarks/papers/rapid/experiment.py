@@ -19,11 +19,11 @@ import msgspec
 from benchmarks.papers.confidence import quantile
 from benchmarks.papers.rapid.views import Second, Views
 from gossip.serf.effects import MemberFailed, MemberJoined
-from gossip.sim.acts import AnyAct, Crash, Link, Restart
+from gossip.sim.acts import AnyAction, Crash, Link, Restart
 from gossip.sim.network import Conditions
 from gossip.sim.observer import Observer
 from gossip.sim.scenario import Scenario
-from gossip.sim.trial import Trial
+from gossip.sim.trial import ScenarioRun
 from lb.sim.balancers import Balancers
 
 if TYPE_CHECKING:
@@ -141,7 +141,7 @@ def perform(run: Run) -> Measurement:
     scenario, backends, victims = scenario_of(run)
     boots = run.fault == "bootstrap"
     began = SEED_ALONE if boots else FAULT_AT
-    trial = Trial(scenario, checks=False)
+    trial = ScenarioRun(scenario, checks=False)
     cluster = trial.cluster
     views, handler_calls = Views(cluster, victims, began), HandlerCalls(backends, began)
     balancers = Balancers(cluster)
@@ -177,7 +177,7 @@ def perform(run: Run) -> Measurement:
     )
 
 
-def _acts(run: Run, victims: Sequence[str]) -> Iterator[AnyAct]:
+def _acts(run: Run, victims: Sequence[str]) -> Iterator[AnyAction]:
     names = tuple(victims)
     match run.fault:
         case "crash":
@@ -196,7 +196,7 @@ def _acts(run: Run, victims: Sequence[str]) -> Iterator[AnyAct]:
             yield Restart(at=0.0, node=BALANCER)
 
 
-def _boot(trial: Trial, views: Views) -> None:
+def _boot(trial: ScenarioRun, views: Views) -> None:
     """Start the first member, and the others ten seconds later. Run until all report the full size."""
     cluster, scenario = trial.cluster, trial.scenario
     for name, tags in scenario.starting_tags().items():
@@ -214,6 +214,6 @@ def _boot(trial: Trial, views: Views) -> None:
             return
 
 
-def _start(trial: Trial, host: Host) -> None:
+def _start(trial: ScenarioRun, host: Host) -> None:
     trial.cluster.boot(host)
     trial.cluster.rejoin(host)

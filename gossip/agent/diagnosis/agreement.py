@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from gossip.errors import LocalProtocolError, RemoteProtocolError
-from gossip.ipc.overview_bodies import Agreement, Opinion
+from gossip.ipc.overview_bodies import Agreement, Disagreement
 from gossip.serf.effects import QueryAnswered
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.queries import QueryRequest
@@ -24,18 +24,18 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from gossip.agent.node.driver import Driver
-    from gossip.agent.queries import Queries
+    from gossip.agent.queries import QueryRouter
     from gossip.serf.effects import QueryAcked, QueryFinished
 
 MAX_SUBJECTS = 4
 """Maximum number of members to compare: this agent and the members that changed most recently."""
 RECENT_CHANGE_WINDOW = 300.0
 """Seconds after a status change during which the member is included in the comparison."""
-PATIENCE = 2.0
+RESPONSE_TIMEOUT = 2.0
 """Seconds after which a peer that has not responded to a query counts as unresponsive."""
 RETRY_INTERVAL = 1.0
 """Seconds before a query is repeated if some peers disagreed or did not respond."""
-RECHECK = 30.0
+RECHECK_INTERVAL = 30.0
 """Seconds before a query is repeated if all peers agreed."""
 MAX_LISTED = 20
 """Maximum number of disagreements, and of unresponsive peers, that a result lists."""
@@ -61,13 +61,13 @@ class _Question:
 
     def has_timed_out(self, now: float) -> bool:
         """Return whether the time for responses has run out."""
-        return now >= self.asked_at + PATIENCE
+        return now >= self.asked_at + RESPONSE_TIMEOUT
 
 
-class AgreementCheck:
+class ConsistencyCheck:
     """Compares this agent's view with those of its peers. Each call of `look` sends a query if one is due."""
 
-    def __init__(self, driver: Driver, queries: Queries) -> None:
+    def __init__(self, driver: Driver, queries: QueryRouter) -> None:
         self._driver = driver
         self._queries = queries
         self._questions: dict[str, _Question] = {}  # the most recent query about each subject
@@ -114,7 +114,7 @@ class AgreementCheck:
             question = self._questions[subject.name]
             others = (peer for peer in peers if peer != subject.name)
             is_settled = all(_agrees(question.answers.get(peer), question.status) for peer in others)
-            if now >= question.asked_at + (RECHECK if is_settled else RETRY_INTERVAL):
+            if now >= question.asked_at + (RECHECK_INTERVAL if is_settled else RETRY_INTERVAL):
                 self._ask(subject, now)
                 return
 
@@ -143,7 +143,7 @@ class AgreementCheck:
             self._token = None  # too many queries are running, so a later call of `look` retries
 
     def _summarize(self, subjects: list[SerfMember], peers: list[str], now: float) -> Agreement:
-        differing: dict[Opinion, None] = {}
+        differing: dict[Disagreement, None] = {}
         silent: dict[str, None] = {}
         is_known = True
         for subject in subjects:
@@ -159,7 +159,7 @@ class AgreementCheck:
                     is_known = is_known and question.has_timed_out(now)
                     silent[peer] = None
                 elif not _agrees(answer, subject.status):
-                    differing[Opinion(peer, subject.name, answer.name.lower())] = None
+                    differing[Disagreement(peer, subject.name, answer.name.lower())] = None
         return Agreement(
             is_known,
             len(peers),

@@ -26,7 +26,7 @@ from gossip.swim.path_check import MAX_PATH_CHECKS
 
 if TYPE_CHECKING:
     from gossip.agent.node.driver import Driver
-    from gossip.agent.queries import Queries
+    from gossip.agent.queries import QueryRouter
     from gossip.serf.members import SerfMember
 
 MAX_PEERS = MAX_PATH_CHECKS
@@ -40,7 +40,7 @@ ROUND_GRACE_PERIOD = 1.0
 class Doctor:
     """Checks the network paths to the peers on request. Concurrent requests run one after the other."""
 
-    def __init__(self, driver: Driver, queries: Queries) -> None:
+    def __init__(self, driver: Driver, queries: QueryRouter) -> None:
         self._driver = driver
         self._queries = queries
         self._busy = trio.Lock()

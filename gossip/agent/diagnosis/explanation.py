@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-from gossip.agent.diagnosis.member_history import Case, Entry
-from gossip.ipc.case_bodies import Explanation, ToldEntry, ToldEvidence, ToldProbe
+from gossip.agent.diagnosis.member_history import Case, MemberHistoryEntry
+from gossip.ipc.case_bodies import EvidenceBody, Explanation, HistoryEntryBody, ProbeBody
 from gossip.swim.evidence import Evidence, ProbeRecord
 
 if TYPE_CHECKING:
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 MILLISECONDS = 1000
 
 
-class Clock:
+class WallClock:
     """Converts monotonic times to Unix time in milliseconds, given the current time on both clocks."""
 
     def __init__(self, monotonic: float, wall: float) -> None:
@@ -36,12 +36,12 @@ def duration(seconds: float) -> int:
 def explain_member(name: str, driver: Driver, case: Case | None) -> Explanation:
     """Return the current status of the member `name` and its recorded history `case`."""
     node = driver.node
-    clock = Clock(driver.now(), time.time())
+    clock = WallClock(driver.now(), time.time())
     explanation = explain_case(name, node.member(name), case, clock)
     return explanation._replace(observer=node.name, is_suspect=node.is_suspect(name))
 
 
-def explain_case(name: str, member: SerfMember | None, case: Case | None, clock: Clock) -> Explanation:
+def explain_case(name: str, member: SerfMember | None, case: Case | None, clock: WallClock) -> Explanation:
     """Convert the history `case` to its IPC form. `member` is None if it is not in the member list."""
     return Explanation(
         node=name,
@@ -53,14 +53,16 @@ def explain_case(name: str, member: SerfMember | None, case: Case | None, clock:
     )
 
 
-def convert_entry(entry: Entry, clock: Clock) -> ToldEntry:
+def convert_entry(entry: MemberHistoryEntry, clock: WallClock) -> HistoryEntryBody:
     """Convert one history entry to its IPC form."""
     evidence = _convert_evidence(entry.evidence, clock) if entry.evidence else None
-    return ToldEntry(entry.kind, clock.moment(entry.at), entry.incarnation, str(entry.address), evidence)
+    return HistoryEntryBody(
+        entry.kind, clock.moment(entry.at), entry.incarnation, str(entry.address), evidence
+    )
 
 
-def _convert_evidence(evidence: Evidence, clock: Clock) -> ToldEvidence:
-    return ToldEvidence(
+def _convert_evidence(evidence: Evidence, clock: WallClock) -> EvidenceBody:
+    return EvidenceBody(
         reporter=evidence.reporter,
         accuser=evidence.accuser,
         witnesses=evidence.witnesses,
@@ -74,8 +76,8 @@ def _convert_evidence(evidence: Evidence, clock: Clock) -> ToldEvidence:
     )
 
 
-def _convert_probe(probe: ProbeRecord, clock: Clock) -> ToldProbe:
-    return ToldProbe(
+def _convert_probe(probe: ProbeRecord, clock: WallClock) -> ProbeBody:
+    return ProbeBody(
         started=clock.moment(probe.started),
         duration=duration(probe.deadline - probe.started),
         health=probe.health,

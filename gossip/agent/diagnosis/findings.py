@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from gossip.agent.node.symptoms import WINDOW, Complaint, Conflict, Delay
-from gossip.ipc.doctor_bodies import Finding
+from gossip.agent.node.symptoms import WINDOW, Conflict, Delay, PeerErrors
+from gossip.ipc.doctor_bodies import DoctorFinding
 from gossip.wire.address import Address
 
 if TYPE_CHECKING:
@@ -73,13 +73,13 @@ class Observations(Struct, frozen=True):
     probe_timeout: float
     packet_bytes: int
     """The size of the full-size UDP pings."""
-    complaints: dict[str, Complaint]
+    complaints: dict[str, PeerErrors]
     conflicts: dict[str, Conflict]
     delays: Sequence[Delay]
     is_encrypted: bool
 
 
-def diagnose(seen: Observations) -> list[Finding]:
+def diagnose(seen: Observations) -> list[DoctorFinding]:
     """Return all findings, errors first."""
     findings = [
         *_own_address(seen),
@@ -95,7 +95,7 @@ def diagnose(seen: Observations) -> list[Finding]:
 # --- network paths -----------------------------------------------------------------------------------------
 
 
-def _paths(seen: Observations, peer: PeerReport) -> Iterator[Finding]:
+def _paths(seen: Observations, peer: PeerReport) -> Iterator[DoctorFinding]:
     if peer.refusal:
         yield _address_of_peer(peer, f"it advertises {peer.address}: {peer.refusal}")
         return
@@ -114,7 +114,7 @@ def _paths(seen: Observations, peer: PeerReport) -> Iterator[Finding]:
     elif peer.stream:
         yield _udp(seen, peer)
     else:
-        yield Finding(
+        yield DoctorFinding(
             ERROR,
             "unreachable",
             peer.name,
@@ -126,7 +126,7 @@ def _paths(seen: Observations, peer: PeerReport) -> Iterator[Finding]:
         )
 
 
-def _udp(seen: Observations, peer: PeerReport) -> Finding:
+def _udp(seen: Observations, peer: PeerReport) -> DoctorFinding:
     """Return the finding for a peer that replies over TCP but not UDP, with the blocked direction."""
     evidence = (
         f"UDP: 0 of {peer.tries} pings answered; TCP: {peer.stream} of {peer.tries}; {_last_heard(peer)}"
@@ -139,7 +139,7 @@ def _udp(seen: Observations, peer: PeerReport) -> Finding:
     remedy = f"open UDP port {port} on {receiver} for {sender}: firewall, security group, port mapping"
     if not is_heard:
         remedy += "; run 'gossip doctor' on the peer to check the other direction"
-    return Finding(ERROR, "udp", peer.name, f"{sender} -> {receiver}", evidence, remedy)
+    return DoctorFinding(ERROR, "udp", peer.name, f"{sender} -> {receiver}", evidence, remedy)
 
 
 def _max_normal_silence(seen: Observations) -> float:
@@ -147,8 +147,8 @@ def _max_normal_silence(seen: Observations) -> float:
     return max(MIN_SILENCE, 2 * seen.alive_peers * seen.probe_interval)
 
 
-def _tcp_out(seen: Observations, peer: PeerReport) -> Finding:
-    return Finding(
+def _tcp_out(seen: Observations, peer: PeerReport) -> DoctorFinding:
+    return DoctorFinding(
         ERROR,
         "tcp",
         peer.name,
@@ -158,8 +158,8 @@ def _tcp_out(seen: Observations, peer: PeerReport) -> Finding:
     )
 
 
-def _mtu(seen: Observations, peer: PeerReport) -> Finding:
-    return Finding(
+def _mtu(seen: Observations, peer: PeerReport) -> DoctorFinding:
+    return DoctorFinding(
         ERROR,
         "mtu",
         peer.name,
@@ -171,8 +171,8 @@ def _mtu(seen: Observations, peer: PeerReport) -> Finding:
     )
 
 
-def _address_of_peer(peer: PeerReport, evidence: str) -> Finding:
-    return Finding(
+def _address_of_peer(peer: PeerReport, evidence: str) -> DoctorFinding:
+    return DoctorFinding(
         ERROR,
         "address",
         peer.name,
@@ -182,12 +182,12 @@ def _address_of_peer(peer: PeerReport, evidence: str) -> Finding:
     )
 
 
-def _own_address(seen: Observations) -> Iterator[Finding]:
+def _own_address(seen: Observations) -> Iterator[DoctorFinding]:
     """Yield a finding if peers cannot reach the address that this agent advertises."""
     if ip_address(seen.address.host).is_loopback:
         elsewhere = [peer for peer in seen.peers if not ip_address(peer.address.host).is_loopback]
         if elsewhere:
-            yield Finding(
+            yield DoctorFinding(
                 ERROR,
                 "address",
                 "",
@@ -205,7 +205,7 @@ def _own_address(seen: Observations) -> Iterator[Finding]:
         and nothing_received
         and seen.running > _max_normal_silence(seen)
     ):
-        yield Finding(
+        yield DoctorFinding(
             ERROR,
             "address",
             "",
@@ -216,7 +216,7 @@ def _own_address(seen: Observations) -> Iterator[Finding]:
         )
 
 
-def _inbound_streams(seen: Observations) -> Iterator[Finding]:
+def _inbound_streams(seen: Observations) -> Iterator[DoctorFinding]:
     """Yield a finding for each peer whose periodic push/pull connections do not arrive at this agent."""
     threshold = MISSED_PUSH_PULLS * seen.push_pull_interval * max(1, seen.alive_peers)
     for peer in seen.peers:
@@ -225,7 +225,7 @@ def _inbound_streams(seen: Observations) -> Iterator[Finding]:
         silent = seen.running if last is None else seen.now - last
         is_only_peer_on_host = sum(other.address.host == host for other in seen.peers) == 1
         if peer.small and is_only_peer_on_host and silent > threshold:
-            yield Finding(
+            yield DoctorFinding(
                 ERROR,
                 "tcp",
                 peer.name,
@@ -240,7 +240,7 @@ def _inbound_streams(seen: Observations) -> Iterator[Finding]:
 # --- keys, names and delays --------------------------------------------------------------------------------
 
 
-def _keys(seen: Observations) -> Iterator[Finding]:
+def _keys(seen: Observations) -> Iterator[DoctorFinding]:
     names = {peer.address.host: peer.name for peer in seen.peers}
     for host, complaint in seen.complaints.items():
         who = names.get(host, host)
@@ -251,16 +251,16 @@ def _keys(seen: Observations) -> Iterator[Finding]:
                 f"give {who} and {seen.name} the same key (--encrypt-file or --keyring-file): compare the "
             )
             remedy += "key= values that both agents log at startup"
-            yield Finding(ERROR, "key", who, f"{who} -> {seen.name}", evidence, remedy)
+            yield DoctorFinding(ERROR, "key", who, f"{who} -> {seen.name}", evidence, remedy)
         else:
             hint = "" if seen.is_encrypted else ", and whether it encrypts while this agent does not"
             remedy = f"check what runs at {host}{hint}"
-            yield Finding(WARNING, "protocol", who, f"{who} -> {seen.name}", evidence, remedy)
+            yield DoctorFinding(WARNING, "protocol", who, f"{who} -> {seen.name}", evidence, remedy)
 
 
-def _names(seen: Observations) -> Iterator[Finding]:
+def _names(seen: Observations) -> Iterator[DoctorFinding]:
     for name, conflict in seen.conflicts.items():
-        yield Finding(
+        yield DoctorFinding(
             ERROR,
             "name",
             name,
@@ -271,12 +271,12 @@ def _names(seen: Observations) -> Iterator[Finding]:
         )
 
 
-def _delays(seen: Observations) -> Iterator[Finding]:
+def _delays(seen: Observations) -> Iterator[DoctorFinding]:
     late = [delay for delay in seen.delays if delay.late >= seen.probe_timeout]
     if not late:
         return
     worst = max(late, key=lambda delay: delay.late)
-    yield Finding(
+    yield DoctorFinding(
         WARNING,
         "delay",
         "",

@@ -42,7 +42,7 @@ KINDS: dict[type, str] = {
 """The entry kind for each type of event. A join is only recorded if the member already has a case."""
 
 
-class Entry(Struct, frozen=True, gc=False):
+class MemberHistoryEntry(Struct, frozen=True, gc=False):
     """One event in a member's history. `at` is in seconds on the monotonic clock."""
 
     kind: str
@@ -58,10 +58,10 @@ class Case:
     __slots__ = ("entries", "forgotten")
 
     def __init__(self) -> None:
-        self.entries: deque[Entry] = deque()
+        self.entries: deque[MemberHistoryEntry] = deque()
         self.forgotten = 0
 
-    def add(self, entry: Entry) -> int:
+    def add(self, entry: MemberHistoryEntry) -> int:
         """Append `entry`. Return 1 if the case grew, or 0 if its oldest entry was dropped to make room."""
         self.entries.append(entry)
         if len(self.entries) <= MAX_ENTRIES_PER_MEMBER:
@@ -105,7 +105,7 @@ class MemberHistory:
             case = Case()
         evidence: Evidence | None = getattr(effect, "evidence", None)
         incarnation = evidence.incarnation if evidence and evidence.incarnation else alive.incarnation
-        entry = Entry(KINDS[type(effect)], now, incarnation, effect.member.address, evidence)
+        entry = MemberHistoryEntry(KINDS[type(effect)], now, incarnation, effect.member.address, evidence)
         self._count += case.add(entry)
         self._cases[alive.node] = case
         while self._count > MAX_ENTRIES:

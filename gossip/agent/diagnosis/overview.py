@@ -10,14 +10,14 @@ from heapq import nlargest
 from statistics import median
 from typing import TYPE_CHECKING
 
-from gossip.agent.diagnosis.explanation import Clock, convert_entry
-from gossip.ipc.overview_bodies import Agreement, Happening, Overview, Standing, Suspected
+from gossip.agent.diagnosis.explanation import WallClock, convert_entry
+from gossip.ipc.overview_bodies import ActiveSuspicion, Agreement, MemberOverview, Overview, TimelineEvent
 from gossip.serf.members import MemberStatus
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from gossip.agent.diagnosis.member_history import Entry, MemberHistory
+    from gossip.agent.diagnosis.member_history import MemberHistory, MemberHistoryEntry
     from gossip.agent.node.driver import Driver
     from gossip.serf.members import SerfMember
     from gossip.serf.node import SerfNode
@@ -31,7 +31,7 @@ MICROSECONDS = 1_000_000
 def overview(driver: Driver, cases: MemberHistory, agreement: Agreement) -> Overview:
     """Return the cluster as the node of `driver` currently sees it."""
     node = driver.node
-    clock = Clock(driver.now(), time.time())
+    clock = WallClock(driver.now(), time.time())
     return Overview(
         observer=node.name,
         now=clock.now,
@@ -42,15 +42,15 @@ def overview(driver: Driver, cases: MemberHistory, agreement: Agreement) -> Over
     )
 
 
-def member_rows(node: SerfNode, clock: Clock) -> tuple[Standing, ...]:
+def member_rows(node: SerfNode, clock: WallClock) -> tuple[MemberOverview, ...]:
     """Return the overview's row for each member that `node` knows."""
     suspicions = node.swim.view.suspicions
-    return tuple(standing(member, suspicions.get(member.name), clock) for member in node.members())
+    return tuple(member_row(member, suspicions.get(member.name), clock) for member in node.members())
 
 
-def standing(member: SerfMember, suspicion: Suspicion | None, clock: Clock) -> Standing:
+def member_row(member: SerfMember, suspicion: Suspicion | None, clock: WallClock) -> MemberOverview:
     """Return the overview's row for `member`."""
-    return Standing(
+    return MemberOverview(
         name=member.name,
         address=str(member.address),
         status=member.status.name.lower(),
@@ -61,8 +61,8 @@ def standing(member: SerfMember, suspicion: Suspicion | None, clock: Clock) -> S
     )
 
 
-def _suspected(suspicion: Suspicion, clock: Clock) -> Suspected:
-    return Suspected(
+def _suspected(suspicion: Suspicion, clock: WallClock) -> ActiveSuspicion:
+    return ActiveSuspicion(
         accuser=suspicion.reporter,
         witnesses=tuple(suspicion.confirmers),
         needed=suspicion.k,
@@ -71,17 +71,17 @@ def _suspected(suspicion: Suspicion, clock: Clock) -> Suspected:
     )
 
 
-def _latest_events(node: SerfNode, cases: MemberHistory, clock: Clock) -> tuple[Happening, ...]:
+def _latest_events(node: SerfNode, cases: MemberHistory, clock: WallClock) -> tuple[TimelineEvent, ...]:
     found = nlargest(LATEST_EVENTS, _all_events(node, cases), key=lambda each: each[1].at)
-    return tuple(Happening(name, convert_entry(entry, clock)) for name, entry in found)
+    return tuple(TimelineEvent(name, convert_entry(entry, clock)) for name, entry in found)
 
 
-def _all_events(node: SerfNode, cases: MemberHistory) -> Iterator[tuple[str, Entry]]:
+def _all_events(node: SerfNode, cases: MemberHistory) -> Iterator[tuple[str, MemberHistoryEntry]]:
     """Yield (member name, entry) for all recorded history entries.
 
     A live member without a history has only joined. Its join event is derived from the member list.
     """
-    from gossip.agent.diagnosis.member_history import Entry
+    from gossip.agent.diagnosis.member_history import MemberHistoryEntry
 
     for name, case in cases:
         for entry in case.entries:
@@ -90,5 +90,7 @@ def _all_events(node: SerfNode, cases: MemberHistory) -> Iterator[tuple[str, Ent
         if cases.case(member.name) is None and member.status is MemberStatus.ALIVE:
             yield (
                 member.name,
-                Entry("joined", member.changed_at, member.alive.incarnation, member.address, None),
+                MemberHistoryEntry(
+                    "joined", member.changed_at, member.alive.incarnation, member.address, None
+                ),
             )

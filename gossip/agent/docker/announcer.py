@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from gossip.agent.docker.containers import Server
+from gossip.agent.docker.containers import ContainerServer
 from gossip.agent.docker.sockets import candidate_sockets
 from gossip.agent.docker.tag_budget import Allocation, allocate
 from gossip.agent.docker.watcher import Watcher
@@ -60,12 +60,12 @@ class Announcer:
 
     def __init__(self, agent: "Agent") -> None:
         self._agent = agent
-        self._wanted: frozenset[Server] = frozenset()
-        self._announced: frozenset[Server] = frozenset()
+        self._wanted: frozenset[ContainerServer] = frozenset()
+        self._announced: frozenset[ContainerServer] = frozenset()
         self._has_additions = trio.Event()
         self._logged = Allocation({}, 0, ())
 
-    def update(self, servers: frozenset[Server]) -> None:
+    def update(self, servers: frozenset[ContainerServer]) -> None:
         """Set the servers to announce."""
         self._wanted = servers
         if self._announced - servers:

@@ -15,7 +15,15 @@ import h11
 import msgspec
 import trio
 
-from gossip.agent.docker.models import SERVICE_LABEL, Details, ErrorBody, Event, Network, Summary, Version
+from gossip.agent.docker.models import (
+    SERVICE_LABEL,
+    ContainerNetwork,
+    Details,
+    ErrorBody,
+    Event,
+    Summary,
+    Version,
+)
 from gossip.errors import os_reason
 from gossip.host_port import parse_port
 
@@ -48,7 +56,7 @@ class EngineError(Exception):
     """A request to the engine failed, or its response is invalid. The text is the reason for the log."""
 
 
-class RejectedError(EngineError):
+class EngineRejectedError(EngineError):
     """The engine, or a proxy in front of it, responded with the HTTP error `status`."""
 
     def __init__(self, reason: str, status: int) -> None:
@@ -63,7 +71,7 @@ class EngineInfo(NamedTuple):
     is_podman: bool
 
 
-class Client:
+class EngineClient:
     """A client of the engine that listens at `path`. All methods raise `EngineError`."""
 
     def __init__(self, path: str) -> None:
@@ -93,17 +101,17 @@ class Client:
     async def network_labels(self, name: str) -> Mapping[str, str]:
         """Return the labels of a network; none if it does not exist or a proxy forbids the request."""
         try:
-            network = await self._get(f"/networks/{quote(name, safe='')}", Network)
-        except RejectedError as error:
+            network = await self._get(f"/networks/{quote(name, safe='')}", ContainerNetwork)
+        except EngineRejectedError as error:
             if error.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
                 raise
             return {}
         return (network and network.labels) or {}
 
-    async def events(self) -> "EventStream":
+    async def events(self) -> "EngineEvents":
         """Subscribe to the events from now on."""
         since = f"{time.time():.6f}"  # the engine sends its response header before it subscribes the client
-        return EventStream(await self._open(f"/events?since={since}&{_filters(EVENT_FILTER)}"))
+        return EngineEvents(await self._open(f"/events?since={since}&{_filters(EVENT_FILTER)}"))
 
     async def _get(self, target: str, model: type[T]) -> T | None:
         """Return the decoded response to a request, or None for status 404."""
@@ -147,7 +155,9 @@ class _Response(trio.abc.AsyncResource):
         self.status = header.status_code
         if self.status not in (HTTPStatus.OK, HTTPStatus.NOT_FOUND):
             message = _error_message(self.status, await self.read_body())
-            raise RejectedError(f"the engine rejected GET {target.partition('?')[0]}: {message}", self.status)
+            raise EngineRejectedError(
+                f"the engine rejected GET {target.partition('?')[0]}: {message}", self.status
+            )
 
     async def read_chunk(self) -> bytes:
         """Return the next bytes of the body, or b"" at its end."""
@@ -186,7 +196,7 @@ class _Response(trio.abc.AsyncResource):
         await self._stream.aclose()
 
 
-class EventStream:
+class EngineEvents:
     """The engine's events, one JSON object per line."""
 
     def __init__(self, response: _Response) -> None:

@@ -9,8 +9,8 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from gossip.agent.docker.labels import Endpoint
-from gossip.agent.docker.models import SERVICE_LABEL, Details, Event, Health, Summary
+from gossip.agent.docker.labels import ServiceEndpoint
+from gossip.agent.docker.models import SERVICE_LABEL, ContainerHealth, Details, Event, Summary
 
 MAX_CONTAINERS = 1024
 """Labelled containers that are tracked; far more than fit into the tags of an agent."""
@@ -26,7 +26,7 @@ DEFAULT_HEALTH_INTERVAL = 30.0
 _REAL_TIME_SIGNAL = re.compile(r"(RTMIN|RTMAX)([+-]\d+)")
 
 
-class Server(NamedTuple):
+class ContainerServer(NamedTuple):
     """An endpoint that takes traffic. Servers sort by their container's start time, oldest first."""
 
     started_at: str
@@ -42,7 +42,7 @@ class Container:
     details: Details | None = None
     """The result of the latest inspection; None before the first."""
     inspected_at: float = 0.0
-    endpoints: frozenset[Endpoint] = frozenset()
+    endpoints: frozenset[ServiceEndpoint] = frozenset()
     network_owner_id: str = ""
     """The container whose network namespace has the endpoints."""
     fingerprint: tuple[str, str] | None = None
@@ -56,7 +56,7 @@ class Container:
     """The last logged reason why the container is not announced."""
 
     @property
-    def health(self) -> Health | None:
+    def health(self) -> ContainerHealth | None:
         """The result of the health check, or None if the container has no health check."""
         health = self.details and self.details.state.health
         return health if health and health.status not in ("", "none") else None
@@ -192,7 +192,7 @@ class Containers:
         return due
 
     def handle_inspection(
-        self, details: Details, endpoints: frozenset[Endpoint], network_owner_id: str, now: float
+        self, details: Details, endpoints: frozenset[ServiceEndpoint], network_owner_id: str, now: float
     ) -> Container | None:
         """Store the result of an inspection. Return the container, or None if it is no longer tracked."""
         container = self._by_id.get(details.id)
@@ -220,15 +220,15 @@ class Containers:
         """Stop tracking a container."""
         self._by_id.pop(container_id, None)
 
-    def servers(self, now: float) -> Iterator[Server]:
+    def servers(self, now: float) -> Iterator[ContainerServer]:
         """Yield the endpoints that take traffic."""
         for container in self._by_id.values():
             if container.details is not None and container.blocked_reason(now) is None:
                 for service, address in container.endpoints:
-                    yield Server(container.details.state.started_at, service, address)
+                    yield ContainerServer(container.details.state.started_at, service, address)
 
 
-def _health_result(health: Health) -> bool | None:
+def _health_result(health: ContainerHealth) -> bool | None:
     """Return whether a container is healthy, or None if its status is not the result of a check.
 
     The status is "starting" after the container or Docker has started. After a pause, Podman reports "reset",

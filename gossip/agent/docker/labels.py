@@ -32,7 +32,7 @@ class UnknownNetworkError(LabelError):
     """The container is not attached to a network of the requested name."""
 
 
-class Endpoint(NamedTuple):
+class ServiceEndpoint(NamedTuple):
     """One address of a service: ``IP:PORT``, or ``:PORT`` for a port of the agent's host."""
 
     service: str
@@ -51,7 +51,7 @@ def endpoints(
     agent_host: str,
     default_network: str = "",
     network_labels: Mapping[str, Mapping[str, str]] = MappingProxyType({}),
-) -> frozenset[Endpoint]:
+) -> frozenset[ServiceEndpoint]:
     """Return the endpoints of the services in a container's label ``gossip.service``.
 
     Args:
@@ -83,7 +83,7 @@ def endpoints(
                 raise _not_published("no port is published")
             inner_port = port or _only_port(name, exposed & published.keys() or set(published))
             address = _published_address(inner_port, published.get(inner_port, []), agent_host)
-        found.add(Endpoint(name, address))
+        found.add(ServiceEndpoint(name, address))
     return frozenset(found)
 
 

@@ -14,21 +14,21 @@ COMPOSE_ONE_OFF_LABEL = "com.docker.compose.oneoff"
 """Label that is "True" on the containers of ``docker compose run``."""
 
 
-class Health(Struct, frozen=True, rename="pascal"):
+class ContainerHealth(Struct, frozen=True, rename="pascal"):
     """The result of a container's health check."""
 
     status: str = ""
     failing_streak: int = 0
 
 
-class State(Struct, frozen=True, rename="pascal"):
+class ContainerState(Struct, frozen=True, rename="pascal"):
     """Whether a container is running, and since when."""
 
     running: bool = False
     paused: bool = False
     restarting: bool = False
     started_at: str = ""
-    health: Health | None = None
+    health: ContainerHealth | None = None
 
 
 class HealthCheck(Struct, frozen=True, rename="pascal"):
@@ -79,7 +79,7 @@ class Details(Struct, frozen=True, rename="pascal"):
 
     id: str
     name: str = ""
-    state: State = State()
+    state: ContainerState = ContainerState()
     config: Config = Config()
     host_config: HostConfig = HostConfig()
     network_settings: NetworkSettings = NetworkSettings()
@@ -114,7 +114,7 @@ class Summary(Struct, frozen=True, rename="pascal"):
         return self.state, self.status.partition("(")[2]
 
 
-class Network(Struct, frozen=True, rename="pascal"):
+class ContainerNetwork(Struct, frozen=True, rename="pascal"):
     """The response to ``GET /networks/NAME``."""
 
     labels: dict[str, str] | None = None

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
-from gossip.agent.docker.containers import Server
+from gossip.agent.docker.containers import ContainerServer
 from gossip.serf.balancers import out_name
 from gossip.serf.tags import SERVICE, encode_tags
 from gossip.wire.messages import MAX_META_BYTES
@@ -21,7 +21,7 @@ class Allocation(NamedTuple):
 
 
 def allocate(
-    servers: Iterable[Server], own_tags: Mapping[str, str], drained_tags: Collection[str] = ()
+    servers: Iterable[ContainerServer], own_tags: Mapping[str, str], drained_tags: Collection[str] = ()
 ) -> Allocation:
     """Return service tags with as many of the servers as fit next to the agent's `own_tags`.
 

@@ -36,10 +36,10 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from gossip.agent.docker.client import Client, EngineError, EventStream
+from gossip.agent.docker.client import EngineClient, EngineError, EngineEvents
 from gossip.agent.docker.connect import accepts_connections
-from gossip.agent.docker.containers import Container, Containers, Server
-from gossip.agent.docker.labels import Endpoint, LabelError, UnknownNetworkError, endpoints, is_one_off
+from gossip.agent.docker.containers import Container, Containers, ContainerServer
+from gossip.agent.docker.labels import LabelError, ServiceEndpoint, UnknownNetworkError, endpoints, is_one_off
 from gossip.agent.docker.models import COMPOSE_PROJECT_LABEL, Details
 from gossip.agent.docker.sockets import first_existing, is_stale_mount
 from gossip.agent.log.limits import Complaints
@@ -77,12 +77,12 @@ class Watcher:
     """Follows the engine at the first existing path in `sockets`, and passes its servers to `publish`."""
 
     def __init__(
-        self, agent: "Agent", sockets: Sequence[str], publish: Callable[[frozenset[Server]], None]
+        self, agent: "Agent", sockets: Sequence[str], publish: Callable[[frozenset[ContainerServer]], None]
     ) -> None:
         self._agent = agent
         self._sockets = sockets
         self._publish_servers = publish
-        self._client = Client(sockets[0])
+        self._client = EngineClient(sockets[0])
         self._containers = Containers()
         self._refreshes: dict[str, trio.CancelScope] = {}
         self._inspection_slots = trio.CapacityLimiter(MAX_CONCURRENT_INSPECTIONS)
@@ -99,7 +99,7 @@ class Watcher:
         """
         delay = MIN_RECONNECT_DELAY
         while True:
-            self._client = Client(first_existing(self._sockets))
+            self._client = EngineClient(first_existing(self._sockets))
             began = trio.current_time()
             try:
                 await self._follow()
@@ -142,7 +142,7 @@ class Watcher:
                 await self._handle_events(nursery, events)
                 nursery.cancel_scope.cancel()
 
-    async def _handle_events(self, nursery: trio.Nursery, events: EventStream) -> None:
+    async def _handle_events(self, nursery: trio.Nursery, events: EngineEvents) -> None:
         """Handle events until the stream fails."""
         try:
             while True:
@@ -220,7 +220,7 @@ class Watcher:
             self._containers.remove(container_id)
             return None
         owner = await self._network_owner(details)
-        found: frozenset[Endpoint] = frozenset()
+        found: frozenset[ServiceEndpoint] = frozenset()
         label_error = None
         try:
             if not is_one_off(details):
@@ -242,7 +242,7 @@ class Watcher:
             owner = await self._client.inspect(other) or Details(id=other)
         return owner
 
-    async def _endpoints(self, container: Details, owner: Details) -> frozenset[Endpoint]:
+    async def _endpoints(self, container: Details, owner: Details) -> frozenset[ServiceEndpoint]:
         """Return a container's endpoints. Networks are inspected only if their names are not enough."""
         default_network = self._agent.config.docker_network
         resolve = partial(endpoints, container, owner, agent_host=self._host, default_network=default_network)

@@ -13,7 +13,7 @@ import msgspec
 from gossip.agent.files.key_file import MAX_KEY_FILE_BYTES
 from gossip.errors import ConfigError, LocalProtocolError, os_reason
 from gossip.toml_file import read_text
-from gossip.whole_file import is_there, replace_file
+from gossip.whole_file import path_exists, replace_file
 from gossip.wire.keyring import Keyring
 
 log = logging.getLogger("gossip.agent")
@@ -45,7 +45,7 @@ def restore_keyring(path: Path, configured: Sequence[bytes]) -> Keyring | None:
         ConfigError: the file is damaged, or cannot be read or deleted.
     """
     try:
-        if not is_there(path):
+        if not path_exists(path):
             return None
         content = msgspec.json.decode(read_text(path, "saved keyring", MAX_KEY_FILE_BYTES), type=_Content)
         if content.configured_sha256 == _digest(configured):

@@ -9,7 +9,7 @@ from gossip.errors import ConfigError
 from gossip.serf.tags import encode_tags
 from gossip.settings.json_text import parse_json
 from gossip.toml_file import read_text
-from gossip.whole_file import is_there, replace_file
+from gossip.whole_file import path_exists, replace_file
 
 
 def read_tags_file(path: Path) -> dict[str, str]:
@@ -19,7 +19,7 @@ def read_tags_file(path: Path) -> dict[str, str]:
         ConfigError: the file cannot be read, or is not an object with text values.
     """
     with suppress(OSError):  # reading it reports the error
-        if not is_there(path):
+        if not path_exists(path):
             return {}
     content = parse_json(read_text(path, "tags_file"), f"tags_file {path}")
     tags = {}

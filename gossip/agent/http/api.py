@@ -7,8 +7,8 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING
 from urllib.parse import unquote_to_bytes
 
-from gossip.agent.diagnosis.explanation import Clock, explain_member
-from gossip.agent.diagnosis.overview import overview, standing
+from gossip.agent.diagnosis.explanation import WallClock, explain_member
+from gossip.agent.diagnosis.overview import member_row, overview
 from gossip.agent.http.message import Request, Response, as_json, refusal
 from gossip.ipc.layout import Body
 
@@ -53,7 +53,7 @@ class Api:
             return refusal(HTTPStatus.NOT_FOUND, f"no member is called {name!r}")
         told = as_fields(explain_member(name, driver, case))
         suspicion = driver.node.swim.view.suspicions.get(name)
-        row = None if member is None else standing(member, suspicion, Clock(driver.now(), time.time()))
+        row = None if member is None else member_row(member, suspicion, WallClock(driver.now(), time.time()))
         return as_json({"member": None if row is None else as_fields(row), "case": told})
 
     async def _health(self, _request: Request) -> Response:

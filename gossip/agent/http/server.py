@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from gossip.agent.http.message import Handler, Request, Response, Routes, refusal
 from gossip.agent.ipc.listener import RpcListener, serve_clients
 from gossip.agent.log.limits import Complaints
-from gossip.agent.node.connection_limits import ConnectionLimits, Place
+from gossip.agent.node.connection_limits import ConnectionLimits, ConnectionSlot
 
 if TYPE_CHECKING:
     import h11
@@ -81,7 +81,7 @@ class HttpServer:
         """Accept clients until cancelled, then close the listener."""
         await serve_clients(self._listener, self.places, self._serve, self._complain)
 
-    async def _serve(self, stream: trio.SocketStream, place: Place) -> None:
+    async def _serve(self, stream: trio.SocketStream, place: ConnectionSlot) -> None:
         def wait(*, begins: bool) -> None:
             """Note that the client is silent between requests, or that a request has begun."""
             place.since = trio.current_time() if begins or self._may_evict else None
@@ -94,7 +94,7 @@ class HttpServer:
         except trio.TooSlowError:
             self._complain("a client was too slow")
 
-    async def _answer(self, place: Place, request: Request) -> Response:
+    async def _answer(self, place: ConnectionSlot, request: Request) -> Response:
         if self._may_evict:
             place.since = trio.current_time()  # a client that asks has not been waiting
         response = await self._answer_admitted(request)

@@ -28,7 +28,7 @@ MAX_CONNECTIONS = 64
 MAX_CONNECTIONS_PER_SOURCE = 48
 
 
-class Site:
+class HttpApp:
     """Shows one agent; parts beside the agent may add sections of their own."""
 
     def __init__(self, agent: Agent, listener: RpcListener) -> None:

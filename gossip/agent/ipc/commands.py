@@ -19,8 +19,8 @@ from gossip.agent.log.handlers import dropped_lines
 from gossip.errors import GossipError, LocalProtocolError, RemoteProtocolError, os_reason
 from gossip.ipc.bodies import (
     ForceLeave,
-    Join,
     JoinCount,
+    JoinRequest,
     MemberFilter,
     MemberList,
     ResponseBody,
@@ -30,7 +30,7 @@ from gossip.ipc.bodies import (
 from gossip.ipc.case_bodies import Explain
 from gossip.ipc.coordinate_bodies import FoundCoordinate, GetCoordinate
 from gossip.ipc.events import describe
-from gossip.ipc.protocol import Command, Request
+from gossip.ipc.protocol import Command, IpcRequest
 from gossip.ipc.query_bodies import KeyChange, KeyReport, SendEvent
 from gossip.serf.balancers import in_name, out_name
 from gossip.serf.members import MemberStatus, SerfMember
@@ -58,12 +58,12 @@ class CommandError(GossipError):
         self.body = body  # sent with the error, if there is anything to report
 
 
-async def list_members(agent: Agent, _request: Request) -> ResponseBody:
+async def list_members(agent: Agent, _request: IpcRequest) -> ResponseBody:
     """Return all members."""
     return MemberList(tuple(map(describe, agent.driver.node.members())))
 
 
-async def list_filtered_members(agent: Agent, request: Request) -> ResponseBody:
+async def list_filtered_members(agent: Agent, request: IpcRequest) -> ResponseBody:
     """Return the members whose name, status and tags all match."""
     wanted = request.body
     assert isinstance(wanted, MemberFilter)
@@ -82,10 +82,10 @@ async def list_filtered_members(agent: Agent, request: Request) -> ResponseBody:
     return MemberList(tuple(found))
 
 
-async def join(agent: Agent, request: Request) -> ResponseBody:
+async def join(agent: Agent, request: IpcRequest) -> ResponseBody:
     """Join through the given addresses; one that answers is enough."""
     wanted = request.body
-    assert isinstance(wanted, Join)
+    assert isinstance(wanted, JoinRequest)
     if agent.driver.node.status is not MemberStatus.ALIVE:
         raise CommandError("Serf can't Join after Leave or Shutdown")
     result = await agent.driver.join(wanted.existing, replay=wanted.replay)
@@ -94,12 +94,12 @@ async def join(agent: Agent, request: Request) -> ResponseBody:
     return JoinCount(result.contacted)
 
 
-async def leave(agent: Agent, _request: Request) -> None:
+async def leave(agent: Agent, _request: IpcRequest) -> None:
     """Leave the cluster; the agent stops after the answer."""
     await agent.leave()
 
 
-async def force_leave(agent: Agent, request: Request) -> None:
+async def force_leave(agent: Agent, request: IpcRequest) -> None:
     """Declare that a failed member has left, or erase it."""
     wanted = request.body
     assert isinstance(wanted, ForceLeave)
@@ -108,7 +108,7 @@ async def force_leave(agent: Agent, request: Request) -> None:
         raise CommandError("timed out broadcasting node removal")
 
 
-async def change_tags(agent: Agent, request: Request) -> None:
+async def change_tags(agent: Agent, request: IpcRequest) -> None:
     """Change this node's own tags: deletions first."""
     wanted = request.body
     assert isinstance(wanted, TagChange)
@@ -139,7 +139,7 @@ def _moved(name: str, wanted: TagChange, present: Mapping[str, str]) -> str:
     return present.get(other, wanted.tags[name]) if is_moving else wanted.tags[name]
 
 
-async def send_event(agent: Agent, request: Request) -> None:
+async def send_event(agent: Agent, request: IpcRequest) -> None:
     """Send a user event to all members, this one included."""
     wanted = request.body
     assert isinstance(wanted, SendEvent)
@@ -151,7 +151,7 @@ async def send_event(agent: Agent, request: Request) -> None:
         raise CommandError(str(error)) from None
 
 
-async def change_keys(agent: Agent, request: Request) -> KeyReport:
+async def change_keys(agent: Agent, request: IpcRequest) -> KeyReport:
     """Install, use, remove or list keys on all members (Serf `keymanager.go`; serf-wire 5.7).
 
     A rotation is three changes: install the new key everywhere, use it everywhere, remove the old one.
@@ -184,7 +184,7 @@ async def change_keys(agent: Agent, request: Request) -> KeyReport:
     return report
 
 
-async def get_coordinate(agent: Agent, request: Request) -> ResponseBody:
+async def get_coordinate(agent: Agent, request: IpcRequest) -> ResponseBody:
     """Return a member's network coordinate, if it ever answered a ping of this agent."""
     wanted = request.body
     assert isinstance(wanted, GetCoordinate)
@@ -194,7 +194,7 @@ async def get_coordinate(agent: Agent, request: Request) -> ResponseBody:
     return FoundCoordinate(True, found.vec, found.error, found.adjustment, found.height)
 
 
-async def show_stats(agent: Agent, _request: Request) -> ResponseBody:
+async def show_stats(agent: Agent, _request: IpcRequest) -> ResponseBody:
     """Return figures about the agent, its process and its cluster."""
     driver = agent.driver
     machine = os.uname()
@@ -228,7 +228,7 @@ async def show_stats(agent: Agent, _request: Request) -> ResponseBody:
     )
 
 
-async def explain(agent: Agent, request: Request) -> ResponseBody:
+async def explain(agent: Agent, request: IpcRequest) -> ResponseBody:
     """Return the case of a member that was suspected or failed, with the reporters."""
     from gossip.agent.diagnosis.explanation import explain_member  # rarely needed
 
@@ -237,19 +237,19 @@ async def explain(agent: Agent, request: Request) -> ResponseBody:
     return explain_member(name, agent.driver, agent.cases.case(name))
 
 
-async def examine(agent: Agent, _request: Request) -> ResponseBody:
+async def examine(agent: Agent, _request: IpcRequest) -> ResponseBody:
     """Look for faults between this agent and its peers."""
     return await agent.doctor.examine()
 
 
-async def show_overview(agent: Agent, _request: Request) -> ResponseBody:
+async def show_overview(agent: Agent, _request: IpcRequest) -> ResponseBody:
     """Return the cluster as this agent sees it now."""
     from gossip.agent.diagnosis.overview import overview  # rarely needed
 
     return overview(agent.driver, agent.cases, agent.agreement.look())
 
 
-COMMANDS: dict[str, Callable[[Agent, Request], Awaitable[ResponseBody | None]]] = {
+COMMANDS: dict[str, Callable[[Agent, IpcRequest], Awaitable[ResponseBody | None]]] = {
     Command.MEMBERS: list_members,
     Command.MEMBERS_FILTERED: list_filtered_members,
     Command.JOIN: join,

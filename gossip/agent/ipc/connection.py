@@ -16,9 +16,9 @@ from gossip.agent.handle import Agent
 from gossip.agent.ipc.commands import COMMANDS, KEY_COMMANDS, CommandError
 from gossip.agent.ipc.peer_user import peer_uid
 from gossip.agent.ipc.subscriptions import EventFeed, EventStream, Monitor, QuerySubscription, Subscription
-from gossip.agent.node.connection_limits import ConnectionLimits, Place
+from gossip.agent.node.connection_limits import ConnectionLimits, ConnectionSlot
 from gossip.errors import GossipError, LocalProtocolError, RemoteProtocolError
-from gossip.ipc.bodies import Auth, Handshake, MonitorLevel, Stop, StreamFilter
+from gossip.ipc.bodies import Auth, Handshake, MonitorLevel, StopRequest, StreamFilter
 from gossip.ipc.events import EventFilter
 from gossip.ipc.protocol import (
     AUTH_REFUSED,
@@ -36,7 +36,7 @@ from gossip.ipc.protocol import (
     UNSUPPORTED_COMMAND,
     UNSUPPORTED_VERSION,
     Command,
-    Request,
+    IpcRequest,
     RequestReader,
     encode_response,
 )
@@ -63,14 +63,14 @@ KEYS_DENIED = (
 )
 
 
-class Connection:
+class IpcConnection:
     """One client."""
 
     def __init__(
         self,
         agent: Agent,
         stream: trio.SocketStream,
-        place: Place,
+        place: ConnectionSlot,
         limits: ConnectionLimits,
         feed: EventFeed,
         delay_refusal: Callable[[], Awaitable[None]],
@@ -92,7 +92,7 @@ class Connection:
         self._wrong_tokens = 0
         self._opened = trio.current_time()
         self._subscriptions: list[Subscription] = []
-        self._session: dict[str, Callable[[Request], str]] = {
+        self._session: dict[str, Callable[[IpcRequest], str]] = {
             Command.HANDSHAKE: self._shake_hands,
             Command.AUTH: self._authenticate,
             Command.STREAM: self._open_stream,
@@ -146,7 +146,7 @@ class Connection:
     def _is_known(self) -> bool:
         return self._has_shaken_hands and self._is_authenticated
 
-    async def _answer(self, request: Request, nursery: trio.Nursery) -> None:
+    async def _answer(self, request: IpcRequest, nursery: trio.Nursery) -> None:
         if (denial := self._denial(request)) is not None:
             await self._write(encode_response(request, error=denial))
             if denial == AUTHENTICATION_REQUIRED:
@@ -172,7 +172,7 @@ class Connection:
         if self._wrong_tokens > MAX_WRONG_TOKENS:
             raise RemoteProtocolError(f"more than {MAX_WRONG_TOKENS} wrong tokens")
 
-    async def _leave(self, request: Request) -> None:
+    async def _leave(self, request: IpcRequest) -> None:
         """Leave, answer, and stop the agent, even if no client waits for the answer or reads it."""
         try:
             answer = await self._carry_out(request)
@@ -181,7 +181,7 @@ class Connection:
         finally:
             self._agent.stop()
 
-    async def _carry_out(self, request: Request) -> bytes:
+    async def _carry_out(self, request: IpcRequest) -> bytes:
         if request.command in KEY_COMMANDS and not await self._may_manage_keys():
             return encode_response(request, error=KEYS_DENIED, body=KeyReport())  # Serf's client reads a body
         try:
@@ -195,7 +195,7 @@ class Connection:
             return self._is_authenticated
         return await peer_uid(self._stream.socket) in (0, os.geteuid())
 
-    def _denial(self, request: Request) -> str | None:
+    def _denial(self, request: IpcRequest) -> str | None:
         """Return why `request` is refused unexamined."""
         command = request.command
         if not self._has_shaken_hands and command != Command.HANDSHAKE:
@@ -208,7 +208,7 @@ class Connection:
 
     # --- commands that concern this connection: each returns the error to answer, or nothing --------------
 
-    def _shake_hands(self, request: Request) -> str:
+    def _shake_hands(self, request: IpcRequest) -> str:
         assert isinstance(request.body, Handshake)
         if request.body.version != IPC_VERSION:
             return UNSUPPORTED_VERSION
@@ -217,7 +217,7 @@ class Connection:
         self._has_shaken_hands = True
         return ""
 
-    def _authenticate(self, request: Request) -> str:
+    def _authenticate(self, request: IpcRequest) -> str:
         assert isinstance(request.body, Auth)
         given, wanted = (_as_bytes(key) for key in (request.body.auth_key, self._agent.config.rpc_auth))
         if not hmac.compare_digest(given, wanted):
@@ -225,7 +225,7 @@ class Connection:
         self._is_authenticated = True
         return ""
 
-    def _open_stream(self, request: Request) -> str:
+    def _open_stream(self, request: IpcRequest) -> str:
         assert isinstance(request.body, StreamFilter)
         if self._has_stream(request.seq):
             return STREAM_EXISTS
@@ -238,7 +238,7 @@ class Connection:
         self._feed.add(stream)
         return ""
 
-    def _open_monitor(self, request: Request) -> str:
+    def _open_monitor(self, request: IpcRequest) -> str:
         assert isinstance(request.body, MonitorLevel)
         level = request.body.log_level.upper()
         if level not in LOG_LEVELS:
@@ -250,7 +250,7 @@ class Connection:
         self._subscriptions.append(Monitor(request.seq, self._agent.ring, level))
         return ""
 
-    def _open_query(self, request: Request) -> str:
+    def _open_query(self, request: IpcRequest) -> str:
         wanted = request.body
         assert isinstance(wanted, SendQuery)
         is_ping = wanted.name == PING_QUERY and not wanted.payload
@@ -284,7 +284,7 @@ class Connection:
         self._asked[self._last_number] = query
         return self._last_number
 
-    def _respond(self, request: Request) -> str:
+    def _respond(self, request: IpcRequest) -> str:
         assert isinstance(request.body, SendResponse)
         query = self._asked.get(request.body.id)
         if query is None:
@@ -295,8 +295,8 @@ class Connection:
             return f"failed to respond to key query: {error}"  # the text of Serf 0.9.4 for any query
         return ""
 
-    def _stop(self, request: Request) -> str:
-        assert isinstance(request.body, Stop)
+    def _stop(self, request: IpcRequest) -> str:
+        assert isinstance(request.body, StopRequest)
         for subscription in [each for each in self._subscriptions if each.seq == request.body.seq]:
             self._drop(subscription)
         return ""

@@ -13,7 +13,7 @@ import trio
 
 from gossip.agent.config.endpoint import Endpoint
 from gossip.agent.log.bugs import Bugs
-from gossip.agent.node.connection_limits import ConnectionLimits, Place, source_of
+from gossip.agent.node.connection_limits import ConnectionLimits, ConnectionSlot, source_of
 from gossip.agent.node.resolve import resolve
 from gossip.errors import StartError, os_reason, path_error
 
@@ -57,7 +57,7 @@ class RpcListener:
 async def serve_clients(
     listener: RpcListener,
     places: ConnectionLimits,
-    serve: Callable[[trio.SocketStream, Place], Awaitable[None]],
+    serve: Callable[[trio.SocketStream, ConnectionSlot], Awaitable[None]],
     complain: Callable[[str], None],
 ) -> NoReturn:
     """Accept clients and serve each in a task and a place of its own; finally close the listener.
@@ -66,7 +66,7 @@ async def serve_clients(
     """
     bugs = Bugs()
 
-    async def serve_one(stream: trio.SocketStream, place: Place) -> None:
+    async def serve_one(stream: trio.SocketStream, place: ConnectionSlot) -> None:
         try:
             with places.occupied(place):
                 await serve(stream, place)

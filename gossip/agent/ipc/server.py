@@ -16,11 +16,11 @@ from gossip.agent.ipc.listener import RpcListener, serve_clients
 from gossip.agent.log.bugs import sole
 from gossip.agent.log.limits import Complaints
 from gossip.agent.memory import tidy_up
-from gossip.agent.node.connection_limits import ConnectionLimits, Place
+from gossip.agent.node.connection_limits import ConnectionLimits, ConnectionSlot
 from gossip.errors import RemoteProtocolError, os_reason
 
 if TYPE_CHECKING:
-    from gossip.agent.ipc.connection import Connection
+    from gossip.agent.ipc.connection import IpcConnection
     from gossip.agent.ipc.subscriptions import EventFeed
 
 MAX_CONNECTIONS = 128
@@ -60,7 +60,7 @@ class IpcServer:
                 if self._feed is not None:
                     self._feed.close()
 
-    async def _serve(self, stream: trio.SocketStream, place: Place) -> None:
+    async def _serve(self, stream: trio.SocketStream, place: ConnectionSlot) -> None:
         try:
             connection = self._connection(stream, place)
         except OSError as error:  # no descriptor to read the modules; the next client tries again
@@ -74,15 +74,15 @@ class IpcServer:
         except* trio.TooSlowError:
             self._complain("a client does not read its answers")
 
-    def _connection(self, stream: trio.SocketStream, place: Place) -> Connection:
-        from gossip.agent.ipc.connection import Connection  # many agents never get a client
+    def _connection(self, stream: trio.SocketStream, place: ConnectionSlot) -> IpcConnection:
+        from gossip.agent.ipc.connection import IpcConnection  # many agents never get a client
         from gossip.agent.ipc.subscriptions import EventFeed
 
         if self._feed is None:
             assert self._nursery is not None  # clients come while `run` is running
             self._feed = EventFeed(self._agent, self._nursery)
             tidy_up()
-        return Connection(self._agent, stream, place, self._limits, self._feed, self._delay_refusal)
+        return IpcConnection(self._agent, stream, place, self._limits, self._feed, self._delay_refusal)
 
     async def _delay_refusal(self) -> None:
         """Wait before a wrong token is refused: guessing over many connections is no faster than over one."""

@@ -29,7 +29,7 @@ log = logging.getLogger("gossip.agent")
 Reported = MemberEvent | MessageRejected | NameConflict | UserEventReceived | PushPullReceived | QueueDeep
 
 
-class EventLog:
+class MemberEventLog:
     """Writes the log of one node."""
 
     def __init__(self) -> None:

@@ -22,12 +22,12 @@ from operator import itemgetter
 from gossip.wire.address import Address
 from gossip.wire.messages import MessageType
 
-STRANGER_SHARE = 0.2
+UNKNOWN_HOST_SHARE = 0.2
 """CPU seconds per second for all datagrams from one host that do not come from a member's address.
 
 Members behind NAT also fall under this limit. It allows for about 2,000 of their datagrams per second.
 """
-STRANGERS_SHARE = 0.4
+ALL_UNKNOWN_HOSTS_SHARE = 0.4
 """CPU seconds per second for all unknown peers combined."""
 MEMBER_SHARE = 0.2
 """CPU seconds per second for each member's address. A probe and its ack take 0.0001 s."""
@@ -39,18 +39,18 @@ MAX_SOURCES = 4096
 """Maximum number of buckets. At the limit, the least recently charged bucket is dropped, which resets it."""
 MAX_REQUESTS = 4
 """Maximum number of pings and indirect pings handled per datagram. A well-behaved member sends one."""
-MAX_ANSWER_RATIO = 3
+MAX_REPLY_RATIO = 3
 """Maximum bytes sent to unknown peers in reply to a datagram, per byte of that datagram."""
 MEMBER_RELAYS_PER_SECOND = 200.0
 """Indirect pings per second for all members combined. A member requests one when its ping times out."""
-STRANGER_RELAYS_PER_SECOND = 20.0
+UNKNOWN_PEER_RELAYS_PER_SECOND = 20.0
 """Indirect pings per second for all unknown peers combined."""
 
 REQUESTS = frozenset((MessageType.PING, MessageType.INDIRECT_PING))
 _first_byte = itemgetter(0)
 
 
-class Allowance:
+class TokenBucket:
     """A token bucket that refills at `rate` units per second, up to `most`. A single use may overdraw it."""
 
     __slots__ = ("_at", "_left", "_most", "_rate")
@@ -73,7 +73,7 @@ class Allowance:
         return self._left
 
 
-class Admission:
+class DatagramRateLimiter:
     """Decides which datagrams to handle, based on the CPU time that their source has recently used."""
 
     def __init__(self, is_member: Callable[[Address], bool], now: float) -> None:
@@ -81,11 +81,13 @@ class Admission:
         self.requests_dropped = 0  # pings and indirect pings dropped for exceeding the limits
         self.answers_dropped = 0  # replies to unknown peers dropped for exceeding the size limit
         self._is_member = is_member
-        self._unknown_peers = Allowance(STRANGERS_SHARE, BURST, now)
+        self._unknown_peers = TokenBucket(ALL_UNKNOWN_HOSTS_SHARE, BURST, now)
         # Keyed by address for members, and by host for unknown peers.
-        self._sources: dict[Address | str, Allowance] = {}
-        self._member_relays = Allowance(MEMBER_RELAYS_PER_SECOND, MEMBER_RELAYS_PER_SECOND, now)
-        self._unknown_peer_relays = Allowance(STRANGER_RELAYS_PER_SECOND, STRANGER_RELAYS_PER_SECOND, now)
+        self._sources: dict[Address | str, TokenBucket] = {}
+        self._member_relays = TokenBucket(MEMBER_RELAYS_PER_SECOND, MEMBER_RELAYS_PER_SECOND, now)
+        self._unknown_peer_relays = TokenBucket(
+            UNKNOWN_PEER_RELAYS_PER_SECOND, UNKNOWN_PEER_RELAYS_PER_SECOND, now
+        )
         self._reply_budget: int | None = None
 
     def admits(self, source: Address, now: float) -> bool:
@@ -104,7 +106,7 @@ class Admission:
         key = source if is_member else source.host
         bucket = self._sources.pop(key, None)
         if bucket is None:
-            bucket = Allowance(MEMBER_SHARE if is_member else STRANGER_SHARE, BURST, now)
+            bucket = TokenBucket(MEMBER_SHARE if is_member else UNKNOWN_HOST_SHARE, BURST, now)
             if len(self._sources) >= MAX_SOURCES:
                 del self._sources[next(iter(self._sources))]
         self._sources[key] = bucket
@@ -137,7 +139,7 @@ class Admission:
 
     def begin(self, size: int) -> None:
         """Start handling a datagram of `size` bytes, and set the budget for replies to unknown peers."""
-        self._reply_budget = MAX_ANSWER_RATIO * size
+        self._reply_budget = MAX_REPLY_RATIO * size
 
     def end(self) -> None:
         """Finish handling the datagram. Packets sent after this do not count as replies."""

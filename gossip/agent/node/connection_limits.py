@@ -26,7 +26,7 @@ def source_of(host: str) -> str:
     return ip_address(host).exploded[:19] if ":" in host else host
 
 
-class Place:
+class ConnectionSlot:
     """The slot of one connection.
 
     While the connection is idle, it may be evicted to make room for another.
@@ -56,7 +56,7 @@ class ConnectionLimits:
         self._most_per_source = most_per_source
         self._most_bytes = most_bytes
         self._most_bytes_per_source = most_bytes_per_source
-        self._by_source: dict[str, list[Place]] = {}
+        self._by_source: dict[str, list[ConnectionSlot]] = {}
         self._held: dict[str, int] = {}
         self._count = 0
         self.held = 0  # bytes buffered for all connections
@@ -65,7 +65,7 @@ class ConnectionLimits:
         """Return the number of occupied slots."""
         return self._count
 
-    def take(self, source: str, now: float) -> Place | None:
+    def take(self, source: str, now: float) -> ConnectionSlot | None:
         """Return a slot for a new connection from `source`, or None if no idle connection can be evicted."""
         if len(self._by_source.get(source, ())) >= self._most_per_source:
             has_room = self._evict(source)
@@ -76,12 +76,12 @@ class ConnectionLimits:
         if not has_room:
             self.refused += 1
             return None
-        slot = Place(source, now)
+        slot = ConnectionSlot(source, now)
         self._by_source.setdefault(source, []).append(slot)
         self._count += 1
         return slot
 
-    def give_back(self, slot: Place) -> None:
+    def give_back(self, slot: ConnectionSlot) -> None:
         """Release a slot and its buffered bytes. Later calls to `hold` for this slot are ignored."""
         self.hold(slot, -slot.held)
         slot.is_open = False
@@ -92,7 +92,7 @@ class ConnectionLimits:
             if not slots:
                 del self._by_source[slot.source]
 
-    def hold(self, slot: Place, size: int) -> None:
+    def hold(self, slot: ConnectionSlot, size: int) -> None:
         """Add `size` to the bytes buffered for a connection. A negative `size` releases bytes.
 
         If the total limit is exceeded, connections that buffer more than this one are evicted.
@@ -119,7 +119,7 @@ class ConnectionLimits:
             self._close(largest)
 
     @contextmanager
-    def occupied(self, slot: Place) -> Iterator[None]:
+    def occupied(self, slot: ConnectionSlot) -> Iterator[None]:
         """Run a connection's handler, then release its slot.
 
         If the slot is evicted, the handler is cancelled.
@@ -130,7 +130,7 @@ class ConnectionLimits:
         finally:
             self.give_back(slot)
 
-    def _all(self) -> Iterator[Place]:
+    def _all(self) -> Iterator[ConnectionSlot]:
         for slots in self._by_source.values():
             yield from slots
 
@@ -147,7 +147,7 @@ class ConnectionLimits:
         self._close(min(idle, key=lambda slot: (slot.standing, slot.since)))
         return True
 
-    def _close(self, slot: Place) -> None:
+    def _close(self, slot: ConnectionSlot) -> None:
         self.evicted += 1
         slot.is_evicted = True
         self.give_back(slot)

@@ -8,10 +8,10 @@ own loopback interface, or to its own IPC port. Addresses that an operator gives
 from functools import lru_cache
 from ipaddress import ip_address
 
-from gossip.wire.address import REMEMBERED_ADDRESSES, Address, misfit
+from gossip.wire.address import ADDRESS_CACHE_SIZE, Address, unusable_reason
 
 
-class Destinations:
+class EgressFilter:
     """Checks destination addresses for one agent. `refusal(address)` returns why one is blocked, if it is."""
 
     def __init__(self, bound: Address, advertised: Address, rpc_port: int = 0) -> None:
@@ -31,7 +31,7 @@ class Destinations:
         self._own = (self._bound, advertised)
         self._own_hosts = {self._bound.host, advertised.host}
         self._loopback = any(ip_address(host).is_loopback for host in self._own_hosts)
-        self.refusal = lru_cache(maxsize=REMEMBERED_ADDRESSES)(self._refusal)
+        self.refusal = lru_cache(maxsize=ADDRESS_CACHE_SIZE)(self._refusal)
 
     def is_own(self, to: Address) -> bool:
         """Return whether `to` is this agent's bound or advertised address."""
@@ -39,7 +39,7 @@ class Destinations:
 
     def _refusal(self, to: Address) -> str:
         """Return the reason why no member can be at `to`, or an empty string if the address is allowed."""
-        if found := misfit(to.host):
+        if found := unusable_reason(to.host):
             return f"the address is {found}"
         is_loopback = ip_address(to.host).is_loopback
         if is_loopback and not self._loopback:

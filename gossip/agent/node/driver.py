@@ -21,9 +21,9 @@ from typing import TypeVar
 import trio
 
 from gossip.agent.log.bugs import Bugs
-from gossip.agent.log.members import EventLog
-from gossip.agent.node.admission import Admission
-from gossip.agent.node.destinations import Destinations
+from gossip.agent.log.members import MemberEventLog
+from gossip.agent.node.admission import DatagramRateLimiter
+from gossip.agent.node.destinations import EgressFilter
 from gossip.agent.node.envelope import Envelope
 from gossip.agent.node.outgoing import OutgoingStreams
 from gossip.agent.node.own_loop import Served, own_loop
@@ -42,7 +42,7 @@ from gossip.serf.effects import (
     ResolveSeeds,
 )
 from gossip.serf.node import SerfNode
-from gossip.serf.portions import is_small, portions
+from gossip.serf.portions import is_small, split_into_chunks
 from gossip.swim.effects import (
     BroadcastFinished,
     OpenPushPull,
@@ -55,7 +55,7 @@ from gossip.wire.address import Address
 from gossip.wire.messages import PushPull
 from gossip.wire.serf_messages import SerfPushPull
 
-MESSAGES_A_TURN = 8
+MESSAGES_PER_BATCH = 8
 """Number of messages from one datagram that are handled before yielding to other tasks.
 
 This takes 3 ms if each message causes two encrypted replies.
@@ -82,13 +82,13 @@ class Driver:
         self.transport = transport
         self.envelope = envelope
         self.streams = Streams(transport, envelope, node.config.swim.stream_timeout)
-        self.admission = Admission(
+        self.admission = DatagramRateLimiter(
             lambda address: address in node.swim.table.name_at or node.swim.reclaims.is_claimant(address),
             self.now(),
         )
-        self.destinations = Destinations(transport.address, node.members()[0].address, rpc_port)
+        self.destinations = EgressFilter(transport.address, node.members()[0].address, rpc_port)
         self._current_source: Address | None = None  # the source of the datagram being handled
-        self.event_log = EventLog()
+        self.event_log = MemberEventLog()
         self.symptoms = Symptoms(self.now())
         self.outgoing = OutgoingStreams(self, self.streams, transport.address.port)
         self._bugs = Bugs()
@@ -201,7 +201,7 @@ class Driver:
         if refusal:
             raise RemoteProtocolError(refusal)
         self.node.swim.view.versions.verify_any(remote.nodes)
-        for chunk in portions(remote, state, self.node.clocks, joining=initiated and remote.join):
+        for chunk in split_into_chunks(remote, state, self.node.clocks, joining=initiated and remote.join):
             with suppress(RemoteProtocolError):  # a chunk may contain only members with incompatible versions
                 merge(chunk)
             await trio.lowlevel.checkpoint()
@@ -258,7 +258,7 @@ class Driver:
     def _receive(self, datagram: bytes, source: Address) -> Iterator[None] | None:
         """Handle a datagram.
 
-        If it has more than `MESSAGES_A_TURN` messages, return an iterator that handles the remaining ones
+        If it has more than `MESSAGES_PER_BATCH` messages, return an iterator that handles the remaining ones
         in batches.
         """
         admission, start = self.admission, self.now()
@@ -279,16 +279,16 @@ class Driver:
             if source in self.node.swim.table.name_at:
                 self.symptoms.datagram(source, start)
             parts = admission.bounded(opened, source, start)
-            rest = parts[MESSAGES_A_TURN:]
-            self._handle(parts[:MESSAGES_A_TURN], source, len(datagram), start)
+            rest = parts[MESSAGES_PER_BATCH:]
+            self._handle(parts[:MESSAGES_PER_BATCH], source, len(datagram), start)
         self._charge(source, thread_time() - used)
         return self._handle_in_batches(rest, source) if rest else None
 
     def _handle_in_batches(self, parts: Sequence[bytes], source: Address) -> Iterator[None]:
-        for at in range(0, len(parts), MESSAGES_A_TURN):
+        for at in range(0, len(parts), MESSAGES_PER_BATCH):
             yield
             used = thread_time()
-            self._handle(parts[at : at + MESSAGES_A_TURN], source, 0, self.now())
+            self._handle(parts[at : at + MESSAGES_PER_BATCH], source, 0, self.now())
             self._charge(source, thread_time() - used)
 
     def _handle(self, parts: Sequence[bytes], source: Address, size: int, now: float) -> None:

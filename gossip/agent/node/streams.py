@@ -22,7 +22,7 @@ from typing import NamedTuple, Protocol, TypeVar
 import trio
 
 from gossip.agent.log.bugs import Bugs
-from gossip.agent.node.connection_limits import ConnectionLimits, Place, source_of
+from gossip.agent.node.connection_limits import ConnectionLimits, ConnectionSlot, source_of
 from gossip.agent.node.envelope import Envelope
 from gossip.agent.node.transport import Transport, connect
 from gossip.errors import LocalProtocolError, RemoteProtocolError
@@ -122,7 +122,7 @@ class Streams:
             RemoteProtocolError: the reply is malformed or missing, or the peer replied with an error.
             trio.TooSlowError: the whole exchange took longer than the stream timeout.
         """
-        slot = Place(f"to {to.host}", 0.0)
+        slot = ConnectionSlot(f"to {to.host}", 0.0)
         try:
             with trio.fail_after(self._timeout):
                 if isinstance(message, bytes):
@@ -206,7 +206,7 @@ class Streams:
                 host.complain(incoming.peer, f"{type(message).__name__} cannot start a stream")
 
     async def _read(
-        self, stream: trio.SocketStream, slot: Place, reader: StreamReader
+        self, stream: trio.SocketStream, slot: ConnectionSlot, reader: StreamReader
     ) -> StreamMessage | None:
         """Return the next message, or None if the peer closed the stream without sending anything."""
         try:
@@ -216,7 +216,7 @@ class Streams:
             raise
 
     async def _read_all(
-        self, stream: trio.SocketStream, slot: Place, reader: StreamReader
+        self, stream: trio.SocketStream, slot: ConnectionSlot, reader: StreamReader
     ) -> StreamMessage | None:
         is_first = True
         while True:
@@ -246,7 +246,7 @@ class Streams:
                 return message
             is_first = False
 
-    async def _seal(self, take_state: Callable[[], OwnState], slot: Place, *, reply: bool) -> bytes:
+    async def _seal(self, take_state: Callable[[], OwnState], slot: ConnectionSlot, *, reply: bool) -> bytes:
         """Call `take_state`, and return that state encoded and wrapped for sending.
 
         Raises:
@@ -269,7 +269,7 @@ class Streams:
 class IncomingStream(NamedTuple):
     """An incoming stream's connection slot, and the peer's address for log messages."""
 
-    slot: Place
+    slot: ConnectionSlot
     peer: str
 
 

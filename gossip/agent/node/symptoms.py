@@ -29,7 +29,7 @@ WINDOW = 600.0
 T = TypeVar("T")
 
 
-class Complaint(Struct):
+class PeerErrors(Struct):
     """The protocol errors of one peer: their count, and the reason and time of the latest one."""
 
     reason: str
@@ -60,7 +60,7 @@ class Symptoms:
         self.since = now
         self.datagrams: dict[Address, float] = {}  # time of the last datagram, by member address
         self.streams: dict[str, float] = {}  # when each host last opened a stream to this agent
-        self.complaints: dict[str, Complaint] = {}  # by host
+        self.complaints: dict[str, PeerErrors] = {}  # by host
         self.conflicts: dict[str, Conflict] = {}  # by name
         # By member name: the unexpected source address of its pings, and when it was seen.
         self.elsewhere: dict[str, tuple[Address, float]] = {}
@@ -76,7 +76,7 @@ class Symptoms:
         """Record a protocol error by `peer` (host:port)."""
         host = peer.rpartition(":")[0]
         known = self.complaints.pop(host, None)
-        self.complaints[host] = Complaint(reason, known.count + 1 if known else 1, now)
+        self.complaints[host] = PeerErrors(reason, known.count + 1 if known else 1, now)
         _drop_oldest(self.complaints)
 
     def stream(self, peer: str, now: float) -> None:

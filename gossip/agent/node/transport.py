@@ -43,7 +43,7 @@ Handle = Callable[[bytes, Address], Iterator[None] | None]
 log = logging.getLogger("gossip.agent")
 
 
-class Traffic(Struct):
+class SocketCounters(Struct):
     """Counters for the traffic on the gossip sockets."""
 
     packets_received: int = 0
@@ -64,7 +64,7 @@ class Transport:
         self._is_ipv6 = udp.family == socket.AF_INET6
         name = udp.getsockname()
         self.address = Address(name[0], name[1])
-        self.traffic = Traffic()
+        self.traffic = SocketCounters()
         self._complaints = Complaints()
 
     async def receive(self, handle: Handle) -> None:

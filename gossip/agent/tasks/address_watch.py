@@ -24,7 +24,7 @@ from gossip.agent.node.interfaces import (
 )
 from gossip.agent.node.own_address import sources_towards
 from gossip.errors import LocalProtocolError, StartError
-from gossip.wire.address import Address, pack_chosen_address
+from gossip.wire.address import Address, pack_mapped_address
 
 if TYPE_CHECKING:
     from gossip.agent.handle import Agent
@@ -142,5 +142,5 @@ def _move(agent: "Agent", told: Address, host: str) -> Address:
     log.warning("address changed: announcing the new one", extra={"addr": here, "previous": told})
     agent.driver.destinations.move(here)
     with suppress(LocalProtocolError):  # it is leaving: no peer will look for it any more
-        agent.driver.apply(lambda node, now: node.move(pack_chosen_address(host), now))
+        agent.driver.apply(lambda node, now: node.move(pack_mapped_address(host), now))
     return here

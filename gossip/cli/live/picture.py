@@ -6,7 +6,7 @@ from time import localtime, strftime
 from typing import NamedTuple
 from unicodedata import east_asian_width
 
-from gossip.ipc.overview_bodies import Agreement, Happening, Overview, Standing, Suspected
+from gossip.ipc.overview_bodies import ActiveSuspicion, Agreement, MemberOverview, Overview, TimelineEvent
 from gossip.printable import printable
 
 STYLES = {"suspected": "33", "leaving": "33", "failed": "1;31", "left": "2", "alive": "32", "title": "1"}
@@ -40,12 +40,12 @@ class Wish(NamedTuple):
     is_typing: bool = False
 
 
-def state_of(member: Standing) -> str:
+def state_of(member: MemberOverview) -> str:
     """Return the state as people say it."""
     return "suspected" if member.suspicion else member.status
 
 
-SORTS: dict[str, Callable[[Standing], tuple[object, ...]]] = {
+SORTS: dict[str, Callable[[MemberOverview], tuple[object, ...]]] = {
     "state": lambda member: (ORDER.index(state_of(member)), natural(member.name)),
     "name": lambda member: (natural(member.name),),
     "since": lambda member: (-member.since, natural(member.name)),
@@ -71,7 +71,7 @@ def natural(name: str) -> tuple[tuple[int, str], ...]:
     return (*parts, (0, text))
 
 
-def chosen(cluster: Overview, wish: Wish) -> list[Standing]:
+def chosen(cluster: Overview, wish: Wish) -> list[MemberOverview]:
     """Return the members that match, in order."""
     wanted = wish.filter.lower()
     return sorted((m for m in cluster.members if wanted in _all_text(m)), key=SORTS[wish.sort])
@@ -139,7 +139,7 @@ def _titles(name: int, width: int, paint: Callable[[str, str], str]) -> str:
     return paint("title", text[:width])
 
 
-def _row(member: Standing, now: int, name: int, width: int, paint: Callable[[str, str], str]) -> str:
+def _row(member: MemberOverview, now: int, name: int, width: int, paint: Callable[[str, str], str]) -> str:
     state = state_of(member)
     since = member.suspicion.since if member.suspicion else member.since
     age = age_text(now - since) if since else ""
@@ -151,14 +151,14 @@ def _row(member: Standing, now: int, name: int, width: int, paint: Callable[[str
     return f"{fit(printable(member.name), name)}  {paint(state, f'{state:{STATE}}')}{cells}".rstrip()
 
 
-def _doubt(suspicion: Suspected, now: int) -> str:
+def _doubt(suspicion: ActiveSuspicion, now: int) -> str:
     missing = suspicion.needed - len(suspicion.witnesses)
     accuser = printable(suspicion.accuser) or "?"
     left = max(0, suspicion.deadline - now) // 1000
     return f"{left} s left, by {accuser}" + (f", {missing} to confirm" if missing > 0 else "")
 
 
-def _event(event: Happening, name: int, width: int, paint: Callable[[str, str], str]) -> str:
+def _event(event: TimelineEvent, name: int, width: int, paint: Callable[[str, str], str]) -> str:
     entry, evidence = event.entry, event.entry.evidence
     state = {"confirmed": "suspected", "refuted": "alive", "returned": "alive"}.get(entry.kind, entry.kind)
     by = printable(evidence.reporter) if evidence else ""
@@ -199,7 +199,7 @@ def fit(text: str, width: int, *, right: bool = False) -> str:
     return gap + kept if right else kept + gap
 
 
-def _all_text(member: Standing) -> str:
+def _all_text(member: MemberOverview) -> str:
     tags = " ".join(f"{key}={value}" for key, value in member.tags.items())
     return f"{member.name} {state_of(member)} {member.address} {tags}".lower()
 

@@ -10,7 +10,7 @@ from gossip.cli.live.keyboard import is_usable, keyboard
 from gossip.cli.live.picture import SORTS, Wish, chosen, picture, plain
 from gossip.ipc.address import TcpAddress, host_text
 from gossip.ipc.bodies import Member
-from gossip.ipc.overview_bodies import Overview, Standing
+from gossip.ipc.overview_bodies import MemberOverview, Overview
 
 INTERVAL = 1.0
 """Seconds between two questions to the agent."""
@@ -51,10 +51,10 @@ def watch_members(ask: Callable[[], Sequence[Member]]) -> bool:
     return True
 
 
-def _standing(member: Member) -> Standing:
+def _standing(member: Member) -> MemberOverview:
     """Return the row of a member of which Serf's list tells neither since when nor how far away."""
     address = str(TcpAddress(host_text(member.addr), member.port))
-    return Standing(member.name, address, member.status, 0, None, None, member.tags)
+    return MemberOverview(member.name, address, member.status, 0, None, None, member.tags)
 
 
 def _asked(ask: Callable[[], Overview]) -> Overview:

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from gossip.cli.simulator.beliefs import Beliefs
     from gossip.sim.observer import Counting
     from gossip.sim.scenario import Scenario
-    from gossip.sim.trial import Outcome, Trial
+    from gossip.sim.trial import Outcome, ScenarioRun
 
 LABEL_WIDTH = 8
 MIN_WIDTH = 20
@@ -237,15 +237,15 @@ def _run_seeds(work: list[SeedJob], jobs: int) -> Generator[RunResult, None, Non
 
 
 def _run_seed(work: SeedJob) -> RunResult:
-    from gossip.sim.trial import Trial
+    from gossip.sim.trial import ScenarioRun
 
-    trial = Trial(_generate(work.seed, work.most_nodes, work.riders), wire=work.wire)
+    trial = ScenarioRun(_generate(work.seed, work.most_nodes, work.riders), wire=work.wire)
     counting = _add_observers(trial, work.riders)
     outcome = trial.run()
     return RunResult(outcome, _counts(counting))
 
 
-def _add_observers(trial: Trial, riders: Riders) -> list[Counting]:
+def _add_observers(trial: ScenarioRun, riders: Riders) -> list[Counting]:
     counting = [make(trial.cluster) for make in riders.observers]
     trial.cluster.observers.extend(counting)
     return counting
@@ -271,12 +271,12 @@ def _run_and_print(scenario: Scenario, riders: Riders, options: RunOptions) -> N
     """Run `scenario` and print the requested output. Raise CommandFailedError if the run fails."""
     from gossip.cli.simulator.beliefs import Beliefs
     from gossip.cli.simulator.narration import format_trace, report
-    from gossip.sim.trial import Trial
+    from gossip.sim.trial import ScenarioRun
 
     about = options.about
     if about and about not in scenario.names:
         raise click.UsageError(f"there is no node {about!r}: the nodes are n0 to {scenario.names[-1]}")
-    trial = Trial(scenario, wire=options.wire, keep_trace=options.trace)
+    trial = ScenarioRun(scenario, wire=options.wire, keep_trace=options.trace)
     beliefs = Beliefs(about)
     trial.watch(lambda _: beliefs)
     counting = _add_observers(trial, riders)

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from gossip.agent.docker import client as limits
-from gossip.agent.docker.client import Client, EngineError
+from gossip.agent.docker.client import EngineClient, EngineError
 
 VERSION = b'{"ApiVersion": "1.52", "MinAPIVersion": "1.44"}'
 
@@ -37,7 +37,7 @@ async def serving(folder, *responses):
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(partial(trio.serve_listeners, serve, [trio.SocketListener(sock)]))
-        yield Client(str(folder / "docker.sock")), targets
+        yield EngineClient(str(folder / "docker.sock")), targets
         nursery.cancel_scope.cancel()
 
 
@@ -78,7 +78,7 @@ async def test_an_invalid_response_is_reported_with_its_reason(tmp_path, respons
 
 async def test_a_missing_socket_is_reported(tmp_path):
     with pytest.raises(EngineError, match="no such file or directory"):
-        await Client(str(tmp_path / "none")).negotiate()
+        await EngineClient(str(tmp_path / "none")).negotiate()
 
 
 async def test_a_response_above_the_size_limit_is_rejected(tmp_path, monkeypatch):

@@ -3,14 +3,14 @@
 import pytest
 
 from gossip.agent.docker.containers import MAX_CONTAINERS, Containers, parse_signal
-from gossip.agent.docker.labels import Endpoint
+from gossip.agent.docker.labels import ServiceEndpoint
 from gossip.agent.docker.models import Actor, Event, Summary
 from tests.agent.docker.recorded import EVENTS, details, events
 
 
 def inspect(containers, found, address=":1", owner_id=None, now=0.0):
     return containers.handle_inspection(
-        found, frozenset({Endpoint("web", address)}), owner_id or found.id, now
+        found, frozenset({ServiceEndpoint("web", address)}), owner_id or found.id, now
     )
 
 

@@ -4,21 +4,23 @@ import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from gossip.agent.docker.containers import Server
+from gossip.agent.docker.containers import ContainerServer
 from gossip.agent.docker.tag_budget import Allocation, allocate
 from gossip.serf.balancers import out_name
 from gossip.serf.tags import encode_tags
 
 
 def servers(service, count, since="2026"):
-    return [Server(f"{since}-{number:04}", service, f"10.0.0.{number}:8000") for number in range(count)]
+    return [
+        ContainerServer(f"{since}-{number:04}", service, f"10.0.0.{number}:8000") for number in range(count)
+    ]
 
 
 def test_the_addresses_of_a_service_are_sorted_in_one_tag():
     addresses = [
-        Server("2", "web", ":32768"),
-        Server("1", "web", ":32769"),
-        Server("3", "api", "10.0.0.1:80"),
+        ContainerServer("2", "web", ":32768"),
+        ContainerServer("1", "web", ":32769"),
+        ContainerServer("3", "api", "10.0.0.1:80"),
     ]
     assert allocate(addresses, {"dc": "eu"}).tags == {"svc.web": ":32768 :32769", "svc.api": "10.0.0.1:80"}
 
@@ -29,7 +31,7 @@ def test_omitted_addresses_are_counted_and_the_oldest_containers_stay():
     assert before.omitted == 40 - len(names) > 0
     assert set(names) == {f"10.0.0.{number}:8000" for number in range(len(names))}
     encode_tags({"dc": "eu", **before.tags})
-    after = allocate([*servers("web", 40), Server("2027", "web", "10.0.0.0:1")], {"dc": "eu"})
+    after = allocate([*servers("web", 40), ContainerServer("2027", "web", "10.0.0.0:1")], {"dc": "eu"})
     assert set(names) <= set(after.tags["svc.web"].split())
 
 
@@ -64,6 +66,6 @@ def test_full_tags_have_room_for_a_deploy():
 )
 def test_the_tags_always_fit_and_little_room_is_wasted(addresses, others):
     assume(len(repr(others)) < 400)
-    result = allocate([Server("", name, f":{port}") for name, port in addresses], others)
+    result = allocate([ContainerServer("", name, f":{port}") for name, port in addresses], others)
     size = len(encode_tags(others | result.tags))
     assert not result.omitted or size > 512 - 3 * 4 - len("svc.") - 44 - len(" :65535")

@@ -8,7 +8,7 @@ from gossip.cli.simulator.beliefs import Accuracy, Belief, Beliefs
 from gossip.cli.simulator.picture import picture
 from gossip.cli.simulator.timeline import ACCURACY_KEYS, rows_of, timeline
 from gossip.sim.scenario import read_scenario
-from gossip.sim.trial import Trial
+from gossip.sim.trial import ScenarioRun
 
 CRASH = """
 nodes = 4
@@ -26,7 +26,7 @@ PARTITION = CRASH.replace('"crash"\nnode = "n1"', '"partition"\none = ["n1"]\nfo
 
 def watched(text, about=""):
     beliefs = Beliefs(about)
-    trial = Trial(read_scenario(text))
+    trial = ScenarioRun(read_scenario(text))
     trial.watch(lambda _: beliefs)
     outcome = trial.run()
     assert outcome.failure is None

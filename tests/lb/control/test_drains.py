@@ -4,19 +4,19 @@ import msgspec
 import pytest
 
 from lb.control import drains
-from lb.control.drains import Drain, Drains, FullError, read_words
+from lb.control.drains import DrainRecord, DrainStore, FullError, read_words
 from lb.deploy.config_file import ConfigFile
 from lb.haproxy.config_check import Validator
 from lb.stored import DamagedError
 
 
 @pytest.fixture
-def kept(tmp_path) -> Drains:
-    return Drains(ConfigFile(tmp_path / "haproxy.cfg", Validator()))
+def kept(tmp_path) -> DrainStore:
+    return DrainStore(ConfigFile(tmp_path / "haproxy.cfg", Validator()))
 
 
 def test_the_latest_word_counts_in_whatever_order_it_comes(kept):
-    on, off = Drain(b"web-1", True, 1), Drain(b"web-1", False, 2)
+    on, off = DrainRecord(b"web-1", True, 1), DrainRecord(b"web-1", False, 2)
     assert kept.merge([on])
     assert kept.merge([off])
     assert not kept.merge([on])
@@ -24,7 +24,7 @@ def test_the_latest_word_counts_in_whatever_order_it_comes(kept):
 
 
 def test_a_word_from_a_clock_that_is_ahead_can_be_taken_back(kept):
-    kept.merge([Drain(b"web-1", True, 2**53 - 2)])
+    kept.merge([DrainRecord(b"web-1", True, 2**53 - 2)])
     kept.merge([kept.say("web-1", is_on=False)])
     assert kept.members == {}
 
@@ -32,7 +32,7 @@ def test_a_word_from_a_clock_that_is_ahead_can_be_taken_back(kept):
 def test_drains_survive_a_restart_with_names_that_are_no_text(kept, tmp_path):
     kept.merge([kept.say("web-\udcff", is_on=True)])
     kept.save(kept.words)
-    later = Drains(ConfigFile(tmp_path / "haproxy.cfg", Validator()))
+    later = DrainStore(ConfigFile(tmp_path / "haproxy.cfg", Validator()))
     later.load()
     assert later.members == kept.members
     assert later.members.keys() == {"web-\udcff"}
@@ -40,11 +40,11 @@ def test_drains_survive_a_restart_with_names_that_are_no_text(kept, tmp_path):
 
 def test_the_oldest_ended_drain_makes_room_and_no_other(kept, monkeypatch):
     monkeypatch.setattr(drains, "MAX_DRAINS", 2)
-    kept.merge([Drain(b"a", False, 1), Drain(b"b", True, 2), Drain(b"c", True, 3)])
+    kept.merge([DrainRecord(b"a", False, 1), DrainRecord(b"b", True, 2), DrainRecord(b"c", True, 3)])
     assert kept.members.keys() == {"b", "c"}
     with pytest.raises(FullError, match="2 servers are drained already"):
-        kept.merge([Drain(b"d", True, 4)])
-    kept.merge([Drain(b"c", False, 5)])
+        kept.merge([DrainRecord(b"d", True, 4)])
+    kept.merge([DrainRecord(b"c", False, 5)])
 
 
 @pytest.mark.parametrize(
@@ -66,14 +66,14 @@ def test_a_message_that_is_none_is_refused(payload):
 
 def test_a_drain_without_room_does_not_discard_the_rest_of_its_message(kept, monkeypatch):
     monkeypatch.setattr(drains, "MAX_DRAINS", 2)
-    kept.merge([Drain(b"a", True, 1), Drain(b"b", True, 2)])
+    kept.merge([DrainRecord(b"a", True, 1), DrainRecord(b"b", True, 2)])
     with pytest.raises(FullError, match="no room for 'd'"):
-        kept.merge([Drain(b"c", True, 3), Drain(b"d", True, 4), Drain(b"a", False, 5)])
+        kept.merge([DrainRecord(b"c", True, 3), DrainRecord(b"d", True, 4), DrainRecord(b"a", False, 5)])
     assert kept.members.keys() == {"b", "c"}
 
 
 def test_a_file_with_too_many_drains_is_reported(kept, monkeypatch):
     monkeypatch.setattr(drains, "MAX_DRAINS", 1)
-    kept.save([Drain(b"a", True, 1), Drain(b"b", True, 2)])
+    kept.save([DrainRecord(b"a", True, 1), DrainRecord(b"b", True, 2)])
     with pytest.raises(FullError, match="no room for 'b'"):
         kept.load()

@@ -22,7 +22,7 @@ def told(looks: Sequence[Look]) -> tuple[bytes, bool]:
     leaver = Leaver("a", frozenset([MINE]), 60.0, 0.0)
     for look in looks:
         leaver.judge(look)
-    return leaver.answer, leaver.has_faithful
+    return leaver.answer, leaver.has_sticky_clients
 
 
 def test_a_server_is_drained_when_several_looks_find_nothing() -> None:

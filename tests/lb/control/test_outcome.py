@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lb.control.outcome import MAX_OUTCOME_BYTES, Outcome, ServerGroup
+from lb.control.outcome import MAX_OUTCOME_BYTES, CommandOutcome, ServerGroup
 
 GROUPS = st.builds(
     lambda gets, length, count: ServerGroup(gets, "r" * length, count, ("web/" + "s" * 60,) * count),
@@ -13,7 +13,7 @@ GROUPS = st.builds(
 )
 
 
-def totals(outcome: Outcome) -> list[int]:
+def totals(outcome: CommandOutcome) -> list[int]:
     return [
         sum(each.count for each in outcome.groups if each.gets_requests is gets) for gets in (True, False)
     ]
@@ -21,12 +21,12 @@ def totals(outcome: Outcome) -> list[int]:
 
 @given(st.lists(GROUPS, max_size=8), st.sampled_from(["", "u" * 2000]))
 def test_an_encoded_outcome_fits_and_keeps_its_totals(groups, unknown):
-    outcome = Outcome(tuple(groups), unknown)
+    outcome = CommandOutcome(tuple(groups), unknown)
     encoded = outcome.encode()
     assert len(encoded) <= MAX_OUTCOME_BYTES
-    received = Outcome.decode(encoded)
+    received = CommandOutcome.decode(encoded)
     assert (totals(received), bool(received.unknown)) == (totals(outcome), bool(unknown))
 
 
 def test_an_invalid_response_is_an_unknown_outcome():
-    assert "invalid" in Outcome.decode(b"\xc1").unknown
+    assert "invalid" in CommandOutcome.decode(b"\xc1").unknown

@@ -19,13 +19,13 @@ from lb.cli import run as gossip_lb
 from lb.demo import load as load_module
 from lb.demo.cast import Cast
 from lb.demo.http import MAX_BODY_BYTES, HttpError, make_answer, make_request, parse_answer
-from lb.demo.load import Connection, Load, Target
+from lb.demo.load import ClientConnection, Load, Target
 from lb.demo.premises import NoPremisesError, Premises, choose_block
-from lb.demo.processes import Processes
+from lb.demo.processes import ChildProcesses
 from lb.demo.screen import Screen, summary
 from lb.demo.stage import Stage, perform
 from lb.demo.story import ExpectationError, Measured, Story, ways_to_look
-from lb.demo.timeline import Line, Timeline
+from lb.demo.timeline import Timeline, TimelineLine
 from lb.demo.web import WebServer, serve_until_signal
 from lb.demo.witness import Witness
 from tests.real_haproxy import HOST, eventually, free_port, web_servers
@@ -68,7 +68,7 @@ def test_largest_body_is_accepted() -> None:
 
 
 async def answered(port: int, *, closes: bool = False) -> tuple[int, str, bool]:
-    connection = Connection(Target(HOST, port))
+    connection = ClientConnection(Target(HOST, port))
     try:
         return await connection.get(closes=closes)
     finally:
@@ -78,7 +78,7 @@ async def answered(port: int, *, closes: bool = False) -> tuple[int, str, bool]:
 @pytest.mark.trio
 async def test_server_says_its_name_and_keeps_connections() -> None:
     async with web_servers("web-1") as ports:
-        connection = Connection(Target(HOST, ports["web-1"]))
+        connection = ClientConnection(Target(HOST, ports["web-1"]))
         assert await connection.get(closes=False) == (200, "web-1", True)
         assert await connection.get(closes=False) == (200, "web-1", True)
         assert await connection.get(closes=True) == (200, "web-1", False)
@@ -256,10 +256,10 @@ async def test_everything_but_a_whole_200_counts_as_failed(reply: bytes, reason:
 @pytest.mark.trio
 async def test_refused_and_late_answers_count_as_failed(monkeypatch: pytest.MonkeyPatch) -> None:
     load = Load(Target(HOST, 1))
-    await load._request(Connection(Target(HOST, 1)), closes=True)
+    await load._request(ClientConnection(Target(HOST, 1)), closes=True)
     monkeypatch.setattr(load_module, "REQUEST_TIMEOUT", 0.05)
     async with web_servers("web-1", delay=5.0) as ports:
-        connection = Connection(Target(HOST, ports["web-1"]))
+        connection = ClientConnection(Target(HOST, ports["web-1"]))
         await load._request(connection, closes=True)
         connection.close()
     assert load.tally.failures["no answer in time"] == 1
@@ -270,7 +270,7 @@ async def test_refused_and_late_answers_count_as_failed(monkeypatch: pytest.Monk
 async def test_reset_connection_counts_as_failed() -> None:
     load = Load(Target(HOST, 1))
 
-    class Broken(Connection):
+    class Broken(ClientConnection):
         async def get(self, *, closes: bool) -> tuple[int, str, bool]:
             raise trio.BrokenResourceError
 
@@ -308,7 +308,7 @@ def test_taken_premises_are_not_chosen(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.trio
 async def test_processes_are_stopped_gently_and_then_killed(tmp_path: Path) -> None:
-    processes = Processes()
+    processes = ChildProcesses()
     await processes.start("gentle", ["sleep", "60"], tmp_path / "log")
     assert processes.is_known("gentle")
     assert not processes.is_known("nobody")
@@ -326,7 +326,7 @@ async def test_process_that_does_not_stop_is_given_up(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("lb.demo.processes.STOP_TIMEOUT", 0.05)
-    processes = Processes()
+    processes = ChildProcesses()
     script = f"trap '' TERM; touch {tmp_path / 'ready'}; while :; do sleep 1; done"
     await processes.start("stubborn", ["sh", "-c", script], tmp_path / "log")
     await eventually((tmp_path / "ready").exists)
@@ -437,7 +437,7 @@ def test_summary_lines_up_and_names_what_failed(tmp_path: Path) -> None:
 
 
 def test_line_of_the_timeline_is_aligned() -> None:
-    assert str(Line(1.234, "lb", "swapped")) == "   1.23s  lb       swapped"
+    assert str(TimelineLine(1.234, "lb", "swapped")) == "   1.23s  lb       swapped"
 
 
 def test_screen_shows_members_load_and_news(tmp_path: Path) -> None:

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 import trio
 
-from lb.deploy.deployer import DeploymentConfig, Goal
+from lb.deploy.deployer import ApplierSettings, Goal
 from lb.deploy.foreign_edit import MAX_DIFF_LINE, MAX_DIFF_LINES, OnForeignEdit, compare
 from lb.deploy.worker_record import RECORD_NAME, START_MARGIN, read_record, started_after_change
 from lb.haproxy.config_text import ServerName
@@ -256,7 +256,7 @@ async def test_drains_and_weights_of_a_person_survive_our_drains_and_reloads(sit
 @pytest.mark.trio
 async def test_drain_of_a_former_life_is_known_as_ours(site: Site) -> None:
     content = site.content({"a": 1})
-    slow = DeploymentConfig()
+    slow = ApplierSettings()
     async with site.running(content):
         async with deploying(site, slow) as deployment:
             deployment.want_drained({ServerName("web", "a")})

@@ -15,7 +15,7 @@ import trio
 
 from lb.demo.load import Load, Target
 from lb.deploy.config_file import ConfigFile
-from lb.deploy.deployer import MAX_REASON_LENGTH, Deployment, DeploymentConfig, Goal
+from lb.deploy.deployer import MAX_REASON_LENGTH, ApplierSettings, ConfigApplier, Goal
 from lb.deploy.runtime_path import Mode
 from lb.haproxy.config_check import Validator
 from lb.haproxy.config_text import ServerName, configured_servers
@@ -23,16 +23,16 @@ from tests.lb.log_events import logged, messages, reasons
 from tests.real_haproxy import HOST, Site, eventually, web_servers
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
-QUICK = DeploymentConfig(min_reload_interval=0.05, reconcile_interval=0.1, retry_delay=300.0)
+QUICK = ApplierSettings(min_reload_interval=0.05, reconcile_interval=0.1, retry_delay=300.0)
 
 
 @asynccontextmanager
 async def deploying(
-    site: Site, config: DeploymentConfig = QUICK, validator: Validator | None = None, explain=str
-) -> AsyncIterator[Deployment]:
+    site: Site, config: ApplierSettings = QUICK, validator: Validator | None = None, explain=str
+) -> AsyncIterator[ConfigApplier]:
     file = ConfigFile(site.config, validator or Validator(timeout=60))
     file.open()
-    deployment = Deployment(file, site.haproxy, config, explain)
+    deployment = ConfigApplier(file, site.haproxy, config, explain)
     try:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(deployment.run)
@@ -99,7 +99,7 @@ async def test_newer_goal_replaces_one_that_waits_and_keeps_its_reason(
 
 @pytest.mark.parametrize("excess", [0, 1])
 async def test_reasons_of_goals_that_wait_are_bounded(site: Site, excess: int) -> None:
-    deployment = Deployment(ConfigFile(site.config, Validator()), site.haproxy, QUICK)
+    deployment = ConfigApplier(ConfigFile(site.config, Validator()), site.haproxy, QUICK)
     deployment.want(Goal(b"", "x" * (MAX_REASON_LENGTH - 3 + excess)))
     deployment.want(Goal(b"", "y"))
     assert deployment._goal is not None
@@ -317,7 +317,7 @@ async def test_drained_servers_are_set_at_once_and_again_in_a_new_worker(
 ) -> None:
     # Slow goals and rounds, so that nothing but the drain itself can be at work.
     monkeypatch.setattr("lb.deploy.deployer.WATCH_INTERVAL", 300.0)
-    slow = DeploymentConfig()
+    slow = ApplierSettings()
     old = site.content({"a": 1, "b": 2})
     async with site.running(old), deploying(site, slow) as deployment:
         deployment.want_drained({ServerName("web", "a")})

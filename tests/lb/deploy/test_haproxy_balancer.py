@@ -8,7 +8,7 @@ import pytest
 
 from gossip.serf.members import MemberStatus
 from lb.deploy.config_file import ConfigFile
-from lb.deploy.deployer import Deployment
+from lb.deploy.deployer import ConfigApplier
 from lb.deploy.haproxy_balancer import HAProxyBalancer
 from lb.haproxy.config_check import Validator
 from lb.policy.health import Health
@@ -28,7 +28,7 @@ async def test_a_server_that_was_down_is_so_while_haproxy_restarts(site: Site) -
             MemberFact(name, MemberStatus.ALIVE, HOST, {"role": "backend", "port": str(port)})
             for name, port in ports.items()
         ]
-        deployment = Deployment(ConfigFile(site.config, Validator()), site.haproxy, QUICK)
+        deployment = ConfigApplier(ConfigFile(site.config, Validator()), site.haproxy, QUICK)
         balancer = HAProxyBalancer(site.renderer, deployment, site.haproxy.runtime)
         await balancer.apply(plan_members(facts, PlanConfig(allow_loopback=True)).plan)
 
@@ -64,7 +64,7 @@ async def test_a_server_that_haproxy_still_has_at_a_dead_place_is_down(
             [MemberFact("a", MemberStatus.ALIVE, HOST, {"role": "backend", "port": str(ports[name])})]
             for name in (former, "new")
         )
-        deployment = Deployment(ConfigFile(site.config, Validator()), site.haproxy, QUICK)
+        deployment = ConfigApplier(ConfigFile(site.config, Validator()), site.haproxy, QUICK)
         balancer = HAProxyBalancer(site.renderer, deployment, site.haproxy.runtime)
         await balancer.apply(plan_members(new, PlanConfig(allow_loopback=True)).plan)  # as if it were frozen
 

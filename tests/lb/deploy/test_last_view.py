@@ -15,7 +15,7 @@ from lb.deploy.last_view import (
     seeds,
     write_view,
 )
-from lb.policy.plan import Claim
+from lb.policy.plan import Registration
 
 
 def member(name: str, last: int, status: MemberStatus = MemberStatus.ALIVE, since: float = 0.0) -> SerfMember:
@@ -82,8 +82,8 @@ def test_others_that_are_alive_are_kept_the_longest_alive_first() -> None:
     assert len(addresses_of(many, "me")) == MAX_REMEMBERED
 
 
-def claims(*hosts: str) -> list[Claim]:
-    return [Claim("web", f"w{i}", host, 80, 1) for i, host in enumerate(hosts)]
+def claims(*hosts: str) -> list[Registration]:
+    return [Registration("web", f"w{i}", host, 80, 1) for i, host in enumerate(hosts)]
 
 
 def test_seeds_are_the_view_and_the_hosts_of_the_file_each_once_and_not_too_many() -> None:

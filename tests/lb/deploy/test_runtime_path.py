@@ -9,9 +9,9 @@ import msgspec
 import pytest
 import trio
 
-from lb.demo.load import Connection, Load, Target
+from lb.demo.load import ClientConnection, Load, Target
 from lb.deploy import server_diff
-from lb.deploy.deployer import Deployment, Goal
+from lb.deploy.deployer import ConfigApplier, Goal
 from lb.deploy.runtime_path import Mode
 from lb.deploy.worker_record import RECORD_NAME
 from lb.haproxy.config_check import Validator
@@ -51,7 +51,7 @@ async def names(site: Site) -> set[str]:
     return {row.place.name.server for row in await site.haproxy.runtime.servers()}
 
 
-async def start(site: Site, deployment: Deployment, content: bytes) -> None:
+async def start(site: Site, deployment: ConfigApplier, content: bytes) -> None:
     deployment.want(Goal(content, "start"))
     await settled(site)
 
@@ -102,7 +102,7 @@ async def _has_only(site: Site, *wanted: str) -> bool:
 @asynccontextmanager
 async def replaced_under_a_request(
     site: Site, slow: dict[str, int], quick: dict[str, int]
-) -> AsyncIterator[tuple[Deployment, Load]]:
+) -> AsyncIterator[tuple[ConfigApplier, Load]]:
     """Replace a server by another while it still answers a request."""
     old, new = site.content(slow), site.content(quick)
     load = Load(Target(HOST, site.port))
@@ -407,7 +407,7 @@ async def test_drain_reaches_the_clients_of_an_old_worker(site: Site) -> None:
         await stack.enter_async_context(site.running(site.content(ports)))
         deployment = await stack.enter_async_context(deploying(site, config))
         await start(site, deployment, site.content(ports))
-        clients = [Connection(Target(HOST, site.port)) for _ in range(12)]
+        clients = [ClientConnection(Target(HOST, site.port)) for _ in range(12)]
         for client in clients:
             stack.callback(client.close)
         assert {await _name(client) for client in clients} == {"a", "b"}
@@ -419,7 +419,7 @@ async def test_drain_reaches_the_clients_of_an_old_worker(site: Site) -> None:
         assert {await _name(client) for client in clients} == {"b"}
 
 
-async def _name(client: Connection) -> str:
+async def _name(client: ClientConnection) -> str:
     status, name, _ = await client.get(closes=False)
     assert status == 200
     return name

@@ -3,7 +3,7 @@
 import pytest
 
 from lb.deploy.server_diff import explain_reloads, find_change, with_servers_of
-from lb.haproxy.config_text import ServerName, ServerPlace, configured_servers
+from lb.haproxy.config_text import ServerAddress, ServerName, configured_servers
 from lb.haproxy.server_commands import NewServer, ServerChange, commands
 from tests.lb.render.owners import ORDINARY, rendered
 
@@ -29,14 +29,14 @@ def test_new_server_gets_the_options_that_it_would_have_in_the_file():
         file("a 10.0.0.1:80 check", "b 10.0.0.2:80 check tcp-ut 2s", digest="1" * 64),
     )
     options = ("inter", "1s", "fall", "5", "check")
-    assert change == ServerChange(added=(NewServer(ServerPlace(B, "10.0.0.2", 80), options),))
+    assert change == ServerChange(added=(NewServer(ServerAddress(B, "10.0.0.2", 80), options),))
 
 
 def test_moves_weights_and_removals_need_no_reload():
     change = find_change(
         file("a 10.0.0.1:80 weight 5 check", "b 10.0.0.2:80"), file("a 10.0.0.1:81 weight 7 check")
     )
-    assert change == ServerChange(removed=(B,), moved=(ServerPlace(A, "10.0.0.1", 81),), weighted=((A, 7),))
+    assert change == ServerChange(removed=(B,), moved=(ServerAddress(A, "10.0.0.1", 81),), weighted=((A, 7),))
 
 
 @pytest.mark.parametrize(
@@ -97,7 +97,7 @@ def test_option_that_only_takes_another_one_back_is_no_obstacle():
 
 
 def test_new_server_waits_for_its_check_only_if_others_serve():
-    change = ServerChange(added=(NewServer(ServerPlace(B, "fd00::2", 80), ("check",)),))
+    change = ServerChange(added=(NewServer(ServerAddress(B, "fd00::2", 80), ("check",)),))
     [waiting], [first] = list(commands(change, {"web"})), list(commands(change, set()))
     assert waiting == f"{first};set server web/b health down"
     assert "add server web/b [fd00::2]:80 " in first

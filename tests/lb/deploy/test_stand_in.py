@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from lb.deploy.config_file import ConfigFile
-from lb.deploy.stand_in import StandIn
+from lb.deploy.stand_in import FallbackConfig
 from lb.haproxy.config_check import Validator
 
 pytestmark = pytest.mark.haproxy
@@ -41,9 +41,9 @@ def test_another_process_gives_back_what_one_has_lent(file: ConfigFile) -> None:
     file.target.write_bytes(BROKEN)
     assert "haproxy refuses its file: starting it with the last good one" in lend(file)
     assert file.target.read_bytes() == GOOD
-    StandIn(file).give_back()
+    FallbackConfig(file).give_back()
     assert file.target.read_bytes() == BROKEN
-    StandIn(file).give_back()
+    FallbackConfig(file).give_back()
     assert file.target.read_bytes() == BROKEN
 
 
@@ -57,5 +57,5 @@ def test_what_the_owner_has_written_meanwhile_stays(file: ConfigFile) -> None:
     file.target.write_bytes(BROKEN)
     lend(file)
     file.target.write_bytes(GOOD + b"# better\n")
-    StandIn(file).give_back()
+    FallbackConfig(file).give_back()
     assert file.target.read_bytes() == GOOD + b"# better\n"

@@ -12,7 +12,7 @@ from lb.demo.load import Load, Target
 from lb.deploy import worker_record
 from lb.deploy.config_file import ConfigFile
 from lb.deploy.custody import Custody
-from lb.deploy.goal import Goal
+from lb.deploy.goal import DesiredConfig
 from lb.deploy.server_states import compare
 from lb.deploy.worker import Worker
 from lb.deploy.worker_record import WorkerRecord, read_record, write_record
@@ -47,20 +47,20 @@ async def test_what_a_person_set_is_there_when_the_server_is_back_until_he_ends_
 
         async def reboot(deployment) -> None:
             deployment.want_drained({B})  # as for each server that leaves the plan
-            deployment.want(Goal(alone, "b failed"))
+            deployment.want(DesiredConfig(alone, "b failed"))
             await runs(site, alone)
             deployment.want_drained(())
-            deployment.want(Goal(both, "b arrived"))
+            deployment.want(DesiredConfig(both, "b arrived"))
             await runs(site, both)
 
         async with site.running(both):
             async with deploying(site) as deployment:
-                deployment.want(Goal(both, "start"))
+                deployment.want(DesiredConfig(both, "start"))
                 await site.haproxy.runtime.set_states([B], state)
                 await reboot(deployment)
                 assert await state_of(site, B) is state
             async with deploying(site) as deployment:
-                deployment.want(Goal(both, "start"))
+                deployment.want(DesiredConfig(both, "start"))
                 await reboot(deployment)
                 assert await state_of(site, B) is state
                 await eventually(
@@ -94,7 +94,7 @@ async def reload_by_somebody(site: Site, custody: Custody) -> None:
 async def test_what_a_person_set_outlasts_reloads_by_others_until_he_ends_it(site):
     content = site.content({"a": 1, "b": 2, "c": 3})
     async with site.running(content), deploying(site) as deployment:
-        deployment.want(Goal(content, "start"))
+        deployment.want(DesiredConfig(content, "start"))
         deployment.want_drained({C})
         await site.haproxy.runtime.set_states([A], AdminState.MAINT)
         await site.haproxy.runtime.set_states([B], AdminState.DRAIN)
@@ -115,17 +115,17 @@ async def test_a_state_that_ended_while_nobody_looked_comes_back_only_in_another
     content = site.content({"a": 1, "b": 2})
     async with site.running(content):
         async with deploying(site) as deployment:
-            deployment.want(Goal(content, "start"))
+            deployment.want(DesiredConfig(content, "start"))
             await site.haproxy.runtime.set_states([A, B], AdminState.MAINT)
             await knows(site, (A, AdminState.MAINT), (B, AdminState.MAINT))
         await site.haproxy.runtime.set_states([A], AdminState.READY)
         async with deploying(site) as deployment:
-            deployment.want(Goal(content, "start"))
+            deployment.want(DesiredConfig(content, "start"))
             await knows(site, (B, AdminState.MAINT))
             assert await state_of(site, A) is AdminState.READY
         await site.haproxy.master.reload(trio.current_time() + 20)
         async with deploying(site) as deployment:
-            deployment.want(Goal(content, "start"))
+            deployment.want(DesiredConfig(content, "start"))
             await eventually(partial(has_state, site, B, AdminState.MAINT))
             assert await state_of(site, A) is AdminState.READY
 
@@ -146,17 +146,17 @@ async def test_a_server_that_left_with_a_request_in_flight_has_its_state_when_it
             return known[B].sessions > 0
 
         async with site.running(both), deploying(site) as deployment:
-            deployment.want(Goal(both, "start"))
+            deployment.want(DesiredConfig(both, "start"))
             for _ in range(2):  # one for each server
                 nursery.start_soon(request)
             await eventually(b_is_busy)
             await site.haproxy.runtime.set_states([B], AdminState.DRAIN)
             deployment.want_drained({B})
-            deployment.want(Goal(alone, "b failed"))
+            deployment.want(DesiredConfig(alone, "b failed"))
             await runs(site, alone)
             await eventually(lambda: B not in (deployment.worker._present or ()))
             deployment.want_drained(())
-            deployment.want(Goal(both, "b arrived"))
+            deployment.want(DesiredConfig(both, "b arrived"))
             await runs(site, both)
             assert await state_of(site, B) is AdminState.DRAIN
             nursery.cancel_scope.cancel()
@@ -168,9 +168,9 @@ async def test_a_server_that_comes_drained_is_so_at_once_and_can_be_made_ready(s
     async with web_servers("a", "b") as ports:
         both, alone = site.content(ports), site.content({"a": ports["a"]})
         async with site.running(alone), deploying(site) as deployment:
-            deployment.want(Goal(alone, "start"))
+            deployment.want(DesiredConfig(alone, "start"))
             deployment.want_drained({B})
-            deployment.want(Goal(both, "b arrived"))
+            deployment.want(DesiredConfig(both, "b arrived"))
             await runs(site, both)
             assert await state_of(site, B) is AdminState.DRAIN
             deployment.want_drained(())

@@ -1,8 +1,8 @@
 """Places of servers, in a word."""
 
-from lb.haproxy.config_text import ServerName, ServerPlace
+from lb.haproxy.config_text import ServerAddress, ServerName
 
 
-def place(name: str, host: str | None, port: int, backend: str = "web") -> ServerPlace:
+def place(name: str, host: str | None, port: int, backend: str = "web") -> ServerAddress:
     """Return where the server `name` is."""
-    return ServerPlace(ServerName(backend, name), host, port)
+    return ServerAddress(ServerName(backend, name), host, port)

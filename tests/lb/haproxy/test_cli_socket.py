@@ -17,7 +17,7 @@ from lb.haproxy.cli_socket import (
     UnreachableError,
 )
 from lb.haproxy.master import Master, ReloadError, parse_processes
-from lb.haproxy.runtime import MAX_BATCH, MAX_BATCH_BYTES, Runtime
+from lb.haproxy.runtime import MAX_BATCH, MAX_BATCH_BYTES, RuntimeApi
 from lb.haproxy.server_state import AdminState, ServerName
 
 pytestmark = pytest.mark.trio
@@ -106,7 +106,7 @@ async def test_oversized_reply_is_logged_once_with_its_limit(tmp_path: Path, mon
 async def test_table_that_is_cut_off_is_an_error(tmp_path: Path, reply: bytes) -> None:
     async with answering(tmp_path / "s", reply):
         with pytest.raises(UnreachableError, match="before the end of 'show stat"):
-            await Runtime(CommandSocket(tmp_path / "s", timeout=30)).statistics()
+            await RuntimeApi(CommandSocket(tmp_path / "s", timeout=30)).statistics()
 
 
 async def test_silent_haproxy_is_given_up(tmp_path: Path) -> None:
@@ -261,7 +261,7 @@ async def test_reload_outlives_a_master_that_is_away_for_a_moment(tmp_path: Path
 async def test_states_are_set_in_batches(tmp_path: Path) -> None:
     names = [ServerName("web", f"s{number}") for number in range(MAX_BATCH + 1)]
     async with answering(tmp_path / "s", b"\n", b"\n") as questions:
-        await Runtime(CommandSocket(tmp_path / "s")).set_states(names, AdminState.DRAIN)
+        await RuntimeApi(CommandSocket(tmp_path / "s")).set_states(names, AdminState.DRAIN)
     assert [question.count(b";") + 1 for question in questions] == [MAX_BATCH, 1]
     assert questions[1] == b"set server web/s100 state drain\n"
 
@@ -269,14 +269,14 @@ async def test_states_are_set_in_batches(tmp_path: Path) -> None:
 async def test_a_batch_of_long_names_fits_into_the_buffer_of_haproxy(tmp_path: Path) -> None:
     names = [ServerName("b" * 63, f"{number:063}") for number in range(MAX_BATCH + 1)]
     async with answering(tmp_path / "s") as questions:
-        await Runtime(CommandSocket(tmp_path / "s")).set_states(names, AdminState.MAINT)
+        await RuntimeApi(CommandSocket(tmp_path / "s")).set_states(names, AdminState.MAINT)
     assert max(map(len, questions)) <= MAX_BATCH_BYTES + 1
     assert b";".join(questions).count(b"set server") == len(names)
 
 
 @pytest.mark.parametrize("name", ["a;shutdown frontend fe", "a\nb", "", "a b", "-a", "x" * 64])
 async def test_hostile_name_never_becomes_part_of_a_command(tmp_path: Path, name: str) -> None:
-    runtime = Runtime(CommandSocket(tmp_path / "s"))
+    runtime = RuntimeApi(CommandSocket(tmp_path / "s"))
     for server in (ServerName("web", name), ServerName(name, "a")):
         with pytest.raises(LocalProtocolError, match="must not reach a command"):
             await runtime.set_states([server], AdminState.DRAIN)
@@ -285,4 +285,4 @@ async def test_hostile_name_never_becomes_part_of_a_command(tmp_path: Path, name
 @pytest.mark.parametrize(("answer", "digest"), [(b"LB_DIGEST=ab\n\n", "ab"), (b"Variable not found\n", None)])
 async def test_digest_is_read_from_the_environment(tmp_path: Path, answer: bytes, digest: str | None) -> None:
     async with answering(tmp_path / "s", answer):
-        assert await Runtime(CommandSocket(tmp_path / "s")).digest() == digest
+        assert await RuntimeApi(CommandSocket(tmp_path / "s")).digest() == digest

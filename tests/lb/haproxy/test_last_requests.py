@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from lb.demo.load import Connection, Target
+from lb.demo.load import ClientConnection, Target
 from lb.haproxy.cli_socket import UnreachableError
 from lb.haproxy.last_requests import main
 from lb.haproxy.process import haproxy_command
@@ -54,14 +54,14 @@ def stop(master: Path, pid: int) -> None:
     main(str(master), str(pid), "60", "kill", "-USR1", str(pid))
 
 
-async def first_answer(client: Connection) -> None:
+async def first_answer(client: ClientConnection) -> None:
     assert (await client.get(closes=False))[0] == 200
 
 
 @pytest.mark.haproxy
 async def test_last_request_is_answered_and_idle_connections_are_not_waited_for(tmp_path: Path) -> None:
     site = Site(tmp_path)
-    idle, busy = (Connection(Target(HOST, site.port)) for _ in range(2))
+    idle, busy = (ClientConnection(Target(HOST, site.port)) for _ in range(2))
     async with web_servers("slow", delay=1.0) as ports, serving(site, ports) as haproxy:
         await first_answer(idle)
         began = trio.current_time()
@@ -79,7 +79,7 @@ async def test_last_request_is_answered_and_idle_connections_are_not_waited_for(
 async def test_a_stop_in_the_middle_of_a_reload_is_as_clean(tmp_path: Path) -> None:
     site = Site(tmp_path)
     async with web_servers("slow", delay=1.0) as ports, serving(site, ports) as haproxy:
-        client = Connection(Target(HOST, site.port))
+        client = ClientConnection(Target(HOST, site.port))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(first_answer, client)
             await trio.sleep(0.1)

@@ -11,8 +11,8 @@ from trio.testing import MockClock
 
 from lb.haproxy.cli_socket import CommandSocket
 from lb.haproxy.master import Master
-from lb.haproxy.outage import CONFIRM_DELAY, LOOK_INTERVAL, START_GRACE, OutageWatch
-from lb.haproxy.runtime import Runtime
+from lb.haproxy.outage import CONFIRM_DELAY, LOOK_INTERVAL, START_GRACE, OutageMonitor
+from lb.haproxy.runtime import RuntimeApi
 from tests.real_haproxy import Site, eventually, is_alive
 
 pytestmark = pytest.mark.trio
@@ -25,7 +25,7 @@ class Worker:
         self.path = path
         self.returns = 0
         master = Master(CommandSocket(path.with_name("m.sock")))
-        self.watch = OutageWatch(Runtime(CommandSocket(path)), master, self._count)
+        self.watch = OutageMonitor(RuntimeApi(CommandSocket(path)), master, self._count)
 
     def _count(self) -> None:
         self.returns += 1
@@ -102,7 +102,7 @@ async def test_a_worker_without_our_admin_socket_is_no_outage(site: Site) -> Non
         await site.haproxy.master.reload(trio.current_time() + 20)
         await eventually(lambda: not is_alive(before.worker))
         site.sockets.admin.unlink(missing_ok=True)
-        watch = OutageWatch(site.haproxy.runtime, site.haproxy.master, bool)
+        watch = OutageMonitor(site.haproxy.runtime, site.haproxy.master, bool)
         watch._grace_ends = 0.0
         assert await watch._look() is None
 

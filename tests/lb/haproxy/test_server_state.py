@@ -3,7 +3,7 @@
 import pytest
 
 from lb.haproxy.cli_socket import HAProxyError
-from lb.haproxy.config_text import ServerName, ServerPlace
+from lb.haproxy.config_text import ServerAddress, ServerName
 from lb.haproxy.server_state import (
     ServerRow,
     difference,
@@ -79,5 +79,5 @@ def test_difference_stays_short() -> None:
     ids=["failed", "tracked", "passed", "being checked", "warming up", "not checked yet", "no check"],
 )
 def test_health_is_what_the_checks_say(operation, result, bits, health):
-    place = ServerPlace(ServerName("web", "a"), "10.0.0.1", 80)
+    place = ServerAddress(ServerName("web", "a"), "10.0.0.1", 80)
     assert ServerRow(place, operation, 0, "", result, bits).health is health

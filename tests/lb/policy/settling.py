@@ -2,11 +2,11 @@
 
 from gossip.serf.members import MemberStatus
 from lb.policy.decision import Note
-from lb.policy.endpoint import Sighting
+from lb.policy.endpoint import MemberObservation
 from lb.policy.health import Health
-from lb.policy.plan import Claim
+from lb.policy.plan import Registration
 from lb.policy.server_set import ServerSet, SettleConfig
-from lb.policy.view import View
+from lb.policy.view import PolicyInputs
 
 ALIVE, LEAVING, LEFT, FAILED = (
     MemberStatus.ALIVE,
@@ -18,7 +18,7 @@ Q = 0.5  # how long a server that is gone waits for others
 
 
 def claim(member, port=None, *, weight=100, backend="web"):
-    return Claim(
+    return Registration(
         backend, member, "10.0.0.1", int(member.rpartition("-")[2]) if port is None else port, weight
     )
 
@@ -52,7 +52,7 @@ class Balancer:
 
     @property
     def view(self):
-        return View(
+        return PolicyInputs(
             suspects=frozenset(self.suspects),
             probe_interval=1.0,
             last_heard=self.now if self.silent_since is None else self.silent_since,
@@ -80,7 +80,7 @@ class Balancer:
     def see(self, member, status, *asked):
         asked = asked or (claim(member),)
         self.statuses[member] = status
-        self.set.observe([Sighting(member, status, tuple(filter(None, asked)))], self.now)
+        self.set.observe([MemberObservation(member, status, tuple(filter(None, asked)))], self.now)
         self.poll()
 
     def poll(self):

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from lb.policy.decision import Change, Note, Reason, Topic
-from lb.policy.endpoint import Sighting
+from lb.policy.endpoint import MemberObservation
 from lb.policy.health import Health
 from lb.policy.server_set import RECHECK
 from tests.lb.policy.settling import ALIVE, FAILED, LEAVING, LEFT, Balancer, claim
@@ -40,7 +40,7 @@ def test_a_newcomer_replaces_even_the_last_server(status):
 def test_when_a_newcomer_replaces_the_last_server_another_one_that_left_serves_until_it_is_up():
     lb = Balancer("web-1", "web-2")
     lb.up = {"web-1", "web-2"}
-    lb.set.observe([Sighting("web-1", LEFT), Sighting("web-2", LEFT)], lb.now)
+    lb.set.observe([MemberObservation("web-1", LEFT), MemberObservation("web-2", LEFT)], lb.now)
     lb.poll()
     lb.see("web-3", ALIVE, claim("web-3", 1))
     lb.advance(3.0)
@@ -142,7 +142,9 @@ def test_a_container_that_is_advertised_again_serves_again():
 
 def test_the_last_server_is_removed_when_its_port_is_advertised_for_a_service_without_a_backend():
     lb = Balancer("web-1")
-    lb.set.observe([Sighting("web-1", ALIVE, service_addresses=frozenset({("10.0.0.1", 1)}))], lb.now)
+    lb.set.observe(
+        [MemberObservation("web-1", ALIVE, service_addresses=frozenset({("10.0.0.1", 1)}))], lb.now
+    )
     lb.advance(1.0)
     assert lb.servers == []
 
@@ -163,7 +165,7 @@ def test_a_process_that_serves_two_backends_keeps_both_servers_while_one_service
     both = (claim("web-1", backend="api"), claim("web-1"))
     lb = Balancer()
     lb.see("web-1", ALIVE, *both)
-    lb.set.observe([Sighting("web-1", ALIVE, both, out=frozenset({"web"}))], lb.now)
+    lb.set.observe([MemberObservation("web-1", ALIVE, both, out=frozenset({"web"}))], lb.now)
     lb.advance(5.0)
     assert lb.set.lines == both
 

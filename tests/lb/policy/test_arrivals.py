@@ -7,13 +7,13 @@ import pytest
 
 from gossip.serf.members import MemberStatus
 from lb.policy.decision import Note, Topic
-from lb.policy.endpoint import Sighting
-from lb.policy.plan import Claim
+from lb.policy.endpoint import MemberObservation
+from lb.policy.plan import Registration
 from tests.lb.policy.settling import ALIVE, FAILED, LEAVING, LEFT, Balancer, changes, claim, seeded
 
 
 def arrive(lb, *claims):
-    lb.set.observe([Sighting(each.member, ALIVE, (each,)) for each in claims], lb.now)
+    lb.set.observe([MemberObservation(each.member, ALIVE, (each,)) for each in claims], lb.now)
     lb.poll()
 
 
@@ -120,7 +120,7 @@ def test_members_without_a_claim_or_not_alive_are_not_taken_notice_of():
 
 def test_repeated_news_is_no_news():
     lb = Balancer("web-1")
-    lb.set.observe([Sighting("web-1", ALIVE, (claim("web-1"),))], lb.now)
+    lb.set.observe([MemberObservation("web-1", ALIVE, (claim("web-1"),))], lb.now)
     assert lb.set.next_deadline() == math.inf
 
 
@@ -137,10 +137,10 @@ def test_one_that_is_passed_over_does_not_hide_those_after_it():
     lb = Balancer(max_members=1)
     lb.see("web-1", ALIVE)
     batch = [
-        Sighting("lb-1", ALIVE),
-        Sighting("web-2", ALIVE, (claim("web-2"),)),
-        Sighting("web-3", ALIVE, (claim("web-3"),)),
-        Sighting("web-1", ALIVE, (claim("web-1", weight=7),)),
+        MemberObservation("lb-1", ALIVE),
+        MemberObservation("web-2", ALIVE, (claim("web-2"),)),
+        MemberObservation("web-3", ALIVE, (claim("web-3"),)),
+        MemberObservation("web-1", ALIVE, (claim("web-1", weight=7),)),
     ]
     lb.set.observe(batch, lb.now)
     lb.advance(5.0)
@@ -160,7 +160,7 @@ def test_members_beyond_the_limit_are_counted_and_ignored():
 
 def test_65536_members_are_known_unless_told_otherwise_and_not_one_more():
     lb = Balancer()
-    sightings = (Sighting(f"web-{i}", ALIVE, (claim(f"web-{i}"),)) for i in range(1, 65_538))
+    sightings = (MemberObservation(f"web-{i}", ALIVE, (claim(f"web-{i}"),)) for i in range(1, 65_538))
     lb.set.observe(islice(sightings, 65_536), lb.now)
     assert lb.set.ignored == 0
     lb.set.observe(sightings, lb.now)
@@ -270,7 +270,7 @@ def test_instances_that_one_agent_announces_in_a_row_wait_a_tenth_of_a_second():
     lb = Balancer("web-1")
     start, claims = lb.now, []
     for port in (81, 82, 83):
-        claims.append(Claim("web", "host", "10.0.0.2", port, 100, str(port)))
+        claims.append(Registration("web", "host", "10.0.0.2", port, 100, str(port)))
         lb.see("host", ALIVE, *claims)
     lb.advance(1.0)
     assert [(round(at - start, 3), len(each.changes)) for at, each in lb.swaps] == [(0.0, 1), (0.1, 2)]

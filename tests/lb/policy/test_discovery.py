@@ -17,8 +17,8 @@ from gossip.swim.evidence import Evidence
 from gossip.wire.messages import Alive
 from gossip.wire.serf_messages import UserEvent
 from lb.policy.discovery import Membership
-from lb.policy.endpoint import Sighting
-from lb.policy.plan import Claim, PlanConfig, Rejection
+from lb.policy.endpoint import MemberObservation
+from lb.policy.plan import PlanConfig, Registration, Rejection
 
 
 def member(name: str = "a", status: MemberStatus = MemberStatus.ALIVE, **tags: str) -> SerfMember:
@@ -42,11 +42,11 @@ def reading() -> Membership:
     return Membership(PlanConfig(), pytest.fail)
 
 
-CLAIM = Claim("web", "a", "10.0.0.1", 80, 100)
+CLAIM = Registration("web", "a", "10.0.0.1", 80, 100)
 
 
 def test_backend_is_seen_with_its_claim() -> None:
-    assert reading().sight(member()) == Sighting("a", MemberStatus.ALIVE, (CLAIM,))
+    assert reading().sight(member()) == MemberObservation("a", MemberStatus.ALIVE, (CLAIM,))
 
 
 @pytest.mark.parametrize("tags", [{"out:role": "backend", "port": "80"}, {"out.web": "80"}])
@@ -99,7 +99,7 @@ def test_names_that_a_peer_knows_to_have_left_count_only_if_they_are_no_members(
     effect = PushPullReceived((), ("a", "b"), initiated=True)
     sightings, is_relevant = reading().read([effect], lambda name: name == "a")
     assert is_relevant
-    assert sightings == [Sighting("b", MemberStatus.LEFT)]
+    assert sightings == [MemberObservation("b", MemberStatus.LEFT)]
 
 
 def test_everything_else_is_of_no_interest() -> None:

@@ -5,7 +5,7 @@ import math
 import pytest
 
 from lb.policy.decision import Change, Note, Reason, Topic
-from lb.policy.endpoint import Sighting
+from lb.policy.endpoint import MemberObservation
 from lb.policy.health import Health
 from lb.policy.server_set import SLOW_RECHECK, SURPRISE
 from lb.policy.standing import AGREED_FOR
@@ -54,7 +54,7 @@ def test_a_failure_that_is_taken_back_in_time_changes_nothing():
 def test_an_account_tells_who_said_it_how_long_it_took_and_what_haproxy_said():
     lb = Balancer("web-1", "web-2")
     lb.statuses["web-1"] = FAILED
-    lb.set.observe([Sighting("web-1", FAILED, (), ("lb-1", "web-2"))], lb.now)
+    lb.set.observe([MemberObservation("web-1", FAILED, (), ("lb-1", "web-2"))], lb.now)
     lb.poll()
     lb.advance(5.0)
     (account,) = lb.swaps[0][1].accounts

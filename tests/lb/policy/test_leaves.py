@@ -3,15 +3,15 @@
 import pytest
 
 from lb.policy.decision import Change, Note, Reason, Topic
-from lb.policy.endpoint import Sighting
+from lb.policy.endpoint import MemberObservation
 from lb.policy.health import Health
 from lb.policy.server_set import RECHECK, RIVAL_MEMORY
-from lb.policy.standing import CHECK_TIME, RETURN_TIME, Stop
+from lb.policy.standing import CHECK_TIME, RETURN_TIME, DrainReason
 from tests.lb.policy.settling import ALIVE, FAILED, LEAVING, LEFT, Balancer, changes, claim
 
 
 def leave_together(lb, *members):
-    lb.set.observe([Sighting(member, LEFT) for member in members], lb.now)
+    lb.set.observe([MemberObservation(member, LEFT) for member in members], lb.now)
     lb.poll()
 
 
@@ -21,7 +21,7 @@ def test_a_leaver_is_drained_at_once_without_a_swap():
     ((at, decision),) = lb.decisions
     assert at == lb.now
     assert (decision.changes, decision.settled_in) == ((), 0.0)
-    assert decision.draining == {("web-1", "web", ""): Stop.LEAVING}
+    assert decision.draining == {("web-1", "web", ""): DrainReason.LEAVING}
     (note,) = lb.set.notes(lb.view, lb.now)
     assert note.key == ("web-1", "web", "")
     assert lb.servers == ["web-1", "web-2"]
@@ -30,7 +30,7 @@ def test_a_leaver_is_drained_at_once_without_a_swap():
 
 def test_a_server_that_its_member_takes_out_is_drained_and_comes_back_without_a_swap():
     lb = Balancer("web-1", "web-2")
-    sighting = Sighting("web-1", ALIVE, (claim("web-1"),), out=frozenset(["web"]))
+    sighting = MemberObservation("web-1", ALIVE, (claim("web-1"),), out=frozenset(["web"]))
     lb.set.observe([sighting], lb.now)
     lb.advance(600.0)
     assert (lb.draining, lb.servers) == ({"web-1"}, ["web-1", "web-2"])
@@ -41,7 +41,7 @@ def test_a_server_that_its_member_takes_out_is_drained_and_comes_back_without_a_
 
 def test_a_server_that_is_out_from_the_start_is_in_no_file():
     lb = Balancer("web-2")
-    lb.set.observe([Sighting("web-1", ALIVE, (claim("web-1"),), out=frozenset(["web"]))], lb.now)
+    lb.set.observe([MemberObservation("web-1", ALIVE, (claim("web-1"),), out=frozenset(["web"]))], lb.now)
     lb.advance(5.0)
     assert lb.servers == ["web-2"]
 

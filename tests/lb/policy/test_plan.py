@@ -9,15 +9,15 @@ from gossip.serf.members import MemberStatus
 from lb.policy.allowlist import MAX_SERVER_ID, is_clean, replaced_name, server_id
 from lb.policy.plan import (
     MAX_BACKENDS,
-    Claim,
     MappedName,
     MemberFact,
     PlanConfig,
+    Registration,
     Rejection,
+    as_if_undrained,
     make_plan,
-    offered,
     plan_members,
-    read_claims,
+    read_registrations,
 )
 
 CONFIG = PlanConfig(weight_tag="weight", backend_tag="app", backends=("web", "api"))
@@ -31,13 +31,15 @@ def fact(name, host="10.0.0.1", status=MemberStatus.ALIVE, **tags):
 
 def read_claim(fact, config):
     """Return what becomes of a member that has at most one server."""
-    claims, refused = read_claims(fact, config)
+    claims, refused = read_registrations(fact, config)
     [only] = [*claims, *refused] or [None]
     return only
 
 
 def claims(*names, backend="web"):
-    return [Claim(backend, name, f"10.0.{i // 250}.{i % 250 + 1}", 80, 100) for i, name in enumerate(names)]
+    return [
+        Registration(backend, name, f"10.0.{i // 250}.{i % 250 + 1}", 80, 100) for i, name in enumerate(names)
+    ]
 
 
 def plan_of(*names, config=CONFIG):
@@ -45,18 +47,18 @@ def plan_of(*names, config=CONFIG):
 
 
 def test_a_member_with_the_role_claims_a_place():
-    assert read_claim(fact("web-1", app="api", weight="7"), CONFIG) == Claim(
+    assert read_claim(fact("web-1", app="api", weight="7"), CONFIG) == Registration(
         "api", "web-1", "10.0.0.1", 80, 7
     )
 
 
 def test_backend_and_weight_have_defaults():
-    assert read_claim(fact("web-1"), CONFIG) == Claim("web", "web-1", "10.0.0.1", 80, 100)
+    assert read_claim(fact("web-1"), CONFIG) == Registration("web", "web-1", "10.0.0.1", 80, 100)
 
 
 def test_tags_that_the_configuration_does_not_name_are_ignored():
     claim = read_claim(fact("web-1", app="x\ny", weight="no"), PlanConfig())
-    assert claim == Claim("web", "web-1", "10.0.0.1", 80, 100)
+    assert claim == Registration("web", "web-1", "10.0.0.1", 80, 100)
 
 
 @pytest.mark.parametrize("tags", [{"role": "lb"}, {"role": ""}, {"role": "backend "}])
@@ -80,7 +82,7 @@ def test_members_without_a_port_tag_have_the_default_port():
 
 
 def test_a_server_that_a_person_wrote_has_his_name_for_it():
-    claim = Claim("web", "web-1", "10.0.0.1", 80, 100)
+    claim = Registration("web", "web-1", "10.0.0.1", 80, 100)
     config = PlanConfig(static_servers={claim.place: "mine"}, reserved_names=frozenset({"mine"}))
     [server] = make_plan([claim], config).plan.servers
     assert (server.name, server.member) == ("mine", "web-1")
@@ -111,9 +113,9 @@ def service(tags, host="10.0.0.1"):
 
 def test_a_member_has_a_server_for_each_of_its_services():
     fact = service({"web": "8001", "api": "10.0.0.9:8002"})
-    assert read_claims(fact, CONFIG)[0] == [
-        Claim("api", "a", "10.0.0.9", 8002, 100, "10.0.0.9:8002"),
-        Claim("web", "a", "10.0.0.1", 8001, 100),
+    assert read_registrations(fact, CONFIG)[0] == [
+        Registration("api", "a", "10.0.0.9", 8002, 100, "10.0.0.9:8002"),
+        Registration("web", "a", "10.0.0.1", 8001, 100),
     ]
     [api, web] = plan_members([fact], CONFIG).plan.servers
     assert (api.name, web.name) == ("a:10.0.0.9:8002", "a")
@@ -121,7 +123,7 @@ def test_a_member_has_a_server_for_each_of_its_services():
 
 def test_a_service_that_is_out_and_has_no_container_is_no_mistake():
     fact = MemberFact("a", MemberStatus.ALIVE, "10.0.0.1", {"out.web": "", "out.api": "8002"})
-    claims, rejections = read_claims(offered(fact), CONFIG)
+    claims, rejections = read_registrations(as_if_undrained(fact), CONFIG)
     assert ([claim.backend for claim in claims], rejections) == (["api"], [])
 
 
@@ -141,7 +143,7 @@ def test_a_service_may_have_several_servers_on_its_host_and_beside_it():
 def test_a_service_that_is_out_for_a_while_is_in_the_plan() -> None:
     out = MemberFact("a", MemberStatus.ALIVE, "10.0.0.1", {"out.web": "8001", "svc.api": "8002"})
     assert [server.port for server in plan_members([out], CONFIG).plan.servers] == [8002, 8001]
-    assert [claim.port for claim in read_claims(out, CONFIG)[0]] == [8002]
+    assert [claim.port for claim in read_registrations(out, CONFIG)[0]] == [8002]
 
 
 def test_a_server_of_a_member_cannot_be_had_by_another_one_with_its_name():
@@ -157,7 +159,7 @@ def test_a_server_of_a_member_cannot_be_had_by_another_one_with_its_name():
     [("[fd00::9]:80", ("fd00::9", 80)), ("80", ("10.0.0.1", 80)), ("10.0.0.2:1", ("10.0.0.2", 1))],
 )
 def test_a_service_has_the_address_of_its_agent_or_its_own(text, place):
-    [claim] = read_claims(service({"web": text}), CONFIG)[0]
+    [claim] = read_registrations(service({"web": text}), CONFIG)[0]
     assert (claim.host, claim.port) == place
 
 
@@ -175,16 +177,16 @@ def test_a_service_has_the_address_of_its_agent_or_its_own(text, place):
     ],
 )
 def test_a_service_that_cannot_be_had_leaves_the_others(name, text, refused):
-    claims, [rejection] = read_claims(service({"api": "1", name: text}), CONFIG)
+    claims, [rejection] = read_registrations(service({"api": "1", name: text}), CONFIG)
     assert [claim.backend for claim in claims] == ["api"]
     assert str(rejection) == refused
 
 
 def test_the_tag_of_a_service_comes_before_the_single_server_of_the_same_backend():
     both = fact("a", **{"svc.web": "81"})
-    assert [claim.port for claim in read_claims(both, CONFIG)[0]] == [81]
+    assert [claim.port for claim in read_registrations(both, CONFIG)[0]] == [81]
     other = fact("a", **{"svc.api": "81"})
-    assert sorted(claim.port for claim in read_claims(other, CONFIG)[0]) == [80, 81]
+    assert sorted(claim.port for claim in read_registrations(other, CONFIG)[0]) == [80, 81]
 
 
 def test_every_configured_backend_is_in_the_plan_in_bytewise_order():
@@ -274,7 +276,9 @@ def test_probing_wraps_from_the_last_id_to_the_first(monkeypatch):
 
 
 def test_ids_and_names_are_unique_within_a_backend_not_across():
-    planned = make_plan([Claim("web", "a", "10.0.0.1", 80, 1), Claim("api", "b", "10.0.0.1", 80, 1)], CONFIG)
+    planned = make_plan(
+        [Registration("web", "a", "10.0.0.1", 80, 1), Registration("api", "b", "10.0.0.1", 80, 1)], CONFIG
+    )
     assert [server.member for server in planned.plan.servers] == ["b", "a"]
 
 
@@ -293,14 +297,14 @@ def test_a_backend_has_room_for_a_thousand_servers_unless_told_otherwise():
 
 
 def test_two_claims_for_one_address_give_one_server_line():
-    pair = [Claim("web", name, "10.0.0.1", 80, 1) for name in ("b", "a")]
+    pair = [Registration("web", name, "10.0.0.1", 80, 1) for name in ("b", "a")]
     planned = make_plan(pair, CONFIG)
     assert [server.name for server in planned.plan.servers] == ["a"]
     assert planned.rejections == (Rejection("b", "address belongs to another member"),)
 
 
 def test_one_address_may_serve_two_backends():
-    pair = [Claim("web", "a", "10.0.0.1", 80, 1), Claim("api", "b", "10.0.0.1", 80, 1)]
+    pair = [Registration("web", "a", "10.0.0.1", 80, 1), Registration("api", "b", "10.0.0.1", 80, 1)]
     assert make_plan(pair, CONFIG).rejections == ()
 
 
@@ -331,13 +335,13 @@ def test_rejections_are_in_order_of_the_members_whatever_the_order_of_the_facts(
 
 
 def test_the_digest_tells_plans_apart_that_differ_in_one_field():
-    base = Claim("web", "a", "10.0.0.1", 80, 1)
+    base = Registration("web", "a", "10.0.0.1", 80, 1)
     others = [
-        Claim("api", "a", "10.0.0.1", 80, 1),
-        Claim("web", "b", "10.0.0.1", 80, 1),
-        Claim("web", "a", "10.0.0.2", 80, 1),
-        Claim("web", "a", "10.0.0.1", 81, 1),
-        Claim("web", "a", "10.0.0.1", 80, 2),
+        Registration("api", "a", "10.0.0.1", 80, 1),
+        Registration("web", "b", "10.0.0.1", 80, 1),
+        Registration("web", "a", "10.0.0.2", 80, 1),
+        Registration("web", "a", "10.0.0.1", 81, 1),
+        Registration("web", "a", "10.0.0.1", 80, 2),
     ]
     assert len({make_plan([claim], CONFIG).plan.digest for claim in (base, *others)}) == 6
 
@@ -349,7 +353,9 @@ def test_an_emptied_plan_keeps_its_backends():
 
 
 def test_an_address_is_printed_as_haproxy_reads_it():
-    planned = make_plan([Claim("web", "a", "fd00::1", 80, 1), Claim("web", "b", "10.0.0.1", 81, 1)], CONFIG)
+    planned = make_plan(
+        [Registration("web", "a", "fd00::1", 80, 1), Registration("web", "b", "10.0.0.1", 81, 1)], CONFIG
+    )
     assert [server.address for server in planned.plan.servers] == ["[fd00::1]:80", "10.0.0.1:81"]
 
 
@@ -387,7 +393,7 @@ def test_a_listener_of_the_load_balancer_is_no_server():
     assert read_claim(fact("loop"), config) == Rejection(
         "loop", "address is a listener of this load balancer"
     )
-    assert isinstance(read_claim(fact("web", "10.0.0.2"), config), Claim)
+    assert isinstance(read_claim(fact("web", "10.0.0.2"), config), Registration)
 
 
 def test_a_reason_changes_neither_servers_nor_digest():

@@ -23,14 +23,14 @@ from gossip.wire.messages import Alive
 from gossip.wire.serf_messages import UserEvent
 from lb.policy.decision import Note, Topic
 from lb.policy.health import Health
-from lb.policy.plan import Claim, MappedName, PlanConfig, Rejection
+from lb.policy.plan import MappedName, PlanConfig, Registration, Rejection
 from lb.policy.reconciler import Reconciler
 from lb.policy.server_set import ServerSet, SettleConfig
-from lb.policy.standing import Stop
+from lb.policy.standing import DrainReason
 from tests.serf.rig import PORT, Rig, alive, host
 
 BACKEND = {"role": "backend", "port": "80"}
-CLAIM = Claim("web", "web-1", "10.0.0.9", 80, 100)
+CLAIM = Registration("web", "web-1", "10.0.0.9", 80, 100)
 WEB_1 = CLAIM.key
 
 
@@ -148,7 +148,7 @@ def test_other_rules_change_the_plan_at_once_and_all_members_are_looked_at_again
     lb = reconciler()
     lb.begin(node(**BACKEND), 5.0)
     lb.handle_timeout({}, 5.0)
-    claim = Claim("web", "lb-1", lb.plan.servers[0].host, lb.plan.servers[0].port, 100)
+    claim = Registration("web", "lb-1", lb.plan.servers[0].host, lb.plan.servers[0].port, 100)
     rules = PlanConfig(static_servers={claim.place: "mine"}, allow_loopback=True)
     assert [server.name for server in lb.replanned(rules).servers] == ["mine"]
     assert [server.name for server in lb.plan.servers] == ["lb-1"]
@@ -186,14 +186,14 @@ def test_haproxys_word_is_needed_exactly_while_a_server_may_be_on_its_way_out():
 def test_servers_for_which_there_is_no_room_are_complained_about():
     complaints = []
     lb = Reconciler(ServerSet(SettleConfig()), PlanConfig(max_servers_per_backend=1), complaints.append)
-    lb.start_from([CLAIM, Claim("web", "web-2", "10.0.0.8", 80, 100)], 0.0)
+    lb.start_from([CLAIM, Registration("web", "web-2", "10.0.0.8", 80, 100)], 0.0)
     assert members(lb.plan) == ["web-1"]
     assert complaints == [Rejection("web-2", "backend is full (1 servers)")]
 
 
 def test_names_that_a_peer_knows_to_have_left_take_a_server_out_unless_they_are_members():
     lb = reconciler()
-    lb.start_from([CLAIM, Claim("web", "lb-1", "10.0.0.1", 80, 100)], 0.0)
+    lb.start_from([CLAIM, Registration("web", "lb-1", "10.0.0.1", 80, 100)], 0.0)
     lb.begin(node(**BACKEND), 0.0)
     assert lb.observe([PushPullReceived((), ("web-1", "lb-1"), initiated=True)], 1.0)
     assert members(lb.handle_timeout({}, 3.0).after) == ["lb-1"]
@@ -206,10 +206,10 @@ def test_a_person_drains_a_server_and_one_that_answers_no_request_is_avoided():
     said = {WEB_1: Health.UP, ("web-2", "web", ""): Health.UP}
     lb.handle_timeout({}, 5.0)
     lb.drained = {"web-1": 6}
-    assert lb.handle_timeout(said, 6.0).decision.draining == lb.draining == {WEB_1: Stop.DRAINED}
+    assert lb.handle_timeout(said, 6.0).decision.draining == lb.draining == {WEB_1: DrainReason.DRAINED}
     lb.drained, lb.silent = {}, frozenset({WEB_1})
     lb.handle_timeout(said, 7.0)
-    assert lb.draining == {WEB_1: Stop.SILENT}
+    assert lb.draining == {WEB_1: DrainReason.SILENT}
 
 
 def test_before_the_node_runs_it_has_no_members():

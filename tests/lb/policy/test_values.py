@@ -10,7 +10,7 @@ from msgspec import Struct
 import lb.policy
 from lb.policy.plan import PlanConfig
 from lb.policy.server_set import SettleConfig
-from lb.policy.view import View
+from lb.policy.view import PolicyInputs
 
 VALUES = sorted(
     {
@@ -32,7 +32,7 @@ def test_values_are_frozen(kind):
     assert kind.__struct_config__.frozen
 
 
-@pytest.mark.parametrize("kind", [PlanConfig, SettleConfig, View])
+@pytest.mark.parametrize("kind", [PlanConfig, SettleConfig, PolicyInputs])
 def test_values_of_many_numbers_are_made_by_name(kind):
     with pytest.raises(TypeError, match="positional"):
         kind(1)

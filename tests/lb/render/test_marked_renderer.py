@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from gossip.errors import ConfigError
 from lb.haproxy.config_text import DIGEST_VARIABLE, embedded_digest, file_digest, is_ours
 from lb.haproxy.marks import without_marked
-from lb.policy.plan import Claim, Plan, PlanConfig, make_plan
+from lb.policy.plan import Plan, PlanConfig, Registration, make_plan
 from lb.render.marked_renderer import MarkedRenderer
 from lb.render.renderer import RenderConfig
 from tests.lb.render.owners import DEFAULTS, ORDINARY, plan, rendered
@@ -123,7 +123,7 @@ def test_servers_weigh_as_much_as_the_owners_unless_members_have_weights() -> No
 def test_where_the_owner_has_a_line_for_an_address_his_line_serves() -> None:
     own = ORDINARY.replace("\n# the end", "    server mine 10.0.0.1:3000\n\n# the end")
     assert [line.split()[0] for line in servers(own, "web-1", "web-2")] == ["mine", "web-2"]
-    claim = Claim("nodes", "web-1", "10.0.0.1", 3000, 100)
+    claim = Registration("nodes", "web-1", "10.0.0.1", 3000, 100)
     config = PlanConfig(backends=("nodes",), static_servers={claim.place: "mine"})
     assert [server.name for server in make_plan([claim], config).plan.servers] == ["mine"]
 
@@ -132,7 +132,7 @@ def test_several_backends_have_a_part_each() -> None:
     text = f"{ORDINARY}backend api\n"
     renderer = MarkedRenderer(text.encode(), ("nodes", "api"), RenderConfig())
     config = PlanConfig(backends=("nodes", "api"))
-    claims = [Claim("api", "a", "10.0.0.1", 1, 1), Claim("nodes", "n", "10.0.0.2", 1, 1)]
+    claims = [Registration("api", "a", "10.0.0.1", 1, 1), Registration("nodes", "n", "10.0.0.2", 1, 1)]
     nodes, api = renderer.render(make_plan(claims, config).plan).content.decode().split("backend api")
     assert "server n " in nodes
     assert "server a " in api

@@ -2,7 +2,7 @@
 
 import pytest
 
-from lb.render.owner_file import OwnerFile, has_conditions
+from lb.render.owner_file import UserConfig, has_conditions
 
 
 @pytest.mark.parametrize(
@@ -14,10 +14,10 @@ from lb.render.owner_file import OwnerFile, has_conditions
     ],
 )
 def test_the_defaults_for_http_are_the_first_unnamed_ones_that_say_so_or_the_first_at_all(text, line):
-    found = OwnerFile(text.encode()).http_defaults()
+    found = UserConfig(text.encode()).http_defaults()
     assert (found and found.header.number) == line
 
 
 def test_a_block_that_spans_two_sections_is_a_condition_of_both():
-    file = OwnerFile(b"global\n .if 1\ndefaults\n .endif\nbackend b\n .notice x\n")
+    file = UserConfig(b"global\n .if 1\ndefaults\n .endif\nbackend b\n .notice x\n")
     assert [has_conditions(section) for section in file.sections] == [True, True, False]

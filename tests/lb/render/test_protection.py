@@ -3,14 +3,14 @@
 import pytest
 
 from lb.haproxy.marks import only_marked
-from lb.render.owner_file import OwnerFile
+from lb.render.owner_file import UserConfig
 from lb.render.protection import Protection, protect
 from tests.lb.render.owners import ORDINARY, rendered
 
 
 def protection(*lines: str, defaults: str = "mode http") -> Protection:
     text = f"defaults\n    {defaults}\nbackend nodes\n" + "".join(f"    {line}\n" for line in lines)
-    return protect(OwnerFile(text.encode()).proxy("nodes"))
+    return protect(UserConfig(text.encode()).proxy("nodes"))
 
 
 @pytest.mark.parametrize(
@@ -68,7 +68,7 @@ def test_the_nearest_defaults_count_unless_others_are_named() -> None:
         "defaults base\n    mode http\ndefaults one from base\n    retries 1\ndefaults\n    mode tcp\n"
         "backend a\nbackend b from one\nbackend c from missing\n"
     )
-    file = OwnerFile(text.encode())
+    file = UserConfig(text.encode())
     assert [file.proxy(name).is_http for name in "abc"] == [False, True, False]
     assert file.proxy("b").find("retries") is not None
     assert file.proxy("a").find("retries") is None
@@ -80,7 +80,7 @@ def test_a_file_without_warnings_loads_no_states_because_haproxy_warns_about_ser
 
 
 def test_posts_are_sent_again_only_on_request() -> None:
-    proxy = OwnerFile(ORDINARY.encode()).proxy("nodes")
+    proxy = UserConfig(ORDINARY.encode()).proxy("nodes")
     assert protect(proxy).rules
     assert not protect(proxy, retry_non_idempotent=True).rules
 

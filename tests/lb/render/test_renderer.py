@@ -5,14 +5,14 @@ import pytest
 
 from gossip.errors import ConfigError
 from lb.haproxy.config_text import BLANK_DIGEST, embedded_digest, file_digest
-from lb.policy.plan import Claim, PlanConfig, make_plan
+from lb.policy.plan import PlanConfig, Registration, make_plan
 from lb.render.renderer import MAX_CARRIED_LINES, MAX_LINE, Frontend, RenderConfig, Renderer
 
 CONFIG = PlanConfig(backends=("web", "api"))
 CLAIMS = [
-    Claim("web", "web-1", "10.0.0.1", 80, 100),
-    Claim("web", "wéb;2", "fd00::1", 8080, 0),
-    Claim("api", "api-1", "10.0.0.1", 81, 256),
+    Registration("web", "web-1", "10.0.0.1", 80, 100),
+    Registration("web", "wéb;2", "fd00::1", 8080, 0),
+    Registration("api", "api-1", "10.0.0.1", 81, 256),
 ]
 PLAN = make_plan(CLAIMS, CONFIG).plan
 HEAD = "setenv LB_DIGEST {{ digest }}\n"

@@ -1,13 +1,13 @@
 import pytest
 
-from lb.policy.plan import Claim, PlanConfig, make_plan
+from lb.policy.plan import PlanConfig, Registration, make_plan
 from lb.render.renderer import RenderConfig, Renderer
 from lb.render.verify_output import MAX_FILE_BYTES, MAX_FINDINGS, inspect
 
 CLAIMS = [
-    Claim("web", "web-1", "10.0.0.1", 80, 100),
-    Claim("web", "web-2", "fd00::2", 80, 0),
-    Claim("api", "api-1", "10.0.0.1", 81, 256),
+    Registration("web", "web-1", "10.0.0.1", 80, 100),
+    Registration("web", "web-2", "fd00::2", 80, 0),
+    Registration("api", "api-1", "10.0.0.1", 81, 256),
 ]
 PLAN = make_plan(CLAIMS, PlanConfig(backends=("web", "api"))).plan
 RENDERER = Renderer(RenderConfig())

@@ -4,11 +4,11 @@ import pytest
 from msgspec.structs import replace
 
 from gossip.cli.simulator.narration import report
-from gossip.sim.acts import Crash, Jump, Leave, Link, Partition, Pause, Restart, SetTags
+from gossip.sim.acts import Crash, Jump, LeaveCluster, Link, Partition, PauseAgent, Restart, SetTags
 from gossip.sim.network import Conditions
 from gossip.sim.scenario import Scenario
 from gossip.sim.swarm import swarm
-from gossip.sim.trial import Trial
+from gossip.sim.trial import ScenarioRun
 from lb.policy.reconciler import Reconciler
 from lb.sim.balancers import Balancers
 from lb.sim.cast import BACKEND, BALANCER, OUTLIVES, cast
@@ -21,7 +21,7 @@ def scenario(*acts, duration=60.0, nodes=5, backends=("n1..n4",), **rest):
 
 
 def ride(scenario):
-    trial = Trial(scenario)
+    trial = ScenarioRun(scenario)
     balancers = Balancers(trial.cluster)
     trial.cluster.observers.append(balancers)
     outcome = trial.run()
@@ -42,7 +42,7 @@ def test_a_run_is_the_same_with_and_without_balancers(seed):
     played = cast(swarm(seed, most_nodes=12))
     balancers, outcome = ride(played)
     assert balancers.by_host
-    assert outcome == Trial(played).run()
+    assert outcome == ScenarioRun(played).run()
 
 
 def test_everybody_enters_in_one_swap():
@@ -66,7 +66,7 @@ def test_a_crash_is_one_swap_after_the_detector_has_converged():
 
 
 def test_a_leave_is_one_swap():
-    balancers, _ = ride(scenario(Leave(at=20.0, node="n3")))
+    balancers, _ = ride(scenario(LeaveCluster(at=20.0, node="n3")))
     assert [[str(c.reason) for c in swap.changes] for swap in swaps(balancers)][1:] == [["left"]]
 
 
@@ -105,7 +105,7 @@ def test_a_balancer_that_is_down_sees_what_failed_meanwhile_when_it_is_back():
 
 
 def test_a_frozen_balancer_decides_nothing_until_it_runs_again():
-    acts = (Pause(at=20.0, node="n0", lasts=30.0, freeze=True), Crash(at=21.0, node="n4"))
+    acts = (PauseAgent(at=20.0, node="n0", lasts=30.0, freeze=True), Crash(at=21.0, node="n4"))
     balancers, _ = ride(scenario(*acts, duration=90.0))
     later = [swap.at for swap in swaps(balancers)[1:]]
     assert later
@@ -193,5 +193,5 @@ def test_a_balancer_that_is_back_among_strangers_keeps_the_servers_of_its_file()
 
 
 def test_the_last_server_that_answers_stays_though_its_agent_left():
-    balancers, _ = ride(replace(scenario(Leave(at=20.0, node="n1"), duration=90.0), tags=alone("n1")))
+    balancers, _ = ride(replace(scenario(LeaveCluster(at=20.0, node="n1"), duration=90.0), tags=alone("n1")))
     assert servers(balancers) == ["n1"]

@@ -3,11 +3,11 @@
 import pytest
 
 from gossip.cli.simulator.narration import report
-from gossip.sim.acts import Crash, Leave, Link, MassRestart, Partition, Restart
+from gossip.sim.acts import Crash, LeaveCluster, Link, MassRestart, Partition, Restart
 from gossip.sim.network import Conditions
 from gossip.sim.observer import Observer
 from gossip.sim.scenario import Scenario
-from gossip.sim.trial import Trial
+from gossip.sim.trial import ScenarioRun
 from lb.sim.balancers import Balancers
 from lb.sim.cast import BACKEND, BALANCER
 
@@ -38,7 +38,7 @@ class Site:
         tags = {"n0": BALANCER} | {f"n{i}": BACKEND for i in range(1, webs + 1)}
         nodes = 1 + webs + others
         scenario = Scenario(nodes=nodes, start="agreed", duration=AT + lasts, tags=tags, acts=acts, **rest)
-        trial = Trial(scenario)
+        trial = ScenarioRun(scenario)
         self.balancers = Balancers(trial.cluster)
         self.states = States(self.balancers)
         trial.cluster.observers.extend((self.balancers, self.states))
@@ -107,7 +107,7 @@ def test_a_balancer_that_no_datagram_reaches_keeps_all_servers_and_recovers():
 
 
 def test_scaling_down_by_leaves_is_not_held():
-    acts = [Leave(at=AT + i / 10, node=name) for i, name in enumerate(names(1, 8))]
+    acts = [LeaveCluster(at=AT + i / 10, node=name) for i, name in enumerate(names(1, 8))]
     site = Site(10, *acts)
     assert site.swaps[-1][1] == 2
     assert site.swaps[-1][0] < 10.0
@@ -150,7 +150,7 @@ def test_servers_that_lose_most_packets_stay():
 def test_two_balancers_hold_the_same():
     acts = tuple(Crash(at=AT, node=name) for name in names(1, 4))
     tags = {"n0": BALANCER, "n11": BALANCER} | dict.fromkeys(names(1, 10), BACKEND)
-    trial = Trial(Scenario(nodes=12, start="agreed", duration=AT + 120.0, tags=tags, acts=acts))
+    trial = ScenarioRun(Scenario(nodes=12, start="agreed", duration=AT + 120.0, tags=tags, acts=acts))
     balancers = Balancers(trial.cluster)
     trial.cluster.observers.append(balancers)
     assert trial.run().failure is None

@@ -3,11 +3,11 @@
 import pytest
 
 from lb.policy.health import Health
-from lb.policy.plan import Claim, PlanConfig, make_plan
+from lb.policy.plan import PlanConfig, Registration, make_plan
 from lb.sim.haproxy import Listed
-from lb.sim.web import Refusal
+from lb.sim.web import ConnectFailure
 
-[SERVER] = make_plan([Claim("web", "web-1", "10.0.0.1", 80, 100)], PlanConfig()).plan.servers
+[SERVER] = make_plan([Registration("web", "web-1", "10.0.0.1", 80, 100)], PlanConfig()).plan.servers
 
 
 @pytest.mark.parametrize(
@@ -15,7 +15,7 @@ from lb.sim.web import Refusal
     [
         ([], Health.UNKNOWN, Health.IDLE),
         ([None], Health.UP, Health.DRAINED),
-        ([Refusal.REFUSED], Health.REFUSED, Health.REFUSED),
+        ([ConnectFailure.REFUSED], Health.REFUSED, Health.REFUSED),
     ],
 )
 def test_a_drained_server_is_not_called_up(checks, ready, drained):

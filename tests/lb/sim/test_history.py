@@ -2,32 +2,32 @@
 
 from gossip.serf.members import MemberStatus
 from lb.policy.decision import Change, Decision, Reason
-from lb.policy.plan import Claim, PlanConfig, make_plan
-from lb.policy.reconciler import Step
-from lb.sim.history import History, Process
+from lb.policy.plan import PlanConfig, Registration, make_plan
+from lb.policy.reconciler import PlanStep
+from lb.sim.history import ChangeHistory, MemberProcess
 
 CONFIG = PlanConfig(backends=("api", "web"))
-CLAIM = Claim("web", "w2", "10.0.0.1", 8002, 100)
-RUNS = Process(1, MemberStatus.ALIVE, CLAIM)
-DOWN = Process(1, MemberStatus.NONE, None)
+CLAIM = Registration("web", "w2", "10.0.0.1", 8002, 100)
+RUNS = MemberProcess(1, MemberStatus.ALIVE, CLAIM)
+DOWN = MemberProcess(1, MemberStatus.NONE, None)
 
 
 class File:
     """A file that goes from one set of servers to the next."""
 
     def __init__(self):
-        self.history = History()
+        self.history = ChangeHistory()
         self.plan = make_plan((), CONFIG).plan
         self.processes = {}
 
     def swap(self, *members, backend="web", **reasons):
         """Go to a file with `members`; who goes out has failed, unless `reasons` say more."""
-        claims = [Claim(backend, m, "10.0.0.1", 8000 + int(m[1:]), 100) for m in members]
+        claims = [Registration(backend, m, "10.0.0.1", 8000 + int(m[1:]), 100) for m in members]
         after = make_plan(claims, CONFIG).plan
         out = [server for server in self.plan.servers if server.member not in members]
         changes = tuple(Change(s.member, reasons.get(s.member, Reason.FAILED), "", s.backend) for s in out)
         decision = Decision(tuple(claims), changes, frozenset(), 0.0)
-        self.history.record(Step(decision, self.plan, after), self.process, 1.0)
+        self.history.record(PlanStep(decision, self.plan, after), self.process, 1.0)
         self.plan = after
 
     def process(self, member):
@@ -66,7 +66,7 @@ def test_who_stopped_and_came_back_is_no_swap_undone():
     file.swap("w1", "w2")
     file.processes["w2"] = DOWN
     file.swap("w1")
-    file.processes["w2"] = Process(2, MemberStatus.ALIVE, CLAIM)
+    file.processes["w2"] = MemberProcess(2, MemberStatus.ALIVE, CLAIM)
     file.swap("w1", "w2")
     assert file.counted == (3, [], 0)
 
@@ -74,7 +74,7 @@ def test_who_stopped_and_came_back_is_no_swap_undone():
 def test_taken_out_only_after_it_had_come_back_is_undone():
     file = File()
     file.swap("w1", "w2")
-    file.processes["w2"] = Process(2, MemberStatus.ALIVE, CLAIM)
+    file.processes["w2"] = MemberProcess(2, MemberStatus.ALIVE, CLAIM)
     file.swap("w1")
     file.swap("w1", "w2")
     assert file.counted == (3, [1], 0)
@@ -83,7 +83,7 @@ def test_taken_out_only_after_it_had_come_back_is_undone():
 def test_who_withdrew_and_asked_again_is_no_swap_undone():
     file = File()
     file.swap("w1", "w2")
-    file.processes["w2"] = Process(1, MemberStatus.ALIVE, None)
+    file.processes["w2"] = MemberProcess(1, MemberStatus.ALIVE, None)
     file.swap("w1", w2=Reason.WITHDRAWN)
     file.processes["w2"] = RUNS
     file.swap("w1", "w2")

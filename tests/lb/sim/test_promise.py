@@ -2,18 +2,18 @@
 
 import pytest
 
-from gossip.sim.acts import Order, Partition
+from gossip.sim.acts import OperatorCommand, Partition
 from gossip.sim.scenario import Scenario, read_scenario
-from gossip.sim.trial import Trial
+from gossip.sim.trial import ScenarioRun
 from lb.policy import server_set, standing
 from lb.policy.standing import reason_to_stop
 from lb.sim.balancers import Balancers
 from lb.sim.cast import BACKEND, BALANCER, CONTAINER_HOST, POOL
 from lb.sim.haproxy import Request
-from lb.sim.promise import PROMISE, Promise, Standing
+from lb.sim.promise import AVAILABILITY, AvailabilityCheck, Expectation
 from lb.sim.routing import RIGHT_SERVICE
 from lb.sim.rules import LAST_SERVER
-from lb.sim.story import draw
+from lb.sim.story import generate
 from lb.sim.web import Web
 
 SEEDS = range(9)
@@ -22,7 +22,7 @@ FOUND = (17, 26, 122, 160, 203, 282, 365, 754, 835, 970, 1128, 1398, 1679)
 
 
 def play(scenario):
-    trial = Trial(scenario)
+    trial = ScenarioRun(scenario)
     balancers = Balancers(trial.cluster)
     trial.cluster.observers.append(balancers)
     return trial.run().failure, balancers
@@ -30,7 +30,7 @@ def play(scenario):
 
 @pytest.mark.parametrize("seed", [*SEEDS, *FOUND])
 def test_no_request_fails_on_a_drawn_site(seed):
-    failure, balancers = play(draw(seed, 64))
+    failure, balancers = play(generate(seed, 64))
     assert failure is None, failure.detail
     assert balancers.counts()["requests"] > 200
 
@@ -41,9 +41,9 @@ def test_the_promise_is_broken_where_the_last_server_may_go(monkeypatch):
         return {key: reason for key, reason in stops.items() if reason is not None}, frozenset()
 
     monkeypatch.setattr(server_set, "keep_last", drain_all)
-    failures = [play(draw(seed, 64))[0] for seed in SEEDS]
-    assert {failure.rule for failure in failures if failure} <= {PROMISE, LAST_SERVER}
-    assert PROMISE in {failure.rule for failure in failures if failure}
+    failures = [play(generate(seed, 64))[0] for seed in SEEDS]
+    assert {failure.rule for failure in failures if failure} <= {AVAILABILITY, LAST_SERVER}
+    assert AVAILABILITY in {failure.rule for failure in failures if failure}
 
 
 @pytest.mark.parametrize("died_at", [14.2, 2.0], ids=["just now", "and is silent since"])
@@ -57,7 +57,7 @@ def test_no_other_backend_answers_where_a_container_gets_the_address_of_one_that
         seeds=3,
         duration=30.0,
         tags={"n0": BALANCER} | {name: BACKEND | {POOL: pool} for name, pool in pools.items()},
-        acts=(*silence, *(Order(at=at, what=what) for at, what in sorted(orders.items()))),
+        acts=(*silence, *(OperatorCommand(at=at, what=what) for at, what in sorted(orders.items()))),
     )
     failure, _ = play(site)
     assert failure is None, failure.detail
@@ -72,8 +72,8 @@ REUSES = {
 
 
 def site_with(orders):
-    acts = [Order(at=1.0, what="start-container n2 32768 shop")]
-    acts += [Order(at=10.0 + number, what=what) for number, what in enumerate(orders)]
+    acts = [OperatorCommand(at=1.0, what="start-container n2 32768 shop")]
+    acts += [OperatorCommand(at=10.0 + number, what=what) for number, what in enumerate(orders)]
     tags = {"n0": BALANCER, "n1": BACKEND | {POOL: "web"}, "n2": CONTAINER_HOST}
     return Scenario(nodes=3, start="agreed", duration=25.0, tags=tags, acts=tuple(acts))
 
@@ -95,14 +95,14 @@ def test_the_routing_invariant_fails_if_the_last_server_is_kept_at_a_reused_addr
 
 def test_who_returns_to_the_file_has_time_to_take_over_from_one_that_is_killed():
     old, new = Web("n1", "web", 0.0), Web("n2", "web", 9.0)
-    found = {("10.0.0.1", 80): (old, Standing.WANTED)}
-    promise = Promise("n0", lambda: found)
+    found = {("10.0.0.1", 80): (old, Expectation.WANTED)}
+    promise = AvailabilityCheck("n0", lambda: found)
     promise.look(0.0)
-    found |= {("10.0.0.2", 80): (new, Standing.WANTED)}
+    found |= {("10.0.0.2", 80): (new, Expectation.WANTED)}
     promise.look(9.0)
-    found |= {("10.0.0.1", 80): (old, Standing.UNKNOWN)}  # its agent restarts
+    found |= {("10.0.0.1", 80): (old, Expectation.UNKNOWN)}  # its agent restarts
     promise.look(10.0)
-    found |= {("10.0.0.1", 80): (old, Standing.WANTED)}
+    found |= {("10.0.0.1", 80): (old, Expectation.WANTED)}
     promise.look(10.5)
     del found["10.0.0.2", 80]
     request = Request(1, "web", 10.6, 0.0, is_repeatable=True, on_end=lambda *_: None)
@@ -113,28 +113,28 @@ def test_who_returns_to_the_file_has_time_to_take_over_from_one_that_is_killed()
 
 def test_a_drawn_site_survives_its_text():
     for seed in range(50):
-        scenario = draw(seed, 64)
+        scenario = generate(seed, 64)
         assert read_scenario(scenario.text()) == scenario
 
 
 def test_a_site_has_no_more_hosts_than_are_allowed():
-    assert max(draw(seed, 4).nodes for seed in range(50)) == 4
+    assert max(generate(seed, 4).nodes for seed in range(50)) == 4
 
 
 def test_who_arrives_while_the_balancer_stops_is_not_expected_to_serve_until_it_is_back():
     old, new = Web("n1", "web", 0.0), Web("n2", "web", 9.0)
-    found = {("10.0.0.1", 80): (old, Standing.WANTED)}
-    promise = Promise("n0", lambda: found)
+    found = {("10.0.0.1", 80): (old, Expectation.WANTED)}
+    promise = AvailabilityCheck("n0", lambda: found)
     promise.look(0.0)
-    found |= {("10.0.0.2", 80): (new, Standing.WANTED)}
+    found |= {("10.0.0.2", 80): (new, Expectation.WANTED)}
     promise.look(9.0)
     del found["10.0.0.1", 80]
     promise.look(9.5)
-    found |= {("10.0.0.2", 80): (new, Standing.UNKNOWN)}  # the balancer stops, and never brought it in
+    found |= {("10.0.0.2", 80): (new, Expectation.UNKNOWN)}  # the balancer stops, and never brought it in
     promise.look(10.0)
     request = Request(1, "web", 20.0, 0.0, is_repeatable=True, on_end=lambda *_: None)
     assert not promise.is_broken_by(request, "503: no server", 20.0)
-    found |= {("10.0.0.2", 80): (new, Standing.WANTED)}
+    found |= {("10.0.0.2", 80): (new, Expectation.WANTED)}
     promise.look(30.0)
     request.since = 33.0
     assert promise.is_broken_by(request, "503: no server", 33.0)
@@ -147,9 +147,9 @@ def test_who_arrives_while_the_balancer_stops_is_not_expected_to_serve_until_it_
 )
 def test_a_server_whose_agent_stays_away_serves_again_after_an_outage_of_the_network(cut_off, lasts, others):
     healed = 8.0 + lasts
-    acts = [Order(at=8.0, what=f"kill-agent {name} 600") for name in cut_off]
+    acts = [OperatorCommand(at=8.0, what=f"kill-agent {name} 600") for name in cut_off]
     acts += [Partition(at=8.0, one=cut_off, lasts=lasts)]
-    acts += [Order(at=healed + 3.0, what=f"kill {name} 600 0") for name in others]
+    acts += [OperatorCommand(at=healed + 3.0, what=f"kill {name} 600 0") for name in others]
     tags = {"n0": BALANCER} | dict.fromkeys(("n2", *others), BACKEND | {POOL: "web"})
 
     def failed_until(end):

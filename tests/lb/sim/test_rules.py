@@ -2,20 +2,22 @@
 
 import pytest
 
-from gossip.sim.rules import RuleBrokenError
+from gossip.sim.rules import InvariantViolationError
 from lb.policy.decision import Change, Decision, Reason
-from lb.policy.plan import Claim, PlanConfig, make_plan
-from lb.policy.reconciler import Step
+from lb.policy.plan import PlanConfig, Registration, make_plan
+from lb.policy.reconciler import PlanStep
 from lb.sim.rules import LAST_SERVER, TWO_WITNESSES, check_step
 
 
 def step(before, after, reason):
     plans = [
-        make_plan([Claim("web", m, "10.0.0.1", 80 + int(m[1:]), 100) for m in members], PlanConfig()).plan
+        make_plan(
+            [Registration("web", m, "10.0.0.1", 80 + int(m[1:]), 100) for m in members], PlanConfig()
+        ).plan
         for members in (before, after)
     ]
     changes = tuple(Change(m, reason, "", "web") for m in sorted(set(before) ^ set(after)))
-    return Step(Decision((), changes, frozenset(), 0.0), *plans)
+    return PlanStep(Decision((), changes, frozenset(), 0.0), *plans)
 
 
 def check(before, after, reason, *answering):
@@ -27,7 +29,7 @@ def check(before, after, reason, *answering):
 
 @pytest.mark.parametrize("reason", [Reason.FAILED, Reason.ABSENT])
 def test_a_server_that_answers_is_not_removed_on_gossips_word(reason):
-    with pytest.raises(RuleBrokenError, match=TWO_WITNESSES):
+    with pytest.raises(InvariantViolationError, match=TWO_WITNESSES):
         check(["w1", "w2"], ["w2"], reason, "w1", "w2")
     check(["w1", "w2"], ["w2"], reason, "w2")
 
@@ -37,7 +39,7 @@ def test_a_server_that_answers_may_leave():
 
 
 def test_the_last_server_that_answers_stays_whatever_is_said():
-    with pytest.raises(RuleBrokenError, match=LAST_SERVER):
+    with pytest.raises(InvariantViolationError, match=LAST_SERVER):
         check(["w1", "w2"], ["w2"], Reason.LEFT, "w1")
     check(["w1"], [], Reason.LEFT)
 
