@@ -18,7 +18,7 @@ demo: $(VENV)/ready .peers/ready  ## watch HAProxy follow a real gossip cluster 
 
 PACKAGE := $(if $(shell command -v micromamba),package)
 
-QUICK := tests/wire tests/swim tests/serf tests/lb/policy tests/lb/render
+QUICK := tests/unit/wire tests/unit/swim tests/unit/serf tests/unit/lb/policy tests/unit/lb/render
 
 # Most tests wait, so several kinds share the cores. Sites under load come afterwards: their tests count what a site loses
 # while it changes, and need a machine that has time left.
@@ -42,13 +42,13 @@ check: $(VENV)/ready  ## style, types, layers
 	$(BIN)/ruff check .
 	$(BIN)/lint-imports
 	nice $(BIN)/mypy
-	$(BIN)/python tests/tools/ceilings.py
+	$(BIN)/python tests/tools/check_sizes.py
 
 # Covered to the last branch by their own tests, which therefore run under coverage, and only there.
-PURE := gossip/wire gossip/swim gossip/serf lb/policy lb/render
-OWN := $(subst gossip/,,$(PURE:%=--ignore tests/%))
+PURE := gossip/wire gossip/swim gossip/serf lb/policy lb/haproxy/render
+OWN := $(subst haproxy/,,$(subst gossip/,,$(PURE:%=--ignore tests/unit/%)))
 
-SITES := tests/promise tests/containers
+SITES := tests/e2e/availability tests/e2e/containers
 BY_FILE := $(BIN)/python -m pytest -q --dist loadfile --no-loadscope-reorder
 
 pure: $(VENV)/ready peers  ## the tests of the pure parts, which must cover them
@@ -61,14 +61,14 @@ sites: $(VENV)/ready peers $(PACKAGE)  ## sites under load: processes, container
 	$(BY_FILE) -n 3 --durations 10 $(SITES)
 
 images: peers  ## the images that `sites` needs
-	$(PYTHON) -m tests.containers.build
+	$(PYTHON) -m tests.e2e.containers.build
 
 # HAProxy of Debian's newer suites, beside the installed one: suite and version of the package.
 HAPROXY_3.0 := trixie 3.0.11-1+deb13u4
 HAPROXY_3.2 := sid 3.2.26-1
 HAPROXY_3.4 := experimental 3.4.7-1
 HAPROXY ?= 3.4
-HAPROXY_TESTS ?= tests/lb/haproxy/test_client.py tests/lb/haproxy/test_supervisor.py tests/lb/deploy/test_deployer.py tests/lb/deploy/test_runtime_path.py
+HAPROXY_TESTS ?= tests/integration/lb/haproxy/test_client.py tests/integration/lb/haproxy/test_supervisor.py tests/integration/lb/sync/test_applier.py tests/integration/lb/sync/test_runtime_update.py
 
 haproxy-versions: $(VENV)/ready peers $(HAPROXY:%=.haproxy/%/haproxy)  ## the quick tests of HAProxy with newer ones (HAPROXY="3.0 3.2 3.4")
 	for version in $(HAPROXY); do \
@@ -76,28 +76,28 @@ haproxy-versions: $(VENV)/ready peers $(HAPROXY:%=.haproxy/%/haproxy)  ## the qu
 	done
 
 haproxy-all:  ## long: all tests of the load balancer with newer ones
-	$(MAKE) haproxy-versions HAPROXY="3.0 3.2 3.4" HAPROXY_TESTS="tests/lb tests/test_examples.py"
+	$(MAKE) haproxy-versions HAPROXY="3.0 3.2 3.4" HAPROXY_TESTS="tests/unit/lb/render tests/integration/lb tests/integration/test_examples.py"
 
 .haproxy/%/haproxy: Makefile tests/tools/other_haproxy.sh | peers
 	tests/tools/other_haproxy.sh $(HAPROXY_$*) $(@D)
 
 soak: $(VENV)/ready peers  ## long: 20,000 examples per property, 50,000 of the state machine, 1,000 seeds, 20 mixed clusters
-	HYPOTHESIS_PROFILE=soak $(BIN)/python -m pytest -q -m 'not soak' tests/wire tests/swim tests/serf tests/lb --timeout 3600
+	HYPOTHESIS_PROFILE=soak $(BIN)/python -m pytest -q -m 'not soak' tests/unit/wire tests/unit/swim tests/unit/serf tests/unit/lb tests/integration/lb --timeout 3600
 	$(BIN)/gossip sim swarm --seeds 0..999 --jobs 2
-	HYPOTHESIS_PROFILE=soak $(BIN)/python -m pytest -q tests/sim/test_state_machine.py --timeout 7200
-	$(BIN)/python -m pytest -q -m soak tests --ignore tests/accept_lb --ignore tests/containers --timeout 3600
+	HYPOTHESIS_PROFILE=soak $(BIN)/python -m pytest -q tests/unit/sim/test_state_machine.py --timeout 7200
+	$(BIN)/python -m pytest -q -m soak tests --ignore tests/e2e/lb --ignore tests/e2e/containers --timeout 3600
 
 accept-lb: $(VENV)/ready peers  ## long: kills, swaps under load, against real HAProxy
-	$(BIN)/python -m pytest -q -m soak tests/accept_lb --timeout 3600
+	$(BIN)/python -m pytest -q -m soak tests/e2e/lb --timeout 3600
 
 accept-containers: $(VENV)/ready peers  ## long: sites of containers under load on the engine: scale, stop, kill, pause, move
-	$(BIN)/python -m pytest -q -m soak tests/containers --timeout 3600 -o log_cli=true --log-cli-level=INFO
+	$(BIN)/python -m pytest -q -m soak tests/e2e/containers --timeout 3600 -o log_cli=true --log-cli-level=INFO
 
 accept-page: $(VENV)/ready peers  ## the page in Chromium, the metrics in Prometheus (3 min)
 	@command -v chromium >/dev/null || $(INSTALL) chromium
 	@command -v prometheus >/dev/null || $(UNPACK) prometheus
 	$(BIN)/pip install -q --require-hashes -r requirements-page.lock
-	$(BIN)/python -m pytest -q tests/page
+	$(BIN)/python -m pytest -q tests/e2e/dashboard
 
 bench bench-dense bench-guard: $(VENV)/ready peers
 bench:  ## ours beside Serf in the same run, into docs/results.md (15 min at most, idle machine)

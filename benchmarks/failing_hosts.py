@@ -8,7 +8,7 @@ import argparse
 import tempfile
 from pathlib import Path
 
-from tests.accept_lb.failing import Case, Fault, Victims, run_alone
+from tests.e2e.lb.host_failures import Case, Fault, Victims, run_alone
 
 SIZES = {50: 10, 100: 20}
 """Maps the number of hosts to the number of them that fail."""

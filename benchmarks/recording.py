@@ -18,9 +18,9 @@ from random import Random
 from statistics import median
 from tempfile import TemporaryDirectory
 
-from gossip.recording.graph import digest, dump_state
 from gossip.recording.recorder import Recorder, record
 from gossip.recording.recording import encode_recording
+from gossip.recording.state_codec import digest, dump_state
 from gossip.serf.config import SerfConfig
 from gossip.serf.node import LocalMember, SerfNode
 from gossip.serf.tags import encode_tags

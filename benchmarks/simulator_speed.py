@@ -25,11 +25,11 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from gossip.sim.acts import Crash
-from gossip.sim.agreement import ConvergenceCheck
+from gossip.sim.actions import Crash
+from gossip.sim.invariants.convergence import ConvergenceCheck
+from gossip.sim.run import ScenarioRun
 from gossip.sim.scenario import Scenario
 from gossip.sim.trace import Trace
-from gossip.sim.trial import ScenarioRun
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -10,7 +10,7 @@ from pathlib import Path
 from statistics import median
 
 from benchmarks.comparison.proc import cpu_seconds, memory
-from tests.agents import free_block
+from tests.support.agents import free_block
 
 STAGED = Path(__file__).parents[1] / "build/package/gossip/usr"
 PYTHON = (str(STAGED / "lib/gossip/bin/python3"), "-IB")

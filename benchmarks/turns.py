@@ -18,8 +18,8 @@ from msgspec.structs import astuple
 from benchmarks.attacks.attackers import rows
 from benchmarks.attacks.datagrams import compound, hostile
 from gossip import AgentConfig, open_agent
-from gossip.agent.handle import Agent
-from gossip.serf.portions import ROWS
+from gossip.agent.agent import Agent
+from gossip.serf.chunked_merge import ROWS
 from gossip.wire.address import pack_address
 from gossip.wire.codec import encode, encode_push_pull
 from gossip.wire.messages import PROTOCOL_VERSIONS, Alive, IndirectPing, Ping, PushPull, UserMessage

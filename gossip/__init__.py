@@ -8,12 +8,12 @@ programs that have their own event loop. `docs/reference/python.md` has examples
 
 from typing import TYPE_CHECKING
 
-from gossip.forwarding import forward
+from gossip._lazy import forward
 
 if TYPE_CHECKING:
+    from gossip.agent.agent import Agent
     from gossip.agent.config.settings import AgentConfig
     from gossip.agent.config.sources import load_config
-    from gossip.agent.handle import Agent
     from gossip.agent.service import open_agent
     from gossip.errors import ConfigError, GossipError, StartError
     from gossip.serf.config import SerfConfig
@@ -46,7 +46,7 @@ __all__ = [
 __getattr__ = forward(
     __name__,
     {
-        "Agent": "gossip.agent.handle",
+        "Agent": "gossip.agent.agent",
         "AgentConfig": "gossip.agent.config.settings",
         "load_config": "gossip.agent.config.sources",
         "open_agent": "gossip.agent.service",

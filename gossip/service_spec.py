@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import ip_address
 
 from gossip.host_port import MAX_PORT, host_port, parse_port, split_host_port
-from gossip.settings.typed_text import QUOTES, WHITESPACE, bare, check_quotes, quoted
+from gossip.settings.lenient import QUOTES, WHITESPACE, bare, check_quotes, quoted
 
 SERVICE_NAME = re.compile(r"[A-Za-z0-9_.:-]+")
 """The characters that HAProxy permits in the name of a backend."""

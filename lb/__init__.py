@@ -6,11 +6,11 @@ All other modules may change.
 
 from typing import TYPE_CHECKING
 
-from gossip.forwarding import forward
+from gossip._lazy import forward
 
 if TYPE_CHECKING:
     from lb.balancer import Balancer
-    from lb.beside import run_balancer
+    from lb.embed import run_balancer
     from lb.policy.health import Health
     from lb.policy.plan import Backend, Plan, PlanConfig, Server
     from lb.policy.server_set import SettleConfig
@@ -23,7 +23,7 @@ __getattr__ = forward(
         "Balancer": "lb.balancer",
         "Health": "lb.policy.health",
         "SettleConfig": "lb.policy.server_set",
-        "run_balancer": "lb.beside",
+        "run_balancer": "lb.embed",
     }
     | dict.fromkeys(("Backend", "Plan", "PlanConfig", "Server"), "lb.policy.plan"),
 )

@@ -1,6 +1,6 @@
 """What the decisions need from a load balancer, so that any kind can be driven by them.
 
-`lb.controller` knows only this; `lb.deploy.haproxy_balancer` is HAProxy.
+`lb.controller` knows only this; `lb.haproxy.balancer` is HAProxy.
 """
 
 from collections.abc import Collection, Mapping

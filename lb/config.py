@@ -1,7 +1,7 @@
 """The settings of the load balancer's side: each with its type, default, flag, limits and meaning.
 
 The settings of its agent are in `gossip.agent.config.settings`; the values for the template are in
-``[lb.haproxy]``. `lb.config_sources` reads and checks them.
+``[lb.haproxy]``. `lb.config_loader` reads and checks them.
 """
 
 import os
@@ -13,25 +13,31 @@ import msgspec
 from msgspec import Struct
 
 from gossip.errors import ConfigError
+from gossip.safe_read import read_bounded, read_text
 from gossip.settings.duration import Seconds
 from gossip.settings.setting import Implied, Setting, Words
-from gossip.toml_file import read_bounded, read_text
-from lb.deploy.adoption import Carried
-from lb.deploy.config_file import MAX_CONFIG_BYTES
-from lb.deploy.deployer import ApplierSettings
-from lb.deploy.foreign_edit import OnForeignEdit
-from lb.deploy.last_view import VIEW_NAME
-from lb.deploy.runtime_path import Mode
-from lb.deploy.take_over import read_carried, with_carried
-from lb.haproxy.client import Sockets
-from lb.haproxy.config_check import FILE_PLACEHOLDER, Validator
-from lb.haproxy.config_text import sections
-from lb.haproxy.identity import environment, files_read_by, options_of, unprivileged, working_directory
-from lb.policy.allowlist import parse_networks
+from lb.haproxy.api.client import Sockets
+from lb.haproxy.config.parser import sections
+from lb.haproxy.files.config_file import MAX_CONFIG_BYTES
+from lb.haproxy.files.external_edit import OnForeignEdit
+from lb.haproxy.process.inspection import (
+    environment,
+    files_read_by,
+    options_of,
+    unprivileged,
+    working_directory,
+)
+from lb.haproxy.process.validate import FILE_PLACEHOLDER, Validator
+from lb.haproxy.render.renderer import Frontend, RenderConfig, with_routes
+from lb.haproxy.render.routes import parse_route_table, parse_routes
+from lb.haproxy.sync.applier import ApplierSettings
+from lb.haproxy.sync.runtime_update import Mode
+from lb.haproxy.takeover.import_settings import Carried
+from lb.haproxy.takeover.take_over import read_carried, with_carried
+from lb.peer_cache import VIEW_NAME
 from lb.policy.plan import PlanConfig
 from lb.policy.server_set import SettleConfig
-from lb.render.renderer import Frontend, RenderConfig, with_routes
-from lb.render.routes import parse_route_table, parse_routes
+from lb.policy.validation import parse_networks
 
 MAX_SOCKET_PATH = 91
 """A Unix socket's path has 107 bytes, and HAProxy appends its process id and ``.tmp`` while it binds."""
@@ -302,7 +308,7 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
         return config
 
     def plan(self, *, allow_loopback: bool = False) -> PlanConfig:
-        """Return the rules for which members are servers; `lb.beside.with_agent_listeners` adds what the agent knows."""
+        """Return the rules for which members are servers, without the agent's own listeners."""
         return PlanConfig(
             role_tag=self.role_tag,
             role=self.role,

@@ -8,16 +8,16 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import trio
 
-from gossip.agent.handle import Agent
+from gossip.agent.agent import Agent
 from gossip.serf.effects import Effect
 from lb.balancer import Balancer
-from lb.connect_check import MAX_CONNECTS, find_answering
-from lb.event_log import DecisionLog
+from lb.decision_log import DecisionLog
 from lb.policy.decision import Change
 from lb.policy.health import HealthByServer
 from lb.policy.plan import Plan, PlanConfig, Registration, Server, ServerKey
 from lb.policy.reconciler import PlanStep, Reconciler
 from lb.policy.server_set import ServerSet, SettleConfig
+from lb.probes import MAX_CONNECTS, find_answering
 
 MAX_REASON_CHANGES = 5
 

@@ -13,8 +13,8 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 if TYPE_CHECKING:
-    from tests.agents import Agents
-    from tests.netns import Namespaces
+    from tests.support.agents import Agents
+    from tests.support.netns import Namespaces
 
 PEERS = Path(__file__).resolve().parents[1] / ".peers"
 """Where ``make peers`` unpacks HAProxy, Serf and nginx. A program that is already on the PATH comes first."""
@@ -45,7 +45,7 @@ def pytest_configure() -> None:
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Skip, loudly, what needs a program that is not here; leave `soak` to those who ask for it."""
-    from tests.containers.engine import missing
+    from tests.e2e.containers.engine import missing
 
     wants_soak = "soak" in (config.getoption("-m") or "")
     lacks_engine = any(item.get_closest_marker("docker") for item in items) and missing()
@@ -79,7 +79,7 @@ def _put_longest_first(items: list[pytest.Item]) -> None:
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Agents]:
     """Hand out agents, ours and Serf's."""
-    from tests.agents import agents
+    from tests.support.agents import agents
 
     with agents(tmp_path) as started:
         yield started
@@ -88,7 +88,7 @@ def cluster(tmp_path: Path) -> Iterator[Agents]:
 @pytest.fixture
 def net(tmp_path: Path) -> Iterator[Namespaces]:
     """Hand out agents in network namespaces of their own."""
-    from tests.netns import namespaces
+    from tests.support.netns import namespaces
 
     with namespaces(tmp_path) as made:
         yield made

@@ -112,7 +112,7 @@ def cost(datagram: bytes) -> tuple[float, int]:
 def bounded(parts: list[bytes]) -> list[bytes]:
     """Return the messages in `parts` that an agent of the installed version would pass to its node."""
     try:
-        from gossip.agent.node.admission import DatagramRateLimiter
+        from gossip.agent.node.rate_limit import DatagramRateLimiter
     except ImportError:
         return parts
     return list(DatagramRateLimiter(lambda _: False, 0.0).bounded(parts, THIRD, 0.0))

@@ -5,8 +5,8 @@ import time
 
 from benchmarks.containers.contender import Contender, build
 from benchmarks.containers.trial import Row, memory, rows, wait_until_serving
-from tests.containers.engine import Images, docker
-from tests.containers.site import names
+from tests.e2e.containers.engine import Images, docker
+from tests.e2e.containers.site import names
 
 PREFIX = "gossip-bench"
 RATE = 200.0

@@ -2,7 +2,7 @@
 
 from msgspec import Struct
 
-from tests.containers.engine import Images, Site
+from tests.e2e.containers.engine import Images, Site
 
 DIRECTORY = "benchmarks/containers"
 

@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterator
 
 from msgspec import Struct
 
-from tests.containers.engine import Container, Site, docker, wait_until
-from tests.containers.load import requests
-from tests.containers.site import is_served_by, names
+from tests.e2e.containers.engine import Container, Site, docker, wait_until
+from tests.e2e.containers.load import requests
+from tests.e2e.containers.site import is_served_by, names
 
 SETTLE = 2.0
 LIMIT = 90.0

@@ -26,26 +26,26 @@ from benchmarks.mutation.rules import RULES
 from benchmarks.mutation.table import deliberate_lines, random_lines
 from benchmarks.mutation.tree import ROOT, Tree, commit_of
 
-PROTOCOL_TESTS = Tests("tests of the core", ("tests/swim", "tests/serf"))
-SIMULATOR_TESTS = Tests("tests of the simulator", ("tests/sim",))
+PROTOCOL_TESTS = Tests("tests of the core", ("tests/unit/swim", "tests/unit/serf"))
+SIMULATOR_TESTS = Tests("tests of the simulator", ("tests/unit/sim",))
 WHOLE_SWARM = Swarm("swarm, seeds 0 to 49", 49)
-PROPERTIES = Tests("tests/properties", ("tests/properties",))
+PROPERTIES = Tests("tests/unit/properties", ("tests/unit/properties",))
 SHORT_SWARM = Swarm("swarm, seeds 0 to 19", 19)
 DETECTORS: dict[str, tuple[Detector, ...]] = {
     "gossip/swim": (
-        Tests("tests/swim", ("tests/swim",)),
-        Tests("tests/serf", ("tests/serf",)),
-        Tests("tests/sim", ("tests/sim",)),
+        Tests("tests/unit/swim", ("tests/unit/swim",)),
+        Tests("tests/unit/serf", ("tests/unit/serf",)),
+        Tests("tests/unit/sim", ("tests/unit/sim",)),
         PROPERTIES,
         SHORT_SWARM,
     ),
     "gossip/serf": (
-        Tests("tests/serf", ("tests/serf",)),
-        Tests("tests/sim", ("tests/sim",)),
+        Tests("tests/unit/serf", ("tests/unit/serf",)),
+        Tests("tests/unit/sim", ("tests/unit/sim",)),
         PROPERTIES,
         SHORT_SWARM,
     ),
-    "lb/policy": (Tests("tests/lb/policy", ("tests/lb/policy",)),),
+    "lb/policy": (Tests("tests/unit/lb/policy", ("tests/unit/lb/policy",)),),
 }
 """For each package, the detectors that are run against a random mutant, in order, until one kills it."""
 

@@ -2,8 +2,8 @@
 
 The swarm of random simulator scenarios does not detect all of them:
 
-- It misses the bugs that probes and push/pulls compensate for. `tests/sim/test_one_rule_at_a_time.py` covers
-  those.
+- It misses the bugs that probes and push/pulls compensate for. `tests/unit/sim/test_isolated_mechanisms.py`
+  covers those.
 - Accepting an alive message with an equal incarnation does harm only if a member restarts with different
   tags, which the swarm never generates.
 - Detecting a Lamport clock that ignores received times would need a new invariant: a member's status time
@@ -70,37 +70,37 @@ BUGS = (
     ),
     Bug(
         "the first confirmation is not re-gossiped",
-        "gossip/swim/view.py",
+        "gossip/swim/state.py",
         "if suspicion.confirm(suspect.reporter):\n",
         "if suspicion.confirm(suspect.reporter) and len(suspicion.confirmers) > 1:\n",
     ),
     Bug(
         "forget to refute",
-        "gossip/swim/view.py",
+        "gossip/swim/state.py",
         "        self._set_incarnation(max(self._me.incarnation, accused) + 1, self._me.alive.meta)\n",
         "        return\n",
     ),
     Bug(
         "a refutation is not broadcast, and spreads only by push/pull",
-        "gossip/swim/view.py",
+        "gossip/swim/state.py",
         "        self._queue.enqueue(encode(self._me.alive), key=self._me.address)\n",
         "",
     ),
     Bug(
         "refute without raising the incarnation",
-        "gossip/swim/view.py",
+        "gossip/swim/state.py",
         "self._set_incarnation(max(self._me.incarnation, accused) + 1, self._me.alive.meta)",
         "self._set_incarnation(max(self._me.incarnation, accused), self._me.alive.meta)",
     ),
     Bug(
         "a dead message is not re-gossiped",
-        "gossip/swim/view.py",
+        "gossip/swim/state.py",
         "        self._queue.enqueue(encoded or encode(dead), key=member.name, token=token)\n",
         "",
     ),
     Bug(
         "a refuted suspicion is not cancelled",
-        "gossip/swim/view.py",
+        "gossip/swim/state.py",
         "suspicion = self._drop_suspicion(member.name)\n        old_state, old_meta",
         "suspicion = self.suspicions.get(member.name)\n        old_state, old_meta",
     ),
@@ -142,7 +142,7 @@ BUGS = (
     ),
     Bug(
         "duplicate user events are not detected",
-        "gossip/serf/recent.py",
+        "gossip/serf/dedup.py",
         "        return known == time and thing in things\n",
         "        return False\n",
     ),

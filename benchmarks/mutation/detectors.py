@@ -22,9 +22,9 @@ _FAILED = re.compile(r"^(?:FAILED|ERROR) (tests/[^\s\[]+)", re.MULTILINE)
 SWARM = """
 import sys
 from gossip.sim.swarm import swarm
-from gossip.sim.trial import Trial
+from gossip.sim.run import ScenarioRun
 for seed in range(int(sys.argv[1]) + 1):
-    failure = Trial(swarm(seed)).run().failure
+    failure = ScenarioRun(swarm(seed)).run().failure
     if failure is not None:
         print(f"seed {seed}: {failure.rule}")
         sys.exit(1)
@@ -33,12 +33,12 @@ for seed in range(int(sys.argv[1]) + 1):
 
 SITES = """
 import sys
-from gossip.sim.trial import Trial
-from lb.sim.balancers import Balancers
-from lb.sim.story import draw
-from tests.lb.sim.test_promise import FOUND
+from gossip.sim.run import ScenarioRun
+from lb.sim.fleet import Balancers
+from lb.sim.generator import generate
+from tests.unit.lb.sim.test_invariants import FOUND
 for seed in (*FOUND, *range(int(sys.argv[1]) + 1)):
-    trial = Trial(draw(seed, 64))
+    trial = ScenarioRun(generate(seed, 64))
     trial.cluster.observers.append(Balancers(trial.cluster))
     failure = trial.run().failure
     if failure is not None:

@@ -11,7 +11,7 @@ from importlib.machinery import SourceFileLoader
 from pathlib import Path
 from types import CodeType
 
-READ_BY_HELP = ("/gossip/cli/", "/lb/cli.py", "/lb/operator/")
+READ_BY_HELP = ("/gossip/cli/", "/lb/cli/")
 """Parts of the paths of modules whose docstrings are the text of ``--help``."""
 
 

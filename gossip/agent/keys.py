@@ -1,7 +1,7 @@
 """The gossip keys of a running agent: carries out the changes that Serf's key queries request.
 
-Serf's `internal_query.go` (serf-wire 5.7). Each member writes its ring to its key file, if it has one, and
-to the state directory of its systemd unit. `gossip.agent.ipc.commands` requests changes from all members.
+Serf's `internal_query.go` (docs/protocol 5.7). Each member writes its ring to its key file, if it has one,
+and to the state directory of its systemd unit. `gossip.agent.ipc.commands` requests changes from all members.
 """
 
 import base64
@@ -10,10 +10,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 from gossip.agent.config.settings import AgentConfig
-from gossip.agent.files.key_file import read_key_file, write_key_file, write_single_key
-from gossip.agent.files.saved_keyring import save_keyring
 from gossip.agent.node.driver import Driver
 from gossip.agent.queries import QueryRouter
+from gossip.agent.state.key_file import read_key_file, write_key_file, write_single_key
+from gossip.agent.state.saved_keyring import save_keyring
 from gossip.errors import GossipError, LocalProtocolError, os_reason
 from gossip.serf.queries import IncomingQuery
 from gossip.wire.keyring import Keyring

@@ -1,7 +1,8 @@
 """One agent from start to end: listeners, then the RPC, then joining; signals; the graceful leave.
 
-The order is Serf's (serf-wire 8.3). A failure before the first nursery opens is one line: a `StartError` and
-exit code 1, or a `ConfigError` and exit code 2. A bug in the core itself ends the process with its traceback.
+The order is Serf's (docs/protocol 8.3). A failure before the first nursery opens is one line: a `StartError`
+and exit code 1, or a `ConfigError` and exit code 2. A bug in the core itself ends the process with its
+traceback.
 """
 
 import logging
@@ -15,27 +16,27 @@ from pathlib import Path
 
 import trio
 
-from gossip.agent.background_task import keep_running
-from gossip.agent.config.check import config_warnings
+from gossip.agent.agent import EXIT_FAILED, EXIT_LEFT, EXIT_USAGE, Agent, BackgroundTask
+from gossip.agent.config.cross_checks import config_warnings
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.sources import load_config
 from gossip.agent.diagnosis.announced_addresses import AnnouncedAddresses
-from gossip.agent.handle import EXIT_FAILED, EXIT_LEFT, EXIT_USAGE, Agent, BackgroundTask
 from gossip.agent.ipc.server import IpcServer
-from gossip.agent.log.bugs import sole
+from gossip.agent.log.exceptions import sole
 from gossip.agent.log.handlers import LEVELS, LogRing, logging_to_stderr
-from gossip.agent.memory import own_process
 from gossip.agent.node.driver import Observer
-from gossip.agent.node.own_loop import OwnLoop
-from gossip.agent.opening import Opened, open_agent_parts
+from gossip.agent.node.host_loop import OwnLoop
+from gossip.agent.process_tuning import own_process
 from gossip.agent.readiness import check_ready_fd
+from gossip.agent.startup import Opened, open_agent_parts
+from gossip.agent.supervise import keep_running
 from gossip.agent.tasks.address_watch import watch_address
 from gossip.agent.tasks.name_conflict import NameConflictVote
 from gossip.agent.tasks.signals import obey_signals, surviving_early_reloads
-from gossip.agent.tasks.start import join_at_start, report_rejoin, report_start
+from gossip.agent.tasks.startup_join import join_at_start, report_rejoin, report_start
 from gossip.errors import ConfigError, StartError
-from gossip.journal import format_fatal_error
-from gossip.printable import one_line
+from gossip.escape import one_line
+from gossip.journald import format_fatal_error
 
 __all__ = ["EXIT_FAILED", "EXIT_LEFT", "EXIT_USAGE", "Agent", "Panel", "main", "open_agent", "run"]
 
@@ -195,7 +196,7 @@ def _own_tasks(agent: Agent, opened: Opened) -> Sequence[BackgroundTask]:
     if (snapshot := opened.snapshot) is not None:
         tasks += (lambda agent: snapshot.run(agent.driver.node), report_rejoin)
     if agent.config.discover:
-        from gossip.agent.tasks.discovery import discover  # most agents are given addresses
+        from gossip.agent.tasks.mdns import discover  # most agents are given addresses
 
         tasks.append(discover)
     return tasks
@@ -227,7 +228,7 @@ async def _start_servers(agent: Agent, opened: Opened, nursery: trio.Nursery) ->
 
         nursery.start_soon(HttpServer(opened.control, agent.routes).run)
     if opened.http is not None:
-        from gossip.agent.http.site import HttpApp
+        from gossip.agent.http.app import HttpApp
 
         agent.site = site = HttpApp(agent, opened.http)
         nursery.start_soon(site.run)

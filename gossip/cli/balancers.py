@@ -7,10 +7,10 @@ import re
 import time
 from collections.abc import Callable, Iterable, Iterator
 
+from gossip.drain.protocol import ANSWERS_USE, BALANCER, ROLE, TAG
 from gossip.ipc.bodies import Member
 from gossip.ipc.client import AgentUnreachableError, Client, CommandRefusedError
 from gossip.ipc.query_bodies import SendQuery
-from gossip.serf.balancers import ANSWERS_USE, BALANCER, ROLE, TAG
 
 PRESENT = ("alive", "leaving")
 """A balancer that leaves still answers, and its HAProxy runs on."""

@@ -1,6 +1,6 @@
 """Values in the form of Go's ``%#v``, in which ``serf monitor`` shows an event's fields."""
 
-from gossip.printable import printable
+from gossip.escape import printable
 
 MAX_SMALL_INTEGER = 127
 """Up to this value msgpack has a special form, which Go reads as a signed integer and writes in decimal."""

@@ -4,8 +4,8 @@ import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from gossip._lazy import forward
 from gossip.cli.process import INTERRUPTED, run_in_process, run_on_linux
-from gossip.forwarding import forward
 
 if TYPE_CHECKING:
     from gossip.cli.commands import COMMANDS, cli
@@ -39,11 +39,11 @@ def _run_command() -> int:
 def _run_agent() -> int:
     """Run an agent at once if its flags are the usual ones."""
     try:
-        from gossip.agent.memory import import_trio, postpone_collections
+        from gossip.agent.process_tuning import import_trio, postpone_collections
 
         postpone_collections()
 
-        from gossip.cli.agent_flags import read_flags
+        from gossip.cli.fast_parser import read_flags
 
         given = read_flags(sys.argv[2:])
         if given is None:

@@ -1,15 +1,15 @@
 """The services of an agent's own member: the tags that announce them, and how they go out and come back.
 
 A tag that makes the member a server, such as ``svc.web`` or ``role``, has another name for as long as the
-service wants no requests (`gossip.serf.balancers`): its value is kept, whatever happens to the command. Pure.
+service wants no requests (`gossip.drain.protocol`): its value is kept, whatever happens to the command. Pure.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from gossip.drain.protocol import ALL, BALANCER, in_name, out_name
 from gossip.errors import ConfigError
 from gossip.host_port import MAX_PORT
-from gossip.serf.balancers import ALL, BALANCER, in_name, out_name
 from gossip.serf.tags import SERVICE, service_place
 
 PORT = "port"

@@ -24,8 +24,8 @@ from gossip.errors import (
     is_transient,
     os_reason,
 )
-from gossip.journal import format_fatal_error
-from gossip.printable import one_line
+from gossip.escape import one_line
+from gossip.journald import format_fatal_error
 
 DONE, FAILED, MISUSED = 0, 1, 2
 OUTPUT_ERRORS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO, errno.EBADF, errno.EPIPE)

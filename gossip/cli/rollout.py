@@ -11,15 +11,10 @@ from contextlib import contextmanager, suppress
 from functools import partial
 
 from gossip.cli.balancers import RETURN_TIME, Question, balancers, returning, with_scripts
-from gossip.cli.connection import connected
 from gossip.cli.output import tell
 from gossip.cli.own_services import Services, choose, named
-from gossip.errors import CommandFailedError, ConfigError
-from gossip.host_port import host_port
-from gossip.ipc.bodies import Member
-from gossip.ipc.client import AgentUnreachableError, Client
-from gossip.printable import printable
-from gossip.serf.balancers import (
+from gossip.cli.rpc_options import connected
+from gossip.drain.protocol import (
     ALONE,
     CUT,
     DRAIN,
@@ -35,6 +30,11 @@ from gossip.serf.balancers import (
     in_name,
     out_name,
 )
+from gossip.errors import CommandFailedError, ConfigError
+from gossip.escape import printable
+from gossip.host_port import host_port
+from gossip.ipc.bodies import Member
+from gossip.ipc.client import AgentUnreachableError, Client
 from gossip.wire.address import unpack_address
 
 SCRIPT_TIME = 3.0

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from gossip.cli.dialect import SerfCommand
-from gossip.settings.absent import absent_flag
+from gossip.cli.go_flags import SerfCommand
+from gossip.settings.unsupported import absent_flag
 
 if TYPE_CHECKING:
     from msgspec import Struct

@@ -1,7 +1,7 @@
 """The bodies of IPC requests, responses and streamed records (docs/protocol 6.3, 6.4).
 
 A *body* is the msgpack map that follows a message's header. The agent and the client encode and decode each
-body from the same class declaration (see `gossip.ipc.layout`), so they always agree on its format.
+body from the same class declaration (see `gossip.ipc.schema`), so they always agree on its format.
 """
 
 from collections.abc import Iterable, Mapping
@@ -12,7 +12,16 @@ from gossip.ipc.case_bodies import Explain, Explanation
 from gossip.ipc.coordinate_bodies import FoundCoordinate, GetCoordinate
 from gossip.ipc.doctor_bodies import Diagnosis
 from gossip.ipc.fields import Fields, text, text_map
-from gossip.ipc.layout import (
+from gossip.ipc.overview_bodies import Overview
+from gossip.ipc.query_bodies import (
+    KeyChange,
+    KeyReport,
+    QueryRecord,
+    SendEvent,
+    SendQuery,
+    SendResponse,
+)
+from gossip.ipc.schema import (
     BYTES,
     FLAG,
     PORT,
@@ -25,15 +34,6 @@ from gossip.ipc.layout import (
     IpcField,
     integer,
     listed,
-)
-from gossip.ipc.overview_bodies import Overview
-from gossip.ipc.query_bodies import (
-    KeyChange,
-    KeyReport,
-    QueryRecord,
-    SendEvent,
-    SendQuery,
-    SendResponse,
 )
 
 
@@ -100,8 +100,8 @@ class StopRequest(Body):
 
 
 RequestBody = (
-    Handshake | Auth | JoinRequest | ForceLeave | MemberFilter | TagChange | StreamFilter | MonitorLevel | StopRequest
-    | SendEvent | SendQuery | SendResponse | KeyChange | Explain | GetCoordinate
+    Handshake | Auth | JoinRequest | ForceLeave | MemberFilter | TagChange | StreamFilter | MonitorLevel
+    | StopRequest | SendEvent | SendQuery | SendResponse | KeyChange | Explain | GetCoordinate
 )  # fmt: skip
 
 

@@ -5,7 +5,7 @@ Serf does not have this command. All times are whole milliseconds. Timestamps co
 
 from typing import Annotated
 
-from gossip.ipc.layout import FLAG, TEXT, TEXTS, U64, Body, IpcField, listed, nested, nullable
+from gossip.ipc.schema import FLAG, TEXT, TEXTS, U64, Body, IpcField, listed, nested, nullable
 
 
 class Explain(Body):

@@ -3,7 +3,7 @@
 from typing import Annotated, Self
 
 from gossip.ipc.fields import Fields, as_fields, flag
-from gossip.ipc.layout import FLAG, REAL, REALS, TEXT, Body, IpcField
+from gossip.ipc.schema import FLAG, REAL, REALS, TEXT, Body, IpcField
 
 
 class GetCoordinate(Body):

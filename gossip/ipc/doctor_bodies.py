@@ -5,7 +5,7 @@ Serf does not have this command.
 
 from typing import Annotated
 
-from gossip.ipc.layout import TEXT, U64, Body, IpcField, listed
+from gossip.ipc.schema import TEXT, U64, Body, IpcField, listed
 
 
 class DoctorFinding(Body):

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Annotated
 
 from gossip.ipc.case_bodies import HistoryEntryBody
-from gossip.ipc.layout import FLAG, TAGS, TEXT, TEXTS, U64, Body, IpcField, listed, nested, nullable
+from gossip.ipc.schema import FLAG, TAGS, TEXT, TEXTS, U64, Body, IpcField, listed, nested, nullable
 
 
 class ActiveSuspicion(Body):

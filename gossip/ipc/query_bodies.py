@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Annotated
 
 from gossip.ipc.fields import Fields, as_fields, number
-from gossip.ipc.layout import (
+from gossip.ipc.schema import (
     BYTES,
     FLAG,
     PAYLOAD,

@@ -20,7 +20,7 @@ from typing import cast
 
 from msgspec import Struct, convert
 
-from gossip.recording.rows import RecordingError, plain_values
+from gossip.recording.framing import RecordingError, plain_values
 from gossip.serf.effects import (
     MemberEvent,
     MemberFailed,

@@ -4,7 +4,8 @@ Format 1 differs in three ways:
 
 - Members are stored only inside the serialized node state.
 - The arguments of calls, and the fields of their values, are stored by position instead of by name.
-- Member events are not stored. They are inferred from the received messages by `gossip.recording.hearsay`.
+- Member events are not stored. They are inferred from the received messages by
+  `gossip.recording.infer_events`.
 
 The names and field orders in this module describe the classes as they were in format 1. Do not update them
 when the classes change.
@@ -16,9 +17,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import cast
 
 from gossip.recording.events import event_row, member_row, read_member
-from gossip.recording.hearsay import EventInferrer
+from gossip.recording.framing import pack_row, unpack_rows
+from gossip.recording.infer_events import EventInferrer
 from gossip.recording.inputs import EFFECTS, NEXT_DEADLINE, VERBS, StepReader
-from gossip.recording.rows import pack_row, unpack_rows
 from gossip.serf.members import MemberStatus, SerfMember
 
 ARGUMENTS: Mapping[str, tuple[str, ...]] = {

@@ -26,8 +26,8 @@ from msgspec import Struct, convert
 from msgspec.structs import astuple
 
 from gossip.recording.events import read_event
-from gossip.recording.rows import RecordingError, plain_values, unpack_rows
-from gossip.serf.portions import PushPullChunk
+from gossip.recording.framing import RecordingError, plain_values, unpack_rows
+from gossip.serf.chunked_merge import PushPullChunk
 from gossip.wire.messages import PushPull
 from gossip.wire.serf_codec import encode_serf
 

@@ -19,7 +19,7 @@ from zlib import crc32
 from msgspec import Struct
 
 from gossip.recording.events import KINDS, event_row, member_row
-from gossip.recording.graph import dump_state
+from gossip.recording.framing import pack_row, plain_values
 from gossip.recording.inputs import (
     COMMANDS,
     EFFECTS,
@@ -30,7 +30,7 @@ from gossip.recording.inputs import (
     plain,
 )
 from gossip.recording.redaction import HIDDEN, USER, redacted, redacted_incoming
-from gossip.recording.rows import pack_row, plain_values
+from gossip.recording.state_codec import dump_state
 from gossip.serf.effects import PushPullReceived, QueryAnswered, QueryReceived
 from gossip.swim.effects import MessageRejected, SendPacket
 from gossip.version import build

@@ -16,11 +16,11 @@ from msgspec import ValidationError, convert
 from msgspec.structs import replace
 
 from gossip.errors import GossipError
-from gossip.recording.graph import digest, dump_state, load_state
+from gossip.recording.framing import OtherVersionError, RecordingError, as_recording_error
 from gossip.recording.inputs import EFFECTS, VERBS, RecordedCall, StepReader
 from gossip.recording.recorder import outcome
 from gossip.recording.recording import Recording
-from gossip.recording.rows import OtherVersionError, RecordingError, as_recording_error
+from gossip.recording.state_codec import digest, dump_state, load_state
 from gossip.serf.node import SerfNode
 from gossip.serf.queries import IncomingQuery, QueryRequest
 from gossip.wire.address import Address

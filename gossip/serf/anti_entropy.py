@@ -1,4 +1,4 @@
-"""Merges the state that a peer sent in a push/pull (serf-wire 5.4; Serf `delegate.go`).
+"""Merges the state that a peer sent in a push/pull (docs/protocol 5.4; Serf `delegate.go`).
 
 A push/pull is a full state exchange between two members. It repairs whatever gossip has missed. The state is
 merged in this order:
@@ -21,8 +21,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from gossip.errors import RemoteProtocolError
+from gossip.serf.chunked_merge import PushPullChunk
 from gossip.serf.effects import PushPullReceived
-from gossip.serf.portions import PushPullChunk
 from gossip.wire.messages import MemberState
 from gossip.wire.serf_codec import decode_serf
 from gossip.wire.serf_messages import LeaveIntent, SerfPushPull, UserEvent

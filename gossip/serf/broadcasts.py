@@ -3,8 +3,8 @@
 A packet is filled with intents first, then queries, then user events. Serf's layer owns the queues, but SWIM
 decides when packets are sent and how many times each broadcast is retransmitted.
 
-Queue depths are checked every 30 s, and a backed-up queue is reported with `QueueDeep` (serf-wire 5.14; Serf
-`serf.go`, checkQueueDepth).
+Queue depths are checked every 30 s, and a backed-up queue is reported with `QueueDeep` (docs/protocol 5.14;
+Serf `serf.go`, checkQueueDepth).
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING
 
 from gossip.serf.effects import QueueDeep
 from gossip.swim.config import retransmit_limit, transmissions
-from gossip.swim.deadlines import Timer
 from gossip.swim.dissemination import COMPOUND_ENTRY_BYTES, BroadcastQueue
 from gossip.swim.piggyback import longest_broadcast
+from gossip.swim.timers import Timer
 from gossip.wire.messages import USER
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from gossip.serf.config import SerfConfig
     from gossip.serf.effects import Effect
-    from gossip.swim.runtime import Runtime
+    from gossip.swim.context import Runtime
 
 
 class QueueCheckDue(Timer, frozen=True, gc=False):

@@ -2,7 +2,7 @@
 
 The algorithm is Vivaldi (SIGCOMM 2004). Each member has a position in a virtual space, and moves after each
 ping so that the distances between positions approach the measured RTTs. This also gives estimates for members
-that were never pinged. The refinements are those of Serf's `coordinate` package (serf-wire 5.9):
+that were never pinged. The refinements are those of Serf's `coordinate` package (docs/protocol 5.9):
 
 - A coordinate has eight dimensions and a height (Vivaldi section 5.4).
 - A median filter smooths each member's most recent RTTs.

@@ -6,9 +6,9 @@ from itertools import accumulate
 
 from gossip.errors import LocalProtocolError
 from gossip.serf.config import SerfConfig
+from gossip.serf.dedup import RecentTimes
 from gossip.serf.effects import Effect, UserEventReceived
 from gossip.serf.lamport import LamportClock
-from gossip.serf.recent import RecentTimes
 from gossip.wire.serf_codec import encode_serf
 from gossip.wire.serf_messages import PastEvent, PastEvents, UserEvent
 

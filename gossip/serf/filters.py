@@ -1,4 +1,4 @@
-"""Query filters, which select the members that should respond to a query (serf-wire 5.6).
+"""Query filters, which select the members that should respond to a query (docs/protocol 5.6).
 
 Any peer can send a query with arbitrary filters, and every member has to evaluate them. To limit the CPU time
 that this takes, the cost ("effort") of the filters is estimated first. A query that is too expensive is

@@ -1,4 +1,4 @@
-"""Sends and receives join and leave intents (serf-wire 5.3; Serf `serf.go`, `delegate.go`).
+"""Sends and receives join and leave intents (docs/protocol 5.3; Serf `serf.go`, `delegate.go`).
 
 An intent is a gossiped message that says a member is joining or leaving on purpose. It lets peers tell a
 graceful leave from a failure. Intents about the same member are ordered by Lamport time.

@@ -1,4 +1,4 @@
-"""Joins a cluster through seeds (Serf `serf.go`, Join; agent `command.go`, startupJoin; serf-wire 5.3).
+"""Joins a cluster through seeds (Serf `serf.go`, Join; agent `command.go`, startupJoin; docs/protocol 5.3).
 
 A seed is the host name or address of an existing member. The node does no I/O, so a join attempt is a
 dialogue with the driver:
@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 
 from gossip.errors import LocalProtocolError
 from gossip.serf.effects import ContactSeed, JoinEnded, ResolveSeeds
-from gossip.swim.deadlines import Timer
+from gossip.swim.timers import Timer
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from gossip.serf.intents import Intents
     from gossip.serf.roster import Roster
     from gossip.serf.seeds import Seeds
-    from gossip.swim.deadlines import Deadlines
+    from gossip.swim.timers import Deadlines
     from gossip.wire.address import Address
 
 

@@ -1,4 +1,4 @@
-"""The state machine for leaving the cluster gracefully (Serf `serf.go`, Leave; serf-wire 5.10).
+"""The state machine for leaving the cluster gracefully (Serf `serf.go`, Leave; docs/protocol 5.10).
 
 A leave goes through these stages:
 
@@ -19,14 +19,14 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING
 
 from gossip.serf.effects import Effect, LeaveAnnounced, LeaveFinished
-from gossip.swim.deadlines import Timer
+from gossip.swim.timers import Timer
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from gossip.serf.config import SerfConfig
     from gossip.serf.intents import Intents
-    from gossip.swim.deadlines import Deadlines
+    from gossip.swim.timers import Deadlines
 
 
 class LeaveStageLate(Timer, frozen=True, gc=False):

@@ -1,4 +1,4 @@
-"""Builds the Serf state that this node sends in a push/pull (serf-wire 5.4; Serf `delegate.go`)."""
+"""Builds the Serf state that this node sends in a push/pull (docs/protocol 5.4; Serf `delegate.go`)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`SerfNode`, one Serf member implemented as a state machine without I/O (serf-wire section 5).
+"""`SerfNode`, one Serf member implemented as a state machine without I/O (docs/protocol section 5).
 
 A driver connects the node to the outside world. The agent's driver uses real sockets and time, and the
 simulator's driver uses virtual ones. Both run the same loop:
@@ -25,6 +25,7 @@ from gossip.errors import RemoteProtocolError
 from gossip.serf.anti_entropy import AntiEntropy
 from gossip.serf.broadcasts import Broadcasts, QueueCheckDue
 from gossip.serf.delegate import SerfDelegate
+from gossip.serf.dispatch import UserMessages
 from gossip.serf.events import UserEvents
 from gossip.serf.intents import Intents
 from gossip.serf.join import Join, JoinDue
@@ -40,9 +41,8 @@ from gossip.serf.roster import LeaveRecheck, PruneDue, ReapDue, Roster
 from gossip.serf.saved_state import FIRST_START, SavedState
 from gossip.serf.seeds import Seeds
 from gossip.serf.tags import decode_tags, encode_tags
-from gossip.serf.user_messages import UserMessages
+from gossip.swim.context import Runtime
 from gossip.swim.node import SwimNode
-from gossip.swim.runtime import Runtime
 from gossip.wire.messages import PROTOCOL_VERSIONS, Ack, Alive, Ping, PushPull
 
 if TYPE_CHECKING:

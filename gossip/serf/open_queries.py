@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING
 from gossip.errors import LocalProtocolError
 from gossip.serf.effects import QueryAcked, QueryAnswered, QueryFinished
 from gossip.serf.queries import WANTS_ACK
-from gossip.swim.deadlines import Timer
+from gossip.swim.timers import Timer
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from gossip.serf.effects import Effect
-    from gossip.swim.deadlines import Deadlines
+    from gossip.swim.timers import Deadlines
     from gossip.wire.serf_messages import Query, QueryResponse
 
 

@@ -1,12 +1,12 @@
-"""Types for outgoing and incoming queries, and de-duplication of received queries (serf-wire 5.6)."""
+"""Types for outgoing and incoming queries, and de-duplication of received queries (docs/protocol 5.6)."""
 
 from collections.abc import Mapping
 
 from msgspec import Struct
 
 from gossip.serf.config import SerfConfig
+from gossip.serf.dedup import RecentTimes
 from gossip.serf.lamport import LamportClock
-from gossip.serf.recent import RecentTimes
 from gossip.wire.serf_messages import Query
 
 WANTS_ACK = 1

@@ -41,8 +41,8 @@ if TYPE_CHECKING:
     from gossip.serf.config import SerfConfig
     from gossip.serf.effects import Effect
     from gossip.serf.roster import Roster
+    from gossip.swim.context import Runtime
     from gossip.swim.node import SwimNode
-    from gossip.swim.runtime import Runtime
 
 MAX_QUERY_ID = 2**31
 """Exclusive upper bound for random query IDs, as in Serf."""

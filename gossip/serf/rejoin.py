@@ -2,7 +2,7 @@
 
 Serf retries each failed member at its last address for a day (Serf `serf.go`, reconnect). It contacts its
 seeds only at startup. After a restart, it tries the members in its snapshot once, one at a time (Serf
-`serf.go`, handleRejoin; serf-wire 5.13).
+`serf.go`, handleRejoin; docs/protocol 5.13).
 
 This module replaces those mechanisms with one loop. It runs in rounds, with exponential backoff, for as long
 as any of these is missing:
@@ -25,8 +25,8 @@ from typing import TYPE_CHECKING, TypeVar
 
 from gossip.serf.lost_members import MAX_LOST, LostMember
 from gossip.serf.members import MemberStatus
-from gossip.swim.deadlines import Timer
 from gossip.swim.effects import OpenPushPull
+from gossip.swim.timers import Timer
 from gossip.wire.address import unpack_address
 from gossip.wire.messages import MemberState
 
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from gossip.serf.roster import Roster
     from gossip.serf.saved_state import SavedState
     from gossip.serf.seeds import Seeds
-    from gossip.swim.runtime import Runtime
+    from gossip.swim.context import Runtime
     from gossip.wire.messages import NodeState
 
 T = TypeVar("T")

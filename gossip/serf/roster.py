@@ -44,7 +44,7 @@ from gossip.serf.lost_members import LostMember, LostMembers
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.recent_intents import Intent, RecentIntents
 from gossip.serf.saved_state import KnownPeer
-from gossip.swim.deadlines import Timer
+from gossip.swim.timers import Timer
 from gossip.wire.query_codec import KnownMember
 from gossip.wire.serf_messages import JoinIntent, LeaveIntent
 
@@ -53,8 +53,8 @@ if TYPE_CHECKING:
 
     from gossip.serf.config import SerfConfig
     from gossip.serf.effects import Effect
-    from gossip.swim.deadlines import Deadlines
     from gossip.swim.evidence import Evidence
+    from gossip.swim.timers import Deadlines
     from gossip.wire.address import Address
     from gossip.wire.messages import Alive
 

@@ -1,4 +1,4 @@
-"""The state that is persisted across restarts: clocks and peers (Serf `snapshot.go`; serf-wire 5.13).
+"""The state that is persisted across restarts: clocks and peers (Serf `snapshot.go`; docs/protocol 5.13).
 
 `SerfNode` only accepts and returns this value. The agent writes it to a file and reads it back.
 """

@@ -9,8 +9,8 @@ from types import MappingProxyType
 
 from gossip.errors import LocalProtocolError, RemoteProtocolError
 from gossip.host_port import split_host_port
-from gossip.wire.dialect import pack_struct, unpack_value
 from gossip.wire.messages import MAX_META_BYTES
+from gossip.wire.msgpack_compat import pack_struct, unpack_value
 
 TAGS_MAGIC = 0xFF
 SERVICE = "svc."

@@ -1,7 +1,7 @@
 """Read settings files, in TOML or in Serf's JSON format. Each file is one source.
 
 A directory stands for its ``.json`` and ``.toml`` files, sorted by name, as with ``serf agent -config-dir``
-(serf-wire 8.1). A file is read as JSON if its name ends in ``.json`` or its content begins with a brace.
+(docs/protocol 8.1). A file is read as JSON if its name ends in ``.json`` or its content begins with a brace.
 """
 
 from collections.abc import Iterable, Iterator
@@ -10,8 +10,8 @@ from pathlib import Path
 from msgspec import Struct
 
 from gossip.errors import ConfigError, os_reason
+from gossip.safe_read import read_text
 from gossip.settings.source import Source, toml_source
-from gossip.toml_file import read_text
 
 JSON, TOML = ".json", ".toml"
 MAX_FILES = 1000

@@ -9,8 +9,8 @@ import msgspec
 from msgspec import Struct
 
 from gossip.settings.duration import Seconds, parse_duration
+from gossip.settings.lenient import bare, bare_command, check_quotes, key_value_pairs, list_items, quoted
 from gossip.settings.setting import Declared, Words
-from gossip.settings.typed_text import bare, bare_command, check_quotes, key_value_pairs, list_items, quoted
 
 _BOOLEANS = {"yes": True, "on": True, "no": False, "off": False}
 """Spellings of a boolean in addition to those that msgspec accepts: true, false, 1 and 0."""

@@ -3,7 +3,7 @@
 import math
 import re
 
-from gossip.settings.typed_text import quoted
+from gossip.settings.lenient import quoted
 
 _UNITS = {
     "ns": 1e-9,

@@ -11,9 +11,9 @@ from msgspec import Struct
 
 from gossip.errors import ConfigError
 from gossip.settings.conversion import convert, is_unset
+from gossip.settings.lenient import quoted
 from gossip.settings.setting import Declared, settings_of
 from gossip.settings.source import Source
-from gossip.settings.typed_text import quoted
 
 C = TypeVar("C", bound=Struct)
 

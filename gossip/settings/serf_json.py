@@ -1,4 +1,4 @@
-"""Read Serf's JSON configuration files without any change to them (serf-wire 8.2).
+"""Read Serf's JSON configuration files without any change to them (docs/protocol 8.2).
 
 A file is an object with Serf's keys, which are case-insensitive. As in Serf, an empty string, zero, false and
 null count as not set, so a later file cannot undo an earlier file. Only `enable_compression` can be set to
@@ -11,10 +11,10 @@ from pathlib import Path
 from msgspec import Struct
 
 from gossip.errors import ConfigError
-from gossip.settings.absent import absent_key
 from gossip.settings.json_text import parse_json
 from gossip.settings.setting import Declared, settings_of
 from gossip.settings.source import Source
+from gossip.settings.unsupported import absent_key
 
 _IGNORED_KEYS = ("syslog_facility",)
 """Keys that only modify an unsupported key, and therefore have no effect."""

@@ -18,7 +18,7 @@ from gossip.settings.duration import Seconds, duration_text
 
 
 class Serf(Enum):
-    """How ``serf agent`` offers the same setting (serf-wire 8.1, 8.2)."""
+    """How ``serf agent`` offers the same setting (docs/protocol 8.1, 8.2)."""
 
     NOT = "not at all"
     KEY = "as a key of its files"

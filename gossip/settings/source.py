@@ -12,11 +12,11 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from gossip.errors import ConfigError
-from gossip.settings.absent import absent_key
+from gossip.safe_read import parse_toml
 from gossip.settings.conversion import convert
+from gossip.settings.lenient import bare, has_comment
 from gossip.settings.setting import Declared, Words, settings_of
-from gossip.settings.typed_text import bare, has_comment
-from gossip.toml_file import parse_toml
+from gossip.settings.unsupported import absent_key
 
 _SERVICE_LINK = re.compile(r"_SERVICE_(HOST|PORT(_\w+)?)$|_PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?$")
 """Suffixes of the variables that Kubernetes and Docker links set in containers for each service."""

@@ -19,10 +19,10 @@ from gossip.errors import LocalProtocolError
 from gossip.serf.members import MemberStatus
 from gossip.serf.node import LocalMember, SerfNode
 from gossip.serf.saved_state import FIRST_START
+from gossip.sim.cpu import Machine, Processor
 from gossip.sim.driver import Driver
 from gossip.sim.host import Host, PauseMode, StopReason
 from gossip.sim.network import Conditions, Latency, Network
-from gossip.sim.processor import Machine, Processor
 from gossip.sim.schedule import Schedule
 from gossip.sim.trace import Trace
 from gossip.wire.address import Address, pack_address
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from gossip.serf.config import SerfConfig
-    from gossip.sim.byte_path import WireCodec
+    from gossip.sim.codec import WireCodec
 
 PORT = 7946
 RETRY_INTERVAL = 30.0

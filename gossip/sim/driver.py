@@ -32,10 +32,10 @@ if TYPE_CHECKING:
 
     from gossip.serf.effects import Effect
     from gossip.serf.node import SerfNode
-    from gossip.sim.byte_path import WireCodec
+    from gossip.sim.codec import WireCodec
+    from gossip.sim.cpu import Processor
     from gossip.sim.network import Network
     from gossip.sim.observer import Observer
-    from gossip.sim.processor import Processor
     from gossip.sim.schedule import Schedule
     from gossip.sim.trace import Trace
     from gossip.wire.address import Address

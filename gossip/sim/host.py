@@ -116,7 +116,7 @@ class Host:
         self.busy_until = 0.0  # when a slow agent will have handled its queued packets
         self.waiting = 0  # number of packets queued for a slow agent
         self.is_flushing = False  # true while the driver executes the node's effects
-        # Used only when the agents share a machine (see `gossip.sim.processor`).
+        # Used only when the agents share a machine (see `gossip.sim.cpu`).
         self.work: deque[tuple[Action, float]] = deque()  # pending work, with its CPU cost
         self.is_ready = False  # the agent is waiting for a CPU core, or is running on one
         # Open streams and traffic counters. The real agent's driver limits and counts the same things.

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from gossip.forwarding import forward
+from gossip._lazy import forward
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 # Released versions define `Riders` in this module.
-__getattr__ = forward(__name__, {"Riders": "gossip.sim.riders"})
+__getattr__ = forward(__name__, {"Riders": "gossip.sim.plugins"})
 
 
 class Observer:

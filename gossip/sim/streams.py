@@ -26,9 +26,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from gossip.serf.node import SerfNode
-    from gossip.sim.byte_path import WireCodec
+    from gossip.sim.codec import WireCodec
+    from gossip.sim.cpu import Processor
     from gossip.sim.network import Network
-    from gossip.sim.processor import Processor
     from gossip.sim.schedule import Schedule
     from gossip.swim.effects import OpenPushPull, OpenStreamPing
     from gossip.wire.address import Address

@@ -9,7 +9,7 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from gossip.errors import ConfigError
-from gossip.sim.acts import (
+from gossip.sim.actions import (
     AnyAction,
     Compute,
     Crash,
@@ -27,8 +27,8 @@ from gossip.sim.acts import (
     SetTags,
     Slow,
 )
+from gossip.sim.cpu import Machine
 from gossip.sim.network import Burst, Conditions, Latency, Shape
-from gossip.sim.processor import Machine
 from gossip.sim.scenario import MAX_NODES, Profile, Scenario
 
 if TYPE_CHECKING:

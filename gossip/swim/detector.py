@@ -23,12 +23,12 @@ from __future__ import annotations
 from math import inf
 from typing import TYPE_CHECKING
 
-from gossip.swim.deadlines import Timer
 from gossip.swim.effects import Effect, OpenStreamPing, PingFromElsewhere
 from gossip.swim.member import NACK_SINCE_PROTOCOL, STREAM_PING_SINCE_PROTOCOL, Member
 from gossip.swim.probe import Probe
 from gossip.swim.relay import Relay, Relays
 from gossip.swim.round_trips import RoundTrips
+from gossip.swim.timers import Timer
 from gossip.wire.address import Address, unpack_address
 from gossip.wire.codec import encode
 from gossip.wire.messages import Ack, IndirectPing, MemberState, Nack, Ping, Suspect
@@ -36,14 +36,14 @@ from gossip.wire.messages import Ack, IndirectPing, MemberState, Nack, Ping, Sus
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from gossip.swim.awareness import LocalHealth
     from gossip.swim.config import SwimConfig
+    from gossip.swim.context import Runtime
     from gossip.swim.delegate import Delegate
-    from gossip.swim.health import LocalHealth
     from gossip.swim.member_table import MemberTable
     from gossip.swim.piggyback import Piggyback
     from gossip.swim.pings import Pings
-    from gossip.swim.runtime import Runtime
-    from gossip.swim.view import View
+    from gossip.swim.state import View
 
 
 class ProbeDue(Timer, frozen=True, gc=False):

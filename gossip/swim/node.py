@@ -25,23 +25,23 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from gossip.errors import RemoteProtocolError
+from gossip.swim.awareness import LocalHealth
 from gossip.swim.config import push_pull_delay, retransmit_limit, transmissions
-from gossip.swim.deadlines import Timer
 from gossip.swim.detector import FailureDetector, PingLate, ProbeDue, RelayLate, VerdictDue
 from gossip.swim.dissemination import BroadcastQueue
 from gossip.swim.effects import Effect, MessageRejected, OpenPushPull
 from gossip.swim.evidence import Channel, Origin
-from gossip.swim.health import LocalHealth
+from gossip.swim.gossip_timer import GossipDue, GossipTicker
 from gossip.swim.member import Member
 from gossip.swim.member_table import MemberTable
 from gossip.swim.path_check import PathCheckLate, PathChecks
 from gossip.swim.piggyback import Piggyback, longest_broadcast
 from gossip.swim.pings import Pings
 from gossip.swim.reclaim import ReclaimDue, Reclaims
-from gossip.swim.strangers import StrangerDue, Strangers
-from gossip.swim.ticker import GossipDue, GossipTicker
+from gossip.swim.state import SuspicionEnds, View
+from gossip.swim.timers import Timer
+from gossip.swim.unknown_peers import StrangerDue, Strangers
 from gossip.swim.verification import LookAgain, Verification
-from gossip.swim.view import SuspicionEnds, View
 from gossip.wire.codec import decode, decode_gossip, encode
 from gossip.wire.messages import (
     USER,
@@ -62,8 +62,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from gossip.swim.config import SwimConfig
+    from gossip.swim.context import Runtime
     from gossip.swim.delegate import Delegate
-    from gossip.swim.runtime import Runtime
     from gossip.wire.address import Address
 
 

@@ -11,18 +11,18 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from gossip.swim.deadlines import Timer
 from gossip.swim.effects import Effect, OpenStreamPing, PathsChecked
+from gossip.swim.timers import Timer
 from gossip.wire.codec import encode, padded_ping
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from gossip.swim.config import SwimConfig
+    from gossip.swim.context import Runtime
     from gossip.swim.member import Member
     from gossip.swim.piggyback import Piggyback
     from gossip.swim.pings import Pings
-    from gossip.swim.runtime import Runtime
 
 
 class PathCheckLate(Timer, frozen=True, gc=False):

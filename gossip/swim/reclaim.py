@@ -23,9 +23,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from gossip.errors import RemoteProtocolError
-from gossip.swim.deadlines import Timer
 from gossip.swim.effects import Effect, NameConflict
 from gossip.swim.incarnation import MIN_TIMESTAMP_INCARNATION
+from gossip.swim.timers import Timer
 from gossip.wire.address import unpack_address
 from gossip.wire.codec import encode
 from gossip.wire.messages import Dead, MemberState
@@ -34,11 +34,11 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from gossip.swim.config import SwimConfig
-    from gossip.swim.deadlines import Deadlines
     from gossip.swim.member import Member
     from gossip.swim.member_table import MemberTable
     from gossip.swim.piggyback import Piggyback
     from gossip.swim.pings import Pings
+    from gossip.swim.timers import Deadlines
     from gossip.wire.address import Address
     from gossip.wire.messages import Alive
 

@@ -19,17 +19,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from gossip.swim.deadlines import Timer
+from gossip.swim.timers import Timer
 
 if TYPE_CHECKING:
+    from gossip.swim.awareness import LocalHealth
     from gossip.swim.config import SwimConfig
+    from gossip.swim.context import Runtime
     from gossip.swim.detector import FailureDetector
-    from gossip.swim.health import LocalHealth
     from gossip.swim.member_table import MemberTable
     from gossip.swim.probe import Probe
-    from gossip.swim.runtime import Runtime
+    from gossip.swim.state import View
     from gossip.swim.suspicion import Suspicion
-    from gossip.swim.view import View
 
 
 TOLERATED_LAG = 0.25

@@ -9,8 +9,8 @@ therefore make the cluster impossible to join, so such a member is kept out of t
 from collections.abc import Iterable
 
 from gossip.errors import RemoteProtocolError
-from gossip.wire.layout import VERSION_BYTES
 from gossip.wire.messages import MemberState, NodeState
+from gossip.wire.schema import VERSION_BYTES
 
 KINDS = (("protocol", 0, 1, 2), ("delegate protocol", 3, 4, 5))
 """For each protocol: its name, and the byte positions of its minimum, maximum and current version."""

@@ -17,8 +17,6 @@ from msgspec.structs import asdict
 
 from gossip.errors import RemoteProtocolError
 from gossip.wire.address import ADDRESS_LENGTHS
-from gossip.wire.dialect import Fields
-from gossip.wire.layout import BYTES, VERSION_BYTES, Layout, Wire
 from gossip.wire.messages import (
     USER,
     Ack,
@@ -37,6 +35,8 @@ from gossip.wire.messages import (
     UserMessage,
     UserMessageHeader,
 )
+from gossip.wire.msgpack_compat import Fields
+from gossip.wire.schema import BYTES, VERSION_BYTES, Layout, Wire
 
 MAX_GOSSIP_BYTES = 2048
 """The maximum length of an alive, suspect or dead message.

@@ -1,9 +1,9 @@
 """The compress message, which wraps another message (memberlist `util.go`; docs/protocol 1.3, 4.1)."""
 
 from gossip.errors import RemoteProtocolError
-from gossip.wire.layout import Layout
 from gossip.wire.lzw import compress, decompress
 from gossip.wire.messages import Compressed
+from gossip.wire.schema import Layout
 
 LZW = 0
 """The ID of LZW, the only compression algorithm that memberlist defines."""

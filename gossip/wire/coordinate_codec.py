@@ -10,7 +10,7 @@ from math import hypot
 from msgspec import Struct
 
 from gossip.errors import RemoteProtocolError
-from gossip.wire.dialect import Fields, kind_of, pack_struct, read_list, unpack_struct
+from gossip.wire.msgpack_compat import Fields, kind_of, pack_struct, read_list, unpack_struct
 
 DIMENSIONS = 8
 """The number of dimensions of the Euclidean vector. Serf rejects any other number."""

@@ -13,7 +13,7 @@ from typing import Annotated, ClassVar
 
 from msgspec import Struct
 
-from gossip.wire.layout import (
+from gossip.wire.schema import (
     ADDRESS,
     ANY_VERSIONS,
     BOOL,

@@ -21,12 +21,12 @@ from operator import itemgetter
 from zlib import crc32
 
 from gossip.errors import LocalProtocolError, RemoteProtocolError
+from gossip.wire.anti_replay import ReplayWindow
 from gossip.wire.compression import COMPRESSED, expand, pack_compressed
-from gossip.wire.dialect import MAX_U16
 from gossip.wire.keyring import UNPADDED, Keyring, nonce_of
 from gossip.wire.label import label_header, strip_label
 from gossip.wire.messages import MessageType
-from gossip.wire.replay import ReplayWindow
+from gossip.wire.msgpack_compat import MAX_U16
 
 MAX_DATAGRAM_BYTES = 65_535
 MAX_UNSEALED_BYTES = 16_384

@@ -14,7 +14,7 @@ from msgpack import Unpacker
 from msgspec import Struct
 
 from gossip.errors import RemoteProtocolError
-from gossip.wire.dialect import (
+from gossip.wire.msgpack_compat import (
     MALFORMED,
     MAX_ELEMENTS,
     MAX_U16,
@@ -30,7 +30,7 @@ from gossip.wire.dialect import (
     unpack_struct,
     unpack_value,
 )
-from gossip.wire.layout import BOOL, BYTES, TEXT, Layout, Wire, WireType
+from gossip.wire.schema import BOOL, BYTES, TEXT, Layout, Wire, WireType
 from gossip.wire.serf_messages import SerfMessageType
 
 NODE_FILTER = 0

@@ -17,7 +17,8 @@ from typing import Any
 from msgpack import Unpacker
 
 from gossip.errors import RemoteProtocolError
-from gossip.wire.dialect import (
+from gossip.wire.messages import MAX_U32
+from gossip.wire.msgpack_compat import (
     MALFORMED,
     MAX_ELEMENTS,
     as_bytes,
@@ -26,8 +27,7 @@ from gossip.wire.dialect import (
     pack_struct,
     reason,
 )
-from gossip.wire.layout import Layout
-from gossip.wire.messages import MAX_U32
+from gossip.wire.schema import Layout
 from gossip.wire.serf_messages import (
     MAX_U64,
     JoinIntent,

@@ -13,8 +13,8 @@ from typing import Annotated, ClassVar
 
 from msgspec import Struct
 
-from gossip.wire.dialect import as_bytes, as_list
-from gossip.wire.layout import (
+from gossip.wire.msgpack_compat import as_bytes, as_list
+from gossip.wire.schema import (
     ADDRESS,
     BOOL,
     BYTES_OR_NIL,

@@ -24,9 +24,9 @@ from typing import TypeVar
 from msgpack import OutOfData, Unpacker
 
 from gossip.errors import LocalProtocolError, RemoteProtocolError
+from gossip.wire.anti_replay import ReplayWindow
 from gossip.wire.codec import ACK, ERROR, NODE_STATE, PING, PUSH_PULL_HEADER, USER_HEADER, read_node_state
 from gossip.wire.compression import COMPRESSED, expand, pack_compressed
-from gossip.wire.dialect import MALFORMED, MAX_ELEMENTS, Fields, as_struct, kind_of, reason
 from gossip.wire.keyring import OVERHEAD, UNPADDED, Keyring, nonce_of
 from gossip.wire.label import DOUBLE_LABEL, HAS_LABEL, WrongLabelError, label_header, wrong_label
 from gossip.wire.messages import (
@@ -39,7 +39,7 @@ from gossip.wire.messages import (
     StreamMessage,
     UserMessage,
 )
-from gossip.wire.replay import ReplayWindow
+from gossip.wire.msgpack_compat import MALFORMED, MAX_ELEMENTS, Fields, as_struct, kind_of, reason
 
 MIB = 2**20
 MAX_FRAME_BYTES = 20 * MIB

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 import trio
 
 from lb.demo.load import Tally
-from lb.demo.story import Measured, Story
+from lb.demo.log_reader import Witness
+from lb.demo.scenario import Measured, Story
 from lb.demo.timeline import Timeline
-from lb.demo.witness import Witness
 
 if TYPE_CHECKING:
     from rich.console import RenderableType

@@ -1,1 +1,1 @@
-"""The device: one HAProxy in master-worker mode, its sockets, its process and its configuration text."""
+"""Everything that is specific to HAProxy. `lb.haproxy.balancer` is the entry point."""

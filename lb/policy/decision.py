@@ -7,7 +7,7 @@ from msgspec import Struct
 
 from lb.policy.health import Health
 from lb.policy.plan import Registration, ServerKey
-from lb.policy.standing import DrainReason
+from lb.policy.rules import DrainReason
 
 
 class Reason(StrEnum):

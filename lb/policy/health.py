@@ -1,7 +1,7 @@
 """The balancer's own word on a server, besides gossip's on its member.
 
 Gossip hears the agent, the balancer checks the server itself. A checked server is removed because its agent
-has failed only if both agree; see `lb.policy.standing`.
+has failed only if both agree; see `lb.policy.rules`.
 """
 
 from collections.abc import Mapping

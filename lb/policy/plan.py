@@ -1,7 +1,7 @@
 """Members and their tags become backends and servers: equal inputs give equal plans, in any order.
 
-First `read_registrations` judges one member on its own; then `make_plan` gives every claim a server name and an id
-that are unique in the file. Refusals and renames are returned as data: the caller logs each once.
+First `read_registrations` judges one member on its own; then `make_plan` gives every claim a server name and
+an id that are unique in the file. Refusals and renames are returned as data: the caller logs each once.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Set
@@ -11,12 +11,12 @@ from itertools import groupby
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gossip.drain.protocol import in_name
 from gossip.errors import ConfigError, LocalProtocolError
 from gossip.host_port import MAX_PORT, host_port
-from gossip.serf.balancers import in_name
 from gossip.serf.members import MemberStatus
 from gossip.serf.tags import SERVICE, service_place
-from lb.policy.allowlist import (
+from lb.policy.validation import (
     HASH_DIGITS,
     MAX_SERVER_ID,
     MAX_WEIGHT,

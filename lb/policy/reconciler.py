@@ -17,9 +17,10 @@ from gossip.serf.members import MemberStatus
 from gossip.serf.node import SerfNode
 from gossip.swim.effects import NameConflict
 from lb.policy.decision import Decision, Note, PolicyPhase, PolicyState, Topic
-from lb.policy.discovery import Membership, fact_of
-from lb.policy.forecast import Forecast, forecast
+from lb.policy.dry_run import Forecast, forecast
 from lb.policy.health import HealthByServer
+from lb.policy.inputs import PolicyInputs
+from lb.policy.observations import Membership, fact_of
 from lb.policy.plan import (
     NO_BACKEND,
     NOT_CONFIGURED,
@@ -33,9 +34,8 @@ from lb.policy.plan import (
     make_plan,
     read_registrations,
 )
+from lb.policy.rules import DrainReason
 from lb.policy.server_set import ServerSet
-from lb.policy.standing import DrainReason
-from lb.policy.view import PolicyInputs
 
 RESYNC_INTERVAL = 30.0
 """Seconds between two checks of all members, which make up for missed events."""

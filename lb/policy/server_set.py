@@ -1,6 +1,6 @@
 """Which servers the file has, and which of them get no new requests: a state machine without I/O.
 
-`lb.policy.standing` has the rules for one server, `lb.policy.places` those for one address. Here is the time:
+`lb.policy.rules` has the rules for one server, `lb.policy.admission` those for one address. Here is the time:
 what happens within half a second goes into one change of the file.
 """
 
@@ -12,13 +12,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.serf.members import MemberStatus
-from lb.policy.allowlist import HASH_DIGITS, is_clean, replaced_name
+from lb.policy.admission import Admission, assign
 from lb.policy.damping import FlapConfig
 from lb.policy.decision import Change, ChangeDetails, Decision, Note, PolicyPhase, PolicyState, Reason, Topic
-from lb.policy.endpoint import MemberObservation, TrackedServer
-from lb.policy.places import Admission, assign
+from lb.policy.inputs import PolicyInputs
 from lb.policy.plan import Registration, ServerKey
-from lb.policy.standing import (
+from lb.policy.rules import (
     DrainReason,
     WaitReason,
     certain_at,
@@ -28,7 +27,8 @@ from lb.policy.standing import (
     keep_last,
     reason_to_stop,
 )
-from lb.policy.view import PolicyInputs
+from lb.policy.tracked_server import MemberObservation, TrackedServer
+from lb.policy.validation import HASH_DIGITS, is_clean, replaced_name
 
 RECHECK = 0.25
 """Seconds between two looks while a server waits for another one, or for certainty,"""

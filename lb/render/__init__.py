@@ -1,5 +1,5 @@
-"""Turns a plan into the text of haproxy.cfg, and checks it before HAProxy reads it: pure."""
+"""Keeps a released import path working. The code is in `lb.haproxy.render`."""
 
-from lb.render.renderer import default_template
+from lb.haproxy.render.renderer import default_template
 
 __all__ = ["default_template"]

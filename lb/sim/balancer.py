@@ -2,9 +2,9 @@
 
 Every host that starts with the tag ``role=lb`` has a balancer: the `Reconciler` of `lb.policy.reconciler`,
 fed with the effects of the host's own core and woken by the simulator's clock. Its file outlasts its process,
-as on a disk. Its HAProxy (`lb.sim.haproxy`) has clients. Without orders for the site (`lb.sim.site`), it only
-observes: the cluster behaves the same without it. `lb.sim.rules` judges each step, `lb.sim.promise` each
-request.
+as on a disk. Its HAProxy (`lb.sim.haproxy`) has clients. Without orders for the site (`lb.sim.actions`), it
+only observes: the cluster behaves the same without it. `lb.sim.change_invariants` judges each step,
+`lb.sim.availability` each request.
 """
 
 from __future__ import annotations
@@ -15,23 +15,23 @@ from math import inf
 from random import Random
 from typing import TYPE_CHECKING
 
-from gossip.serf.balancers import CUT, NOT_MINE
+from gossip.drain.protocol import CUT, NOT_MINE
 from gossip.serf.members import MemberStatus
 from gossip.sim.driver import TIME_TOLERANCE
 from gossip.sim.host import PauseMode
-from lb.control.drain_report import LOOK_INTERVAL as IDLE_LOOK_INTERVAL
-from lb.control.drain_report import MARGIN, Departures
+from lb.drain.drain_query import LOOK_INTERVAL as IDLE_LOOK_INTERVAL
+from lb.drain.drain_query import MARGIN, Departures
 from lb.policy.health import Health
 from lb.policy.plan import MemberFact, PlanConfig, Registration, read_registrations
 from lb.policy.reconciler import Reconciler
 from lb.policy.server_set import ServerSet, SettleConfig
-from lb.sim.cast import CONTAINER_POOLS, POOL, POOLS, is_container_host
+from lb.sim.availability import AvailabilityCheck, Expectation
+from lb.sim.change_invariants import check_step
 from lb.sim.clients import Clients
 from lb.sim.haproxy import HAProxy
 from lb.sim.history import ChangeHistory, MemberProcess
-from lb.sim.promise import AvailabilityCheck, Expectation
+from lb.sim.roles import CONTAINER_POOLS, POOL, POOLS, is_container_host
 from lb.sim.routing import RoutingCheck
-from lb.sim.rules import check_step
 from lb.sim.servers import Servers
 from lb.sim.web import Web
 
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from gossip.serf.effects import Effect
     from gossip.sim.cluster import Cluster
     from gossip.sim.host import Host
-    from lb.control.drain_report import Leaver
+    from lb.drain.drain_query import Leaver
     from lb.policy.health import HealthByServer
     from lb.policy.plan import MappedName, Plan, Rejection, Server, ServerKey
     from lb.policy.reconciler import PlanStep
@@ -54,9 +54,9 @@ SETTLE = SettleConfig()
 FROZEN_RECHECK = 0.25
 """Seconds between two checks whether a frozen balancer runs again."""
 WATCH_INTERVAL = 1.0
-"""Seconds until a balancer drains the servers of a worker that others started (`lb.deploy.deployer`)."""
+"""Seconds until a balancer drains the servers of a worker that others started (`lb.haproxy.sync.applier`)."""
 LOOK_INTERVAL = 0.05
-"""Seconds between two looks at the requests of a server that leaves (`lb.control.drain_report`)."""
+"""Seconds between two looks at the requests of a server that leaves (`lb.drain.drain_query`)."""
 
 
 class SimulatedBalancer:
@@ -124,7 +124,7 @@ class SimulatedBalancer:
             self.look()
 
     def say_when_drained(self, leave: Leave, deadline: float) -> None:
-        """Answer a member that leaves, as `lb.control.drain_report` does; it may ask several times."""
+        """Answer a member that leaves, as `lb.drain.drain_query` does; it may ask several times."""
         name = leave.host.name
         if self.reconciler is not None and name not in self._leavers:
             now = self._cluster.now

@@ -6,16 +6,16 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING
 
-from gossip.sim.rules import InvariantViolationError
+from gossip.sim.errors import InvariantViolationError
+from lb.sim.availability import AVAILABILITY
 from lb.sim.haproxy import WRONG, Request
-from lb.sim.promise import AVAILABILITY
 from lb.sim.routing import RIGHT_SERVICE
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
     from gossip.sim.schedule import Schedule
-    from lb.sim.promise import AvailabilityCheck
+    from lb.sim.availability import AvailabilityCheck
 
 PAUSE = 0.1
 """Seconds between two requests to a backend, on average."""

@@ -10,7 +10,7 @@ from collections import defaultdict
 from typing import TYPE_CHECKING
 
 from gossip.serf.tags import SERVICE
-from lb.sim.cast import UNLABELLED
+from lb.sim.roles import UNLABELLED
 
 if TYPE_CHECKING:
     from gossip.sim.host import Host

@@ -10,9 +10,9 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from lb.control.drain_report import Look
-from lb.haproxy.config_text import ServerName
-from lb.haproxy.statistics import ServerStatistics
+from lb.drain.drain_query import Look
+from lb.haproxy.api.statistics import ServerStatistics
+from lb.haproxy.config.parser import ServerName
 from lb.policy.health import Health
 from lb.sim.web import ConnectFailure, Web
 
@@ -146,7 +146,7 @@ class Listed:
 
     @property
     def verdict(self) -> Health:
-        """Its health in the words of `lb.haproxy.statistics`."""
+        """Its health in the words of `lb.haproxy.api.statistics`."""
         if not self.is_drained:
             return self.health
         return {Health.UP: Health.DRAINED, Health.UNKNOWN: Health.IDLE}.get(self.health, self.health)

@@ -9,7 +9,7 @@ if TYPE_CHECKING:
 
 
 class Leave:
-    """One graceful leave with its drain, as in `gossip.agent.drain`."""
+    """One graceful leave with its drain, as in `gossip.agent.leave_drain`."""
 
     def __init__(self, host: Host, owing: set[str]) -> None:
         self.host = host

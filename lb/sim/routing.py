@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 
 from gossip.serf.effects import MemberFailed, MemberJoined, MemberLeaving, MemberLeft, MemberUpdated
 from gossip.serf.members import MemberStatus
-from lb.policy.discovery import fact_of
+from lb.policy.observations import fact_of
 from lb.policy.plan import read_registrations
 
 if TYPE_CHECKING:

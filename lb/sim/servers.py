@@ -1,6 +1,6 @@
 """The web servers of a simulated cluster: where they listen, and who reaches them.
 
-A server starts and ends with the agent of its machine, unless `lb.sim.site` or the tag ``outlives`` says
+A server starts and ends with the agent of its machine, unless `lb.sim.actions` or the tag ``outlives`` says
 otherwise.
 """
 
@@ -14,7 +14,7 @@ from gossip.serf.members import MemberStatus
 from gossip.sim.host import PauseMode
 from gossip.sim.network import TCP
 from gossip.wire.address import Address
-from lb.sim.cast import BACKEND, POOL, POOLS, UNLABELLED, is_container_host, outlives
+from lb.sim.roles import BACKEND, POOL, POOLS, UNLABELLED, is_container_host, outlives
 from lb.sim.web import ConnectFailure, Web
 
 if TYPE_CHECKING:

@@ -3,8 +3,8 @@
 import subprocess
 from pathlib import Path
 
-from tests.lb.render.owners import ORDINARY, rendered
-from tests.upgrade import program_of
+from tests.compat.versions import program_of
+from tests.unit.lb.render.sample_configs import ORDINARY, rendered
 
 
 def test_the_released_version_does_not_take_a_marked_file_for_its_own(tmp_path: Path) -> None:

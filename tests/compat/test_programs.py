@@ -4,7 +4,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.agents import free_block
+from tests.support.agents import free_block
 
 PROGRAMS = Path(__file__).parent / "programs"
 

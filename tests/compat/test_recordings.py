@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.cli.main import run
+from gossip.recording.framing import RecordingError
 from gossip.recording.recording import decode_recording
-from gossip.recording.rows import RecordingError
 
 FILES = sorted((Path(__file__).parent / "files").glob("recording-*.recording"))
 

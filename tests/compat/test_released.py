@@ -16,7 +16,7 @@ import pytest
 from gossip.cli.main import cli, run
 from lb.cli import cli as balancer
 from lb.cli import run as run_balancer
-from tests.compat import offered
+from tests.compat import surface
 
 HERE = Path(__file__).parent
 GONE = "nothing"
@@ -27,7 +27,7 @@ RELEASED = {
     part: [
         json.loads(file.read_text()) for each in VERSIONS if (file := each / f"{part.__name__}.json").exists()
     ]
-    for part in offered.PARTS
+    for part in surface.PARTS
 }
 """What each released version offered, by part; the first one has no answers of a balancer."""
 
@@ -80,18 +80,18 @@ def calls_of(signature: inspect.Signature) -> Iterator[inspect.BoundArguments]:
 
 def present(part: Callable[[], dict[str, object]]) -> dict[str, object]:
     """Return what is offered today; a name may be found elsewhere, as long as its import works."""
-    if part is not offered.names:
+    if part is not surface.names:
         return part()
     found = {}
     for name in set().union(*RELEASED[part]):
         try:
-            found[name] = offered.describe(offered.resolve(name))
+            found[name] = surface.describe(surface.resolve(name))
         except (ImportError, AttributeError):
             continue
     return found
 
 
-@pytest.mark.parametrize("part", offered.PARTS, ids=lambda part: part.__name__)
+@pytest.mark.parametrize("part", surface.PARTS, ids=lambda part: part.__name__)
 def test_nothing_that_was_released_has_gone_or_changed(part):
     now = present(part)
     changed = dict(chain.from_iterable(differences(then, now, part.__name__) for then in RELEASED[part]))
@@ -126,7 +126,7 @@ def test_a_function_may_only_accept_more_calls(then, now, is_accepted):
     ("top", "start"), [(cli, run), (balancer, run_balancer)], ids=["gossip", "gossip-lb"]
 )
 def test_every_command_takes_its_flags_with_one_dash(top, start, capsys):
-    for path, _ in offered.every_command("", top):
+    for path, _ in surface.every_command("", top):
         assert start([*path.split(), "-help"]) == 0, path
         assert capsys.readouterr().out.startswith("Usage: "), path
 
@@ -143,7 +143,7 @@ def test_imports_and_calls_of_versions_before_the_released_one_work_again(capsys
 
 
 def test_every_key_that_the_reference_gives_a_message_is_written_by_the_source():
-    texts = offered.literals()
-    messages = [about for version in RELEASED[offered.logs] for about in version.values()]
+    texts = surface.literals()
+    messages = [about for version in RELEASED[surface.logs] for about in version.values()]
     keys = {word for about in messages for key in about["keys"] for word in key.split("=")}
     assert keys - texts == set()

@@ -14,28 +14,28 @@ import msgspec
 import pytest
 
 from gossip.agent.config import load_config
-from gossip.agent.files.key_file import read_key_file
-from gossip.agent.files.snapshot_text import read_snapshot
+from gossip.agent.state.key_file import read_key_file
+from gossip.agent.state.snapshot_format import read_snapshot
 from gossip.serf.saved_state import KnownPeer, SavedState
 from gossip.sim.scenario import read_scenario
 from gossip.wire.address import Address
-from lb.control.drains import DrainStore
-from lb.control.history import FOLDER_NAME, History
-from lb.deploy.bootstrap import restore_servers
-from lb.deploy.config_file import ConfigFile
-from lb.deploy.last_view import read_view
-from lb.deploy.ownership import FileOrigin
-from lb.deploy.pause import Pause
-from lb.deploy.take_over import read_carried, with_carried
-from lb.deploy.worker_record import read_record
-from lb.early_start import START_NAME, read_start
-from lb.haproxy.config_check import Validator
-from lb.haproxy.config_text import ServerName
-from lb.haproxy.incumbent import Record, identify
-from lb.haproxy.marks import without_marked
-from lb.haproxy.server_state import AdminState, parse_servers
+from lb.daemon.fast_start import START_NAME, read_start
+from lb.haproxy.api.servers_state import AdminState, parse_servers
+from lb.haproxy.config.managed_block import without_marked
+from lb.haproxy.config.parser import ServerName
+from lb.haproxy.files.config_file import ConfigFile
+from lb.haproxy.files.history import FOLDER_NAME, History
+from lb.haproxy.files.origin import FileOrigin
+from lb.haproxy.process.discovery import Record, identify
+from lb.haproxy.process.validate import Validator
+from lb.haproxy.render.renderer import RenderConfig, Renderer
+from lb.haproxy.sync.freeze import Pause
+from lb.haproxy.sync.restore import restore_servers
+from lb.haproxy.sync.worker_record import read_record
+from lb.haproxy.takeover.take_over import read_carried, with_carried
+from lb.operator_drain.store import DrainStore
+from lb.peer_cache import read_view
 from lb.policy.plan import PlanConfig, Registration, make_plan
-from lb.render.renderer import RenderConfig, Renderer
 
 FILES = Path(__file__).parent / "files"
 SITES = sorted(FILES.glob("lb-*"))

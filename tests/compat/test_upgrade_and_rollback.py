@@ -10,11 +10,11 @@ from typing import Self
 
 import pytest
 
-from tests import forked
-from tests.agents import OURS, Agent, agents, eventually, free_block
-from tests.balanced_site import BALANCER, PATIENCE, BalancedSite, balanced_site
-from tests.upgrade import GOSSIP, agree, hear_of_events, program_of, replace
-from tests.urls import urlopen
+from tests.compat.versions import GOSSIP, agree, hear_of_events, program_of, replace
+from tests.support import forked
+from tests.support.agents import OURS, Agent, agents, eventually, free_block
+from tests.support.lb_cluster import BALANCER, PATIENCE, BalancedSite, balanced_site
+from tests.support.urls import urlopen
 
 RELEASED = ("931629c", "81c6da5", "432d58f")
 OLD_KEY, NEW_KEY = "AAECAwQFBgcICQoLDA0ODw==", "QUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUE="

@@ -8,15 +8,15 @@ from random import Random
 from tempfile import mkdtemp
 
 from gossip.agent.config import load_config
-from gossip.agent.files.key_file import read_key_file
-from gossip.agent.files.snapshot_text import NotASnapshotError, read_snapshot
-from gossip.agent.files.tags_file import read_tags_file
+from gossip.agent.state.key_file import read_key_file
+from gossip.agent.state.snapshot_format import NotASnapshotError, read_snapshot
+from gossip.agent.state.tags_file import read_tags_file
 from gossip.errors import ConfigError, RemoteProtocolError
 from gossip.ipc.protocol import ClientConversation, Command, RequestReader
+from gossip.recording.framing import RecordingError
 from gossip.recording.recorder import Recorder, record
 from gossip.recording.recording import decode_recording, encode_recording
 from gossip.recording.replay import Replay
-from gossip.recording.rows import RecordingError
 from gossip.serf.config import SerfConfig
 from gossip.serf.node import LocalMember, SerfNode
 from tests.fuzz.corpus import recorded, stored

@@ -5,29 +5,29 @@ from contextlib import suppress
 import msgspec
 
 from gossip.errors import ConfigError
-from lb.config_sources import load_lb_config
-from lb.control.drains import DrainRecord, read_words
-from lb.control.history import LOG_NAME, History
-from lb.deploy.adoption import adopt
-from lb.deploy.bootstrap import listed_registrations
-from lb.deploy.foreign_edit import compare
-from lb.deploy.last_view import VIEW_NAME, read_view
-from lb.deploy.pause import Freeze
-from lb.deploy.server_diff import find_change
-from lb.deploy.take_over import CARRIED_NAME, read_carried
-from lb.deploy.worker_record import States, WorkerRecord
-from lb.early_start import Start
-from lb.haproxy import bind, config_text
-from lb.haproxy.cli_socket import HAProxyError
-from lb.haproxy.marks import unmarked, with_gaps, without_marked
-from lb.haproxy.master import parse_processes
-from lb.haproxy.server_state import difference, parse_servers
-from lb.haproxy.state_file import make_state
+from lb.config_loader import load_lb_config
+from lb.daemon.fast_start import Start
+from lb.haproxy.api.command_socket import HAProxyError
+from lb.haproxy.api.master import parse_processes
+from lb.haproxy.api.servers_state import difference, parse_servers
+from lb.haproxy.api.state_file import make_state
+from lb.haproxy.config import bind, parser
+from lb.haproxy.config.managed_block import unmarked, with_gaps, without_marked
+from lb.haproxy.config.user_config import UserConfig
+from lb.haproxy.files.external_edit import compare
+from lb.haproxy.files.history import LOG_NAME, History
+from lb.haproxy.render.managed_block_renderer import MarkedRenderer
+from lb.haproxy.render.renderer import RenderConfig
+from lb.haproxy.sync.freeze import Freeze
+from lb.haproxy.sync.restore import listed_registrations
+from lb.haproxy.sync.server_diff import find_change
+from lb.haproxy.sync.worker_record import States, WorkerRecord
+from lb.haproxy.takeover.import_settings import adopt
+from lb.haproxy.takeover.take_over import CARRIED_NAME, read_carried
+from lb.operator_drain.store import DrainRecord, read_words
+from lb.peer_cache import VIEW_NAME, read_view
 from lb.policy.plan import Backend, Plan, PlanConfig, Server
-from lb.render.marked_renderer import MarkedRenderer
-from lb.render.owner_file import UserConfig
-from lb.render.renderer import RenderConfig
-from lb.stored import DamagedError, decode
+from lb.state_files import DamagedError, decode
 from tests.fuzz.agent import folder, written
 from tests.fuzz.corpus import stored
 from tests.fuzz.target import target
@@ -76,10 +76,10 @@ timeout_server = "30s"
 @target(seeds=lambda: stored("lb-*/haproxy.cfg"))
 def haproxy_cfg(data: bytes) -> None:
     """Parse a haproxy.cfg, whether generated or written by hand."""
-    for read in (config_text.configured_servers, config_text.weights, bind.listeners):
+    for read in (parser.configured_servers, parser.weights, bind.listeners):
         read(data)
-    config_text.embedded_digest(data)
-    config_text.is_ours(data)
+    parser.embedded_digest(data)
+    parser.is_ours(data)
     adopt(data, "/run/haproxy.sock")
     compare(b"global\n", data)
 

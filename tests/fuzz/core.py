@@ -4,9 +4,9 @@ from random import Random
 
 from gossip.errors import RemoteProtocolError
 from gossip.serf.anti_entropy import read_state
+from gossip.serf.chunked_merge import split_into_chunks
 from gossip.serf.config import SerfConfig
 from gossip.serf.node import LocalMember, SerfNode
-from gossip.serf.portions import split_into_chunks
 from gossip.wire.address import Address
 from gossip.wire.codec import encode
 from gossip.wire.messages import PushPull, UserMessage
@@ -16,7 +16,7 @@ from gossip.wire.serf_messages import Query
 from gossip.wire.stream import StreamReader
 from tests.fuzz.corpus import recorded
 from tests.fuzz.target import target
-from tests.serf.rig import past, state
+from tests.unit.serf.harness import past, state
 
 PEER = Address("10.0.0.1", 7946)
 LATER = (0.6, 2.0, 6.0, 30.0, 100.0)

@@ -27,7 +27,7 @@ def run(*command: str) -> int:
 
 def is_covered(area: str, config: Path, data: Path) -> bool:
     """Run the area's own tests and report what they leave out."""
-    tests = f"tests/{area.removeprefix('gossip/')}"
+    tests = f"tests/unit/{area.removeprefix('gossip/').replace('haproxy/', '')}"
     coverage = (sys.executable, "-m", "coverage")
     options = (f"--rcfile={config}", f"--data-file={data}")
     measured = ("-m", "pytest", "-q", "-p", "tests.tools.measured", tests)

@@ -8,10 +8,10 @@ from msgspec import Struct
 
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.sources import ENVIRONMENT_PREFIX as AGENT_PREFIX
-from gossip.settings import absent
+from gossip.settings import unsupported
 from gossip.settings.setting import Declared, Serf, settings_of
 from lb.config import LbConfig
-from lb.config_sources import ENVIRONMENT_PREFIX as LB_PREFIX
+from lb.config_loader import ENVIRONMENT_PREFIX as LB_PREFIX
 
 PATH = Path(__file__).parents[2] / "docs" / "reference" / "settings.md"
 INTRODUCTION = """\
@@ -63,7 +63,7 @@ def reference() -> str:
             BALANCER,
             *_table(LbConfig, LB_PREFIX, with_serf=False),
             ABSENT,
-            *(f"| `{name}` | {advice} |\n" for name, advice in absent.everything()),
+            *(f"| `{name}` | {advice} |\n" for name, advice in unsupported.everything()),
         )
     )
 

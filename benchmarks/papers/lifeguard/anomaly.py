@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING
 
 from gossip.sim.host import PauseMode
 from gossip.swim.detector import PROBE_DEADLINE, PROBE_TIMEOUT, PingLate, VerdictDue
+from gossip.swim.gossip_timer import GOSSIP
 from gossip.swim.node import PUSH_PULL
-from gossip.swim.ticker import GOSSIP
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

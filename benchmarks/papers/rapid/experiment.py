@@ -19,12 +19,12 @@ import msgspec
 from benchmarks.papers.confidence import quantile
 from benchmarks.papers.rapid.views import Second, Views
 from gossip.serf.effects import MemberFailed, MemberJoined
-from gossip.sim.acts import AnyAction, Crash, Link, Restart
+from gossip.sim.actions import AnyAction, Crash, Link, Restart
 from gossip.sim.network import Conditions
 from gossip.sim.observer import Observer
+from gossip.sim.run import ScenarioRun
 from gossip.sim.scenario import Scenario
-from gossip.sim.trial import ScenarioRun
-from lb.sim.balancers import Balancers
+from lb.sim.fleet import Balancers
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

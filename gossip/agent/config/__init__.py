@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING
 
-from gossip.forwarding import forward
+from gossip._lazy import forward
 
 if TYPE_CHECKING:
     from gossip.agent.config.settings import AgentConfig

@@ -1,7 +1,7 @@
 """Listening addresses and seeds in text form: ``[nodename/]host[:port]``, or a socket path.
 
-Only the syntax (Serf's join addresses, serf-wire 3.13): other modules resolve names and open sockets. IPv6
-addresses are in brackets if a port follows.
+Only the syntax (Serf's join addresses, docs/protocol 3.13): other modules resolve names and open sockets.
+IPv6 addresses are in brackets if a port follows.
 """
 
 from pathlib import Path

@@ -8,7 +8,7 @@ import msgspec
 
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.sources import agent_sources
-from gossip.settings.explanation import explain
+from gossip.settings.dump import explain
 from gossip.settings.merge import Merged, merge
 
 

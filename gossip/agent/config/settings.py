@@ -1,7 +1,7 @@
 """The settings of an agent: each with its type, default, flag, limits and meaning.
 
-Keys and flags carry Serf's names where Serf has them (serf-wire 8.1, 8.2). `gossip.agent.config.sources`
-reads them, `gossip.agent.config.check` checks them as a whole.
+Keys and flags carry Serf's names where Serf has them (docs/protocol 8.1, 8.2). `gossip.agent.config.sources`
+reads them, `gossip.agent.config.cross_checks` checks them as a whole.
 """
 
 from collections.abc import Iterable
@@ -19,7 +19,7 @@ from gossip.agent.config.endpoint import (
     parse_rpc_address,
     parse_seed,
 )
-from gossip.agent.config.spelling import (
+from gossip.agent.config.validators import (
     address_text,
     auth_text,
     cluster_text,

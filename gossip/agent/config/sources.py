@@ -9,19 +9,19 @@ from pathlib import Path
 
 import msgspec
 
-from gossip.agent.config.check import ENVIRONMENT_PREFIX, OTHER_PREFIXES, check_config
+from gossip.agent.config.cross_checks import ENVIRONMENT_PREFIX, OTHER_PREFIXES, check_config
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.systemd_unit import KEY_FILE, check_skipped_key_file, key_credential
-from gossip.agent.files.tags_file import read_tags_file
+from gossip.agent.state.tags_file import read_tags_file
+from gossip.drain.protocol import OUT_OTHER, in_name
 from gossip.errors import ConfigError
 from gossip.host_port import parse_port
-from gossip.serf.balancers import OUT_OTHER, in_name
+from gossip.safe_read import read_text
 from gossip.serf.tags import SERVICE, service_place
 from gossip.settings.config_files import read_config_files
+from gossip.settings.lenient import bare
 from gossip.settings.merge import Merged, merge
 from gossip.settings.source import Source, environment_source, flag_source
-from gossip.settings.typed_text import bare
-from gossip.toml_file import read_text
 from gossip.wire.keyring import decode_key
 
 MAX_KEY_FILE_BYTES = 1024

@@ -8,7 +8,7 @@ reach the agent, or the server that runs alongside it.
 import logging
 from collections.abc import Sequence
 
-from gossip.agent.log.limits import Complaints
+from gossip.agent.log.rate_limit import Complaints
 from gossip.agent.node.symptoms import Symptoms
 from gossip.serf.effects import Effect, MemberFailed, MemberSuspected
 

@@ -10,7 +10,7 @@ from heapq import nlargest
 from statistics import median
 from typing import TYPE_CHECKING
 
-from gossip.agent.diagnosis.explanation import WallClock, convert_entry
+from gossip.agent.diagnosis.explain import WallClock, convert_entry
 from gossip.ipc.overview_bodies import ActiveSuspicion, Agreement, MemberOverview, Overview, TimelineEvent
 from gossip.serf.members import MemberStatus
 

@@ -10,12 +10,12 @@ from gossip.agent.docker.containers import ContainerServer
 from gossip.agent.docker.sockets import candidate_sockets
 from gossip.agent.docker.tag_budget import Allocation, allocate
 from gossip.agent.docker.watcher import Watcher
+from gossip.drain.protocol import BALANCER, ROLE
 from gossip.errors import LocalProtocolError
-from gossip.serf.balancers import BALANCER, ROLE
 from gossip.serf.tags import SERVICE
 
 if TYPE_CHECKING:
-    from gossip.agent.handle import Agent
+    from gossip.agent.agent import Agent
 
 STARTUP_TIMEOUT = 2.0
 """Seconds that the agent's start waits for the first containers."""

@@ -17,7 +17,7 @@ from gossip.agent.docker.models import (
 )
 from gossip.host_port import host_port, parse_port
 from gossip.service_spec import parse_label
-from gossip.settings.typed_text import bare
+from gossip.settings.lenient import bare
 
 WILDCARD_HOSTS = ("", "0.0.0.0", "::")  # noqa: S104 - compared, not listened on
 MAX_QUOTED_LENGTH = 100

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from gossip.agent.config.spelling import engine_text
+from gossip.agent.config.validators import engine_text
 from gossip.errors import ConfigError
 
 DOCKER_SOCKET = "/var/run/docker.sock"

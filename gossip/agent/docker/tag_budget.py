@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from gossip.agent.docker.containers import ContainerServer
-from gossip.serf.balancers import out_name
+from gossip.drain.protocol import out_name
 from gossip.serf.tags import SERVICE, encode_tags
 from gossip.wire.messages import MAX_META_BYTES
 

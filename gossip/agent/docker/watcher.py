@@ -42,11 +42,11 @@ from gossip.agent.docker.containers import Container, Containers, ContainerServe
 from gossip.agent.docker.labels import LabelError, ServiceEndpoint, UnknownNetworkError, endpoints, is_one_off
 from gossip.agent.docker.models import COMPOSE_PROJECT_LABEL, Details
 from gossip.agent.docker.sockets import first_existing, is_stale_mount
-from gossip.agent.log.limits import Complaints
+from gossip.agent.log.rate_limit import Complaints
 from gossip.errors import StartError
 
 if TYPE_CHECKING:
-    from gossip.agent.handle import Agent
+    from gossip.agent.agent import Agent
 
 LOOPBACK = "127.0.0.1"
 RESYNC_INTERVAL = 5.0

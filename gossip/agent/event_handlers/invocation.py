@@ -1,11 +1,11 @@
-"""What a script sees of an event: Serf's variables and standard input (serf-wire 7)."""
+"""What a script sees of an event: Serf's variables and standard input (docs/protocol 7)."""
 
 import re
 from collections.abc import Mapping
 
 from msgspec import Struct
 
-from gossip.agent.coalescence import MemberChanges
+from gossip.agent.coalesce import MemberChanges
 from gossip.ipc.bodies import Member
 from gossip.serf.queries import IncomingQuery
 from gossip.wire.address import unpack_address

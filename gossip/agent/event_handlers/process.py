@@ -1,4 +1,4 @@
-"""One run of a script within limits: of time, and of the output that is kept (serf-wire 7)."""
+"""One run of a script within limits: of time, and of the output that is kept (docs/protocol 7)."""
 
 import errno
 import os

@@ -1,4 +1,4 @@
-"""Event handlers: scripts that run when members come, go or change, and for user events (serf-wire 7).
+"""Event handlers: scripts that run when members come, go or change, and for user events (docs/protocol 7).
 
 A handler written for a Serf agent runs unchanged: the same specification, environment and standard input,
 after the same coalescing. Unlike Serf's, a slow script delays only the later events of its own handler, and
@@ -11,7 +11,7 @@ from time import monotonic
 
 import trio
 
-from gossip.agent.coalescence import CoalescedEvents, Told
+from gossip.agent.coalesce import CoalescedEvents, Told
 from gossip.agent.event_handlers.invocation import (
     Invocation,
     about_event,
@@ -21,8 +21,8 @@ from gossip.agent.event_handlers.invocation import (
 )
 from gossip.agent.event_handlers.process import run_script
 from gossip.agent.event_handlers.specification import EventHandler, parse_handlers
-from gossip.agent.log.bugs import Bugs
-from gossip.agent.log.limits import Complaints
+from gossip.agent.log.exceptions import Bugs
+from gossip.agent.log.rate_limit import Complaints
 from gossip.errors import GossipError, os_reason
 from gossip.serf.effects import Effect
 from gossip.serf.members import SerfMember

@@ -1,4 +1,4 @@
-"""The specification of an event handler: ``[FILTER=]SCRIPT`` (serf-wire section 7)."""
+"""The specification of an event handler: ``[FILTER=]SCRIPT`` (docs/protocol section 7)."""
 
 import re
 

@@ -7,13 +7,13 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING
 from urllib.parse import unquote_to_bytes
 
-from gossip.agent.diagnosis.explanation import WallClock, explain_member
+from gossip.agent.diagnosis.explain import WallClock, explain_member
 from gossip.agent.diagnosis.overview import member_row, overview
 from gossip.agent.http.message import Request, Response, as_json, refusal
-from gossip.ipc.layout import Body
+from gossip.ipc.schema import Body
 
 if TYPE_CHECKING:
-    from gossip.agent.handle import Agent
+    from gossip.agent.agent import Agent
     from gossip.agent.http.message import Routes
 
 MEMBERS = "/v1/members"

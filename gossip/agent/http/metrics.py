@@ -34,7 +34,7 @@ from gossip.serf.members import MemberStatus
 from gossip.version import build
 
 if TYPE_CHECKING:
-    from gossip.agent.handle import Agent
+    from gossip.agent.agent import Agent
     from gossip.serf.members import SerfMember
 
 DELAY_WINDOW = 60.0

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from gossip.agent.http.message import Handler, Request, Response, Routes, refusal
 from gossip.agent.ipc.listener import RpcListener, serve_clients
-from gossip.agent.log.limits import Complaints
+from gossip.agent.log.rate_limit import Complaints
 from gossip.agent.node.connection_limits import ConnectionLimits, ConnectionSlot
 
 if TYPE_CHECKING:

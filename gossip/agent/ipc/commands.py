@@ -1,4 +1,4 @@
-"""The IPC commands (serf-wire 6.3, 6.5): one function per command, which knows nothing of connections.
+"""The IPC commands (docs/protocol 6.3, 6.5): one function per command, which knows nothing of connections.
 
 A function returns the response's body, or None if the command has none, and raises `CommandError` with the
 text for the client. `RemoteProtocolError` means: close the connection without an answer.
@@ -12,10 +12,11 @@ from pathlib import Path
 
 import trio
 
-from gossip.agent.files import tags_file
-from gossip.agent.handle import Agent
+from gossip.agent.agent import Agent
 from gossip.agent.keys import QUERY_NAME
 from gossip.agent.log.handlers import dropped_lines
+from gossip.agent.state import tags_file
+from gossip.drain.protocol import in_name, out_name
 from gossip.errors import GossipError, LocalProtocolError, RemoteProtocolError, os_reason
 from gossip.ipc.bodies import (
     ForceLeave,
@@ -32,7 +33,6 @@ from gossip.ipc.coordinate_bodies import FoundCoordinate, GetCoordinate
 from gossip.ipc.events import describe
 from gossip.ipc.protocol import Command, IpcRequest
 from gossip.ipc.query_bodies import KeyChange, KeyReport, SendEvent
-from gossip.serf.balancers import in_name, out_name
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.pattern import anchored
 from gossip.serf.queries import QueryRequest
@@ -152,7 +152,7 @@ async def send_event(agent: Agent, request: IpcRequest) -> None:
 
 
 async def change_keys(agent: Agent, request: IpcRequest) -> KeyReport:
-    """Install, use, remove or list keys on all members (Serf `keymanager.go`; serf-wire 5.7).
+    """Install, use, remove or list keys on all members (Serf `keymanager.go`; docs/protocol 5.7).
 
     A rotation is three changes: install the new key everywhere, use it everywhere, remove the old one.
     """
@@ -230,7 +230,7 @@ async def show_stats(agent: Agent, _request: IpcRequest) -> ResponseBody:
 
 async def explain(agent: Agent, request: IpcRequest) -> ResponseBody:
     """Return the case of a member that was suspected or failed, with the reporters."""
-    from gossip.agent.diagnosis.explanation import explain_member  # rarely needed
+    from gossip.agent.diagnosis.explain import explain_member  # rarely needed
 
     assert isinstance(request.body, Explain)
     name = request.body.node

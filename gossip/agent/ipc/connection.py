@@ -1,4 +1,4 @@
-"""One client of the IPC: handshake, auth, and its requests in order (serf-wire 6.1-6.4).
+"""One client of the IPC: handshake, auth, and its requests in order (docs/protocol 6.1-6.4).
 
 The requests of a connection are carried out strictly one after the other; records of its subscriptions may
 come in between, each written as a whole.
@@ -12,7 +12,7 @@ from math import inf
 
 import trio
 
-from gossip.agent.handle import Agent
+from gossip.agent.agent import Agent
 from gossip.agent.ipc.commands import COMMANDS, KEY_COMMANDS, CommandError
 from gossip.agent.ipc.peer_user import peer_uid
 from gossip.agent.ipc.subscriptions import EventFeed, EventStream, Monitor, QuerySubscription, Subscription

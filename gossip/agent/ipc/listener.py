@@ -12,7 +12,7 @@ from typing import NoReturn
 import trio
 
 from gossip.agent.config.endpoint import Endpoint
-from gossip.agent.log.bugs import Bugs
+from gossip.agent.log.exceptions import Bugs
 from gossip.agent.node.connection_limits import ConnectionLimits, ConnectionSlot, source_of
 from gossip.agent.node.resolve import resolve
 from gossip.errors import StartError, os_reason, path_error

@@ -1,4 +1,4 @@
-"""The server side of Serf's IPC: listener, places, and a limit on guessed tokens (serf-wire 6.1-6.4).
+"""The server side of Serf's IPC: listener, places, and a limit on guessed tokens (docs/protocol 6.1-6.4).
 
 `gossip.agent.ipc.connection` carries out the requests of one client. A slow, dead or misbehaving client harms
 only its own connection.
@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from gossip.agent.handle import Agent
+from gossip.agent.agent import Agent
 from gossip.agent.ipc.listener import RpcListener, serve_clients
-from gossip.agent.log.bugs import sole
-from gossip.agent.log.limits import Complaints
-from gossip.agent.memory import tidy_up
+from gossip.agent.log.exceptions import sole
+from gossip.agent.log.rate_limit import Complaints
 from gossip.agent.node.connection_limits import ConnectionLimits, ConnectionSlot
+from gossip.agent.process_tuning import tidy_up
 from gossip.errors import RemoteProtocolError, os_reason
 
 if TYPE_CHECKING:

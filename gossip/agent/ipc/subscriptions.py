@@ -1,4 +1,4 @@
-"""Subscriptions of IPC connections: events and log lines (serf-wire 6.4).
+"""Subscriptions of IPC connections: events and log lines (docs/protocol 6.4).
 
 Each subscription has a bounded queue. If its client does not read fast enough, records are dropped and
 counted; the producer never waits.
@@ -11,10 +11,10 @@ from contextlib import suppress
 
 import trio
 
-from gossip.agent.background_task import keep_running
-from gossip.agent.coalescence import CoalescedEvents, Told
-from gossip.agent.handle import Agent
+from gossip.agent.agent import Agent
+from gossip.agent.coalesce import CoalescedEvents, Told
 from gossip.agent.log.handlers import LEVELS, LogRing
+from gossip.agent.supervise import keep_running
 from gossip.ipc.bodies import LogLine, Record, StreamEvent
 from gossip.ipc.events import EventFilter
 from gossip.ipc.protocol import encode_record

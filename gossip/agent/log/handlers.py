@@ -17,7 +17,7 @@ from types import TracebackType
 from typing import Self, TextIO
 
 from gossip.agent.log.writer import LineWriter
-from gossip.journal import DEBUG, ERROR, INFO, WARNING, is_journal, with_priority
+from gossip.journald import DEBUG, ERROR, INFO, WARNING, is_journal, with_priority
 from gossip.settings.duration import Seconds
 
 TRACE = 5

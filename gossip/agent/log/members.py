@@ -3,7 +3,7 @@
 import logging
 from collections.abc import Callable
 
-from gossip.agent.log.limits import Complaints, LineBudget
+from gossip.agent.log.rate_limit import Complaints, LineBudget
 from gossip.serf.effects import (
     MemberEvent,
     MemberFailed,

@@ -20,18 +20,19 @@ from typing import TypeVar
 
 import trio
 
-from gossip.agent.log.bugs import Bugs
+from gossip.agent.log.exceptions import Bugs
 from gossip.agent.log.members import MemberEventLog
-from gossip.agent.node.admission import DatagramRateLimiter
-from gossip.agent.node.destinations import EgressFilter
+from gossip.agent.node.egress_filter import EgressFilter
 from gossip.agent.node.envelope import Envelope
-from gossip.agent.node.outgoing import OutgoingStreams
-from gossip.agent.node.own_loop import Served, own_loop
+from gossip.agent.node.host_loop import Served, own_loop
+from gossip.agent.node.outbound_streams import OutgoingStreams
+from gossip.agent.node.rate_limit import DatagramRateLimiter
 from gossip.agent.node.streams import Streams
 from gossip.agent.node.symptoms import Symptoms
 from gossip.agent.node.transport import Transport
 from gossip.errors import GossipError, RemoteProtocolError
 from gossip.serf.anti_entropy import read_state
+from gossip.serf.chunked_merge import is_small, split_into_chunks
 from gossip.serf.effects import (
     ContactSeed,
     Effect,
@@ -42,7 +43,6 @@ from gossip.serf.effects import (
     ResolveSeeds,
 )
 from gossip.serf.node import SerfNode
-from gossip.serf.portions import is_small, split_into_chunks
 from gossip.swim.effects import (
     BroadcastFinished,
     OpenPushPull,

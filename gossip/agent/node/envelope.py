@@ -11,10 +11,10 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from gossip.errors import RemoteProtocolError
+from gossip.wire.anti_replay import ReplayError, ReplayWindow
 from gossip.wire.keyring import NONCE_BYTES, Keyring, fingerprint
 from gossip.wire.label import WrongLabelError, label_overhead
 from gossip.wire.packet import seal, unseal
-from gossip.wire.replay import ReplayError, ReplayWindow
 from gossip.wire.stream import StreamReader, seal_stream
 
 

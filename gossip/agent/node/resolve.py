@@ -1,4 +1,4 @@
-"""Resolves host names to all of their addresses, without caching (serf-wire 3.13).
+"""Resolves host names to all of their addresses, without caching (docs/protocol 3.13).
 
 A DNS lookup blocks a thread until the resolver gives up, which can take minutes. Lookups therefore have their
 own thread limit, so that a dead DNS server delays only other lookups.

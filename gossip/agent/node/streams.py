@@ -1,4 +1,4 @@
-"""Sends and serves TCP streams (serf-wire section 2).
+"""Sends and serves TCP streams (docs/protocol section 2).
 
 Each stream carries one request and at most one reply, and then both sides close it. Streams are used for
 push/pulls, for pings when UDP gets no ack, and for Serf messages.
@@ -21,7 +21,7 @@ from typing import NamedTuple, Protocol, TypeVar
 
 import trio
 
-from gossip.agent.log.bugs import Bugs
+from gossip.agent.log.exceptions import Bugs
 from gossip.agent.node.connection_limits import ConnectionLimits, ConnectionSlot, source_of
 from gossip.agent.node.envelope import Envelope
 from gossip.agent.node.transport import Transport, connect

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator
 import trio
 from msgspec import Struct
 
-from gossip.agent.log.limits import Complaints
+from gossip.agent.log.rate_limit import Complaints
 from gossip.errors import StartError, os_reason
 from gossip.wire.address import Address
 from gossip.wire.packet import MAX_DATAGRAM_BYTES

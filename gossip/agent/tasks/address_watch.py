@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from gossip.agent.node.advertise import sources_towards
 from gossip.agent.node.interfaces import (
     UNSPECIFIED,
     Row,
@@ -22,12 +23,11 @@ from gossip.agent.node.interfaces import (
     interface_addresses,
     is_choice,
 )
-from gossip.agent.node.own_address import sources_towards
 from gossip.errors import LocalProtocolError, StartError
 from gossip.wire.address import Address, pack_mapped_address
 
 if TYPE_CHECKING:
-    from gossip.agent.handle import Agent
+    from gossip.agent.agent import Agent
 
 log = logging.getLogger("gossip.agent")
 

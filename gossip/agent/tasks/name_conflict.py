@@ -20,7 +20,7 @@ from gossip.wire.query_codec import decode_conflict_response
 if TYPE_CHECKING:
     import trio
 
-    from gossip.agent.handle import Agent
+    from gossip.agent.agent import Agent
 
 log = logging.getLogger("gossip.agent")
 

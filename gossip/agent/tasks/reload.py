@@ -12,15 +12,15 @@ from typing import TYPE_CHECKING
 import msgspec
 import trio
 
-from gossip.agent.config.check import ENVIRONMENT_PREFIX
+from gossip.agent.config.cross_checks import ENVIRONMENT_PREFIX
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.systemd_unit import key_file_version, refresh_variables
+from gossip.drain.protocol import out_name
 from gossip.errors import ConfigError, LocalProtocolError
-from gossip.serf.balancers import out_name
 from gossip.settings.setting import live_settings
 
 if TYPE_CHECKING:
-    from gossip.agent.handle import Agent
+    from gossip.agent.agent import Agent
 
 RELOADED = live_settings(AgentConfig)
 """The settings that a reload applies; a change of any other needs a restart."""

@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from gossip.agent.background_task import keep_running
 from gossip.agent.config.settings import AgentConfig
-from gossip.agent.log.bugs import Bugs
+from gossip.agent.log.exceptions import Bugs
+from gossip.agent.supervise import keep_running
 from gossip.agent.tasks.reload import Reloader
 
 if TYPE_CHECKING:
-    from gossip.agent.handle import Agent
+    from gossip.agent.agent import Agent
 
 SIGNAL_REPEAT = 1.0
 """Seconds within which another SIGTERM or SIGINT is the same request: supervisors repeat themselves."""

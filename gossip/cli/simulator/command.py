@@ -20,15 +20,15 @@ import click
 
 from gossip.cli.output_file import OutputFile
 from gossip.errors import CommandFailedError, os_reason
-from gossip.sim.riders import Riders
+from gossip.sim.plugins import Riders
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator, Mapping
 
-    from gossip.cli.simulator.beliefs import Beliefs
+    from gossip.cli.simulator.node_views import Beliefs
     from gossip.sim.observer import Counting
+    from gossip.sim.run import Outcome, ScenarioRun
     from gossip.sim.scenario import Scenario
-    from gossip.sim.trial import Outcome, ScenarioRun
 
 LABEL_WIDTH = 8
 MIN_WIDTH = 20
@@ -129,9 +129,9 @@ def run_options(command: Callable[..., None]) -> Callable[..., None]:
 @run_options
 def run(riders: Riders, *, scenario: Path, seed: int | None, options: RunOptions) -> None:
     """Run the scenario in a TOML file."""
+    from gossip.safe_read import read_text
+    from gossip.sim.run import with_seed
     from gossip.sim.scenario import read_scenario
-    from gossip.sim.trial import with_seed
-    from gossip.toml_file import read_text
 
     chosen = read_scenario(read_text(scenario, "scenario"), str(scenario))
     if seed is not None:
@@ -186,7 +186,7 @@ def swarm(
                 click.echo(f"seed {outcome.scenario.seed}: {_format_counts(result.counts)}")
                 total.update(result.counts)
             if outcome.failure is not None:
-                from gossip.cli.simulator.narration import report
+                from gossip.cli.simulator.report import report
 
                 failed.append(outcome.scenario.seed)
                 click.echo(report(outcome))
@@ -237,7 +237,7 @@ def _run_seeds(work: list[SeedJob], jobs: int) -> Generator[RunResult, None, Non
 
 
 def _run_seed(work: SeedJob) -> RunResult:
-    from gossip.sim.trial import ScenarioRun
+    from gossip.sim.run import ScenarioRun
 
     trial = ScenarioRun(_generate(work.seed, work.most_nodes, work.riders), wire=work.wire)
     counting = _add_observers(trial, work.riders)
@@ -269,9 +269,9 @@ def _with_progress(results: Iterator[RunResult], length: int) -> Iterator[RunRes
 
 def _run_and_print(scenario: Scenario, riders: Riders, options: RunOptions) -> None:
     """Run `scenario` and print the requested output. Raise CommandFailedError if the run fails."""
-    from gossip.cli.simulator.beliefs import Beliefs
-    from gossip.cli.simulator.narration import format_trace, report
-    from gossip.sim.trial import ScenarioRun
+    from gossip.cli.simulator.node_views import Beliefs
+    from gossip.cli.simulator.report import format_trace, report
+    from gossip.sim.run import ScenarioRun
 
     about = options.about
     if about and about not in scenario.names:
@@ -310,7 +310,7 @@ def _show_timeline(beliefs: Beliefs, about: str, ended: float) -> None:
 
 
 def _write_picture(path: Path, scenario: Scenario, beliefs: Beliefs, about: str, ended: float) -> None:
-    from gossip.cli.simulator.picture import picture
+    from gossip.cli.simulator.svg import picture
     from gossip.cli.simulator.timeline import rows_of
 
     changes, keys = rows_of(beliefs, about)

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from gossip.cli.simulator.beliefs import Accuracy, Belief
+from gossip.cli.simulator.node_views import Accuracy, Belief
 
 if TYPE_CHECKING:
-    from gossip.cli.simulator.beliefs import Beliefs, Changes
+    from gossip.cli.simulator.node_views import Beliefs, Changes
 
 
 class Key(Struct, frozen=True):

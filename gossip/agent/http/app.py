@@ -1,0 +1,90 @@
+"""The HTTP site of one agent on TCP: page, API, events and metrics, for reading only."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import trio
+
+from gossip.agent.http.api import Api
+from gossip.agent.http.auth import Guard
+from gossip.agent.http.dashboard import FOLDER, show_page
+from gossip.agent.http.message import JSON, Response, as_json
+from gossip.agent.http.metrics import Metrics
+from gossip.agent.http.server import HttpServer
+from gossip.agent.http.sse import Live
+from gossip.agent.node.connection_limits import ConnectionLimits
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Iterable
+
+    from gossip.agent.agent import Agent
+    from gossip.agent.http.exposition import Family
+    from gossip.agent.http.message import Request, Routes
+    from gossip.agent.ipc.listener import RpcListener
+
+MAX_CONNECTIONS = 64
+"""Clients at once; another one takes the place of the one that has waited longest."""
+MAX_CONNECTIONS_PER_SOURCE = 48
+
+
+class HttpApp:
+    """Shows one agent; parts beside the agent may add sections of their own."""
+
+    def __init__(self, agent: Agent, listener: RpcListener) -> None:
+        self.address = listener.address
+        self.metrics = Metrics(agent)
+        api = Api(agent)
+
+        async def cluster() -> object:
+            return api.overview()
+
+        self._sections: dict[str, Callable[[], Awaitable[object]]] = {"cluster": cluster}
+        self._live = Live(self._sections)
+        self._observers = (self._live.observe, self.metrics.observe)
+        self._driver = agent.driver
+        agent.agreement.on_news = self._live.wake
+        routes: Routes = {
+            ("GET", "/"): show_page,
+            ("GET", "/v1/events"): self._live.stream,
+            ("GET", "/v1/openapi.json"): _describe,
+            ("GET", "/metrics"): self.metrics.show,
+            **api.routes,
+        }
+        names = (agent.name, agent.config.http.rpartition(":")[0], *agent.config.http_names)
+        self._server = HttpServer(
+            listener,
+            routes,
+            ConnectionLimits(MAX_CONNECTIONS, MAX_CONNECTIONS_PER_SOURCE),
+            Guard(names, agent.config.http_auth).refuse,
+        )
+
+    def add(
+        self,
+        name: str,
+        read: Callable[[], Awaitable[object]],
+        collect: Callable[[], Awaitable[Iterable[Family]]],
+    ) -> None:
+        """Show what `read` returns under ``/v1/<name>`` and on the page, and add the metrics of `collect`."""
+
+        async def show(_request: Request) -> Response:
+            return as_json(await read())
+
+        self._sections[name] = read
+        self._server.routes["GET", f"/v1/{name}"] = show
+        self.metrics.collectors.append(collect)
+
+    def wake(self) -> None:
+        """Show a change at once."""
+        self._live.wake()
+
+    async def run(self) -> None:
+        """Serve until cancelled."""
+        self._driver.observers += self._observers
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._live.run)
+            nursery.start_soon(self._server.run)
+
+
+async def _describe(_request: Request) -> Response:
+    return Response((FOLDER / "openapi.json").read_bytes(), content_type=JSON)

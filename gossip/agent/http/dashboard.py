@@ -1,0 +1,37 @@
+"""The page that shows the cluster: one static file, which a browser may only use as it is."""
+
+from __future__ import annotations
+
+import re
+from base64 import b64encode
+from functools import cache
+from hashlib import sha256
+from pathlib import Path
+
+from gossip.agent.http.message import Request, Response
+
+FOLDER = Path(__file__).parent
+HTML = "text/html; charset=utf-8"
+_INLINE = re.compile(r"<(script|style)>(.*?)</\1>", re.DOTALL)
+
+
+async def show_page(_request: Request) -> Response:
+    """Answer with the page."""
+    return _page()
+
+
+@cache
+def _page() -> Response:
+    """Return the page; its policy admits its own script and style by their hashes, and nothing else."""
+    text = (FOLDER / "dashboard.html").read_text("utf-8")
+    hashes = {kind: _hash(content) for kind, content in _INLINE.findall(text)}
+    policy = (
+        f"default-src 'none'; script-src {hashes['script']}; style-src {hashes['style']}; "
+        "connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
+        "require-trusted-types-for 'script'; trusted-types 'none'"
+    )
+    return Response(text.encode(), content_type=HTML, headers=(("Content-Security-Policy", policy),))
+
+
+def _hash(content: str) -> str:
+    return f"'sha256-{b64encode(sha256(content.encode()).digest()).decode()}'"

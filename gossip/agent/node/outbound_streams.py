@@ -1,0 +1,136 @@
+"""Opens the outgoing TCP streams that the node requests: push/pulls, fallback pings and joins."""
+
+import errno
+import logging
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Protocol
+
+import trio
+
+from gossip.agent.log.exceptions import Bugs
+from gossip.agent.node.join import Apply, Joins
+from gossip.agent.node.streams import StreamHost, Streams
+from gossip.agent.node.symptoms import Symptoms
+from gossip.agent.node.transport import dial_error
+from gossip.errors import RemoteProtocolError
+from gossip.serf.effects import JoinEffect
+from gossip.swim.effects import OpenPushPull, OpenStreamPing
+from gossip.wire.address import Address
+from gossip.wire.messages import Ack, PushPull
+
+MAX_OUTGOING_STREAMS = 64
+"""Maximum number of concurrent outgoing streams. It is reached only if peers have stopped responding."""
+
+NO_LISTENER_ERRNOS = frozenset((errno.ECONNREFUSED, errno.EHOSTUNREACH))
+"""The errors with which a host or the network reports that no agent is listening at an address."""
+
+log = logging.getLogger("gossip.agent")
+
+
+class OutgoingHost(StreamHost, Protocol):
+    """The part of the driver's interface that `OutgoingStreams` uses."""
+
+    symptoms: Symptoms
+
+    @property
+    def apply(self) -> Apply:
+        """A function that runs a command on the node and carries out its effects."""
+
+
+class OutgoingStreams:
+    """Runs each outgoing stream as a background task in `nursery`, which the driver sets while it runs."""
+
+    def __init__(self, host: OutgoingHost, streams: Streams, default_port: int) -> None:
+        self.nursery: trio.Nursery | None = None
+        self.count = 0  # streams currently open, excluding those for joins
+        self.skipped = 0  # streams not opened because the limit was reached
+        self.joins = Joins(host.node.name, default_port, self._exchange_for_join, host.apply)
+        self._host = host
+        self._streams = streams
+        self._bugs = Bugs()
+
+    def carry_out(self, effect: OpenPushPull | OpenStreamPing) -> None:
+        """Open the stream that `effect` requests, unless too many streams are open."""
+        if self.count >= MAX_OUTGOING_STREAMS:
+            self.skipped += 1
+            if isinstance(effect, OpenStreamPing):  # report it, or the node would blame the peer
+                self._ping_failed(effect, "too many streams are open")
+            return
+        self.count += 1
+        if isinstance(effect, OpenPushPull):
+            self._start(partial(self._anti_entropy, effect))
+        else:
+            self._start(partial(self._ping, effect))
+
+    def join(self, effect: JoinEffect) -> None:
+        """Carry out a join effect. `gossip.serf.join` limits how many of these run at once."""
+        self.joins.carry_out(effect, self._start)
+
+    async def push_pull(self, to: Address, *, join: bool, replay: bool = False) -> PushPull:
+        """Exchange full state with the node at `to`, then merge the peer's state and return it.
+
+        Raises:
+            OSError: the connection could not be opened, or was lost.
+            RemoteProtocolError: the peer's state is malformed, or its protocol versions are incompatible.
+            trio.TooSlowError: the exchange took longer than the stream timeout.
+        """
+        reply = await self._streams.exchange(to, lambda: self._host.node.own_state(join=join))
+        if not isinstance(reply, PushPull):
+            raise RemoteProtocolError(f"answered a push/pull with {type(reply).__name__}")
+        peer = self._host.node.swim.table.name_at.get(to) or str(to)
+        await self._host.merge(reply, initiated=True, replay=replay, peer=peer)
+        return reply
+
+    def _start(self, task: Callable[[], Awaitable[None]]) -> None:
+        assert self.nursery is not None
+        self.nursery.start_soon(self._run_and_log_errors, task)
+
+    async def _run_and_log_errors(self, task: Callable[[], Awaitable[None]]) -> None:
+        try:
+            await task()
+        except* Exception as group:
+            self._bugs.report("outgoing stream", group, "the stream is closed")
+
+    async def _anti_entropy(self, effect: OpenPushPull) -> None:
+        """Carry out `OpenPushPull`.
+
+        Connection errors are only logged; the failure detector handles dead peers.
+        """
+        try:
+            await self.push_pull(effect.to, join=effect.join, replay=True)
+        except RemoteProtocolError as error:
+            self._host.complain(str(effect.to), str(error))
+        except (OSError, trio.TooSlowError) as error:
+            extra = {"member": effect.node, "reason": dial_error(error, effect.to)}
+            log.debug("push/pull failed", extra=extra)
+        finally:
+            self.count -= 1
+
+    async def _ping(self, effect: OpenStreamPing) -> None:
+        """Carry out `OpenStreamPing`. A timeout is not reported, because the node has its own deadline."""
+        try:
+            with trio.move_on_at(effect.deadline):
+                reply = await self._streams.exchange(effect.to, effect.ping, partial(self._accepted, effect))
+                if isinstance(reply, Ack) and reply.seq == effect.seq:
+                    self._host.apply(lambda node, now: node.stream_ping_answered(effect.seq, now))
+        except (OSError, RemoteProtocolError, trio.TooSlowError) as error:
+            reason = dial_error(error, effect.to)
+            refused = isinstance(error, OSError) and error.errno in NO_LISTENER_ERRNOS
+            self._ping_failed(effect, reason, refused=refused)
+            log.debug("stream ping failed", extra={"member": effect.node, "reason": reason})
+        finally:
+            self.count -= 1
+
+    def _accepted(self, ping: OpenStreamPing) -> None:
+        self._host.apply(lambda node, now: node.stream_ping_accepted(ping.seq, now))
+
+    def _ping_failed(self, ping: OpenStreamPing, reason: str, *, refused: bool = False) -> None:
+        self._host.apply(lambda node, now: node.stream_ping_failed(ping.seq, reason, now, refused=refused))
+
+    async def _exchange_for_join(self, to: Address, *, replay: bool) -> PushPull:
+        try:
+            return await self.push_pull(to, join=True, replay=replay)
+        except RemoteProtocolError as error:
+            self._host.symptoms.complaint(str(to), str(error), self._host.now())
+            raise

@@ -1,0 +1,187 @@
+"""Opens what an agent needs before it runs: files, sockets, keys, and the node.
+
+Everything is open or nothing is: a failure leaves no socket behind.
+"""
+
+from collections.abc import Mapping
+from contextlib import ExitStack
+from pathlib import Path
+from random import Random
+from time import time
+from typing import TYPE_CHECKING, NamedTuple
+
+import trio
+from msgspec.structs import replace
+
+from gossip.agent.config.endpoint import HTTP_PORT, parse_listener
+from gossip.agent.config.settings import AgentConfig
+from gossip.agent.config.systemd_unit import saved_keyring_path
+from gossip.agent.ipc.listener import (
+    RpcListener,
+    open_rpc_listener,
+    open_tcp_listener,
+    open_unix_listener,
+)
+from gossip.agent.keys import configured_keys
+from gossip.agent.node.advertise import own_address
+from gossip.agent.node.driver import Driver
+from gossip.agent.node.envelope import Envelope
+from gossip.agent.node.interfaces import (
+    UNSPECIFIED,
+    address_of_interface,
+    check_interface,
+    interface_addresses,
+)
+from gossip.agent.node.resolve import resolve
+from gossip.agent.node.transport import Transport, open_transport
+from gossip.agent.state.saved_keyring import restore_keyring
+from gossip.errors import ConfigError, GossipError, StartError
+from gossip.serf.config import SerfConfig
+from gossip.serf.node import LocalMember, SerfNode
+from gossip.serf.saved_state import FIRST_START
+from gossip.swim.config import SwimConfig
+from gossip.swim.incarnation import first_incarnation
+from gossip.wire.address import Address, pack_address, pack_mapped_address
+from gossip.wire.keyring import Keyring
+
+if TYPE_CHECKING:
+    from gossip.agent.flight_recorder import FlightRecorder
+    from gossip.agent.state.snapshot import SnapshotFile
+
+
+class Opened(NamedTuple):
+    """The parts of an agent before it runs."""
+
+    driver: Driver
+    flight_recorder: "FlightRecorder | None"
+    rpc: RpcListener | None
+    control: RpcListener | None
+    http: RpcListener | None
+    snapshot: "SnapshotFile | None"
+
+
+async def open_agent_parts(config: AgentConfig, environ: Mapping[str, str] = {}) -> Opened:
+    """Open all files and sockets, and create the node. A systemd unit names a saved keyring in `environ`.
+
+    Raises:
+        ConfigError, StartError: one of them cannot be opened; none is left open.
+    """
+    rpc = control = http = snapshot = None
+    envelope = _envelope(config, _keyring(config, saved_keyring_path(environ)))
+    with ExitStack() as opened:
+        if config.snapshot_path:
+            from gossip.agent.state.snapshot import open_snapshot  # most agents have none
+
+            path, rejoin = Path(config.snapshot_path), config.rejoin_after_leave
+            snapshot = open_snapshot(path, config.node_name, rejoin=rejoin)
+            opened.callback(snapshot.close)
+        transport, me = await _open_gossip(config)
+        opened.callback(transport.close)
+        if config.rpc_endpoint:
+            rpc = await open_rpc_listener(config.rpc_endpoint)
+            opened.callback(rpc.close)
+        if config.control:
+            control = await open_unix_listener(Path(config.control), "control", "--control")
+        if config.http:
+            http = await open_tcp_listener(parse_listener(config.http, HTTP_PORT), "http", "--http")
+            opened.callback(http.close)
+        opened.pop_all()
+    saved = snapshot.snapshot.saved if snapshot is not None else FIRST_START
+    settings = serf_config(config, envelope.overhead)
+    node = SerfNode(settings, me, rng=Random(), now=trio.current_time(), saved=saved)
+    flight_recorder = None
+    if config.record or config.control:
+        from gossip.agent.flight_recorder import FlightRecorder  # most agents do without
+
+        flight_recorder = FlightRecorder(Path(config.record_dir))
+        if config.record:
+            node = flight_recorder.record(node)
+    driver = Driver(node, transport, envelope, rpc.port if rpc is not None else 0)
+    if flight_recorder is not None:
+        driver.on_bug = flight_recorder.show_bug
+    if snapshot is not None:
+        driver.observers.append(snapshot.observe)
+    return Opened(driver, flight_recorder, rpc, control, http, snapshot)
+
+
+def serf_config(config: AgentConfig, packet_overhead: int) -> SerfConfig:
+    """Return the core's parameters: the profile's, and those that were set individually.
+
+    Args:
+        config: The agent's settings.
+        packet_overhead: Bytes that encryption and label add to a datagram.
+    """
+    swim: SwimConfig = getattr(SwimConfig, config.profile)()
+    return SerfConfig(
+        swim=replace(swim, packet_overhead=packet_overhead),
+        broadcast_timeout=config.broadcast_timeout,
+        reconnect_interval=config.reconnect_interval,
+        reconnect_timeout=config.reconnect_timeout,
+        tombstone_timeout=config.tombstone_timeout,
+        disable_coordinates=config.disable_coordinates,
+        user_event_size_limit=config.user_event_size_limit,
+        query_size_limit=config.query_size_limit,
+        query_response_size_limit=config.query_response_size_limit,
+    )
+
+
+def _envelope(config: AgentConfig, keyring: Keyring | None) -> Envelope:
+    return Envelope(
+        compress=config.profile == "wan" and not config.disable_compression,  # a lan is faster than LZW
+        keyring=keyring,
+        label=config.label_bytes,
+        check_label=not config.skip_inbound_label_check,
+    )
+
+
+def _keyring(config: AgentConfig, saved: Path | None) -> Keyring | None:
+    keys = configured_keys(config)
+    if saved is not None and (restored := restore_keyring(saved, keys)) is not None:
+        return restored
+    return Keyring(keys) if keys else None
+
+
+async def _open_gossip(config: AgentConfig) -> tuple[Transport, LocalMember]:
+    """Open the gossip sockets and decide which address to announce."""
+    bind = config.bind_endpoint
+    if config.interface:
+        check_interface(config.interface)
+    host = await _lookup("bind", bind.host)
+    if config.interface:
+        host = address_of_interface(interface_addresses(), config.interface, host)
+    transport = open_transport(host, bind.port)
+    try:
+        shown = await _advertised(config, transport.address)
+    except GossipError:
+        transport.close()
+        raise
+    is_chosen = not config.advertise and transport.address.host in UNSPECIFIED
+    return transport, LocalMember(
+        config.node_name,
+        pack_mapped_address(shown.host) if is_chosen else pack_address(shown.host),
+        shown.port,
+        config.tags,
+        config.protocol,
+        first_incarnation(time()),
+    )
+
+
+async def _advertised(config: AgentConfig, bound: Address) -> Address:
+    """Return the address that peers are told for `bound`."""
+    if (advertise := config.advertise_endpoint) is not None:
+        host = await _lookup("advertise", advertise.host)
+        if host in UNSPECIFIED:
+            raise ConfigError(f"cannot advertise {host}: peers could not reach it (see --advertise)")
+        return Address(host, advertise.port or bound.port)
+    if bound.host in UNSPECIFIED:
+        seeds = (*config.start_join, *config.retry_join)
+        host = await own_address(interface_addresses(), seeds, bound.port, ipv6=":" in bound.host)
+        return Address(host, bound.port)
+    return bound
+
+
+async def _lookup(key: str, host: str) -> str:
+    try:
+        return (await resolve(host, 0))[0].host
+    except OSError as error:
+        raise StartError(f"cannot use {key} address {host}: {error}") from None

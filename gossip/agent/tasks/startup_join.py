@@ -1,0 +1,170 @@
+"""Joining at the start: `--join` once, `--retry-join` until it works (docs/protocol 8.3; Serf `command.go`).
+
+The core decides whether and when to try again; this module informs the user, and stops an agent that may not
+run without a cluster. It does the same for members of the last run, which the core contacts on its own.
+"""
+
+import logging
+from collections.abc import Sequence
+from ipaddress import ip_address
+from typing import TYPE_CHECKING
+
+import trio
+
+from gossip.agent.config.endpoint import GOSSIP_PORT, Endpoint, parse_seed
+from gossip.agent.log.rate_limit import Complaints
+from gossip.agent.node.interfaces import UNSPECIFIED
+from gossip.agent.process_tuning import tidy_up
+from gossip.agent.readiness import announce_ready
+from gossip.serf.effects import Effect, JoinEnded
+from gossip.settings.duration import Seconds
+
+if TYPE_CHECKING:
+    from gossip.agent.agent import Agent
+
+REJOIN_PATIENCE = 30.0
+"""Seconds until an agent reports that no member of its last run has answered."""
+
+FIRST_JOIN = 1.0
+"""Seconds for which an agent is not ready yet because the first attempt of `--retry-join` goes on. Restarted
+again before it knows anybody, it could not tell the load balancers."""
+JOIN_PATIENCE = 10.0
+"""Seconds in which a seed that does not answer is no cause for a warning: it may be starting, too."""
+
+log = logging.getLogger("gossip.agent")
+
+
+def report_start(agent: "Agent") -> None:
+    """Log where `agent` runs, and warn about anything that makes it unsafe or unreachable."""
+    config, driver = agent.config, agent.driver
+    me = driver.node.members()[0]
+    log.info(
+        "agent running",
+        extra={
+            "member": me.name,
+            "bind": driver.transport.address,
+            "advertise": me.address,
+            "rpc": agent.rpc_address or "off",
+            "encrypted": driver.is_encrypted,
+            "profile": config.profile,
+        }
+        | ({"key": driver.key_name} if driver.is_encrypted else {})
+        | ({"label": config.label} if config.label else {})
+        | ({"http": agent.site.address} if agent.site else {}),
+    )
+    if not driver.is_encrypted and not _is_loopback(driver.transport.address.host):
+        log.warning(
+            "gossip is not encrypted: anyone who can reach this address can join and forge members",
+            extra={"bind": driver.transport.address, "remedy": "--encrypt-file"},
+        )
+    if driver.transport.address.host in UNSPECIFIED and _is_loopback(me.address.host):
+        log.warning("no private address found: only this machine can reach the agent (use --advertise)")
+    if ":" in me.address.host and ip_address(me.address.host).is_link_local:
+        log.warning(
+            "a link-local address is announced, which no other member can reach",
+            extra={"advertise": me.address, "remedy": "--bind or --advertise another address"},
+        )
+    where = config.rpc_endpoint
+    if isinstance(where, Endpoint) and not config.rpc_auth and not _is_loopback(where.host):
+        log.warning(
+            "rpc is open to other machines without a token (--rpc-auth)", extra={"rpc": agent.rpc_address}
+        )
+
+
+def _port_hint(agent: "Agent", seeds: Sequence[str]) -> dict[str, object]:
+    """Return the remedy of a log line if seeds are asked at another port than the usual one."""
+    port = agent.driver.transport.address.port
+    portless = [seed.host for text in seeds if not (seed := parse_seed(text, 0)).port]
+    if port == GOSSIP_PORT or not portless:
+        return {}
+    usual = Endpoint(portless[0], GOSSIP_PORT)
+    return {"remedy": f"a seed without a port is asked at ours, {port}, as in Serf: did you mean {usual}?"}
+
+
+def _is_loopback(host: str) -> bool:
+    return host in ("localhost", "::1") or host.startswith("127.")
+
+
+async def join_at_start(agent: "Agent") -> None:
+    """Join the configured seeds, then report that the agent is ready; stop it if it cannot join."""
+    config = agent.config
+    if config.start_join:
+        result = await agent.driver.join(config.start_join, replay=config.replay_on_join)
+        for error in result.errors:
+            log.warning("join failed", extra={"reason": error} | _port_hint(agent, config.start_join))
+        if not result.contacted:
+            log.error(
+                "cannot join the cluster: no seed answered", extra={"seeds": ",".join(config.start_join)}
+            )
+            agent.abort()
+            return
+        log.info("joined", extra={"contacted": result.contacted})
+    if config.retry_join and not agent.is_leaving:
+        retries = RetryJoin(agent)
+        agent.driver.observers.append(retries.observe)
+        agent.driver.apply(
+            lambda node, now: node.keep_joining(
+                config.retry_join,
+                replay=config.replay_on_join,
+                interval=config.retry_interval,
+                max_attempts=config.retry_max_attempts,
+                now=now,
+            )
+        )
+        with trio.move_on_after(FIRST_JOIN):
+            await retries.has_tried.wait()
+    announce_ready(config.ready_fd, agent.environ)
+    agent.ready.set()
+    tidy_up()
+
+
+async def report_rejoin(agent: "Agent") -> None:
+    """Log that members of the last run are contacted, and later whether the agent is still alone."""
+    node = agent.driver.node
+    past = len(node.saved_state().failed)
+    if not past:
+        return
+    log.info("rejoining the cluster of the last run", extra={"members": past})
+    await trio.sleep(REJOIN_PATIENCE)
+    if node.count_alive() == 1 and not agent.is_leaving:
+        log.warning(
+            "cannot rejoin the cluster: still asking",
+            extra={"members": past, "after": Seconds(REJOIN_PATIENCE)},
+        )
+
+
+class RetryJoin:
+    """Follows the attempts of the retry-join."""
+
+    def __init__(self, agent: "Agent") -> None:
+        self.has_tried = trio.Event()
+        self._agent = agent
+        self._attempts = 0
+        self._began = trio.current_time()
+        self._complaints = Complaints()  # the first agent of a cluster may try for ever
+
+    def observe(self, effects: Sequence[Effect], _now: float) -> None:
+        """Process a batch of the node's effects."""
+        for effect in effects:
+            if isinstance(effect, JoinEnded) and effect.is_retry:
+                self._report(effect)
+                self.has_tried.set()
+
+    def _report(self, ended: JoinEnded) -> None:
+        if ended.others:
+            log.info("joined", extra={"contacted": ended.contacted})
+            return
+        self._attempts += 1
+        reason = "; ".join(ended.errors) or "only this agent itself answered"
+        if ended.gave_up:
+            log.error(
+                "cannot join the cluster: giving up", extra={"attempts": self._attempts, "reason": reason}
+            )
+            self._agent.abort()
+            return
+        now = trio.current_time()
+        is_early = now < self._began + JOIN_PATIENCE
+        if (held := self._complaints.admit(f"{is_early} {reason}", now)) is not None:
+            fields = {"after": Seconds(ended.retry_in), "reason": reason, "withheld": held}
+            fields |= _port_hint(self._agent, self._agent.config.retry_join)
+            log.log(logging.INFO if is_early else logging.WARNING, "join failed: retrying", extra=fields)

@@ -1,0 +1,33 @@
+"""``gossip explain``: why a member is suspected or failed, and who reported it."""
+
+import click
+
+from gossip.cli.go_flags import SerfCommand
+from gossip.cli.output import format_option, show_json
+from gossip.cli.rpc_options import agent_options, connected
+from gossip.errors import CommandFailedError
+from gossip.escape import one_line, printable
+
+
+@click.command(cls=SerfCommand)
+@click.argument("name")
+@format_option
+@agent_options
+def explain(name: str, output_format: str, rpc_addr: str, rpc_auth: str) -> None:
+    """Tell why the member NAME was suspected, failed or came back, and who said so.
+
+    The agent tells what it saw itself and what it was told; another agent may have seen it otherwise.
+    """
+    from gossip.cli.explain_format import as_json, tell
+
+    doing = f"explaining {one_line(name)}"
+    unsupported = "keeps no evidence: it is Serf's, or an older gossip agent"
+    with connected(rpc_addr, rpc_auth, doing=doing, unsupported=unsupported) as client:
+        explanation = client.explain(name)
+    if not explanation.is_known and not explanation.entries:
+        raise CommandFailedError(f"Error {doing}: no member has this name (see 'gossip members')")
+    if output_format == "json":
+        show_json(as_json(explanation))
+    else:
+        for line in tell(explanation):
+            click.echo(printable(line))

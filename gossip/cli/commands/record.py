@@ -1,0 +1,130 @@
+"""``gossip record``: get an agent's flight recording, and read recordings of any earlier version."""
+
+from pathlib import Path
+
+import click
+
+from gossip.cli.finite_range import FiniteRange
+from gossip.cli.go_flags import SerfCommand
+from gossip.cli.output import format_option, show_json
+from gossip.cli.output_file import OutputFile
+from gossip.errors import CommandFailedError, ConfigError, os_reason
+from gossip.escape import one_line, printable
+
+DUMP_PATH = "/v1/record/dump"
+
+
+class RecordGroup(SerfCommand, click.Group):
+    """The sub-commands, with flags in both spellings."""
+
+
+@click.group(cls=RecordGroup, no_args_is_help=False)
+def record() -> None:
+    """Get the recording of an agent that runs with --record, and read recordings of any earlier version."""
+
+
+@record.command(cls=SerfCommand)
+@click.argument("file", type=OutputFile(), required=False)
+@click.option(
+    "--control",
+    metavar="PATH",
+    envvar="GOSSIP_CONTROL",
+    show_envvar=True,
+    help="The agent's control socket, as given to the agent with --control.",
+)
+def dump(*, file: Path | None, control: str | None) -> None:
+    """Write what the agent remembers to FILE, for 'gossip sim replay-recording'.
+
+    Without FILE the name is made of the node's name and the time. A file that is there already is replaced.
+    """
+    from gossip.cli.control_client import ask_control
+    from gossip.recording.framing import RecordingError
+    from gossip.recording.recording import (
+        MAX_RECORDING_BYTES,
+        decode_recording,
+        recording_name,
+        write_recording,
+    )
+
+    if not control:
+        raise ConfigError(
+            "the path of the agent's control socket is unknown: give --control PATH, or GOSSIP_CONTROL"
+        )
+    data = ask_control(control, "POST", DUMP_PATH, most=MAX_RECORDING_BYTES)
+    try:
+        recording = decode_recording(data)
+    except RecordingError as error:
+        reason = one_line(str(error))
+        raise CommandFailedError(f"the agent at {control} sent no recording: {reason}") from None
+    path = file or Path(recording_name(recording.node, recording.at))
+    try:
+        write_recording(path, data)
+    except OSError as error:
+        raise CommandFailedError(f"cannot write {path}: {os_reason(error)}") from None
+    click.echo(f"{path}: {len(data)} bytes")
+
+
+file_argument = click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+until_option = click.option(
+    "--until",
+    type=FiniteRange(min=0),
+    metavar="SECONDS",
+    help="Stop this long after the first input.",
+)
+
+
+@record.command(cls=SerfCommand)
+@file_argument
+@until_option
+@click.option("--member", metavar="NAME", help="Only what happened to this member, and what led to it.")
+def show(*, file: Path, until: float | None, member: str | None) -> None:
+    """List the inputs in FILE, and what happened to members."""
+    from gossip.cli.record_format import Narrator, headline, reading
+
+    with reading(file) as recording:
+        click.echo(headline(recording))
+        narrator = Narrator(recording, member)
+        for step in recording.steps(until):
+            narrator.show(step)
+
+
+@record.command(cls=SerfCommand)
+@file_argument
+@click.option("--start", is_flag=True, help="The table before the first input.")
+@until_option
+@format_option
+def members(*, file: Path, start: bool, until: float | None, output_format: str) -> None:
+    """Show the member table at the end of FILE."""
+    from gossip.cli.commands.members import members_json, show_members
+    from gossip.cli.record_format import reading, rows_of
+    from gossip.recording.events import apply_events
+
+    with reading(file) as recording:
+        table = recording.first_table()
+        for step in () if start else recording.steps(until):
+            apply_events(table, step.effects)
+        rows = rows_of(table.values())
+    if output_format == "json":
+        show_json({"members": members_json(rows)})
+    else:
+        show_members(rows)
+
+
+@record.command(cls=SerfCommand)
+@file_argument
+@click.argument("name")
+@format_option
+def explain(*, file: Path, name: str, output_format: str) -> None:
+    """Tell why the member NAME was suspected, failed or came back, as 'gossip explain' does."""
+    from gossip.cli.explain_format import as_json, tell
+    from gossip.cli.record_format import case_of, reading
+
+    with reading(file) as recording:
+        case = case_of(name, recording)
+    if not case.is_known and not case.entries:
+        raise CommandFailedError(f"{file} has no member {one_line(name)} (see 'gossip record members')")
+    if output_format == "json":
+        show_json(as_json(case))
+    else:
+        for line in tell(case):
+            click.echo(printable(line))

@@ -1,0 +1,1 @@
+"""The `gossip sim` commands, and how they present a simulated run."""

@@ -1,0 +1,304 @@
+"""Serializes and restores a node's complete state, for exact replay by the version that wrote it.
+
+This does not use pickle, because a recording may come from an untrusted source and loading it must not run
+code. `gossip.recording.allowed_types` lists the classes and methods that are allowed. The reader only creates
+instances of those classes, sets their fields and binds those methods. It never calls a function named in the
+file.
+
+The state includes every object that is reachable from the node, even the random number generator. It is a
+stream of msgpack rows. The first row lists the field names of each class. Then comes one row per mutable
+object, in breadth-first order starting from the node.
+
+A reference to a mutable object is written as that object's number, so shared objects remain shared after
+loading. Immutable values are written inline. Equal states always produce equal bytes, regardless of how they
+were reached.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from enum import Enum
+from hashlib import blake2b
+from itertools import chain, islice
+from random import Random
+from types import BuiltinMethodType, MethodType
+from typing import cast
+
+from msgspec import Struct, convert
+from msgspec.structs import astuple, replace
+
+from gossip.recording.allowed_types import (
+    DICT,
+    ENUMS_BY_NAME,
+    KIND,
+    LIST,
+    METHOD,
+    METHODS,
+    NUMBERED,
+    PARTS_BY_NAME,
+    PLAIN,
+    RANDOM,
+    SLOTS,
+    TUPLE,
+    VALUES_BY_NAME,
+)
+from gossip.recording.framing import (
+    OtherVersionError,
+    RecordingError,
+    as_recording_error,
+    pack_row,
+    plain_scalar,
+    unpack_rows,
+)
+from gossip.recording.redaction import redacted, redacted_incoming
+from gossip.serf.config import SerfConfig
+from gossip.serf.effects import QueryAnswered
+from gossip.serf.node import LocalMember, SerfNode
+from gossip.serf.queries import IncomingQuery
+from gossip.swim.config import SwimConfig
+from gossip.swim.dissemination import Broadcast
+from gossip.swim.effects import MessageRejected, SendPacket
+
+MAX_OBJECTS = 2**20
+"""Maximum number of objects in a state. A cluster of 16,384 members needs about 5% of this."""
+MIN_DURATION, MAX_DURATION = 0.001, 1e9
+"""The allowed range, in seconds, of durations in a loaded configuration.
+
+The real values range from 100 ms to ten years.
+"""
+WITHOUT_TIMER = frozenset(("reconnect_interval", "reconnect_timeout", "tombstone_timeout"))
+"""Durations that may be below the minimum, as they may in the settings, because no timer is set from them."""
+MAX_CONFIG_INT = 2**22
+"""The largest integer allowed in a loaded configuration. The largest real value is `buffered_bytes`."""
+DIGEST_BYTES = 16
+
+
+def digest(state: bytes) -> bytes:
+    """Return a short hash of a serialized state, for checking whether two states are equal."""
+    return blake2b(state, digest_size=DIGEST_BYTES).digest()
+
+
+def dump_state(node: SerfNode) -> bytes:
+    """Serialize the complete state of `node`, without changing it or advancing its random number generator.
+
+    Raises:
+        TypeError: the node contains an object whose class is not listed in `gossip.recording.allowed_types`.
+        This is
+            a bug.
+    """
+    return _StateWriter().write(node)
+
+
+def load_state(state: bytes) -> SerfNode:
+    """Restore a node from the output of `dump_state`.
+
+    Raises:
+        OtherVersionError: the state was written by a version whose classes have different fields.
+        RecordingError: the data is corrupt or malicious.
+    """
+    with as_recording_error("the state is corrupt"):
+        rows = list(islice(unpack_rows(state), MAX_OBJECTS + 2))
+        if len(rows) < 2:
+            raise RecordingError("the state is empty")
+        if len(rows) > MAX_OBJECTS + 1:
+            raise RecordingError(f"the state has more than {MAX_OBJECTS} objects")
+        objects = convert(rows[1:], list[list[object]], builtin_types=(bytes,))
+        _check_fields(rows[0], {str(row[0]) for row in objects})
+        node = _StateReader(objects).read()
+    if not isinstance(node, SerfNode):
+        raise RecordingError(f"the state contains a {type(node).__name__} instead of a node")
+    return node
+
+
+class _StateWriter:
+    """Numbers the mutable objects in the order of discovery, and writes one row for each."""
+
+    def __init__(self) -> None:
+        self._found: list[object] = []
+        self._number: dict[int, int] = {}
+        self._fields: dict[str, Sequence[str]] = {}
+
+    def write(self, node: SerfNode) -> bytes:
+        self._refer(node)
+        rows = [pack_row(self._row(obj)) for obj in self._found]  # the list grows during the iteration
+        fields = [[name, *names] for name, names in sorted(self._fields.items())]
+        return b"".join((pack_row(fields), *rows))
+
+    def value(self, value: object) -> object:
+        kind = type(value)
+        if kind in PLAIN:
+            return value
+        if kind in NUMBERED:
+            return self._refer(value)
+        return self._tagged(value)
+
+    def _tagged(self, value: object) -> object:
+        name = KIND.get(type(value), "")
+        if isinstance(value, tuple):
+            return [TUPLE, *self._values(value)]
+        if isinstance(value, Struct) and name:
+            self._fields.setdefault(name, value.__struct_fields__)
+            return [name, *self._values(astuple(_redacted_value(value)))]
+        if isinstance(value, Enum) and name:
+            return [name, value.name]
+        if isinstance(value, MethodType | BuiltinMethodType):
+            owner = value.__self__
+            if (type(owner).__name__, value.__name__) in METHODS:
+                return [METHOD, self._refer(owner), value.__name__]
+        return plain_scalar(value)
+
+    def _refer(self, obj: object) -> list[object]:
+        number = self._number.get(id(obj))
+        if number is None:
+            number = self._number[id(obj)] = len(self._found)
+            self._found.append(obj)
+        return [number]
+
+    def _row(self, obj: object) -> list[object]:
+        if isinstance(obj, list):
+            return [LIST, *self._values(obj)]
+        if isinstance(obj, dict):
+            return [DICT, *self._values(chain.from_iterable(obj.items()))]
+        if isinstance(obj, Random):
+            version, numbers, pending = obj.getstate()
+            return [RANDOM, version, pending, *numbers]
+        kind = type(obj)
+        names: Sequence[str] = SLOTS[kind] or tuple(sorted(vars(obj)))
+        self._fields.setdefault(kind.__name__, names)
+        fields = [getattr(obj, name) for name in names]
+        if kind is Broadcast:
+            fields[names.index("data")] = redacted(cast(Broadcast, obj).data)
+        return [kind.__name__, *self._values(fields)]
+
+    def _values(self, values: Iterable[object]) -> list[object]:
+        # Most values are scalars. Checking for them inline saves a function call per value.
+        return [value if type(value) in PLAIN else self.value(value) for value in values]
+
+
+def _redacted_value(value: Struct) -> Struct:
+    """Return a copy of `value` without the data that must not be recorded, such as encryption keys."""
+    if isinstance(value, SendPacket):
+        return replace(value, parts=tuple(map(redacted, value.parts)))
+    if isinstance(value, MessageRejected):
+        return replace(value, reason="")  # the reason may quote redacted bytes
+    if isinstance(value, IncomingQuery):
+        return redacted_incoming(value)
+    if isinstance(value, QueryAnswered):
+        return replace(value, payload=bytes(len(value.payload)))
+    return value
+
+
+class _StateReader:
+    """Restores objects in two passes, creating them and then setting their fields, to support cycles.
+
+    Most corrupt values raise an exception, which the caller converts to RecordingError. This class has
+    explicit checks only for dangerous values that would otherwise load without an error.
+    """
+
+    def __init__(self, rows: Sequence[list[object]]) -> None:
+        self._rows = rows
+        if sum(row[0] == RANDOM for row in rows) > 1:
+            # Each generator uses 2.5 kB of memory, but takes only ten bytes to declare in a file.
+            raise RecordingError("the state has more than one random generator")
+        self._objects = [self._make(str(row[0])) for row in rows]
+
+    def read(self) -> object:
+        for obj, row in zip(self._objects, self._rows, strict=True):
+            self._fill(obj, row[1:])
+        return self._objects[0]
+
+    def _value(self, raw: object) -> object:
+        if not isinstance(raw, list):
+            if type(raw) not in PLAIN or raw != raw:  # noqa: PLR0124 - detects NaN
+                raise RecordingError(f"the state contains the invalid value {raw!r:.40}")
+            return raw
+        tag, *rest = raw
+        if type(tag) is int and tag >= 0 and not rest:
+            return self._objects[tag]
+        values = [self._value(each) for each in rest]
+        if tag == TUPLE:
+            return tuple(values)
+        if tag == METHOD:
+            return _bound(*values)
+        if tag in VALUES_BY_NAME:
+            return _struct(VALUES_BY_NAME[tag], values)
+        if tag in ENUMS_BY_NAME:
+            return ENUMS_BY_NAME[tag][str(*values)]
+        raise RecordingError(f"the state contains the unknown type {tag!s:.40}")
+
+    def _make(self, kind: str) -> object:
+        if kind in _BUILT_IN:
+            return _BUILT_IN[kind]()
+        return object.__new__(PARTS_BY_NAME[kind])
+
+    def _fill(self, obj: object, row: list[object]) -> None:
+        if isinstance(obj, Random):
+            obj.setstate((row[0], tuple(row[2:]), row[1]))
+            return
+        values = [self._value(each) for each in row]
+        if isinstance(obj, list):
+            obj.extend(values)
+        elif isinstance(obj, dict):
+            obj.update(zip(values[::2], values[1::2], strict=True))
+        else:
+            for name, value in zip(_names(type(obj)), values, strict=True):
+                setattr(obj, name, value)
+
+
+_BUILT_IN: dict[str, Callable[[], object]] = {LIST: list, DICT: dict, RANDOM: lambda: Random(0)}
+
+
+def _struct(cls: type[Struct], values: list[object]) -> Struct:
+    fields = dict(zip(cls.__struct_fields__, values, strict=True))
+    if cls is SwimConfig or cls is SerfConfig:
+        _check_config(fields)
+    return cls(**fields)
+
+
+def _check_config(fields: Mapping[str, object]) -> None:
+    """Reject durations and counts that could keep the node busy forever during a replay."""
+    for name, value in fields.items():
+        minimum = 0.0 if name in WITHOUT_TIMER else MIN_DURATION
+        if isinstance(value, float) and not minimum <= value <= MAX_DURATION:
+            raise RecordingError(f"a duration in the configuration is out of range: {value} s")
+        if isinstance(value, int) and not 0 <= value <= MAX_CONFIG_INT:
+            raise RecordingError(f"a number in the configuration is out of range: {value}")
+
+
+def _bound(owner: object, name: object) -> object:
+    if (type(owner).__name__, name) not in METHODS:
+        raise RecordingError("the state refers to a method that is not allowed")
+    return getattr(owner, str(name))
+
+
+def _names(cls: type) -> Sequence[str]:
+    """Return the field names of `cls` in this version.
+
+    For a class without `__slots__`, the names are taken from its instance in a newly created node.
+    """
+    return SLOTS[cls] or _new_node_fields()[cls.__name__]
+
+
+def _new_node_fields() -> dict[str, Sequence[str]]:
+    if not _NEW_NODE_FIELDS:
+        writer = _StateWriter()
+        writer.write(SerfNode(SerfConfig(), LocalMember("new", bytes(4), 1), rng=Random(0), now=0.0))
+        _NEW_NODE_FIELDS.update(writer._fields)
+    return _NEW_NODE_FIELDS
+
+
+_NEW_NODE_FIELDS: dict[str, Sequence[str]] = {}
+
+
+def _check_fields(table: object, kinds: set[str]) -> None:
+    """Raise OtherVersionError if the recorded classes or their fields differ from this version's."""
+    declared = convert(table, list[list[str]])
+    fields = {names[0]: names[1:] for names in declared if names}
+    for name in fields.keys() | (kinds - {LIST, DICT, RANDOM}):
+        cls = PARTS_BY_NAME.get(name)
+        struct = VALUES_BY_NAME.get(name)
+        known = _names(cls) if cls else struct.__struct_fields__ if struct else None
+        if known is None:
+            raise OtherVersionError(f"there is no {name:.40} in this version")
+        if list(known) != fields.get(name):
+            raise OtherVersionError(f"{name:.40} has different fields in this version")

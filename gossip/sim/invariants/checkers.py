@@ -1,0 +1,405 @@
+"""Invariants of the protocol that must hold at all times, under any network fault.
+
+Each invariant is checked by its own `Observer`, which inspects the nodes from outside and raises
+`InvariantViolationError` on a violation. A checker has two opportunities to run. When a node emits an event,
+the checker examines only the data that the event concerns. Once per simulated second, it can examine whole
+tables.
+
+A *row* is one member's entry in a node's SWIM member table. The *owner* of a row is the member that the row
+describes. More invariants are in `gossip.sim.invariants.address_change` and `gossip.sim.invariants.leave`.
+"""
+
+from __future__ import annotations
+
+from math import ceil, exp, inf
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+
+from gossip.serf.effects import (
+    MemberFailed,
+    MemberJoined,
+    MemberLeaving,
+    MemberLeft,
+    MemberReaped,
+    MemberSuspected,
+    MemberUpdated,
+    SuspicionConfirmed,
+    SuspicionRefuted,
+    UserEventReceived,
+)
+from gossip.serf.members import MemberStatus
+from gossip.sim.driver import TIME_TOLERANCE
+from gossip.sim.errors import InvariantViolationError
+from gossip.sim.invariants.address_change import AddressChangeChecker
+from gossip.sim.invariants.leave import LeaveChecker
+from gossip.sim.observer import Observer
+from gossip.swim.detector import MAX_CHECKS
+from gossip.swim.member import Member
+from gossip.swim.reclaim import MAX_CLAIMS
+from gossip.wire.address import Address
+from gossip.wire.messages import MemberState
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from gossip.serf.effects import Effect
+    from gossip.serf.node import SerfNode
+    from gossip.sim.cluster import Cluster
+    from gossip.sim.host import Host
+    from gossip.swim.config import SwimConfig
+
+MEMBER_EVENTS = (
+    MemberJoined,
+    MemberUpdated,
+    MemberSuspected,
+    SuspicionConfirmed,
+    SuspicionRefuted,
+    MemberLeaving,
+    MemberLeft,
+    MemberFailed,
+)
+FIXED_TIMERS = 14
+"""Upper bound on a node's timers that are not tied to another member, such as gossip, probe and reap."""
+
+OVERDUE = 1.0
+"""Seconds by which an agent that is not paused may miss its next deadline."""
+
+
+def all_checkers(cluster: Cluster) -> list[Observer]:
+    """Return one instance of every invariant checker for `cluster`."""
+    return [
+        PrecedenceChecker(cluster),
+        AddressChangeChecker(cluster),
+        LamportChecker(cluster),
+        EventDeliveryChecker(),
+        LimitChecker(cluster),
+        TableConsistencyChecker(cluster),
+        SuspicionChecker(cluster),
+        RetransmitLimitChecker(cluster),
+        PacketRateChecker(cluster),
+        LeaveChecker(cluster),
+    ]
+
+
+class Row(Struct, frozen=True):
+    """A copy of a row of the SWIM member table. `member` refers to the live row, which keeps changing."""
+
+    member: Member
+    incarnation: int
+    state: MemberState
+    address: Address
+    meta: bytes
+
+    def __str__(self) -> str:
+        """Return the state, incarnation and address for an error message."""
+        return f"{self.state.name.lower()} at incarnation {self.incarnation} and {self.address}"
+
+
+class PrecedenceChecker(Observer):
+    """Checks SWIM's precedence rules in every node's member table.
+
+    - Within one incarnation, a member's state only advances from alive to suspect to dead.
+    - Within one incarnation, a member's metadata does not change.
+    - Only the member itself raises its incarnation.
+
+    There are two exceptions. Rows of dead and left members are deleted after a while, and a new row for the
+    same name may start in any state. A name that moves to another address may do so with any incarnation (see
+    `gossip.sim.invariants.address_change`).
+    """
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._rows: dict[tuple[str, str], Row] = {}
+        self._announced: dict[str, int] = {}  # each member's highest incarnation before its last restart
+
+    def started(self, host: Host, now: float) -> None:
+        """Discard the rows recorded for `host`, because a restarted agent has an empty table."""
+        for key in [key for key in self._rows if key[0] == host.name]:
+            del self._rows[key]
+
+    def stopped(self, host: Host, now: float) -> None:
+        """Record the highest incarnation that the stopping agent has announced."""
+        self._announced[host.name] = self._highest_incarnation(host.name)
+
+    def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
+        """Compare the row of each member named in `effects` with the previous copy of that row."""
+        for effect in effects:
+            if isinstance(effect, MEMBER_EVENTS):
+                self._check(host, effect.member.name, now)
+
+    def _check(self, host: Host, name: str, now: float) -> None:
+        assert host.node is not None
+        member = host.node.swim.table.by_name.get(name)
+        if member is None:
+            return
+        key = (host.name, name)
+        row = Row(member, member.incarnation, member.state, member.address, member.alive.meta)
+        before = self._rows.get(key)
+        self._rows[key] = row
+        if member.incarnation > self._highest_incarnation(name):
+            detail = f"{host.name} lists {name} at incarnation {member.incarnation}, which it never announced"
+            raise InvariantViolationError("only a member itself raises its incarnation", detail, now)
+        if before is not None and not _is_valid_transition(before, row):
+            detail = f"{host.name} listed {name} as {before}, then {row}"
+            raise InvariantViolationError(
+                "a member's state never regresses within an incarnation", detail, now
+            )
+        if before is not None and not _has_consistent_metadata(before, row):
+            detail = f"{host.name} listed {name} as {before}, then with different metadata"
+            raise InvariantViolationError("metadata never changes within an incarnation", detail, now)
+
+    def _highest_incarnation(self, name: str) -> int:
+        host = self._cluster.hosts.get(name)
+        present = host.node.swim.table.me.incarnation if host is not None and host.node is not None else 0
+        return max(present, self._announced.get(name, 0))
+
+
+def _is_valid_transition(before: Row, after: Row) -> bool:
+    if before.member is not after.member:
+        # Only the rows of dead and left members are ever deleted.
+        return before.member.state >= MemberState.DEAD
+    if before.address != after.address:
+        return True  # the member moved to another address
+    if after.incarnation != before.incarnation:
+        return after.incarnation > before.incarnation
+    return after.state >= before.state
+
+
+def _has_consistent_metadata(before: Row, after: Row) -> bool:
+    if before.member is not after.member or before.address != after.address:
+        return True
+    return before.incarnation != after.incarnation or before.meta == after.meta
+
+
+class LamportChecker(Observer):
+    """Checks that Lamport clocks, and the Lamport time of each member's status, never decrease.
+
+    An agent that restarts from a snapshot keeps its clocks. Without a snapshot, its clocks start over.
+    """
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._clocks: dict[str, tuple[int, ...]] = {}
+        self._statuses: dict[tuple[str, str], int] = {}
+
+    def started(self, host: Host, now: float) -> None:
+        """Discard the values recorded for `host`, except for clocks that a snapshot restores."""
+        if not host.from_snapshot:
+            self._clocks.pop(host.name, None)
+        for key in [key for key in self._statuses if key[0] == host.name]:
+            del self._statuses[key]
+
+    def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
+        """Check the status time of each member named in `effects`."""
+        for effect in effects:
+            if isinstance(effect, MemberReaped):
+                self._statuses.pop((host.name, effect.member.name), None)
+            elif isinstance(effect, MEMBER_EVENTS):
+                key = (host.name, effect.member.name)
+                ltime = effect.member.status_ltime
+                if ltime < self._statuses.get(key, 0):
+                    detail = f"{host.name} has {ltime} for {effect.member.name} after {self._statuses[key]}"
+                    raise InvariantViolationError("the Lamport time of a status never decreases", detail, now)
+                self._statuses[key] = ltime
+
+    def ticked(self, now: float) -> None:
+        """Check the Lamport clocks of all running nodes."""
+        for host in self._cluster.up():
+            assert host.node is not None
+            stats = host.node.stats()
+            clocks = tuple(int(stats[key]) for key in ("member_time", "event_time", "query_time"))
+            before = self._clocks.get(host.name, (1, 1, 1))
+            if any(later < earlier for later, earlier in zip(clocks, before, strict=True)):
+                detail = f"{host.name} has {clocks} after {before}"
+                raise InvariantViolationError("Lamport clocks never decrease", detail, now)
+            self._clocks[host.name] = clocks
+
+
+class EventDeliveryChecker(Observer):
+    """Checks that a node delivers each user event at most once, even across restarts from a snapshot."""
+
+    def __init__(self) -> None:
+        self._delivered: dict[str, set[tuple[int, str, bytes]]] = {}
+
+    def started(self, host: Host, now: float) -> None:
+        """Discard the events recorded for `host`, unless its agent starts from a snapshot."""
+        if not host.from_snapshot or host.name not in self._delivered:
+            self._delivered[host.name] = set()
+
+    def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
+        """Check that no user event in `effects` has been delivered before."""
+        for effect in effects:
+            if isinstance(effect, UserEventReceived):
+                event = (effect.event.ltime, effect.event.name, effect.event.payload)
+                if event in self._delivered[host.name]:
+                    detail = f"{host.name} received {event[1]!r} of time {event[0]} twice"
+                    raise InvariantViolationError("a user event is delivered at most once", detail, now)
+                self._delivered[host.name].add(event)
+
+
+class LimitChecker(Observer):
+    """Checks that every queue, table and timer heap stays within its limit and no deadline is overdue."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+
+    def ticked(self, now: float) -> None:
+        """Check the sizes and the next deadline of all running nodes."""
+        for host in self._cluster.up():
+            assert host.node is not None
+            for what, size, bound in _sizes(host.node):
+                if size > bound:
+                    detail = f"{host.name} has {size} {what}, at most {bound} allowed"
+                    raise InvariantViolationError("all sizes stay within their limits", detail, now)
+            self._check_deadline(host, host.node, now)
+
+    def _check_deadline(self, host: Host, node: SerfNode, now: float) -> None:
+        deadline = node.next_deadline()
+        if deadline == inf:
+            raise InvariantViolationError(
+                "a running node always has a timer", f"{host.name} has no timer", now
+            )
+        is_late = deadline < now + host.offset - host.cost - OVERDUE
+        if is_late and host.stall.is_running_timers and not host.is_ready:
+            detail = f"{host.name} should have been woken at {deadline - host.offset:.3f}"
+            raise InvariantViolationError("no deadline is overdue", detail, now)
+
+
+def _sizes(node: SerfNode) -> list[tuple[str, int, int]]:
+    swim, config, stats = node.swim, node.config, node.stats()
+    rows, members = len(swim.table), int(stats["members"])
+    relays, reclaims = len(swim.detector.relays), len(swim.reclaims)
+    checks = len(swim.detector.checks)
+    timers = FIXED_TIMERS + len(swim.view.suspicions) + relays + reclaims + 3 * members + 2 * checks
+    queues = [
+        (f"broadcasts in the {kind} queue", int(stats[f"{kind}_queue"]), config.max_queue_depth)
+        for kind in ("intent", "event", "query")
+    ]
+    return [
+        *queues,
+        (
+            "queued membership broadcasts",
+            len(swim.queue),
+            rows + 1,
+        ),  # one per member, plus the node's own refutation
+        ("rows in the SWIM table", rows, config.swim.max_members),
+        ("members", members, 2 * config.swim.max_members),
+        ("relayed pings", relays, config.swim.max_relays),
+        ("pending address changes", reclaims, MAX_CLAIMS),
+        ("checks", checks, MAX_CHECKS),
+        ("timers", len(swim.deadlines), timers),
+        ("points of local health", node.local_health, config.swim.awareness_max - 1),
+    ]
+
+
+class TableConsistencyChecker(Observer):
+    """Checks that a node's SWIM table, suspicion timers and Serf member list are consistent."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+
+    def ticked(self, now: float) -> None:
+        """Compare the tables within each running node."""
+        for host in self._cluster.up():
+            assert host.node is not None
+            self._compare(host.name, host.node, now)
+
+    def _compare(self, who: str, node: SerfNode, now: float) -> None:
+        swim = node.swim
+        for name, row in swim.table.by_name.items():
+            has_suspicion = name in swim.view.suspicions
+            if (row.state is MemberState.SUSPECT) is not has_suspicion:
+                detail = f"{who} lists {name} as {row.state.name.lower()}, suspicion: {has_suspicion}"
+                raise InvariantViolationError(
+                    "every suspect has a suspicion timer, and no other member", detail, now
+                )
+            member = node.member(name)
+            is_gone = member is not None and member.status in (MemberStatus.FAILED, MemberStatus.LEFT)
+            if member is not None and row.is_gone is not is_gone and row is not swim.table.me:
+                detail = f"{who} lists {name} as {row.state.name.lower()} and {member.status.name.lower()}"
+                raise InvariantViolationError("SWIM and Serf agree on which members are gone", detail, now)
+
+
+class SuspicionChecker(Observer):
+    """Checks how suspicions count their confirmations.
+
+    Each member may confirm a suspicion only once. Once a suspicion has all `k` confirmations, its timeout
+    must be the minimum.
+    """
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+
+    def ticked(self, now: float) -> None:
+        """Check the suspicions of all running nodes."""
+        for host in self._cluster.up():
+            assert host.node is not None
+            for name, suspicion in host.node.swim.view.suspicions.items():
+                reporters = [suspicion.reporter, *suspicion.confirmers]
+                if len(set(reporters)) < len(reporters) or len(suspicion.confirmers) > suspicion.k:
+                    detail = f"{host.name} counts {reporters} against {name}, with room for {suspicion.k}"
+                    raise InvariantViolationError("each confirmation counts once", detail, now)
+                lasts = suspicion.deadline - suspicion.started
+                if len(suspicion.confirmers) == suspicion.k and lasts > suspicion.minimum + TIME_TOLERANCE:
+                    detail = f"{host.name} gives {name} {lasts:g} s, not {suspicion.minimum:g} s"
+                    raise InvariantViolationError(
+                        "a fully confirmed suspicion has the minimum timeout", detail, now
+                    )
+
+
+class RetransmitLimitChecker(Observer):
+    """Checks that the retransmit limit matches the cluster size (3 times its logarithm on a LAN)."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+
+    def ticked(self, now: float) -> None:
+        """Compare each node's retransmit limit with the size of its member table."""
+        config = self._cluster.config.swim
+        for host in self._cluster.up():
+            assert host.node is not None
+            rows, limit = len(host.node.swim.table), host.node.retransmit_limit()
+            if not _is_correct_limit(limit, rows, config):
+                detail = f"{host.name} sends each broadcast {limit} times with {rows} members"
+                raise InvariantViolationError("the retransmit limit matches the cluster size", detail, now)
+
+
+def _is_correct_limit(limit: int, rows: int, config: SwimConfig) -> bool:
+    """Return whether `limit` is the correct retransmit limit for a table of `rows` members.
+
+    The check deliberately avoids logarithms, so that it does not repeat the formula under test.
+    """
+    if config.memberlist_gossip:  # the ceiling of log10(n + 1) is the number of digits of n
+        return limit == config.retransmit_mult * len(str(rows))
+    if config.retransmit_mult == 0:
+        return limit == 0
+    step = 4 / (3 * config.retransmit_mult)
+    return exp(step * (limit - 1)) < rows + 1 <= exp(step * limit) * (1 + TIME_TOLERANCE)
+
+
+class PacketRateChecker(Observer):
+    """Checks that a node sends no more packets per second than its timers and its replies account for."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        swim = cluster.config.swim
+        gossip = (ceil(1.0 / swim.gossip_interval) + 1) * swim.gossip_nodes
+        probes = (ceil(1.0 / swim.probe_interval) + 1) * (1 + swim.indirect_checks)
+        self._timer_allowance = gossip + probes
+        # Per host: packets sent, packets received, and packets received one tick earlier.
+        self._before: dict[int, tuple[int, int, int]] = {}
+
+    def ticked(self, now: float) -> None:
+        """Check how many packets each node sent during the last second.
+
+        A reply is sent at most one second after its request arrived, so the allowance for replies is based on
+        the packets received during the last two seconds.
+        """
+        for host in self._cluster.hosts.values():
+            sent, received, earlier = self._before.get(host.number, (0, 0, 0))
+            self._before[host.number] = (host.packets_sent, host.packets_received, received)
+            allowed = self._timer_allowance + 2 * (host.packets_received - earlier)
+            if host.packets_sent - sent > allowed:
+                detail = f"{host.name} sent {host.packets_sent - sent} packets in a second, {allowed} allowed"
+                raise InvariantViolationError("no broadcast storms", detail, now)

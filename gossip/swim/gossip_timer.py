@@ -1,0 +1,77 @@
+"""The gossip timer: sends queued broadcasts to a few members at each tick (SWIM section 4.1).
+
+Ticks fall on a fixed schedule, `phase + n * gossip_interval`, as they would with a free-running ticker. The
+timer is armed only while there is something to send. The tick number `n` is stored, so that a rounding error
+cannot make the same tick fire twice.
+"""
+
+from __future__ import annotations
+
+from math import floor
+from typing import TYPE_CHECKING
+
+from gossip.swim.timers import Timer
+
+if TYPE_CHECKING:
+    from gossip.swim.awareness import LocalHealth
+    from gossip.swim.config import SwimConfig
+    from gossip.swim.member import Member
+    from gossip.swim.member_table import MemberTable
+    from gossip.swim.piggyback import Piggyback
+    from gossip.swim.timers import Deadlines
+
+
+class GossipDue(Timer, frozen=True, gc=False):
+    """Fires when queued broadcasts should be sent. It is armed only while broadcasts are queued."""
+
+
+GOSSIP = GossipDue()
+
+
+class GossipTicker:
+    """Keeps the gossip timer armed while there are queued broadcasts and members to send them to."""
+
+    __slots__ = ("_config", "_deadlines", "_health", "_phase", "_piggyback", "_table", "_tick")
+
+    def __init__(
+        self,
+        config: SwimConfig,
+        table: MemberTable,
+        piggyback: Piggyback,
+        health: LocalHealth,
+        deadlines: Deadlines,
+        phase: float,
+    ) -> None:
+        self._config = config
+        self._table = table
+        self._piggyback = piggyback
+        self._health = health
+        self._deadlines = deadlines
+        self._phase = phase
+        self._tick = -1  # number of the last tick that was armed, counted from the phase
+
+    def arm(self, now: float) -> None:
+        """Arm the timer for the next tick if there is something to send. A lagging node skips ticks."""
+        if GOSSIP in self._deadlines or not self._piggyback.pending() or not self._has_targets(now):
+            return
+        interval = self._config.gossip_interval
+        next_tick = floor((now + self._health.lag_allowance(now) - self._phase) / interval) + 1
+        self._tick = max(next_tick, self._tick + 1)
+        self._deadlines.set(GOSSIP, self._phase + self._tick * interval)
+
+    def tick(self, now: float) -> None:
+        """Send one packet of broadcasts to each of a few members. Each packet is filled separately."""
+        is_random = self._config.memberlist_gossip
+        choose = self._table.choose if is_random else self._table.next_gossip_targets
+        for member in choose(self._config.gossip_nodes, lambda m: self._is_target(m, now)):
+            if not self._piggyback.gossip_to(member) or not self._piggyback.pending():
+                return  # do not advance the ring, so that the next tick starts with the next member
+
+    def _has_targets(self, now: float) -> bool:
+        return any(self._is_target(member, now) for member in self._table.by_name.values())
+
+    def _is_target(self, member: Member, now: float) -> bool:
+        if member is self._table.me:
+            return False
+        # Keep gossiping to dead and left members for a while, so that they can refute if they are alive.
+        return not member.is_gone or now - member.since <= self._config.gossip_to_the_dead

@@ -1,0 +1,1 @@
+"""The HTTP API on the control socket, which the `gossip-lb` commands call."""

@@ -1,0 +1,97 @@
+"""The text of commands that change something: what HAProxy does afterwards, and what would help.
+
+A balancer that has not been restarted since an upgrade responds without the newer keys.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import Any
+
+from lb.cli.format_status import backend_warnings, clock, paragraph
+
+GO_ON = "'gossip-lb release' goes on with the members as they are then"
+MAX_NAMES = 5
+"""Servers named in one paragraph; the others are counted."""
+NOT_REPORTED = "the running gossip-lb is too old to report the result; check with 'gossip-lb status'"
+
+
+def format_freeze(response: dict[str, Any]) -> str:
+    """Return how to end the freeze, and which servers get no requests."""
+    return "\n".join([*paragraph(f"frozen: {GO_ON}"), *_aftermath(response)])
+
+
+def format_release(response: dict[str, Any]) -> str:
+    """Return whether a freeze has ended, and whether HAProxy runs the desired configuration now."""
+    text = "released" if response["was_frozen"] else "it was not frozen"
+    if problem := response.get("problem"):
+        text += f", but HAProxy does not run the desired configuration: {problem}; see 'gossip-lb status'"
+    return "\n".join([*paragraph(text), *_aftermath(response)])
+
+
+def format_rollback(response: dict[str, Any]) -> str:
+    """Return which configuration HAProxy runs again, and which of its servers get no requests."""
+    about = f"{clock(response['at'])}, {response['reason']}"
+    lines = paragraph(f"HAProxy runs the file of change {response['id']} again ({about})")
+    return "\n".join([*lines, format_freeze(response)])
+
+
+def format_drain(response: dict[str, Any]) -> str:
+    """Return the result of a drain or undrain; balancers with the same result share a paragraph."""
+    member, is_drain = response["member"], response["drained"]
+    unreported = [{"name": name, "unknown": NOT_REPORTED} for name in response["at"]]
+    balancers: dict[tuple[str, str], list[str]] = defaultdict(list)
+    for outcome in response.get("balancers", unreported):
+        for result in _results(member, outcome, is_drain=is_drain):
+            balancers[result].append(outcome["name"])
+    texts = [
+        f"{fact} at {', '.join(names)}" + (f": {reason}" if reason else "")
+        for (fact, reason), names in balancers.items()
+    ]
+    rejected = response.get("rejected", [])
+    for title, names in (
+        ("no answer, told when they are back", [name for name in response["silent"] if name not in rejected]),
+        ("rejected the command, see 'drain refused' in their logs", rejected),
+        ("failed balancers whose HAProxy may still run, told when they are back", response.get("failed")),
+    ):
+        texts += [f"{title}: {', '.join(names)}"] if names else []
+    return "\n".join(line for text in texts for line in paragraph(text))
+
+
+def _results(member: str, outcome: dict[str, Any], *, is_drain: bool) -> list[tuple[str, str]]:
+    """Return each fact about `member` at one balancer, with its reason."""
+    if outcome["unknown"]:
+        return [(f"the result for {member} is unknown", outcome["unknown"])]
+    groups = outcome["groups"]
+    if not groups:
+        return [(f"{member} has no server", outcome["no_server"])]
+    verbs = (
+        ("gets no new requests", "still gets requests")
+        if is_drain
+        else ("gets no requests", "gets requests again")
+    )
+    subjects = [member] if len(groups) == 1 else [f"{member} ({_names(group)})" for group in groups]
+    return [
+        (f"{subject} {verbs[group['gets_requests']]}", _reason(group))
+        for subject, group in zip(subjects, groups, strict=True)
+    ]
+
+
+def _aftermath(response: dict[str, Any]) -> list[str]:
+    texts = [f"no requests for {_names(group)}: {_reason(group)}" for group in response.get("idle", ())]
+    return [*(line for text in texts for line in paragraph(text)), *backend_warnings(response)]
+
+
+def _reason(group: dict[str, Any]) -> str:
+    """Return the reason of a group; the command in it can be pasted if the group has one server."""
+    reason: str = group["reason"]
+    is_single = group["count"] == len(group["servers"]) == 1
+    return reason.replace("BACKEND/SERVER", group["servers"][0]) if is_single else reason
+
+
+def _names(group: dict[str, Any]) -> str:
+    names = group["servers"][:MAX_NAMES]
+    more = group["count"] - len(names)
+    if not names:
+        return f"{more} of its servers"
+    return ", ".join(names) + (f" and {more} more" if more else "")

@@ -1,0 +1,136 @@
+"""The text of ``gossip-lb status``: lines of at most 80 columns, unless a name alone is longer."""
+
+from __future__ import annotations
+
+from itertools import groupby
+from textwrap import TextWrapper
+from time import localtime, strftime
+from typing import Any
+
+from gossip.escape import one_line, printable
+
+WIDTH = 80
+MAX_NAME = 24
+"""A longer name has a line of its own, so that it can be copied."""
+MAX_CHANGES = 10
+TITLES = ("MEMBER", "GOSSIP", "HAPROXY", "SESSIONS", "SINCE")
+MILLISECONDS = 1000
+
+
+def tell(told: dict[str, Any], now: float) -> str:
+    """Return the answer of the balancer for a person; `now` is in seconds since 1970."""
+    lines = [*_state(told, now)]
+    for backend, servers in groupby(told["servers"], lambda server: server["backend"]):
+        lines += ["", f"backend {printable(backend)}", *_table(list(servers), now)]
+    if not told["servers"]:
+        lines += ["", "no servers"]
+    if changes := told["changes"][:MAX_CHANGES]:
+        lines += ["", "last changes", *(line for change in changes for line in _change(change))]
+    return "\n".join(lines)
+
+
+def age(moment: int, now: float) -> str:
+    """Return how long ago `moment` (ms since 1970) was, in its largest unit."""
+    seconds = max(0, int(now - moment / MILLISECONDS))
+    for unit, length in (("d", 86_400), ("h", 3600), ("m", 60)):
+        if seconds >= 2 * length:
+            return f"{seconds // length}{unit}"
+    return f"{seconds}s"
+
+
+def clock(moment: int) -> str:
+    """Return the local time of `moment` (ms since 1970), to the second."""
+    return strftime("%Y-%m-%d %H:%M:%S", localtime(moment / MILLISECONDS))
+
+
+def paragraph(text: str, first: str = "", rest: str = "  ") -> list[str]:
+    """Return hostile `text` in lines that fit, after `first` on the first one and `rest` on the others."""
+    words = TextWrapper(
+        WIDTH,
+        initial_indent=first,
+        subsequent_indent=rest,
+        break_long_words=False,
+        break_on_hyphens=False,
+    )
+    return words.wrap(one_line(text)) or [first.rstrip()]
+
+
+def _state(told: dict[str, Any], now: float) -> list[str]:
+    phase = told["phase"] or "starting"
+    lines = [f"{phase} for {age(told['since'], now)}"]
+    if frozen := told["frozen"]:
+        words = f"FROZEN for {age(frozen['since'], now)}: {frozen['reason']}; 'gossip-lb release' goes on"
+        lines = [*paragraph(words), *lines]
+    for title, text in (
+        ("waits for", told["waits_for"]),
+        ("do", told["remedy"]),
+        ("problem", told["problem"]),
+        ("requests at a frozen host may fail", told.get("obstacle", "")),
+        ("advice", told.get("advice", "")),
+    ):
+        lines += paragraph(f"{title}: {text}") if text else []
+    lines += backend_warnings(told)
+    for name, reason in told.get("refused", {}).items():
+        lines += paragraph(f"no server: {name}, because {reason}")
+    for name, since in told.get("drifted", {}).items():
+        lines += paragraph(
+            f"DRIFT: {name} has other servers for {age(since, now)}; run 'gossip-lb status' there"
+        )
+    present = {server["member"] for server in told["servers"]}
+    if absent := [name for name in told["drained"] if name not in present]:
+        lines += paragraph(f"drained by a person, and not in HAProxy now: {', '.join(absent)}")
+    return [*lines, *_agreement(told["digests"])]
+
+
+def backend_warnings(response: dict[str, Any]) -> list[str]:
+    """Return a warning for each backend in which no active server gets requests."""
+    if error := response.get("statistics_error"):
+        return paragraph(f"UNKNOWN: cannot read the state of the servers from HAProxy: {error}")
+    warnings = [
+        *(
+            f"NO SERVER: no request to backend {name} can be answered"
+            for name in response.get("unserved", ())
+        ),
+        *(f"BACKUP ONLY: backend {name} uses its backup servers" for name in response.get("on_backup", ())),
+    ]
+    return [line for warning in warnings for line in paragraph(warning)]
+
+
+def _agreement(digests: dict[str, str]) -> list[str]:
+    if len(set(digests.values())) == 1 and digests["plan"]:
+        return [f"file, worker and plan agree ({digests['plan'][:12]})"]
+    shown = ", ".join(f"{name} {digest[:12] or 'none'}" for name, digest in digests.items())
+    return [f"DIFFERS: {shown}"]
+
+
+def _table(servers: list[dict[str, Any]], now: float) -> list[str]:
+    rows = [TITLES, *(_cells(server, now) for server in servers)]
+    widths = [max(len(row[place]) for row in rows if len(row[0]) <= MAX_NAME) for place in range(len(TITLES))]
+    notes = ["NOTE", *("; ".join(server["notes"]) for server in servers)]
+    return [line for row, note in zip(rows, notes, strict=True) for line in _row(row, widths, note)]
+
+
+def _cells(server: dict[str, Any], now: float) -> tuple[str, ...]:
+    sessions = "?" if server["sessions"] is None else str(server["sessions"])
+    since = age(server["since"], now) if server["since"] else "?"
+    name = server["member"] + (f":{server['instance']}" if server.get("instance") else "")
+    return printable(name), server["gossip"], server["haproxy"] or "?", sessions, since
+
+
+def _row(cells: tuple[str, ...], widths: list[int], note: str) -> list[str]:
+    first: list[str] = []
+    if len(cells[0]) > MAX_NAME:
+        first, cells = [f"  {cells[0]}"], ("", *cells[1:])
+    line = "  " + "  ".join(map(str.ljust, cells, widths))
+    if not note:
+        return [*first, line.rstrip()]
+    if len(line) + 2 + len(note) <= WIDTH:
+        return [*first, f"{line}  {printable(note)}"]
+    return [*first, line.rstrip(), *paragraph(note, "      ", "      ")]
+
+
+def _change(change: dict[str, Any]) -> list[str]:
+    successor = f" by {change['successor']}" if change["successor"] else ""
+    said = f", said by {', '.join(change['said_by'])}" if change["said_by"] else ""
+    text = f"{change['server']} {change['what']}: {change['reason']}{successor}{said}"
+    return paragraph(f"{clock(change['at'])} {text}", "  ", "    ")

@@ -1,0 +1,233 @@
+"""The load balancer's agent: the gossip agent with a balancer beside it, in one nursery.
+
+Order of a start: the file is locked and created if necessary (a starter configuration) before gossip begins;
+HAProxy is started, adopted or looked for; then members enter as they appear. At the end the agent leaves
+first, while HAProxy still serves; HAProxy itself is stopped only on request.
+"""
+
+import logging
+import os
+import signal
+import traceback
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+
+import msgspec
+import trio
+
+from gossip.agent import service
+from gossip.agent.config.settings import AgentConfig
+from gossip.agent.log.handlers import LEVELS, logging_to_stderr
+from gossip.agent.readiness import check_ready_fd
+from gossip.agent.service import EXIT_FAILED, EXIT_LEFT, EXIT_USAGE
+from gossip.agent.tasks.signals import surviving_early_reloads
+from gossip.errors import ConfigError, GossipError
+from gossip.escape import one_line
+from lb.config import LbConfig
+from lb.config_loader import (
+    conflict_warnings,
+    explained_agent_config,
+    lb_warnings,
+    load_lb_config,
+    load_surroundings,
+)
+from lb.daemon.base_config import backends_by_service, lost_frontends, shares_file
+from lb.daemon.daemon import Daemon, make_supervisor, start_of, stop_haproxy
+from lb.daemon.fast_start import digest_settings, remember
+from lb.daemon.takeover_check import refuser
+from lb.embed import with_agent_listeners
+from lb.haproxy.api.client import HAProxy
+from lb.haproxy.config.managed_block import has_marks
+from lb.haproxy.files.config_file import ConfigFile
+from lb.haproxy.files.fallback_config import FallbackConfig
+from lb.haproxy.files.lock import DirectoryLock, LockedError
+from lb.haproxy.files.origin import FileOnDisk, read_from_disk
+from lb.haproxy.takeover.take_over import take_over
+from lb.peer_cache import read_view, seeds
+
+log = logging.getLogger("lb")
+
+PROGRAM = "gossip-lb"
+MAX_LOST = 20
+"""Lines for clients that are named when they are lost."""
+
+
+def prepare(config: LbConfig) -> None:
+    """Look at a file that somebody else wrote, and take it over if permitted; blocks.
+
+    Raises:
+        ConfigError: it may not be changed, or the directory cannot be used.
+        SwapError: no copy of it can be kept.
+    """
+    others, do = backends_by_service(config)
+    if others:
+        log.info("backends that take only services", extra={"backends": ",".join(others), "do": do})
+    file = ConfigFile(config.target, config.validator)
+    try:
+        trouble = file.open()
+    except LockedError:
+        raise
+    except ConfigError as error:
+        if not config.names_backend or config.template or not config.target.exists():
+            raise
+        way = f"--template {config.target} --config-path OTHER leaves it alone, and haproxy reads OTHER"
+        raise ConfigError(f"{error}; {way}") from error
+    if trouble:
+        log.error("haproxy's file stays as it is: it cannot be replaced now", extra={"reason": trouble})
+    try:
+        FallbackConfig(file).give_back()
+        found = read_from_disk(file)
+        if found.content is None and found.good is not None and has_marks(found.good) and not config.template:
+            raise ConfigError(
+                f"{config.target} is gone: restore it (haproxy ran {file.good_path}), or remove both"
+            )
+        if not shares_file(config, found):
+            _look_at_frontends(config, found)
+            take_over(file, str(config.sockets.admin), allowed=config.take_over, refuse=refuser(file, config))
+    finally:
+        file.close()
+
+
+def _look_at_frontends(config: LbConfig, found: FileOnDisk) -> None:
+    """Report what clients lose because a template was left out.
+
+    Raises:
+        ConfigError: that is an ordinary haproxy.cfg, whose lines would all be lost.
+    """
+    if has_marks(found.content or b"") and not config.template and not config.take_over:
+        raise ConfigError(
+            f"{config.target} was made from a file of its owner: start with that --template again, with "
+            "--backend NAME to go on with the lines that are there, or with --take-over to replace them"
+        )
+    if lost := lost_frontends(config, found):
+        do = "if that is wrong, start with the --template of before; 'gossip-lb history' has the old file"
+        extra = {"file": config.target, "lost": " | ".join(lost[:MAX_LOST]), "do": do}
+        log.warning("clients lose what another template, or other settings, gave them", extra=extra)
+
+
+async def run(
+    agent_config: AgentConfig,
+    config: LbConfig,
+    reload: "Callable[[Daemon], AgentConfig] | None" = None,
+    settings: str = "",
+) -> int:
+    """Run a load balancer with its agent until it has left; return the exit code.
+
+    HAProxy continues to serve, unless it was started here and is configured to stop after a clean leave.
+    `settings` is the digest of all sources of `config`, for the next start of HAProxy.
+
+    Raises:
+        ConfigError: the file's directory, the template, or the existing HAProxy cannot be used.
+        StartError: the agent could not start.
+        SwapError: there is no file yet, and the starter configuration could not be written.
+    """
+    await trio.to_thread.run_sync(prepare, config)
+    balancer = Daemon(config, with_agent_listeners(agent_config, config.plan()))
+    inheritance = await trio.to_thread.run_sync(balancer.open)
+    try:
+        await balancer.check()
+        if config.start_haproxy and settings:
+            await trio.to_thread.run_sync(remember, start_of(config, settings), config.target)
+        balancer.begin(inheritance)
+        extra = seeds(await trio.to_thread.run_sync(read_view, config.view_file), inheritance.claims)
+        fresh = None if reload is None else lambda: _with_seeds(reload(balancer), extra)
+        code = await _serve(_with_seeds(agent_config, extra), balancer, fresh)
+        await balancer.end(code)
+    finally:
+        balancer.close()
+    return code
+
+
+def _with_seeds(config: AgentConfig, extra: Sequence[str]) -> AgentConfig:
+    """Return the configuration with more seeds to retry; if none of these answers, the agent goes on."""
+    attempts = config.retry_max_attempts if config.retry_join else 0
+    retry_join = tuple(dict.fromkeys((*config.retry_join, *extra)))
+    return msgspec.structs.replace(config, retry_join=retry_join, retry_max_attempts=attempts)
+
+
+async def _serve(
+    agent_config: AgentConfig, balancer: Daemon, reload: Callable[[], AgentConfig] | None
+) -> int:
+    with trio.open_signal_receiver(signal.SIGUSR2) as signals:
+        balancer.signals = signals
+        return await service.run(
+            agent_config, observers=[balancer.observe], panels=balancer.panels, reload=reload
+        )
+
+
+def stop(
+    lb_overrides: Mapping[str, object], lb_config_file: Path | None, echo: Callable[[str], object]
+) -> int:
+    """Stop the HAProxy that a gossip-lb started and left running; return 1 if there is none.
+
+    Raises:
+        ConfigError: the configuration is wrong, or a gossip-lb keeps HAProxy running.
+    """
+    config = load_surroundings(lb_overrides, lb_config_file, os.environ)
+    lock = DirectoryLock(config.target.parent)
+    lock.acquire()
+    try:
+        haproxy = HAProxy(config.sockets, runtime_timeout=config.runtime_timeout)
+        stopped = trio.run(stop_haproxy, make_supervisor(config, haproxy), config)
+    finally:
+        lock.release()
+    if stopped is None:
+        echo(f"no haproxy that gossip-lb started runs with {config.target}")
+        return EXIT_FAILED
+    echo(f"stopped haproxy process {stopped}")
+    return EXIT_LEFT
+
+
+def _log_warnings(warnings: Sequence[str]) -> None:
+    for warning in warnings:
+        log.warning(warning)
+
+
+@surviving_early_reloads()
+def main(
+    overrides: Mapping[str, object],
+    lb_overrides: Mapping[str, object],
+    config_files: Sequence[Path] = (),
+    lb_config_file: Path | None = None,
+) -> int:
+    """Run a load balancer from its flags; return the exit code: 0 left, 1 failed, 2 wrong configuration."""
+
+    def load() -> AgentConfig:
+        return explained_agent_config(overrides, config_files, os.environ).config
+
+    try:
+        agent_config = load()
+        check_ready_fd(agent_config.ready_fd)
+        config = load_lb_config(lb_overrides, lb_config_file, os.environ)
+        conflicts = conflict_warnings(lb_overrides, lb_config_file)
+    except ConfigError as error:
+        return service.refuse(PROGRAM, error)
+    with logging_to_stderr(agent_config.log_format, agent_config.log_level) as handler:
+        _log_warnings([*lb_warnings(overrides, agent_config), *conflicts])
+
+        def reload(balancer: Daemon) -> AgentConfig:
+            fresh = load()
+            fresh_lb = load_lb_config(lb_overrides, lb_config_file, os.environ)
+            _log_warnings(conflict_warnings(lb_overrides, lb_config_file))
+            renderer = balancer.renderer_for(fresh_lb)
+            trio.from_thread.run_sync(balancer.reconfigure, fresh_lb, renderer)
+            handler.setLevel(LEVELS[fresh.log_level])
+            return fresh
+
+        try:
+            settings = digest_settings({**overrides, **lb_overrides}, lb_config_file)
+            return trio.run(run, agent_config, config, reload, settings)
+        # Messages here go through the handler: stderr itself may be stuck.
+        except ConfigError as error:
+            handler.say(f"{PROGRAM}: {one_line(str(error))}")
+            return EXIT_USAGE
+        except GossipError as error:
+            handler.say(f"{PROGRAM}: {one_line(str(error))}")
+        except KeyboardInterrupt:  # before the signal handlers were installed
+            pass
+        except OSError as error:
+            handler.say(f"{PROGRAM}: cannot run: {one_line(str(error))}")
+        except Exception:
+            bug = "this is a bug in gossip-lb: please report it with the traceback"
+            handler.say(traceback.format_exc() + bug)
+        return EXIT_FAILED

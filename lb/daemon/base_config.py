@@ -1,0 +1,192 @@
+"""Where the text of HAProxy's file comes from: a template, or a file that a person wrote for HAProxy itself.
+
+A person's file is followed: an edit needs no signal. It is either the very file that HAProxy reads, in which
+only marked lines are ours, or a template, whose result is wholly ours.
+"""
+
+import os
+import re
+from collections.abc import Mapping
+from pathlib import Path
+
+import msgspec
+from msgspec import Struct
+
+from gossip.errors import ConfigError
+from lb.config import LbConfig
+from lb.haproxy.config.bind import listeners, peers
+from lb.haproxy.config.includes import FileSet, read_file_set
+from lb.haproxy.config.managed_block import has_marks
+from lb.haproxy.config.parser import DIGEST_VARIABLE, MARKS_VARIABLE, configured_servers, sections
+from lb.haproxy.files.origin import FileOnDisk
+from lb.haproxy.process.inspection import environment, files_read_by
+from lb.haproxy.render.managed_block_renderer import MarkedRenderer
+from lb.haproxy.render.renderer import ConfigRenderer, Renderer
+from lb.haproxy.render.routes import PATH_VARIABLE
+from lb.policy.plan import PlanConfig, make_plan
+from lb.policy.validation import WILDCARDS
+
+_ROUTE_SAMPLE = re.compile(r"\{ \S+(?= -m (?:str|end|beg) )")
+"""The start of a route's condition, up to the end of its sample expression."""
+
+
+class BaseConfig(Struct, frozen=True):
+    """What the file is made from; `followed` is a person's file, None for a template.
+
+    HAProxy reads `files` together with the result.
+    """
+
+    renderer: ConfigRenderer
+    followed: Path | None = None
+    is_shared: bool = False  # whether HAProxy reads `followed` itself
+    files: FileSet = FileSet()
+
+    def renewed(self, config: LbConfig, content: bytes, files: FileSet) -> "BaseConfig":
+        """Return the source for another `content` of the person's file, or among other `files`.
+
+        Raises:
+            ConfigError: it cannot take servers.
+        """
+        assert self.followed is not None, "a template is read by `find_base_config`"
+        return _from_person(config, content, self.followed, files, is_shared=self.is_shared)
+
+    def is_part(self, content: bytes) -> bool:
+        """Whether `content` cannot be judged: it listens nowhere, and HAProxy's other files are unknown."""
+        return not self.files.is_known and not listeners(content, self.files.variables)
+
+    def with_own(self, config: PlanConfig) -> PlanConfig:
+        """Return `config` with the file's own content: its listeners are no servers, its servers no members.
+
+        Raises:
+            ConfigError: it cannot be rendered.
+        """
+        content = self.renderer.render(make_plan([], config).plan).content
+        variables = self.files.variables
+        own = {
+            (listener.host or WILDCARDS[0], listener.port)
+            for text in (content, *(file.content for file in self.files.others))
+            for listener in (*listeners(text, variables), *peers(text, variables))
+        }
+        places = configured_servers(content)
+        static = (
+            {(p.name.backend, p.host, p.port): p.name.server for p in places if p.host is not None}
+            if isinstance(self.renderer, MarkedRenderer)
+            else {}
+        )
+        return msgspec.structs.replace(
+            config,
+            own_listeners=config.own_listeners | own,
+            reserved_names=config.reserved_names | {place.name.server for place in places},
+            static_servers=static,
+        )
+
+
+def shares_file(config: LbConfig, found: FileOnDisk) -> bool:
+    """Return whether the file stays its owner's: he named the backend that gets servers.
+
+    So does one that was made from his `--template`, once that is left out: his lines are only there.
+    """
+    has_his_lines = found.is_somebodys or has_marks(found.content or b"")
+    return has_his_lines and config.names_backend and not config.take_over and not config.template
+
+
+def lost_frontends(config: LbConfig, found: FileOnDisk) -> tuple[str, ...]:
+    """Return what a file of ours has for clients, and the next one will not: it had another template.
+
+    Raises:
+        ConfigError: the next file cannot be rendered.
+    """
+    if found.content is None or found.is_somebodys or config.template:
+        return ()
+    renderer = find_base_config(config, found).renderer
+    kept = _frontend_lines(renderer.render(make_plan((), config.plan()).plan).content)
+    return tuple(line for key, line in _frontend_lines(found.content).items() if key not in kept)
+
+
+def _frontend_lines(content: bytes) -> dict[str, str]:
+    """Return the lines of all frontends, by a key that ignores how each version implements routes."""
+    lines = (
+        f"{section}: {' '.join(line.words)}"
+        for section in sections(content)
+        if section.keyword in ("frontend", "listen")
+        for line in section.lines
+        if line.words[:1] != ("http-request",) or PATH_VARIABLE not in "".join(line.words)
+    )
+    return {_ROUTE_SAMPLE.sub("{", line): line for line in lines}
+
+
+def backends_by_service(config: LbConfig) -> tuple[tuple[str, ...], str]:
+    """Return the backends that members have to ask for by the tag of a service, and how."""
+    first, *others = config.backends
+    if config.backend_tag is not None or not others:
+        return (), ""
+    return tuple(others), (
+        f"members with the tags role and port serve in {first}; the agents of the others need "
+        f"--service {others[0]}=PORT, or the tag svc.{others[0]}=PORT"
+    )
+
+
+def find_files(config: LbConfig) -> FileSet:
+    """Read the other files of the running HAProxy; blocks.
+
+    Raises:
+        ConfigError: one of them cannot be read.
+    """
+    master = config.sockets.present_master()
+    found = files_read_by(master, config.target)
+    return read_file_set(found, config.target, variables_of(config), is_alone=config.start_haproxy)
+
+
+def variables_of(config: LbConfig) -> Mapping[str, str] | None:
+    """Return HAProxy's environment without our digest; None if it is unknown. A HAProxy of ours has ours."""
+    found = environment(config.sockets.present_master()) or (
+        dict(os.environ) if config.start_haproxy else None
+    )
+    ours = (DIGEST_VARIABLE, MARKS_VARIABLE)
+    return None if found is None else {name: value for name, value in found.items() if name not in ours}
+
+
+def find_base_config(config: LbConfig, found: FileOnDisk) -> BaseConfig:
+    """Return the source that `config` and the present file ask for.
+
+    Raises:
+        ConfigError: it cannot be read or used.
+    """
+    if shares_file(config, found) and found.content is not None:
+        path = Path(config.config_path)
+        return _from_person(config, found.content, path, find_files(config), is_shared=True)
+    if (content := config.read_plain()) is not None:
+        return _from_person(config, content, Path(config.template), find_files(config), is_shared=False)
+    try:
+        files = find_files(config)
+    except ConfigError:
+        files = FileSet()  # a template says all that matters to its servers
+    return BaseConfig(Renderer(config.render_here(), config.read_template()), files=files)
+
+
+def _from_person(
+    config: LbConfig, content: bytes, path: Path, files: FileSet, *, is_shared: bool
+) -> BaseConfig:
+    flags = {
+        "--listen": config.listen,
+        "--route": config.routes,
+        "--stats-bind": config.stats_bind,
+        "--health-check": config.health_check,
+    }
+    if useless := [flag for flag, value in flags.items() if value]:
+        raise ConfigError(
+            f"{useless[0]} has no effect on {path}: write it into that file, and leave out the flag"
+        )
+    variable = MARKS_VARIABLE if is_shared else DIGEST_VARIABLE
+    try:
+        renderer = MarkedRenderer(
+            content,
+            config.backends,
+            config.render,
+            files=files,
+            variable=variable,
+            has_weights=config.weight_tag is not None,
+        )
+    except ConfigError as error:
+        raise ConfigError(f"cannot add servers to {path}: {error}") from error
+    return BaseConfig(renderer, path, is_shared, files)

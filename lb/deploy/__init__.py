@@ -1,1 +1,0 @@
-"""Brings a finished file to the running HAProxy: lock, swap, reload, verification, and rollback."""

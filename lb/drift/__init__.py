@@ -1,0 +1,1 @@
+"""Detects load balancers whose server lists differ."""

@@ -1,0 +1,149 @@
+"""Compares the servers of this balancer with those of the others, and says who has drifted.
+
+A balancer whose servers have changed asks the others in one query, which has its own digest; they answer with
+theirs. One that hears a digest equal to its own has nothing to add, so a change mostly costs a single query
+for all balancers. A tag would be announced to all members by each balancer, stay in every exchange of state,
+and run the handlers of updates of every agent.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from contextlib import contextmanager, suppress
+from random import uniform
+from typing import TYPE_CHECKING
+
+import msgspec
+import trio
+from msgspec import Struct
+
+from gossip.errors import LocalProtocolError
+from gossip.serf.queries import QueryRequest
+from gossip.settings.duration import Seconds
+from lb.drift.digests import ServerDigests, servers_digest
+from lb.operator_drain.replication import PATIENCE, ROLE
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterator, Sequence
+
+    from gossip.agent.agent import Agent
+    from gossip.serf.queries import IncomingQuery
+
+log = logging.getLogger("lb")
+
+QUERY = "lb-servers"
+SPLAY = 2.0
+"""Seconds, at most, that each balancer waits for another one to ask first."""
+REMEDY = "compare 'gossip-lb status' at both"
+
+
+class Word(Struct, frozen=True, array_like=True):
+    """A balancer's word: whose servers it has, and their digest."""
+
+    role: bytes
+    digest: bytes
+
+
+class DriftMonitor:
+    """Compares with the balancers that `peers` returns; `role` says which members are servers."""
+
+    def __init__(
+        self,
+        agent: Agent,
+        peers: Callable[[], Collection[str]],
+        role: str,
+        backends: Sequence[str],
+        patience: float,
+    ) -> None:
+        self._agent = agent
+        self._peers = peers
+        self._role = role.encode("utf-8", "surrogateescape")
+        self._backends = backends
+        self._digests = ServerDigests(patience)
+        self._content: bytes | None = None
+        self._told: frozenset[str] = frozenset()  # that have drifted, as the log says
+        self._wake = trio.Event()
+
+    @property
+    def drifted(self) -> dict[str, float]:
+        """The balancers that have drifted, and since when (Trio's time)."""
+        self._digests.keep(self._peers())
+        return self._digests.drifted
+
+    def note(self, content: bytes) -> None:
+        """HAProxy runs this file."""
+        if content != self._content:
+            self._content = content
+            self._digests.run(servers_digest(content, self._backends), trio.current_time())
+            self._wake.set()
+
+    async def run(self) -> None:
+        """Answer, and ask when there is something to compare, until cancelled."""
+        with self._listening():
+            while True:
+                self._wake = trio.Event()
+                self._report()
+                with trio.move_on_at(self._digests.ask_at + uniform(0, SPLAY)) as waiting:
+                    await self._wake.wait()
+                if waiting.cancelled_caught:
+                    await self._ask()
+
+    @contextmanager
+    def _listening(self) -> Iterator[None]:
+        respondents = self._agent.queries.respondents
+        respondents.append(self._answer)
+        try:
+            yield
+        finally:
+            respondents.remove(self._answer)
+
+    async def _ask(self) -> None:
+        ours, peers = self._digests.ours, self._peers()
+        self._digests.ask(trio.current_time())
+        if ours is None or not peers:
+            return
+        role = re.escape(self._agent.members()[0].tags[ROLE])
+        payload = msgspec.msgpack.encode(Word(self._role, ours))
+        request = QueryRequest(
+            name=QUERY, payload=payload, tags={ROLE: f"^{role}$"}, wants_acks=False, timeout=PATIENCE
+        )
+        try:
+            answers = await self._agent.queries.collect(request, len(peers))
+        except LocalProtocolError as error:
+            log.warning("cannot ask the other balancers for their servers", extra={"reason": str(error)})
+            return
+        for answer in answers:
+            self._hear(answer.origin, answer.payload)
+
+    def _answer(self, query: IncomingQuery) -> None:
+        if query.name != QUERY or query.source_node == self._agent.name:
+            return
+        if self._hear(query.source_node, query.payload) and self._digests.ours is not None:
+            word = Word(self._role, self._digests.ours)
+            with suppress(LocalProtocolError):  # too late: it asks again
+                self._agent.queries.respond(query, msgspec.msgpack.encode(word))
+
+    def _hear(self, name: str, payload: bytes) -> bool:
+        """Compare with the word of another balancer; return whether there is anything to compare."""
+        try:
+            word = msgspec.msgpack.decode(payload, type=Word)
+        except (msgspec.MsgspecError, ValueError, RecursionError):
+            return False  # not from a balancer of ours
+        if word.role != self._role or name not in self._peers():
+            return False
+        now = trio.current_time()
+        self._digests.hear(name, word.digest, now)
+        if word.digest == self._digests.ours:
+            self._digests.tell(now)
+        self._wake.set()
+        return True
+
+    def _report(self) -> None:
+        drifted, now = self.drifted, trio.current_time()
+        for name in drifted.keys() - self._told:
+            extra = {"event": "lb.drift", "member": name, "for": Seconds(now - drifted[name]), "do": REMEDY}
+            log.warning("another balancer has other servers", extra=extra)
+        for name in self._told - drifted.keys():
+            log.info("the other balancer differs no longer", extra={"event": "lb.drift", "member": name})
+        self._told = frozenset(drifted)

@@ -1,0 +1,64 @@
+"""Which servers HAProxy sends new requests to. Pure.
+
+HAProxy's status column alone does not say so. A server of weight 0 is shown as ``UP``, whether the weight
+comes from the configuration, a command or an agent check. So is a backup server that is not in use. A server
+in slow start does get requests: its throttle is part of its effective weight, which stays above 0.
+"""
+
+from collections.abc import Mapping
+from enum import StrEnum
+
+from lb.haproxy.api.statistics import ServerStatistics
+from lb.haproxy.config.parser import ServerName
+
+
+class Traffic(StrEnum):
+    """Whether a server gets new requests, or why it does not."""
+
+    ACTIVE = "active"
+    BACKUP = "backup in use"
+    STANDBY = "backup, not in use"
+    NO_WEIGHT = "weight 0"
+    DRAINED = "drained"
+    MAINTENANCE = "maintenance"
+    DOWN = "down"
+
+    @property
+    def gets_requests(self) -> bool:
+        """Whether HAProxy's load balancing chooses the server for new requests."""
+        return self in (Traffic.ACTIVE, Traffic.BACKUP)
+
+
+def traffic(servers: Mapping[ServerName, ServerStatistics]) -> dict[ServerName, Traffic]:
+    """Return the traffic of each of a worker's `servers`, which must be in the order of ``show stat``.
+
+    Backup servers are used only in a backend without a usable active server. HAProxy then uses the first
+    usable backup server, or all of them with ``option allbackups``.
+    """
+    with_active = {name.backend for name, row in servers.items() if row.is_up and not row.is_backup}
+    with_backup: set[str] = set()
+    found = {}
+    for name, row in servers.items():
+        if not row.is_up:
+            found[name] = _why_unusable(row)
+        elif not row.is_backup:
+            found[name] = Traffic.ACTIVE
+        elif name.backend in with_active or (name.backend in with_backup and not row.shares_load):
+            found[name] = Traffic.STANDBY
+        else:
+            found[name] = Traffic.BACKUP
+            with_backup.add(name.backend)
+    return found
+
+
+def serving(servers: Mapping[ServerName, ServerStatistics]) -> set[ServerName]:
+    """Return those of a worker's `servers` that get new requests."""
+    return {name for name, state in traffic(servers).items() if state.gets_requests}
+
+
+def _why_unusable(row: ServerStatistics) -> Traffic:
+    if row.status.startswith("MAINT"):
+        return Traffic.MAINTENANCE
+    if row.status.startswith(("DRAIN", "NOLB")):
+        return Traffic.DRAINED
+    return Traffic.DOWN if row.is_down else Traffic.NO_WEIGHT

@@ -1,0 +1,1 @@
+"""Parses the text of haproxy.cfg. No module here changes a file."""

@@ -1,0 +1,1 @@
+"""Has requests that wait on a hung host retried on another server."""

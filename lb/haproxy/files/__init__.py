@@ -1,0 +1,1 @@
+"""haproxy.cfg and the files next to it: atomic replacement, locking, backups and history."""

@@ -1,0 +1,1 @@
+"""Starts, finds, monitors and stops the HAProxy processes."""

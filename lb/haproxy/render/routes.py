@@ -1,0 +1,251 @@
+"""Parse the route table, and translate it into HAProxy conditions. The module does no I/O.
+
+A route sends requests for a host, or for a path on that host, to a backend. Only the operator of the load
+balancer writes routes; members cannot. The most specific host wins (exact name, then the longest wildcard,
+then ``*``), and within a host the longest path.
+
+HAProxy compares a normalized copy of the request path with the routes, and forwards the original path.
+`_NORMALIZED_PATH` makes that copy, and `_normalize_path` applies the same rules to the path of a route.
+"""
+
+import posixpath
+import re
+from collections.abc import Container, Iterable, Mapping
+from typing import NamedTuple
+from urllib.parse import quote, unquote_to_bytes
+
+from msgspec import Struct
+
+from gossip.errors import ConfigError
+from gossip.settings.lenient import bare, key_value_pairs, quoted
+
+ALL = "*"
+MAX_ROUTES = 1000
+"""HAProxy compares a request with the routes one after the other."""
+MAX_PATH = 1024
+"""Characters of a route's path, after percent-encoding."""
+MAX_PARENT_SEGMENTS = 8
+"""``..`` segments that are resolved in a request path. HAProxy has no loop, so each takes one converter."""
+NO_ROUTE = "no:route"
+"""The backend for requests that match no route. The colon keeps it apart from backends that users name."""
+
+_MAX_HOST = 253
+_LABEL = r"(?!-)[a-z0-9_-]{1,63}(?<!-)"
+_HOST = re.compile(rf"{_LABEL}(\.{_LABEL})*")
+_SCHEME = re.compile(r"\Ahttps?://(?=[^/])", re.IGNORECASE)
+_DEFAULT_PORTS = ("80", "443")
+_PATH = re.compile(r"([A-Za-z0-9_.~:@+/-]|%[0-9A-Fa-f]{2}|[^\x00-\x7f])*")
+_PATH_WILDCARD = re.compile(r"/\*\*?\Z")
+_KEPT_ESCAPE = re.compile(r"(%00|%25|%2F)", re.IGNORECASE)
+"""Escapes that are not decoded: they would end the text, start another escape, or split a segment."""
+_FORMS = "write it like shop.example.com, *.example.com, shop.example.com/api, /api or *"
+
+_REQUEST_HOST = "req.hdr(host),field(1,:),lower,rtrim(.)"
+"""Not ``host_only``, which early releases of HAProxy 2.6 lack."""
+_NORMALIZED_PATH = "'{}'".format(
+    ",".join(
+        (
+            "path",
+            "concat(/)",  # with a slash at both ends, /api matches /api and /api/x, but not /apis
+            'regsub(";[^/]*","",g)',  # path parameters, such as ;jsessionid=1
+            "regsub(%2e,.,gi)",
+            "regsub(%2f,%2F,gi)",
+            'regsub("/([.]?/)+",/,g)',
+            *['regsub("(/[^/]+)?/[.][.]/",/)'] * MAX_PARENT_SEGMENTS,
+            # The length limit keeps the next step within HAProxy's buffer. A ".." that is left over replaces
+            # the whole path, so that it matches no route.
+            'regsub("^.*/[.][.]/.*",..)',
+            f"bytes(0,{4 * MAX_PATH})",
+            # url_dec fails at a stray percent sign, so escape them all and restore those to be decoded.
+            "regsub(%,%25,g)",
+            r'regsub("%25(0[1-9a-f]|2[0-46-9a-e]|[13-9a-f][0-9a-f])","%\\1",gi)',
+            "url_dec",
+        )
+    )
+)
+"""HAProxy's sample expression for the normalized request path. It needs no PCRE."""
+PATH_VARIABLE = "txn.route_path"
+"""The HAProxy variable in which `route_rules` store the normalized request path."""
+_PATH_RULES = (
+    f"http-request set-var({PATH_VARIABLE}) {_NORMALIZED_PATH}",
+    f"http-request deny deny_status 400 if {{ var({PATH_VARIABLE}) -m str .. }}",
+)
+
+
+class Route(Struct, frozen=True):
+    """Requests that meet HAProxy's `condition` ("" for all requests) go to `backend`.
+
+    `condition` stands alone. `short_condition` is equivalent and faster, but needs the lines of
+    `route_rules` in the same frontend.
+    """
+
+    backend: str
+    condition: str
+    short_condition: str = ""
+
+
+class _Pattern(NamedTuple):
+    """The requests that a route matches. `path` is percent-encoded, and "" for every path."""
+
+    host: str
+    path: str
+
+    def __str__(self) -> str:
+        return self.host + self.path
+
+
+def parse_route_table(value: object) -> dict[str, str]:
+    """Return the backend of each route in `value`, with the routes in their canonical spelling.
+
+    `value` is a table, a list of ``ROUTE=BACKEND`` texts, or one text with commas between them.
+
+    Raises:
+        ValueError: a route is invalid, or is given twice with different backends.
+    """
+    return {str(pattern): backend for pattern, backend in _backends_by_pattern(_pairs(value)).items()}
+
+
+def parse_routes(table: Mapping[str, str], backends: Container[str]) -> tuple[Route, ...]:
+    """Return the routes of `table` in the order in which HAProxy must try them.
+
+    Raises:
+        ConfigError: `parse_route_table` rejects the table, or a route leads to none of `backends`.
+    """
+    try:
+        routes = _backends_by_pattern(table.items())
+    except ValueError as error:
+        raise ConfigError(f"routes: {error}") from None
+    for pattern, backend in routes.items():
+        if backend not in backends:
+            raise ConfigError(
+                f"routes: {quoted(str(pattern))} leads to {quoted(backend)}, which is not in backends: "
+                "add it there"
+            )
+    return tuple(
+        Route(
+            routes[pattern],
+            _condition(pattern, _NORMALIZED_PATH),
+            _condition(pattern, f"var({PATH_VARIABLE})"),
+        )
+        for pattern in sorted(routes, key=_precedence)
+    )
+
+
+def route_rules(routes: Iterable[Route]) -> tuple[str, ...]:
+    """Return the frontend lines that the short conditions of `routes` need; none if no route has a path."""
+    return _PATH_RULES if any(PATH_VARIABLE in route.short_condition for route in routes) else ()
+
+
+def backends_of(routes: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the backends in `routes`. The backend of ``*`` is first, so members serve in it by default."""
+    return tuple(sorted({*routes.values()}, key=lambda name: (name != routes.get(ALL), name)))
+
+
+def _pairs(value: object) -> list[tuple[str, str]]:
+    """Return each route in a setting's raw `value` with its backend, including repeated routes."""
+    try:
+        pairs = key_value_pairs(value)
+    except ValueError as error:
+        raise ValueError(f"{error}; write each route like shop.example.com=BACKEND") from None
+    routes = []
+    for route, backend in pairs:
+        if isinstance(backend, dict):  # TOML reads an unquoted key with dots as nested tables
+            raise ValueError(f'write hosts in [lb.routes] in quotes: "{quoted(route)[1:-1]}.…"')  # noqa: TRY004
+        if not isinstance(backend, str) or not bare(backend):
+            raise ValueError(f"{quoted(route)}: write the name of one backend, not {quoted(backend)}")
+        routes.append((bare(route), bare(backend)))
+    return routes
+
+
+def _backends_by_pattern(pairs: Iterable[tuple[str, str]]) -> dict[_Pattern, str]:
+    routes: dict[_Pattern, str] = {}
+    for text, backend in pairs:
+        try:
+            pattern = _parse_pattern(text)
+        except ValueError as error:
+            raise ValueError(f"{quoted(text)}: {error}") from None
+        if routes.setdefault(pattern, backend) != backend:
+            raise ValueError(
+                f"{quoted(str(pattern))} is given twice, for {quoted(routes[pattern])} and for "
+                f"{quoted(backend)}: write one backend for each route"
+            )
+    if len(routes) > MAX_ROUTES:
+        raise ValueError(f"{len(routes)} exceed the limit of {MAX_ROUTES}: write fewer, with wildcards")
+    return routes
+
+
+def _parse_pattern(text: str) -> _Pattern:
+    if not text or text.startswith("//"):
+        raise ValueError(_FORMS)
+    authority, slash, path = _SCHEME.sub("", text).partition("/")
+    return _Pattern(_parse_host(authority or ALL), _parse_path(slash + path))
+
+
+def _parse_host(authority: str) -> str:
+    """Return the host in ``HOST[:PORT]`` as browsers send it, with its wildcard if it has one."""
+    name, colon, port = authority.partition(":")
+    if colon and port not in _DEFAULT_PORTS:
+        # Ignoring the port would publish the backend on ports that the operator meant to exclude.
+        raise ValueError(f"a route applies to every port: {_FORMS}" if port.isdigit() else _FORMS)
+    if name == ALL:
+        return ALL
+    wildcard = "*." if name.startswith("*.") else ""
+    host = _ascii_host(name.removeprefix(wildcard))
+    if len(host) > _MAX_HOST or not _HOST.fullmatch(host):
+        raise ValueError(_FORMS)
+    return wildcard + host
+
+
+def _ascii_host(host: str) -> str:
+    """Return `host` in lowercase ASCII (IDNA), or "" if it has no such form."""
+    if not host.isascii():
+        import idna  # few route tables need it
+
+        try:
+            host = idna.encode(host, uts46=True).decode()
+        except UnicodeError:
+            return ""
+    return host.lower().removesuffix(".")
+
+
+def _parse_path(text: str) -> str:
+    path = _PATH_WILDCARD.sub("", text)
+    if not _PATH.fullmatch(path) or not path.isprintable():
+        raise ValueError(
+            "a path may have letters, digits, _ . ~ : @ + - and %XX: "
+            "write it like /api, which also matches everything below /api/"
+        )
+    path = _normalize_path(path)
+    if len(path) > MAX_PATH:
+        raise ValueError(f"the path has {len(path)} characters: write at most {MAX_PATH}")
+    return path
+
+
+def _normalize_path(path: str) -> str:
+    """Return `path` with uniform percent-encoding, and without empty segments and dot segments."""
+    encoded = "".join(
+        part.upper() if _KEPT_ESCAPE.fullmatch(part) else quote(unquote_to_bytes(part), safe="/:@+")
+        for part in _KEPT_ESCAPE.split(path)
+    )
+    return posixpath.normpath("/" + encoded.lstrip("/")).removesuffix("/")
+
+
+def _precedence(pattern: _Pattern) -> tuple[int, str, int, str]:
+    """Return a sort key that puts exact hosts before wildcards, and longer matches before shorter ones."""
+    host, path = pattern
+    host_rank = _MAX_HOST + 3 - len(host) if host.startswith(ALL) else 0
+    return host_rank, host, -len(path), path
+
+
+def _condition(pattern: _Pattern, request_path: str) -> str:
+    """Return HAProxy's condition for `pattern`; `request_path` is the expression for the normalized path."""
+    host, path = pattern
+    parts = []
+    if host != ALL:
+        method = "end" if host.startswith(ALL) else "str"
+        parts.append(f"{{ {_REQUEST_HOST} -m {method} {host.removeprefix(ALL)} }}")
+    if path:
+        # The request path is decoded, so the pattern has bytes (\xC3) where the route has escapes (%C3).
+        decoded = re.sub("%(?!00|25|2F)", r"\\x", path)
+        parts.append(f"{{ {request_path} -m beg {decoded}/ }}")
+    return " ".join(parts)

@@ -1,0 +1,1 @@
+"""`--take-over`: replaces an existing haproxy.cfg, and carries its settings over."""

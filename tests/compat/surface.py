@@ -1,0 +1,528 @@
+"""What the programs offer to people and to other programs, as plain values that can be compared.
+
+Run as a script, it writes `released/COMMIT/*.json` from the version that its environment has installed:
+
+    git worktree add --detach ../released 81c6da5
+    script=$PWD/tests/compat/offered.py
+    cd ../released && make .venv/ready && .venv/bin/python $script
+
+`test_released.py` compares these files with what the present version offers.
+"""
+
+import ast
+import inspect
+import json
+import re
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import redirect_stderr, redirect_stdout
+from enum import EnumType
+from functools import cache
+from importlib import import_module
+from io import StringIO
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from types import GenericAlias, ModuleType
+from urllib.request import urlopen
+
+import click
+import msgspec
+from msgspec import Struct
+
+import gossip
+
+INSTALLED = Path(gossip.__file__).parents[1]
+"""The checkout whose programs are examined: not always the one with this file."""
+RELEASED = Path(__file__).parent / "released"
+
+PAGES = ("README.md", "docs/howto/*.md", "docs/design/sansio.md")
+"""Pages for people who use the programs or import from them; the others are for those who change them."""
+ALSO_NAMED = (
+    *("gossip.agent.config.AgentConfig", "gossip.agent.config_sources.load_config"),
+    *("gossip.agent.service.Agent", "gossip.agent.service.Panel", "gossip.agent.service.run"),
+    *(
+        "gossip.agent.service.main",
+        "gossip.cli.main.main",
+        "gossip.cli.main.run",
+        "lb.cli.main",
+        "lb.cli.run",
+    ),
+    *("gossip.ipc.client", "gossip.ipc.bodies.Member", "gossip.ipc.case_bodies.Explanation"),
+    *("gossip.ipc.coordinate_bodies.FoundCoordinate", "gossip.ipc.doctor_bodies.Diagnosis"),
+    *("gossip.ipc.protocol.Command", "gossip.ipc.protocol.Pushed", "gossip.ipc.bodies.StreamEvent"),
+    *("gossip.ipc.query_bodies.SendQuery", "gossip.ipc.query_bodies.QueryRecord"),
+    *("gossip.ipc.query_bodies.KeyReport", "gossip.ipc.bodies.LogLine"),
+    *(
+        "gossip.serf.effects",
+        "gossip.swim.effects",
+        "gossip.swim.config.SwimConfig",
+        "gossip.wire.packet.seal",
+    ),
+    *("gossip.sim.observer", "gossip.sim.cluster.Cluster.command"),
+    *("gossip.cli.simulator.command.sim_commands",),
+)
+"""Names that docstrings offer to other programs, and what those on the pages take and return."""
+HANDED_OUT = ("Agent", "Explanation", "Diagnosis", "KeyReport")
+"""Classes of which other programs get instances and make none."""
+
+VARIABLE = re.compile(r"(GOSSIP|SERF|LB|NOTIFY|NO)_[A-Z_]*")
+
+
+# --- command lines --------------------------------------------------------------------------------------
+
+
+def commands() -> dict[str, object]:
+    """Return every command of both programs, with its arguments and all spellings of its flags."""
+    from gossip.cli.main import cli as agent_commands
+    from lb.cli import cli as balancer_commands
+
+    programs = (("gossip", agent_commands), ("gossip-lb", balancer_commands))
+    return {path: _flags(found) for name, top in programs for path, found in every_command(name, top)}
+
+
+def every_command(path: str, command: click.Command) -> Iterator[tuple[str, click.Command]]:
+    """Yield `command` and all commands below it, each with its words."""
+    yield path, command
+    if isinstance(command, click.Group):
+        context = click.Context(command)
+        for name in command.list_commands(context):
+            below = command.get_command(context, name)
+            assert below is not None
+            yield from every_command(f"{path} {name}", below)
+
+
+def _flags(command: click.Command) -> dict[str, object]:
+    spelled: dict[str, object] = {}
+    for each in command.get_params(click.Context(command)):
+        about = _parameter(each)
+        if isinstance(each, click.Option):
+            spelled |= dict.fromkeys(each.opts, about)
+            spelled |= dict.fromkeys(each.secondary_opts, about | {"switches": "off"})
+        else:
+            spelled[str(each.name)] = about | {"required": each.required, "words": each.nargs}
+    return spelled
+
+
+def _parameter(each: click.Parameter) -> dict[str, object]:
+    about: dict[str, object] = {"takes": each.type.name}
+    if isinstance(each.type, click.Choice):
+        about["choices"] = [str(choice) for choice in each.type.choices]
+    if isinstance(each, click.Option):
+        about["takes"] = "nothing" if each.is_flag else each.type.name
+        about["repeatable"] = each.multiple
+    default = each.default
+    about["default"] = default if isinstance(default, str | int | float | bool) else None
+    return about
+
+
+# --- settings and environment ---------------------------------------------------------------------------
+
+
+def settings() -> dict[str, object]:
+    """Return the settings of the agent and of the balancer, and all other variables of the environment."""
+    from gossip.agent.config import AgentConfig
+    from lb.config import LbConfig
+
+    return {
+        "agent": _settings(AgentConfig, "GOSSIP_"),
+        "balancer": _settings(LbConfig, "GOSSIP_LB_"),
+        "variables": {text: {} for text in sorted(literals()) if VARIABLE.fullmatch(text)},
+    }
+
+
+def _settings(kind: type[Struct], prefix: str) -> dict[str, object]:
+    from gossip.settings.setting import settings_of
+
+    found: dict[str, object] = {}
+    for name, item in settings_of(kind).items():
+        setting = item.setting
+        found[name] = {
+            "takes": _kind(item.kind),
+            "default": _plain(item.default),
+            "flag": setting.flag,
+            "off": item.off_flag,
+            "variable": "" if setting.is_table else prefix + name.upper(),
+            "in serf": f"{setting.serf.name} {item.serf_key} {getattr(setting, 'serf_variable', '')}".strip(),
+            "adds": setting.adds,
+            "live": setting.is_live,
+            "choices": list(setting.choices) or None,
+            "limits": f"{setting.at_least} {setting.above} {setting.at_most}",
+        }
+        if isinstance(item.default, Struct):
+            found |= {f"{name}.{key}": about for key, about in _fields(type(item.default)).items()}
+    return found
+
+
+def _kind(kind: object) -> str:
+    """Return a type without the module that declares it."""
+    return kind.__name__ if isinstance(kind, type) else re.sub(r"[a-z_]+\.", "", str(kind))
+
+
+def _plain(value: object) -> object:
+    """Return a default as a value that is equal or not: text, if it has parts."""
+    plain = msgspec.to_builtins(value, enc_hook=str)
+    return json.dumps(plain) if isinstance(plain, dict | list | tuple) else plain
+
+
+def _fields(kind: type[Struct]) -> dict[str, dict[str, object]]:
+    return {
+        each.encode_name: {
+            "default": None if each.default is msgspec.NODEFAULT else _plain(each.default),
+            "required": each.required,
+        }
+        for each in msgspec.structs.fields(kind)
+    }
+
+
+@cache
+def _texts() -> dict[tuple[str, str], set[str]]:
+    """Return the texts in each module, by the module's name and the logger that it writes to."""
+    found = {}
+    for path in (*(INSTALLED / "gossip").rglob("*.py"), *(INSTALLED / "lb").rglob("*.py")):
+        module = ast.parse(path.read_text())
+        name = ".".join(path.relative_to(INSTALLED).with_suffix("").parts)
+        constants = (each.value for each in ast.walk(module) if isinstance(each, ast.Constant))
+        found[name, _logger(name, module)] = {value for value in constants if type(value) is str}
+    return found
+
+
+def literals() -> set[str]:
+    """Return every text in the source of both programs."""
+    return set().union(*_texts().values())
+
+
+# --- log ------------------------------------------------------------------------------------------------
+
+
+def logs() -> dict[str, object]:
+    """Return each message with its levels and keys, as the reference lists them, and its loggers."""
+    page = (INSTALLED / "docs/reference/log-messages.md").read_text()
+    rows = re.findall(r"^\| `([^`]+)` \| ([a-z, ]+) \| ([^|]*) \|", page, re.MULTILINE)
+    found: dict[str, object] = {}
+    given: list[str] = []
+    for message, levels, keys in rows:
+        given = given if keys == "the same" else [key for key in keys.split(", ") if key]
+        loggers = sorted({logger for (_, logger), texts in _texts().items() if logger and message in texts})
+        found[message] = {"levels": levels.split(", "), "keys": given, "loggers": loggers}
+    return found
+
+
+def _logger(name: str, module: ast.Module) -> str:
+    """Return the value of the key `logger` in lines of this module; empty if it logs nothing."""
+    for each in ast.walk(module):
+        match each:
+            case ast.Call(func=ast.Attribute(attr="getLogger"), args=[ast.Constant(value=str(word))]):
+                return word
+            case ast.Call(func=ast.Attribute(attr="getLogger"), args=[ast.Name(id="__name__")]):
+                return name
+    return ""
+
+
+# --- IPC and scenarios ----------------------------------------------------------------------------------
+
+
+class Asked(dict[str, object]):
+    """An empty body that remembers which keys its reader looked for."""
+
+    def __init__(self) -> None:
+        self.keys_asked: dict[str, object] = {}
+
+    def get(self, key: str, default: object = None) -> object:  # type: ignore[override]
+        """Return nothing, as for a missing key."""
+        self.keys_asked[key] = {}
+        return default
+
+
+def ipc() -> dict[str, object]:
+    """Return the commands of the IPC with the keys that an agent reads, and the errors that clients match."""
+    from gossip.ipc import protocol
+
+    asked = {}
+    for command in protocol.Command:
+        body = Asked()
+        if command in protocol.REQUEST_BODIES:
+            protocol.REQUEST_BODIES[command].from_fields(body)
+        asked[str(command)] = {
+            "request": body.keys_asked,
+            "has an answer": command in protocol.RESPONSE_BODIES,
+        }
+    errors = {text: {} for name, text in vars(protocol).items() if name.isupper() and isinstance(text, str)}
+    return {"commands": asked, "errors": errors, "version": protocol.IPC_VERSION}
+
+
+def scenarios() -> dict[str, object]:
+    """Return the keys of a scenario file, of each kind of act in it, and the protocol parameters."""
+    from gossip.serf.config import SerfConfig
+    from gossip.sim.scenario import Scenario
+    from gossip.swim.config import SwimConfig
+
+    schema = msgspec.json.schema(Scenario)
+    kinds = {name: _keys(about) for name, about in schema["$defs"].items() if "do" not in about["properties"]}
+    acts = {
+        about["properties"]["do"]["enum"][0]: _keys(about)
+        for about in schema["$defs"].values()
+        if "do" in about["properties"]
+    }
+    return {"tables": kinds, "acts": acts, "swim": _fields(SwimConfig), "serf": _fields(SerfConfig)}
+
+
+def _keys(about: Mapping[str, Mapping[str, Mapping[str, object]]]) -> dict[str, object]:
+    kept = ("type", "enum", "minimum", "maximum")
+    return {
+        key: {word: rules[word] for word in kept if word in rules} | {"default": _plain(rules.get("default"))}
+        for key, rules in about["properties"].items()
+    }
+
+
+# --- Python ---------------------------------------------------------------------------------------------
+
+
+def names() -> dict[str, object]:
+    """Return the names that pages and docstrings offer for import, each with the calls that it accepts."""
+    found = {*ALSO_NAMED, *_named_by_pages()}
+    return {name: describe(resolve(name)) for each in sorted(found) for name in _contents(each)}
+
+
+def _named_by_pages() -> Iterator[str]:
+    for package in ("gossip", "lb"):  # docs/reference/python.md explains each
+        offers = getattr(import_module(package), "__all__", ())
+        yield from (f"{package}.{name}" for name in offers if name != "__version__")
+    for pattern in PAGES:
+        for path in sorted(INSTALLED.glob(pattern)):
+            text = path.read_text()
+            yield from re.findall(r"`((?:gossip|lb)(?:\.\w+)+)`", text)
+            for module, imported in re.findall(r"from ((?:gossip|lb)[\w.]*) import ([\w, ]+)", text):
+                yield from (f"{module}.{name}" for name in imported.split(", "))
+
+
+def _contents(name: str) -> Iterable[str]:
+    """Return `name`; for a module, the public names of classes and functions that it defines."""
+    found = resolve(name)
+    if not isinstance(found, ModuleType):
+        return (name,)
+    return [
+        f"{name}.{each}" for each, value in vars(found).items() if each[0] != "_" and _is_of(value, found)
+    ]
+
+
+def _is_of(value: object, module: ModuleType) -> bool:
+    return callable(value) and getattr(value, "__module__", "") == module.__name__
+
+
+def resolve(name: str) -> object:
+    """Return what the dotted `name` stands for.
+
+    Raises:
+        ImportError, AttributeError: there is no such thing.
+    """
+    module, _, last = name.rpartition(".")
+    try:
+        return import_module(name)
+    except ModuleNotFoundError:
+        return getattr(resolve(module), last)
+
+
+def describe(thing: object) -> dict[str, object]:
+    """Return the signature of a function; for a class, also its public attributes and their signatures."""
+    if not isinstance(thing, type):
+        return {"call": calls(thing)}
+    about: dict[str, object] = {} if thing.__name__ in HANDED_OUT else {"call": calls(thing)}
+    inherited = {name for base in thing.__mro__ if base.__module__ == "builtins" for name in dir(base)}
+    public = [name for name in dir(thing) if name[0] != "_" and name not in inherited]
+    about |= {f".{name}": calls(inspect.getattr_static(thing, name)) for name in public}
+    return about | {f".{name}": "" for name in _set_by_constructor(thing) if name not in public}
+
+
+def _set_by_constructor(kind: type) -> Iterator[str]:
+    if not inspect.isfunction(vars(kind).get("__init__")):
+        return
+    module = ast.parse(inspect.getsource(sys.modules[kind.__module__]))
+    (body,) = (each for each in module.body if isinstance(each, ast.ClassDef) and each.name == kind.__name__)
+    for each in ast.walk(body):
+        match each:
+            case ast.Attribute(value=ast.Name(id="self"), attr=name, ctx=ast.Store()) if name[0] != "_":
+                yield name
+
+
+ENUM_CALL = "(value, names=..., *, module=..., qualname=..., type=..., start=..., boundary=...)"
+"""What Python 3.11 shows for every enumeration; later versions show something else."""
+
+
+def calls(thing: object) -> str:
+    """Return the parameters, with any default as `...`; empty for what cannot be called."""
+    if isinstance(thing, staticmethod | classmethod):
+        thing = thing.__func__
+    if not callable(thing) or isinstance(thing, GenericAlias):
+        return ""
+    if isinstance(thing, EnumType):
+        return ENUM_CALL
+    if isinstance(thing, type) and issubclass(thing, Struct):
+        return f"({', '.join(_parameters_of_struct(thing))})"
+    try:
+        signature = inspect.signature(thing)
+    except ValueError:  # a type of the standard library
+        return ""
+    plain = [
+        each.replace(annotation=each.empty, default=each.empty if each.default is each.empty else ...)
+        for each in signature.parameters.values()
+    ]
+    return str(inspect.Signature(plain)).replace("Ellipsis", "...")
+
+
+def _parameters_of_struct(kind: type[Struct]) -> Iterator[str]:
+    # The signature of a Struct evaluates annotations, some of which are imported for the type checker only.
+    fields, defaults = kind.__struct_fields__, kind.__struct_defaults__
+    padded = (*[msgspec.NODEFAULT] * (len(fields) - len(defaults)), *defaults)
+    positional = kind.__match_args__
+    for number, (name, default) in enumerate(zip(fields, padded, strict=True)):
+        if number == len(positional):
+            yield "*"
+        yield name if default is msgspec.NODEFAULT else f"{name}=..."
+
+
+# --- answers of running agents --------------------------------------------------------------------------
+
+QUESTIONS = {
+    "members": (),
+    "info": (),
+    "explain": ("web-2",),
+    "query": ("-timeout=500ms", "uptime"),
+    "doctor": (),
+}
+"""Commands that print JSON about a cluster, with their arguments."""
+FAILURES = (("explain", "nobody"), ("join", "127.0.0.1:1"), ("members", "-nonsense"))
+
+
+def answers() -> dict[str, object]:
+    """Return the keys and types in everything that commands print as JSON, and their exit codes."""
+    from tests.support.agents import OURS, agents, eventually
+
+    flags = ("-profile=local", "-encrypt=AAECAwQFBgcICQoLDA0ODw==", "-tag=role=web")
+    with TemporaryDirectory() as folder, agents(Path(folder)) as cluster:
+        control, recording = f"-control={folder}/control", f"{folder}/x.recording"
+        asked = cluster.start(
+            OURS, "web-1", *flags, "-event-handler=query:uptime=echo 1d", "-record", control
+        )
+        # With a third agent, who suspects and who confirms would be a matter of luck.
+        other = cluster.start(OURS, "web-2", *flags)
+        rpc = f"-rpc-addr={asked.rpc}"
+        joined, _ = run_here("join", rpc, other.host)
+        other.signal(signal.SIGKILL)
+        eventually(lambda: "failed" in run_here("members", rpc)[1], 20, "web-2 to fail")
+        dumped, _ = run_here("record", "dump", control, recording)
+        done = {name: run_here(name, rpc, "-format=json", *words) for name, words in QUESTIONS.items()}
+        done["sim replay-recording"] = run_here("sim", "replay-recording", "-format=json", recording)
+        failed = {f"{name} {word}": run_here(name, rpc, word)[0] for name, word in FAILURES}
+    codes = {name: code for name, (code, _) in done.items() if name != "doctor"}  # it may find a delay here
+    return {
+        "json": {name: shape(json.loads(text)) for name, (_, text) in done.items()},
+        "exit codes": {"join": joined, "record dump": dumped} | codes | failed,
+    }
+
+
+def run_here(*words: str) -> tuple[int, str]:
+    """Run `gossip` in this process; return its exit code and output."""
+    from gossip.cli.main import run
+
+    return output_of(run, *words)
+
+
+def balancer_here(*words: str) -> tuple[int, str]:
+    """Run `gossip-lb` in this process; return its exit code and output."""
+    from lb.cli import run
+
+    return output_of(run, *words)
+
+
+def output_of(program: Callable[[Sequence[str]], int], *words: str) -> tuple[int, str]:
+    """Return the exit code and the output of `program`."""
+    with redirect_stdout(StringIO()) as output, redirect_stderr(StringIO()):
+        return program(words), output.getvalue()
+
+
+def shape(value: object) -> object:
+    """Return the keys and types of a JSON value; a list has the keys of all its elements."""
+    if isinstance(value, dict):
+        return {key: shape(each) for key, each in value.items()}
+    if not isinstance(value, list):
+        return {} if value is None else type(value).__name__
+    together: dict[str, object] = {}
+    for each in map(shape, value):
+        found = each if isinstance(each, dict) else {"each": each}
+        together |= {key: about for key, about in found.items() if about or key not in together}
+    return {"list of": together}
+
+
+# --- answers of a running balancer ----------------------------------------------------------------------
+
+ORDERS = (
+    "status",
+    "plan",
+    "history",
+    "diff 1",
+    "drain web-2",
+    "undrain web-2",
+    "freeze",
+    "release",
+    "rollback",
+)
+"""Commands of `gossip-lb` that print JSON, in an order that works."""
+PAGES_OF_BALANCER = ("/v1/lb", "/v1/members")
+
+
+def balancer() -> dict[str, object]:
+    """Return the keys and types in what `gossip-lb` and its pages tell, and the names of its metrics."""
+    from tests.support.agents import eventually
+    from tests.support.lb_cluster import PATIENCE, balanced_site
+
+    with TemporaryDirectory() as folder, balanced_site(Path(folder)) as site:
+        file = f"--config-path={folder}/haproxy.cfg"
+        for name in ("web-1", "web-2"):
+            site.add(name)
+        eventually(lambda: balancer_here("status", file)[0] == 0, PATIENCE, "the balancer at rest")
+        eventually(
+            lambda: any(member["round_trip"] for member in site.ask("/v1/members")["members"]),
+            PATIENCE,
+            "a measured round trip",
+        )
+        pages = {path: shape(site.ask(path)) for path in PAGES_OF_BALANCER}
+        done = {order: balancer_here(*order.split(), "--format=json", file) for order in ORDERS}
+        with urlopen(f"{site.page}/metrics", timeout=10) as answer:
+            metrics = answer.read().decode()
+    return {
+        "json": {order: shape(json.loads(text)) for order, (_, text) in done.items()},
+        "exit codes": {order: code for order, (code, _) in done.items()},
+        "pages": pages,
+        "metrics": {kind: {} for kind in re.findall(r"^# TYPE (\S+ \S+)$", metrics, re.MULTILINE)},
+    }
+
+
+# --- files ----------------------------------------------------------------------------------------------
+
+PARTS = (commands, settings, logs, ipc, scenarios, names, answers, balancer)
+WIDEST = 300
+
+
+def readable(data: object, pad: str = "") -> str:
+    """Return `data` as JSON, with one line for each entry that fits."""
+    line = json.dumps(data, ensure_ascii=False)
+    if (len(line) <= WIDEST and pad) or not isinstance(data, dict):
+        return line
+    inner = f"{pad}  "
+    lines = (f"{inner}{json.dumps(key)}: {readable(value, inner)}" for key, value in data.items())
+    return "{\n" + ",\n".join(lines) + f"\n{pad}}}"
+
+
+def main() -> None:
+    """Write a file for each part, in the directory of the version's commit."""
+    command = ["git", "-C", str(INSTALLED), "rev-parse", "--short=7", "HEAD"]
+    folder = RELEASED / subprocess.run(command, capture_output=True, text=True, check=True).stdout.strip()
+    folder.mkdir(exist_ok=True)
+    for part in PARTS:
+        (folder / f"{part.__name__}.json").write_text(readable(part()) + "\n")
+
+
+if __name__ == "__main__":
+    main()

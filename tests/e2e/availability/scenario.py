@@ -1,0 +1,161 @@
+"""What people do to a site: drawn from a seed, or written down.
+
+Each line is a step: the seconds since the beginning, what is done, to which server, and the new value.
+"""
+
+from __future__ import annotations
+
+import signal
+import time
+from collections.abc import Awaitable, Callable
+from random import Random
+
+import trio
+
+from tests.e2e.availability.site import PORTS, Site
+
+POOLS = {
+    "web-1": "web",
+    "web-2": "web",
+    "web-3": "web",
+    "rpc-1": "rpc",
+    "rpc-2": "rpc",
+    "db-1": "db",
+    "db-2": "db",
+}
+"""The servers at the beginning."""
+NEWCOMERS = {"web-4": "web", "rpc-3": "rpc", "db-3": "db"}
+COMMENT, SLOW, QUICK = "\nbackend web\n", "timeout connect 5s\n", "timeout connect 6s\n"
+BROKEN = "    balance in-any-way-you-like\n"
+
+Verb = Callable[..., Awaitable[None]]
+
+
+async def edit(site: Site, old: str, new: str, *, reloads: bool = False) -> None:
+    site.balancer.edit(old, new)
+    if reloads:
+        await site.balancer.reload_haproxy()
+
+
+async def one_by_one(site: Site, verb: Verb, pool: str) -> None:
+    """A deploy that takes the next server as soon as the command for the one before has ended."""
+    for host in [host for host in site.hosts.values() if host.pool == pool]:
+        await verb(site, host.name)
+
+
+VERBS: dict[str, Verb] = {
+    "deploy": lambda site, pool: one_by_one(site, Site.restart, pool),
+    "upgrade-agents": lambda site, pool: one_by_one(site, Site.restart_agent, pool),
+    "restart": Site.restart,
+    "replace": Site.replace,
+    "roll": lambda site, pool: one_by_one(site, Site.replace, pool),
+    "restart-agent": Site.restart_agent,
+    "stop-agent": Site.stop_agent,
+    "start-agent": Site.start_agent,
+    "kill": Site.kill,
+    "kill-agent": Site.kill_agent,
+    "add": lambda site, name: site.add(name, NEWCOMERS[name]),
+    "remove": Site.remove,
+    "weight": lambda site, name, value: site.tag(name, "weight", value),
+    "port": lambda site, name, value: site.tag(name, "port", value),
+    "pool": lambda site, name, value: site.tag(name, "pool", value),
+    "drain": Site.drain,
+    "undrain": Site.undrain,
+    "freeze": Site.freeze,
+    "release": Site.release,
+    "restart-lb": lambda site: site.balancer.restart_program(),
+    "kill-lb": lambda site: site.balancer.restart_program(signal.SIGKILL),
+    "restart-haproxy": lambda site: site.balancer.restart_haproxy(),
+    "reload-haproxy": lambda site: site.balancer.reload_haproxy(),
+    "edit": lambda site: edit(site, SLOW, QUICK),
+    "edit-back": lambda site: edit(site, QUICK, SLOW),
+    "edit-and-reload": lambda site: edit(site, COMMENT, f"\n# {time.monotonic()}{COMMENT}", reloads=True),
+    "break-file": lambda site: edit(site, COMMENT, COMMENT + BROKEN),
+    "mend-file": lambda site: edit(site, BROKEN, ""),
+}
+ENDED_BY = {
+    "stop-agent": "start-agent",
+    "add": "remove",
+    "drain": "undrain",
+    "freeze": "release",
+    "edit": "edit-back",
+    "break-file": "mend-file",
+    "pool": "pool",
+}
+"""Steps that another one has to follow; the second one is not drawn."""
+OFTEN = {
+    "deploy": 3,
+    "roll": 2,
+    "replace": 3,
+    "upgrade-agents": 3,
+    "restart": 6,
+    "restart-agent": 6,
+    "kill": 2,
+}
+
+
+class Step:
+    """One line of a story."""
+
+    def __init__(self, at: float, *words: str) -> None:
+        self.at = at
+        self.words = words
+
+    def __str__(self) -> str:
+        return f"{self.at:.2f} {' '.join(self.words)}"
+
+
+def read(text: str) -> list[Step]:
+    """Return the steps of a story; `;` may stand for the end of a line."""
+    lines = [line.split() for line in text.replace(";", "\n").splitlines() if line.strip()]
+    return [Step(float(at), *words) for at, *words in lines]
+
+
+def invent(seed: int, seconds: float) -> list[Step]:
+    """Draw a story: some steps at once, some right after each other, some after a while."""
+    rng = Random(seed)
+    choices = [verb for verb in VERBS if verb not in ENDED_BY.values() or verb == "pool"]
+    steps: list[Step] = []
+    busy: dict[str, float] = {}  # until when nobody begins anything else with it
+    at = 0.0
+    while (at := at + rng.choice((0.0, rng.uniform(0, 1), rng.uniform(1, 5)))) < seconds:
+        verb = rng.choices(choices, [OFTEN.get(each, 1) for each in choices])[0]
+        words = _fill(verb, rng)
+        what = words[1] if len(words) > 1 else verb
+        if busy.get(what, 0.0) > at:
+            continue
+        busy[what] = end = at + rng.uniform(1, 10)
+        steps.append(Step(at, *words))
+        if verb in ENDED_BY:
+            steps.append(Step(end, ENDED_BY[verb], *words[1:2], *(["web"] if verb == "pool" else [])))
+    return sorted(steps, key=lambda step: step.at)
+
+
+def _fill(verb: str, rng: Random) -> tuple[str, ...]:
+    """Return a verb with a server and a value, if it takes them."""
+    if verb == "add":
+        return verb, rng.choice(list(NEWCOMERS))
+    if verb in ("deploy", "roll", "upgrade-agents"):
+        return verb, rng.choice(("web", "rpc", "db"))
+    if verb == "pool":
+        return verb, "web-3", rng.choice(("rpc", "db"))
+    values = {"weight": ("50", "100", "200"), "port": PORTS}
+    if verb in ("restart", "replace", "restart-agent", "stop-agent", "kill", "kill-agent", "drain", *values):
+        return verb, rng.choice(list(POOLS)), *([rng.choice(values[verb])] if verb in values else [])
+    return (verb,)
+
+
+async def play(site: Site, steps: list[Step]) -> None:
+    """Do all steps at their times, whether earlier ones have ended or not."""
+    begin = trio.current_time()
+    async with trio.open_nursery() as nursery:
+        for step in steps:
+            await trio.sleep_until(begin + step.at)
+            nursery.start_soon(_do, site, step)
+
+
+async def _do(site: Site, step: Step) -> None:
+    verb, *values = step.words
+    site.note(f"{step}")
+    await VERBS[verb](site, *values)
+    site.note(f"  done: {step}")

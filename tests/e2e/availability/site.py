@@ -1,0 +1,311 @@
+"""A small site of real processes, with one verb for each thing that people and deploys do to its servers.
+
+There are three pools: `web` (HTTP and web sockets), `rpc` (gRPC) and `db` (plain TCP). Each verb is written
+down with its time, and with what it means for the verdict.
+"""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+import trio
+
+from gossip.agent.leave_drain import BUDGET, LEAVE_TIME
+from lb.drain.drain_query import MARGIN
+from tests.e2e.availability.balancer import Balancer
+from tests.e2e.availability.oracle import Record, Span
+from tests.e2e.availability.processes import START_TIMEOUT, Place, end, start_and_wait
+from tests.support.agents import OURS, free_block
+from tests.support.real_haproxy import eventually
+
+PORTS = ("8000", "8001")
+"""A web server listens at both; its agent announces one."""
+LAST_WAIT = BUDGET - LEAVE_TIME - MARGIN
+"""Seconds after which a balancer lets a leaving server go, although there is no other one."""
+POOLED_LIMIT = "--drain-timeout=8s"
+"""Pooled connections never end: with the default, their servers would spend most of a story waiting."""
+NOBODY = 1
+"""The exit code of an order that found no `gossip-lb`."""
+ATTEMPTS = 60
+
+
+class Host:
+    """A web server and the agent beside it. Whoever does something to them takes the `lock`."""
+
+    def __init__(self, name: str, place: Place, pool: str) -> None:
+        self.name = name
+        self.place = place
+        self.pool = pool
+        self.port = PORTS[0]
+        self.weight = "100"
+        self.lock = trio.Lock()
+        self.is_offered = False  # by an agent that runs
+        self.is_drained = False  # by a person
+        self.web: trio.Process | None = None
+        self.agent: trio.Process | None = None
+
+
+def close(spans: list[Span], server: str, *, killed: bool = False, waited: bool = False) -> None:
+    """End the current span of `server`, if there is one."""
+    for span in spans:
+        if span.server == server and span.until > time.monotonic():
+            span.until, span.killed, span.waited = time.monotonic(), killed, waited
+
+
+def loopback() -> Callable[[], Place]:
+    """Return a function that finds places on this machine's loopback interface."""
+    block = free_block()
+    numbers = iter(range(1, 255))
+    return lambda: Place(f"{block}.{next(numbers)}")
+
+
+class Site:
+    """All processes of the site, and what was done to them."""
+
+    def __init__(self, folder: Path, find_place: Callable[[], Place], balancers: int = 1) -> None:
+        self.folder = folder
+        self.record = Record()
+        self.notes: list[tuple[float, str]] = []
+        self.hosts: dict[str, Host] = {}
+        self._ordering = trio.Lock()  # an order that is repeated must not be overtaken by its end
+        self._find_place = find_place
+        self.balancers = [
+            Balancer(f"lb-{number}", find_place(), folder, self.note, self.record)
+            for number in range(1, balancers + 1)
+        ]
+
+    @property
+    def balancer(self) -> Balancer:
+        """The first one."""
+        return self.balancers[0]
+
+    def note(self, text: str) -> None:
+        self.notes.append((time.monotonic(), text))
+
+    async def start(self, pools: Mapping[str, str]) -> None:
+        """Start everything, with a server for each name in its pool, and wait until all are in service."""
+        for name, pool in pools.items():
+            self.hosts[name] = Host(name, self._find_place(), pool)
+        async with trio.open_nursery() as nursery:
+            for balancer in self.balancers:
+                nursery.start_soon(balancer.start, self._seeds())
+            for host in self.hosts.values():
+                nursery.start_soon(self._start, host)
+        await self.settle()
+
+    async def settle(self) -> None:
+        """Wait until every balancer uses every server."""
+
+        async def is_settled() -> bool:
+            return all([self.hosts.keys() <= await each.serving() for each in self.balancers])
+
+        await eventually(is_settled, START_TIMEOUT)
+
+    def _seeds(self) -> list[str]:
+        """Return the addresses that everybody joins: the balancers', and one server's."""
+        return [each.place.address for each in (*self.balancers, next(iter(self.hosts.values())))]
+
+    async def stop(self) -> None:
+        """End all processes at once."""
+        with trio.CancelScope(shield=True):
+            for process in [each for host in self.hosts.values() for each in (host.agent, host.web)]:
+                if process is not None and process.returncode is None:
+                    process.kill()
+                    await process.wait()
+            for balancer in self.balancers:
+                await balancer.stop()
+
+    async def add(self, name: str, pool: str) -> None:
+        """A new server: its machine starts the web server and the agent together."""
+        host = self.hosts.get(name)
+        if host is None:
+            host = self.hosts[name] = Host(name, self._find_place(), pool)
+        async with host.lock:
+            if host.agent is None:
+                await self._start(host)
+
+    async def remove(self, name: str) -> None:
+        """A server that is no longer needed."""
+        async with self.hosts[name].lock:
+            await self._leave(self.hosts[name])
+
+    async def restart(self, name: str) -> None:
+        """A deploy: the agent leaves, then the web server stops; both start again."""
+        host = self.hosts[name]
+        async with host.lock:
+            if await self._leave(host):
+                await self._start(host)
+
+    async def replace(self, name: str) -> int:
+        """A deploy that waits for the balancers; the agent runs all the time. Return the last exit code."""
+        host = self.hosts[name]
+        async with host.lock:
+            if host.agent is None or host.web is None:
+                return 0
+            self._offer(host, False)
+            limit = [POOLED_LIMIT] if host.pool == "db" else []
+            code = await self._order("gossip", "drain", *limit, f"--rpc-addr={self._rpc(host)}")
+            if code == 0:
+                close(self.record.up, name)
+                await end(host.web)
+                await self._start_web(host)
+                self.record.up.append(Span(name, host.pool, time.monotonic()))
+                code = await self._order("gossip", "undrain", f"--rpc-addr={self._rpc(host)}")
+            self._offer(host, True)
+            return code
+
+    async def restart_agent(self, name: str) -> None:
+        """An upgrade of the agent; the web server runs all the time."""
+        host = self.hosts[name]
+        async with host.lock:
+            if await self._stop_agent(host):
+                await self._start_agent(host)
+
+    async def stop_agent(self, name: str) -> None:
+        """An agent that is away for longer; the web server runs all the time."""
+        async with self.hosts[name].lock:
+            await self._stop_agent(self.hosts[name])
+
+    async def start_agent(self, name: str) -> None:
+        """The agent is back."""
+        host = self.hosts[name]
+        async with host.lock:
+            if host.agent is None and host.web is not None and host.web.returncode is None:
+                await self._start_agent(host)
+
+    async def kill(self, name: str) -> None:
+        """The machine loses its power for a moment."""
+        host = self.hosts[name]
+        async with host.lock:
+            if host.agent is not None and host.web is not None:
+                close(self.record.up, name, killed=True)
+                self._offer(host, False)
+                host.web.kill()
+                host.agent.kill()
+                await host.web.wait()
+                await host.agent.wait()
+                await self._start(host)
+
+    async def kill_agent(self, name: str) -> None:
+        """The agent crashes, and its supervisor starts it again."""
+        host = self.hosts[name]
+        async with host.lock:
+            if host.agent is not None:
+                self._offer(host, False)
+                host.agent.kill()
+                await host.agent.wait()
+                await self._start_agent(host)
+
+    async def _start(self, host: Host) -> None:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._start_web, host)
+            nursery.start_soon(self._start_agent, host)
+        self.record.up.append(Span(host.name, host.pool, time.monotonic()))
+
+    async def _start_web(self, host: Host) -> None:
+        command = [*host.place.prefix, sys.executable, "-m", "tests.e2e.availability.web"]
+        host.web = await trio.lowlevel.open_process(
+            [*command, host.name, host.place.address, *PORTS],
+            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, start_new_session=True,
+        )  # fmt: skip
+        assert host.web.stdout is not None
+        with trio.fail_after(START_TIMEOUT):
+            assert await host.web.stdout.receive_some(), f"{host.name}'s web server did not start"
+
+    async def _start_agent(self, host: Host) -> None:
+        tags = {"role": "backend", "port": host.port, "pool": host.pool, "weight": host.weight}
+        flags = [f"--node={host.name}", f"--bind={host.place.address}", f"--rpc-addr={self._rpc(host)}"]
+        flags += [f"--retry-join={seed}" for seed in self._seeds() if seed != host.place.address]
+        flags += ["--retry-interval=1s", *(f"--tag={key}={value}" for key, value in tags.items())]
+        command = [*host.place.prefix, *OURS, "agent", *flags]
+        host.agent = await start_and_wait(command, self.folder / f"{host.name}.log")
+        self._offer(host, True)
+
+    def _offer(self, host: Host, is_offered: bool) -> None:
+        host.is_offered = is_offered
+        self._note_duty(host)
+
+    def _note_duty(self, host: Host) -> None:
+        close(self.record.duty, host.name)
+        if host.is_offered and not host.is_drained:
+            self.record.duty.append(Span(host.name, host.pool, time.monotonic()))
+
+    def _rpc(self, host: Host) -> str:
+        return f"unix:{self.folder}/{host.name}.sock"
+
+    async def _stop_agent(self, host: Host) -> bool:
+        agent, host.agent = host.agent, None
+        if agent is None:
+            return False
+        self._offer(host, False)
+        await end(agent)
+        self.note(f"  {host.name} has left")
+        return True
+
+    async def _leave(self, host: Host) -> bool:
+        begin = time.monotonic()
+        if not await self._stop_agent(host):
+            return False
+        assert host.web is not None
+        close(self.record.up, host.name, waited=time.monotonic() - begin > LAST_WAIT)
+        await end(host.web)
+        self.note(f"  {host.name}'s web server has ended")
+        return True
+
+    async def tag(self, name: str, key: str, value: str) -> None:
+        """Change `port`, `weight` or `pool` of a running server."""
+        host = self.hosts[name]
+        async with host.lock:
+            if host.agent is None:
+                return
+            setattr(host, key, value)
+            if key == "pool":
+                close(self.record.up, name)
+                self._offer(host, False)
+            await self._order("gossip", "tags", f"--set={key}={value}", f"--rpc-addr={self._rpc(host)}")
+            if key == "pool":
+                self.record.up.append(Span(name, value, time.monotonic()))
+                self._offer(host, True)
+
+    async def _order(self, module: str, *words: str) -> int:
+        done = await trio.run_process(
+            [sys.executable, "-m", module, *words], check=False, capture_stdout=True, capture_stderr=True
+        )
+        said = (done.stdout + done.stderr).decode().strip().replace("\n", " / ")
+        self.note(f"  {module} {words[0]}: exit {done.returncode} {said[:200]}")
+        return done.returncode
+
+    async def _order_balancer(self, *words: str, balancer: Balancer | None = None) -> None:
+        """Repeat the order while nobody is there to hear it, as a person does."""
+        config = (balancer or self.balancer).config
+        for _ in range(ATTEMPTS):
+            if await self._order("lb", *words, f"--config-path={config}") != NOBODY:
+                return
+            await trio.sleep(0.5)
+
+    async def drain(self, name: str) -> None:
+        async with self._ordering:
+            self.hosts[name].is_drained = True
+            self._note_duty(self.hosts[name])
+            await self._order_balancer("drain", name)
+
+    async def undrain(self, name: str) -> None:
+        async with self._ordering:
+            await self._order_balancer("undrain", name)
+            self.hosts[name].is_drained = False
+            self._note_duty(self.hosts[name])
+
+    async def freeze(self, balancer: Balancer | None = None) -> None:
+        async with self._ordering:
+            await self._order_balancer("freeze", balancer=balancer)
+            self.record.frozen.append(Span("", "", time.monotonic()))
+
+    async def release(self) -> None:
+        """End the freeze, once it has begun: gossip-lb may have been restarting."""
+        async with self._ordering:
+            await self._order_balancer("release")
+            close(self.record.frozen, "")

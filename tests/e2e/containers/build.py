@@ -1,0 +1,53 @@
+"""The images of the tests, built from this checkout.
+
+``python -m tests.e2e.containers.build`` builds them ahead, beside other tests: these here then find every
+layer.
+"""
+
+import hashlib
+
+from tests.e2e.containers.engine import ROOT, Images, missing
+
+PREFIX = "gossip-test-" + hashlib.sha256(str(ROOT).encode()).hexdigest()[:8]
+"""Checkouts do not share names."""
+
+
+def build_site() -> Images:
+    """Build what a site of containers needs."""
+    images = Images(PREFIX)
+    images.bootstrap()
+    images.build("web")
+    images.build("haproxy")
+    return images
+
+
+def build_host(images: Images) -> str:
+    """Build a host with systemd, and return its name."""
+    agent = images.build("agent")
+    return images.build(
+        "",
+        *("--build-arg", f"AGENT={agent}"),
+        tag=f"{images.prefix}-host",
+        file="tests/e2e/containers/host.Dockerfile",
+        context="deploy/systemd",
+    )
+
+
+def build_bare_host(suite: str, target: str = "bare") -> str:
+    """Build a host with systemd and without our programs, of any suite of Debian, and return its name.
+
+    The target `managed` is one that Ansible can manage.
+    """
+    images = Images(PREFIX)
+    images.bootstrap(suite)
+    return images.build(
+        target,
+        *("--build-arg", f"BASE=debian:{suite}-slim"),
+        tag=f"{PREFIX}-{target}-{suite}",
+        file="tests/e2e/containers/host.Dockerfile",
+        context="deploy/systemd",
+    )
+
+
+if __name__ == "__main__" and not missing():
+    build_host(build_site())

@@ -1,0 +1,98 @@
+"""Images and packages once per session; sites of containers per test or module."""
+
+import itertools
+import os
+import shutil
+import subprocess
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.containers.build import PREFIX, build_site
+from tests.e2e.containers.engine import ROOT, Images, Site, Standalone, island, run, wait_until
+from tests.e2e.containers.site import is_served_by, names
+
+_counter = itertools.count()
+NEWER = "0.1.99999+gnewer"
+
+
+@pytest.fixture(scope="session")
+def images() -> Images:
+    """The images of a site, built from this checkout."""
+    return build_site()
+
+
+@pytest.fixture(scope="session")
+def new_site(images: Images) -> Callable[..., Site]:
+    """Return a site with a name of its own."""
+
+    def make(*files: str) -> Site:
+        name = f"{PREFIX}-{os.getpid()}-{next(_counter)}"
+        return Site(name, images, (*(files or ("compose.yaml",)), "tests/e2e/containers/internal.yaml"))
+
+    return make
+
+
+@pytest.fixture(scope="session")
+def shared_site(new_site: Callable[..., Site]) -> Iterator[Site]:
+    """One HAProxy and two web containers for the whole session."""
+    with new_site() as made:
+        made.up(web=2)
+        yield made
+
+
+@pytest.fixture
+def site(shared_site: Site) -> Site:
+    """The shared site, with everything running that an earlier test stopped."""
+    shared_site.start_stopped()
+    wait_until(lambda: is_served_by(shared_site, names(shared_site)), "both web containers serve", 60)
+    return shared_site
+
+
+@pytest.fixture(scope="session")
+def lonely(new_site: Callable[..., Site]) -> Iterator[str]:
+    """A network for containers that are on their own."""
+    with island(new_site().name) as network:
+        yield network
+
+
+@pytest.fixture
+def starter(images: Images, lonely: str) -> Callable[[str], Standalone]:
+    """Return a starter of single containers of a target in images/Dockerfile."""
+    return lambda target: Standalone(lonely, f"{images.prefix}-{target}", lonely)
+
+
+@pytest.fixture
+def standalone(starter: Callable[[str], Standalone]) -> Standalone:
+    """A starter of single web containers."""
+    return starter("web")
+
+
+def repack(package: Path, version: str, folder: Path) -> None:
+    """Write the same package under another version: what it does to a host is that of a real upgrade."""
+    tree = folder / "tree"
+    subprocess.run(["dpkg-deb", "-R", package, tree], check=True)
+    control = tree / "DEBIAN" / "control"
+    old = package.name.split("_")[1]
+    control.write_text(control.read_text().replace(old, version))
+    for stored in tree.rglob("gossip/version.txt"):
+        stored.write_text(version)
+    subprocess.run(["dpkg-deb", "--root-owner-group", "-Znone", "-b", tree, folder], check=True)
+    shutil.rmtree(tree)
+
+
+@pytest.fixture(scope="session")
+def packages(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A folder with both packages, and with both once more as a newer version."""
+    if not shutil.which("micromamba"):
+        pytest.skip("micromamba IS NOT INSTALLED, which fetches the interpreter of the packages")
+    folder = tmp_path_factory.mktemp("packages")
+    run(["make", "-s", "package"], timeout=600)
+    version = run([".venv/bin/gossip", "--version"]).splitlines()[0]
+    (folder / "newer").mkdir()
+    for name in ("gossip", "gossip-lb"):
+        built = ROOT / "dist" / f"{name}_{version}_amd64.deb"
+        shutil.copy(built, folder)
+        repack(built, NEWER, folder / "newer")
+    return folder

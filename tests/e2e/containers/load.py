@@ -1,0 +1,62 @@
+"""Requests that keep coming while the engine is told to do things; each that fails is counted."""
+
+import json
+import threading
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import trio
+
+from lb.demo.load import Load, Tally, Target
+from tests.e2e.containers.engine import Address, Images, Standalone, docker, wait_until
+from tests.e2e.containers.sender import send
+
+SENDER = Path(__file__).with_name("sender.py")
+
+
+@contextmanager
+def requests(address: Address, rate: float) -> Iterator[Tally]:
+    """Send `rate` requests per second, half of them on new connections whatever happens; yield the tally."""
+    load = Load(Target(*address))
+    started = threading.Event()
+    token: list[trio.lowlevel.TrioToken] = []
+
+    async def run() -> None:
+        token.append(trio.lowlevel.current_trio_token())
+        started.set()
+        await send(load, rate)
+
+    thread = threading.Thread(target=trio.run, args=(run,), daemon=True)
+    thread.start()
+    started.wait(10)
+    try:
+        yield load.tally
+    finally:
+        token[0].run_sync_soon(load.stop)
+        thread.join(30)
+        assert not thread.is_alive(), "the load does not end"
+
+
+@contextmanager
+def requests_within(
+    network: str, address: Address, rate: float, images: Images, *others: str
+) -> Iterator[Tally]:
+    """Send them from a container in `network`, by the names there; the tally is filled at the end.
+
+    `others` are further kinds of requests: for each its method, path and rate.
+    """
+    tally = Tally()
+    options = ("-v", f"{SENDER}:/sender.py:ro", "-e", "PYTHONPATH=/opt/gossip/lib", "--entrypoint", "python3")
+    sender = Standalone(network, f"{images.prefix}-web", network)
+    command = ("/sender.py", *map(str, address), str(rate), *others)
+    with sender.start(*command, options=options) as container:
+        wait_until(lambda: "sending" in container.logs, "requests are sent")
+        try:
+            yield tally
+        finally:
+            docker("stop", "-t", "30", container.id)
+            last = container.logs.splitlines()[-1]
+            tally.sent, tally.answered, tally.slowest, failures = json.loads(last)
+            tally.failures = Counter(failures)

@@ -1,0 +1,305 @@
+"""What HAProxy sends to a labelled container in trouble, and what visitors notice: one row each in the log.
+
+The applications have an engine of their own, as on another host, because this one restarts.
+"""
+
+import json
+import logging
+import subprocess
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from lb.demo.load import Tally
+from tests.e2e.containers.engine import Container, Images, Site, Standalone, island, wait_until
+from tests.e2e.containers.load import requests_within
+from tests.e2e.containers.relay import Relay
+from tests.e2e.containers.second_engine import Engine, lacks, second_engine
+
+pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(1800)]
+
+RATE = 100.0
+SERVERS = 3
+AWAY = 60.0
+"""Seconds without the engine's socket."""
+LASTING = 15.0
+"""Seconds that a trouble lasts: longer than a visitor waits."""
+A_FEW_SECONDS = 4.0
+APPLICATION = """
+import os, sys
+sys.path[0] = "/srv/app"
+import app
+answer = app.Handler.answer
+app.Handler.answer = lambda self: self.send_error(500) if os.path.exists("/tmp/broken") else answer(self)
+sys.exit(app.main())
+"""
+WATCHER = """
+import csv, json, os, socket, time
+while not os.path.exists("/run/haproxy/admin.sock"):
+    time.sleep(0.05)
+while True:
+    with socket.socket(socket.AF_UNIX) as haproxy:
+        haproxy.connect("/run/haproxy/admin.sock")
+        haproxy.sendall(b"show stat -1 4 -1\\n")
+        rows = csv.DictReader(haproxy.makefile())
+        print(json.dumps([time.monotonic(), {row["svname"]: int(row["stot"]) for row in rows}]), flush=True)
+    time.sleep(0.05)
+"""
+log = logging.getLogger(__name__)
+
+
+class Sent(NamedTuple):
+    """So many requests that HAProxy has sent to a server, until this moment since an earlier one."""
+
+    at: float
+    server: str
+    count: int
+
+
+class Balancer:
+    """HAProxy, and what it sends to whom."""
+
+    def __init__(self, container: Container) -> None:
+        self.container = container
+        self.address = container.address  # asked for while the engine is away, too
+        self._sent: list[Sent] = []
+
+    @contextmanager
+    def watched(self) -> Iterator[None]:
+        """Count what it sends until the end of the block."""
+        command = ["docker", "exec", self.container.id, "python3", "-c", WATCHER]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+            thread = threading.Thread(target=self._count, args=(process.stdout,), daemon=True)
+            thread.start()
+            try:
+                yield
+            finally:
+                process.kill()
+                thread.join(10)
+
+    def _count(self, lines: Iterator[str]) -> None:
+        before: dict[str, int] = {}
+        for line in lines:
+            at, counts = json.loads(line)
+            for server, count in counts.items():
+                if count != before.get(server, 0):
+                    new = count - before.get(server, 0)
+                    self._sent.append(Sent(at, server, new if new > 0 else count))  # it had left
+            before = counts
+
+    def sent(self, port: str, since: float) -> Sequence[Sent]:
+        """Return what it has sent to a server since a moment."""
+        return [each for each in tuple(self._sent) if each.at > since and each.server.endswith(f":{port}")]
+
+
+class Host:
+    """An engine with labelled containers, and the agent that announces them."""
+
+    def __init__(self, engine: Engine, images: Images) -> None:
+        self.engine = engine
+        self._images = images
+
+    def start_agent(self, folder: Path, seed: str) -> None:
+        place = ("--network=host", "--user=root", "--restart=unless-stopped", "-v", f"{folder}:/engine")
+        options = ("--docker", "--docker-socket=/engine/relay.sock", "--no-leave-on-terminate")
+        joining = ("--node=host", f"--retry-join={seed}", "--retry-interval=1s")
+        self.engine.docker(
+            "run", "-d", "--name=agent", *place, f"{self._images.prefix}-agent", *options, *joining
+        )
+
+    def start_application(self) -> str:
+        """Start a container that is healthy until it is told otherwise; return its id."""
+        check = (
+            *("--health-cmd=test ! -e /tmp/sick", "--health-interval=1s", "--health-retries=2"),
+            "--health-timeout=30s",  # the image's 2 s are short for a busy machine
+        )
+        place = ("-p", "8000", "--restart=unless-stopped", "--label=gossip.service=web")
+        command = ("--entrypoint=python3", f"{self._images.prefix}-web", "-c", APPLICATION)
+        return self.engine.docker("run", "-d", *place, *check, *command)
+
+    def port(self, container: str) -> str:
+        """Return the port of the host at which a container is reached now."""
+        return self.engine.docker("port", container, "8000").splitlines()[0].rpartition(":")[2]
+
+    def states(self, container: str) -> Sequence[str]:
+        """Return what the engine says of it and of its health."""
+        return self.engine.docker(
+            "inspect", "-f", "{{.State.Status}} {{.State.Health.Status}}", container
+        ).split()
+
+    def sh(self, container: str, script: str) -> None:
+        self.engine.docker("exec", container, "sh", "-c", script)
+
+
+@pytest.fixture(scope="module")
+def network(new_site: Callable[..., Site]) -> Iterator[str]:
+    with island(new_site().name) as name:
+        yield name
+
+
+@pytest.fixture(scope="module")
+def balancer(network: str, images: Images) -> Iterator[Balancer]:
+    haproxy = Standalone(network, f"{images.prefix}-haproxy", network)
+    with haproxy.start(options=("--network-alias=lb",)) as container:
+        made = Balancer(container)
+        with made.watched():
+            yield made
+
+
+@pytest.fixture(scope="module")
+def folder() -> Iterator[Path]:
+    """Where the engine keeps its files: the paths of sockets have to be short."""
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as name:
+        yield Path(name)
+
+
+@pytest.fixture(scope="module")
+def host(network: str, folder: Path, images: Images, balancer: Balancer) -> Iterator[Host]:
+    if reason := lacks():
+        pytest.skip(reason)
+    agent = images.build("agent")
+    with second_engine(network, folder, publishes=True) as engine:
+        for image in (agent, f"{images.prefix}-web"):
+            engine.load(image)
+        yield Host(engine, images)
+
+
+@pytest.fixture(scope="module")
+def relay(folder: Path, host: Host) -> Iterator[Relay]:
+    made = Relay(folder / "relay.sock", host.engine.socket)
+    yield made
+    made.cut()
+
+
+@pytest.fixture(scope="module")
+def applications(folder: Path, host: Host, relay: Relay, balancer: Balancer) -> Sequence[str]:
+    host.start_agent(folder, balancer.address)
+    return [host.start_application() for _ in range(SERVERS)]
+
+
+class Trouble(NamedTuple):
+    """How a container gets into trouble and out of it, and what its engine calls it then."""
+
+    begin: Callable[[Host, str], object]
+    end: Callable[[Host, str], object]
+    state: str
+    fails: bool = False
+    """Whether visitors may notice it: the manual says when."""
+
+
+TROUBLES = {
+    "paused": Trouble(
+        lambda host, one: host.engine.docker("pause", one),
+        lambda host, one: host.engine.docker("unpause", one),
+        "paused",
+        fails=True,
+    ),
+    "killed": Trouble(
+        lambda host, one: host.engine.docker("kill", one),
+        lambda host, one: host.engine.docker("start", one),
+        "exited",
+    ),
+    "unhealthy, but answers": Trouble(
+        lambda host, one: host.sh(one, "touch /tmp/sick"),
+        lambda host, one: host.sh(one, "rm /tmp/sick"),
+        "unhealthy",
+    ),
+    "unhealthy, answers 500": Trouble(
+        lambda host, one: host.sh(one, "touch /tmp/sick /tmp/broken"),
+        lambda host, one: host.sh(one, "rm /tmp/sick /tmp/broken"),
+        "unhealthy",
+        fails=True,
+    ),
+}
+
+
+def wait_for_requests(balancer: Balancer, host: Host, containers: Sequence[str]) -> None:
+    """Wait until each of them gets requests."""
+    began = time.monotonic()
+    wait_until(lambda: all(balancer.sent(host.port(one), began) for one in containers), "all get requests")
+
+
+@pytest.mark.parametrize("name", TROUBLES)
+def test_a_container_in_trouble_gets_no_requests_until_it_is_well(
+    balancer: Balancer, host: Host, applications: Sequence[str], network: str, images: Images, name: str
+) -> None:
+    trouble, victim = TROUBLES[name], applications[0]
+    with requests_within(network, (balancer.address, 8080), RATE, images) as tally:
+        wait_for_requests(balancer, host, applications)
+        port, began = host.port(victim), time.monotonic()
+        trouble.begin(host, victim)
+        wait_until(lambda: trouble.state in host.states(victim), f"its engine calls it {trouble.state}")
+        known = time.monotonic()
+        wait_until(lambda: time.monotonic() > known + LASTING, "it has lasted long enough")
+        sent = balancer.sent(port, began)
+        trouble.end(host, victim)
+        wait_for_requests(balancer, host, applications)
+    report(f"{name} (its engine knows after {known - began:.1f} s)", began, sent, tally)
+    assert not sent or sent[-1].at < known + A_FEW_SECONDS
+    assert trouble.fails or tally.failed == 0, tally.failures
+
+
+def test_without_the_engines_socket_all_go_on_and_a_killed_container_costs_no_request(
+    balancer: Balancer,
+    host: Host,
+    relay: Relay,
+    applications: Sequence[str],
+    network: str,
+    images: Images,
+) -> None:
+    victim, *others = applications
+    with requests_within(network, (balancer.address, 8080), RATE, images) as tally:
+        wait_for_requests(balancer, host, applications)
+        cut = time.monotonic()
+        relay.cut()
+        wait_until(lambda: time.monotonic() > cut + AWAY / 2, "half of the time is over")
+        wait_for_requests(balancer, host, applications)
+        port, began = host.port(victim), time.monotonic()
+        host.engine.docker("kill", victim)
+        wait_until(lambda: time.monotonic() > cut + AWAY, "the socket has been away for long enough")
+        wait_for_requests(balancer, host, others)
+        sent = balancer.sent(port, began)
+        host.engine.docker("start", victim)
+        relay.mend()
+        wait_for_requests(balancer, host, applications)
+    report("killed while the engine's socket is away", began, sent, tally)
+    assert tally.failed == 0, tally.failures
+
+
+@pytest.mark.parametrize("outlive", [True, False], ids=["containers outlive it", "containers end with it"])
+def test_after_a_restart_of_the_engine_all_get_requests(
+    balancer: Balancer,
+    host: Host,
+    applications: Sequence[str],
+    network: str,
+    images: Images,
+    outlive: bool,
+) -> None:
+    host.engine.keep_containers(outlive)
+    with requests_within(network, (balancer.address, 8080), RATE, images) as tally:
+        wait_for_requests(balancer, host, applications)
+        ports, began = [host.port(one) for one in applications], time.monotonic()
+        host.engine.stop()
+        host.engine.start()
+        back = time.monotonic()
+        wait_for_requests(balancer, host, applications)
+        served = time.monotonic()
+    sent = [each for port in ports for each in balancer.sent(port, began) if each.at < back]
+    report(f"engine restarted, {outlive=}", began, sent, tally)
+    log.info("the engine was away for %.1f s, all served %.1f s later", back - began, served - back)
+    # While it starts, an engine closes all published ports for a moment, whatever its containers do.
+    assert not outlive or tally.failed < RATE * (back - began), tally.failures
+
+
+def report(name: str, began: float, sent: Sequence[Sent], tally: Tally) -> None:
+    last, count = sent[-1].at - began if sent else 0.0, sum(each.count for each in sent)
+    log.info(
+        "%s: nothing more after %.1f s, %d sent until then; of %d requests %d failed %s, slowest %.1f s",
+        *(name, last, count, tally.sent, tally.failed, dict(tally.failures), tally.slowest),
+    )

@@ -1,0 +1,108 @@
+"""What the first process of a single container does when its application dies, or a signal comes.
+
+These measure nothing and wait for conditions, so they run beside other tests.
+"""
+
+import re
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.containers.engine import ROOT, Standalone, docker, wait_until
+from tests.e2e.containers.test_supervision import is_ready
+
+NO_PORT = ("-e", "GOSSIP_TAGS=", "-e", "PORT=")
+"""Such an application is ready as soon as it runs."""
+GET = """import http.client, sys
+connection = http.client.HTTPConnection("slow-lb", 8080, timeout=10)
+connection.request("GET", "/?delay=" + sys.argv[1])
+print(connection.getresponse().status)"""
+REQUESTS_AT_SERVERS = """python3 -c 'import socket
+master = socket.socket(socket.AF_UNIX)
+master.connect("/run/haproxy/master.sock")
+master.sendall(b"@1 show stat -1 4 -1\\n")
+master.shutdown(socket.SHUT_WR)
+print(sum(int(row.split(",")[4]) for row in master.makefile() if "," in row and row[0] != "#"))'"""
+
+pytestmark = [pytest.mark.docker, pytest.mark.timeout(600)]
+
+
+def test_application_that_keeps_dying_ends_the_container_with_its_exit_code(standalone: Standalone) -> None:
+    with standalone.start("sh", "-c", "exit 7") as container:
+        wait_until(lambda: not container.is_running, "the container ends", 60)
+        assert container.exit_code == 7
+        assert container.logs.count("the application exited: restarting it") == 5
+        assert "the application exited six times in a minute: stopping the container" in container.logs
+
+
+def test_application_that_ignores_sigterm_is_killed_within_the_grace_time(standalone: Standalone) -> None:
+    with standalone.start(
+        "sh", "-c", "trap '' TERM; while :; do sleep 1; done", options=NO_PORT
+    ) as container:
+        wait_until(lambda: is_ready(container, "agent"), "the agent is ready", 60)
+        container.stop(grace=60)
+        assert container.exit_code == 137
+        assert "stopped" in container.logs
+
+
+def test_arguments_reach_the_application_as_they_are(standalone: Standalone) -> None:
+    script = "printf '<%s>' \"$@\"; echo; exec sleep 60"
+    with standalone.start("sh", "-c", script, "-", "it's", 'a "b"  c', "$HOME", "") as container:
+        wait_until(lambda: "<" in container.logs, "the application runs")
+        assert """<it's><a "b"  c><$HOME><>""" in container.logs
+
+
+def test_agent_that_was_told_to_leave_stays_away_while_the_application_serves(standalone: Standalone) -> None:
+    with standalone.start() as container:
+        wait_until(lambda: is_ready(container, "agent"), "the agent is ready")
+        container.execute("gossip", "leave")
+        wait_until(lambda: "is not restarted" in container.logs, "the agent has left")
+        assert is_ready(container, "app")
+        assert container.stop() < 10
+        assert container.exit_code == 0
+
+
+@pytest.mark.parametrize(
+    ("number", "effect"),
+    [("HUP", "configuration reloaded"), ("USR1", "cannot dump a recording"), ("INT", '"stopped"')],
+)
+def test_signal_to_the_container_reaches_the_agent(standalone: Standalone, number: str, effect: str) -> None:
+    with standalone.start() as container:
+        wait_until(lambda: is_ready(container, "agent"), "the agent is ready")
+        docker("kill", "-s", number, container.id)
+        wait_until(lambda: effect in container.logs, f"the agent obeys SIG{number}", 20)
+
+
+def test_log_lines_of_a_stop_carry_times(standalone: Standalone) -> None:
+    with standalone.start() as container:
+        wait_until(lambda: is_ready(container, "agent"), "the agent is ready")
+        container.stop()
+        assert re.search(
+            r"^ts=\d{4}-\d\d-\d\dT\S+Z level=info logger=init msg=\"stopped\" exit_code=0$",
+            container.logs,
+            re.MULTILINE,
+        )
+
+
+def test_balancer_image_has_every_service_file_of_its_source(starter: Callable[[str], Standalone]) -> None:
+    source = ROOT / "images/haproxy/s6"
+    with starter("haproxy").start("60", options=("--entrypoint", "sleep")) as container:
+        for file in filter(Path.is_file, source.rglob("*")):
+            built = container.execute("cat", f"/opt/gossip/s6/{file.relative_to(source)}")
+            assert built == file.read_text().strip(), file
+
+
+@pytest.mark.soak
+def test_stopped_balancer_finishes_a_slow_request(starter: Callable[[str], Standalone]) -> None:
+    with (
+        starter("haproxy").start(options=("--network-alias", "slow-lb")) as balancer,
+        starter("web").start(options=("-e", "GOSSIP_RETRY_JOIN=slow-lb")) as web,
+        ThreadPoolExecutor(1) as pool,
+    ):
+        wait_until(lambda: web.execute("python3", "-c", GET, "0") == "200", "the site serves", 60)
+        status = pool.submit(web.execute, "python3", "-c", GET, "4")
+        wait_until(lambda: balancer.execute("sh", "-c", REQUESTS_AT_SERVERS) == "1", "the request has begun")
+        balancer.stop()
+        assert status.result() == "200"

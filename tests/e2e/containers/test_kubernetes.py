@@ -1,0 +1,44 @@
+"""The pods of deploy/kubernetes under podman: they serve, and leave before they stop."""
+
+import os
+import shutil
+import tempfile
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.containers.engine import Images, Site, wait_until
+from tests.e2e.containers.podman import Podman, podman, pods
+
+pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
+
+RPC = "unix:/run/gossip/rpc.sock"
+GET = "import urllib.request as request; print(request.urlopen('http://haproxy-0:8080/', timeout=2).status)"
+
+
+@pytest.fixture
+def player(images: Images, new_site: Callable[..., Site]) -> Iterator[Podman]:
+    if os.geteuid() != 0 or not (program := shutil.which("podman")):
+        pytest.skip("podman IS NOT INSTALLED, or not for root: apt-get install podman netavark aardvark-dns")
+    images.build("agent")
+    # Not pytest's folder: the names of sockets would be too long.
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        podman(Path(program), Path(folder), new_site().name) as made,
+    ):
+        for target in ("web", "haproxy", "agent"):
+            made.load(f"{images.prefix}-{target}")
+        yield made
+
+
+def test_pods_serve_and_leave_before_they_stop(player: Podman, images: Images) -> None:
+    # Podman does not decode a secret's data.
+    secret = {"kind": "Secret", "metadata": {"name": "gossip-key"}, "data": {"key": images.key.read_text()}}
+    player.play({"apiVersion": "v1", **secret})
+    player.play(*pods("web", 2, images.prefix), *pods("haproxy", 1, images.prefix))
+    wait_until(lambda: player("exec", "web-0-web", "python3", "-c", GET) == "200", "the site serves")
+    wait_until(lambda: player("exec", "haproxy-0-haproxy", "healthcheck") == "", "the balancer is ready")
+    player("exec", "web-1-web", "/opt/gossip/bin/gossip", "leave", "-rpc-addr", RPC)
+    members = player("exec", "haproxy-0-haproxy", "gossip", "members")
+    assert [row.split()[2] for row in members.splitlines() if row.startswith("web-1 ")] == ["left"]

@@ -1,0 +1,209 @@
+"""Operating packaged hosts under systemd: keys, reloads, reinstallation, and upgrades from a release."""
+
+import logging
+import os
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.containers.build import PREFIX, build_bare_host
+from tests.e2e.containers.engine import ROOT, wait_until
+from tests.e2e.containers.hosts import Host, hosts
+from tests.e2e.containers.test_package import FOLDER, INSTALL_TIMEOUT, are_members, move_to, type_at
+from tests.support.readme import blocks_of
+
+pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
+
+KEY_FILE = "/etc/gossip/gossip.key"
+SETTINGS = "/etc/gossip/agent.env"
+AS_WWW_DATA = "setpriv --reuid www-data --regid www-data --clear-groups"
+Site = tuple[Host, Host]
+
+log = logging.getLogger(__name__)
+
+
+def documented(page: str, heading: str) -> str:
+    """Return the first block of commands below a heading of the documentation."""
+    text = (ROOT / "docs" / page).read_text().partition(f"# {heading}\n")[2]
+    return re.findall(r"```sh\n(.*?)```", text, re.DOTALL)[0]
+
+
+def install_site(name: str, packages: Path, *mounts: str) -> Iterator[Site]:
+    """Yield a balancer and a web server that were installed from `packages` as the README says."""
+    with hosts(f"{PREFIX}-{os.getpid()}-{name}", build_bare_host("bookworm")) as made:
+        site = [made.boot(host, "-v", f"{packages}:{FOLDER}:ro", *mounts) for host in ("lb-1", "web-1")]
+        for host, lines in zip(site, blocks_of("Serve a site"), strict=True):
+            type_at(host, lines)
+        yield site[0], site[1]
+
+
+@pytest.fixture(scope="module")
+def installed(packages: Path) -> Iterator[Site]:
+    yield from install_site("operations", packages)
+
+
+@pytest.fixture
+def site(installed: Site) -> Iterator[Site]:
+    """The installed site with a new key. The agent's settings are restored afterwards."""
+    balancer, web = installed
+    web.sh(f"cp {SETTINGS} /root/")
+    replace_key(installed, balancer.sh("gossip keygen"))
+    yield installed
+    web.sh(f"cp /root/agent.env {SETTINGS}; rm -rf {KEY_FILE} /usr/sbin/policy-rc.d")
+
+
+def replace_key(site: Site, key: str) -> None:
+    for host in site:
+        host.sh(f"umask 077; echo {key} >{KEY_FILE}")
+    restart(site)
+
+
+def restart(site: Site) -> None:
+    balancer, web = site
+    balancer.sh("systemctl restart gossip-lb")
+    web.sh("systemctl restart gossip-agent")
+    wait_until(lambda: are_members(*site), "both hosts are members")
+
+
+def keys_of(host: Host) -> dict[str, str]:
+    """Return each key of the cluster, with the number of members that have it."""
+    return dict(re.findall(r"^(\S+) +\[(\S+)]$", host.sh("gossip keys --list"), re.MULTILINE))
+
+
+def test_rotated_key_survives_restarts_and_a_key_replaced_by_hand_wins(site: Site) -> None:
+    balancer, web = site
+    old = web.sh(f"cat {KEY_FILE}")
+    output = web.sh(documented("howto/operate-an-agent.md", "Rotate the key"))
+    log.info(output)
+    assert "note:" not in output
+    (new,) = keys_of(web)
+    assert new != old
+    for host in site:  # one at a time, so that a host that fell back to the old key would be locked out
+        host.reboot()
+        wait_until(lambda: are_members(*site), "the rebooted host has rejoined")
+        assert keys_of(host) == {new: "2/2"}
+    for key in (balancer.sh("gossip keygen"), old):
+        replace_key(site, key)
+        assert keys_of(web) == {key: "2/2"}
+
+
+def test_unprivileged_user_cannot_read_or_change_the_key(site: Site) -> None:
+    for host in site:
+        spare = host.sh("gossip keygen")
+        host.sh(f"gossip keys --install {spare}")
+        keys = keys_of(host)
+        for option in ("--list", f"--use {spare}", f"--remove {spare}", "--install $(gossip keygen)"):
+            code, output = host.attempt(f"{AS_WWW_DATA} gossip keys {option}")
+            assert (code, "permission denied" in output) == (1, True), output
+        log.info(output)
+        assert keys_of(host) == keys
+        assert "alive" in host.sh(f"{AS_WWW_DATA} gossip members")
+        patterns = " ".join(f"-e {key}" for key in keys)
+        search = f"grep -rlsF -D skip {patterns} /etc /run /var/lib /var/log"
+        assert "keyring.json" in host.attempt(search)[1]
+        assert host.attempt(f"{AS_WWW_DATA} {search}")[1] == ""
+
+
+@pytest.mark.parametrize(
+    "setting",
+    [
+        f"GOSSIP_ENCRYPT_FILE={KEY_FILE}",
+        "GOSSIP_ENCRYPT_FILE=/etc/gossip/other.key",
+        "GOSSIP_KEYRING_FILE=/etc/gossip/other.json",
+        "GOSSIP_ENCRYPT_KEY=$key",
+    ],
+)
+def test_key_named_in_the_settings_is_used_and_can_be_rotated(site: Site, setting: str) -> None:
+    _, web = site
+    web.sh(
+        f'key=$(cat {KEY_FILE}); cd /etc/gossip; echo $key >other.key; echo "[\\"$key\\"]" >other.json; '
+        f"echo {setting} >>{SETTINGS}"
+    )
+    if KEY_FILE not in setting:
+        web.sh(f"rm {KEY_FILE}")
+    restart(site)
+    web.sh(documented("howto/operate-an-agent.md", "Rotate the key"))
+    rotated = keys_of(web)
+    restart(site)
+    assert keys_of(web) == rotated
+
+
+@pytest.mark.parametrize(
+    "mistake",
+    [
+        f"ln -s /nowhere {KEY_FILE}",
+        f"mkdir {KEY_FILE}",
+        f"touch {KEY_FILE}",
+        f"echo GOSSIP_ENCRYPT_FILE={KEY_FILE} >>{SETTINGS}",
+        f"echo GOSSIP_ENCRYPT_FILE=/nowhere >>{SETTINGS}",
+    ],
+)
+def test_agent_does_not_start_without_the_key_that_was_asked_for(site: Site, mistake: str) -> None:
+    _, web = site
+    web.sh(f"systemctl stop gossip-agent; rm {KEY_FILE}; {mistake}")
+    assert web.attempt("systemctl start gossip-agent")[0] != 0
+    assert web.sh("systemctl show -P ExecMainStatus gossip-agent") == "2"
+
+
+def test_reload_applies_an_edit_or_asks_for_a_restart(site: Site) -> None:
+    balancer, web = site
+    web.sh(f"printf 'GOSSIP_TAGS=\"role=backend,port=81\"\\nGOSSIP_PROFILE=wan\\n' >>{SETTINGS}")
+    web.sh(f"gossip keygen >{KEY_FILE}; systemctl reload gossip-agent")
+    wait_until(lambda: "port=81" in balancer.sh("gossip members"), "the new tag is announced")
+    wait_until(lambda: 'restart to apply" keys=profile,encrypt_file' in web.log("gossip-agent"), "a warning")
+    web.sh(f"sed -i /GOSSIP_TAGS/d {SETTINGS}; systemctl reload gossip-agent")
+    wait_until(lambda: "port=" not in balancer.sh("gossip members"), "the removed tags are withdrawn")
+    balancer.sh("echo GOSSIP_LB_LISTEN=:81 >>/etc/gossip/lb.env; systemctl reload gossip-lb")
+    wait_until(lambda: ":81" in balancer.sh("grep bind /etc/haproxy/haproxy.cfg"), "HAProxy has the new port")
+
+
+def test_reinstallation_resumes_services_unless_the_policy_forbids_it(site: Site) -> None:
+    balancer, web = site
+    reinstall = f"apt-get install -qq -y --reinstall {FOLDER}/gossip_*.deb"
+    web.sh("systemctl disable -q gossip-agent")
+    for host in site:
+        host.sh(reinstall, INSTALL_TIMEOUT)
+    assert (balancer.is_active("gossip-lb"), balancer.is_active("gossip-agent")) == (True, False)
+    assert web.is_active("gossip-agent")
+    web.sh("systemctl enable -q gossip-agent; systemctl stop gossip-agent")
+    web.sh("printf '#!/bin/sh\\nexit 101\\n' >/usr/sbin/policy-rc.d; chmod +x /usr/sbin/policy-rc.d")
+    web.sh(reinstall, INSTALL_TIMEOUT)
+    assert not web.is_active("gossip-agent")
+
+
+@pytest.fixture
+def released_site(packages: Path) -> Iterator[Site]:
+    """A site with the packages of an earlier release; those of this checkout are in /current."""
+    if not (released := os.environ.get("RELEASED_PACKAGES")):
+        pytest.skip("RELEASED_PACKAGES IS NOT SET: the folder dist of a release, after `make package`")
+    yield from install_site("released", Path(released).resolve(), "-v", f"{packages}:/current:ro")
+
+
+def test_upgrade_from_a_release_and_back_keeps_edited_settings_without_a_question(
+    released_site: Site,
+) -> None:
+    key = released_site[0].sh("gossip keygen")
+    replace_key(released_site, key)
+    show = "cat /etc/gossip/*.env; stat -c '%n %a' /etc/gossip/*"
+    before = [host.sh(show) for host in released_site]
+    for folder in ("/current", FOLDER, "/current", "/current/newer", FOLDER):
+        for host in released_site:
+            move_to(host, folder)  # without a terminal, dpkg fails at a question
+            assert host.sh("gossip --version").splitlines()[0] in host.sh(f"ls {folder}/*.deb")
+        wait_until(lambda: are_members(*released_site), "both hosts are back")
+        assert [host.sh(show) for host in released_site] == before
+        assert keys_of(released_site[1]) == {key: "2/2"}
+        log.info("installed from %s: %s", folder, released_site[1].sh("gossip --version").splitlines()[0])
+
+
+def test_documented_drop_in_and_token_work(site: Site) -> None:
+    _, web = site
+    web.sh("groupadd docker")
+    web.sh(documented("howto/install.md", "Let the agent read the Docker socket"))
+    groups = web.sh(f"grep ^Groups /proc/{web.pid('gossip-agent')}/status").split()
+    assert web.sh("getent group docker").split(":")[2] in groups
+    with_token = f"{documented('design/security.md', 'Local users')}{AS_WWW_DATA} gossip keys --list"
+    assert web.sh(f"cat {KEY_FILE}") in web.sh(with_token)
+    assert "Authentication required" in web.attempt(f"{AS_WWW_DATA} gossip members")[1]

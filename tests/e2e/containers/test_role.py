@@ -1,0 +1,92 @@
+"""A site by `ansible-playbook` on Debian hosts: made, left as it is, and upgraded."""
+
+import hashlib
+import os
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.containers.build import PREFIX, build_bare_host
+from tests.e2e.containers.engine import Images, run, wait_until
+from tests.e2e.containers.hosts import Host, hosts, play
+from tests.e2e.containers.load import requests
+
+pytestmark = [pytest.mark.docker, pytest.mark.timeout(900)]
+
+RATE = 100.0
+REPOSITORY = "/repository"
+IN_MEMORY = ("--tmpfs", "/usr/lib/gossip:exec,mode=755")
+"""Some engines' layers are slow with a package's thousands of files; test_package.py has them on the disk."""
+INVENTORY = ("-i", "deploy/ansible/inventory.yaml")
+KEY = f"gossip_key={Images.key.read_text().strip()}"
+
+
+def version_in(folder: Path) -> str:
+    """Return the version of the packages in a folder."""
+    (package,) = folder.glob("gossip_*.deb")
+    return package.name.split("_")[1]
+
+
+def index(folder: Path) -> None:
+    """Make a folder of packages an apt repository."""
+    entries = []
+    for package in folder.glob("*.deb"):
+        digest = hashlib.sha256(package.read_bytes()).hexdigest()
+        place = f"Filename: ./{package.name}\nSize: {package.stat().st_size}\nSHA256: {digest}\n"
+        entries.append(run(["dpkg-deb", "-f", str(package)]) + f"\n{place}")
+    (folder / "Packages").write_text("\n".join(entries))
+
+
+def play_site(site: list[Host], folder: Path, *settings: str) -> list[int]:
+    """Run the play, and return for each host how many tasks have changed something."""
+    options = [part for text in (KEY, *settings) for part in ("-e", text)]
+    said = play("site", {"balancers": site[:1], "web": site[1:]}, folder, *INVENTORY, *options)
+    return [int(count) for count in re.findall(r"changed=(\d+)", said)]
+
+
+@pytest.fixture(scope="module")
+def files(packages: Path) -> tuple[str, str]:
+    """The settings that take the older packages from this machine."""
+    return f"gossip_folder={packages}", f"gossip_version={version_in(packages)}"
+
+
+@pytest.fixture(scope="module")
+def site(packages: Path, files: tuple[str, str], tmp_path_factory) -> Iterator[list[Host]]:
+    """A balancer's host and two web servers, made by the play; their apt repository has newer packages."""
+    index(packages / "newer")
+    with hosts(f"{PREFIX}-{os.getpid()}-role", build_bare_host("bookworm", "managed")) as made:
+        for name in ("lb-1", "web-1", "web-2"):
+            host = made.boot(name, *IN_MEMORY, "-v", f"{packages / 'newer'}:{REPOSITORY}:ro")
+            host.sh("rm -rf /etc/apt/sources.list*")
+            host.write("/etc/apt/sources.list", f"deb [trusted=yes] file:{REPOSITORY} ./\n")
+        for host in made.all[1:]:
+            host.sh("systemctl enable -q --now nginx")
+        assert all(play_site(made.all, tmp_path_factory.mktemp("play"), *files))
+        yield made.all
+
+
+def test_the_play_makes_a_site_and_changes_nothing_the_second_time(
+    site: list[Host], files: tuple[str, str], tmp_path: Path
+) -> None:
+    wait_until(lambda: site[0].sh("gossip-lb status").count(" UP ") == 2, "both web servers are in use")
+    with requests((site[0].address, 80), RATE) as tally:
+        assert play_site(site, tmp_path, *files) == [0, 0, 0]
+    assert tally.failed == 0, tally.failures
+    assert tally.answered > RATE
+    assert {host.sh("stat -c '%U %a' /etc/gossip/gossip.key") for host in site} == {"root 600"}
+
+
+def test_the_play_brings_a_new_version_from_a_repository_without_a_failed_request(
+    site: list[Host], packages: Path, tmp_path: Path
+) -> None:
+    haproxy = site[0].pid("haproxy")
+    with requests((site[0].address, 80), RATE) as tally:
+        assert play_site(site, tmp_path) == [1, 1, 1]
+        wait_until(lambda: list(site[0].statuses().values()) == ["alive"] * 3, "all are back")
+    assert tally.failed == 0, tally.failures
+    assert tally.answered > RATE
+    assert site[0].pid("haproxy") == haproxy
+    newer = version_in(packages / "newer")
+    assert {host.sh("gossip --version").splitlines()[0] for host in site} == {newer}

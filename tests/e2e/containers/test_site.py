@@ -1,0 +1,123 @@
+"""The site of compose.yaml on the real engine: it serves, a container leaves, another one dies."""
+
+import threading
+import time
+from base64 import b64encode
+
+import pytest
+
+from gossip.version import RELEASE, SHOWN_DIGITS, WITHOUT_REPOSITORY, commit_of
+from tests.e2e.containers.engine import ROOT, Site, wait_until
+from tests.e2e.containers.load import requests
+from tests.e2e.containers.site import get, is_served_by, names
+
+pytestmark = [pytest.mark.docker, pytest.mark.timeout(600)]
+
+RATE = 50.0
+
+
+def test_requests_reach_every_web_container(site: Site) -> None:
+    assert len(names(site)) == 2
+    assert is_served_by(site, names(site))
+
+
+def test_first_processes_run_without_root_capabilities_and_a_writable_root(site: Site) -> None:
+    for container in (site.container("haproxy"), *site.containers("web")):
+        status = container.execute("cat", "/proc/1/status")
+        assert "CapEff:\t0000000000000000" in status
+        assert "NoNewPrivs:\t1" in status
+        assert "Uid:\t1000\t1000\t1000\t1000" in status
+        assert container.inspect()["HostConfig"]["ReadonlyRootfs"]
+
+
+@pytest.mark.parametrize("port", [7374, 8404], ids=["cluster", "haproxy"])
+def test_both_status_pages_need_the_same_password(site: Site, port: int) -> None:
+    ask = (
+        f"exec 3<>/dev/tcp/haproxy/{port}; printf 'GET / HTTP/1.1\r\nHost: 127.0.0.1\r\n%s\r\n' \"$0\" >&3; "
+        "head -c 12 <&3"
+    )
+    password = f"Authorization: Basic {b64encode(b'gossip:gossip').decode()}\r\n"
+    web = site.containers("web")[0]
+    answers = [web.execute("bash", "-c", ask, header) for header in ("", password)]
+    assert answers == ["HTTP/1.1 401", "HTTP/1.1 200"]
+
+
+def test_version_in_a_container_names_the_commit(site: Site) -> None:
+    # A build sees the commit, but not how many came before; of a linked work tree it sees neither.
+    commit = commit_of(ROOT / ".git") if (ROOT / ".git").is_dir() else ""
+    shown = f"{RELEASE}.0+g{commit[:SHOWN_DIGITS]}" if commit else WITHOUT_REPOSITORY
+    for container in (site.container("haproxy"), *site.containers("web")):
+        assert container.execute("gossip", "--version").splitlines()[0] == shown
+
+
+def test_an_agent_compiles_nothing_as_it_starts(site: Site) -> None:
+    script = """
+import os, sys
+sys.path[0] = "/opt/gossip/lib"
+import gossip.agent.service
+files = [getattr(module, "__cached__", None) for module in list(sys.modules.values())]
+print([file for file in files if file and not os.path.exists(file)])
+"""
+    for container in (site.container("haproxy"), *site.containers("web")):
+        assert container.execute("python3", "-c", script) == "[]"
+
+
+def test_an_agent_keeps_no_docstrings_and_its_commands_have_their_help(site: Site) -> None:
+    web = site.containers("web")[0]
+    script = 'import sys; sys.path[0] = "/opt/gossip/lib"; import trio; print(trio.run.__doc__)'
+    assert web.execute("python3", "-c", script) == "None"
+    assert "Take this host's services out" in web.execute("gossip", "drain", "--help")
+
+
+def test_containers_are_healthy(site: Site) -> None:
+    everything = [site.container("haproxy"), *site.containers("web")]
+    wait_until(lambda: {one.health for one in everything} == {"healthy"}, "all are healthy")
+
+
+def test_stopped_container_leaves_and_no_request_fails(site: Site) -> None:
+    balancer, (leaver, *_) = site.container("haproxy"), site.containers("web")
+    with requests(site.address(), RATE) as tally:
+        time.sleep(0.5)
+        assert leaver.stop() < 10
+        assert balancer.members()[leaver.id] == "left"
+        time.sleep(0.5)
+    assert leaver.exit_code == 0
+    assert tally.failed == 0, tally.failures
+    steps = ("the agent leaves", "leaving gracefully", "member left", "the application finishes", '"stopped"')
+    found = [leaver.logs.find(step) for step in steps]
+    assert -1 not in found
+    assert found == sorted(found)
+
+
+def test_killed_container_fails_and_no_get_fails(site: Site) -> None:
+    balancer, (victim, *_) = site.container("haproxy"), site.containers("web")
+    with requests(site.address(), RATE) as tally:
+        time.sleep(0.5)
+        victim.kill()
+        wait_until(lambda: balancer.members()[victim.id] == "failed", "the killed container is failed")
+    assert victim.exit_code == 137
+    assert tally.failed == 0, tally.failures
+
+
+def test_update_replaces_web_containers_one_by_one_and_no_request_fails(site: Site) -> None:
+    before, balancer = names(site), site.container("haproxy")
+    with requests(site.address(), RATE) as tally:
+        site.update("web")
+        wait_until(lambda: is_served_by(site, names(site)), "only the new ones serve")
+    assert len(names(site)) == len(before)
+    assert not names(site) & before
+    assert site.container("haproxy").id == balancer.id
+    assert tally.failed == 0, tally.failures
+
+
+def test_stopped_balancer_answers_what_is_in_flight_and_exits_with_zero(site: Site) -> None:
+    balancer = site.container("haproxy")
+    address = site.address()
+    answers: list[dict[str, object]] = []
+    asker = threading.Thread(target=lambda: answers.append(get(address, "/?delay=2")))
+    asker.start()
+    time.sleep(0.5)
+    assert balancer.stop() < 10
+    asker.join(10)
+    assert balancer.exit_code == 0
+    assert len(answers) == 1

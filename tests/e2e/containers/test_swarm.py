@@ -1,0 +1,94 @@
+"""The stack of deploy/swarm on this engine: scaled and updated while requests come in."""
+
+import tempfile
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.containers.engine import Images, Site, docker, wait_until
+from tests.e2e.containers.load import requests_within
+from tests.e2e.containers.second_engine import lacks, second_engine
+from tests.e2e.containers.swarm import Stack, stack, state
+
+pytestmark = [pytest.mark.docker, pytest.mark.timeout(900)]
+
+RATE = 100.0
+REACH_ALL = r"""
+for server in $(sed -En 's/^ *server [^ ]+ ([0-9.]+):8000 .*/\1/p' /run/haproxy/haproxy.cfg); do
+    timeout 1 bash -c ": </dev/tcp/$server/8000" || exit 1
+done
+"""
+
+
+@pytest.fixture(scope="module")
+def deployed(images: Images, new_site: Callable[..., Site]) -> Iterator[Stack]:
+    if (now := state()) != "inactive":
+        pytest.skip(f"THIS ENGINE IS IN A SWARM ALREADY ({now})")
+    with stack(new_site().name, images, images.key, web=2) as made:
+        wait_until(lambda: are_members(made, 2), "the balancer follows two web servers", 120)
+        (balancer,) = made.containers("haproxy")
+        wait_until(lambda: balancer.execute("bash", "-c", REACH_ALL) == "", "it reaches them", 120)
+        yield made
+
+
+@pytest.fixture
+def short_folder() -> Iterator[Path]:
+    """A folder whose path leaves room for the names of sockets."""
+    with tempfile.TemporaryDirectory() as folder:
+        yield Path(folder)
+
+
+def are_members(site: Stack, count: int) -> bool:
+    """Whether exactly the running web containers are servers of the balancer, `count` of them."""
+    if not (balancers := site.containers("haproxy")):
+        return False
+    (balancer,) = balancers
+    servers = balancer.execute("grep", "-c", "^ *server ", "/run/haproxy/haproxy.cfg")
+    running = {container.id for container in site.containers("web")}
+    return int(servers) == len(running) == count and running == alive(site)
+
+
+def alive(site: Stack) -> set[str]:
+    """Return the web servers that the balancer knows, on any node."""
+    (balancer,) = site.containers("haproxy")
+    return {name for name, status in balancer.members().items() if status == "alive"} - {balancer.id}
+
+
+def test_stack_scales_and_is_updated_without_a_failed_request(deployed: Stack, images: Images) -> None:
+    service = f"{deployed.name}_web"
+    with requests_within(deployed.network, ("haproxy", 8080), RATE, images) as tally:
+        for count in (3, 2):
+            docker("service", "scale", "-d", f"{service}={count}")
+            wait_until(lambda count=count: are_members(deployed, count), f"{count} web servers serve")
+        before = {container.id for container in deployed.containers("web")}
+        docker("service", "update", "-d", "--update-delay", "1s", "--env-add", "APP_VERSION=2", service)
+        wait_until(lambda: are_replaced(deployed, before), "both are replaced", 120)
+    assert tally.failed == 0, tally.failures
+    assert tally.answered > RATE
+
+
+def are_replaced(site: Stack, before: set[str]) -> bool:
+    now = {container.id for container in site.containers("web")}
+    return not now & before and are_members(site, len(before))
+
+
+@pytest.mark.soak
+def test_drained_node_takes_no_request_with_it(deployed: Stack, images: Images, short_folder: Path) -> None:
+    if reason := lacks():
+        pytest.skip(reason)
+    with second_engine(deployed.nodes, short_folder) as second:
+        second.load(f"{images.prefix}-web")
+        token = docker("swarm", "join-token", "-q", "worker")
+        place = ("--advertise-addr", second.address, "--listen-addr", f"{second.address}:2377")
+        second.docker("swarm", "join", *place, "--token", token, f"{deployed.manager}:2377")
+        node = second.docker("info", "-f", "{{.Swarm.NodeID}}")
+        docker("service", "scale", "-d", f"{deployed.name}_web=5")
+        wait_until(lambda: len(alive(deployed)) == 5 and second.docker("ps", "-q"), "both nodes serve", 120)
+        with requests_within(deployed.network, ("haproxy", 8080), RATE, images) as tally:
+            docker("node", "update", "--availability", "drain", node)
+            wait_until(lambda: not second.docker("ps", "-q"), "the node is empty")
+            wait_until(lambda: are_members(deployed, 5), "the other node has taken over", 120)
+        second.docker("swarm", "leave")
+        docker("service", "scale", "-d", f"{deployed.name}_web=2")
+    assert tally.failed == 0, tally.failures

@@ -1,0 +1,196 @@
+"""The units of deploy/systemd on two Debian hosts: a web server, and a balancer with Debian's HAProxy."""
+
+from collections.abc import Callable, Iterator
+
+import pytest
+
+from tests.e2e.containers.build import build_host
+from tests.e2e.containers.engine import Images, Site, wait_until
+from tests.e2e.containers.hosts import Host, Hosts, hosts
+from tests.e2e.containers.load import requests_within
+
+pytestmark = [pytest.mark.docker, pytest.mark.timeout(900)]
+
+RATE = 100.0
+AGENT = {"GOSSIP_TAGS": "role=backend,port=80", "GOSSIP_RETRY_JOIN": "lb", "GOSSIP_RETRY_INTERVAL": "1s"}
+BALANCER = {
+    "GOSSIP_LB_LISTEN": ":80",
+    "GOSSIP_LB_TAKE_OVER": "true",
+    "GOSSIP_RETRY_JOIN": "web",
+    "GOSSIP_RETRY_INTERVAL": "1s",
+}
+CONFIG = "/etc/haproxy/haproxy.cfg"
+EDITED = "import urllib.request as r; print(r.urlopen('http://edge/', timeout=2).headers['X-Edited'])"
+STARTED_HERE = {"GOSSIP_LB_START_HAPROXY": "true", "GOSSIP_LB_MASTER_SOCKET": "/run/haproxy/master.sock"}
+
+
+@pytest.fixture(scope="module")
+def datacentre(images: Images, new_site: Callable[..., Site]) -> Iterator[Hosts]:
+    with hosts(new_site().name, build_host(images)) as made:
+        yield made
+
+
+@pytest.fixture(scope="module")
+def key(images: Images) -> str:
+    return images.key.read_text().strip()
+
+
+@pytest.fixture(scope="module")
+def web(datacentre: Hosts, key: str) -> Host:
+    host = datacentre.boot("web")
+    host.sh("systemctl enable -q --now nginx")
+    host.install("gossip-agent", "agent", AGENT, key)
+    return host
+
+
+@pytest.fixture(scope="module")
+def balancer(datacentre: Hosts, web: Host, key: str) -> Host:
+    host = datacentre.boot("lb")
+    # What a HAProxy of earlier days left behind must not be taken for Debian's.
+    host.sh("systemctl enable -q --now haproxy; install -d /run/haproxy")
+    host.sh("""python3 -c 'import socket; socket.socket(socket.AF_UNIX).bind("/run/haproxy/master.sock")'""")
+    host.install("gossip-lb", "lb", BALANCER, key)
+    wait_until(lambda: serves(web, host), "the site serves")
+    return host
+
+
+def serves(web: Host, balancer: Host, name: str = "lb") -> bool:
+    """Whether a page comes through the balancer; asked on the other host."""
+    ask = f"import urllib.request; urllib.request.urlopen('http://{name}/', timeout=2)"
+    web.execute("python3", "-c", ask)
+    return balancer.is_active("gossip-lb")
+
+
+def test_balancer_restarts_reloads_dies_and_stops_without_a_failed_request(
+    datacentre: Hosts, balancer: Host, images: Images
+) -> None:
+    haproxy = balancer.pid("haproxy")
+    with requests_within(datacentre.network, ("lb", 80), RATE, images) as tally:
+        manhandle(balancer)
+    assert balancer.pid("haproxy") == haproxy
+    assert tally.failed == 0, tally.failures
+    assert tally.answered > RATE
+
+
+def manhandle(balancer: Host) -> None:
+    """Do to gossip-lb what administrators and kernels do; each time it is back and sees the web server."""
+    for command in ("restart", "reload", "kill", "stop", "start"):
+        before = balancer.pid("gossip-lb")
+        balancer.sh(f"kill -9 {before}" if command == "kill" else f"systemctl {command} gossip-lb")
+        if command == "stop":
+            continue
+        is_same = command == "reload"
+        wait_until(
+            lambda before=before, is_same=is_same: (
+                (balancer.pid("gossip-lb") == before) == is_same
+                and balancer.is_active("gossip-lb")
+                and balancer.statuses().get("web") == "alive"
+            ),
+            f"gossip-lb is back after {command}",
+        )
+
+
+def test_site_is_back_by_itself_after_all_hosts_were_off(
+    datacentre: Hosts, web: Host, balancer: Host
+) -> None:
+    datacentre.off_and_on([web, balancer])
+    wait_until(lambda: serves(web, balancer), "the site serves again")
+    wait_until(lambda: balancer.statuses().get("web") == "alive", "the balancer sees the web server")
+
+
+OWNERS = """
+frontend www
+    bind :80
+    option idle-close-on-response
+    default_backend nodes
+backend nodes
+    balance roundrobin
+"""
+
+
+@pytest.fixture(scope="module")
+def edge(datacentre: Hosts, web: Host, key: str) -> Host:
+    """A balancer whose owner has a file of his own, readable by the group of HAProxy."""
+    host = datacentre.boot("edge")
+    host.sh(f"printf '%s' '{OWNERS}' >>{CONFIG}; chown root:haproxy {CONFIG}; chmod 640 {CONFIG}")
+    host.sh("systemctl enable -q --now haproxy")
+    settings = {key: value for key, value in BALANCER.items() if key.startswith("GOSSIP_RETRY")}
+    host.install("gossip-lb", "lb", settings | {"GOSSIP_LB_BACKENDS": "nodes"}, key)
+    wait_until(lambda: serves(web, host, "edge"), "the site serves")
+    return host
+
+
+@pytest.mark.soak
+def test_owners_file_keeps_owner_and_mode_through_joins_leaves_kills_edits_and_restarts(
+    web: Host, edge: Host
+) -> None:
+    def has(text: str) -> bool:
+        return text in edge.sh(f"cat {CONFIG}")
+
+    def is_in_force() -> bool:
+        return web.execute("python3", "-c", EDITED) == "yes"
+
+    wait_until(lambda: has("server web "), "the member is a server")
+    manhandle(edge)
+    edge.sh(f"sed -i 's/    balance/    http-response set-header X-Edited yes\\n    balance/' {CONFIG}")
+    wait_until(is_in_force, "the edit is in force")
+    edge.sh("systemctl restart gossip-lb")
+    wait_until(lambda: edge.statuses().get("web") == "alive", "it is back")
+    assert edge.sh(f"stat -c '%U:%G %a' {CONFIG}") == "root:haproxy 640"
+    assert "may not keep" not in edge.sh("journalctl -o cat -u gossip-lb")
+    web.sh("systemctl stop gossip-agent")
+    wait_until(lambda: edge.statuses().get("web") == "left", "it has left")
+    web.sh("systemctl start gossip-agent")
+    wait_until(lambda: edge.statuses().get("web") == "alive", "it is a member again")
+
+
+@pytest.mark.soak
+def test_unit_has_the_rights_that_gossip_lb_needs(edge: Host) -> None:
+    said = edge.sh("journalctl -o cat -u gossip-lb")
+    assert "requests at a frozen host may fail" not in said
+    rights = edge.sh("systemctl show -P CapabilityBoundingSet gossip-lb")
+    look = f"readlink /proc/{edge.pid('haproxy')}/cwd"  # which file it reads
+    assert edge.sh(f"systemd-run -q --pipe -p CapabilityBoundingSet='{rights}' {look}") == "/"
+
+
+@pytest.mark.soak
+def test_web_server_that_is_shut_down_is_drained_before(
+    datacentre: Hosts, balancer: Host, key: str, images: Images
+) -> None:
+    second = datacentre.boot("web-2")
+    second.sh("systemctl enable -q --now nginx")
+    second.install("gossip-agent", "agent", AGENT, key)
+    wait_until(lambda: "web/web-2" in balancer.sh("journalctl -o cat -u gossip-lb"), "it is a server")
+    with requests_within(datacentre.network, ("lb", 80), RATE, images) as tally:
+        second.stop(grace=60)
+        wait_until(lambda: balancer.statuses()["web-2"] == "left", "it has left")
+    assert tally.failed == 0, tally.failures
+
+
+@pytest.mark.soak
+def test_agent_whose_address_comes_late_joins_by_itself(web: Host, balancer: Host) -> None:
+    row = web.sh("ip -o -4 address show eth0").split()
+    address = row[row.index("inet") + 1]
+    web.sh("cp /etc/gossip/agent.env /root/")
+    web.sh(f"echo GOSSIP_BIND={address.split('/')[0]} >>/etc/gossip/agent.env; systemctl stop gossip-agent")
+    web.sh(f"ip address del {address} dev eth0; systemctl start --no-block gossip-agent")
+    # By default systemd would have given up after five.
+    wait_until(lambda: int(web.sh("systemctl show -P NRestarts gossip-agent")) > 25, "a minute goes by", 180)
+    web.sh(f"ip address add {address} dev eth0")
+    wait_until(lambda: balancer.statuses().get("web") == "alive", "it has joined")
+    wait_until(lambda: serves(web, balancer), "the site serves again")
+    web.sh("cp /root/agent.env /etc/gossip/; systemctl restart gossip-agent")
+
+
+@pytest.mark.soak
+def test_haproxy_that_gossip_lb_started_outlives_it(
+    datacentre: Hosts, web: Host, balancer: Host, key: str, images: Images
+) -> None:
+    balancer.sh("systemctl disable -q --now haproxy gossip-lb")
+    balancer.install("gossip-lb", "lb", BALANCER | STARTED_HERE, key)
+    wait_until(lambda: serves(web, balancer), "the site serves")
+    haproxy = balancer.sh("cat /etc/haproxy/.lb.haproxy")
+    with requests_within(datacentre.network, ("lb", 80), RATE, images) as tally:
+        manhandle(balancer)
+    assert balancer.sh("cat /etc/haproxy/.lb.haproxy") == haproxy
+    assert tally.failed == 0, tally.failures

@@ -1,0 +1,176 @@
+"""The page in a real browser, against a live site whose servers are killed."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+import time
+import urllib.request
+from collections.abc import Iterator
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+import pytest
+
+from tests.support.agents import eventually, free_block
+from tests.support.lb_cluster import PATIENCE, BalancedSite, balanced_site
+
+playwright = pytest.importorskip(
+    "playwright.sync_api", reason="PLAYWRIGHT IS NOT INSTALLED: make accept-page"
+)
+CHROMIUM = shutil.which("chromium")
+pytestmark = [
+    pytest.mark.haproxy,
+    pytest.mark.skipif(not CHROMIUM, reason="CHROMIUM IS NOT INSTALLED: make accept-page"),
+    pytest.mark.filterwarnings("ignore"),  # those of Playwright's own event loop
+]
+HOSTILE = "<img src=x onerror=alert(1)>"
+PICTURES = os.environ.get("PICTURES", "")
+"""A directory that gets a picture of each stage, for people."""
+
+
+class Viewer:
+    """One open page, with everything that it complained about or asked for."""
+
+    def __init__(self, page: playwright.Page, where: str) -> None:
+        self.page = page
+        self.faults: list[str] = []
+        self.asked: set[str] = set()
+        page.on("console", lambda message: self.faults.append(message.text))
+        page.on("pageerror", lambda error: self.faults.append(str(error)))
+        page.on("dialog", lambda dialog: self.faults.append(dialog.message))
+        page.on("request", lambda request: self.asked.add(request.url.split("/")[2]))
+        page.goto(where)
+        page.wait_for_selector("#members tr")
+
+    def row(self, name: str) -> str:
+        """Return the text of a member's row."""
+        return self.page.locator("#members tr", has_text=name).first.inner_text()
+
+    def sees(self, name: str, word: str) -> None:
+        """Wait until the row of `name` says `word`."""
+        row = self.page.locator("#members tr", has_text=name).filter(has_text=word)
+        row.first.wait_for(timeout=PATIENCE * 1000)
+
+    def picture(self, name: str) -> None:
+        if PICTURES:
+            self.page.screenshot(path=Path(PICTURES) / f"{name}.png")
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BalancedSite]:
+    with balanced_site(tmp_path_factory.mktemp("site")) as made:
+        for name in ("web-1", "web-2", "web-3", "web-4"):
+            made.add(name)
+        made.add(HOSTILE, f"note={HOSTILE}")
+        yield made
+
+
+@pytest.fixture
+def viewer(site: BalancedSite) -> Iterator[Viewer]:
+    with playwright.sync_playwright() as driver:
+        browser = driver.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
+        yield Viewer(browser.new_page(viewport={"width": 1280, "height": 860}), site.page)
+        browser.close()
+
+
+def test_a_killed_server_is_suspected_failed_and_removed_before_the_viewers_eyes(viewer, site):
+    viewer.page.evaluate("window.untouched = true")
+    viewer.sees("web-2", "alive")
+    viewer.picture("all-alive")
+    site.kill("web-2")
+    viewer.sees("web-2", "suspected")
+    viewer.picture("suspected")
+    eventually(lambda: "failed" in str(site.ask("/v1/members/web-2")["member"]), PATIENCE, "the failure")
+    known = time.monotonic()
+    viewer.sees("web-2", "failed")
+    assert time.monotonic() - known < 1.0
+    viewer.page.wait_for_selector("#change-list li:has-text('web/web-2 removed')", timeout=PATIENCE * 1000)
+    # HAProxy forgets it a moment later, when its last session has ended.
+    viewer.page.locator("#servers tr", has_text="web-2").wait_for(state="detached", timeout=PATIENCE * 1000)
+    viewer.picture("removed")
+    assert viewer.page.evaluate("window.untouched")  # it was never loaded again
+    assert viewer.faults == []
+
+
+def test_a_server_that_still_answers_is_held_and_the_page_says_what_would_end_it(viewer, site):
+    site.kill("web-3", server_too=False)
+    viewer.sees("web-3", "failed")
+    viewer.page.wait_for_selector("#phase:has-text('held')", timeout=PATIENCE * 1000)
+    assert "To end it: restart the agents" in viewer.page.inner_text("#why")
+    assert "held" in viewer.page.locator("#servers tr", has_text="web-3").inner_text()
+    viewer.picture("held")
+
+
+def test_markup_in_names_and_tags_stays_text(viewer, site):
+    viewer.sees(HOSTILE, f"note={HOSTILE}")
+    viewer.page.get_by_role("button", name=HOSTILE).click()
+    viewer.page.wait_for_selector("dialog[open]")
+    viewer.picture("evidence")
+    assert viewer.page.inner_text("#case-title") == HOSTILE
+    assert viewer.page.locator("img").count() == 0
+    assert viewer.faults == []
+
+
+def test_the_page_asks_its_own_agent_alone(viewer, site):
+    viewer.sees("web-1", "alive")
+    assert viewer.asked == {site.page.removeprefix("http://")}
+
+
+def test_it_works_by_keyboard_alone(viewer, site):
+    viewer.page.keyboard.press("/")
+    viewer.page.keyboard.type("web-1")
+    assert viewer.page.locator("#members tr").count() == 1
+    viewer.page.keyboard.press("Tab")
+    viewer.page.keyboard.press("Enter")
+    viewer.page.wait_for_selector("dialog[open]")
+    viewer.page.keyboard.press("Escape")
+    assert viewer.page.locator("dialog[open]").count() == 0
+
+
+@pytest.mark.parametrize("width", [1280, 375])
+@pytest.mark.parametrize("scheme", ["light", "dark"])
+def test_a_checker_of_accessibility_finds_nothing(viewer, site, width, scheme):
+    from axe_playwright_python.sync_playwright import Axe
+
+    viewer.page.set_viewport_size({"width": width, "height": 800})
+    viewer.page.emulate_media(color_scheme=scheme)
+    viewer.sees("web-1", "alive")
+    viewer.picture(f"{scheme}-{width}")
+    assert viewer.page.evaluate("document.documentElement.scrollWidth") <= width
+    found = Axe().run(viewer.page).response["violations"]
+    assert [(each["id"], each["impact"], each["nodes"][0]["html"]) for each in found] == []
+
+
+@pytest.mark.parametrize("number", [3, 20, 200])
+def test_a_cluster_of_any_size_is_shown_whole_and_by_name(tmp_path, number):
+    block = free_block()
+    flags = ["--node=watcher", f"--bind={block}.1", "--rpc-addr=", f"--http={block}.1:7374"]
+    with ExitStack() as ended, playwright.sync_playwright() as driver:
+
+        def run(*command: str) -> None:
+            process = subprocess.Popen([sys.executable, "-m", *command], stderr=subprocess.DEVNULL)
+            ended.callback(process.wait)
+            ended.callback(process.kill)
+
+        run("gossip", "agent", *flags)
+        page = f"http://{block}.1:7374"
+        eventually(lambda: answers(page), PATIENCE, "the agent")
+        run("tests.support.fake_agents", str(number - 1), block.rpartition(".")[0], f"{block}.1")
+        browser = driver.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
+        viewer = Viewer(browser.new_page(viewport={"width": 1280, "height": 800}), page)
+        viewer.page.wait_for_selector(f"#summary:has-text('{number} members')", timeout=PATIENCE * 1000)
+        viewer.page.wait_for_selector("#agreement:has-text('yes')", timeout=PATIENCE * 1000)
+        viewer.picture(f"members-{number}")
+        names = viewer.page.locator("#members td.name").all_inner_texts()
+        assert names == [*(f"m-{place}" for place in range(1, number)), "watcher"]
+        assert viewer.faults == []
+        browser.close()
+
+
+def answers(page: str) -> bool:
+    with suppress(OSError), urllib.request.urlopen(f"{page}/readyz", timeout=5):
+        return True
+    return False

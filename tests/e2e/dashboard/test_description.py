@@ -1,0 +1,31 @@
+"""The API is as its description says, whatever is asked: Schemathesis tries it out on a live site."""
+
+import subprocess
+import sys
+from importlib.util import find_spec
+from pathlib import Path
+
+import pytest
+
+from tests.support.lb_cluster import balanced_site
+
+pytestmark = [
+    pytest.mark.haproxy,
+    pytest.mark.skipif(
+        not find_spec("schemathesis"), reason="SCHEMATHESIS IS NOT INSTALLED: make accept-page"
+    ),
+    pytest.mark.timeout(300),
+]
+
+
+def test_every_answer_is_as_described(tmp_path: Path) -> None:
+    with balanced_site(tmp_path) as site:
+        site.add("web-1")
+        command = [str(Path(sys.executable).with_name("schemathesis")), "run", "--checks=all", "-n", "50"]
+        done = subprocess.run(
+            [*command, f"--url={site.page}", f"{site.page}/v1/openapi.json"],
+            capture_output=True,
+            text=True,
+            cwd=tmp_path,
+        )
+    assert done.returncode == 0, done.stdout

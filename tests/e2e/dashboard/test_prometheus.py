@@ -1,0 +1,115 @@
+"""A real Prometheus scrapes a live site, its rules fire, and the dashboard's queries return data."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import subprocess
+import urllib.parse
+import urllib.request
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from tests.support.agents import eventually
+from tests.support.lb_cluster import PATIENCE, BalancedSite, balanced_site
+from tests.support.paths import ROOT
+
+pytestmark = [
+    pytest.mark.haproxy,
+    pytest.mark.skipif(
+        not shutil.which("prometheus"), reason="PROMETHEUS IS NOT INSTALLED: make accept-page"
+    ),
+    pytest.mark.timeout(300),
+]
+MONITORING = ROOT / "deploy" / "monitoring"
+
+
+class Prometheus:
+    """Scrapes `targets` every second, with the rules that we ship, which fire at once."""
+
+    def __init__(self, folder: Path, site: BalancedSite) -> None:
+        self._where = f"{site.block}.250:9090"
+        rules = re.sub(r"\n +for: .*", "", (MONITORING / "alerts.yml").read_text())
+        (folder / "alerts.yml").write_text(rules)
+        config = yaml.safe_load((MONITORING / "prometheus.yml").read_text())
+        config["global"] = {"scrape_interval": "1s", "evaluation_interval": "1s"}
+        job = config["scrape_configs"][0]
+        del job["dns_sd_configs"]
+        job["static_configs"] = [{"targets": [site.page.removeprefix("http://")]}]
+        (folder / "prometheus.yml").write_text(yaml.safe_dump(config))
+        command = ["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=data"]
+        with (folder / "prometheus.log").open("wb") as log:
+            self._process = subprocess.Popen(
+                [*command, f"--web.listen-address={self._where}"], cwd=folder, stdout=log, stderr=log
+            )
+
+    def ask(self, path: str, **query: str) -> Any:
+        with urllib.request.urlopen(
+            f"http://{self._where}/api/v1/{path}?{urllib.parse.urlencode(query)}", timeout=10
+        ) as answer:
+            return json.load(answer)["data"]
+
+    def value(self, expression: str) -> list[Any]:
+        """Return the result of a query, nothing while Prometheus starts."""
+        with suppress(OSError):
+            return self.ask("query", query=expression)["result"]
+        return []
+
+    def firing(self) -> set[str]:
+        return {alert["labels"]["alertname"] for alert in self.ask("alerts")["alerts"]}
+
+    def stop(self) -> None:
+        self._process.kill()
+        self._process.wait()
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BalancedSite]:
+    with balanced_site(tmp_path_factory.mktemp("site")) as made:
+        for name in ("web-1", "web-2", "web-3"):
+            made.add(name)
+        yield made
+
+
+@pytest.fixture(scope="module")
+def prometheus(tmp_path_factory: pytest.TempPathFactory, site: BalancedSite) -> Iterator[Prometheus]:
+    started = Prometheus(tmp_path_factory.mktemp("prometheus"), site)
+    try:
+        eventually(lambda: bool(started.value('up{job="gossip"} == 1')), PATIENCE, "a scrape")
+        yield started
+    finally:
+        started.stop()
+
+
+def test_alerts_fire_for_a_killed_member_and_for_a_held_change(prometheus, site):
+    assert prometheus.firing() <= {"GossipAgentSlow", "GossipBalancerDrifts"}  # the machine may be busy
+    site.kill("web-2", server_too=False)
+    eventually(lambda: "GossipMemberFailed" in prometheus.firing(), PATIENCE, "the alert")
+    eventually(lambda: "GossipChangeHeld" in prometheus.firing(), PATIENCE, "the other alert")
+
+
+def dashboard() -> list[tuple[str, str]]:
+    """Return title and query of each line on the dashboard."""
+    panels = json.loads((MONITORING / "dashboard.json").read_text())["panels"]
+    return [(panel["title"], target["expr"]) for panel in panels for target in panel["targets"]]
+
+
+def test_every_query_of_the_dashboard_returns_data(prometheus, site):
+    site.add("web-4")  # some lines show only what changed meanwhile
+
+    def missing() -> set[str]:
+        return {title for title, query in dashboard() if not prometheus.value(query.replace("$job", ".*"))}
+
+    eventually(lambda: not missing(), PATIENCE, f"data for {missing()}")
+
+
+def test_promtool_accepts_the_rules_and_the_configuration():
+    for words in (("check", "rules", "alerts.yml"), ("check", "config", "prometheus.yml")):
+        done = subprocess.run(["promtool", *words], cwd=MONITORING, capture_output=True, text=True)
+        assert done.returncode == 0, done.stdout + done.stderr

@@ -1,0 +1,65 @@
+"""A server that is killed with its agent leaves the file within eight seconds, with the timing of a LAN."""
+
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from subprocess import DEVNULL, Popen
+from time import monotonic
+
+import pytest
+import trio
+
+from lb.haproxy.config.parser import configured_servers
+from tests.support.real_haproxy import HOST, Site, eventually, free_port
+
+pytestmark = [pytest.mark.soak, pytest.mark.haproxy, pytest.mark.trio]
+LIMIT = 8.0
+"""Seconds: 5 to 7 until the failure is certain, and a quarter of one for the other members to agree."""
+
+
+@contextmanager
+def running(*command: str) -> Iterator[Popen[bytes]]:
+    process = Popen([sys.executable, "-m", *command], stdout=DEVNULL, stderr=DEVNULL)
+    try:
+        yield process
+    finally:
+        process.kill()
+        process.wait()
+
+
+async def test_a_killed_server_is_out_of_the_file_in_time(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    site, meeting = Site(tmp_path), free_port()
+    sockets = ("--master-socket", str(site.sockets.master), "--admin-socket", str(site.sockets.admin))
+    agent = ("--bind", f"{HOST}:{meeting}", "--rpc-addr=", "--node", "lb")
+    flags = ("--config-path", str(site.config), "--listen", f"{HOST}:{site.port}", *sockets)
+    options = ("--start-haproxy", "--stop-haproxy-on-exit", "--stats-bind=")
+
+    def servers() -> int:
+        return len(configured_servers(site.config.read_bytes())) if site.config.exists() else 0
+
+    with ExitStack() as stack:
+        balancer = stack.enter_context(running("lb", "run", *agent, *flags, *options))
+        webs = []
+        for name in ("web-1", "web-2", "web-3"):
+            port = str(free_port())
+            server = stack.enter_context(running("http.server", "--bind", HOST, port))
+            tags = ("--tag", "role=backend", "--tag", f"port={port}")
+            where = ("--bind", f"{HOST}:0", "--rpc-addr=", "--retry-join", f"{HOST}:{meeting}")
+            webs.append(
+                (server, stack.enter_context(running("gossip", "agent", "--node", name, *where, *tags)))
+            )
+        await eventually(lambda: servers() == 3, 60)
+        await trio.sleep(3.0)  # their checks have passed
+        killed = monotonic()
+        for process in webs[0]:
+            process.kill()
+        await eventually(lambda: servers() == 2, 60)
+        took = monotonic() - killed
+        balancer.terminate()
+        await trio.to_thread.run_sync(balancer.wait)
+    with capsys.disabled():
+        print(f"\n    out of the file {took:.1f} s after SIGKILL")  # noqa: T201 - a figure for people
+    assert took <= LIMIT

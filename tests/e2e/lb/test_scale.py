@@ -1,0 +1,145 @@
+"""Much to carry: a thousand servers, hundreds of reloads, servers that are not ready yet."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
+from random import Random
+
+import pytest
+import trio
+
+from lb.demo.load import Load, Target
+from lb.demo.web import WebServer
+from lb.haproxy.files.config_file import ConfigFile
+from lb.haproxy.process.validate import Validator
+from lb.haproxy.sync.applier import ApplierSettings, ConfigApplier
+from lb.haproxy.sync.desired import DesiredConfig
+from lb.haproxy.sync.runtime_update import Mode
+from tests.e2e.lb.test_acceptance import show
+from tests.support.real_haproxy import HOST, Site, eventually, free_port, web_servers
+
+pytestmark = [pytest.mark.soak, pytest.mark.haproxy, pytest.mark.trio]
+RELOADS = 200
+LONG_REQUESTS = 50
+EARLY = 5.0
+"""Seconds for which a member is announced before its server listens."""
+CHECK_INTERVAL = 2.0
+MEGABYTE = 1024
+
+
+@asynccontextmanager
+async def deploying(site: Site, content: bytes, **config: object) -> AsyncIterator[ConfigApplier]:
+    """Run HAProxy with `content`, and a deployment that has found it so."""
+    file = ConfigFile(site.config, Validator(timeout=60))
+    async with site.running(content), trio.open_nursery() as nursery:
+        file.open()
+        deployment = ConfigApplier(file, site.haproxy, ApplierSettings(min_reload_interval=0.0, **config))
+        nursery.start_soon(deployment.run)
+        await deploy(site, deployment, content)
+        yield deployment
+        nursery.cancel_scope.cancel()
+    file.close()
+
+
+async def deploy(site: Site, deployment: ConfigApplier, content: bytes) -> None:
+    """Wait until HAProxy runs `content`."""
+    good = site.directory / ".lb.good"
+    deployment.want(DesiredConfig(content, "a test"))
+    await eventually(lambda: good.exists() and good.read_bytes() == content, 60)
+
+
+async def all_down(site: Site) -> None:
+    """Wait until HAProxy sends no request to any server."""
+    with trio.fail_after(60):
+        while True:
+            rows = await site.haproxy.runtime.servers()
+            if not any(row.is_serving for row in rows):
+                return
+            await trio.sleep(0.1)
+
+
+def resident(pid: int) -> int:
+    """Return the memory of a process in kB."""
+    status = Path(f"/proc/{pid}/status").read_text()
+    return int(status.partition("VmRSS:")[2].split()[0])
+
+
+@pytest.mark.parametrize(("mode", "limit"), [(Mode.AUTO, 0.3), (Mode.RELOAD, 1.0)])
+async def test_a_server_beside_a_thousand_others_serves_soon(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], mode: Mode, limit: float
+) -> None:
+    site = Site(tmp_path)
+    many = {f"s{number}": 1 + number for number in range(1000)}  # nobody listens there
+    load = Load(Target(HOST, site.port))
+    async with (
+        web_servers("new") as ports,
+        deploying(site, site.content(many), mode=mode) as deployment,
+        trio.open_nursery() as nursery,
+    ):
+        await all_down(site)  # or else requests are tried there first
+        nursery.start_soon(load.run_open_loop, 100.0, 1.0, Random(1))
+        start = trio.current_time()
+        deployment.want(DesiredConfig(site.content(many | ports), "new joined"))
+        await eventually(lambda: load.tally.by_server["new"], 60)
+        took = trio.current_time() - start
+        nursery.cancel_scope.cancel()
+    show(capsys, f"a new server beside a thousand answers after {1000 * took:.0f} ms, mode {mode.value}")
+    assert took <= limit
+
+
+async def test_reloads_cut_no_long_request_and_leave_nothing_behind(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    site = Site(tmp_path)
+    load = Load(Target(HOST, site.port))
+    async with web_servers("slow", delay=1.0) as slow, web_servers("quick") as quick:
+        contents = [site.content(slow), site.content(slow | quick)]
+        async with deploying(site, contents[0], mode=Mode.RELOAD) as deployment:
+            async with trio.open_nursery() as nursery:
+                for _ in range(LONG_REQUESTS):
+                    nursery.start_soon(partial(load.run_client, keep_alive=True))
+                most, before = 0, 0
+                for number in range(1, RELOADS + 1):
+                    await deploy(site, deployment, contents[number % 2])
+                    found = await site.haproxy.master.processes()
+                    most = max(most, 1 + len(found.old_workers))
+                    if number == RELOADS // 10:  # the allocator has its size
+                        before = resident(found.master)
+                load.stop()
+            growth = resident(found.master) - before
+    tally = load.tally
+    show(
+        capsys,
+        f"{deployment.swaps} reloads, {tally.sent} requests of a second or none, {tally.failed} failed; "
+        f"at most {most} workers; the master grew by {growth} kB",
+    )
+    assert tally.failures == {}
+    assert most <= ApplierSettings().max_old_workers + 1
+    assert growth <= MEGABYTE
+
+
+async def test_a_member_that_is_announced_before_its_server_listens_fails_no_request(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    site, late = Site(tmp_path), WebServer("late")
+    load = Load(Target(HOST, site.port))
+    async with (
+        web_servers("a") as ports,
+        deploying(site, site.content(ports)) as deployment,
+        trio.open_nursery() as nursery,
+    ):
+        nursery.start_soon(load.run_open_loop, 100.0, 1.0, Random(1))
+        port = free_port()
+        deployment.want(DesiredConfig(site.content(ports | {"late": port}), "late joined"))
+        await trio.sleep(EARLY)
+        await nursery.start(late.run, HOST, port)
+        start = trio.current_time()
+        await eventually(lambda: late.served, 60)
+        took = trio.current_time() - start
+        load.stop()
+        late.stop()
+    sent, failed = load.tally.sent, load.tally.failed
+    show(capsys, f"{sent} requests, {failed} failed; first one {1000 * took:.0f} ms after the server listens")
+    assert load.tally.failures == {}
+    assert took <= 2 * CHECK_INTERVAL

@@ -1,0 +1,71 @@
+"""A drained service stays drained while its containers change."""
+
+from functools import partial
+
+import msgspec
+import trio
+
+from gossip.agent.docker.announcer import notify_balancers
+from gossip.agent.tasks.reload import Reloader
+from gossip.drain.protocol import BALANCER, ROLE
+from gossip.ipc.client import Client
+from gossip.swim.config import SwimConfig
+from tests.integration.agent.harness import eventually, join, running
+
+
+async def test_undrain_announces_the_current_containers(tmp_path):
+    addresses = {"svc.web": ":32768 :32769"}
+    file = tmp_path / "tags"
+    async with running("a", "127.1.78.9", tags_file=str(file), rpc_addr=f"unix:{tmp_path}/rpc") as agent:
+        agent.find_tags = lambda own, out: {tag: addresses[tag] for tag in addresses if tag not in own}
+        agent.set_tags({"dc": "eu"})
+
+        def send(tags, deleted):
+            with Client(f"unix:{tmp_path}/rpc") as client:
+                client.change_tags(tags, delete=deleted)
+
+        async def change(tags, *deleted):
+            await trio.to_thread.run_sync(send, tags, deleted)
+            return dict(agent.driver.node.tags)
+
+        def follow(**new):
+            addresses.clear()
+            addresses.update({f"svc.{name}": value for name, value in new.items()})
+            agent.set_tags(agent.driver.node.tags)  # as the announcer does
+            return dict(agent.driver.node.tags)
+
+        old = agent.driver.node.tags["svc.web"]
+        assert await change({"out.web": old}, "svc.web") == {"dc": "eu", "out.web": old}
+        assert follow(web=":32769 :32770") == {"dc": "eu", "out.web": ":32769 :32770"}
+        assert await change({"zone": "b"}) == {"dc": "eu", "zone": "b", "out.web": ":32769 :32770"}
+        back = await change({"svc.web": old}, "out.web")
+        assert back == {"dc": "eu", "zone": "b", "svc.web": ":32769 :32770"}
+        assert follow(web=":32771") == {"dc": "eu", "zone": "b", "svc.web": ":32771"}
+        assert "svc" not in file.read_text()
+
+
+async def test_a_reload_keeps_a_service_drained():
+    async with running("a", "127.1.78.10", tags={"dc": "eu"}) as agent:
+        agent.find_tags = lambda own, out: {"svc.web": ":32768"}
+        agent.set_tags({"dc": "eu"})
+        agent.set_tags({"dc": "eu", "out.web": ":32768"})
+        fresh = msgspec.structs.replace(agent.config, tags={"dc": "us"})
+        reloader = Reloader(agent, lambda: fresh)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(reloader.run)
+            reloader.request()
+            await eventually(lambda: agent.own_tags == {"dc": "us"}, "the reload")
+            nursery.cancel_scope.cancel()
+        assert agent.driver.node.tags == {"dc": "us", "out.web": ":32768"}
+
+
+async def test_balancers_learn_of_a_withdrawal_before_the_next_round_of_gossip(monkeypatch):
+    an_hour = partial(SwimConfig, gossip_interval=3600.0, probe_interval=3600.0)
+    monkeypatch.setattr(SwimConfig, "local", an_hour)
+    balancer = {ROLE: BALANCER}
+    async with running("a", "127.1.78.11") as a, running("lb", "127.1.78.12", tags=balancer) as lb:
+        await join(a, lb)
+        await eventually(lambda: len(a.members()) == 2, "the balancer")
+        a.set_tags({"svc.web": ":32768"})
+        notify_balancers(a)
+        await eventually(lambda: lb.driver.node.member("a").tags == {"svc.web": ":32768"}, "the new tags")

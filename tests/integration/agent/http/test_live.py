@@ -1,0 +1,84 @@
+"""The stream behind the page: all sections as soon as they change, for a limited number of readers."""
+
+import json
+from contextlib import AsyncExitStack, asynccontextmanager
+
+import trio
+
+from gossip.agent.http import sse
+from tests.integration.agent.harness import PATIENCE, eventually, join, running
+from tests.integration.agent.http.web import ask
+
+HTTP = {"http": "127.0.0.1:0"}
+
+
+@asynccontextmanager
+async def reading(agent):
+    """Open the stream; yield a function that waits for a state in which something holds."""
+    host, _, port = agent.site.address.rpartition(":")
+    async with await trio.open_tcp_stream(host, int(port)) as stream:
+        await stream.send_all(b"GET /v1/events HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
+        received = b""
+
+        async def until(holds):
+            nonlocal received
+            with trio.fail_after(PATIENCE):
+                while True:
+                    for event in received.split(b"\n\n")[:-1]:
+                        data = event.partition(b"data: ")[2]
+                        if data.startswith(b'{"observer"') and holds(json.loads(data)):
+                            return
+                    received += await stream.receive_some()
+
+        yield until
+
+
+def has(name, status):
+    return lambda state: any((m["name"], m["status"]) == (name, status) for m in state["members"])
+
+
+async def test_a_change_is_sent_without_being_asked_for():
+    async with running("a", "127.135.1.1", **HTTP) as a, reading(a) as until:
+        await until(has("a", "alive"))
+        async with running("b", "127.135.1.2") as b:
+            await join(a, b)
+            await until(has("b", "alive"))
+        await until(has("b", "failed"))
+
+
+async def test_nothing_is_computed_while_nobody_reads():
+    async with running("a", "127.135.1.3", **HTTP) as agent:
+        async with reading(agent) as until:
+            await until(has("a", "alive"))
+            assert agent.site._live._latest
+        await eventually(lambda: not agent.site._live._readers, "the reader's end")
+        assert not agent.site._live._latest
+
+
+async def test_so_many_pages_can_be_open_and_no_more(monkeypatch):
+    monkeypatch.setattr(sse, "MAX_READERS", 2)
+    async with running("a", "127.135.1.4", **HTTP) as agent, AsyncExitStack() as pages:
+        for _ in range(2):
+            await (await pages.enter_async_context(reading(agent)))(has("a", "alive"))
+        status, _, body = await ask(agent, "/v1/events")
+    assert (status, json.loads(body)) == (503, {"error": "2 pages are open already"})
+
+
+async def test_a_section_that_breaks_leaves_the_others_alive(caplog):
+    async def broken():
+        raise ZeroDivisionError
+
+    async def unspeakable():
+        return object()
+
+    async def nothing():
+        return ()
+
+    async with running("a", "127.135.1.5", **HTTP) as agent, reading(agent) as until:
+        await until(has("a", "alive"))
+        agent.site.add("broken", broken, nothing)
+        agent.site.add("unspeakable", unspeakable, nothing)
+        async with running("b", "127.135.1.6") as b:
+            await join(agent, b)
+            await until(has("b", "alive"))
+    assert "section broken" in {getattr(record, "place", "") for record in caplog.records}

@@ -1,0 +1,64 @@
+"""Prometheus gets the names that people graph, and no stranger can add a series."""
+
+import re
+from itertools import product
+
+from gossip.agent.http.exposition import Family, expose
+from gossip.agent.http.metrics import checksum
+from tests.integration.agent.harness import eventually, join, running
+from tests.integration.agent.http.web import ask
+from tests.support.paths import ROOT
+
+HTTP = {"http": "127.0.0.1:0"}
+PAGE = ROOT / "docs" / "howto" / "watch-a-cluster.md"
+
+
+async def scrape(agent) -> dict[str, float]:
+    _, _, body = await ask(agent, "/metrics")
+    lines = [line for line in body.decode().splitlines() if not line.startswith("#")]
+    return {name: float(value) for name, _, value in (line.rpartition(" ") for line in lines)}
+
+
+async def test_what_happens_to_members_is_counted():
+    async with running("a", "127.137.1.1", **HTTP) as a:
+        async with running("b", "127.137.1.2") as b:
+            await join(a, b)
+            await eventually(lambda: len(b.driver.node.members()) == 2, "b to know a")
+            found = await scrape(a)
+            assert found['gossip_members{status="alive"}'] == 2
+            assert found["gossip_view_checksum"] == checksum(b.driver.node.members())
+        await eventually(lambda: a.driver.node.stats()["failed"] == "1", "the failure")
+        found = await scrape(a)
+    assert found["serf_member_join"] == 1
+    assert found["serf_member_failed"] == found['gossip_suspicions_total{outcome="failed"}'] == 1
+    assert found['memberlist_node_instances{node_state="dead"}'] == 1
+    assert found["gossip_view_checksum"] == checksum(a.driver.node.members())
+
+
+async def test_no_text_from_the_network_becomes_a_label():
+    async with running("a", "127.137.1.3", **HTTP) as a:
+        before = await scrape(a)
+        async with running('b"} 1', "127.137.1.4", tags={"k": "v"}) as b:
+            await join(a, b)
+            assert (await scrape(a)).keys() == before.keys()
+
+
+def test_labels_are_escaped():
+    text = expose([Family("m", "gauge", "a\nb", {'"\\\n': 1}, "l")])
+    assert text == '# HELP m a\\nb\n# TYPE m gauge\nm{l="\\"\\\\\\n"} 1\n'
+
+
+def documented() -> set[str]:
+    """Return the names on the page; ``a_{b,c}`` stands for two."""
+    names: set[str] = set()
+    for word in re.findall(r"`((?:gossip|serf|memberlist|process)_[\w{},]*)`", PAGE.read_text()):
+        parts = [part.split(",") for part in re.split(r"[{}]", word)]
+        names |= {"".join(each) for each in product(*parts)}
+    return names
+
+
+async def test_every_metric_is_on_the_page():
+    async with running("a", "127.137.1.5", **HTTP) as agent:
+        found = {name.partition("{")[0] for name in await scrape(agent)}
+    assert found <= documented()
+    assert {name for name in documented() if "_lb_" not in name} == found

@@ -1,0 +1,152 @@
+"""What the agent shows on its HTTP address, and to whom."""
+
+import json
+import subprocess
+import sys
+from base64 import b64encode
+from contextlib import AsyncExitStack
+
+import pytest
+import trio
+
+from gossip.agent.http import app
+from gossip.serf.members import MemberStatus
+from tests.integration.agent.harness import eventually, join, running
+from tests.integration.agent.http.web import ask, ask_json
+
+HTTP = {"http": "127.0.0.1:0"}
+
+
+async def test_members_are_told_with_state_round_trip_and_tags():
+    async with running("a", "127.134.1.1", **HTTP) as a, running("b", "127.134.1.2", tags={"k": "v"}) as b:
+        await join(a, b)
+        await eventually(lambda: bool(a.driver.node.member("b").rtts), "a round trip")
+        told = await ask_json(a, "/v1/members")
+    assert told["observer"] == "a"
+    (row,) = [row for row in told["members"] if row["name"] == "b"]
+    assert (row["status"], row["suspicion"], row["tags"]) == ("alive", None, {"k": "v"})
+    assert 0 < row["round_trip"] < 10**6
+
+
+async def test_a_suspicion_tells_who_began_it_and_what_is_missing():
+    async with running("a", "127.134.1.3", **HTTP) as a, running("b", "127.134.1.4") as b:
+        async with running("c", "127.134.1.5") as c:
+            await join(a, b, c)
+            await eventually(lambda: len(b.driver.node.members()) == 3, "three members")
+        await eventually(lambda: a.driver.node.is_suspect("c"), "a suspicion")
+        rows = (await ask_json(a, "/v1/members"))["members"]
+        (suspicion,) = [row["suspicion"] for row in rows if row["name"] == "c"]
+        assert suspicion["accuser"] in "ab"
+        assert suspicion["since"] < suspicion["deadline"]
+        await eventually(lambda: a.driver.node.member("c").status is MemberStatus.FAILED, "the failure")
+        case = (await ask_json(a, "/v1/members/c"))["case"]
+    assert [entry["kind"] for entry in case["entries"]][-1] == "failed"
+
+
+async def test_any_name_is_told_as_it_is_and_an_unknown_one_is_not_found():
+    name = "<b>ü/x?</b>"
+    async with running(name, "127.134.1.6", **HTTP) as a:
+        told = await ask_json(a, "/v1/members/%3Cb%3E%C3%BC%2Fx%3F%3C%2Fb%3E")
+        status, _, body = await ask(a, "/v1/members/b")
+    assert told["member"]["name"] == name
+    assert (status, json.loads(body)) == (404, {"error": "no member is called 'b'"})
+
+
+@pytest.mark.parametrize(
+    ("path", "headers", "status"),
+    [
+        ("/v1/members", {}, 200),
+        ("/v1/members", {"host": "localhost:7374"}, 200),
+        ("/v1/members", {"host": "web-1"}, 200),  # the agent's name
+        ("/v1/members", {"host": "watch.example.com"}, 200),  # from the setting
+        ("/v1/members", {"host": ""}, 200),
+        ("/v1/members", {"host": "example.com"}, 421),
+        ("/v1/members", {"host": "[::1"}, 421),
+        ("/", {"host": "127.0.0.1.example.com:7374"}, 421),
+        ("/v1/members", {"origin": "http://example.com"}, 403),
+        ("/v1/members", {"origin": "null"}, 403),
+        ("/v1/members", {"host": "127.0.0.1:7374", "origin": "http://127.0.0.1:7374"}, 200),
+        ("/v1/members", {"host": "127.0.0.1:7374", "origin": "http://127.0.0.1:8080"}, 403),
+        ("/v1/members", {"sec_fetch_site": "same-origin"}, 200),
+        ("/v1/members", {"sec_fetch_site": "cross-site", "sec_fetch_mode": "no-cors"}, 403),
+        ("/v1/members", {"sec_fetch_site": "cross-site", "sec_fetch_mode": "navigate"}, 403),
+        (
+            "/",
+            {"sec_fetch_site": "cross-site", "sec_fetch_mode": "navigate", "sec_fetch_dest": "iframe"},
+            403,
+        ),
+        (
+            "/",
+            {"sec_fetch_site": "cross-site", "sec_fetch_mode": "navigate", "sec_fetch_dest": "document"},
+            200,
+        ),
+    ],
+)
+async def test_a_page_of_somebody_else_gets_nothing(path, headers, status):
+    async with running("web-1", "127.134.1.7", **HTTP, http_names=("watch.example.com",)) as agent:
+        got, _, body = await ask(agent, path, **headers)
+    assert got == status
+    assert status == 200 or b"members" not in body
+
+
+async def test_over_tcp_nothing_can_be_changed(tmp_path):
+    places = {**HTTP, "control": str(tmp_path / "c"), "record": True, "record_dir": str(tmp_path)}
+    async with running("a", "127.134.1.8", **places) as agent:
+        for method, path in (
+            ("POST", "/v1/record/dump"),
+            ("POST", "/v1/members"),
+            ("DELETE", "/v1/members/a"),
+        ):
+            status, _, _ = await ask(agent, path, method=method)
+            assert status in (404, 405)
+
+
+async def test_the_page_may_use_its_own_script_and_reach_its_own_agent_alone():
+    async with running("a", "127.134.1.9", **HTTP) as agent:
+        status, head, body = await ask(agent, "/")
+    assert status == 200
+    assert "content-security-policy: default-src 'none'; script-src 'sha256-" in head
+    assert "unsafe" not in head
+    assert b"http://" not in body
+    assert b"https://" not in body
+
+
+async def test_readiness_ends_with_the_leave():
+    async with running("a", "127.134.1.10", **HTTP) as agent:
+        assert await ask_json(agent, "/readyz") == {"status": "ready"}
+        agent._leave_requested.set()
+        status, _, _ = await ask(agent, "/readyz")
+        assert status == 503
+        assert await ask_json(agent, "/healthz") == {"status": "alive"}
+
+
+async def test_silent_clients_make_room_for_one_that_asks():
+    async with running("a", "127.134.1.11", **HTTP) as agent, AsyncExitStack() as silent:
+        host, _, port = agent.site.address.rpartition(":")
+        for _ in range(2 * app.MAX_CONNECTIONS):
+            await silent.enter_async_context(await trio.open_tcp_stream(host, int(port)))
+        assert await ask_json(agent, "/healthz") == {"status": "alive"}
+        most = app.MAX_CONNECTIONS_PER_SOURCE
+        assert len(agent.site._server.places) in (most - 1, most)  # the one that asked may have gone
+
+
+def test_without_the_setting_nothing_of_it_is_imported():
+    script = "import sys, gossip.agent.service; print([m for m in sys.modules if 'agent.http' in m])"
+    done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
+    assert done.stdout == "[]\n"
+
+
+async def test_with_a_password_only_the_health_is_open():
+    right, wrong = (
+        {"authorization": "Basic " + b64encode(word).decode()} for word in (b"me:s3cret", b"me:guess")
+    )
+    async with running("a", "127.134.1.60", **HTTP, http_auth="me:s3cret") as a:
+        answers = {
+            path: [(await ask(a, path, **headers))[0] for headers in ({}, wrong, right)]
+            for path in ("/", "/v1/members", "/metrics", "/healthz")
+        }
+        _, head, _ = await ask(a, "/")
+    assert answers == {"/": [401, 401, 200], "/v1/members": [401, 401, 200], "/metrics": [401, 401, 200]} | {
+        "/healthz": [200, 200, 200]
+    }
+    assert "www-authenticate: basic " in head

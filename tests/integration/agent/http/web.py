@@ -1,0 +1,35 @@
+"""A client of the agent's HTTP side that says exactly what a test wants."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import trio
+
+from gossip.agent.service import Agent
+from tests.integration.agent.harness import PATIENCE
+
+
+async def ask(agent: Agent, path: str, *, method: str = "GET", **headers: str) -> tuple[int, str, bytes]:
+    """Return status, head and body of the answer; `host=""` sends an old request without a host."""
+    host, _, port = agent.site.address.rpartition(":")
+    sent = {"Host": f"{host}:{port}", "Connection": "close"}
+    sent |= {name.replace("_", "-").title(): value for name, value in headers.items()}
+    version = "1.1" if sent["Host"] else "1.0"
+    lines = [f"{method} {path} HTTP/{version}", *(f"{key}: {value}" for key, value in sent.items() if value)]
+    async with await trio.open_tcp_stream(host, int(port)) as stream:
+        await stream.send_all("\r\n".join((*lines, "", "")).encode("latin-1"))
+        answer = b""
+        with trio.fail_after(PATIENCE):
+            while chunk := await stream.receive_some():
+                answer += chunk
+    head, _, body = answer.partition(b"\r\n\r\n")
+    return int(head.split()[1]), head.decode().lower(), body
+
+
+async def ask_json(agent: Agent, path: str) -> Any:
+    """Return the value that the agent answers with."""
+    status, _, body = await ask(agent, path)
+    assert status == 200, body
+    return json.loads(body)

@@ -1,0 +1,140 @@
+"""Serf's coalescing: when a flush is due and what is in it."""
+
+import math
+
+import trio
+
+from gossip.agent.coalesce import (
+    MAX_HELD_EVENTS,
+    PERIOD,
+    QUIET,
+    CoalescedEvents,
+    HeldChanges,
+    HeldUserEvents,
+    MemberChanges,
+)
+from gossip.ipc.bodies import Member
+from gossip.serf.effects import MemberJoined, UserEventReceived
+from gossip.serf.members import MemberStatus, SerfMember
+from gossip.wire.messages import Alive
+from gossip.wire.serf_messages import UserEvent
+
+
+def member(name):
+    return Member(name, b"\x7f\0\0\1", 7946, {}, "alive", 1, 5, 2, 2, 5, 4)
+
+
+def known(name, status):
+    return SerfMember(Alive(1, name, b"\x7f\0\0\1", 7946, b"", b""), status, 0, 0.0)
+
+
+def event(name, ltime, payload=b""):
+    return UserEvent(ltime, name, payload, True)
+
+
+def test_nothing_is_due_while_nothing_is_held():
+    assert HeldChanges().next_deadline() == math.inf
+
+
+def test_a_lone_change_is_due_after_the_quiet_time():
+    held = HeldChanges()
+    held.add("member-join", member("a"), 10.0)
+    assert held.next_deadline() == 10.0 + QUIET
+
+
+def test_a_stream_of_changes_is_due_when_the_period_ends():
+    held = HeldChanges()
+    for now in (0.0, 0.9, 1.8, 2.7):
+        held.add("member-join", member(f"m{now}"), now)
+    assert held.next_deadline() == PERIOD
+
+
+def test_a_flush_groups_members_by_the_kind_of_their_last_change():
+    held = HeldChanges()
+    for kind, name in (
+        ("member-join", "a"),
+        ("member-join", "b"),
+        ("member-failed", "c"),
+        ("member-join", "c"),
+    ):
+        held.add(kind, member(name), 0.0)
+    held.add("member-failed", member("a"), 0.0)
+    changes = held.flush()
+    assert changes == [
+        MemberChanges("member-failed", (member("a"),)),
+        MemberChanges("member-join", (member("b"), member("c"))),
+    ]
+    assert held.next_deadline() == math.inf
+
+
+def test_a_member_that_ends_where_it_was_is_not_told_again():
+    held = HeldChanges()
+    held.add("member-join", member("a"), 0.0)
+    held.flush()
+    held.add("member-failed", member("a"), 5.0)
+    held.add("member-join", member("a"), 5.5)
+    assert held.flush() == []
+
+
+def test_an_update_is_told_every_time():
+    held = HeldChanges()
+    for now in (0.0, 5.0):
+        held.add("member-update", member("a"), now)
+        assert held.flush() == [MemberChanges("member-update", (member("a"),))]
+
+
+def test_what_was_told_of_a_reaped_member_is_forgotten():
+    held = HeldChanges()
+    for kind in ("member-join", "member-reap", "member-reap"):
+        held.add(kind, member("a"), 0.0)
+        assert held.flush() == [MemberChanges(kind, (member("a"),))]
+
+
+def test_of_user_events_of_one_name_those_of_the_highest_time_survive():
+    held = HeldUserEvents()
+    events = [event("deploy", 3), event("deploy", 5, b"x"), event("deploy", 4), event("deploy", 5, b"y")]
+    for one in (*events, event("other", 1)):
+        held.add(one, 0.0)
+    assert held.flush() == [events[1], events[3], event("other", 1)]
+
+
+def test_one_event_above_the_limit_makes_the_flush_due_at_once():
+    held = HeldUserEvents()
+    for number in range(MAX_HELD_EVENTS):
+        held.add(event(str(number), 1), 7.0)
+    assert held.next_deadline() == 7.0 + QUIET
+    held.add(event("one more", 1), 7.0)
+    assert held.next_deadline() == 7.0
+
+
+def test_what_was_known_before_is_not_told():
+    held = HeldChanges([known("a", MemberStatus.ALIVE), known("b", MemberStatus.FAILED)])
+    held.add("member-join", member("a"), 0.0)  # it flapped meanwhile
+    held.add("member-join", member("b"), 0.0)
+    assert held.flush() == [MemberChanges("member-join", (member("b"),))]
+
+
+async def test_changes_of_members_do_not_wait_for_user_events(autojump_clock):
+    """As in Serf, where each kind has timers of its own."""
+    told = []
+    events = CoalescedEvents(lambda event: told.append((trio.current_time(), event)))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(events.run)
+        start = trio.current_time()
+        events.observe([MemberJoined(known("a", MemberStatus.ALIVE))], start)
+        for number in range(10):
+            events.observe([UserEventReceived(event("deploy", number))], trio.current_time())
+            await trio.sleep(0.4)
+        await trio.sleep(2)
+        nursery.cancel_scope.cancel()
+    assert [(round(at - start, 3), type(each)) for at, each in told] == [
+        (QUIET, MemberChanges),
+        (PERIOD, UserEvent),
+        (3.6 + QUIET, UserEvent),
+    ]
+
+
+async def test_what_is_not_to_be_coalesced_is_told_at_once(autojump_clock):
+    told = []
+    CoalescedEvents(told.append).observe([UserEventReceived(UserEvent(1, "deploy", b"", False))], 0.0)
+    assert told == [UserEvent(1, "deploy", b"", False)]

@@ -1,0 +1,155 @@
+"""An agent that leaves waits for the load balancers: as long as they need, and never longer than it may."""
+
+import logging
+from functools import partial
+
+import pytest
+import trio
+
+from gossip.agent.leave_drain import BUDGET, RETURN_TIME, SCRIPT_TIME
+from gossip.drain.protocol import CUT, DRAIN, DRAINED, TAG
+from gossip.serf.members import MemberStatus
+from tests.integration.agent.harness import eventually, join, running, statuses
+
+pytestmark = pytest.mark.trio
+
+TAGGED = {"role": "lb", TAG: "1"}
+
+
+def answer(balancer, *answers):
+    """Let `balancer` give these answers, None for silence, to one query after the other."""
+    waiting = list(answers)
+    heard = []
+
+    def respond(query):
+        if query.name == DRAIN:
+            heard.append(trio.current_time())
+            if waiting and (payload := waiting.pop(0)) is not None:
+                balancer.queries.respond(query, payload)
+
+    balancer.queries.respondents.append(respond)
+    return heard
+
+
+async def leave(agent, *others):
+    """Let `agent` join `others` and leave; return the seconds that it took."""
+    await join(agent, *others)
+    await eventually(lambda: len(agent.members()) == 1 + len(others), "all members")
+    start = trio.current_time()
+    await agent.leave()
+    return trio.current_time() - start
+
+
+def said(caplog):
+    return {
+        r.getMessage(): r for r in caplog.records if r.name == "gossip.agent" and r.levelno >= logging.INFO
+    }
+
+
+async def test_without_load_balancers_nobody_is_asked(caplog):
+    async with running("web", "127.1.40.1") as web, running("db", "127.1.40.2", tags={"role": "db"}) as db:
+        heard = answer(db)
+        await leave(web, db)
+    assert not heard
+    assert "drained by the load balancers" not in said(caplog)
+
+
+async def test_the_leave_broadcast_follows_the_answers_of_all_load_balancers(caplog):
+    async with (
+        running("web", "127.1.40.3") as web,
+        running("lb-1", "127.1.40.4", tags=TAGGED) as first,
+        running("lb-2", "127.1.40.5", tags=TAGGED) as second,
+    ):
+        answer(first, DRAINED)
+        slow = []
+        second.queries.respondents.append(slow.append)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(partial(leave, web, first, second))
+            await eventually(lambda: slow, "the question")
+            await trio.sleep(0.2)
+            assert second.driver.node.member("web").status is MemberStatus.LEAVING
+            second.queries.respond(slow[0], DRAINED)
+        await eventually(lambda: second.driver.node.member("web").status is MemberStatus.LEFT, "the leave")
+    assert said(caplog)["drained by the load balancers"].balancers == 2
+
+
+async def test_a_lost_question_is_repeated(caplog):
+    async with running("web", "127.1.40.6") as web, running("lb", "127.1.40.7", tags=TAGGED) as lb:
+        heard = answer(lb, None, DRAINED)
+        await leave(web, lb)
+    assert len(heard) >= 2
+    assert "drained by the load balancers" in said(caplog)
+
+
+async def test_silence_costs_the_budget_and_no_more(autojump_clock, caplog):
+    async with running("web", "127.1.40.8") as web, running("lb", "127.1.40.9", tags=TAGGED) as lb:
+        heard = answer(lb)
+        assert BUDGET / 2 < await leave(web, lb) <= BUDGET
+        assert len(heard) == 5
+        await eventually(lambda: lb.driver.node.member("web").status is MemberStatus.LEFT, "the leave")
+    assert said(caplog)["leaving while load balancers use this server"].silent == "lb"
+
+
+async def test_requests_that_are_left_are_reported(caplog):
+    async with running("web", "127.1.40.10") as web, running("lb", "127.1.40.11", tags=TAGGED) as lb:
+        answer(lb, CUT + b" 3")
+        await leave(web, lb)
+    assert said(caplog)["leaving while load balancers use this server"].busy == "lb"
+
+
+async def test_a_load_balancer_that_leaves_as_well_is_not_waited_for(caplog):
+    async with running("web", "127.1.40.12") as web, running("lb", "127.1.40.13", tags=TAGGED) as lb:
+        answer(lb)
+        async with trio.open_nursery() as nursery:
+            await join(web, lb)
+            await eventually(lambda: len(web.members()) == len(lb.members()) == 2, "both")
+            nursery.start_soon(web.leave)
+            nursery.start_soon(lb.leave)
+    assert "leaving while load balancers use this server" not in said(caplog)
+
+
+async def test_scripts_of_a_load_balancer_under_serf_get_their_time(autojump_clock):
+    async with running("web", "127.1.40.14") as web, running("lb", "127.1.40.15", tags={"role": "lb"}) as lb:
+        left = []
+        lb.driver.observers.append(
+            lambda effects, now: left.extend(now for e in effects if type(e).__name__ == "MemberLeft")
+        )
+        await leave(web, lb)
+        assert SCRIPT_TIME - 0.5 < trio.current_time() - left[0] <= SCRIPT_TIME
+
+
+async def test_scripts_get_their_time_beside_a_load_balancer_that_is_silent(autojump_clock):
+    async with (
+        running("web", "127.1.40.16") as web,
+        running("old", "127.1.40.17", tags={"role": "lb"}) as old,
+        running("lb", "127.1.40.18", tags=TAGGED) as lb,
+    ):
+        answer(lb)
+        assert BUDGET - 1 < await leave(web, old, lb) <= BUDGET
+
+
+async def test_a_load_balancer_that_is_restarting_is_asked_when_it_is_back():
+    """Its HAProxy goes on with the servers that it knows."""
+    async with running("web", "127.1.40.20") as web:
+        async with running("lb", "127.1.40.21", tags=TAGGED) as lb:
+            await join(web, lb)
+            await lb.leave()
+        await eventually(lambda: statuses(web)["lb"] == "left", "the balancer's leave")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(web.leave)
+            async with running("lb", "127.1.40.21", tags=TAGGED) as lb:
+                heard = answer(lb, DRAINED)
+                await join(lb, web)
+                assert statuses(lb)["web"] == "leaving"
+                await eventually(lambda: statuses(lb)["web"] == "left", "the leave")
+                assert heard
+
+
+async def test_a_load_balancer_that_does_not_return_costs_five_seconds_at_most(autojump_clock):
+    async with running("web", "127.1.40.22") as web, running("lb", "127.1.40.23", tags=TAGGED) as lb:
+        await join(web, lb)
+        await lb.leave()
+        await eventually(lambda: statuses(web)["lb"] == "left", "the balancer's leave")
+        start = trio.current_time()
+        await web.leave()
+        assert trio.current_time() - start <= RETURN_TIME

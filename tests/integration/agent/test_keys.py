@@ -1,0 +1,56 @@
+"""Key changes: what the next start of an agent finds."""
+
+import json
+import signal
+
+import pytest
+
+from tests.support.agents import OURS, eventually
+
+OLD, NEW = "AAECAwQFBgcICQoLDA0ODw==", "MTIzNDU2Nzg5MDEyMzQ1Ng=="
+
+
+def change(agent):
+    """Install and use the new key; return what the last command printed."""
+    assert agent.run("keys", "-install", NEW).returncode == 0
+    done = agent.run("keys", "-use", NEW)
+    assert done.returncode == 0
+    return done.stdout
+
+
+def test_the_file_of_one_key_gets_the_one_in_use(cluster, tmp_path):
+    file = tmp_path / "key"
+    file.write_text(OLD)
+    file.chmod(0o640)
+    assert "old key" not in change(cluster.start(OURS, "c1", f"-encrypt-file={file}"))
+    assert (file.read_text(), file.stat().st_mode & 0o777) == (f"{NEW}\n", 0o640)
+
+
+def test_a_key_that_is_already_in_use_needs_no_restart(cluster, tmp_path):
+    file = tmp_path / "key"
+    file.write_text(OLD)
+    agent = cluster.start(OURS, "c1", f"-encrypt-file={file}")
+    change(agent)
+    agent.signal(signal.SIGHUP)
+    eventually(lambda: "configuration reloaded" in agent.log.read_text(), 20, "a reload")
+    agent.signal(signal.SIGTERM)
+    agent.wait(20)
+    assert "restart to apply" not in agent.log.read_text()
+
+
+def test_a_read_only_file_keeps_the_old_key_and_the_command_says_so(cluster, tmp_path):
+    file = tmp_path / "key"
+    file.write_text(OLD)
+    file.chmod(0o400)
+    shown = change(cluster.start(OURS, "c1", f"-encrypt-file={file}"))
+    assert f"changed until a restart: {file} still holds the old key" in shown
+    assert file.read_text() == OLD
+
+
+@pytest.mark.parametrize("name", ["keys", "k" * 250])
+def test_a_key_ring_is_written_also_where_no_other_file_can_be_made(cluster, tmp_path, name):
+    """The long name leaves no room for a temporary file beside it."""
+    file = tmp_path / name
+    file.write_text(json.dumps([OLD]))
+    assert "restart" not in change(cluster.start(OURS, "c1", f"-keyring-file={file}"))
+    assert json.loads(file.read_text()) == [NEW, OLD]

@@ -1,0 +1,166 @@
+"""The cluster in a terminal: what fits on a screen, and what keys do."""
+
+from __future__ import annotations
+
+import os
+import pty
+import re
+import select
+import struct
+import subprocess
+import termios
+import time
+from fcntl import ioctl
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gossip.cli.tui.render import SORTS, Wish, age_text, chosen, fit, picture, plain
+from gossip.cli.tui.watch import after_key, within
+from gossip.ipc.case_bodies import HistoryEntryBody
+from gossip.ipc.overview_bodies import (
+    ActiveSuspicion,
+    Agreement,
+    Disagreement,
+    MemberOverview,
+    Overview,
+    TimelineEvent,
+)
+from tests.support.agents import OURS, SERF, Agents
+
+NOW = 1_800_000_000_000
+TEXT = st.text(max_size=30)
+
+
+def member(
+    name: str, status: str = "alive", suspicion: ActiveSuspicion | None = None, **tags: str
+) -> MemberOverview:
+    return MemberOverview(name, "10.0.0.1:7946", status, NOW - 5000, suspicion, 800, tags)
+
+
+ALL_AGREE = Agreement(True, 3)
+
+
+def cluster(*members: MemberOverview, agreement: Agreement = ALL_AGREE) -> Overview:
+    event = TimelineEvent("web-1", HistoryEntryBody("joined", NOW - 5000, 1, "10.0.0.1:7946", None))
+    return Overview("me", NOW, 0, members, (event,), agreement)
+
+
+SUSPICION = ActiveSuspicion("web-9", ("web-8",), 2, NOW - 3000, NOW + 9000)
+
+
+def test_trouble_comes_first_and_numbers_sort_as_numbers():
+    seen = cluster(member("web-10"), member("web-2"), member("z", "failed"), member("y", suspicion=SUSPICION))
+    assert [row.name for row in chosen(seen, Wish())] == ["y", "z", "web-2", "web-10"]
+
+
+def test_a_suspicion_says_by_whom_and_what_is_missing():
+    lines = picture(cluster(member("a", suspicion=SUSPICION)), Wish(), (80, 24), coloured=False)
+    assert "9 s left, by web-9, 1 to confirm" in lines[4]
+
+
+@pytest.mark.parametrize(
+    ("agreement", "text"),
+    [
+        (Agreement(True, 3), "yes, 3 asked"),
+        (Agreement(False, 3), "asking"),
+        (Agreement(True, 3, (), ("b",)), "unknown: no answer from b"),
+        (Agreement(True, 3, (Disagreement("b", "c", "failed"),)), "no: b sees c failed"),
+        (Agreement(True, 3, (Disagreement("b", "c", "none"),)), "no: b does not know c"),
+    ],
+)
+def test_agreement_is_told_in_one_line(agreement, text):
+    lines = picture(cluster(member("a"), agreement=agreement), Wish(), (80, 24), coloured=False)
+    assert lines[1] == f"All views agree: {text}"
+
+
+@given(
+    st.lists(st.builds(member, TEXT, st.sampled_from(["alive", "failed"]), note=TEXT), max_size=40),
+    st.integers(60, 200),
+    st.integers(10, 60),
+    st.sampled_from(list(SORTS)),
+)
+def test_whatever_members_are_called_the_picture_fits(members, width, height, sort):
+    lines = picture(cluster(*members), Wish(sort=sort), (width, height), coloured=False)
+    assert len(lines) <= height
+    assert all(line.isprintable() and len(line) <= width for line in lines)
+
+
+@given(TEXT.filter(str.isprintable), st.integers(0, 40))
+def test_text_takes_exactly_its_column(text, width):
+    from unicodedata import east_asian_width
+
+    fitted = fit(text, width)
+    assert sum(1 + (east_asian_width(char) in "WF") for char in fitted) == width
+
+
+def test_colour_is_only_an_addition():
+    seen = cluster(member("a", "failed"), member("b"))
+    coloured, bare = (picture(seen, Wish(), (80, 24), coloured=each) for each in (True, False))
+    assert [re.sub(r"\x1b\[[0-9;]*m", "", line) for line in coloured] == bare
+    assert "failed" in plain(seen, 80)[0]
+
+
+def test_keys_sort_filter_and_scroll():
+    seen = cluster(*(member(f"web-{number}") for number in range(40)))
+    wish = after_key(Wish(), "s", 24)
+    assert wish.sort == "name"
+    for key in ("/", "w", "x", "backspace", "3", "enter"):
+        wish = after_key(wish, key, 24)
+    assert (wish.filter, wish.is_typing) == ("w3", False)
+    assert after_key(wish, "escape", 24).filter == ""
+    assert within(after_key(Wish(), "end", 24), seen, 24).first == 28
+    assert within(after_key(Wish(), "up", 24), seen, 24).first == 0
+
+
+@pytest.mark.parametrize(("ms", "text"), [(-5, "0 s"), (59_999, "59 s"), (60_000, "1 min"), (10**9, "11 d")])
+def test_ages_have_one_unit(ms, text):
+    assert age_text(ms) == text
+
+
+def screen_of(*command: str, until: str, keys: bytes = b"q") -> str:
+    """Run a command in a terminal of 80 x 24 until it shows `until`; press `keys` and return all output."""
+    ours, theirs = pty.openpty()
+    ioctl(theirs, termios.TIOCSWINSZ, struct.pack("4H", 24, 80, 0, 0))
+    environ = os.environ | {"TERM": "xterm", "NO_COLOR": "1"}
+    process = subprocess.Popen(command, stdin=theirs, stdout=theirs, stderr=theirs, env=environ)
+    os.close(theirs)
+    shown = b""
+    deadline = time.monotonic() + 20
+    while until.encode() not in shown:
+        assert time.monotonic() < deadline, shown
+        if select.select([ours], [], [], 1.0)[0]:
+            shown += os.read(ours, 65536)
+    os.write(ours, keys)
+    assert process.wait(20) == 0
+    os.close(ours)
+    return shown.decode()
+
+
+@pytest.mark.parametrize("words", [("top",), ("members", "--watch")])
+def test_both_commands_are_live_in_a_terminal_and_end_by_a_key(cluster: Agents, words):
+    agent = cluster.start(OURS, "web-1", "-tag", "role=backend")
+    command, *flags = words
+    shown = screen_of(*OURS, command, f"--rpc-addr={agent.rpc}", *flags, until="q: quit")
+    assert "1 member, all alive" in shown
+    assert "\x1b[32m" not in shown
+
+
+def test_without_a_terminal_the_cluster_is_shown_once(cluster: Agents):
+    agent = cluster.start(OURS, "web-1", "-tag", "role=backend")
+    done = agent.run("top")
+    assert done.returncode == 0
+    assert "web-1" in done.stdout
+    assert "\x1b" not in done.stdout
+    assert agent.run("members", "--watch").stdout == agent.run("members").stdout
+
+
+@pytest.mark.serf
+def test_a_serf_agent_can_be_watched_by_its_list_alone(cluster: Agents):
+    agent = cluster.start(SERF, "s1")
+    refused = agent.run("top", client=OURS)
+    assert (refused.returncode, refused.stdout) == (1, "")
+    assert "see 'gossip members --watch'" in refused.stderr
+    shown = screen_of(*OURS, "members", f"--rpc-addr={agent.rpc}", "--watch", until="q: quit")
+    assert "1 member, all alive" in shown

@@ -1,0 +1,79 @@
+"""The words of persons about servers: the latest counts, in bounded numbers, and no message breaks them."""
+
+import msgspec
+import pytest
+
+from lb.haproxy.files.config_file import ConfigFile
+from lb.haproxy.process.validate import Validator
+from lb.operator_drain import store
+from lb.operator_drain.store import DrainRecord, DrainStore, FullError, read_words
+from lb.state_files import DamagedError
+
+
+@pytest.fixture
+def kept(tmp_path) -> DrainStore:
+    return DrainStore(ConfigFile(tmp_path / "haproxy.cfg", Validator()))
+
+
+def test_the_latest_word_counts_in_whatever_order_it_comes(kept):
+    on, off = DrainRecord(b"web-1", True, 1), DrainRecord(b"web-1", False, 2)
+    assert kept.merge([on])
+    assert kept.merge([off])
+    assert not kept.merge([on])
+    assert kept.members == {}
+
+
+def test_a_word_from_a_clock_that_is_ahead_can_be_taken_back(kept):
+    kept.merge([DrainRecord(b"web-1", True, 2**53 - 2)])
+    kept.merge([kept.say("web-1", is_on=False)])
+    assert kept.members == {}
+
+
+def test_drains_survive_a_restart_with_names_that_are_no_text(kept, tmp_path):
+    kept.merge([kept.say("web-\udcff", is_on=True)])
+    kept.save(kept.words)
+    later = DrainStore(ConfigFile(tmp_path / "haproxy.cfg", Validator()))
+    later.load()
+    assert later.members == kept.members
+    assert later.members.keys() == {"web-\udcff"}
+
+
+def test_the_oldest_ended_drain_makes_room_and_no_other(kept, monkeypatch):
+    monkeypatch.setattr(store, "MAX_DRAINS", 2)
+    kept.merge([DrainRecord(b"a", False, 1), DrainRecord(b"b", True, 2), DrainRecord(b"c", True, 3)])
+    assert kept.members.keys() == {"b", "c"}
+    with pytest.raises(FullError, match="2 servers are drained already"):
+        kept.merge([DrainRecord(b"d", True, 4)])
+    kept.merge([DrainRecord(b"c", False, 5)])
+
+
+@pytest.mark.parametrize(
+    "payload",
+    [
+        b"",
+        b"\xc1",
+        b"\x91" * 5000,
+        msgspec.msgpack.encode([[b"", True, 1]]),
+        msgspec.msgpack.encode([[b"x" * (store.MAX_NAME_BYTES + 1), True, 1]]),
+        msgspec.msgpack.encode([[b"x", True, 2**53]]),
+        msgspec.msgpack.encode([[b"x", True, -1]]),
+    ],
+)
+def test_a_message_that_is_none_is_refused(payload):
+    with pytest.raises(DamagedError):
+        read_words(payload)
+
+
+def test_a_drain_without_room_does_not_discard_the_rest_of_its_message(kept, monkeypatch):
+    monkeypatch.setattr(store, "MAX_DRAINS", 2)
+    kept.merge([DrainRecord(b"a", True, 1), DrainRecord(b"b", True, 2)])
+    with pytest.raises(FullError, match="no room for 'd'"):
+        kept.merge([DrainRecord(b"c", True, 3), DrainRecord(b"d", True, 4), DrainRecord(b"a", False, 5)])
+    assert kept.members.keys() == {"b", "c"}
+
+
+def test_a_file_with_too_many_drains_is_reported(kept, monkeypatch):
+    monkeypatch.setattr(store, "MAX_DRAINS", 1)
+    kept.save([DrainRecord(b"a", True, 1), DrainRecord(b"b", True, 2)])
+    with pytest.raises(FullError, match="no room for 'b'"):
+        kept.load()

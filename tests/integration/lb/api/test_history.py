@@ -1,0 +1,86 @@
+"""The history: bounded, and a damaged line harms only itself."""
+
+import json
+
+import pytest
+
+from lb.haproxy.files import history
+from lb.haproxy.files.history import History
+
+
+def reasons(folder) -> list[str]:
+    return [entry.reason for entry in History(folder).entries()]
+
+
+def test_each_change_survives_a_restart_with_its_reason_and_its_file(tmp_path):
+    first = History(tmp_path / "h")
+    first.note(b"one", "web-1 arrived", again=True)
+    first.note(b"one", "checked", again=False)
+    later = History(tmp_path / "h")
+    later.note(b"one", "start", again=False)
+    later.note(b"two", "web-\udcff\n failed", again=True)
+    later.note(b"two", "restored: hand edit", again=True)
+    entries = History(tmp_path / "h").entries()
+    assert [(entry.id, entry.reason) for entry in entries] == [
+        (1, "web-1 arrived"),
+        (2, "web-\udcff\n failed"),
+        (3, "restored: hand edit"),
+    ]
+    assert [later.content(entry) for entry in entries] == [b"one", b"two", b"two"]
+    assert {path.stat().st_mode & 0o777 for path in (tmp_path / "h").iterdir()} == {0o600}
+
+
+@pytest.mark.parametrize("damage", [b'{"id": 3, "at', b"\xff\x00", b"[" * 100_000, b'{"id": "x"}', b"\n\n"])
+def test_a_damaged_line_harms_only_itself(tmp_path, damage):
+    History(tmp_path).note(b"one", "first", again=True)
+    with (tmp_path / history.LOG_NAME).open("ab") as log:
+        log.write(damage)
+    History(tmp_path).note(b"two", "second", again=True)
+    assert reasons(tmp_path) == ["first", "second"]
+
+
+def test_what_a_crash_left_is_removed_and_nothing_of_others(tmp_path):
+    for name in ("new.x1.tmp", "notes.txt"):
+        (tmp_path / name).touch()
+    kept = History(tmp_path)
+    kept.note(b"one", "first", again=True)
+    (entry,) = kept.entries()
+    assert {path.name for path in tmp_path.iterdir()} == {"notes.txt", history.LOG_NAME, entry.digest}
+
+
+def test_a_changed_file_is_not_shown_as_the_old_one(tmp_path):
+    kept = History(tmp_path)
+    kept.note(b"one", "first", again=True)
+    (entry,) = kept.entries()
+    (tmp_path / entry.digest).write_bytes(b"forged")
+    assert kept.content(entry) is None
+
+
+def test_changes_and_files_above_their_limits_are_forgotten_oldest_first(tmp_path, monkeypatch):
+    monkeypatch.setattr(history, "MAX_ENTRIES", 4)
+    monkeypatch.setattr(history, "MAX_FILES", 3)
+    kept = History(tmp_path)
+    for number in range(8):
+        kept.note(b"%d" % number, f"{number}", again=True)
+    assert reasons(tmp_path) == [str(number) for number in range(8)]
+    kept.note(b"8", "8", again=True)
+    entries = kept.entries()
+    assert [entry.reason for entry in entries] == ["5", "6", "7", "8"]
+    assert [kept.content(entry) for entry in entries] == [None, b"6", b"7", b"8"]
+    kept.note(b"9", "9", again=True)
+    assert [entry.id for entry in kept.entries()] == [6, 7, 8, 9, 10]
+
+
+def test_large_files_leave_room_for_fewer_but_the_newest_stays(tmp_path, monkeypatch):
+    monkeypatch.setattr(history, "MAX_FILES_BYTES", 10)
+    kept = History(tmp_path)
+    for content in (b"12345", b"67890", b"12345678901"):
+        kept.note(content, "", again=True)
+        sizes = [len(kept.content(entry) or b"") for entry in kept.entries()]
+        assert sizes == {b"12345": [5], b"67890": [5, 5]}.get(content, [0, 0, 11])
+
+
+def test_the_longest_reason_is_cut(tmp_path):
+    History(tmp_path).note(b"", "x" * (history.MAX_REASON + 1), again=True)
+    reason = json.loads((tmp_path / history.LOG_NAME).read_bytes())["reason"]
+    assert reason == "x" * (history.MAX_REASON - 3) + "..."

@@ -1,0 +1,16 @@
+"""The socket for a person's commands."""
+
+import pytest
+import trio
+
+from lb.api.server import serve
+
+
+@pytest.mark.trio
+async def test_a_path_that_cannot_be_used_costs_the_commands_and_nothing_else(tmp_path, caplog):
+    with trio.fail_after(20):
+        await serve(tmp_path / ("x" * 108), {})
+        (tmp_path / "file").touch()
+        await serve(tmp_path / "file", {})
+    assert caplog.messages == ["commands are not answered"] * 2
+    assert (tmp_path / "file").exists()

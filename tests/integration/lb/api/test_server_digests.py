@@ -1,0 +1,121 @@
+"""Which balancer has drifted: on virtual time."""
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from lb.drift.digests import ASK_INTERVAL, AT_MOST, CALM, REGULAR, ServerDigests, servers_digest
+
+PATIENCE = 40.0
+OLD, NEW = b"old", b"new"
+
+
+def one_that_runs(digest: bytes, now: float = 0.0) -> ServerDigests:
+    digests = ServerDigests(PATIENCE)
+    digests.run(digest, now)
+    return digests
+
+
+OURS = b"""
+backend web
+    server web-1 10.0.0.1:80 id 1 weight 100 check
+    server web-2 10.0.0.2:80 id 2 weight 100 check
+"""
+PERSONS = b"""
+backend nodes
+    balance first
+    server b 10.0.0.2:80
+    server a 10.0.0.1:80
+backend other
+    server c 10.0.0.3:80
+"""
+
+
+def test_digest_is_that_of_the_servers_and_not_of_their_names_order_or_options():
+    assert servers_digest(OURS, ["web"]) == servers_digest(PERSONS, ["nodes"])
+    for changed in (OURS.replace(b"0.1:80", b"0.1:81"), OURS.replace(b"100 check", b"50"), b"backend web\n"):
+        assert servers_digest(changed, ["web"]) != servers_digest(OURS, ["web"])
+
+
+def test_server_in_another_backend_is_another_server():
+    a, b = b"backend a\n server s 10.0.0.1:80\nbackend b\n", b"backend a\nbackend b\n server s 10.0.0.1:80\n"
+    assert servers_digest(a, ["a", "b"]) != servers_digest(b, ["a", "b"])
+
+
+def test_others_are_told_once_a_change_is_over_or_has_gone_on_for_long():
+    digests = ServerDigests(PATIENCE)
+    assert digests.ask_at == float("inf")
+    digests.run(OLD, 100.0)
+    assert digests.ask_at == 100.0 + CALM
+    for count in range(10):
+        digests.run(b"%d" % count, 102.0 + 4 * count)
+    assert digests.ask_at == 100.0 + AT_MOST
+    digests.ask(120.0)
+    assert digests.ask_at == 120.0 + REGULAR
+
+
+def test_balancer_that_makes_the_same_change_a_little_later_has_not_drifted():
+    digests = one_that_runs(OLD)
+    digests.hear("lb-2", OLD, 1.0)
+    digests.run(NEW, 1000.0)
+    digests.ask(1000.0 + CALM)
+    digests.hear("lb-2", OLD, 1000.0 + CALM)
+    assert not digests.drifted
+    digests.hear("lb-2", NEW, 1010.0)
+    assert not digests.drifted
+
+
+def test_difference_counts_as_a_drift_only_if_it_is_there_when_asked_again():
+    digests = one_that_runs(NEW)
+    digests.ask(CALM)
+    digests.hear("lb-2", OLD, CALM)
+    assert digests.ask_at == CALM + PATIENCE
+    assert not digests.drifted
+    digests.ask(CALM + PATIENCE)
+    assert digests.ask_at == CALM + PATIENCE + ASK_INTERVAL  # there is no answer
+    digests.hear("lb-2", OLD, CALM + PATIENCE)
+    assert digests.drifted == {"lb-2": CALM}
+    assert digests.ask_at == CALM + PATIENCE + REGULAR
+    digests.keep(["lb-3"])
+    assert not digests.drifted
+
+
+def test_balancer_that_stands_still_has_drifted_however_often_ours_changes():
+    digests = one_that_runs(b"0")
+    digests.hear("frozen", b"0", 0.0)
+    digests.hear("well", b"0", 0.0)
+    for count in range(1, 10):
+        now = 10.0 * count
+        digests.run(b"%d" % count, now)
+        digests.hear("frozen", b"0", now + 5)
+        digests.hear("well", b"%d" % (count - 1), now + 5)  # always late by one change
+    assert digests.drifted == {"frozen": 10.0}
+
+
+@given(
+    st.lists(
+        st.tuples(
+            st.sampled_from(["run", "hear", "ask"]),
+            st.sampled_from([b"a", b"b", b"c"]),
+            st.floats(0.0, 60.0),
+        ),
+        max_size=30,
+    )
+)
+def test_no_history_delays_the_truth_beyond_the_next_question(steps):
+    now, digests = 0.0, ServerDigests(PATIENCE)
+    digests.run(b"a", now)
+    theirs = b"a"
+    for what, digest, seconds in steps:
+        now += seconds
+        if what == "run":
+            digests.run(digest, now)
+        elif what == "hear":
+            theirs = digest
+            digests.hear("lb-2", digest, now)
+        else:
+            digests.ask(now)
+    for _ in range(4):  # from now on nothing changes, and the other one answers
+        now = max(now, digests.ask_at)
+        digests.ask(now)
+        digests.hear("lb-2", theirs, now)
+    assert bool(digests.drifted) == (theirs != digests.ours)

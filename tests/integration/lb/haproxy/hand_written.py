@@ -1,0 +1,52 @@
+"""A haproxy.cfg with chosen server options, and a client that tells which server answered."""
+
+from collections.abc import Mapping, Sequence
+from http import HTTPStatus
+from http.client import HTTPConnection
+
+import trio
+
+from lb.haproxy.api.old_worker_routing import use_server
+from tests.support.real_haproxy import HOST, Site
+
+
+def configuration(
+    site: Site, ports: Mapping[str, int], servers: Mapping[str, str], options: Sequence[str] = ()
+) -> bytes:
+    """Return a configuration whose backend ``web`` has `options`, and `servers` with their options."""
+    lines = [
+        "global",
+        f"stats socket {site.sockets.admin} level admin expose-fd listeners",
+        "defaults",
+        "mode http",
+        "option idle-close-on-response",
+        *(f"timeout {name} 30s" for name in ("connect", "client", "server")),
+        "frontend http",
+        f"bind {HOST}:{site.port}",
+        "default_backend web",
+        "backend web",
+        "balance roundrobin",
+        use_server("web"),
+        *options,
+        *(f"server {name} {HOST}:{ports[name]} {flags}" for name, flags in servers.items()),
+    ]
+    return "".join(f"{line}\n" for line in lines).encode()
+
+
+class Client:
+    """One keep-alive connection to HAProxy."""
+
+    def __init__(self, site: Site) -> None:
+        self._connection = HTTPConnection(HOST, site.port, timeout=20)
+
+    async def get(self, *, keep_alive: bool = False) -> str | None:
+        """Return the name of the server that answers a request, None if no server does."""
+        return await trio.to_thread.run_sync(self._get, keep_alive)
+
+    def _get(self, keep_alive: bool) -> str | None:
+        self._connection.request("GET", "/")
+        response = self._connection.getresponse()
+        body = response.read().decode()
+        if not keep_alive:
+            self._connection.close()
+        return body.strip() if response.status == HTTPStatus.OK else None

@@ -1,0 +1,151 @@
+"""Where HAProxy listens, in every form that it knows; HAProxy itself is the judge."""
+
+import os
+import subprocess
+import time
+from contextlib import suppress
+from ipaddress import ip_address
+from pathlib import Path
+
+import pytest
+
+from lb.haproxy.config.bind import Listener, listeners, peers
+from tests.support.real_haproxy import HOST, free_port
+
+OTHER = HOST.replace("127.4.", "127.5.")
+ENVIRONMENT = {"SITE": HOST, "LIST": f"{HOST}:PORT tfo name x"}
+FORMS = {
+    # how it is written: the hosts on which HAProxy listens
+    ":PORT": {"0.0.0.0"},
+    "*:PORT": {"0.0.0.0"},
+    "HOST:PORT": {HOST},
+    ":::PORT v4v6": {"::"},
+    ":::PORT v6only": {"::"},
+    "[::]:PORT": {"::"},
+    "::1:PORT": {"::1"},
+    "[0:0::1]:PORT": {"::1"},
+    "[::ffff:HOST]:PORT": {HOST},
+    "ipv4@HOST:PORT": {HOST},
+    "ipv4@:PORT": {"0.0.0.0"},
+    "ipv6@:PORT": {"::"},
+    "ipv6@*:PORT": {"::"},
+    "tcp6@:::PORT": {"::"},
+    "stream+ipv4@HOST:PORT": {HOST},
+    "HOST:PORT,OTHER:PORT": {HOST, OTHER},
+    '"HOST:PORT"': {HOST},
+    "'HOST':PORT": {HOST},
+    '"${SITE}:PORT"': {HOST},
+    "${SITE}:PORT": {HOST},
+    "$SITE:PORT": {HOST},
+    '"${NOBODY-OTHER}:PORT"': {OTHER},
+    '"${LIST[*]}"': {HOST},
+    "${SET}:PORT": {OTHER},
+    "localhost:PORT": {"127.0.0.1"},
+    "PATH": set(),
+    "unix@PATH": set(),
+    "abns@PATH": set(),
+}
+
+
+def filled(text: str, port: int, folder: Path) -> str:
+    for word, value in (("PORT", port), ("HOST", HOST), ("OTHER", OTHER), ("PATH", folder / "s")):
+        text = text.replace(word, str(value))
+    return text
+
+
+def listening(pid: int) -> set[tuple[str, int]]:
+    """Return where a process listens, from the kernel."""
+    links = []
+    for entry in Path(f"/proc/{pid}/fd").iterdir():
+        with suppress(FileNotFoundError):  # closed meanwhile: it has only begun
+            links.append(str(entry.readlink()))
+    found = set()
+    for table in ("tcp", "tcp6"):
+        for line in Path(f"/proc/{pid}/net/{table}").read_text().splitlines()[1:]:
+            words = line.split()
+            if words[3] == "0A" and f"socket:[{words[9]}]" in links:
+                host, port = words[1].split(":")
+                raw = b"".join(bytes.fromhex(host[at : at + 8])[::-1] for at in range(0, len(host), 8))
+                address = ip_address(raw)
+                found.add((str(getattr(address, "ipv4_mapped", None) or address), int(port, 16)))
+    return found
+
+
+@pytest.mark.haproxy
+def test_listeners_are_where_haproxy_listens_in_each_form(tmp_path: Path) -> None:
+    free: set[int] = set()
+    while len(free) < len(FORMS):
+        free.add(free_port("0.0.0.0"))
+    ports = dict(zip(FORMS, free, strict=True))
+    binds = [f"    bind {filled(form, port, tmp_path / str(port))}" for form, port in ports.items()]
+    text = "\n".join(
+        (f"global\n    setenv SET {OTHER}\nfrontend f\n    mode http\n    timeout client 1s", *binds, "")
+    )
+    for port in ports.values():
+        (tmp_path / str(port)).mkdir()
+    (tmp_path / "cfg").write_text(text)
+    environment = {
+        name: filled(value, ports['"${LIST[*]}"'], tmp_path) for name, value in ENVIRONMENT.items()
+    }
+    expected = {(host, ports[form]) for form, hosts in FORMS.items() for host in hosts}
+    command = ["haproxy", "-db", "-f", str(tmp_path / "cfg")]
+    with subprocess.Popen(command, env=os.environ | environment) as haproxy:
+        try:
+            until = time.monotonic() + 20
+            while listening(haproxy.pid) != expected and time.monotonic() < until:
+                time.sleep(0.05)
+            assert listening(haproxy.pid) == expected
+        finally:
+            haproxy.kill()
+    assert {(each.host, each.port) for each in listeners(text.encode(), environment)} == expected
+
+
+def hosts(text: str, **variables: str) -> set[str]:
+    return {str(listener) for listener in listeners(text.encode(), variables or None)}
+
+
+@pytest.mark.parametrize(
+    ("bind", "found"),
+    [
+        ("10.0.0.1:80-82", {"10.0.0.1:80", "10.0.0.1:81", "10.0.0.1:82"}),
+        ("mptcp@10.0.0.1:80", {"10.0.0.1:80"}),
+        ("example.org:80", {":80"}),
+        ("127.1:80", {":80"}),
+        ("quic4@:443", set()),
+        ("udp@:514", set()),
+        ("fd@7", set()),
+        ("10.0.0.1", set()),
+        (":99999", set()),
+        (":0", set()),
+        ("$UNKNOWN:80", set()),
+        ("", set()),
+    ],
+)
+def test_other_forms(bind: str, found: set[str]) -> None:
+    assert hosts(f"frontend f\n    bind {bind}\n") == found
+
+
+def test_a_socket_for_commands_that_is_open_to_the_network_is_a_listener() -> None:
+    assert hosts("global\n stats socket ipv4@10.0.0.1:9999 level admin\n stats socket /run/x\n") == {
+        "10.0.0.1:9999"
+    }
+
+
+def test_a_variable_of_the_file_counts_below_its_line() -> None:
+    text = "global\n {} PORT 81\nfrontend f\n bind :$PORT\n"
+    assert hosts(text.format("setenv"), PORT="80") == {"0.0.0.0:81"}
+    assert hosts(text.format("presetenv"), PORT="80") == {"0.0.0.0:80"}
+    assert hosts(text.format("presetenv")) == {"0.0.0.0:81"}
+
+
+def test_peers_are_haproxies() -> None:
+    lines = (
+        "peers p",
+        "peer a 10.0.0.1:1024",
+        "server b 10.0.0.2:1024 ssl",
+        "server c",
+        "backend b",
+        "server x 10.0.0.3:1",
+    )
+    text = "\n ".join(lines).encode()
+    assert peers(text) == {Listener("10.0.0.1", 1024), Listener("10.0.0.2", 1024)}

@@ -1,0 +1,51 @@
+"""`maxconn` and the limit of open files."""
+
+import subprocess
+import sys
+
+import pytest
+
+from lb.haproxy.process.descriptor_limit import find_missing_descriptors
+
+LIMITED = """
+import os, resource, sys
+resource.setrlimit(resource.RLIMIT_NOFILE, (1024, 1024))
+if os.geteuid() == 0:
+    os.setuid(65534)
+print(flush=True)
+sys.stdin.read()
+"""
+
+
+def config(*lines: str) -> bytes:
+    return "\n".join(("global", *lines, "defaults", "maxconn 9999999999")).encode()
+
+
+@pytest.fixture
+def process():
+    """Hand out a process with 1,024 descriptors that may not raise its limit."""
+    command = [sys.executable, "-c", LIMITED]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as running:
+        running.stdout.readline()
+        yield running.pid
+        running.stdin.close()
+
+
+def test_a_maxconn_beyond_the_limit_is_explained(process: int) -> None:
+    problem = find_missing_descriptors(config("maxconn 20000"), process)
+    assert problem.startswith("maxconn 20000 needs 40000 file descriptors, and its limit is 1024 (raise it")
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        *(("maxconn 500",), (), ("maxconn",), ("maxconn x",), ("maxconn " + "9" * 5000,)),
+        ("maxconn 20000", "no strict-limits"),
+    ],
+)
+def test_what_haproxy_decides_is_left_to_it(process: int, lines: tuple[str, ...]) -> None:
+    assert find_missing_descriptors(config(*lines), process) == ""
+
+
+def test_a_process_that_is_gone_is_unknown() -> None:
+    assert find_missing_descriptors(config("maxconn 20000"), 2**22 + 1) == ""

@@ -1,0 +1,137 @@
+"""A HAProxy that stops answers its last request, and does not wait for clients without one."""
+
+import os
+import socket
+import subprocess
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from pathlib import Path
+
+import pytest
+import trio
+
+from lb.demo.load import ClientConnection, Target
+from lb.haproxy.api.command_socket import UnreachableError
+from lb.haproxy.process.graceful_stop import main
+from lb.haproxy.process.master_process import haproxy_command
+from tests.support.real_haproxy import HOST, Site, eventually, free_port, web_servers
+
+pytestmark = pytest.mark.trio
+
+KEEP_ALIVE = 10.0
+"""Seconds that our template lets a client keep a connection without a request."""
+
+
+@asynccontextmanager
+async def running(command: Sequence[str]) -> AsyncIterator[trio.Process]:
+    process = await trio.lowlevel.open_process(list(command), stderr=subprocess.DEVNULL)
+    try:
+        yield process
+    finally:
+        process.kill()
+        with trio.CancelScope(shield=True):
+            await process.wait()
+
+
+def listens(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex((HOST, port)) == 0
+
+
+@asynccontextmanager
+async def serving(site: Site, ports: dict[str, int]) -> AsyncIterator[trio.Process]:
+    """Run HAProxy before the web servers at `ports`, without a supervisor."""
+    site.config.write_bytes(site.content(ports))
+    site.haproxy.forget_state()
+    async with running(haproxy_command("haproxy", site.config, site.sockets.master)) as haproxy:
+        await eventually(partial(listens, site.port))
+        yield haproxy
+
+
+def stop(master: Path, pid: int) -> None:
+    """Stop HAProxy as a container does, in which its supervisor sends the signal."""
+    main(str(master), str(pid), "60", "kill", "-USR1", str(pid))
+
+
+async def first_answer(client: ClientConnection) -> None:
+    assert (await client.get(closes=False))[0] == 200
+
+
+@pytest.mark.haproxy
+async def test_last_request_is_answered_and_idle_connections_are_not_waited_for(tmp_path: Path) -> None:
+    site = Site(tmp_path)
+    idle, busy = (ClientConnection(Target(HOST, site.port)) for _ in range(2))
+    async with web_servers("slow", delay=1.0) as ports, serving(site, ports) as haproxy:
+        await first_answer(idle)
+        began = trio.current_time()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(first_answer, busy)
+            await trio.sleep(0.3)
+            await trio.to_thread.run_sync(stop, site.sockets.master, haproxy.pid)
+        assert await haproxy.wait() == 0
+        assert trio.current_time() - began < KEEP_ALIVE
+        idle.close()
+        busy.close()
+
+
+@pytest.mark.haproxy
+async def test_a_stop_in_the_middle_of_a_reload_is_as_clean(tmp_path: Path) -> None:
+    site = Site(tmp_path)
+    async with web_servers("slow", delay=1.0) as ports, serving(site, ports) as haproxy:
+        client = ClientConnection(Target(HOST, site.port))
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(first_answer, client)
+            await trio.sleep(0.1)
+            with suppress(UnreachableError):  # it re-executes itself
+                await site.haproxy.master.ask("reload")
+            await trio.to_thread.run_sync(stop, site.sockets.master, haproxy.pid)
+        with trio.fail_after(20):
+            assert await haproxy.wait() == 0
+        client.close()
+
+
+UPGRADE = b"HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: echo\r\n\r\n"
+
+
+async def upgrade(stream: trio.SocketStream) -> None:
+    """Change the protocol, and say nothing more."""
+    await stream.receive_some()
+    await stream.send_all(UPGRADE)
+    await trio.sleep_forever()
+
+
+@pytest.mark.haproxy
+@pytest.mark.parametrize("mode", ["http", "tcp"])
+async def test_tunnel_that_would_never_end_does_not_keep_the_port_closed(tmp_path: Path, mode: str) -> None:
+    config, master, port = tmp_path / "haproxy.cfg", tmp_path / "m", free_port()
+    async with trio.open_nursery() as nursery:
+        listeners = await nursery.start(partial(trio.serve_tcp, upgrade, 0, host=HOST))
+        server = "{}:{}".format(*listeners[0].socket.getsockname())
+        config.write_text(
+            f"defaults\n mode {mode}\n timeout connect 5s\n timeout client 1h\n timeout server 1h\n"
+            f"listen site\n bind {HOST}:{port}\n server one {server}\n"
+        )
+        command = haproxy_command("haproxy", config, master)
+        async with running(command) as haproxy:
+            await eventually(partial(listens, port))
+            async with await trio.open_tcp_stream(HOST, port) as client:
+                await client.send_all(
+                    b"GET / HTTP/1.1\r\nHost: site\r\nConnection: upgrade\r\nUpgrade: echo\r\n\r\n"
+                )
+                answer = await client.receive_some()
+                assert answer.startswith(UPGRADE[:12]), answer
+                await trio.to_thread.run_sync(stop, master, haproxy.pid)
+                with trio.fail_after(20):
+                    assert await haproxy.wait() == 0
+        nursery.cancel_scope.cancel()
+
+
+async def test_without_a_haproxy_nobody_gets_a_signal(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    told, signalled = tmp_path / "told", list[int]()
+    monkeypatch.setattr(os, "kill", lambda pid, _number: signalled.append(pid))
+    main(str(tmp_path / "master"), "-1", "60", "touch", str(told))
+    await eventually(told.exists)
+    assert signalled == []

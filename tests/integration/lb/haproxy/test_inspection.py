@@ -1,0 +1,93 @@
+"""As whom and where HAProxy runs."""
+
+import os
+import socket
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+import trio
+
+from lb.haproxy.config.parser import embedded_digest
+from lb.haproxy.process import inspection
+from lb.haproxy.process.inspection import environment, has_our_network, unprivileged, working_directory
+from tests.support.real_haproxy import Site
+
+AS_ROOT = pytest.mark.skipif(os.geteuid() != 0, reason="only root can change its user")
+
+
+@AS_ROOT
+@pytest.mark.haproxy
+def test_haproxy_that_root_starts_runs_as_the_user_of_the_package(tmp_path: Path) -> None:
+    assert unprivileged(tmp_path / "m.sock", is_started_by_us=True) == ("haproxy", "haproxy")
+
+
+def test_without_such_a_user_nothing_is_changed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(inspection, "NAME", "no-such-user")
+    assert unprivileged(tmp_path / "m.sock", is_started_by_us=True) is None
+
+
+@AS_ROOT
+def test_running_master_that_is_not_root_keeps_its_user(tmp_path: Path) -> None:
+    path = tmp_path / "m.sock"
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(str(path))
+        os.seteuid(65534)
+        try:
+            listener.listen()  # the kernel remembers who did this
+        finally:
+            os.seteuid(0)
+        assert unprivileged(path, is_started_by_us=False) is None
+        assert unprivileged(path, is_started_by_us=True) is not None
+
+
+@AS_ROOT
+@pytest.mark.parametrize(("command", "is_ours"), [([], True), (["unshare", "-n"], False)])
+def test_a_master_in_another_network_is_told_apart(tmp_path: Path, command: list[str], is_ours: bool) -> None:
+    path = tmp_path / "m.sock"
+    assert has_our_network(path)
+    listen = f"import socket; s = socket.socket(1); s.bind({str(path)!r}); s.listen(); s.accept(); s.accept()"
+    with subprocess.Popen([*command, sys.executable, "-c", listen]) as master:
+        try:
+            deadline = time.monotonic() + 20
+            while inspection._peer(path) is None:
+                assert time.monotonic() < deadline
+                time.sleep(0.05)
+            assert has_our_network(path) == is_ours
+        finally:
+            master.kill()
+
+
+@pytest.mark.haproxy
+def test_running_master_tells_its_directory_and_a_stranger_does_not(tmp_path: Path) -> None:
+    site = Site(tmp_path)
+    site.config.write_bytes(site.content({}))
+    site.haproxy.forget_state()
+    assert working_directory(site.sockets.master) == Path.cwd()
+    command = ["haproxy", "-W", "-S", str(site.sockets.master), "-f", str(site.config)]
+    with subprocess.Popen(command, cwd="/usr", stderr=subprocess.DEVNULL) as running:
+        try:
+            deadline = time.monotonic() + 20
+            while working_directory(site.sockets.master) != Path("/usr"):
+                assert time.monotonic() < deadline
+                time.sleep(0.05)
+        finally:
+            running.terminate()
+    with socket.socket(socket.AF_UNIX) as stranger:
+        stranger.bind(str(tmp_path / "s.sock"))
+        stranger.listen()
+        assert working_directory(tmp_path / "s.sock") == Path.cwd()
+
+
+@pytest.mark.haproxy
+@pytest.mark.trio
+async def test_the_worker_tells_its_variables_at_once(site: Site) -> None:
+    content = site.content({})
+    async with site.running(content):
+        start = trio.current_time()
+        found = await trio.to_thread.run_sync(environment, site.sockets.master)
+        assert trio.current_time() < start + inspection._PATIENCE
+        assert found is not None
+        assert found["LB_DIGEST"] == embedded_digest(content)

@@ -1,0 +1,91 @@
+"""Marked lines go into a person's file and out again; his own lines never change."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gossip.errors import ConfigError
+from lb.haproxy.config.managed_block import (
+    BEGIN,
+    END,
+    has_marks,
+    marked,
+    only_marked,
+    unmarked,
+    with_marked,
+    without_marked,
+)
+from lb.haproxy.config.parser import BLANK_DIGEST
+from lb.haproxy.render.managed_block_renderer import MarkedRenderer
+from lb.haproxy.render.renderer import RenderConfig
+from tests.unit.lb.render.sample_configs import plan
+
+owned_lines = st.lists(st.binary(max_size=20).filter(lambda b: b"\n" not in b and b"gossip-lb:" not in b))
+parts = st.dictionaries(st.integers(0, 12), st.lists(st.sampled_from(["server a 10.0.0.1:80", "retries 3"])))
+
+
+@given(owned_lines, parts)
+def test_marked_lines_go_in_and_out_without_a_trace(lines: list[bytes], added: dict[int, list[str]]) -> None:
+    base = b"".join(line + b"\n" for line in lines)
+    merged = with_marked(base, {at: marked(texts, "  ") for at, texts in added.items()})
+    assert without_marked(merged) == base
+    assert has_marks(merged) == any(texts for at, texts in added.items() if at <= len(lines))
+
+
+def test_a_file_that_is_cut_is_refused_as_haproxy_does() -> None:
+    with pytest.raises(ConfigError, match="no line break"):
+        with_marked(b"backend web", {})
+
+
+@pytest.mark.parametrize(
+    ("text", "words"),
+    [
+        (f"a\n{BEGIN}\nb\n", "line 2: .* has no end"),
+        (f"{BEGIN}\n{BEGIN}\n{END}\n", "line 1: .* has no end"),
+        (f"a\n  {END}\n", "line 2: .* has no beginning"),
+    ],
+)
+def test_half_a_part_is_refused_because_the_lines_around_it_may_be_the_owners(text: str, words: str) -> None:
+    with pytest.raises(ConfigError, match=words):
+        without_marked(text.encode())
+
+
+FILE = f"""global
+    maxconn 10
+    {BEGIN}
+    setenv GOSSIP_LB_MARKS {BLANK_DIGEST}
+    stats socket /run/a.sock level admin
+    {END}
+backend b
+    balance first
+    {BEGIN} (any words)
+    load-server-state-from-file local
+    server-state-file-name /run/state
+    server a 10.0.0.1:80 check
+    {END}
+""".encode()
+
+
+@pytest.mark.parametrize("indent", ["\t", "\x0b ", "\x1e", "\x85", "\u2003"])
+def test_marks_are_found_below_any_indentation_of_the_owner(indent: str) -> None:
+    text = f"backend nodes\n{indent}balance first\n"
+    content = MarkedRenderer(text.encode(), ("nodes",), RenderConfig()).render(plan("a")).content
+    assert without_marked(content) == text.encode()
+    assert not has_marks(unmarked(content))
+
+
+def test_marked_lines_can_be_read_alone_below_their_headers() -> None:
+    assert only_marked(FILE).decode().split("\n")[-5:] == [
+        "backend b",
+        "    load-server-state-from-file local",
+        "    server-state-file-name /run/state",
+        "    server a 10.0.0.1:80 check",
+        "",
+    ]
+
+
+def test_a_file_that_is_left_to_its_owner_keeps_the_servers() -> None:
+    assert unmarked(FILE).decode() == (
+        "global\n    maxconn 10\n    stats socket /run/a.sock level admin\n"
+        "backend b\n    balance first\n    server a 10.0.0.1:80 check\n"
+    )

@@ -1,0 +1,63 @@
+"""Old workers send their last requests only to servers that the current worker would choose."""
+
+import pytest
+import trio
+
+from lb.haproxy.api.command_socket import CommandSocket
+from lb.haproxy.api.old_worker_routing import NO_SERVER, steering
+from lb.haproxy.api.statistics import ServerStatistics
+from lb.haproxy.config.parser import ServerName
+from tests.integration.lb.haproxy.hand_written import Client, configuration
+from tests.support.real_haproxy import Site, eventually, web_servers
+
+UP, DRAIN, DOWN = (ServerStatistics(status, 0) for status in ("UP", "DRAIN", "DOWN"))
+BACKUP = ServerStatistics("UP", 0, is_backup=True)
+
+
+@pytest.mark.parametrize(
+    ("old", "current", "targets"),
+    [
+        ((UP, UP), (UP, UP), set()),
+        ((UP, UP), (DRAIN, UP), {"b"}),
+        ((UP, UP), (DRAIN, DRAIN), set()),
+        ((UP, UP), (ServerStatistics("UP", 0, address="10.0.0.9:80"), UP), {"b"}),
+        ((UP, UP, UP), (DRAIN, UP, UP), {"b", "c"}),
+        ((UP, UP, UP), (DRAIN, ServerStatistics("UP", 0, weight=0), UP), {"c"}),
+        ((UP, UP, UP), (DRAIN, ServerStatistics("UP", 0, throttle=5), UP), {"c"}),
+        ((UP, UP, BACKUP), (DRAIN, UP, BACKUP), {"b"}),
+        ((UP, BACKUP), (DRAIN, BACKUP), {"b"}),
+        ((UP, BACKUP), (DOWN, BACKUP), {NO_SERVER}),
+    ],
+)
+def test_old_worker_is_steered_to_a_server_in_use(old, current, targets):
+    names = [ServerName("web", name) for name in "abc"]
+    tables = [dict(zip(names, rows, strict=False)) for rows in (old, current)]
+    commands = {command for worker in range(6) for command in steering(tables[0], tables[1], worker)}
+    assert commands == {f"set var proc.lb_use_web str({target})" for target in targets}
+
+
+@pytest.mark.haproxy
+@pytest.mark.trio
+async def test_keep_alive_clients_reach_the_backup_only_while_it_is_in_use(site: Site) -> None:
+    servers = {"sorry": "backup", "zero": "weight 0", "a": "", "b": ""}
+    admin = CommandSocket(site.sockets.admin, 5.0)
+    async with web_servers(*servers) as ports, site.running(configuration(site, ports, servers)):
+        clients = [Client(site) for _ in range(4)]
+        for client in clients:
+            await client.get(keep_alive=True)
+        old = await site.haproxy.identity()
+        await site.haproxy.master.reload(trio.current_time() + 20)
+
+        async def is_replaced() -> bool:
+            return await site.haproxy.identity() not in (None, old)
+
+        await eventually(is_replaced)
+        for command, expected in (
+            ("set server web/a state drain", {"b"}),
+            ("set server web/b state drain", {"sorry"}),
+            ("set server web/a state ready;set server web/b state ready", {"a", "b"}),
+        ):
+            await admin.ask(command)
+            assert await site.haproxy.steer_old_workers()
+            assert await clients.pop().get() in expected
+        await clients.pop().get()

@@ -1,0 +1,118 @@
+"""Where a configuration listens, and whether that is possible."""
+
+import errno
+import socket
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from lb.haproxy.process.port_check import find_unbindable
+from tests.support.paths import ROOT
+from tests.support.real_haproxy import HOST
+
+
+def config(*binds: str) -> bytes:
+    return (
+        "frontend f\n" + "".join(f"    bind {bind}\n" for bind in binds) + "    server x 1.2.3.4:1\n"
+    ).encode()
+
+
+def test_free_address_is_no_problem() -> None:
+    assert find_unbindable(None, config(f"{HOST}:0")) == ""
+
+
+def test_taken_address_is_a_problem_only_if_it_is_new() -> None:
+    with socket.socket() as taken:
+        taken.bind((HOST, 0))
+        taken.listen()
+        where = f"{HOST}:{taken.getsockname()[1]}"
+        assert find_unbindable(None, config(where)) == f"cannot listen on {where}: address already in use"
+        assert find_unbindable(config(where), config(where)) == ""
+
+
+def test_address_that_haproxy_shares_is_no_problem() -> None:
+    with socket.socket() as held:
+        held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+        held.bind((HOST, 0))
+        held.listen()
+        assert find_unbindable(None, config(f"{HOST}:{held.getsockname()[1]}")) == ""
+
+
+@pytest.mark.parametrize(
+    ("held", "wanted"), [("*:{}", "HOST:{}"), (":{}", "HOST:{}"), ("HOST:{}", "*:{}"), ("*:{}", "[::]:{}")]
+)
+def test_an_address_within_one_that_haproxy_has_is_no_problem_for_another_user(
+    held: str, wanted: str
+) -> None:
+    held, wanted = held.replace("HOST", HOST), wanted.replace("HOST", HOST)  # each process has its own
+    with socket.socket() as taken:  # without SO_REUSEPORT, as it looks to another user
+        taken.bind((HOST if held.startswith(HOST) else "0.0.0.0", 0))
+        taken.listen()
+        port = taken.getsockname()[1]
+        assert find_unbindable(config(held.format(port)), config(wanted.format(port))) == ""
+        assert "in use" in find_unbindable(config(held.format(1)), config(wanted.format(port)))
+        elsewhere = f"203.0.113.7:{port}"
+        assert "cannot assign" in find_unbindable(config(f"*:{port}"), config(elsewhere))
+
+
+def test_a_port_that_does_not_exist_is_left_to_haproxy() -> None:
+    assert find_unbindable(None, config(f"{HOST}:99999")) == ""
+
+
+READINESS = ROOT / "images/haproxy/s6/app/data/check"
+
+
+@pytest.mark.parametrize("bind", ["HOST", "HOST:1,HOST", "", "*", "[::1]", "[::]"])
+def test_readiness_asks_where_haproxy_listens(tmp_path: Path, bind: str) -> None:
+    bind = bind.replace("HOST", HOST)
+    host = {"": "127.0.0.1", "*": "127.0.0.1", "[::1]": "::1", "[::]": "::1"}.get(bind, HOST)
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    with socket.socket(family) as listener:
+        listener.bind((host, 0))
+        listener.listen()
+        port = listener.getsockname()[1]
+        (tmp_path / "cfg").write_bytes(config("/run/x.sock", f"{bind}:{port}".replace(":1,", f":{port},")))
+        ready = [READINESS, tmp_path / "cfg"]
+        assert subprocess.run(ready, check=False).returncode == 0
+    assert subprocess.run(ready, check=False).returncode != 0
+
+
+def test_foreign_address_is_a_problem() -> None:
+    words = "cannot listen on 203.0.113.7:80: cannot assign requested address"
+    assert find_unbindable(None, config("203.0.113.7:80")) == words
+
+
+@pytest.mark.parametrize("options", ["transparent", "ssl crt x transparent", "namespace blue"])
+def test_an_address_that_haproxy_can_bind_anyway_is_no_problem(options: str) -> None:
+    assert find_unbindable(None, config(f"203.0.113.7:80 {options}")) == ""
+
+
+def test_an_interface_decides_about_a_port_in_use() -> None:
+    with socket.socket() as taken:
+        taken.bind((HOST, 0))
+        taken.listen()
+        where = f"{HOST}:{taken.getsockname()[1]}"
+        assert "in use" in find_unbindable(None, config(f"{where} interface lo"))
+    assert find_unbindable(None, config(f"{where} interface nosuch")) == ""
+
+
+def test_a_variable_has_haproxys_value() -> None:
+    assert find_unbindable(None, config("${SITE}:80")) == ""
+    assert "203.0.113.7:80" in find_unbindable(None, config("${SITE}:80"), {"SITE": "203.0.113.7"})
+
+
+def test_port_that_only_root_may_have_is_left_to_haproxy(monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*_: object) -> None:
+        raise PermissionError(errno.EACCES, "Permission denied")
+
+    monkeypatch.setattr(socket.socket, "bind", refuse)
+    assert find_unbindable(None, config("127.0.0.1:80")) == ""
+
+
+def test_family_that_this_machine_lacks_is_a_problem(monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*_: object) -> None:
+        raise OSError(errno.EAFNOSUPPORT, "Address family not supported by protocol")
+
+    monkeypatch.setattr(socket, "socket", refuse)
+    assert "not supported" in find_unbindable(None, config("[::1]:80"))

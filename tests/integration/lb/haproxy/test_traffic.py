@@ -1,0 +1,35 @@
+"""`traffic` names exactly the servers that a real HAProxy sends requests to."""
+
+from collections.abc import Sequence
+
+import pytest
+
+from lb.haproxy.api.command_socket import CommandSocket
+from lb.haproxy.api.traffic import serving
+from tests.integration.lb.haproxy.hand_written import Client, configuration
+from tests.support.real_haproxy import Site, web_servers
+
+pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
+
+SERVERS = {"a": "", "b": "slowstart 1s", "zero": "weight 0", "spare": "backup", "last": "backup"}
+STEPS = (
+    "set weight web/a 1",
+    "set weight web/a 0",
+    "set server web/b state drain",
+    "set weight web/spare 0",
+    "set weight web/spare 1",
+    "set server web/spare state maint",
+    "set server web/last health down",
+    "set weight web/zero 1",
+)
+
+
+@pytest.mark.parametrize("options", [(), ("option allbackups",)], ids=["first backup", "all backups"])
+async def test_serving_servers_are_those_that_answer(site: Site, options: Sequence[str]) -> None:
+    admin = CommandSocket(site.sockets.admin, 5.0)
+    async with web_servers(*SERVERS) as ports, site.running(configuration(site, ports, SERVERS, options)):
+        for step in STEPS:
+            assert not (await admin.ask(step)).strip()
+            answered = {await Client(site).get() for _ in range(6)} - {None}
+            expected = serving(await site.haproxy.runtime.statistics())
+            assert answered == {name.server for name in expected}, step

@@ -1,0 +1,129 @@
+"""A server that joins behaves like the same server in haproxy.cfg, whatever happens to the commands."""
+
+from contextlib import suppress
+from functools import partial
+
+import msgspec
+import pytest
+import trio
+
+from lb.haproxy.api.client import HAProxy
+from lb.haproxy.config.parser import ServerName, renew_digest
+from lb.haproxy.sync.applier import DesiredConfig
+from lb.policy.health import Health
+from tests.integration.lb.sync.test_applier import QUICK, deploying, runs
+from tests.integration.lb.sync.test_external_changes import reloads
+from tests.integration.lb.sync.test_runtime_update import serve, start
+from tests.support.real_haproxy import HOST, Site, eventually, free_port, web_servers
+
+pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
+B = ServerName("web", "b")
+
+
+def with_options(content: bytes, options: str) -> bytes:
+    return renew_digest(content.replace(b"on-error mark-down", f"on-error mark-down {options}".encode()))
+
+
+@pytest.mark.parametrize(("executed", "is_late"), [(1, False), (2, False), (1, True)])
+async def test_server_serves_although_the_commands_that_add_it_are_cut_short(
+    site: Site, executed: int, is_late: bool
+) -> None:
+    """A relay passes on only the first commands of the line, as HAProxy 2.6 does after a client timeout."""
+    admin, path = site.sockets.admin, site.directory / "r.sock"
+
+    async def relay(client: trio.SocketStream) -> None:
+        async with client:
+            line = await client.receive_some()
+            is_cut = line.startswith(b"add server")
+            if is_cut:
+                line = b";".join(line.split(b";")[:executed]) + b"\n"
+                await trio.sleep(1.6 if is_late else 0)
+            async with await trio.open_unix_socket(admin) as haproxy:
+                await haproxy.send_all(line)
+                await haproxy.send_eof()
+                reply = b"".join([chunk async for chunk in haproxy])
+            with suppress(trio.BrokenResourceError):
+                await client.send_all(b"" if is_cut else reply)
+
+    async def is_checked() -> bool:
+        return (await site.haproxy.runtime.statistics())[B].health is Health.UP
+
+    config = msgspec.structs.replace(QUICK, min_reload_interval=300.0)
+    async with web_servers("a", "b") as ports, site.running(old := site.content({"a": ports["a"]})):
+        with trio.socket.socket(trio.socket.AF_UNIX) as listener:
+            await listener.bind(str(path))
+            listener.listen()
+            site.haproxy = HAProxy(msgspec.structs.replace(site.sockets, admin=path), runtime_timeout=1.0)
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(trio.serve_listeners, relay, [trio.SocketListener(listener)])
+                async with deploying(site, config) as deployment:
+                    await start(site, deployment, old)
+                    deployment._reloaded_at = trio.current_time()
+                    deployment.want(DesiredConfig(site.content(ports), "b joined"))
+                    await serve(site, "a", "b")
+                    await eventually(is_checked)
+                    assert (await deployment.worker.known()).manual == ()
+                nursery.cancel_scope.cancel()
+
+
+async def test_agent_check_that_reports_only_a_weight_lets_an_added_server_serve(site: Site) -> None:
+    async def report(stream: trio.SocketStream) -> None:
+        async with stream:
+            with suppress(trio.BrokenResourceError):
+                await stream.send_all(b"100%\n")
+
+    port = free_port()
+    async with web_servers("a", "b") as ports, trio.open_nursery() as nursery:
+        await nursery.start(partial(trio.serve_tcp, report, port, host=HOST))
+        old, new = (
+            with_options(site.content(servers), f"agent-check agent-port {port}")
+            for servers in ({"a": ports["a"]}, ports)
+        )
+        async with site.running(old), deploying(site) as deployment:
+            await start(site, deployment, old)
+            deployment.want(DesiredConfig(new, "b joined"))
+            await serve(site, "a", "b")
+            assert await reloads(site) == 0
+        nursery.cancel_scope.cancel()
+
+
+async def test_unhealthy_added_server_is_checked_at_the_configured_interval(site: Site) -> None:
+    checks = []
+
+    async def fail(stream: trio.SocketStream) -> None:
+        checks.append(trio.current_time())
+        await stream.aclose()
+
+    port = free_port()
+    old, new = (
+        renew_digest(site.content(servers).replace(b"backend web\n", b"backend web\n    option httpchk\n"))
+        for servers in ({}, {"b": port})
+    )
+    async with trio.open_nursery() as nursery, site.running(old), deploying(site) as deployment:
+        await nursery.start(partial(trio.serve_tcp, fail, port, host=HOST))
+        await start(site, deployment, old)
+        deployment.want(DesiredConfig(new, "b joined"))
+        await eventually(lambda: len(checks) >= 5)
+        assert await reloads(site) == 0
+        assert checks[4] - checks[2] > 0.5, "two intervals of 500 ms"
+        nursery.cancel_scope.cancel()
+
+
+async def test_reload_that_adds_a_server_does_not_wait_for_long_connections(site: Site, caplog) -> None:
+    def content(names: str) -> bytes:
+        servers = {name: ports[name] for name in names}
+        return renew_digest(site.content(servers).replace(b"balance roundrobin", b"balance source"))
+
+    config = msgspec.structs.replace(QUICK, max_old_workers=1, max_old_workers_wait=300.0)
+    async with (
+        web_servers("a", "b", "c") as ports,
+        site.running(content("a")),
+        deploying(site, config) as deployment,
+    ):
+        await start(site, deployment, content("a"))
+        async with await trio.open_tcp_stream(HOST, site.port) as stream:
+            await stream.send_all(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n")
+            for names in ("ab", "abc"):
+                deployment.want(DesiredConfig(content(names), names))
+                await runs(site, content(names))
+            assert "reload waits for old workers" in caplog.messages

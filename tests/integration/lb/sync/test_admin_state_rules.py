@@ -1,0 +1,127 @@
+"""Who gave a server its state, and which states have to change: a worker in which anything may happen."""
+
+from hypothesis import given
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
+from msgspec.structs import replace
+
+from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.config.parser import ServerName
+from lb.haproxy.sync.admin_state_rules import begin, compare
+from lb.haproxy.sync.worker_record import WorkerRecord
+
+A, B, C = NAMES = tuple(ServerName("web", name) for name in "abc")
+READY, DRAIN, MAINT = AdminState.READY, AdminState.DRAIN, AdminState.MAINT
+states = st.dictionaries(st.sampled_from(NAMES), st.sampled_from([*AdminState, None]))
+some = st.sets(st.sampled_from(NAMES))
+records = st.builds(
+    WorkerRecord,
+    drained=some.map(tuple),
+    retired=some.map(tuple),
+    in_transition=some.map(tuple),
+    manual=st.dictionaries(st.sampled_from(NAMES), st.sampled_from([DRAIN, MAINT])).map(
+        lambda given: tuple(given.items())
+    ),
+)
+
+
+def test_our_drains_end_and_those_of_a_person_stay():
+    record = WorkerRecord(drained=(A,))
+    commands, known = compare(record, {A: DRAIN, B: DRAIN, C: MAINT}, (), ())
+    assert commands == {A: READY}
+    assert known.manual == ((B, DRAIN), (C, MAINT))
+    assert known.drained == (A,), "until it was seen to be ready"
+    assert compare(known, {A: READY, B: DRAIN, C: MAINT}, (), ())[1].drained == ()
+
+
+def test_what_a_person_set_is_set_again_only_where_it_may_be_forgotten():
+    record = WorkerRecord(manual=((A, MAINT),))
+    assert compare(record, {A: READY}, (), back={A}) == ({A: MAINT}, record)
+    assert compare(record, {A: READY}, (), back=()) == ({}, WorkerRecord())
+    assert compare(record, {}, {A}, back=()) == ({}, record), "and comes before ours"
+
+
+def test_maintenance_from_an_interrupted_deletion_ends_when_the_server_returns():
+    commands, record = compare(WorkerRecord(retired=(A,), in_transition=(A,)), {A: MAINT}, (), ())
+    assert commands == {}
+    commands, record = compare(replace(record, retired=()), {A: MAINT}, (), ())
+    assert (commands, record.manual) == ({A: READY}, ())
+    assert compare(record, {A: READY}, (), ())[1] == WorkerRecord()
+
+
+def test_a_server_that_is_disabled_in_the_file_gets_no_command():
+    assert compare(WorkerRecord(), {A: None}, {A}, ()) == ({}, WorkerRecord())
+
+
+@given(records, states, some, some)
+def test_once_obeyed_nothing_is_left_to_do_and_nobody_changes_his_mind(record, seen, wanted, back):
+    commands, known = compare(record, seen, wanted, back)
+    later, same = compare(known, seen | commands, wanted, back)
+    assert later == {}
+    assert dict(same.manual) == dict(known.manual)
+    for name, state in (seen | commands).items():
+        is_persons = name in dict(known.manual) or (name in record.retired and state is MAINT)
+        if state is not None and not is_persons and state is not READY and name not in record.retired:
+            assert name in wanted
+            assert name in known.drained
+
+
+@given(records, states, some, some)
+def test_a_wanted_server_takes_no_new_requests(record, seen, wanted, back):
+    commands, _ = compare(record, seen, wanted, back)
+    assert all((seen | commands)[name] is not READY for name in wanted & seen.keys())
+
+
+class Site(RuleBasedStateMachine):
+    """A worker, and a program that may die at any time; no person sets anything."""
+
+    def __init__(self):
+        super().__init__()
+        self.record, self.wanted, self.present = WorkerRecord(), set(), set()
+        self.worker, self.is_new = {}, False
+
+    @rule(names=some)
+    def want(self, names):
+        self.wanted = names
+
+    @rule()
+    def look(self):
+        back = self.worker.keys() if self.is_new else self.worker.keys() - self.present
+        commands, self.record = compare(self.record, self.worker, self.wanted, back)
+        self.worker |= commands
+        if not commands:
+            self.present, self.is_new = set(self.worker), False
+
+    @rule(names=some, later=some)
+    def add(self, names, later):
+        states, self.record = begin(self.record, self.wanted, self.present)
+        self.wanted = later
+        self.worker |= {name: states.get(name, READY) for name in names - self.worker.keys()}
+
+    @rule(names=some)
+    def remove(self, names):
+        self.worker = {name: state for name, state in self.worker.items() if name not in names}
+
+    @rule(names=some, later=some)
+    def reload(self, names, later):
+        states, self.record = begin(self.record, self.wanted, self.present)
+        self.wanted = later
+        self.look()  # at the old worker, which still answers
+        self.worker = {name: self.worker.get(name, states.get(name, READY)) for name in names}
+        self.is_new = True
+
+    @rule()
+    def reload_by_somebody(self):
+        self.worker = dict.fromkeys(self.worker, READY)
+        self.is_new = True
+
+    @rule()
+    def die(self):
+        self.present, self.wanted = set(self.worker), set()
+
+    @invariant()
+    def nobody_takes_our_drains_for_a_persons(self):
+        assert self.record.manual == ()
+
+
+TestOurDrains = Site.TestCase

@@ -1,0 +1,337 @@
+"""States of servers that outlast their absence from HAProxy's configuration, with a real HAProxy."""
+
+import threading
+from contextlib import closing
+from functools import partial
+
+import pytest
+import trio
+from msgspec.structs import replace
+
+from lb.demo.load import Load, Target
+from lb.haproxy.api import statistics
+from lb.haproxy.api.client import HAProxy
+from lb.haproxy.api.command_socket import CommandSocket
+from lb.haproxy.api.master import Master
+from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.config.parser import ServerName
+from lb.haproxy.files.config_file import ConfigFile
+from lb.haproxy.process.validate import Validator
+from lb.haproxy.sync import worker_record
+from lb.haproxy.sync.admin_state_rules import compare
+from lb.haproxy.sync.admin_states import Worker
+from lb.haproxy.sync.change_detector import Custody
+from lb.haproxy.sync.desired import DesiredConfig
+from lb.haproxy.sync.worker_record import WorkerRecord, read_record, write_record
+from tests.integration.lb.sync.test_applier import deploying, runs
+from tests.support.real_haproxy import HOST, Site, eventually, web_servers
+
+A, B, C = (ServerName("web", name) for name in "abc")
+
+
+async def state_of(site: Site, name: ServerName) -> AdminState | None:
+    rows = {row.place.name: row.by_command for row in await site.haproxy.runtime.servers()}
+    return rows.get(name)
+
+
+async def has_state(site: Site, name: ServerName, state: AdminState) -> bool:
+    return await state_of(site, name) is state
+
+
+@pytest.mark.haproxy
+@pytest.mark.trio
+@pytest.mark.parametrize("state", [AdminState.MAINT, AdminState.DRAIN])
+async def test_what_a_person_set_is_there_when_the_server_is_back_until_he_ends_it(site, state):
+    async with web_servers("a", "b") as ports:
+        both, alone = site.content(ports), site.content({"a": ports["a"]})
+
+        async def reboot(deployment) -> None:
+            deployment.want_drained({B})  # as for each server that leaves the plan
+            deployment.want(DesiredConfig(alone, "b failed"))
+            await runs(site, alone)
+            deployment.want_drained(())
+            deployment.want(DesiredConfig(both, "b arrived"))
+            await runs(site, both)
+
+        async with site.running(both):
+            async with deploying(site) as deployment:
+                deployment.want(DesiredConfig(both, "start"))
+                await site.haproxy.runtime.set_states([B], state)
+                await reboot(deployment)
+                assert await state_of(site, B) is state
+            async with deploying(site) as deployment:
+                deployment.want(DesiredConfig(both, "start"))
+                await reboot(deployment)
+                assert await state_of(site, B) is state
+                await eventually(
+                    lambda: B in (deployment.worker._present or ())
+                )  # it is known to have its state
+                await site.haproxy.runtime.set_states([B], AdminState.READY)
+                await reboot(deployment)
+                assert await state_of(site, B) is AdminState.READY
+
+
+async def knows(site: Site, *states: tuple[ServerName, AdminState]) -> None:
+    """Wait until these states are stored."""
+    await eventually(lambda: read_record(ConfigFile(site.config, Validator())).manual == states)
+
+
+async def reload_by_somebody(site: Site, custody: Custody) -> None:
+    """Reload as certbot does, and wait until the newest worker is known: a reload of ours may follow."""
+    before = await site.haproxy.identity()
+    await site.haproxy.master.reload(trio.current_time() + 20)
+
+    async def is_seen() -> bool:
+        worker = await site.haproxy.identity()
+        record = read_record(custody.file)
+        return worker != before and record.seen == record.worker == worker
+
+    await eventually(is_seen)
+
+
+@pytest.mark.haproxy
+@pytest.mark.trio
+async def test_what_a_person_set_outlasts_reloads_by_others_until_he_ends_it(site):
+    content = site.content({"a": 1, "b": 2, "c": 3})
+    async with site.running(content), deploying(site) as deployment:
+        deployment.want(DesiredConfig(content, "start"))
+        deployment.want_drained({C})
+        await site.haproxy.runtime.set_states([A], AdminState.MAINT)
+        await site.haproxy.runtime.set_states([B], AdminState.DRAIN)
+        await knows(site, (A, AdminState.MAINT), (B, AdminState.DRAIN))
+        await reload_by_somebody(site, deployment.custody)
+        assert await state_of(site, A) is AdminState.MAINT
+        assert await state_of(site, B) is AdminState.DRAIN
+        await eventually(partial(has_state, site, C, AdminState.DRAIN))
+        await site.haproxy.runtime.set_states([A, B], AdminState.READY)
+        await knows(site)
+        await reload_by_somebody(site, deployment.custody)
+        assert await state_of(site, A) is await state_of(site, B) is AdminState.READY
+
+
+@pytest.mark.haproxy
+@pytest.mark.trio
+async def test_a_state_that_ended_while_nobody_looked_comes_back_only_in_another_worker(site):
+    content = site.content({"a": 1, "b": 2})
+    async with site.running(content):
+        async with deploying(site) as deployment:
+            deployment.want(DesiredConfig(content, "start"))
+            await site.haproxy.runtime.set_states([A, B], AdminState.MAINT)
+            await knows(site, (A, AdminState.MAINT), (B, AdminState.MAINT))
+        await site.haproxy.runtime.set_states([A], AdminState.READY)
+        async with deploying(site) as deployment:
+            deployment.want(DesiredConfig(content, "start"))
+            await knows(site, (B, AdminState.MAINT))
+            assert await state_of(site, A) is AdminState.READY
+        await site.haproxy.master.reload(trio.current_time() + 20)
+        async with deploying(site) as deployment:
+            deployment.want(DesiredConfig(content, "start"))
+            await eventually(partial(has_state, site, B, AdminState.MAINT))
+            assert await state_of(site, A) is AdminState.READY
+
+
+@pytest.mark.haproxy
+@pytest.mark.trio
+async def test_a_server_that_left_with_a_request_in_flight_has_its_state_when_it_is_back(site):
+    async with web_servers("a", "b", delay=3.0) as ports, trio.open_nursery() as nursery:
+        both, alone = site.content(ports), site.content({"a": ports["a"]})
+
+        async def request() -> None:
+            async with await trio.open_tcp_stream(HOST, site.port) as stream:
+                await stream.send_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")
+                await stream.receive_some()
+
+        async def b_is_busy() -> bool:
+            known = await statistics.ask(CommandSocket(site.sockets.admin))
+            return known[B].sessions > 0
+
+        async with site.running(both), deploying(site) as deployment:
+            deployment.want(DesiredConfig(both, "start"))
+            for _ in range(2):  # one for each server
+                nursery.start_soon(request)
+            await eventually(b_is_busy)
+            await site.haproxy.runtime.set_states([B], AdminState.DRAIN)
+            deployment.want_drained({B})
+            deployment.want(DesiredConfig(alone, "b failed"))
+            await runs(site, alone)
+            await eventually(lambda: B not in (deployment.worker._present or ()))
+            deployment.want_drained(())
+            deployment.want(DesiredConfig(both, "b arrived"))
+            await runs(site, both)
+            assert await state_of(site, B) is AdminState.DRAIN
+            nursery.cancel_scope.cancel()
+
+
+@pytest.mark.haproxy
+@pytest.mark.trio
+async def test_a_server_that_comes_drained_is_so_at_once_and_can_be_made_ready(site):
+    async with web_servers("a", "b") as ports:
+        both, alone = site.content(ports), site.content({"a": ports["a"]})
+        async with site.running(alone), deploying(site) as deployment:
+            deployment.want(DesiredConfig(alone, "start"))
+            deployment.want_drained({B})
+            deployment.want(DesiredConfig(both, "b arrived"))
+            await runs(site, both)
+            assert await state_of(site, B) is AdminState.DRAIN
+            deployment.want_drained(())
+
+            async def is_ready() -> bool:
+                return await state_of(site, B) is AdminState.READY
+
+            await eventually(is_ready)
+
+
+@pytest.mark.haproxy
+@pytest.mark.trio
+async def test_one_server_serves_while_two_take_turns(site):
+    async with web_servers("a", "b") as ports, site.running(site.content(ports)):
+        load, worker = (
+            Load(Target(HOST, site.port)),
+            Worker(ConfigFile(site.config, Validator()), site.haproxy),
+        )
+        async with trio.open_nursery() as nursery:
+            for turn in range(60):
+                worker.drained = frozenset([(A, B)[turn % 2]])
+                await worker.correct_states()
+                if turn == 0:
+                    for _ in range(8):
+                        nursery.start_soon(partial(load.run_client, keep_alive=True))
+            load.stop()
+        assert load.tally.failures == {}
+
+
+def test_the_limit_applies_only_to_states_of_servers_that_haproxy_no_longer_has(tmp_path):
+    file = ConfigFile(tmp_path / "haproxy.cfg", Validator())
+    names = tuple(ServerName("web", f"s{number}") for number in range(worker_record.MAX_STATES + 1))
+    states = tuple((name, AdminState.MAINT) for name in names)
+    write_record(file, WorkerRecord(manual=states, drained=names))
+    assert read_record(file) == WorkerRecord(manual=states, drained=names)
+    assert compare(WorkerRecord(manual=states), dict(states), (), ())[1].manual == states
+    assert compare(WorkerRecord(manual=states), {}, (), ())[1].manual == states[1:]
+    assert compare(WorkerRecord(), {}, names, ())[1].drained == names, "a reload is about to add them"
+
+
+def test_damaged_states_are_reported_and_none_is_awaited(tmp_path, caplog):
+    (tmp_path / worker_record.MANUAL_NAME).write_bytes(b'[["web"')
+    assert read_record(ConfigFile(tmp_path / "haproxy.cfg", Validator())) == WorkerRecord()
+    assert "cannot read the states that a person set" in caplog.messages
+
+
+async def relay_without_answers_to_orders(stream, admin) -> None:
+    """Pass a line to HAProxy at `admin`; of an order, its author does not live to see the answer."""
+    async with stream, await trio.open_unix_socket(str(admin)) as haproxy:
+        command = await stream.receive_some()
+        await haproxy.send_all(command)
+        await haproxy.send_eof()
+        while answer := await haproxy.receive_some():
+            if not command.startswith(b"set server"):
+                await stream.send_all(answer)
+        if command.startswith(b"set server"):
+            await trio.sleep_forever()
+
+
+@pytest.mark.haproxy
+@pytest.mark.trio
+async def test_a_drain_is_known_as_ours_after_a_crash_in_the_middle_of_it(site):
+    file, relay = ConfigFile(site.config, Validator()), site.directory / "relay.sock"
+    async with site.running(site.content({"a": 1})), trio.open_nursery() as nursery:
+        listener = trio.socket.socket(trio.socket.AF_UNIX)
+        await listener.bind(str(relay))
+        listener.listen()
+        passed = partial(relay_without_answers_to_orders, admin=site.sockets.admin)
+        nursery.start_soon(trio.serve_listeners, passed, [trio.SocketListener(listener)])
+        dying = Worker(file, HAProxy(replace(site.sockets, admin=relay)))
+        dying.drained = frozenset({A})
+        with trio.move_on_after(0.5):
+            await dying.correct_states()
+        assert await state_of(site, A) is AdminState.DRAIN
+        await Worker(file, site.haproxy).correct_states()
+        assert await state_of(site, A) is AdminState.READY
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.haproxy
+@pytest.mark.trio
+async def test_who_is_drained_is_decided_anew_for_the_worker_of_somebody_else(site):
+    async with site.running(site.content({"a": 1, "b": 2})):
+        worker = Worker(ConfigFile(site.config, Validator()), site.haproxy)
+        worker.drained = frozenset({A})
+        assert await worker.correct_states() == {A: AdminState.DRAIN}
+
+        async def review() -> None:
+            worker.drained = frozenset({B})
+
+        worker.review = review
+        assert await worker.correct_states() == {}
+        before = await site.haproxy.identity()
+        await site.haproxy.master.reload(trio.current_time() + 20)
+
+        async def is_there() -> bool:
+            return await site.haproxy.identity() not in (None, before)
+
+        await eventually(is_there)
+        assert await worker.correct_states() == {B: AdminState.DRAIN}
+
+
+@pytest.mark.haproxy
+@pytest.mark.trio
+async def test_a_drain_that_ends_while_we_reload_is_no_persons_in_the_new_worker(site, monkeypatch):
+    async with site.running(site.content({"a": 1, "b": 2})):
+        worker = Worker(ConfigFile(site.config, Validator()), site.haproxy)
+        worker.drained = frozenset({A})
+        await worker.correct_states()
+        reload = Master.reload
+
+        async def reload_later(master, deadline):
+            """Begin when the states for the new worker are written, and A is needed again."""
+            worker.drained = frozenset()
+            assert await worker.correct_states() == {A: AdminState.READY}
+            return await reload(master, deadline)
+
+        monkeypatch.setattr(Master, "reload", reload_later)
+        other = site.content({"a": 1, "b": 2, "c": 3})
+        site.config.write_bytes(other)
+        await worker.take(other)
+        assert await state_of(site, A) is AdminState.DRAIN
+        await worker.correct_states()
+        assert await state_of(site, A) is AdminState.READY
+
+
+@pytest.mark.haproxy
+@pytest.mark.trio
+async def test_a_server_that_left_and_is_back_before_the_file_changed_stays_and_serves(site):
+    content = site.content({"a": 1, "b": 2})
+    async with site.running(content):
+        worker = Worker(ConfigFile(site.config, Validator()), site.haproxy)
+        await worker.correct_states()
+        await worker.amend(retired=(B,))  # it left while HAProxy refused the file, and has connections
+        assert await worker.correct_states() == {B: AdminState.DRAIN}
+        assert await worker.recall(content)
+        assert await worker.correct_states() == {B: AdminState.READY}
+        assert (await worker.known()).retired == ()
+        assert not await worker.recall(content)
+
+
+@pytest.mark.trio
+async def test_a_slow_reading_of_the_record_undoes_nothing_that_was_noted_meanwhile(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    began, is_noted = threading.Event(), threading.Event()
+
+    def read_slowly_at_first(_file: ConfigFile) -> WorkerRecord:
+        if not began.is_set():
+            began.set()
+            is_noted.wait(20)
+        return WorkerRecord()
+
+    monkeypatch.setattr("lb.haproxy.sync.admin_states.read_record", read_slowly_at_first)
+    file = ConfigFile(site.config, Validator())
+    file.open()
+    with closing(file):
+        worker = Worker(file, site.haproxy)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(worker.known)
+            await eventually(began.is_set)
+            await worker.amend(content="noted")
+            is_noted.set()
+        assert (await worker.known()).content == "noted"

@@ -1,0 +1,198 @@
+"""A hand-written file, sorted into what a take-over carries over and what it loses."""
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from lb.haproxy.config.parser import sections
+from lb.haproxy.render.renderer import MAX_CARRIED_LINES, RenderConfig, Renderer
+from lb.haproxy.takeover.import_settings import Adoption, adopt
+from lb.haproxy.takeover.take_over import with_carried
+from lb.policy.plan import PlanConfig, make_plan
+from tests.support.paths import ROOT
+
+SOCKET = "/run/haproxy/admin.sock"
+PEERS = ROOT / ".peers"
+
+
+def adopted(text: str) -> Adoption:
+    return adopt(text.encode(), SOCKET)
+
+
+def lost(text: str) -> list[str]:
+    return [str(loss) for loss in adopted(text).lost]
+
+
+def render(adoption: Adoption) -> bytes:
+    return (
+        Renderer(with_carried(RenderConfig(), adoption.carried))
+        .render(make_plan([], PlanConfig()).plan)
+        .content
+    )
+
+
+def words_of(content: bytes, keyword: str) -> set[tuple[str, ...]]:
+    return {
+        line.words for section in sections(content) if section.keyword == keyword for line in section.lines
+    }
+
+
+def debian_file() -> bytes:
+    """Return the haproxy.cfg of Debian's package."""
+    path = PEERS / "etc/haproxy/haproxy.cfg"
+    if not path.exists():
+        pytest.skip("DEBIAN'S HAPROXY IS NOT UNPACKED: run make peers")
+    return path.read_bytes()
+
+
+@pytest.mark.haproxy
+def test_every_line_of_debians_file_is_carried_over_or_named_as_lost(tmp_path: Path) -> None:
+    original = debian_file()
+    adoption = adopt(original, SOCKET)
+    assert [loss.what.split()[0] for loss in adoption.lost] == ["stats", "daemon"]
+    content = render(adoption)
+    for keyword in ("global", "defaults"):
+        missing = words_of(original, keyword) - words_of(content, keyword)
+        missing = {words for words in missing if words[0] not in ("daemon", "timeout")}
+        assert missing <= {("stats", "socket", SOCKET, "mode", "660", "level", "admin")}
+    assert {("user", "haproxy"), ("group", "haproxy"), ("chroot", "/var/lib/haproxy")} <= words_of(
+        content, "global"
+    )
+    assert ("log", "stdout", "format", "raw", "local0", "notice") not in words_of(content, "global")
+    assert ("timeout", "client", "50000ms") in words_of(content, "defaults")
+    path = tmp_path / "haproxy.cfg"
+    # The package is only unpacked, so its user and its error pages are not installed.
+    local = {SOCKET: f"{tmp_path}/a.sock", "/etc/haproxy": f"{PEERS}/etc/haproxy"}
+    for old, new in (local | {"user haproxy": "user nobody", "group haproxy": "group nogroup"}).items():
+        content = content.replace(old.encode(), new.encode())
+    path.write_bytes(content)
+    done = subprocess.run(["haproxy", "-c", "-f", path], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+
+
+def test_own_socket_is_replaced_and_others_stay() -> None:
+    adoption = adopted(
+        f"global\n stats socket {SOCKET} level user\n stats socket /run/other.sock\n stats timeout 9s\n"
+    )
+    assert adoption.carried.global_lines == ("stats socket /run/other.sock", "stats timeout 9s")
+    assert [str(loss) for loss in adoption.lost] == [
+        f"line 2: stats socket {SOCKET} level user (gossip-lb sets it)"
+    ]
+
+
+@pytest.mark.parametrize("written", [f"unix@{SOCKET}", f'"{SOCKET}"'])
+def test_own_socket_is_recognised_as_in_a_file_that_stays_its_owners(written: str) -> None:
+    assert adopted(f"global\n stats socket {written} level admin\n").carried.global_lines == ()
+
+
+def test_an_option_that_the_new_file_has_as_well_is_no_loss() -> None:
+    assert lost("defaults\n mode http\n retries 3\n option redispatch 1\n") == []
+
+
+def test_an_owner_who_has_turned_off_keep_alive_probes_keeps_them_off() -> None:
+    adoption = adopt(b"defaults\n    mode http\n    no option srvtcpka\n", "")
+    assert (adoption.carried.defaults_lines, adoption.lost) == (("no option srvtcpka",), ())
+
+
+def test_defaults_are_for_http_as_haproxy_reads_them() -> None:
+    text = "defaults\n mode http\n mode tcp\n timeout client 1h\ndefaults\n mode http\n timeout client 2s\n"
+    assert adopted(text).carried.settings == {"timeout_client": "2s"}
+
+
+def test_what_the_template_has_a_setting_for_becomes_that_setting() -> None:
+    text = "global\n user www\n hard-stop-after 9s\ndefaults\n timeout connect 700\n"
+    text += " timeout http-request 3s\n timeout queue 1s\n"
+    carried = adopted(text).carried
+    assert carried.settings == {
+        "user": "www",
+        "hard_stop_after": "9s",
+        "timeout_connect": "700ms",
+        "timeout_http_request": "3s",
+    }
+    assert carried.defaults_lines == ("timeout queue 1s",)
+    assert lost("defaults\n timeout connect\n timeout client soon\n") == []
+
+
+def test_settings_that_a_person_gave_win_over_those_carried_over() -> None:
+    carried = adopted("global\n user www\n log /dev/log local0\ndefaults\n timeout client 9s\n").carried
+    config = with_carried(RenderConfig(user="web", global_lines=("nbthread 2",)), carried)
+    assert (config.user, config.timeout_client, config.log) == ("web", "9s", "")
+    assert config.global_lines == ("log /dev/log local0", "nbthread 2")
+
+
+@pytest.mark.parametrize(
+    ("text", "loss"),
+    [
+        (
+            "global\n daemon\n",
+            "line 2: daemon (HAProxy stays in the foreground, or it would outlive its supervisor)",
+        ),
+        ("defaults\n mode tcp\n", "line 2: mode tcp (the template's proxies are HTTP)"),
+        ("defaults\n mode http\n retries 9\n", "line 3: retries 9 (gossip-lb sets it)"),
+        ("defaults\n no option redispatch\n", "line 2: no option redispatch (gossip-lb sets it)"),
+        (
+            "defaults\ndefaults\n log x\n",
+            "defaults, 1 line (write it into a template of your own: --template)",
+        ),
+        ("defaults a\n log x\n", "defaults a, 1 line (write it into a template of your own: --template)"),
+        (
+            "frontend f\n bind :1\n default_backend b\n",
+            "frontend f, 2 lines (write it into a template of your own: --template)",
+        ),
+        ("global\n .if 1\n log x\n .endif\n", "global, 3 lines (conditional blocks cannot be carried over)"),
+        (
+            "log-profile p\n log-tag x\n",
+            "log-profile p, 1 line (write it into a template of your own: --template)",
+        ),
+        (
+            "log x\n",
+            "the lines above the first section, 1 line (write it into a template of your own: --template)",
+        ),
+    ],
+)
+def test_what_is_lost_is_named_with_its_reason(text: str, loss: str) -> None:
+    assert lost(text) == [loss]
+
+
+def test_the_defaults_of_http_proxies_are_carried_over_wherever_they_stand() -> None:
+    text = "defaults\n mode tcp\n timeout client 1h\ndefaults\n mode http\n timeout client 20s\n"
+    assert adopted(text).carried.settings == {"timeout_client": "20s"}
+    assert lost(text) == ["defaults, 2 lines (write it into a template of your own: --template)"]
+
+
+def test_a_notice_is_no_conditional_block() -> None:
+    assert adopted('global\n maxconn 9\n .notice "x"\n').carried.global_lines == ("maxconn 9", '.notice "x"')
+
+
+def test_a_line_in_an_old_code_page_is_named_and_not_changed() -> None:
+    adoption = adopt("global\n maxconn 9\n description équipe\n".encode("latin-1"), SOCKET)
+    assert adoption.carried.global_lines == ("maxconn 9",)
+    (loss,) = adoption.lost
+    assert (loss.line, loss.reason) == (3, "it is not UTF-8: save the file as UTF-8")
+
+
+@pytest.mark.parametrize("excess", [0, 1])
+def test_carried_lines_are_bounded(excess: int) -> None:
+    text = "global\n" + "".join(f" setenv A{number} x\n" for number in range(MAX_CARRIED_LINES + excess))
+    adoption = adopted(text)
+    assert len(adoption.carried.global_lines) == MAX_CARRIED_LINES
+    assert len(adoption.lost) == excess
+    with_carried(RenderConfig(), adoption.carried)
+
+
+@pytest.mark.parametrize("value", ["0", "15min", '"${TIMEOUT}"', "7s"])
+def test_each_carried_limit_is_in_force(value: str) -> None:
+    text = f"global\n hard-stop-after {value}\ndefaults\n timeout client {value}\n timeout server {value}\n"
+    found = {line[:-1]: line[-1] for key in ("global", "defaults") for line in lines_of(adopted(text), key)}
+    assert found["hard-stop-after",] == found["timeout", "client"] == found["timeout", "server"] == value
+
+
+def lines_of(adoption: Adoption, keyword: str) -> list[tuple[str, ...]]:
+    return [line.words for s in sections(render(adoption)) if s.keyword == keyword for line in s.lines]
+
+
+def test_a_limit_that_a_person_gave_wins_over_a_carried_line() -> None:
+    carried = adopted("global\n hard-stop-after 0\ndefaults\n timeout client 0\n timeout queue 0\n").carried
+    config = with_carried(RenderConfig(timeout_client="9s", hard_stop_after="9s"), carried)
+    assert (config.global_lines, config.defaults_lines) == ((), ("timeout queue 0",))

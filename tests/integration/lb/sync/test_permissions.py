@@ -1,0 +1,120 @@
+"""Whoever could read or change a configuration file still can after a swap, and nobody else."""
+
+import errno
+import os
+import stat
+import struct
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from lb.haproxy.files.config_file import ConfigFile
+from lb.haproxy.files.permissions import ACCESS_LIST
+from lb.haproxy.process.validate import Validator
+
+ACCEPT = Validator(("true", "{file}"))
+OLD, NEW = b"old\n", b"new\n"
+NOBODY, TOOL, GAMES = 65534, 1234, 60
+NAMED_USER = [(1, 6, -1), (2, 6, TOOL), (4, 4, -1), (16, 6, -1), (32, 0, -1)]
+
+is_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to be somebody else")
+
+
+@pytest.fixture
+def target(tmp_path: Path) -> Path:
+    path = tmp_path / "haproxy.cfg"
+    path.write_bytes(OLD)
+    path.chmod(0o640)
+    return path
+
+
+def access_list(rows: list[tuple[int, int, int]]) -> bytes:
+    """Return what setfacl writes: whose access, the bits, and the user or group."""
+    return struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *row) for row in rows)
+
+
+def set_attribute(path: Path, name: str, value: bytes) -> None:
+    try:
+        os.setxattr(path, name, value)
+    except OSError as error:
+        if error.errno not in (errno.EOPNOTSUPP, errno.EPERM):
+            raise
+        pytest.skip(f"NO ATTRIBUTE {name} HERE: {error.strerror}")
+
+
+def swap(target: Path) -> None:
+    file = ConfigFile(target, ACCEPT)
+    file.open()
+    file.swap(NEW)
+    file.close()
+    assert target.read_bytes() == NEW
+
+
+def can(do: Callable[[], object], *, user: int, group: int = NOBODY) -> bool:
+    """Do something as somebody else; return whether it worked."""
+    child = os.fork()  # his rights may not suffice to start Python
+    if child == 0:
+        try:
+            os.setgroups([])
+            os.setgid(group)
+            os.setuid(user)
+            do()
+        except BaseException:
+            os._exit(1)
+        os._exit(0)
+    return os.waitpid(child, 0)[1] == 0
+
+
+def test_swap_keeps_access_list_and_attributes(target: Path) -> None:
+    set_attribute(target, ACCESS_LIST, access_list(NAMED_USER))
+    set_attribute(target, "user.origin", b"ansible")
+    swap(target)
+    assert os.getxattr(target, ACCESS_LIST) == access_list(NAMED_USER)
+    assert os.getxattr(target, "user.origin") == b"ansible"
+
+
+@is_root
+def test_swap_keeps_capabilities_of_another_owners_file(target: Path) -> None:
+    os.chown(target, TOOL, GAMES)  # which takes them away
+    capability = struct.pack("<IIIII", 0x02000001, 1 << 10, 0, 0, 0)
+    set_attribute(target, "security.capability", capability)
+    swap(target)
+    assert os.getxattr(target, "security.capability") == capability
+    assert (target.stat().st_uid, target.stat().st_gid) == (TOOL, GAMES)
+
+
+def test_default_access_of_the_directory_does_not_open_the_file(target: Path) -> None:
+    set_attribute(target.parent, "system.posix_acl_default", access_list(NAMED_USER))
+    swap(target)
+    assert ACCESS_LIST not in os.listxattr(target)
+    assert stat.S_IMODE(target.stat().st_mode) == 0o640
+
+
+@is_root
+@pytest.mark.parametrize("listed", [False, True])
+def test_old_owner_and_group_read_on_if_the_file_cannot_be_given_to_them(
+    tmp_path: Path, listed: bool
+) -> None:
+    for directory in (tmp_path, *tmp_path.parents):
+        if directory.name.startswith(("pytest-", "popen-", "test_")):  # pytest's own, closed to others
+            directory.chmod(0o755)
+    ours = tmp_path / "haproxy"
+    ours.mkdir()
+    target = ours / "haproxy.cfg"
+    target.write_bytes(OLD)
+    target.chmod(0o640)
+    if listed:
+        set_attribute(target, ACCESS_LIST, access_list(NAMED_USER))
+    else:
+        set_attribute(target, "user.acl", b"probe")
+    os.chown(target, TOOL + 1, GAMES)
+    os.chown(ours, NOBODY, NOBODY)
+    target.chmod(target.stat().st_mode | 0o004)  # this user must be able to read it
+    assert can(lambda: swap(target), user=NOBODY)
+    assert target.stat().st_uid == NOBODY
+    target.chmod(target.stat().st_mode & ~0o004)
+    assert can(target.read_bytes, user=TOOL + 1)
+    assert can(target.read_bytes, user=TOOL + 2, group=GAMES)
+    assert can(target.read_bytes, user=TOOL) == listed
+    assert not can(target.read_bytes, user=TOOL + 2)

@@ -1,0 +1,107 @@
+"""What a former life left on disk."""
+
+from pathlib import Path
+
+import pytest
+
+from gossip.serf.members import MemberStatus
+from lb.haproxy.files.config_file import GOOD_NAME, ConfigFile
+from lb.haproxy.files.origin import FileOrigin
+from lb.haproxy.process.validate import Validator
+from lb.haproxy.render.renderer import RenderConfig, Renderer
+from lb.haproxy.sync.restore import RestoredServers, listed_registrations, restore_servers
+from lb.policy.plan import MemberFact, PlanConfig, Registration, plan_members
+
+PLAN = PlanConfig(weight_tag="weight")
+
+
+def render(*servers: tuple[str, str, int, int]) -> bytes:
+    facts = [
+        MemberFact(
+            name, MemberStatus.ALIVE, host, {"role": "backend", "port": str(port), "weight": str(weight)}
+        )
+        for name, host, port, weight in servers
+    ]
+    return Renderer(RenderConfig()).render(plan_members(facts, PLAN).plan).content
+
+
+CONTENT = render(("a", "10.0.0.1", 80, 100), ("b", "fd00::1", 81, 7))
+CLAIMS = (Registration("web", "a", "10.0.0.1", 80, 100), Registration("web", "b", "fd00::1", 81, 7))
+
+
+def left(tmp_path: Path, content: bytes | None, good: bytes | None = None) -> RestoredServers:
+    for name, data in (("haproxy.cfg", content), (GOOD_NAME, good)):
+        if data is not None:
+            (tmp_path / name).write_bytes(data)
+    return restore_servers(ConfigFile(tmp_path / "haproxy.cfg", Validator()), PlanConfig())
+
+
+def test_file_of_ours_tells_the_servers(tmp_path: Path) -> None:
+    assert left(tmp_path, CONTENT) == RestoredServers(FileOrigin.OURS, CLAIMS)
+
+
+def test_no_file_is_a_new_start(tmp_path: Path) -> None:
+    assert left(tmp_path, None) == RestoredServers(FileOrigin.NOWHERE)
+
+
+@pytest.mark.parametrize("damaged", [None, b"", CONTENT[:400], CONTENT + b"# edited\n"])
+def test_damaged_or_missing_file_gives_way_to_the_last_known_good_one(
+    tmp_path: Path, damaged: bytes | None
+) -> None:
+    assert left(tmp_path, damaged, CONTENT) == RestoredServers(FileOrigin.REPAIRED, CLAIMS)
+
+
+def test_servers_that_haproxy_got_before_the_file_stay(tmp_path: Path) -> None:
+    """A program that dies in the middle of a change leaves this."""
+    before = render(("a", "10.0.0.1", 80, 100))
+    assert left(tmp_path, before, CONTENT) == RestoredServers(FileOrigin.OURS, CLAIMS)
+
+
+def test_file_of_somebody_else_is_recognised(tmp_path: Path) -> None:
+    assert left(tmp_path, b"global\n", b"also foreign\n") == RestoredServers(FileOrigin.FOREIGN)
+
+
+def test_servers_by_name_and_those_of_backends_that_a_tag_named_are_left_out() -> None:
+    config = b"backend web\n    server a example.org:80 id 1\n    server b 10.0.0.1:80 check\nbackend old\n"
+    config += b"    server c 10.0.0.2:80\n"
+    assert listed_registrations(config, PlanConfig(backend_tag="for")) == (
+        Registration("web", "b", "10.0.0.1", 80, 100),
+    )
+
+
+def test_a_backend_that_was_renamed_keeps_its_servers() -> None:
+    config = b"backend old\n    server c 10.0.0.2:80\n"
+    assert listed_registrations(config, PlanConfig(backends=("new",))) == (
+        Registration("new", "c", "10.0.0.2", 80, 100),
+    )
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("backend web\n balance first\nbackend admin\n server c 10.0.0.2:80\n", ("web",)),
+        ("backend web\n balance first\nbackend admin\n server c 10.0.0.2:80\n", ("blog", "web")),
+        ("backend admin\n server c 10.0.0.2:80\n", ("web", "api")),
+        ("backend admin\n server c:80 10.0.0.2:80\n", ("web",)),
+    ],
+    ids=["removed", "replaced", "one of two", "a container"],
+)
+def test_servers_of_a_removed_backend_are_not_restored_into_another_backend(old, new) -> None:
+    assert listed_registrations(old.encode(), PlanConfig(backends=new)) == ()
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "server",
+        "server a",
+        "server a 10.0.0.1",
+        "server a 10.0.0.1:0",
+        "server ${A} 10.0.0.1:80",
+        "option a 10.0.0.1:80",
+        "frontend web\n server a 10.0.0.1:80",
+        "backend\n server a 10.0.0.1:80",
+    ],
+)
+def test_what_cannot_be_a_member_is_no_claim(line: str) -> None:
+    assert listed_registrations(f"backend web\n {line}\n".encode(), PlanConfig()) == ()

@@ -1,0 +1,433 @@
+"""Servers that come, move and go without a reload, with a real HAProxy."""
+
+import re
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+
+import msgspec
+import pytest
+import trio
+
+from lb.demo.load import ClientConnection, Load, Target
+from lb.haproxy.config.parser import ServerName, renew_digest
+from lb.haproxy.process.validate import Validator
+from lb.haproxy.sync import server_diff
+from lb.haproxy.sync.applier import ConfigApplier, DesiredConfig
+from lb.haproxy.sync.runtime_update import Mode
+from lb.haproxy.sync.worker_record import RECORD_NAME
+from tests.integration.lb.log_events import logged
+from tests.integration.lb.sync.test_applier import QUICK, deploying, runs
+from tests.integration.lb.sync.test_external_changes import command, reload_by_hand, reloads, settled
+from tests.support.real_haproxy import HOST, Site, eventually, web_servers
+
+pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
+
+
+async def answers(site: Site) -> set[str]:
+    """Return the names that a few requests are answered with."""
+    found = set()
+    for _ in range(6):
+        stream = await trio.open_tcp_stream(HOST, site.port)
+        async with stream:
+            await stream.send_all(b"GET / HTTP/1.0\r\n\r\n")
+            text = b""
+            while chunk := await stream.receive_some(10_000):
+                text += chunk
+        found.add(text.decode().split()[-1])
+    return found
+
+
+async def serve(site: Site, *names: str) -> None:
+    """Wait until just these servers answer."""
+
+    async def is_so() -> bool:
+        return await answers(site) == set(names)
+
+    await eventually(is_so)
+
+
+async def names(site: Site) -> set[str]:
+    return {row.place.name.server for row in await site.haproxy.runtime.servers()}
+
+
+async def start(site: Site, deployment: ConfigApplier, content: bytes) -> None:
+    deployment.want(DesiredConfig(content, "start"))
+    await settled(site)
+
+
+async def test_server_comes_moves_and_goes_without_a_reload(
+    site: Site, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level("INFO")
+    async with web_servers("a", "b", "c") as ports:
+        a, b, c = (ports[name] for name in "abc")
+        async with site.running(site.content({"a": a})), deploying(site) as deployment:
+            await start(site, deployment, site.content({"a": a}))
+            deployment.want(DesiredConfig(site.content({"a": a, "b": b}), "b joined"))
+            await serve(site, "a", "b")
+            deployment.want(DesiredConfig(site.content({"a": a, "b": c}), "b moved"))
+            await serve(site, "a", "c")
+            last = site.content({"b": c})
+            deployment.want(DesiredConfig(last, "a left"))
+            await serve(site, "c")
+            await runs(site, last)
+            await eventually(lambda: _has_only(site, "b"))
+            assert await reloads(site) == 0
+            assert site.config.read_bytes() == last
+            await eventually(lambda: len(logged(caplog, "lb.swap")) == 3)
+    assert [swap.path for swap in logged(caplog, "lb.swap")] == ["runtime"] * 3
+
+
+async def test_a_server_that_serves_before_any_file_has_it_is_not_added_anew(site: Site) -> None:
+    """As after a crash between commands and record; a new server would be DOWN until its checks pass."""
+
+    async def is_used() -> bool:
+        return (await site.haproxy.runtime.statistics())[ServerName("web", "b")].is_up
+
+    async with web_servers("a", "b") as ports:
+        old, new = site.content({"a": ports["a"]}), site.content(ports)
+        async with site.running(old):
+            runtime, change = site.haproxy.runtime, server_diff.find_change(old, new)
+            await runtime.change_servers(change, await runtime.servers())
+            await eventually(is_used)
+            await runtime.change_servers(change, await runtime.servers())
+            assert await is_used()
+
+
+async def _has_only(site: Site, *wanted: str) -> bool:
+    return await names(site) == set(wanted)
+
+
+@asynccontextmanager
+async def replaced_under_a_request(
+    site: Site, slow: dict[str, int], quick: dict[str, int]
+) -> AsyncIterator[tuple[ConfigApplier, Load]]:
+    """Replace a server by another while it still answers a request."""
+    old, new = site.content(slow), site.content(quick)
+    load = Load(Target(HOST, site.port))
+    async with site.running(old), trio.open_nursery() as nursery, deploying(site) as deployment:
+        await start(site, deployment, old)
+        nursery.start_soon(partial(load.run_client, keep_alive=True))
+        await eventually(lambda: load.tally.sent == 1)
+        await trio.sleep(0.2)  # the request is in HAProxy
+        load.stop()
+        deployment.want(DesiredConfig(new, "replaced"))
+        await runs(site, new)
+        assert await names(site) == {"slow", "b"}
+        yield deployment, load
+
+
+async def test_removed_server_finishes_its_request_before_it_is_deleted(site: Site) -> None:
+    async with web_servers("slow", delay=1.5) as slow, web_servers("b") as quick:
+        async with replaced_under_a_request(site, slow, quick) as (_, load):
+            await eventually(lambda: _has_only(site, "b"))
+        assert load.tally.failures == {}
+        assert load.tally.sent == 1
+
+
+async def test_server_that_returns_takes_requests_again(site: Site) -> None:
+    async with web_servers("a", "b") as ports:
+        both, one = site.content(ports), site.content({"a": ports["a"]})
+        async with site.running(both), deploying(site) as deployment:
+            await start(site, deployment, both)
+            for _ in range(3):
+                deployment.want_drained({ServerName("web", "b")})
+                deployment.want(DesiredConfig(one, "b left"))
+                await runs(site, one)
+                deployment.want_drained(())
+                deployment.want(DesiredConfig(both, "b returned"))
+                await runs(site, both)
+                await serve(site, "a", "b")
+
+
+async def test_server_that_returns_to_its_open_connections_needs_no_reload(site: Site) -> None:
+    async with web_servers("slow", delay=3.0) as slow, web_servers("b") as quick:
+        async with replaced_under_a_request(site, slow, quick) as (deployment, load):
+            deployment.want(DesiredConfig(site.content({**slow, **quick}), "slow returned"))
+            await runs(site, site.content({**slow, **quick}))
+            rows = {row.place.name.server: row for row in await site.haproxy.runtime.servers()}
+            assert rows["slow"].is_serving
+            assert await reloads(site) == 0
+        assert load.tally.failures == {}
+
+
+async def test_servers_change_again_and_again_while_haproxy_refuses_the_file(site: Site) -> None:
+    accepts = site.directory / "accepts"
+    validator = Validator(("sh", "-c", f"test -e {accepts} || exit 1", "{file}"))
+    async with web_servers("a", "b", "c") as ports:
+        old = site.content({"a": ports["a"]})
+        accepts.touch()
+        async with site.running(old), deploying(site, validator=validator) as deployment:
+            await start(site, deployment, old)
+            accepts.unlink()
+            for names in ("ab", "abc", "bc"):
+                deployment.want(DesiredConfig(site.content({name: ports[name] for name in names}), names))
+                await serve(site, *names)
+            assert site.config.read_bytes() == old
+            assert await reloads(site) == 0
+
+
+@pytest.mark.parametrize("edit", [b"option dontlognull", b"no such word"], ids=["reload waits", "refused"])
+async def test_a_newcomer_serves_although_its_file_cannot_be_in_force(site: Site, edit: bytes) -> None:
+    config = msgspec.structs.replace(QUICK, min_reload_interval=300.0)
+    async with web_servers("a", "b", "c") as ports:
+        old = site.content({"a": ports["a"]})
+        async with site.running(old), deploying(site, config) as deployment:
+            await start(site, deployment, old)
+            deployment._reloaded_at = trio.current_time()
+            for names in ("ab", "abc", "bc"):
+                content = site.content({name: ports[name] for name in names})
+                deployment.want(
+                    DesiredConfig(content.replace(b"mode http", b"mode http\n    " + edit, 1), names)
+                )
+                await serve(site, *names)
+            assert await reloads(site) == 0
+            # Whoever reloads meanwhile finds all servers; a file that HAProxy refuses is never there.
+            assert (edit in site.config.read_bytes()) is (edit != b"no such word")
+
+
+@pytest.mark.parametrize("is_refused", [False, True])
+async def test_servers_change_although_the_worker_of_somebody_else_awaits_its_reload(
+    site: Site, is_refused: bool
+) -> None:
+    config = msgspec.structs.replace(QUICK, min_reload_interval=300.0)
+    accepts = site.directory / "accepts"
+    accepts.touch()
+    validator = Validator(("sh", "-c", f"test -e {accepts} || exit 1", "{file}"))
+    async with web_servers("a", "b", "c") as ports:
+        old = site.content({"a": ports["a"]})
+        async with site.running(old), deploying(site, config, validator) as deployment:
+            await start(site, deployment, old)
+            deployment._reloaded_at = trio.current_time()
+            site.config.touch()  # so nobody can know what the next worker reads
+            before = await reload_by_hand(site)
+            if is_refused:
+                accepts.unlink()
+            for names in ("ab", "b", "bc", "abc"):
+                deployment.want(DesiredConfig(site.content({name: ports[name] for name in names}), names))
+                await serve(site, *names)
+            assert await reloads(site) == before + 1
+
+
+async def test_servers_change_in_a_worker_that_somebody_else_made_from_a_file_that_awaited_its_reload(
+    site: Site,
+) -> None:
+    config = msgspec.structs.replace(QUICK, min_reload_interval=300.0)
+    async with web_servers("a", "b", "c", "d") as ports:
+
+        async def want_edited(names: str) -> None:
+            content = site.content({name: ports[name] for name in names})
+            content = renew_digest(content.replace(b"defaults\n", b"defaults\n    option dontlognull\n"))
+            deployment.want_drained([ServerName("web", name) for name in ports if name not in names])
+            deployment.want(DesiredConfig(content, names))
+            await serve(site, *names)
+            await eventually(lambda: site.config.read_bytes() == content)
+
+        old = site.content({"a": ports["a"]})
+        async with site.running(old), deploying(site, config) as deployment:
+            await start(site, deployment, old)
+            deployment._reloaded_at = trio.current_time()
+            await want_edited("a")
+            await reload_by_hand(site)
+            for names in ("ab", "bc", "cd", "ad", "ab"):
+                await want_edited(names)
+
+
+async def test_a_server_that_returns_to_its_open_connections_serves_in_the_worker_of_somebody_else(
+    site: Site,
+) -> None:
+    config = msgspec.structs.replace(QUICK, min_reload_interval=300.0)
+    async with web_servers("a", "b") as ports:
+        both = site.content(ports)
+        async with site.running(both), deploying(site, config) as deployment, AsyncExitStack() as stack:
+            await start(site, deployment, both)
+            deployment._reloaded_at = trio.current_time()
+            site.config.touch()
+            await reload_by_hand(site)
+            for _ in ports:  # a request at each that does not end
+                stream = await stack.enter_async_context(await trio.open_tcp_stream(HOST, site.port))
+                await stream.send_all(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n")
+            deployment.want(DesiredConfig(site.content({"b": ports["b"]}), "a left"))
+            await serve(site, "b")
+            assert await names(site) == {"a", "b"}
+            deployment.want(DesiredConfig(both, "a returned"))
+            await serve(site, "a", "b")
+
+
+@pytest.mark.parametrize("was_deleted", [True, False])
+@pytest.mark.parametrize("is_certain", [True, False], ids=["our worker", "worker of somebody else"])
+async def test_a_server_that_returns_serves_even_if_it_was_deleted_a_moment_ago(
+    site: Site, is_certain: bool, was_deleted: bool
+) -> None:
+    async with web_servers("slow", delay=1.0) as slow, web_servers("b") as quick:
+        both, one = site.content({**slow, **quick}), site.content(quick)
+        load = Load(Target(HOST, site.port))
+        async with site.running(both), trio.open_nursery() as nursery:
+            async with deploying(site) as deployment:
+                await start(site, deployment, both)
+            path, worker = deployment._runtime_path, deployment.worker
+            if not is_certain:
+                site.config.touch()
+                await reload_by_hand(site)
+            for _ in range(2):
+                nursery.start_soon(partial(load.run_client, keep_alive=True))
+            await eventually(lambda: load.tally.sent >= 2)
+            await trio.sleep(0.2)  # the requests are in HAProxy
+            load.stop()
+            leaving = await path.find(one)
+            assert leaving is not None
+            assert leaving.is_certain is is_certain
+            await path.take(leaving)
+            if is_certain:
+                await deployment._keep(one, "slow left")
+            assert await names(site) == {"slow", "b"}
+            returning = await path.find(both)
+            assert returning is not None
+
+            async def is_deleted() -> bool:
+                await worker.delete_retired()
+                return await names(site) == {"b"}
+
+            if was_deleted:
+                await eventually(is_deleted)
+            await path.take(returning)
+            await serve(site, "slow", "b")
+
+
+async def test_change_that_haproxy_refuses_is_reloaded(
+    site: Site, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(server_diff, "REFUSED", frozenset())  # a later version may refuse more
+    async with web_servers("a", "b") as ports:
+        old = site.content({"a": ports["a"]})
+        new = site.content(ports).replace(b" check\n", b" check redir http://x\n")
+        old = old.replace(b" check\n", b" check redir http://x\n")
+        async with site.running(old), deploying(site) as deployment:
+            await start(site, deployment, old)
+            deployment.want(DesiredConfig(new, "b joined"))
+            await runs(site, new)
+            await eventually(lambda: _was_reloaded(site))
+    assert (
+        "'redir' option is not accepted"
+        in next(r for r in caplog.records if r.name == "lb.deploy.runtime_path").reason
+    )
+
+
+async def test_option_that_no_command_accepts_causes_no_reload(site: Site) -> None:
+    """A template of an earlier version has it on each line."""
+
+    def content(count: int) -> bytes:
+        servers = {f"s{number}": number for number in range(1, count + 1)}
+        return site.content(servers).replace(b" check\n", b" check tcp-ut 2s\n")
+
+    async with site.running(content(0)), deploying(site) as deployment:
+        await start(site, deployment, content(0))
+        for count in range(1, 6):
+            deployment.want(DesiredConfig(content(count), "joined"))
+            await runs(site, content(count))
+        await trio.sleep(3 * QUICK.reconcile_interval)
+        assert await reloads(site) == 0
+        assert deployment.swaps == 5
+
+
+async def test_server_that_joins_gets_a_cookie_from_haproxy(site: Site) -> None:
+    async with web_servers("a") as ports:
+        old, new = (
+            site.content(servers).replace(
+                b"backend web\n",
+                b"backend web\n    cookie SRV insert indirect nocache dynamic\n    dynamic-cookie-key k\n",
+            )
+            for servers in ({}, ports)
+        )
+        async with site.running(old), deploying(site) as deployment:
+            await start(site, deployment, old)
+            deployment.want(DesiredConfig(new, "a joined"))
+            await runs(site, new)
+            await serve(site, "a")
+            stream = await trio.open_tcp_stream(HOST, site.port)
+            async with stream:
+                await stream.send_all(b"GET / HTTP/1.0\r\n\r\n")
+                answer = await stream.receive_some(10_000)
+            assert re.search(rb"set-cookie: SRV=\w+;", answer)
+            assert await reloads(site) == 0
+
+
+async def _was_reloaded(site: Site) -> bool:
+    return await reloads(site) == 1
+
+
+async def test_servers_added_at_run_time_survive_a_foreign_reload(site: Site) -> None:
+    async with web_servers("a", "b") as ports:
+        old, new = site.content({"a": ports["a"]}), site.content(ports)
+        async with site.running(old), deploying(site) as deployment:
+            await start(site, deployment, old)
+            deployment.want(DesiredConfig(new, "b joined"))
+            await runs(site, new)
+            await site.haproxy.master.reload(trio.current_time() + 20)
+            await site.haproxy.confirm(new, trio.current_time() + 20)
+            await serve(site, "a", "b")
+
+
+@pytest.mark.parametrize("moment", ["swapped", "changing", "noted", "done"])
+async def test_next_life_adopts_a_worker_that_was_being_changed(site: Site, moment: str) -> None:
+    """Each moment is what a crash there leaves behind."""
+    async with web_servers("a", "b") as ports:
+        old, new = site.content({"a": ports["a"]}), site.content(ports)
+        async with site.running(old):
+            async with deploying(site) as deployment:
+                await start(site, deployment, old)
+                before = (site.directory / RECORD_NAME).read_bytes()
+                deployment.want(DesiredConfig(new, "b joined"))
+                await runs(site, new)
+                await eventually(lambda: (site.directory / ".lb.good").read_bytes() == new)
+            if moment != "done":
+                record = msgspec.json.decode((site.directory / RECORD_NAME).read_bytes())
+                record |= {"coming": record["content"], "content": msgspec.json.decode(before)["content"]}
+                (site.directory / RECORD_NAME).write_bytes(msgspec.json.encode(record))
+                (site.directory / ".lb.good").write_bytes(old)
+            if moment in ("swapped", "changing"):
+                digest = old.partition(b"LB_DIGEST ")[2][:64].decode()
+                await command(site, f"experimental-mode on;set var proc.LB_DIGEST str({digest})")
+            if moment == "changing":  # added, and still in maintenance
+                await command(site, "set server web/b state maint")
+            if moment == "swapped":
+                await command(site, "set server web/b state maint;del server web/b")
+                (site.directory / RECORD_NAME).write_bytes(before)
+            async with deploying(site) as deployment:
+                deployment.want(DesiredConfig(new, "start"))
+                await runs(site, new)
+                await serve(site, "a", "b")
+                await eventually(lambda: (site.directory / ".lb.good").read_bytes() == new)
+            assert await reloads(site) == 0
+
+
+async def test_drain_reaches_the_clients_of_an_old_worker(site: Site) -> None:
+    config = msgspec.structs.replace(QUICK, mode=Mode.RELOAD)
+    async with AsyncExitStack() as stack:
+        ports = await stack.enter_async_context(web_servers("a", "b"))
+        await stack.enter_async_context(site.running(site.content(ports)))
+        deployment = await stack.enter_async_context(deploying(site, config))
+        await start(site, deployment, site.content(ports))
+        clients = [ClientConnection(Target(HOST, site.port)) for _ in range(12)]
+        for client in clients:
+            stack.callback(client.close)
+        assert {await _name(client) for client in clients} == {"a", "b"}
+        more = site.content({**ports, "c": 1})
+        deployment.want(DesiredConfig(more, "a reload"))
+        await runs(site, more)
+        deployment.want_drained({ServerName("web", "a")})
+        await eventually(lambda: _steers(site))
+        assert {await _name(client) for client in clients} == {"b"}
+
+
+async def _name(client: ClientConnection) -> str:
+    status, name, _ = await client.get(closes=False)
+    assert status == 200
+    return name
+
+
+async def _steers(site: Site) -> bool:
+    found = await site.haproxy.master.wait_answer(trio.current_time() + 10)
+    answers = [await site.haproxy.master.ask(f"@!{old} get var proc.lb_use_web") for old in found.old_workers]
+    return any("<b>" in answer for answer in answers)

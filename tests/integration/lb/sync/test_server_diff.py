@@ -1,0 +1,151 @@
+"""What commands can do, and what needs a reload: decided from two files alone."""
+
+import pytest
+
+from lb.haproxy.api.server_commands import NewServer, ServerChange, commands
+from lb.haproxy.config.parser import ServerAddress, ServerName, configured_servers
+from lb.haproxy.sync.server_diff import explain_reloads, find_change, with_servers_of
+from tests.unit.lb.render.sample_configs import ORDINARY, rendered
+
+A, B = ServerName("web", "a"), ServerName("web", "b")
+BASE = """
+global
+    setenv LB_DIGEST {digest}
+defaults
+    mode http
+    default-server inter 1s resolvers docker init-addr none
+backend web
+    default-server fall 5
+"""
+
+
+def file(*servers: str, digest: str = "0" * 64, more: str = "") -> bytes:
+    return (BASE.format(digest=digest) + more + "".join(f"    server {line}\n" for line in servers)).encode()
+
+
+def test_new_server_gets_the_options_that_it_would_have_in_the_file():
+    change = find_change(
+        file("a 10.0.0.1:80 check"),
+        file("a 10.0.0.1:80 check", "b 10.0.0.2:80 check tcp-ut 2s", digest="1" * 64),
+    )
+    options = ("inter", "1s", "fall", "5", "check")
+    assert change == ServerChange(added=(NewServer(ServerAddress(B, "10.0.0.2", 80), options),))
+
+
+def test_moves_weights_and_removals_need_no_reload():
+    change = find_change(
+        file("a 10.0.0.1:80 weight 5 check", "b 10.0.0.2:80"), file("a 10.0.0.1:81 weight 7 check")
+    )
+    assert change == ServerChange(removed=(B,), moved=(ServerAddress(A, "10.0.0.1", 81),), weighted=((A, 7),))
+
+
+@pytest.mark.parametrize(
+    "wanted",
+    [
+        file("a 10.0.0.1:80", more="    balance source\n"),
+        file("a 10.0.0.1:80 check"),
+        file("a 10.0.0.1:80 weight 5"),
+        file("a 10.0.0.1:80", "b db.internal:80"),
+        file("a 10.0.0.1:80", "b 10.0.0.2:80 sni 'str(x;y)'"),
+        file("a 10.0.0.1:80", "b;c 10.0.0.2:80"),
+        file("a 10.0.0.1:80", "b 10.0.0.2:80 redir http://x"),
+        file("a 10.0.0.1:80", more="    .if defined(X)\n    server b 10.0.0.2:80\n    .endif\n"),
+    ],
+    ids=["balance", "option", "first weight", "host name", "quotes", "name", "refused option", "condition"],
+)
+def test_anything_else_is_reloaded(wanted: bytes):
+    assert find_change(file("a 10.0.0.1:80"), wanted) is None
+
+
+@pytest.mark.parametrize(
+    ("line", "is_possible"),
+    [
+        ("balance source", False),
+        ("balance static-rr", False),
+        ("balance uri\n    hash-type consistent", True),
+        ("balance random(2)", True),
+    ],
+)
+def test_what_a_way_of_balancing_does_not_allow_is_not_tried(line: str, is_possible: bool):
+    more = f"    {line}\n"
+    old = file("a 10.0.0.1:80 weight 5", more=more)
+    for new in (["a 10.0.0.1:80 weight 5", "b 10.0.0.2:80"], ["a 10.0.0.1:80 weight 7"]):
+        assert (find_change(old, file(*new, more=more)) is not None) is is_possible
+
+
+def test_cookies_need_a_reload_before_3_0_unless_haproxy_makes_them():
+    old, new = (
+        file(more="    cookie SRV insert\n"),
+        file("b 10.0.0.2:80 cookie b", more="    cookie SRV insert\n"),
+    )
+    assert find_change(old, new, version=(2, 8)) is None
+    assert find_change(old, new, version=(3, 0)) is not None
+    [note] = explain_reloads(new, (2, 8))
+    assert "'cookie SRV insert'" in note
+    more = "    cookie SRV insert dynamic\n"
+    change = find_change(file(more=more), file("b 10.0.0.2:80", more=more), version=(2, 6))
+    assert "enable dynamic-cookie backend web" in next(commands(change, ()))
+    assert not list(explain_reloads(file("b 10.0.0.2:80", more=more), (2, 6)))
+
+
+def test_option_that_only_takes_another_one_back_is_no_obstacle():
+    more = "    default-server check no-check stick agent-check agent-port 9\n"
+    change = find_change(file(more=more), file("b 10.0.0.2:80", more=more))
+    assert "check" not in change.added[0].options
+    assert "no-check" not in change.added[0].options
+    assert ";enable agent web/b" in next(commands(change, ()))
+
+
+def test_new_server_waits_for_its_check_only_if_others_serve():
+    change = ServerChange(added=(NewServer(ServerAddress(B, "fd00::2", 80), ("check",)),))
+    [waiting], [first] = list(commands(change, {"web"})), list(commands(change, set()))
+    assert waiting == f"{first};set server web/b health down"
+    assert "add server web/b [fd00::2]:80 " in first
+
+
+EDITED = "    option httplog\n"
+
+
+@pytest.mark.parametrize(
+    ("servers", "expected"),
+    [
+        (("a 10.0.0.1:80", "b 10.0.0.2:80"), ["a", "b"]),
+        (("b 10.0.0.2:80",), ["b"]),
+        ((), []),
+        (("a 10.0.0.9:80", "c 10.0.0.3:80", "b 10.0.0.2:80"), ["a", "b", "c"]),
+    ],
+    ids=["one more", "another", "none", "one that moves and two more"],
+)
+def test_servers_do_not_wait_for_the_reload_that_an_edit_needs(servers: tuple[str, ...], expected: list[str]):
+    running, wanted = file("a 10.0.0.1:80"), file(*servers, more=EDITED)
+    assert find_change(running, wanted) is None
+    content = with_servers_of(wanted, running)
+    assert find_change(running, content) is not None
+    assert EDITED.encode() not in content
+    assert configured_servers(content) == configured_servers(wanted)
+    assert [place.name.server for place in configured_servers(content)] == expected
+    assert with_servers_of(wanted, content) == content
+
+
+def test_a_server_with_other_options_stays_as_it_is_until_the_reload():
+    running, wanted = file("a 10.0.0.1:80"), file("a 10.0.0.1:80 ssl", "b 10.0.0.2:80", more=EDITED)
+    assert with_servers_of(wanted, running) == with_servers_of(
+        file("a 10.0.0.1:80", "b 10.0.0.2:80"), running
+    )
+
+
+def test_in_a_persons_file_only_marked_servers_change():
+    base = ORDINARY.replace("    balance", "    server mine 10.0.0.77:80\n    balance")
+    running, wanted = (rendered(text, *names) for text, names in ((base, "a"), (base + EDITED, "bc")))
+    content = with_servers_of(wanted.encode(), running.encode())
+    assert {place.name.server for place in configured_servers(content)} == {"b", "c", "mine"}
+    assert find_change(running.encode(), content) is not None
+
+
+def test_a_newcomer_serves_without_its_cookie_where_no_command_takes_one():
+    more = "    cookie SRV insert\n"
+    running, wanted = file(more=more), file("a 10.0.0.1:80 cookie a check", more=more)
+    assert find_change(running, wanted, version=(2, 6)) is None
+    change = find_change(running, with_servers_of(wanted, running, (2, 6)), version=(2, 6))
+    assert change is not None
+    assert "cookie" not in change.added[0].options

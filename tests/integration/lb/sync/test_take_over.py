@@ -1,0 +1,198 @@
+"""A file that somebody else wrote: refused, or kept as a copy and replaced."""
+
+import os
+import stat
+from pathlib import Path
+
+import pytest
+
+from gossip.errors import ConfigError
+from lb.haproxy.config.parser import BLANK_DIGEST, set_digest
+from lb.haproxy.files.config_file import MAX_COPIES, ConfigFile
+from lb.haproxy.files.directory import SwapError
+from lb.haproxy.process.discovery import RECORD_NAME as HAPROXY_RECORD
+from lb.haproxy.process.discovery import Record
+from lb.haproxy.process.validate import Validator
+from lb.haproxy.sync.worker_record import RECORD_NAME, WorkerRecord, read_record
+from lb.haproxy.takeover.import_settings import Adoption, Carried
+from lb.haproxy.takeover.take_over import (
+    CARRIED_NAME,
+    MAX_CARRIED_BYTES,
+    keep_accepted,
+    read_carried,
+    take_over,
+)
+from lb.peer_cache import VIEW_NAME, read_view
+
+SOCKET = "/run/haproxy/admin.sock"
+FOREIGN = b"# hand-written by ops\nglobal\n    user www\n    daemon\nfrontend f\n    bind :80\n\xff\n"
+OURS, _ = set_digest(f"global\n    setenv LB_DIGEST {BLANK_DIGEST}\n".encode())
+
+
+@pytest.fixture
+def target(tmp_path: Path) -> Path:
+    path = tmp_path / "haproxy.cfg"
+    path.write_bytes(FOREIGN)
+    path.chmod(0o604)
+    return path
+
+
+@pytest.fixture
+def file(target: Path):
+    file = ConfigFile(target, Validator(("true", "{file}")))
+    file.open()
+    yield file
+    file.close()
+
+
+def test_foreign_file_is_refused_with_what_to_do(file: ConfigFile, target: Path) -> None:
+    with pytest.raises(
+        ConfigError, match=r"gossip-lb did not write it \(--take-over keeps it as haproxy.cfg.bak-TIME"
+    ):
+        take_over(file, SOCKET, allowed=False)
+    assert target.read_bytes() == FOREIGN
+    assert list(target.parent.glob("*.bak-*")) == []
+
+
+def test_original_is_kept_byte_for_byte_before_anything_is_replaced(
+    file: ConfigFile, target: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    if os.geteuid() == 0:
+        os.chown(target, 12, 34)
+    done = take_over(file, SOCKET, allowed=True)
+    assert done is not None
+    assert target.read_bytes() == FOREIGN
+    file.swap(OURS)
+    assert done.backup.parent == target.parent
+    assert done.backup.read_bytes() == FOREIGN
+    status, wanted = done.backup.stat(), target.stat()
+    assert (stat.S_IMODE(status.st_mode), status.st_uid, status.st_gid) == (
+        0o604,
+        wanted.st_uid,
+        wanted.st_gid,
+    )
+    assert [r.what for r in caplog.records if r.getMessage() == "not carried over"] == [
+        "line 4: daemon (HAProxy stays in the foreground, or it would outlive its supervisor)",
+        "frontend f, 2 lines (write it into a template of your own: --template)",
+    ]
+    assert read_carried(target.parent) == Carried(settings={"user": "www"})
+
+
+@pytest.mark.parametrize(("lost", "logged"), [(50, 50), (51, 50)])
+def test_log_names_fifty_losses_and_the_summary_counts_all(
+    file: ConfigFile, target: Path, caplog: pytest.LogCaptureFixture, lost: int, logged: int
+) -> None:
+    target.write_text("".join(f"frontend f{number}\n    bind :80\n" for number in range(lost)))
+    assert take_over(file, SOCKET, allowed=True) is not None
+    assert [record.getMessage() for record in caplog.records].count("not carried over") == logged
+    assert caplog.records[-1].lost == lost
+
+
+def test_second_look_at_the_same_file_makes_no_second_copy(file: ConfigFile, target: Path) -> None:
+    first = take_over(file, SOCKET, allowed=True)
+    second = take_over(file, SOCKET, allowed=True)
+    assert first is not None
+    assert second is not None
+    assert first.backup == second.backup
+
+
+@pytest.mark.parametrize("content", [None, OURS, OURS + b"# edited\n"])
+def test_own_file_edited_or_not_and_no_file_need_no_take_over(
+    file: ConfigFile, target: Path, content: bytes | None
+) -> None:
+    target.unlink()
+    if content is not None:
+        target.write_bytes(content)
+    assert take_over(file, SOCKET, allowed=False) is None
+
+
+def test_copies_are_never_overwritten(file: ConfigFile, target: Path) -> None:
+    paths = [file.keep_copy(str(number).encode(), "bak") for number in range(5)]
+    assert [path.read_bytes() for path in paths] == [b"0", b"1", b"2", b"3", b"4"]
+    assert len(set(paths)) == 5
+
+
+@pytest.mark.parametrize("excess", [0, 1])
+def test_nothing_is_replaced_once_there_are_too_many_copies(
+    file: ConfigFile, target: Path, excess: int
+) -> None:
+    for number in range(MAX_COPIES - 1 + excess):
+        (target.parent / f"haproxy.cfg.bak-2{number:03}").write_bytes(b"")
+    if excess:
+        with pytest.raises(SwapError, match="delete those no longer needed"):
+            take_over(file, SOCKET, allowed=True)
+    else:
+        assert take_over(file, SOCKET, allowed=True) is not None
+    assert target.read_bytes() == FOREIGN
+
+
+ODD = [
+    "{",
+    '{"settings": 1}',
+    '{"settings": {"frontends": "http", "user": "a b"}}',
+    '{"x":' + "[" * 5000,
+    "\xff",
+]
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        *ODD,
+        "",
+        '{"global_lines": ["frontend f"]}',
+        '{"defaults_lines": [" "]}',
+        " " * MAX_CARRIED_BYTES + "{}",
+    ],
+)
+def test_a_damaged_list_of_carried_lines_is_made_again_from_the_original(
+    file: ConfigFile, target: Path, content: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    assert take_over(file, SOCKET, allowed=True) is not None
+    (target.parent / "haproxy.cfg.bak-later").mkdir()
+    (target.parent / CARRIED_NAME).write_text(content, "latin-1")
+    assert read_carried(target.parent).settings == {"user": "www"}
+    assert "cannot read the carried lines" in caplog.text
+
+
+def test_without_the_original_there_are_no_carried_lines(target: Path) -> None:
+    (target.parent / CARRIED_NAME).mkdir()
+    assert read_carried(target.parent) == Carried()
+
+
+@pytest.mark.parametrize("content", ODD)
+def test_no_damaged_file_beside_the_configuration_stops_a_start(
+    file: ConfigFile, target: Path, content: str
+) -> None:
+    for name in (RECORD_NAME, HAPROXY_RECORD, VIEW_NAME):
+        (target.parent / name).write_text(content, "latin-1")
+    assert read_record(file) == WorkerRecord()
+    assert Record(target.parent / HAPROXY_RECORD).find() is None
+    assert read_view(target.parent / VIEW_NAME) == ()
+
+
+def test_a_last_known_good_file_that_cannot_be_read_is_none(file: ConfigFile, target: Path) -> None:
+    file.good_path.mkdir()
+    (target.parent / "haproxy.cfg.bak-x").mkdir()
+    assert file.read_good() is None
+    assert take_over(file, SOCKET, allowed=True) is not None
+
+
+@pytest.mark.parametrize("bad", [(), (0,), (3,), (0, 6), (2, 3, 4), tuple(range(7))])
+def test_lines_that_haproxy_refuses_are_lost_and_all_others_stay(bad: tuple[int, ...]) -> None:
+    lines = [f"setenv A{number} x" for number in range(5)]
+    carried = Carried(settings={"user": "x5"}, global_lines=tuple(lines), defaults_lines=("setenv A6 x",))
+    refused = {[*lines, "x5", "setenv A6 x"][number] for number in bad}
+
+    def refuse(tried: Carried) -> str:
+        all_lines = {*tried.settings.values(), *tried.global_lines, *tried.defaults_lines}
+        return f"{len(found)} are bad" if (found := refused & all_lines) else ""
+
+    kept = keep_accepted(Adoption(carried, ()), refuse)
+    assert {loss.what.removeprefix("user ") for loss in kept.lost} == refused
+    assert kept.carried.global_lines == tuple(line for line in lines if line not in refused)
+
+
+def test_if_the_fault_is_elsewhere_all_lines_stay() -> None:
+    adoption = Adoption(Carried(global_lines=("maxconn 1",)), ())
+    assert keep_accepted(adoption, lambda _: "no such program") == adoption

@@ -1,0 +1,88 @@
+"""A haproxy.cfg as people write or cut it: no reader takes a word for granted, as HAProxy judges it."""
+
+from collections.abc import Callable
+from contextlib import suppress
+
+import pytest
+
+from gossip.errors import ConfigError
+from lb.haproxy.config.bind import listeners
+from lb.haproxy.config.managed_block import BEGIN, END, only_marked, unmarked
+from lb.haproxy.config.parser import BLANK_DIGEST, configured_servers, weights
+from lb.haproxy.process.descriptor_limit import find_missing_descriptors
+from lb.haproxy.render.managed_block_renderer import MarkedRenderer
+from lb.haproxy.render.renderer import RenderConfig
+from lb.haproxy.sync.restore import listed_registrations
+from lb.haproxy.sync.server_diff import find_change
+from lb.haproxy.takeover.import_settings import adopt
+from lb.policy.plan import PlanConfig
+from tests.integration.lb.haproxy.places import place
+
+FILE = f"""global
+    setenv GOSSIP_LB_MARKS {BLANK_DIGEST}
+    stats socket /run/haproxy.sock level admin
+    maxconn 100
+    log ring@buffer local0
+defaults base
+    mode http
+    timeout client 5s
+defaults from base
+    option redispatch
+    default-server check inter 1s
+frontend web
+    bind *:80 name web
+    use_backend web if TRUE
+backend web from base
+    balance roundrobin
+    cookie SERVER insert
+    http-request deny if FALSE
+    .if defined(X)
+    server a 10.0.0.1:80 weight 5
+    .else
+    server a app.internal:80 weight 5
+    .endif
+    server-template t 1-3 app.internal:80
+    use-server a if TRUE
+listen both
+    bind :81
+    server b 10.0.0.2:80 check
+"""
+LINES = FILE.splitlines()
+CUT = sorted({(at, words) for at, line in enumerate(LINES) for words in range(1, len(line.split()))})
+READERS: tuple[Callable[[bytes], object], ...] = (
+    configured_servers,
+    weights,
+    listeners,
+    find_missing_descriptors,
+    only_marked,
+    unmarked,
+    lambda content: listed_registrations(content, PlanConfig()),
+    lambda content: find_change(FILE.encode(), content),
+    lambda content: find_change(content, content + b"backend new\n server c 10.0.0.3:80\n"),
+    lambda content: adopt(content, "/run/haproxy.sock"),
+    lambda content: MarkedRenderer(content, ["web"], RenderConfig()),
+)
+
+
+@pytest.mark.parametrize("read", READERS)
+def test_lines_that_end_after_any_word_are_read(read: Callable[[bytes], object]) -> None:
+    for at, words in CUT:
+        cut = " ".join(LINES[at].split()[:words])
+        for line in (cut, f"{BEGIN}\n{cut}\n{END}"):
+            with suppress(ConfigError):  # a person's mistake has its words
+                read("\n".join((*LINES[:at], line, *LINES[at + 1 :], "")).encode())
+
+
+def test_quotes_and_address_families_are_not_part_of_names_and_addresses() -> None:
+    content = rb"""
+backend "web"
+    server 'a' "ipv4@10.0.0.1:80" weight 7
+    server b\-1 ipv6@[fd00::1]:80
+    server c "${HOST}:80"
+"""
+    assert configured_servers(content) == (
+        place("a", "10.0.0.1", 80),
+        place("b-1", "fd00::1", 80),
+        place("c", None, 80),
+    )
+    assert weights(content)[place("a", None, 0).name] == 7

@@ -1,0 +1,90 @@
+"""A disk that is full, and files of ours that are none: HAProxy serves, and the balancer goes on without."""
+
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from lb.cli.serve import prepare
+from tests.integration.lb.test_run import balancing, lb_config
+from tests.integration.lb.test_user_config import FLAGS, get, write
+from tests.support.real_haproxy import Site, eventually, web_servers
+
+pytestmark = pytest.mark.haproxy
+
+DISPENSABLE = [
+    "good",
+    "worker",
+    "carried",
+    "members",
+    "manual",
+    "haproxy",
+    "history",
+    "control",
+    "drains",
+    "start",
+]
+
+
+@pytest.fixture
+def small(tmp_path: Path) -> Iterator[Site]:
+    """Hand out a place on a small disk of its own."""
+    disk = tmp_path / "disk"
+    disk.mkdir()
+    mount = shutil.which("mount") or "mount"
+    if subprocess.run([mount, "-t", "tmpfs", "-o", "size=256k", "none", disk], check=False).returncode:
+        pytest.skip("THIS USER MAY NOT MOUNT: run as root")
+    try:
+        yield Site(disk)
+    finally:
+        subprocess.run(["umount", "-l", disk], check=True)
+
+
+def fill(disk: Path) -> Path:
+    full = disk / "full"
+    with suppress(OSError), full.open("wb", buffering=0) as file:
+        while True:
+            file.write(bytes(1024))
+    return full
+
+
+async def is_answered(site: Site) -> bool:
+    with suppress(OSError):
+        return "503" in await get(site)
+    return False
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("has_run", [False, True])
+async def test_haproxy_starts_on_a_full_disk_and_gets_servers_once_there_is_room(
+    small: Site, has_run: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    write(small)
+    if has_run:
+        async with balancing(small, **FLAGS):
+            await eventually(partial(is_answered, small))
+    full = fill(small.directory)
+    prepare(lb_config(small, **FLAGS))
+    assert "it cannot be replaced now" in caplog.text
+    patience = 3  # for the socket for commands, which the file as it is does not have
+    async with web_servers("a") as ports, balancing(small, **FLAGS, reload_timeout=patience) as scene:
+        await eventually(partial(is_answered, small))
+        full.unlink()
+        await scene.join_server("a", ports["a"])
+        await scene.runs("a")
+        assert "200 OK" in await get(small)
+
+
+@pytest.mark.trio
+async def test_files_that_are_directories_keep_no_server_out(site: Site) -> None:
+    write(site)
+    for name in DISPENSABLE:
+        (site.directory / f".lb.{name}" / "full").mkdir(parents=True)
+    async with web_servers("a") as ports, balancing(site, **FLAGS) as scene:
+        await scene.join_server("a", ports["a"])
+        await scene.runs("a")
+        assert "200 OK" in await get(site)

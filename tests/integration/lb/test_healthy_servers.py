@@ -1,0 +1,82 @@
+"""The options that we add change nothing as long as servers are healthy, however slow they are."""
+
+from contextlib import suppress
+from functools import partial
+
+import pytest
+import trio
+
+from tests.support.real_haproxy import HOST, Site, eventually
+
+pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
+
+UPLOAD = 40_000_000
+"""More bytes than all buffers on the way can hold."""
+
+
+async def _read_head(stream: trio.SocketStream) -> bytes:
+    """Return what was read up to the end of a request's head; nothing for a health check."""
+    got = b""
+    while b"\r\n\r\n" not in got and (more := await stream.receive_some(4096)):
+        got += more
+    return got
+
+
+async def _take_slowly(stream: trio.SocketStream) -> None:
+    """Read the head, nothing for three seconds, and then the rest."""
+    head = await _read_head(stream)
+    if not head:
+        return
+    missing = UPLOAD - len(head.partition(b"\r\n\r\n")[2])
+    await trio.sleep(3)
+    while missing and (more := await stream.receive_some(1 << 20)):
+        missing -= len(more)
+    if not missing:
+        await stream.send_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")
+
+
+async def _request(site: Site, content: bytes) -> bytes:
+    """Return the first line of the answer."""
+    stream = await trio.open_tcp_stream(HOST, site.port)
+    async with stream:
+        await stream.send_all(content)
+        return (await stream.receive_some(4096)).partition(b"\r\n")[0]
+
+
+async def test_upload_waits_for_a_server_that_stops_reading(site: Site) -> None:
+    async with trio.open_nursery() as nursery:
+        listeners = await nursery.start(partial(trio.serve_tcp, _take_slowly, 0, host=HOST))
+        port = listeners[0].socket.getsockname()[1]
+        async with site.running(site.content({"a": port})):
+            await eventually(partial(_is_checked, site))
+            head = b"POST / HTTP/1.1\r\nhost: x\r\ncontent-length: %d\r\n\r\n" % UPLOAD
+            assert await _request(site, head + bytes(UPLOAD)) == b"HTTP/1.1 200 OK"
+        nursery.cancel_scope.cancel()
+
+
+async def test_request_that_takes_too_long_runs_once(site: Site) -> None:
+    runs: list[bytes] = []
+
+    async def work(stream: trio.SocketStream) -> None:
+        if head := await _read_head(stream):
+            runs.append(head)
+            with suppress(trio.BrokenResourceError):
+                await stream.receive_some(1)  # until HAProxy gives up
+
+    async with trio.open_nursery() as nursery:
+        listeners = await nursery.start(partial(trio.serve_tcp, work, 0, host=HOST))
+        port = listeners[0].socket.getsockname()[1]
+        content = site.content({"a": port, "b": port, "c": port, "d": port})
+        quick = content.replace(b"timeout server 30s", b"timeout server 500ms")
+        assert quick != content
+        async with site.running(quick):
+            await eventually(partial(_is_checked, site))
+            assert await _request(site, b"GET / HTTP/1.1\r\nhost: x\r\n\r\n") == (
+                b"HTTP/1.1 504 Gateway Time-out"
+            )
+        nursery.cancel_scope.cancel()
+    assert len(runs) == 1
+
+
+async def _is_checked(site: Site) -> bool:
+    return all(row.check_result for row in await site.haproxy.runtime.servers())

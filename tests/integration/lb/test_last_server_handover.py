@@ -1,0 +1,45 @@
+"""A server that gets no requests, or may be dead, is no reason to drain the last one that answers."""
+
+import pytest
+import trio
+
+from lb.policy.rules import RETURN_TIME
+from tests.integration.lb.sync.test_external_changes import command
+from tests.integration.lb.sync.test_runtime_update import answers, serve
+from tests.integration.lb.test_run import Balanced, balancing
+from tests.integration.lb.test_user_config import FLAGS, write
+from tests.support.real_haproxy import Site, eventually, web_servers
+
+pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
+
+
+async def assert_b_serves_on(site: Site, scene: Balanced) -> None:
+    """Drain it as a person does."""
+    scene.balancer._controller.drain({"b": 0})
+    await scene.balancer._controller.review()
+    await scene.balancer._deployment.worker.correct_states()
+    assert await answers(site) == {"b"}
+
+
+async def test_a_server_that_a_person_drained_at_haproxy_does_not_take_over(site: Site) -> None:
+    async with web_servers("a", "b") as ports, balancing(site) as scene:
+        for name, port in ports.items():
+            await scene.join_server(name, port)
+        await scene.runs("a", "b")
+        await serve(site, "a", "b")
+        await trio.sleep(RETURN_TIME)  # until then, no verdict on a newcomer counts
+        await command(site, "set server web/a state drain")
+        await assert_b_serves_on(site, scene)
+
+
+async def test_a_server_without_a_check_whose_agent_is_missed_does_not_take_over(site: Site) -> None:
+    write(site, lambda text: text.replace("option httpchk GET /", "default-server no-check"))
+    async with web_servers("b") as ports, balancing(site, **FLAGS) as scene:
+        async with web_servers("a") as dying:
+            for name, port in (ports | dying).items():
+                await scene.join_server(name, port)
+            await scene.runs("a", "b")
+            await serve(site, "a", "b")
+        scene.crash("a")
+        await eventually(lambda: scene.agent.driver.node.is_suspect("a"))
+        await assert_b_serves_on(site, scene)

@@ -1,0 +1,59 @@
+"""`--template` is left out at a restart: what it gave clients does not go without a word."""
+
+import pytest
+import trio
+
+from gossip.errors import ConfigError
+from lb.cli.serve import prepare
+from lb.haproxy.config.managed_block import without_marked
+from lb.haproxy.config.parser import is_ours
+from lb.haproxy.render.renderer import Renderer, with_routes
+from lb.haproxy.render.routes import Route
+from lb.policy.plan import make_plan
+from tests.integration.lb.test_run import balancing, lb_config
+from tests.integration.lb.test_user_config import FLAGS, get, write
+from tests.support.real_haproxy import Site, web_servers
+
+pytestmark = pytest.mark.haproxy
+
+
+@pytest.mark.trio
+async def test_the_lines_of_an_ordinary_file_stay(site: Site) -> None:
+    theirs = site.directory / "theirs.cfg"
+    text = write(site)
+    site.config.rename(theirs)
+    async with web_servers("a") as ports:
+        async with balancing(site, **FLAGS, template=str(theirs)) as scene:
+            await scene.join_server("a", ports["a"])
+            await scene.runs("a")
+        assert is_ours(site.config.read_bytes())
+        await trio.to_thread.run_sync(prepare, lb_config(site, **FLAGS))
+        async with balancing(site, **FLAGS) as scene:
+            await scene.join_server("a", ports["a"])
+            await scene.runs("a")
+            assert "200 OK" in await get(site)
+            assert without_marked(site.config.read_bytes()) == text
+    with pytest.raises(ConfigError, match="start with that --template again"):
+        prepare(lb_config(site))
+
+
+def test_what_a_jinja_template_gave_is_named(site: Site, caplog: pytest.LogCaptureFixture) -> None:
+    content = site.content({})
+    site.config.write_bytes(content)
+    prepare(lb_config(site))
+    assert "clients lose" not in caplog.text
+    more = lb_config(site, listen=("127.0.0.1:1",))
+    prepare(more)
+    [record] = [r for r in caplog.records if r.getMessage().startswith("clients lose")]
+    assert record.lost == f"frontend http: bind {lb_config(site).listen[0]}"
+
+
+def test_routes_written_by_the_previous_release_are_not_reported_as_lost(site: Site, caplog) -> None:
+    config = lb_config(site, routes={"a.example/api": "web"})
+    released = "{ req.hdr(host),host_only,lower,rtrim(.) -m str a.example } { path,concat(/) -m beg /api/ }"
+    render = with_routes(config.render, [Route("web", released, released)])
+    site.config.write_bytes(Renderer(render).render(make_plan([], config.plan()).plan).content)
+    prepare(config)
+    assert "clients lose" not in caplog.text
+    prepare(lb_config(site, routes={"a.example/other": "web"}))
+    assert "clients lose" in caplog.text

@@ -1,0 +1,436 @@
+"""A person's haproxy.cfg with servers from the cluster: his lines stay, his edits count."""
+
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+import trio
+
+from gossip.errors import ConfigError
+from lb.cli import run as gossip_lb
+from lb.cli.serve import prepare
+from lb.daemon.base_config import shares_file
+from lb.daemon.config_watcher import LOOK_INTERVAL
+from lb.haproxy.config.managed_block import BEGIN, END, has_marks, without_marked
+from lb.haproxy.config.parser import is_ours
+from lb.haproxy.files.config_file import ConfigFile
+from lb.haproxy.files.origin import read_from_disk
+from tests.integration.lb.haproxy.test_bind import listening
+from tests.integration.lb.log_events import logged, reasons
+from tests.integration.lb.sync.test_runtime_update import serve
+from tests.integration.lb.test_run import balancing, lb_config
+from tests.support.real_haproxy import HOST, Site, eventually, web_servers
+
+pytestmark = pytest.mark.haproxy
+
+OWN = """# since 2019
+global
+    maxconn 200
+defaults
+    mode http
+    timeout connect 5s
+    timeout client 30s
+    timeout server 30s
+frontend www
+    bind {address}
+    default_backend nodes
+backend nodes
+    balance roundrobin
+    option httpchk GET /
+"""
+FLAGS = {"listen": (), "stats_bind": None, "backends": ("nodes",)}
+
+
+def write(site: Site, change: Callable[[str], str] = str) -> bytes:
+    """Write the owner's file, as he has changed it."""
+    text = change(OWN.format(address=f"{HOST}:{site.port}")).encode()
+    site.config.write_bytes(text)
+    return text
+
+
+def with_socket(site: Site, text: str) -> str:
+    """Return the file with a socket for commands."""
+    return text.replace("global\n", f"global\n    stats socket {site.sockets.admin} level admin\n")
+
+
+async def get(site: Site, path: str = "/") -> str:
+    """Return the answer to one request."""
+    stream = await trio.open_tcp_stream(HOST, site.port)
+    async with stream:
+        await stream.send_all(f"GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n".encode())
+        return b"".join([part async for part in stream]).decode()
+
+
+@pytest.mark.trio
+async def test_members_serve_from_the_owners_file_and_every_line_of_his_stays(site: Site) -> None:
+    text = write(site)
+    async with web_servers("a", "b") as ports, balancing(site, **FLAGS) as scene:
+        await scene.join_server("a", ports["a"])
+        await scene.join_server("b", ports["b"])
+        await scene.runs("a", "b")
+        assert without_marked(site.config.read_bytes()) == text
+        assert "200 OK" in await get(site)
+
+
+@pytest.mark.trio
+async def test_a_server_that_arrives_while_an_edit_is_tried_serves(site: Site, tmp_path: Path) -> None:
+    write(site)
+    trying, go = tmp_path / "trying", tmp_path / "go"
+    go.touch()
+    wait = f"touch {trying}; until [ -e {go} ]; do sleep 0.05; done; exec haproxy -c -f $0"
+    slow = {"validate_command": ("sh", "-c", wait, "{file}")}
+    async with web_servers("a", "b") as ports, balancing(site, **FLAGS, **slow) as scene:
+        await scene.join_server("a", ports["a"])
+        await scene.runs("a")
+        go.unlink()
+        trying.unlink()
+        write(site, lambda text: text.replace("200", "300"))
+        await eventually(trying.exists)
+        await scene.join_server("b", ports["b"])
+        await eventually(lambda: len(scene.balancer._controller.decisions.plan.servers) == 2)
+        go.touch()
+        await scene.runs("a", "b")
+        assert b"maxconn 300" in site.config.read_bytes()
+
+
+@pytest.mark.trio
+async def test_an_edit_is_in_force_without_a_signal(site: Site) -> None:
+    write(site)
+    async with web_servers("a") as ports, balancing(site, **FLAGS) as scene:
+        await scene.join_server("a", ports["a"])
+        await scene.runs("a")
+        edited = write(
+            site,
+            lambda text: text.replace("    balance", "    http-response set-header X-New yes\n    balance"),
+        )
+
+        async def is_in_force() -> bool:
+            return "x-new: yes" in await get(site)
+
+        await eventually(is_in_force)
+        await scene.runs("a")
+        assert without_marked(site.config.read_bytes()) == edited
+
+
+@pytest.mark.trio
+async def test_a_standby_listens_on_an_address_that_another_machine_has(site: Site) -> None:
+    write(site)
+    async with web_servers("a") as ports, balancing(site, **FLAGS) as scene:
+        await scene.join_server("a", ports["a"])
+        await scene.runs("a")
+        shared = f"    bind 203.0.113.7:{site.port} transparent\n    bind "
+        write(site, lambda text: text.replace("    bind ", shared))
+
+        async def is_listening() -> bool:
+            found = await scene.haproxy.processes()
+            try:
+                return found is not None and ("203.0.113.7", site.port) in listening(found.worker)
+            except OSError:  # it was the old worker, which has just ended
+                return False
+
+        await eventually(is_listening)
+
+
+@pytest.mark.trio
+async def test_an_invalid_edit_changes_nothing_but_the_log(
+    site: Site, caplog: pytest.LogCaptureFixture
+) -> None:
+    write(site)
+    async with web_servers("a") as ports, balancing(site, **FLAGS) as scene:
+        await scene.join_server("a", ports["a"])
+        await scene.runs("a")
+        before = await scene.haproxy.identity()
+        edited = write(site, lambda text: text.replace("balance", "balnce"))
+        await eventually(lambda: logged(caplog, "lb.refused"))
+        assert "unknown keyword 'balnce'" in logged(caplog, "lb.refused")[0].reason
+        assert site.config.read_bytes() == edited
+        assert await scene.haproxy.identity() == before
+        assert "200 OK" in await get(site)
+
+
+@pytest.mark.trio
+async def test_a_file_whose_invalid_edit_is_taken_back_gets_the_servers_that_came_meanwhile(
+    site: Site, caplog: pytest.LogCaptureFixture
+) -> None:
+    write(site)
+    async with web_servers("a", "b") as ports, balancing(site, **FLAGS, reconcile_interval=300.0) as scene:
+        await scene.join_server("a", ports["a"])
+        await scene.runs("a")
+        await eventually(lambda: b"server a " in site.config.read_bytes())
+        good = site.config.read_bytes()
+        site.config.write_bytes(good.replace(b"balance", b"balnce"))
+        await eventually(lambda: logged(caplog, "lb.refused"))
+        await scene.join_server("b", ports["b"])
+        await serve(site, "a", "b")
+        await trio.sleep(2 * LOOK_INTERVAL)  # nothing is under way any more
+        site.config.write_bytes(good)
+        await eventually(lambda: b"server b " in site.config.read_bytes())
+
+
+@pytest.mark.trio
+async def test_a_valid_edit_that_cannot_be_loaded_leaves_file_and_worker_alone(
+    site: Site, caplog: pytest.LogCaptureFixture
+) -> None:
+    write(site)
+    async with web_servers("a", "taken") as ports, balancing(site, **FLAGS) as scene:
+        await scene.join_server("a", ports["a"])
+        await scene.runs("a")
+        before = await scene.haproxy.identity()
+        edited = write(
+            site, lambda text: text.replace("    bind", f"    bind {HOST}:{ports['taken']}\n    bind")
+        )
+        await eventually(lambda: "address already in use" in str(reasons(caplog, "lb.refused")))
+        assert site.config.read_bytes() == edited
+        assert await scene.haproxy.identity() == before
+
+
+@pytest.mark.trio
+async def test_the_owners_own_server_serves_for_the_member_at_its_address(site: Site) -> None:
+    async with web_servers("a", "b") as ports:
+        write(site, lambda text: f"{text}    server b {HOST}:{ports['a']}\n")
+        async with balancing(site, **FLAGS) as scene:
+            a = await scene.join_server("a", ports["a"])
+            await scene.join_server("b", ports["b"])
+            # The owner's line has the address of a, and the name of b.
+            await eventually(lambda: len(scene.servers()) == 2)
+            [other] = [name for name in scene.servers() if name != "b"]
+            assert other.startswith("b-")
+            await scene.runs("b", other)
+            a.request_leave()
+
+            async def is_drained() -> bool:
+                return [
+                    r.place.name.server for r in await scene.haproxy.runtime.servers() if r.is_drained
+                ] == ["b"]
+
+            await eventually(is_drained)
+
+            async def serves() -> bool:
+                return "200 OK" in await get(site)
+
+            await eventually(serves)
+            assert len(scene.servers()) == 2
+
+
+@pytest.mark.trio
+async def test_a_tool_that_rewrites_the_file_gets_the_marks_again_and_its_owner_advice_once(
+    site: Site, caplog: pytest.LogCaptureFixture
+) -> None:
+    text = write(site)
+    async with web_servers("a") as ports, balancing(site, **FLAGS) as scene:
+        await scene.join_server("a", ports["a"])
+        await scene.runs("a")
+        for _ in range(3):
+            write(site)
+            await scene.runs("a")
+        assert without_marked(site.config.read_bytes()) == text
+    advice = [record.do for record in caplog.records if "a tool seems to write" in record.getMessage()]
+    assert advice == ["let it write another file, and give that one as --template"]
+    assert not list(site.directory.glob("haproxy.cfg.*")), "nothing was lost, so nothing needs a copy"
+
+
+@pytest.mark.trio
+async def test_lines_between_the_marks_are_restored_and_kept_as_a_copy(site: Site) -> None:
+    write(site)
+    async with web_servers("a") as ports, balancing(site, **FLAGS) as scene:
+        await scene.join_server("a", ports["a"])
+        await scene.runs("a")
+        before = site.config.read_bytes()
+        site.config.write_bytes(before.replace(b"server a ", b"server mine 10.0.0.9:80\n    server a "))
+        await eventually(lambda: site.config.read_bytes() == before)
+        [copy] = site.directory.glob("haproxy.cfg.edited-*")
+        assert b"server mine" in copy.read_bytes()
+
+
+@pytest.mark.trio
+async def test_a_link_that_leads_elsewhere_is_an_edit(site: Site) -> None:
+    releases = [site.directory / name for name in ("one", "two")]
+    for release in releases:
+        release.mkdir()
+        write(site, lambda text, name=release.name: text.replace("# since", f"# {name} since"))
+        site.config.rename(release / "haproxy.cfg")
+    site.config.symlink_to(releases[0] / "haproxy.cfg")
+    async with web_servers("a") as ports, balancing(site, **FLAGS) as scene:
+        await scene.join_server("a", ports["a"])
+        await scene.runs("a")
+        (site.directory / "new").symlink_to(releases[1] / "haproxy.cfg")
+        (site.directory / "new").rename(site.config)
+        await eventually(lambda: b"server a " in (releases[1] / "haproxy.cfg").read_bytes())
+        await scene.runs("a")
+        assert site.config.is_symlink()
+        assert site.config.read_bytes().startswith(b"# two since")
+        assert b"server-state-file-name " + bytes(releases[1]) in site.config.read_bytes()
+        assert (releases[1] / ".lb.state").exists()
+
+
+@pytest.mark.trio
+async def test_a_file_uses_the_variables_of_the_running_haproxy(
+    site: Site, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    text = write(site, lambda text: with_socket(site, text.replace(str(site.port), '"${SITE_PORT}"')))
+    monkeypatch.setenv("SITE_PORT", str(site.port))
+    async with web_servers("a") as ports, site.running(text):
+        monkeypatch.delenv("SITE_PORT")
+        async with balancing(site, **FLAGS, start_haproxy=False) as scene:
+            await scene.join_server("a", ports["a"])
+            await scene.runs("a")
+            assert "200 OK" in await get(site)
+    assert without_marked(site.config.read_bytes()) == text
+    assert not logged(caplog, "lb.refused")
+
+
+@pytest.mark.trio
+async def test_an_invalid_file_stays_while_the_running_haproxy_serves_on(
+    site: Site, caplog: pytest.LogCaptureFixture
+) -> None:
+    text = write(site, partial(with_socket, site))
+    async with web_servers("a") as ports, site.running(text):
+        broken = write(site, lambda text: with_socket(site, text).replace("balance", "balnce"))
+        async with balancing(site, **FLAGS, start_haproxy=False) as scene:
+            await scene.join_server("a", ports["a"])
+            await eventually(lambda: logged(caplog, "lb.refused"))
+            assert site.config.read_bytes() == broken
+            write(site)
+            await scene.runs("a")
+    assert "haproxy refuses its file: it could not be started again" in caplog.text
+
+
+@pytest.mark.trio
+async def test_haproxy_starts_with_the_last_good_copy_and_the_invalid_file_stays(site: Site) -> None:
+    write(site)
+    async with web_servers("a") as ports:
+        async with balancing(site, **FLAGS) as scene:
+            await scene.join_server("a", ports["a"])
+            await scene.runs("a")
+            await eventually((site.directory / ".lb.good").exists)
+        broken = write(site, lambda text: text.replace("balance", "balnce"))
+        async with balancing(site, **FLAGS):
+
+            async def serves() -> bool:
+                return "200 OK" in await get(site)
+
+            await eventually(scene.haproxy.processes)
+            await eventually(serves)
+            await eventually(lambda: site.config.read_bytes() == broken)
+    [copy] = site.directory.glob("haproxy.cfg.invalid-*")
+    assert copy.read_bytes() == broken
+
+
+def command(site: Site, *more: str) -> list[str]:
+    sockets = ["--master-socket", str(site.sockets.master), "--admin-socket", str(site.sockets.admin)]
+    return [
+        "run",
+        "--config-path",
+        str(site.config),
+        "--bind",
+        f"{HOST}:0",
+        "--rpc-addr",
+        "",
+        *sockets,
+        *more,
+    ]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "flags", "words"),
+    [
+        ("balance", "balnce", ["--backend", "nodes", "--start-haproxy"], "unknown keyword 'balnce'"),
+        ("", "", ["--backend", "nope"], "there is no backend 'nope': the file has nodes"),
+        ("", "", ["--backend", "nodes", "--listen", ":80"], "--listen has no effect on"),
+        ("", "", ["--backend", "nodes", "--template", "FILE"], "are the same file"),
+        ("", "", [], "--backend NAME only adds servers to it"),
+    ],
+)
+def test_what_cannot_work_ends_the_start_with_code_2_and_changes_nothing(
+    site: Site, capsys: pytest.CaptureFixture[str], old: str, new: str, flags: list[str], words: str
+) -> None:
+    text = write(site, lambda text: text.replace(old, new))
+    assert gossip_lb(command(site, *(str(site.config) if flag == "FILE" else flag for flag in flags))) == 2
+    assert words in capsys.readouterr().err
+    assert site.config.read_bytes() == text
+
+
+def test_a_file_that_is_gone_is_not_replaced_by_one_without_the_owners_lines(
+    site: Site, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (site.directory / ".lb.good").write_bytes(write(site) + f"    {BEGIN}\n    {END}\n".encode())
+    site.config.unlink()
+    assert gossip_lb(command(site, "--backend", "nodes")) == 2
+    assert "is gone: restore it" in capsys.readouterr().err
+    assert not site.config.exists()
+
+
+def test_a_file_that_only_root_may_change_is_left_alone(site: Site) -> None:
+    with TemporaryDirectory() as folder:
+        config = Path(folder, "haproxy.cfg")
+        config.write_bytes(write(site))
+        Path(folder).chmod(0o555)
+        child = os.fork()
+        if not child:
+            code = 1
+            with suppress(BaseException):
+                if os.geteuid() == 0:
+                    os.setuid(65534)
+                try:
+                    prepare(lb_config(site, **FLAGS, config_path=str(config)))
+                except ConfigError as error:
+                    code = 0 if f"--template {config} --config-path OTHER" in str(error) else 2
+            os._exit(code)
+        assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
+        Path(folder).chmod(0o755)
+
+
+@pytest.mark.trio
+async def test_a_template_can_be_an_ordinary_file_that_is_only_read(site: Site) -> None:
+    theirs = site.directory / "theirs.cfg"
+    write(site)
+    site.config.rename(theirs)
+    theirs.chmod(0o444)
+    async with web_servers("a") as ports, balancing(site, **FLAGS, template=str(theirs)) as scene:
+        await scene.join_server("a", ports["a"])
+        await scene.runs("a")
+        assert is_ours(site.config.read_bytes())
+        fresh = theirs.read_text().replace("# since", "# again since")
+        (site.directory / "new").write_text(fresh)
+        (site.directory / "new").rename(theirs)
+        await eventually(lambda: site.config.read_bytes().startswith(b"# again since"))
+        await scene.runs("a")
+    assert theirs.read_text() == fresh
+
+
+@pytest.mark.trio
+async def test_one_command_leaves_a_static_file_that_works(
+    site: Site, capsys: pytest.CaptureFixture[str]
+) -> None:
+    text = write(site)
+    async with web_servers("a") as ports:
+        async with balancing(site, **FLAGS) as scene:
+            await scene.join_server("a", ports["a"])
+            await scene.runs("a")
+            assert gossip_lb(["unmark", "--config-path", str(site.config)]) == 2
+            assert "holds it" in capsys.readouterr().err
+        assert gossip_lb(["unmark", "--config-path", str(site.config)]) == 0
+        static = site.config.read_bytes()
+        assert not has_marks(static)
+        assert set(text.splitlines()) <= set(static.splitlines())
+        async with site.running(static):
+            assert "200 OK" in await get(site)
+        assert gossip_lb(["unmark", "--config-path", str(site.config)]) == 1
+
+
+def test_files_of_gossip_lb_stay_wholly_its_own(site: Site) -> None:
+    site.config.write_bytes(site.content({}))
+    config = lb_config(site, **FLAGS)
+    file = ConfigFile(site.config, config.validator)
+    assert not shares_file(config, read_from_disk(file))
+    write(site)
+    assert shares_file(config, read_from_disk(file))
+    assert not shares_file(lb_config(site, **FLAGS, take_over=True), read_from_disk(file))
+    assert not shares_file(lb_config(site, listen=()), read_from_disk(file)), "nobody named a backend"
+    assert shares_file(lb_config(site, backends=("web",)), read_from_disk(file)), (
+        "the default's name, but given"
+    )

@@ -1,0 +1,66 @@
+"""Migrates a cluster from Serf to our agent and back, one host at a time, keeping names and addresses."""
+
+import json
+import signal
+import subprocess
+import time
+
+import pytest
+
+from tests.support.agents import OURS, SERF, eventually, has_serf
+from tests.support.netns import HiddenAgent, Namespaces, why_not
+
+pytestmark = [
+    pytest.mark.skipif(bool(why_not()), reason=f"no network namespaces: {why_not()}"),
+    pytest.mark.serf,
+    pytest.mark.timeout(400),
+]
+
+SIZE = 5
+CONVERGENCE_TIMEOUT = {OURS: 10.0, SERF: 40.0}
+"""Seconds until all members must list the replacement agent.
+
+Serf gets longer. At the end all agents are Serf, and one that missed the gossip has to wait for Serf's
+push/pull, which happens every 30 s.
+"""
+NAMES = {SERF: "serf", OURS: "ours"}
+
+
+def start(net: Namespaces, name: str, program: tuple[str, ...], **options: object) -> HiddenAgent:
+    """Start an agent the way an init system would: bound to all addresses, with two other agents as seeds."""
+    seeds = [f"-retry-join={agent.host}" for agent in net.agents[:SIZE] if agent.name != name][:2]
+    return net.start(
+        name, "-bind=0.0.0.0", "-rpc-addr=127.0.0.1:7373", f"-tag=by={NAMES[program]}", *seeds,
+        program=program, waits=False,
+        log=f"{name}-{NAMES[program]}-{len(net.agents)}", **options,
+    )  # fmt: skip
+
+
+def listed_members(agent: HiddenAgent) -> dict[str, tuple[str, str, str]]:
+    """Return each member's status, address and implementation, as reported by `serf members`."""
+    command = ["ip", "netns", "exec", agent.namespace, *SERF, "members", "-format=json"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
+    rows = json.loads(done.stdout)["members"] if done.returncode == 0 else []
+    return {row["name"]: (row["status"], row["addr"], row["tags"].get("by", "")) for row in rows}
+
+
+@pytest.mark.skipif(not has_serf(), reason="serf is not installed")
+def test_cluster_migrates_from_serf_to_our_agent_and_back(net):
+    site = {f"m{number}": start(net, f"m{number}", SERF) for number in range(SIZE)}
+    expected = {name: ("alive", f"{agent.host}:7946", "serf") for name, agent in site.items()}
+    eventually(lambda: all(listed_members(agent) == expected for agent in site.values()), 30, "a cluster")
+    for program in (OURS, SERF):
+        for name, former in list(site.items()):
+            former.signal(signal.SIGTERM)
+            former.wait(30)
+            site[name] = start(net, name, program, after=former)
+            expected[name] = ("alive", f"{former.host}:7946", NAMES[program])
+            began = time.monotonic()
+            for agent in site.values():
+                eventually(
+                    lambda it=agent: listed_members(it) == expected,
+                    CONVERGENCE_TIMEOUT[program] - (time.monotonic() - began),
+                    lambda it=agent, new=name: f"{it.name} to show the new {new}: {listed_members(it)}",
+                )
+    logs = "".join(agent.log.read_text(errors="replace") for agent in net.agents)
+    assert "conflict" not in logs.lower()

@@ -1,0 +1,91 @@
+"""The agent and gossip-lb start on the oldest and on the newest Python that the package permits.
+
+The suite itself runs on one version. Other interpreters come from this machine, or from conda-forge, and get
+the locked dependencies; both stay in `.python/` for the next run.
+"""
+
+import os
+import shutil
+import subprocess
+import sys
+import tomllib
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.support.agents import agents, eventually, free_block
+from tests.support.paths import ROOT
+
+LOCK = ROOT / "images" / "requirements.lock"
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+OLDEST = PROJECT["requires-python"].removeprefix(">=")
+NEWEST = "3.15"
+"""Raise it with each release of Python."""
+
+pytestmark = pytest.mark.timeout(600)  # a first run downloads
+
+
+@pytest.fixture(scope="module", params=(OLDEST, NEWEST))
+def programs(request: pytest.FixtureRequest) -> Path:
+    """The directory with `gossip` and `gossip-lb` on one version of Python."""
+    version = request.param
+    if version == f"{sys.version_info.major}.{sys.version_info.minor}":
+        return Path(sys.executable).parent
+    folder = ROOT / ".python" / version
+    stamp, wanted = folder / "ready", LOCK.read_text() + str(PROJECT)
+    if stamp.exists() and stamp.read_text() == wanted:
+        return folder / "bin"
+    shutil.rmtree(folder, ignore_errors=True)
+    if not any(_run(python, "-m", "venv", folder) for python in _interpreters(version)):
+        reason = f"no Python {version} here, on which gossip must start: install it, or micromamba"
+        (pytest.fail if os.environ.get("CI") else pytest.skip)(reason)
+    pip = (folder / "bin" / "pip", "install", "--quiet")
+    subprocess.run([*pip, "--only-binary=:all:", "--require-hashes", "-r", LOCK], check=True)
+    subprocess.run([*pip, "--no-deps", "-e", ROOT], check=True)
+    stamp.write_text(wanted)
+    return folder / "bin"
+
+
+def _interpreters(version: str) -> Iterator[str | Path]:
+    yield f"python{version}"
+    own = ROOT / ".python" / f"conda-{version}"
+    if _run("micromamba", "create", "-y", "-q", "-p", own, "-c", "conda-forge", f"python={version}"):
+        yield own / "bin" / "python"
+
+
+def _run(*command: str | Path) -> bool:
+    """Return whether a command that this machine may lack succeeds."""
+    return shutil.which(command[0]) is not None and subprocess.run(command, check=False).returncode == 0
+
+
+def test_an_agent_starts_and_joins_and_leaves(programs: Path, tmp_path: Path) -> None:
+    ours = (str(programs / "gossip"),)
+    with agents(tmp_path) as started:
+        first = started.start(ours, "first")
+        second = started.start(ours, "second", f"-join={first.host}")
+        eventually(lambda: first.statuses() == {"first": "alive", "second": "alive"}, 20, "both members")
+        assert second.run("leave").returncode == 0
+        assert second.wait(20) == 0
+        eventually(lambda: first.statuses()["second"] == "left", 20, "the leave")
+
+
+@pytest.mark.haproxy
+def test_a_balancer_passes_its_check_and_runs(programs: Path, tmp_path: Path) -> None:
+    host = f"{free_block()}.1"
+    files = {"config-path": "haproxy.cfg", "master-socket": "m", "admin-socket": "a"}
+    shared = ["--start-haproxy", f"--listen={host}:8080", "--stats-bind="]
+    shared += [f"--{flag}={tmp_path / name}" for flag, name in files.items()]
+    program, log = programs / "gossip-lb", tmp_path / "log"
+    checked = subprocess.run([program, "check", *shared], capture_output=True, text=True, check=False)
+    assert checked.returncode == 0, checked.stdout + checked.stderr
+    own = ["--stop-haproxy-on-exit", "--node=lb", f"--bind={host}", f"--rpc-addr={host}:7373"]
+    with log.open("wb") as sink:
+        balancer = subprocess.Popen([program, "run", *shared, *own], stderr=sink)
+    try:
+        running = 'msg="haproxy supervised"'
+        eventually(lambda: running in log.read_text() or balancer.poll() is not None, 60, "the balancer")
+        balancer.terminate()
+        assert balancer.wait(30) == 0, log.read_text()
+    finally:
+        balancer.kill()

@@ -1,0 +1,78 @@
+"""`gossip --version` rises with every commit and names it, wherever the build was made."""
+
+import subprocess
+import sys
+import zipfile
+from itertools import pairwise
+
+import pytest
+from packaging.version import Version
+
+from gossip.version import VERSION_FILE, build, commit_of, version_of
+from tests.support.paths import ROOT
+
+
+def git(folder, *words):
+    identity = ("-c", "user.name=gossip", "-c", "user.email=gossip@example.com")
+    done = subprocess.run(["git", *identity, *words], cwd=folder, capture_output=True, text=True, check=True)
+    return done.stdout.strip()
+
+
+@pytest.fixture
+def repository(tmp_path):
+    folder = tmp_path / "project"
+    folder.mkdir()
+    git(folder, "init", "-q", "-b", "main")
+    git(folder, "commit", "-q", "--allow-empty", "-m", "first")
+    return folder
+
+
+@pytest.mark.parametrize("change", [(), ("pack-refs", "--all"), ("checkout", "-q", "--detach")])
+def test_the_commit_is_that_of_git(repository, change):
+    if change:
+        git(repository, *change)
+    assert commit_of(repository / ".git") == git(repository, "rev-parse", "HEAD")
+
+
+def test_a_linked_work_tree_has_its_own_commit(repository):
+    linked = repository.parent / "linked"
+    git(repository, "worktree", "add", "-q", "-b", "other", str(linked))
+    git(linked, "commit", "-q", "--allow-empty", "-m", "second")
+    assert commit_of(linked / ".git") == git(linked, "rev-parse", "HEAD")
+    assert commit_of(linked / ".git") != commit_of(repository / ".git")
+
+
+def test_every_commit_has_a_higher_version_for_pip_and_for_dpkg(repository):
+    seen = ["0.1.0", version_of(repository / ".git")]  # earlier builds were all called 0.1.0
+    for _ in range(9):
+        git(repository, "commit", "-q", "--allow-empty", "-m", "next")
+        seen.append(version_of(repository / ".git"))
+    assert seen[-1].startswith("0.1.10+g")
+    for older, newer in pairwise(seen):
+        assert Version(older) < Version(newer)
+        subprocess.run(["dpkg", "--compare-versions", older, "lt", newer], check=True)
+
+
+def test_a_shallow_clone_names_its_commit_and_claims_no_number(repository):
+    git(repository, "commit", "-q", "--allow-empty", "-m", "second")
+    git(repository.parent, "clone", "-q", "--depth=1", repository.as_uri(), "shallow")
+    commit = git(repository, "rev-parse", "HEAD")
+    assert version_of(repository.parent / "shallow" / ".git") == f"0.1.0+g{commit[:7]}"
+
+
+def test_a_machine_without_git_names_the_commit_and_claims_no_number(repository, monkeypatch):
+    commit = git(repository, "rev-parse", "HEAD")
+    monkeypatch.setenv("PATH", str(repository))
+    assert version_of(repository / ".git") == f"0.1.0+g{commit[:7]}"
+
+
+def test_without_a_repository_a_version_says_so(tmp_path):
+    assert version_of(tmp_path / ".git") == "0.1.0+source"
+
+
+def test_a_wheel_and_its_metadata_hold_the_version(tmp_path):
+    command = ["pip", "wheel", "-q", "--no-deps", "--wheel-dir", str(tmp_path), str(ROOT)]
+    subprocess.run([sys.executable, "-m", *command], check=True, capture_output=True)
+    (wheel,) = tmp_path.glob("*.whl")
+    assert wheel.name == f"gossip_agent-{build()}-py3-none-any.whl"
+    assert zipfile.ZipFile(wheel).read(f"gossip/{VERSION_FILE}").decode() == build()

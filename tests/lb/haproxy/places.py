@@ -1,8 +1,0 @@
-"""Places of servers, in a word."""
-
-from lb.haproxy.config_text import ServerAddress, ServerName
-
-
-def place(name: str, host: str | None, port: int, backend: str = "web") -> ServerAddress:
-    """Return where the server `name` is."""
-    return ServerAddress(ServerName(backend, name), host, port)

@@ -1,0 +1,180 @@
+"""What is in deploy/ and in the compose files is what the published schemas and parsers take."""
+
+import re
+import shutil
+import subprocess
+import tomllib
+from functools import cache
+from pathlib import Path
+
+import hcl2
+import kubernetes_validate
+import pytest
+import yaml
+
+from gossip.agent.config.sources import load_config
+from lb.config_loader import load_lb_config
+from tests.support.paths import ROOT
+
+DEPLOY = ROOT / "deploy"
+KUSTOMIZATION = DEPLOY / "kubernetes" / "kustomization.yaml"
+KUBERNETES = sorted(set((DEPLOY / "kubernetes").glob("*.yaml")) - {KUSTOMIZATION})
+OLDEST_KUBERNETES = "1.29"  # the first with sidecars that need no feature gate
+FROM_ELSEWHERE = {"GOSSIP_ENCRYPT_FILE"}  # files that exist in a container only
+
+
+def documents(file: Path) -> list[dict]:
+    return [document for document in yaml.safe_load_all(file.read_text()) if document]
+
+
+@pytest.mark.parametrize("file", KUBERNETES, ids=lambda file: file.name)
+@pytest.mark.parametrize("version", [OLDEST_KUBERNETES, kubernetes_validate.latest_version()])
+def test_kubernetes_takes_the_manifests(file, version):
+    for document in documents(file):
+        kubernetes_validate.validate(document, version, strict=True)
+
+
+def pods() -> list[dict]:
+    found = [doc for file in KUBERNETES for doc in documents(file) if doc["kind"] == "Deployment"]
+    return [deployment["spec"]["template"] for deployment in found]
+
+
+def test_every_pod_is_hardened_and_a_seed():
+    for template in pods():
+        spec = template["spec"]
+        assert template["metadata"]["labels"]["gossip/member"] == "true"
+        assert spec["securityContext"]["runAsNonRoot"]
+        assert not spec["automountServiceAccountToken"]
+        for container in (*spec["containers"], *spec.get("initContainers", ())):
+            context = container["securityContext"]
+            assert context["readOnlyRootFilesystem"]
+            assert not context["allowPrivilegeEscalation"]
+            assert context["capabilities"]["drop"] == ["ALL"]
+            # Otherwise a node asks a registry for the tag `latest`, even if it has the image.
+            assert container["imagePullPolicy"] == "IfNotPresent"
+
+
+def test_sidecar_is_one_that_outlives_the_web_server():
+    (web,) = [pod["spec"] for pod in pods() if "initContainers" in pod["spec"]]
+    (agent,) = web["initContainers"]
+    assert agent["restartPolicy"] == "Always"
+    assert "leave" in web["containers"][0]["lifecycle"]["preStop"]["exec"]["command"]
+
+
+def test_kustomization_of_ones_own_takes_the_folder_as_in_the_readme(tmp_path):
+    if not shutil.which("kubectl"):
+        pytest.skip("kubectl IS NOT INSTALLED")
+    shutil.copytree(DEPLOY, tmp_path / "deploy")
+    own = tmp_path / "own" / "kustomization.yaml"
+    own.parent.mkdir()
+    (text,) = re.findall(r"```yaml\n(resources:.*?)```", (DEPLOY / "README.md").read_text(), re.DOTALL)
+    own.write_text(text)
+    command = ["kubectl", "kustomize", str(own.parent)]
+    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
+    assert done.returncode == 0, done.stderr
+    made = {(one["kind"], one["metadata"]["name"]): one for one in yaml.safe_load_all(done.stdout)}
+    assert len(made) == sum(len(documents(file)) for file in KUBERNETES)
+    web = made["Deployment", "web"]["spec"]
+    assert web["replicas"] == 10
+    assert web["template"]["spec"]["containers"][0]["image"] == "registry.example/gossip-web:1"
+
+
+@cache
+def nomad() -> dict:
+    with (DEPLOY / "nomad" / "site.nomad.hcl").open() as file:
+        return hcl2.load(file)
+
+
+def environments() -> dict[str, dict[str, str]]:
+    """Return the variables that each file sets, by a name for the test."""
+    found = {
+        f"kubernetes {container['name']}": {
+            item["name"]: item.get("value", "10.0.0.1") for item in container["env"]
+        }
+        for pod in pods()
+        for container in (*pod["spec"]["containers"], *pod["spec"].get("initContainers", ()))
+        if "env" in container
+    }
+    more = (DEPLOY / "swarm" / "stack.yaml", DEPLOY / "monitoring" / "compose.yaml")
+    for file in (*ROOT.glob("compose*.yaml"), *more):
+        for name, service in yaml.safe_load(file.read_text())["services"].items():
+            found[f"{file.name} {name}"] = dict(service.get("environment", {}))
+    for group in nomad()["job"][0]['"site"']["group"]:
+        ((name, body),) = group.items()
+        for task in body["task"]:
+            (settings,) = task.values()
+            found[f"nomad {name}"] = {
+                key: re.sub(r"\$\{[^}]*\}", "1", value.strip('"'))
+                for key, value in settings["env"][0].items()
+                if key.isupper()
+            }
+    return found
+
+
+def test_every_variable_is_a_setting_that_is_taken(subtests):
+    # No parameters: each process of a test run would read all files before its first test.
+    for name, variables in environments().items():
+        ours = {key: str(value) for key, value in variables.items() if key.startswith("GOSSIP_")}
+        known = {key: value for key, value in ours.items() if key not in FROM_ELSEWHERE}
+        agent = {key: value for key, value in known.items() if not key.startswith("GOSSIP_LB_")}
+        balancer = {key: known[key] for key in known.keys() - agent.keys()}
+        with subtests.test(name):
+            load_config({}, [], agent | {"GOSSIP_NODE_NAME": "n"})
+            load_lb_config({}, None, {"GOSSIP_LB_LISTEN": ":80"} | balancer)
+
+
+def test_nomad_job_is_hcl_with_both_groups():
+    groups = [name.strip('"') for group in nomad()["job"][0]['"site"']["group"] for name in group]
+    assert groups == ["web", "haproxy"]
+
+
+def test_members_in_nomad_get_each_other_as_seeds_with_their_ports():
+    (values,) = nomad()["locals"]
+    each, comma = r"{{ range .*?}}(.*){{ end }}", "{{ if $i }},{{ end }}"
+    (line,) = (row for row in values["seeds"].splitlines() if row.startswith("GOSSIP_"))
+    (member,) = re.findall(each, line)
+    addresses = ("10.0.0.1:23456", "10.0.0.2:24567")
+    shown = [
+        member.replace(comma, "," if index else "").replace(
+            "{{ $member.Address }}:{{ $member.Port }}", address
+        )
+        for index, address in enumerate(addresses)
+    ]
+    variable, _, seeds = re.sub(each, "".join(shown), line).partition("=")
+    config = load_config({}, [], {variable: seeds, "GOSSIP_NODE_NAME": "n"})
+    assert tuple(config.retry_join) == addresses
+    for group in nomad()["job"][0]['"site"']["group"]:
+        ((_, body),) = group.items()
+        assert body["service"][0]["provider"] == '"nomad"'
+        (task,) = (next(iter(one.values())) for one in body["task"])
+        assert [one["data"] for one in task["template"] if one.get("env")] == ["${local.seeds}"]
+
+
+@pytest.mark.parametrize("unit", sorted((DEPLOY / "systemd").glob("*.service")), ids=lambda unit: unit.name)
+def test_systemd_takes_the_units(unit, tmp_path):
+    if not shutil.which("systemd-analyze"):
+        pytest.skip("systemd-analyze IS NOT INSTALLED: apt-get install systemd")
+    copy = tmp_path / unit.name
+    copy.write_text(
+        unit.read_text().replace("/usr/bin/gossip-lb", "/bin/true").replace("/usr/bin/gossip", "/bin/true")
+    )
+    done = subprocess.run(
+        ["systemd-analyze", "verify", "--man=no", str(copy)],
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=60,
+    )
+    complaints = [line for line in done.stderr.splitlines() if unit.name in line]
+    assert (done.returncode, complaints) == (0, [])
+
+
+def test_images_have_the_libraries_of_the_lock_file_and_no_others():
+    def pins(file: Path) -> dict[str, str]:
+        return dict(re.findall(r"^([a-z0-9-]+)==(\S+) \\$", file.read_text(), re.MULTILINE))
+
+    everything, images = pins(ROOT / "requirements.lock"), pins(ROOT / "images" / "requirements.lock")
+    assert images.items() <= everything.items()
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    wanted = project["dependencies"] + project["optional-dependencies"]["lb"]
+    assert {re.split(r"[<>=;]", line)[0].strip() for line in wanted} <= images.keys(), "run make lock"

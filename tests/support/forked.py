@@ -1,0 +1,165 @@
+"""Our programs as processes, forked from one that has imported them.
+
+Imports take a third of a second of the processor, all that an agent does in a test rarely a tenth. From its
+command line on, the program is the same. Tests of how a program starts, or of what its process holds, start
+it as people do.
+"""
+
+from __future__ import annotations
+
+import atexit
+import ctypes
+import os
+import runpy
+import subprocess
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from multiprocessing import active_children, get_context
+from pathlib import Path
+from signal import Signals
+from socket import sethostname
+from tempfile import TemporaryDirectory
+
+PROGRAMS = ("gossip", "lb", "http.server")
+CLONE_NEWNET, CLONE_NEWUTS = 0x40000000, 0x04000000  # <linux/sched.h>
+_processes = get_context("forkserver")
+_processes.set_forkserver_preload(["tests.support.preload"])
+
+
+def is_ours(command: Sequence[str]) -> bool:
+    """Whether a command starts one of our programs, of this version, or Python's web server."""
+    return tuple(command[:2]) == (sys.executable, "-m") and command[2] in PROGRAMS
+
+
+class Forked:
+    """A running program, with the verbs of `subprocess.Popen`."""
+
+    def __init__(
+        self,
+        command: Sequence[str],
+        output: Path,
+        errors: Path | None = None,
+        *,
+        env: Mapping[str, str] | None = None,
+        prepare: Callable[[], object] = int,
+    ) -> None:
+        """Start `command`, which appends to files; its process first calls `prepare`."""
+        assert is_ours(command), command
+        self.args = command
+        files = (output, errors or output)
+        for file in files:
+            file.open("ab").close()  # it is there at once, as if a shell had started the program
+        given = (command[2:], dict(env or os.environ), files, prepare)
+        self._process = _processes.Process(target=_become, args=given, daemon=True)
+        self._process.start()
+        self.pid = self._process.pid or 0
+
+    def __enter__(self) -> Forked:
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self.wait()
+
+    def poll(self) -> int | None:
+        return self._process.exitcode
+
+    returncode = property(poll)
+
+    def wait(self, timeout: float | None = None) -> int:
+        self._process.join(timeout)
+        if (code := self.poll()) is None:
+            raise subprocess.TimeoutExpired(self.args, timeout or 0)
+        return code
+
+    def send_signal(self, number: Signals) -> None:
+        if self.poll() is None:
+            os.kill(self.pid, number)
+
+    def terminate(self) -> None:
+        self._process.terminate()
+
+    def kill(self) -> None:
+        self._process.kill()
+
+
+Process = subprocess.Popen[bytes] | Forked
+
+
+def start(command: Sequence[str], output: Path, namespace: str = "") -> Process:
+    """Start a command, forked if it is ours; a file gets all that it writes.
+
+    `namespace` is a network that `ip netns` has made.
+    """
+    with output.open("wb") as sink:
+        if is_ours(command):
+            return Forked(command, output, prepare=partial(enter, namespace))
+        command = [*_entering(namespace), *command]
+        return subprocess.Popen(command, stdout=sink, stderr=sink, stdin=subprocess.DEVNULL)
+
+
+def run(command: Sequence[str], seconds: float, namespace: str = "") -> subprocess.CompletedProcess[str]:
+    """Run a command to its end, forked if it is ours."""
+    if not is_ours(command):
+        command = [*_entering(namespace), *command]
+        return subprocess.run(command, capture_output=True, text=True, timeout=seconds, check=False)
+    return ask(command, seconds, prepare=partial(enter, namespace))
+
+
+def ask(
+    command: Sequence[str],
+    seconds: float,
+    *,
+    env: Mapping[str, str] | None = None,
+    prepare: Callable[[], object] = int,
+) -> subprocess.CompletedProcess[str]:
+    """Run a command of ours to its end; see `Forked`."""
+    with TemporaryDirectory() as folder:
+        output, errors = Path(folder, "output"), Path(folder, "errors")
+        process = Forked(command, output, errors, env=env, prepare=prepare)
+        try:
+            code = process.wait(seconds)
+        finally:
+            process.kill()
+        return subprocess.CompletedProcess(command, code, output.read_text(), errors.read_text())
+
+
+def _entering(namespace: str) -> tuple[str, ...]:
+    return ("ip", "netns", "exec", namespace) if namespace else ()
+
+
+def enter(namespace: str, hostname: str = "", folder: Path | None = None) -> None:
+    """Move this process to a network, as `ip netns exec` does, and give it a hostname of its own."""
+    if namespace:
+        with Path("/run/netns", namespace).open() as place:
+            assert ctypes.CDLL(None).setns(place.fileno(), CLONE_NEWNET) == 0, namespace
+    if hostname:
+        assert ctypes.CDLL(None).unshare(CLONE_NEWUTS) == 0, hostname
+        sethostname(hostname)
+    if folder:
+        os.chdir(folder)
+
+
+@atexit.register
+def _end_all() -> None:
+    """End what a failed test has left: the interpreter would wait for it."""
+    for process in active_children():
+        process.kill()
+
+
+def _become(
+    words: Sequence[str],
+    variables: Mapping[str, str],
+    outputs: tuple[Path, Path],
+    prepare: Callable[[], object],
+) -> None:
+    """Be the program that `words` start."""
+    for number, path in enumerate(outputs, start=1):
+        file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
+        os.dup2(file, number)
+        os.close(file)
+    os.environ.clear()
+    os.environ.update(variables)
+    prepare()
+    sys.argv = list(words)
+    runpy.run_module(words[0], run_name="__main__", alter_sys=True)

@@ -1,0 +1,21 @@
+"""What `tests.support.forked` imports once for all programs, including common lazy imports."""
+
+import gc
+from importlib import import_module
+
+for name in (
+    "gossip.agent.http.server",
+    "gossip.agent.http.app",
+    "gossip.agent.service",
+    "gossip.cli.fast_parser",
+    "gossip.cli.commands",
+    "gossip.cli.commands.members",
+    "lb.cli.check",
+    "lb.cli.program",
+    "lb.cli.api_client",
+    "lb.cli.format_status",
+    "lb.cli.serve",
+):
+    import_module(name)
+gc.collect()
+gc.freeze()  # otherwise collections in the programs would write to the pages that they share

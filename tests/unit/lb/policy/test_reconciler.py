@@ -1,0 +1,294 @@
+"""The decisions of one balancer: effects of a node in, plans out."""
+
+import random
+
+import pytest
+
+from gossip.serf.config import SerfConfig
+from gossip.serf.effects import (
+    MemberFailed,
+    MemberJoined,
+    MemberLeft,
+    MemberUpdated,
+    PushPullReceived,
+    UserEventReceived,
+)
+from gossip.serf.members import MemberStatus, SerfMember
+from gossip.serf.node import LocalMember, SerfNode
+from gossip.serf.tags import encode_tags
+from gossip.swim.config import SwimConfig
+from gossip.swim.effects import NameConflict
+from gossip.wire.address import Address
+from gossip.wire.messages import Alive
+from gossip.wire.serf_messages import UserEvent
+from lb.policy.decision import Note, Topic
+from lb.policy.health import Health
+from lb.policy.plan import MappedName, PlanConfig, Registration, Rejection
+from lb.policy.reconciler import Reconciler
+from lb.policy.rules import DrainReason
+from lb.policy.server_set import ServerSet, SettleConfig
+from tests.unit.serf.harness import PORT, Rig, alive, host
+
+BACKEND = {"role": "backend", "port": "80"}
+CLAIM = Registration("web", "web-1", "10.0.0.9", 80, 100)
+WEB_1 = CLAIM.key
+
+
+def node(**tags):
+    """A node that knows nobody else."""
+    me = LocalMember("lb-1", bytes((10, 0, 0, 1)), 7946, tags)
+    return SerfNode(SerfConfig(swim=SwimConfig.lan()), me, rng=random.Random(1), now=0.0)
+
+
+def member(name="web-1", addr=bytes((10, 0, 0, 9)), **tags):
+    alive = Alive(1, name, addr, 7946, encode_tags(tags or BACKEND), (1, 5, 2, 2, 5, 4))
+    return SerfMember(alive, MemberStatus.ALIVE, 1, 0.0)
+
+
+def reconciler(complain=pytest.fail):
+    return Reconciler(ServerSet(SettleConfig()), PlanConfig(), complain)
+
+
+def members(plan):
+    return [server.member for server in plan.servers]
+
+
+def test_arrival_becomes_a_step_from_the_plan_before_to_the_plan_with_it():
+    lb = reconciler()
+    lb.begin(node(), 0.0)
+    assert lb.observe([MemberJoined(member())], 5.0)
+    step = lb.handle_timeout({}, 5.0)
+    assert (members(step.before), members(step.after)) == ([], ["web-1"])
+    assert step.after is lb.plan
+    assert [change.member for change in step.decision.changes] == ["web-1"]
+
+
+def test_a_name_that_two_agents_claim_does_not_leave_by_a_leave_broadcast():
+    lb = reconciler()
+    lb.begin(node(), 0.0)
+    lb.observe([MemberJoined(member()), MemberJoined(member("web-2", role="backend", port="81"))], 5.0)
+    lb.handle_timeout({}, 5.0)
+    lb.observe([NameConflict("web-1", Address("10.0.0.9", 7946), Address("10.0.0.7", 7946))], 6.0)
+    left = member()
+    left.become(MemberStatus.LEFT, 7.0)
+    lb.observe([MemberLeft(left)], 7.0)
+    lb.handle_timeout({WEB_1: Health.UP}, 10.0)
+    assert "web-1" in members(lb.plan)
+
+
+def test_a_member_is_released_only_in_the_backends_that_it_asked_about():
+    lb = Reconciler(ServerSet(SettleConfig()), PlanConfig(backends=("api", "web")), pytest.fail)
+    lb.begin(node(), 0.0)
+    hosts = [member(f"host-{n}", bytes((10, 0, 1, n)), **{"svc.api": "81", "svc.web": "80"}) for n in (1, 2)]
+    lb.observe([MemberJoined(each) for each in hosts], 5.0)
+    lb.handle_timeout({}, 5.0)
+    for at, each in enumerate(hosts, 10):
+        each.become(MemberStatus.LEAVING, at)
+        lb.observe([MemberUpdated(each)], at)
+    lb.note_release("host-2", {"api"}, 13.0)
+    lb.handle_timeout({server.key: Health.UP for server in lb.plan.servers}, 12.0)
+    assert lb.draining.keys() == {("host-1", "web", ""), ("host-2", "api", "")}
+
+
+def test_a_server_moves_when_its_new_place_answers():
+    lb = reconciler()
+    lb.begin(node(), 0.0)
+    lb.observe([MemberJoined(member())], 5.0)
+    lb.handle_timeout({}, 5.0)
+    lb.observe([MemberUpdated(member(role="backend", port="81"))], 10.0)
+    assert lb.handle_timeout({WEB_1: Health.UP}, 10.0) is None
+    assert [(claim.host, claim.port) for claim in lb.moves] == [("10.0.0.9", 81)]
+    assert lb.notes == (Note("web-1", Topic.MOVING, "10.0.0.9 81", "web"),)
+    step = lb.handle_timeout({WEB_1: Health.UP}, 11.0, [("10.0.0.9", 81)])
+    assert [server.port for server in step.after.servers] == [81]
+    assert (lb.moves, lb.kept, dict(lb.full)) == ((), (), {})
+
+
+def test_nothing_new_is_no_step():
+    lb = reconciler()
+    lb.begin(node(), 0.0)
+    assert lb.handle_timeout({}, 5.0) is None
+
+
+def test_what_does_not_concern_servers_is_no_reason_to_look():
+    event = UserEventReceived(UserEvent(ltime=1, name="x", payload=b"", coalesce=False))
+    assert not reconciler().observe([event], 0.0)
+
+
+def test_members_that_the_node_knows_already_are_taken_in_at_the_beginning():
+    lb = reconciler()
+    lb.begin(node(**BACKEND), 5.0)
+    assert members(lb.handle_timeout({}, 5.0).after) == ["lb-1"]
+
+
+def test_members_that_ask_to_be_servers_and_are_none_are_named_with_the_reason():
+    lb = reconciler(lambda _: None)
+    assert lb.refused() == {}
+    lb.begin(node(role="backend"), 0.0)
+    assert lb.refused() == {"lb-1": "no port tag (see --default-port)"}
+
+
+def test_an_event_that_was_missed_is_healed_by_the_next_look_at_all_members():
+    lb, follows = reconciler(), node()
+    lb.begin(follows, 0.0)
+    follows.set_tags(BACKEND, 1.0)
+    assert lb.next_deadline() == 30.0
+    assert lb.handle_timeout({}, 29.9) is None
+    assert members(lb.handle_timeout({}, 30.0).after) == ["lb-1"]
+    assert lb.next_deadline() == 60.0
+
+
+def test_it_begins_with_the_plan_of_the_old_file():
+    lb = reconciler()
+    lb.start_from([CLAIM], 0.0)
+    assert members(lb.plan) == ["web-1"]
+
+
+def test_other_rules_change_the_plan_at_once_and_all_members_are_looked_at_again():
+    lb = reconciler()
+    lb.begin(node(**BACKEND), 5.0)
+    lb.handle_timeout({}, 5.0)
+    claim = Registration("web", "lb-1", lb.plan.servers[0].host, lb.plan.servers[0].port, 100)
+    rules = PlanConfig(static_servers={claim.place: "mine"}, allow_loopback=True)
+    assert [server.name for server in lb.replanned(rules).servers] == ["mine"]
+    assert [server.name for server in lb.plan.servers] == ["lb-1"]
+    lb.reconfigure(rules)
+    assert [server.name for server in lb.plan.servers] == ["mine"]
+    assert lb.next_deadline() < 5.0
+
+
+def test_oddities_are_passed_on():
+    complaints = []
+    lb = reconciler(complaints.append)
+    lb.begin(node(), 0.0)
+    lb.observe([MemberJoined(member("web 1")), MemberJoined(member("b", role="backend"))], 5.0)
+    lb.handle_timeout({}, 5.0)
+    assert complaints[0] == Rejection("b", "no port tag (see --default-port)")
+    assert [type(about) for about in complaints[1:]] == [MappedName]
+
+
+def test_haproxys_word_is_needed_exactly_while_a_server_may_be_on_its_way_out():
+    lb = reconciler()
+    lb.begin(node(), 0.0)
+    lb.observe([MemberJoined(member())], 5.0)
+    lb.handle_timeout({}, 5.0)
+    assert not lb.needs_health(5.0)
+    failed = member()
+    failed.become(MemberStatus.FAILED, 6.0)
+    lb.observe([MemberFailed(failed)], 6.0)
+    lb.handle_timeout({}, 6.0)
+    assert lb.needs_health(6.0)
+    lb.observe([MemberJoined(member())], 7.0)
+    lb.handle_timeout({WEB_1: Health.UP}, 7.0)
+    assert not lb.needs_health(7.0)
+
+
+def test_servers_for_which_there_is_no_room_are_complained_about():
+    complaints = []
+    lb = Reconciler(ServerSet(SettleConfig()), PlanConfig(max_servers_per_backend=1), complaints.append)
+    lb.start_from([CLAIM, Registration("web", "web-2", "10.0.0.8", 80, 100)], 0.0)
+    assert members(lb.plan) == ["web-1"]
+    assert complaints == [Rejection("web-2", "backend is full (1 servers)")]
+
+
+def test_names_that_a_peer_knows_to_have_left_take_a_server_out_unless_they_are_members():
+    lb = reconciler()
+    lb.start_from([CLAIM, Registration("web", "lb-1", "10.0.0.1", 80, 100)], 0.0)
+    lb.begin(node(**BACKEND), 0.0)
+    assert lb.observe([PushPullReceived((), ("web-1", "lb-1"), initiated=True)], 1.0)
+    assert members(lb.handle_timeout({}, 3.0).after) == ["lb-1"]
+
+
+def test_a_person_drains_a_server_and_one_that_answers_no_request_is_avoided():
+    lb = reconciler()
+    lb.begin(node(), 0.0)
+    lb.observe([MemberJoined(member()), MemberJoined(member("web-2", role="backend", port="81"))], 5.0)
+    said = {WEB_1: Health.UP, ("web-2", "web", ""): Health.UP}
+    lb.handle_timeout({}, 5.0)
+    lb.drained = {"web-1": 6}
+    assert lb.handle_timeout(said, 6.0).decision.draining == lb.draining == {WEB_1: DrainReason.DRAINED}
+    lb.drained, lb.silent = {}, frozenset({WEB_1})
+    lb.handle_timeout(said, 7.0)
+    assert lb.draining == {WEB_1: DrainReason.SILENT}
+
+
+def test_before_the_node_runs_it_has_no_members():
+    lb = reconciler()
+    assert lb.observe([PushPullReceived((), ("web-1",), initiated=True)], 0.0)
+
+
+def test_a_rehearsal_tells_the_next_step_and_takes_none():
+    lb = reconciler()
+    assert not lb.has_begun
+    lb.begin(node(), 0.0)
+    assert lb.has_begun
+    lb.observe([MemberJoined(member())], 5.0)
+    lb.handle_timeout({}, 5.0)
+    lb.observe([MemberJoined(member("web-2", role="backend", port="81"))], 5.1)
+    coming = lb.rehearsal({}, 5.1)()
+    assert [change.member for change in coming.decision.changes] == ["web-2"]
+    assert members(lb.plan) == ["web-1"]
+
+
+def test_a_plan_can_be_made_of_any_lines():
+    lb = reconciler()
+    assert members(lb.plan_for([CLAIM])) == ["web-1"]
+    assert (members(lb.plan), lb.reserved_names) == ([], frozenset())
+
+
+def crashed(*names, at=10.0):
+    """A node that holds these members for failed, and a reconciler in whose file they are."""
+    rig = Rig(members=("n1", "n2", "n3", "db-1"))
+    lb = reconciler(lambda _: None)
+    lb.begin(rig.node, rig.now)
+    servers = [member(f"n{i}", host(f"n{i}"), role="backend", port=str(80 + i)) for i in (1, 2, 3)]
+    lb.observe([MemberJoined(each) for each in servers], 5.0)
+    lb.handle_timeout({}, 5.0)
+    for each in servers:
+        if each.name in names:
+            rig.fail(each.name)
+            each.become(MemberStatus.FAILED, at)
+            lb.observe([MemberFailed(each)], at)
+    return rig, lb
+
+
+def test_who_lost_most_of_the_cluster_removes_nobody_for_five_minutes():
+    rig, lb = crashed("n1", "n2", "n3")
+    refused = {(name, "web", ""): Health.REFUSED for name in ("n1", "n2")} | {("n3", "web", ""): Health.UP}
+    for now in (rig.now + 1.0, rig.now + 200.0):
+        rig.node.swim.last_heard = now
+        assert lb.handle_timeout(refused, now) is None
+        assert "minority" in str(lb.state)
+    for now in (rig.now + 400.0, rig.now + 402.0):
+        rig.node.swim.last_heard = now
+        lb.handle_timeout(refused, now)
+    assert members(lb.plan) == ["n3"]
+
+
+def test_a_successor_is_alive_at_the_same_address_and_port():
+    rig, lb = crashed("n1", "n2", "n3")
+    rig.hear(alive("web-9", addr=host("n1")))
+    rig.hear(alive("web-8", addr=host("n2"), port=PORT + 1))  # behind the ports of one host
+    rig.hear(alive("web-7", addr=host("n3")))
+    rig.suspect("web-7")
+    answering = {(name, "web", ""): Health.UP for name in ("n1", "n2", "n3")}
+    step = lb.handle_timeout(answering, rig.now)
+    assert [(change.member, change.successor) for change in step.decision.changes] == [("n1", "web-9")]
+
+
+def test_the_services_of_a_member_are_those_that_it_announces_for_this_balancer():
+    rig, lb = Rig(members=("a",)), reconciler()
+    assert lb.services_of("a") is None
+    lb.begin(rig.node, rig.now)
+    for incarnation, (tags, services) in enumerate(
+        [
+            ({"role": "backend", "port": "80"}, {"web"}),
+            ({"out.web": "80", "svc.api": "81"}, {"web"}),
+            ({"role": "shop", "port": "80"}, set()),
+            ({"svc.web": "a typo"}, None),
+        ],
+        2,
+    ):
+        rig.retag("a", incarnation, **tags)
+        assert lb.services_of("a") == services
+    assert lb.services_of("b") is None

@@ -1,0 +1,270 @@
+"""The rules of `lb.policy.rules` hold at every decision, whatever happened before it."""
+
+from math import inf
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gossip.serf.members import MemberStatus
+from lb.policy.decision import Reason, Topic
+from lb.policy.health import Health
+from lb.policy.plan import PlanConfig, make_plan
+from lb.policy.rules import AGREED_FOR, CHECK_TIME, STOP_TIME
+from lb.policy.server_set import SLOW_RECHECK, SettleConfig
+from tests.unit.lb.policy.harness import ALIVE, FAILED, LEAVING, LEFT, Balancer, claim
+
+QUIET = SettleConfig().quiet
+BY_FAILURE = (Reason.FAILED, Reason.ABSENT)
+DOWN = (Health.DOWN, Health.REFUSED)
+EPSILON = 1e-6
+MEMBERS = [f"web-{i}" for i in range(6)]
+SOME = st.sets(st.sampled_from(MEMBERS))
+PORTS = st.integers(0, 4)  # fewer than members: addresses are reused
+STEPS = st.one_of(
+    st.tuples(
+        st.just("see"),
+        st.sampled_from(MEMBERS),
+        st.sampled_from([ALIVE, ALIVE, LEAVING, LEFT, FAILED, FAILED]),
+        PORTS,
+    ),
+    st.tuples(st.just("withdraw"), st.sampled_from(MEMBERS)),
+    st.tuples(st.just("suspect"), SOME),
+    st.tuples(st.just("up"), st.one_of(st.none(), SOME)),
+    st.tuples(st.just("word"), SOME, st.sampled_from([Health.UNKNOWN, Health.UNCHECKED, None])),
+    st.tuples(st.just("answer"), st.sets(PORTS)),
+    st.tuples(st.just("dark"), SOME),
+    st.tuples(st.just("mute"), SOME),
+    st.tuples(st.just("drain"), SOME),
+    st.tuples(st.just("lose"), st.sampled_from([0, 4, 5])),
+    st.tuples(st.just("succeed"), SOME),
+    st.tuples(st.just("be alone")),
+    st.tuples(st.just("hear")),
+    st.tuples(st.just("advance"), st.sampled_from([0.1, 0.3, 0.7, 1.0, 2.5, 6.0, 31.0])),
+)
+STORIES = st.lists(STEPS, min_size=8, max_size=40)
+
+
+class Watched(Balancer):
+    """A balancer that judges each of its looks by a second, simpler account of the world."""
+
+    def __init__(self, seeded=()):
+        self.asked = dict.fromkeys(seeded, True)
+        self.agreed = {}  # missing servers -> HAProxy's words since nobody has contradicted, and since when
+        self.listed_at = {}
+        self.left_at = {}
+        super().__init__()
+        if seeded:
+            self.statuses |= dict.fromkeys(seeded, MemberStatus.NONE)
+            self.set.seed([claim(member) for member in seeded], self.now)
+            self.poll()
+
+    def tell(self, member, status, asked):
+        if self.statuses.get(member) is FAILED and status is LEAVING:
+            return  # gossip does not say that
+        is_gone = status is LEFT or (status is ALIVE and asked is None)
+        self.left_at[member] = self.now if is_gone else -inf
+        if status is ALIVE:
+            self.asked[member] = asked is not None
+            self.successors = {m: heir for m, heir in self.successors.items() if m != member}
+        self.see(member, status, asked)
+
+    def do(self, step):
+        match step:
+            case ("see", member, status, port):
+                self.tell(member, status, claim(member, port + 1))
+            case ("withdraw", member):
+                self.tell(member, ALIVE, None)
+            case ("suspect", members):
+                self.suspects = {m for m in members if self.statuses.get(m) in (ALIVE, LEAVING)}
+            case ("up", up):
+                self.up = up
+            case ("word", members, word):
+                self.healths = dict.fromkeys(members, word) if word else {}
+            case ("answer", ports):
+                self.answering = {("10.0.0.1", port + 1) for port in ports}
+            case ("dark", members):
+                self.dark = members
+            case ("mute", members):
+                self.mute = members
+            case ("drain", members):
+                self.drained = dict.fromkeys(members, int(self.now))
+            case ("lose", members):
+                self.lost = members
+            case ("succeed", members):
+                self.successors = {m: "db-1" for m in members if self.statuses.get(m) in (FAILED, LEFT)}
+            case ("be alone",):
+                self.others = 0
+            case ("hear",):
+                self.others = 3
+            case ("advance", seconds):
+                self.advance(seconds)
+
+    def poll(self):
+        before = {line.member: line for line in self.set.lines}
+        self.hear_haproxy(before)
+        known = len(self.decisions)
+        super().poll()
+        after = {line.member: line for line in self.set.lines}
+        places = [line.place for line in after.values()]
+        assert len(set(places)) == len(places), "one address, one server"
+        for member, line in after.items():
+            if member not in before or before[member].place != line.place:
+                self.listed_at[member] = self.now
+        self.check_last(before, after)
+        self.check_drains(after)
+        for _, decision in self.decisions[known:]:
+            for change in decision.changes:
+                self.check_change(change, before, after)
+
+    def verdict(self, member):
+        """HAProxy's word; a server that answers no request is DOWN though its checks pass."""
+        word = self.word_on(member)
+        return Health.DOWN if member in self.mute and word is not Health.REFUSED else word
+
+    def hear_haproxy(self, servers):
+        is_cut_off = self.lost > self.others + 1 or not self.others
+        for member in MEMBERS:
+            is_missing = self.statuses.get(member) in (FAILED, MemberStatus.NONE) and member in servers
+            if not is_missing or is_cut_off or self.verdict(member) in (Health.UP, Health.UNKNOWN):
+                self.agreed.pop(member, None)
+            else:
+                self.agreed.setdefault(member, self.now)
+
+    def serves(self, member):
+        """Whether requests are answered there, as far as anybody can know."""
+        word = self.verdict(member)
+        if word in (Health.UP, *DOWN):
+            return word is Health.UP
+        is_heard = self.statuses[member] in (ALIVE, LEAVING, LEFT) and member not in self.suspects
+        is_checked = word is Health.UNCHECKED or self.now >= self.listed_at.get(member, 0.0) + CHECK_TIME
+        return is_heard and is_checked
+
+    def check_last(self, before, after):
+        """The invariant above all: where somebody answers, somebody who answers gets the requests."""
+        heirs = {line.place for member, line in after.items() if before.get(member) != line}
+        # One that has just left is about to stop: it is no better than one that HAProxy has not checked yet.
+        has_unchecked = any(self.verdict(each) is Health.UNKNOWN for each in after.keys() - self.draining)
+        able = [
+            member
+            for member, line in before.items()
+            if self.verdict(member) is Health.UP
+            if not (self.statuses[member] is not ALIVE and member in self.successors)
+            if line.place not in heirs
+            if not (has_unchecked and self.now < self.left_at.get(member, -inf) + STOP_TIME)
+        ]
+        serving = [member for member in after if member not in self.draining and self.serves(member)]
+        assert serving or not able, f"{able} could answer"
+
+    def check_drains(self, after):
+        for member in self.draining:
+            assert member in after
+            is_wanted = self.statuses[member] in (ALIVE, FAILED, MemberStatus.NONE) and self.asked[member]
+            assert not is_wanted or member in self.drained or member in self.mute
+
+    def check_change(self, change, before, after):
+        member, status = change.member, self.statuses[change.member]
+        match change.reason:
+            case Reason.ARRIVED | Reason.CHANGED:
+                assert status is ALIVE
+                line, old = after[member], before.get(member, after[member])
+                is_safe = self.verdict(member) in DOWN or (line.host, line.port) in self.answering
+                assert line.place == old.place or is_safe, "no move to where nobody answers"
+            case Reason.LEFT:
+                assert status is LEFT
+            case Reason.WITHDRAWN:
+                assert status is ALIVE
+                assert not self.asked[member]
+            case Reason.REPLACED:
+                is_taken = before[member].place in {line.place for line in after.values()}
+                assert is_taken or (member in self.successors and status is not ALIVE)
+            case _:
+                assert status in (FAILED, MemberStatus.NONE)
+                assert self.now >= self.agreed[member] + AGREED_FOR[self.verdict(member)] - EPSILON
+                assert any(self.serves(each) for each in after), "the last servers stay"
+
+    def calm_down(self):
+        self.others = 3
+        self.suspects, self.mute, self.dark = set(), set(), set()
+        self.up, self.healths, self.drained, self.lost, self.successors = None, {}, {}, 0, {}
+        self.answering = {("10.0.0.1", port) for port in range(10)}
+        self.advance(5.0)
+        self.now += max(AGREED_FOR.values())  # a late look is a look
+        self.poll()
+        self.advance(5.0)
+
+
+def play(steps, seeded=()):
+    lb = Watched(seeded)
+    for i, member in enumerate(MEMBERS[:5] if not seeded else ()):
+        lb.tell(member, ALIVE, claim(member, i + 1))
+    lb.advance(3.0)
+    for step in steps:
+        lb.do(step)
+        lb.poll()
+    return lb
+
+
+@given(STORIES, st.sampled_from([(), tuple(MEMBERS[1:4])]))
+def test_every_decision_keeps_the_rules(steps, seeded):
+    play(steps, seeded)
+
+
+@given(STORIES, st.sampled_from([(), tuple(MEMBERS[1:4])]))
+def test_when_the_trouble_is_over_all_alive_members_are_in_and_no_other_but_the_last_ones(steps, seeded):
+    lb = play(steps, seeded)
+    lb.calm_down()
+    alive = {m for m, status in lb.statuses.items() if status is ALIVE and lb.asked[m]}
+    servers = set(lb.servers)
+    disputed = {note.member for note in lb.notes if note.topic is Topic.DISPUTED}
+    held = {note.member for note in lb.notes if note.topic is Topic.HELD}
+    leaving = {m for m in servers if lb.statuses[m] is LEAVING}
+    waiting = lb.draining if held else set()  # they answer, and may be needed when the last one has gone
+    assert alive - disputed <= servers <= alive | held | leaving | waiting
+    assert not held or not (servers & alive)
+    assert not lb.draining & alive
+
+
+@given(STORIES)
+def test_who_left_is_out_after_a_second_whatever_else_is_wrong(steps):
+    lb = play(steps)
+    lb.advance(2 * QUIET + SLOW_RECHECK)
+    gone = [m for m in lb.servers if lb.statuses[m] is LEFT or (lb.statuses[m] is ALIVE and not lb.asked[m])]
+    assert len(set(gone) - lb.draining) <= 1, "only the last one serves on"
+    recent = {m for m in gone if m in lb.draining}  # one that is short of servers waits for them to be back
+    assert not any(lb.word_on(member) in DOWN for member in set(gone) - recent)
+
+
+@given(STORIES)
+def test_nobody_is_removed_by_failure_while_cut_off(steps):
+    lb = Watched(tuple(MEMBERS[1:]))
+    lb.others = 0
+    lb.decisions.clear()
+    for step in steps:
+        if step[0] != "hear":
+            lb.do(step)
+    lb.now += 100.0
+    lb.poll()
+    lb.advance(5.0)
+    assert not any(change.reason in BY_FAILURE for _, d in lb.decisions for change in d.changes)
+
+
+STORY = st.lists(st.sampled_from([ALIVE, FAILED, ALIVE, LEFT]), min_size=1, max_size=5)
+
+
+@given(st.lists(STORY, min_size=1, max_size=5), st.randoms(), st.randoms())
+def test_two_balancers_that_hear_the_same_in_any_order_write_the_same(stories, first, second):
+    plans = []
+    for rng in (first, second):
+        lb = Watched()
+        lb.tell("web-99", ALIVE, claim("web-99"))  # somebody is always there: nobody is the last
+        todo = {f"web-{i}": list(story) for i, story in enumerate(stories, 1)}
+        while todo:
+            member = rng.choice(sorted(todo))
+            lb.tell(member, todo[member].pop(0), claim(member))
+            if not todo[member]:
+                del todo[member]
+            lb.advance(rng.choice([0.0, 0.1, 0.9, 3.0]))
+        lb.calm_down()
+        plans.append(make_plan(lb.set.lines, PlanConfig()).plan)
+    assert plans[0] == plans[1]
+    assert plans[0].digest == plans[1].digest

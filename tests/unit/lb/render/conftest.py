@@ -1,0 +1,5 @@
+"""A few rendering tests confirm their result with a real HAProxy."""
+
+from tests.integration.lb.conftest import site
+
+__all__ = ["site"]

@@ -1,0 +1,192 @@
+"""A person's haproxy.cfg takes servers: his lines stay, and HAProxy accepts the result."""
+
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
+
+from gossip.errors import ConfigError
+from lb.haproxy.config.managed_block import without_marked
+from lb.haproxy.config.parser import DIGEST_VARIABLE, embedded_digest, file_digest, is_ours
+from lb.haproxy.render.managed_block_renderer import MarkedRenderer
+from lb.haproxy.render.renderer import RenderConfig
+from lb.policy.plan import Plan, PlanConfig, Registration, make_plan
+from tests.unit.lb.render.sample_configs import DEFAULTS, ORDINARY, plan, rendered
+
+lines_of_people = st.sampled_from(
+    [
+        *(
+            "",
+            "# a comment",
+            "\t",
+            "    balance first",
+            "\tserver own 10.9.9.9:80",
+            "    mode tcp",
+            "retries 1",
+        ),
+        *(
+            ".if defined(X)",
+            ".endif",
+            "backend other",
+            "defaults",
+            "frontend f",
+            "global",
+            "listen l",
+            "\xe9\x80",
+        ),
+        *(
+            "    http-request deny if TRUE",
+            "    default-server check",
+            "option httpchk",
+            "    cookie S insert",
+        ),
+    ]
+)
+
+
+@given(st.lists(lines_of_people), st.lists(lines_of_people), st.sampled_from(["", "a", "ab"]))
+@example([f"# digest {'5' * 64}"], [], "a")  # copied from a file that was wholly ours
+def test_every_line_of_the_owner_stays_and_a_second_time_changes_nothing(
+    above: list[str], below: list[str], members: str
+) -> None:
+    owners = "".join(f"{line}\n" for line in (*above, "backend nodes", *below)).encode("latin-1")
+    try:
+        renderer = MarkedRenderer(owners, ("nodes",), RenderConfig())
+    except ConfigError as error:
+        assert "begins inside an .if block" in str(error)  # noqa: PT017
+        return
+    content = renderer.render(plan(*members)).content
+    assert without_marked(content) == owners
+    assert renderer.inspect(content, plan(*members)) == ()
+    again = MarkedRenderer(content, ("nodes",), RenderConfig())
+    assert again.render(plan(*members)).content == content
+
+
+def verdict(text: str, folder: Path) -> str:
+    """Return what HAProxy says about a file, "" if it accepts it without a word."""
+    path = folder / "haproxy.cfg"
+    path.write_text(
+        text.replace("/run/haproxy", str(folder)).replace("/var/lib/gossip-lb/server-state", "/dev/null")
+    )
+    done = subprocess.run(["haproxy", "-c", "-q", "-f", path], capture_output=True, text=True, check=False)
+    return done.stderr
+
+
+HEAD = f"global\n    zero-warning\n{DEFAULTS}"
+FRONTEND = "frontend www\n    bind 127.0.0.1:8080\n    default_backend nodes\n"
+
+
+@pytest.mark.haproxy
+@pytest.mark.parametrize(
+    "text",
+    [
+        ORDINARY,
+        ORDINARY.replace("global\n\tmaxconn 2000\n", ""),
+        f"{HEAD}listen nodes\n    bind 127.0.0.1:8080\n",
+        f"{HEAD}{FRONTEND}backend nodes\n    mode tcp\n".replace(
+            "default_backend", "mode tcp\n    default_backend"
+        ),
+        f"{HEAD}{FRONTEND}backend nodes\n    tcp-request content accept\n    http-request deny if FALSE\n"
+        "    redirect location / if FALSE\n    use-server own if FALSE\n    server own 10.9.9.9:80\n",
+        f"{HEAD}{FRONTEND}backend nodes\n.if defined(X)\n    http-request deny\n    balance first\n.endif\n",
+        f"{HEAD}{FRONTEND}backend nodes\n    acl idempotent method GET\n    cookie S insert\n",
+        f"{HEAD}{FRONTEND}backend nodes\n    server-template t 2 10.0.0.77:80 check\n",
+        f"{HEAD}{FRONTEND}backend nodes\n    retry-on none\n    default-server inter 3s fall 5 no-check\n",
+        f"{HEAD}{FRONTEND}backend nodes\n    option httpchk\n".replace("\n", "\r\n"),
+    ],
+)
+def test_haproxy_accepts_ordinary_files_without_a_warning(text: str, tmp_path: Path) -> None:
+    assert verdict(text, tmp_path) == ""
+    assert verdict(rendered(text, "web-1", "web-2"), tmp_path) == ""
+
+
+def servers(text: str, *members: str) -> list[str]:
+    return re.findall(r"^ *server (.+)", rendered(text, *members), re.MULTILINE)
+
+
+def test_a_backend_with_cookies_has_one_for_each_server() -> None:
+    [line] = servers(ORDINARY.replace("balance", "cookie S insert\n    balance"), "web-1")
+    assert line.endswith("check cookie web-1")
+    [line] = servers(ORDINARY.replace("balance", "cookie S insert dynamic\n    balance"), "web-1")
+    assert "cookie" not in line
+
+
+def test_servers_weigh_as_much_as_the_owners_unless_members_have_weights() -> None:
+    assert "weight" not in servers(ORDINARY, "web-1")[0]
+    renderer = MarkedRenderer(ORDINARY.encode(), ("nodes",), RenderConfig(), has_weights=True)
+    assert b" weight 100 " in renderer.render(plan("web-1")).content
+
+
+def test_where_the_owner_has_a_line_for_an_address_his_line_serves() -> None:
+    own = ORDINARY.replace("\n# the end", "    server mine 10.0.0.1:3000\n\n# the end")
+    assert [line.split()[0] for line in servers(own, "web-1", "web-2")] == ["mine", "web-2"]
+    claim = Registration("nodes", "web-1", "10.0.0.1", 3000, 100)
+    config = PlanConfig(backends=("nodes",), static_servers={claim.place: "mine"})
+    assert [server.name for server in make_plan([claim], config).plan.servers] == ["mine"]
+
+
+def test_several_backends_have_a_part_each() -> None:
+    text = f"{ORDINARY}backend api\n"
+    renderer = MarkedRenderer(text.encode(), ("nodes", "api"), RenderConfig())
+    config = PlanConfig(backends=("nodes", "api"))
+    claims = [Registration("api", "a", "10.0.0.1", 1, 1), Registration("nodes", "n", "10.0.0.2", 1, 1)]
+    nodes, api = renderer.render(make_plan(claims, config).plan).content.decode().split("backend api")
+    assert "server n " in nodes
+    assert "server a " in api
+
+
+def test_another_file_than_the_owners_is_not_accepted() -> None:
+    renderer = MarkedRenderer(ORDINARY.encode(), ("nodes",), RenderConfig())
+    content = renderer.render(plan("web-1")).content
+    assert renderer.inspect(content.replace(b"maxconn", b"maxcon"), plan("web-1"))
+    assert renderer.inspect(content.replace(b"10.0.0.1", b"10.0.0.9"), plan("web-1"))
+
+
+def test_only_a_result_that_is_wholly_ours_says_so() -> None:
+    shared = MarkedRenderer(ORDINARY.encode(), ("nodes",), RenderConfig()).render(Plan(()))
+    whole = MarkedRenderer(ORDINARY.encode(), ("nodes",), RenderConfig(), variable=DIGEST_VARIABLE).render(
+        Plan(())
+    )
+    assert not is_ours(shared.content)
+    assert embedded_digest(shared.content) == file_digest(shared.content) == shared.digest
+    assert is_ours(whole.content)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "words"),
+    [
+        ("\nbackend nodes", "\nbackend api", "there is no backend 'nodes': the file has api"),
+        ("\nbackend nodes", "\nresolvers dns", "the file has none"),
+        (
+            "\nbackend nodes",
+            "\n.if defined(X)\nbackend nodes",
+            r"line 16: 'backend nodes' begins inside an .if block",
+        ),
+        (
+            "maxconn 2000",
+            "stats socket /run/haproxy/admin.sock",
+            "line 3: the socket .* add 'level admin' to it",
+        ),
+        ("maxconn 2000", f"setenv LB_DIGEST {'0' * 64}", "remove it"),
+    ],
+)
+def test_a_file_that_cannot_take_servers_is_refused_with_what_to_do(old: str, new: str, words: str) -> None:
+    with pytest.raises(ConfigError, match=words):
+        rendered(ORDINARY.replace(old, new, 1))
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        *("unix@/run/haproxy/admin.sock", '"/run/haproxy/admin.sock"', "/run/b.sock,/run/haproxy/admin.sock"),
+        *('"${RUN-/run/haproxy}/admin.sock"', "/run/haproxy/admin\\.sock"),
+    ],
+)
+def test_the_owners_socket_for_commands_is_used(path: str) -> None:
+    text = ORDINARY.replace(
+        "maxconn 2000", f"stats socket /run/o.sock\n\tstats socket {path} mode 600 level admin"
+    )
+    assert rendered(text).count("stats socket") == 2

@@ -1,0 +1,151 @@
+"""Real HAProxy routes every spelling of a request as an independent model of the route table does."""
+
+import re
+import socket
+import subprocess
+import time
+from contextlib import suppress
+from hashlib import sha1
+from urllib.parse import unquote_to_bytes
+
+import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+from lb.config_loader import load_lb_config
+from lb.haproxy.render.renderer import Renderer, default_template
+from lb.haproxy.render.routes import MAX_PARENT_SEGMENTS
+from lb.policy.plan import make_plan
+from tests.support.paths import ROOT
+from tests.support.real_haproxy import HOST, free_port
+
+pytestmark = pytest.mark.haproxy
+
+HOSTS = ("a.example", "x.a.example", "*.a.example", "*.example", "*")
+PATHS = ("/api", "/api/v2", "/caf%c3%a9", "/a%2Fb", "/a%20b", "/a+b", "/100%25", "/api%3Bx")
+ROUTES = [*(host + path for host in HOSTS for path in PATHS), "a.example", "*.a.example", "*"]
+TABLE = {route: f"b{number}" for number, route in enumerate(ROUTES)}
+TEMPLATES = {
+    "built-in": default_template(),
+    "released": (ROOT / "tests" / "compat/files/template-432d58f.j2").read_text(),
+}
+
+
+@pytest.fixture(scope="module", params=TEMPLATES)
+def haproxy(request, tmp_path_factory):
+    """Yield the template's name and HAProxy's port. Backends reply with their name and a hash of the URL."""
+    directory, port = tmp_path_factory.mktemp("routes"), free_port()
+    flags = {"routes": TABLE, "listen": (f"{HOST}:{port}",), "stats_bind": ""}
+    files = {"admin_socket": f"{directory}/a.sock", "state_file": f"{directory}/state"}
+    config = load_lb_config(flags | files, None, {})
+    rendered = Renderer(config.render, TEMPLATES[request.param]).render(make_plan([], config.plan()).plan)
+    reply = rb'\g<0>\n    http-request return status 200 hdr reply "%[be_name] %[url,sha1,hex]" if TRUE'
+    (directory / "haproxy.cfg").write_bytes(re.sub(rb"(?m)^backend .*", reply, rendered.content))
+    (directory / "state").write_text("1\n")
+    with subprocess.Popen(["haproxy", "-db", "-f", directory / "haproxy.cfg"]) as process:
+        try:
+            for _ in range(2000):
+                assert process.poll() is None
+                with suppress(ConnectionRefusedError), socket.create_connection((HOST, port)):
+                    break
+                time.sleep(0.01)
+            yield request.param, port
+        finally:
+            process.kill()
+
+
+def reply_to(port, host, target):
+    """Return the reply of the backend, or the status code if no backend replied."""
+    with socket.create_connection((HOST, port), timeout=20) as connection, connection.makefile() as stream:
+        connection.sendall(f"GET {target} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
+        response = stream.read()
+    found = re.search(r"(?m)^reply: (.*)", response)
+    return found[1] if found else response.split()[1]
+
+
+def reply_of(route, target):
+    return f"{TABLE[route]} {sha1(target.encode()).hexdigest().upper()}"
+
+
+def segments_of(path):
+    segments = []
+    for raw in path.partition("?")[0].split("/"):
+        segment = unquote_to_bytes(raw.partition(";")[0])
+        if re.search("%(?![0-9A-Fa-f]{2})", raw.partition(";")[0]):
+            segments.append(None)  # a segment with an invalid escape equals no segment of a route
+        elif segment == b"..":
+            del segments[-1:]
+        elif segment not in (b"", b"."):
+            segments.append(segment)
+    return segments
+
+
+def expected_route(host, target):
+    host, segments = host.partition(":")[0].lower().rstrip("."), segments_of(target)
+    matches = []
+    for route in ROUTES:
+        pattern, _, path = route.partition("/")
+        prefix = segments_of(path)
+        is_for_host = host.endswith(pattern[1:]) if pattern.startswith("*") else host == pattern
+        if is_for_host and segments[: len(prefix)] == prefix:
+            matches.append((host == pattern, len(pattern), len(prefix), route))
+    return max(matches)[-1]
+
+
+SEGMENTS = st.sampled_from(
+    [
+        *(
+            "api",
+            "%61pi",
+            "%2561pi",
+            "API",
+            "apis",
+            "api;jsessionid=1",
+            "api%3bx",
+            "api%2Fv2",
+            "api%00",
+            "v2",
+        ),
+        *(
+            "caf%C3%A9",
+            "caf%c3%A9",
+            "a%2fb",
+            "a%252Fb",
+            "a%20b",
+            "a+b",
+            "a%2Bb",
+            "100%25",
+            "100%",
+            "%%",
+            "%0a",
+        ),
+        *("", ".", "..", "%2e%2E", ".%2e", "..;x", "...", "..x", "%252e%252e", "..%2F", ";"),
+    ]
+)
+
+
+@settings(max_examples=300, deadline=None)
+@given(
+    host=st.sampled_from(
+        ["a.example", "A.Example.:8080", "x.a.example", "z.y.a.example", "ba.example", "example", "[::1]:80"]
+    ),
+    segments=st.lists(SEGMENTS, min_size=1, max_size=7),
+    query=st.sampled_from(["", "?/../api"]),
+)
+@example(host="a.example", segments=["api", "..", "x"], query="")
+@example(host="a.example", segments=["", "api"], query="")
+@example(host="a.example", segments=["api", "%41" * 4500], query="")
+@example(host="a.example", segments=["api", "%" * 14000, "..", "..", "x"], query="")
+@example(host="a.example", segments=["api;" + "%" * 14000, "v2"], query="")
+def test_request_reaches_the_backend_of_its_route_with_its_path_unchanged(haproxy, host, segments, query):
+    target = "/" + "/".join(segments) + query
+    assert reply_to(haproxy[1], host, target) == reply_of(expected_route(host, target), target)
+
+
+def test_path_with_too_many_parent_segments_matches_no_path_route(haproxy):
+    template, port = haproxy
+    at_limit = "/api" + "/x/.." * MAX_PARENT_SEGMENTS
+    assert reply_to(port, "a.example", at_limit) == reply_of("a.example/api", at_limit)
+    beyond = f"{at_limit}/.."
+    expected = "400" if template == "built-in" else reply_of("a.example", beyond)
+    assert reply_to(port, "a.example", beyond) == expected

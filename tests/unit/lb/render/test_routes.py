@@ -1,0 +1,253 @@
+"""Routes become HAProxy conditions, and a user's text cannot inject anything else into haproxy.cfg."""
+
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+import trio
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+from gossip.errors import ConfigError
+from gossip.serf.members import MemberStatus
+from lb.config_loader import load_lb_config
+from lb.haproxy.render.renderer import RenderConfig, Renderer, default_template, with_routes
+from lb.haproxy.render.routes import (
+    MAX_PATH,
+    MAX_ROUTES,
+    backends_of,
+    parse_route_table,
+    parse_routes,
+)
+from lb.haproxy.render.template_check import rehearse
+from lb.policy.plan import MemberFact, plan_members
+from tests.support.real_haproxy import HOST, Site, web_servers
+
+CONDITION = re.compile(
+    r"(\{ req\.hdr\(host\)\S+ -m (str|end) [a-z0-9_.-]{1,254} \})?"
+    r" ?(\{ var\(txn\.route_path\) -m beg (/([A-Za-z0-9_.~:@+%-]|\\x[0-9A-F]{2})+)+/ \})?"
+)
+HOSTILE = (
+    *("a b", "a\nbackend evil", "a\r", 'a"b', "a'b", "a#b", "a{b", "a}b", "{{ 7 * 7 }}", "${HOME}", "a\\b"),
+    *(
+        "a;b",
+        "a,b",
+        "a=b",
+        "%[env(X)]",
+        "-m",
+        "-f",
+        "-a.example",
+        "a..b",
+        ".a",
+        "",
+        "a\x00",
+        "a\u2028b",
+        "\ud800",
+    ),
+    *(
+        "*example.com",
+        "a.*.com",
+        "a:81",
+        "ftp://a/",
+        "http://",
+        "//a",
+        "[::1]",
+        "a" * 64,
+        "a." * 127 + "a",
+        "ü" * 60,
+        "\u202ea",
+    ),
+)
+SITE = {"shop.example.com": "shop", "shop.example.com/api": "api", "shop.example.com/api/v2": "next"}
+
+
+def parse(table):
+    return parse_routes(table, table.values())
+
+
+def file_for(table):
+    """Return haproxy.cfg for `table`, with servers in each backend."""
+    config = load_lb_config({"routes": [f"{place}={backend}" for place, backend in table.items()]}, None, {})
+    return rehearse(Renderer(config.render), config.plan(), str(config.sockets.admin))
+
+
+@pytest.mark.parametrize("text", HOSTILE, ids=ascii)
+def test_invalid_host_is_rejected_in_one_line(text):
+    with pytest.raises(ConfigError, match=r"^routes: [^\n]+$"):
+        parse({text: "web"})
+
+
+@pytest.mark.parametrize(
+    "path", ["/a b", "/a\n", "/a#", '/"', "/'", "/{", "/a?b", "/%", "/%4", "/a*", "/*/a", "/a;b", "/a\u2028"]
+)
+def test_invalid_path_is_rejected_in_one_line(path):
+    with pytest.raises(ConfigError, match=r"^routes: [^\n]+: a path may have[^\n]+$"):
+        parse({f"a.example{path}": "web"})
+
+
+TEXT = st.text(st.one_of(st.characters(), st.sampled_from("aZ0.-_/*%{}#'\" \n$\\")), max_size=20)
+
+
+FRAGMENTS = st.lists(
+    st.sampled_from(["a", ".", "*", "/", "%2f", "%25", "%32", "%", "é", ":80", "http://", "=", ",", "=web"])
+).map("".join)
+
+
+@given(
+    st.one_of(TEXT, FRAGMENTS).flatmap(lambda text: st.sampled_from([text, [f"{text}=web"], {text: "web"}]))
+)
+@example({"Bücher.example/A%20%23": "web"})
+def test_any_text_is_rejected_with_advice_or_round_trips_and_stays_one_word(value):
+    try:
+        table = parse_route_table(value)
+    except ValueError as error:
+        message = str(error)
+    else:
+        assert parse_route_table(table) == table
+        assert all(CONDITION.fullmatch(route.short_condition) for route in parse(table))
+        return
+    assert message.isprintable()
+    assert "write " in message
+
+
+PLACE = st.from_regex(
+    r"[a-z0-9_]([a-z0-9._-]{0,9}[a-z0-9])?(/[A-Za-z0-9_.~:@+%-]{1,5}){0,2}/?", fullmatch=True
+)
+
+
+@pytest.mark.haproxy
+@settings(max_examples=20, deadline=None)
+@given(
+    table=st.dictionaries(st.one_of(PLACE, TEXT), st.sampled_from(["web", "api"]), min_size=1, max_size=30)
+)
+def test_haproxy_accepts_whatever_is_not_refused(tmp_path_factory, table):
+    accepted = {}
+    for place, backend in table.items():
+        try:
+            parse(accepted | {place: backend})
+        except ConfigError:
+            continue
+        accepted[place] = backend
+    config = RenderConfig(stats_bind=None, admin_socket="/tmp/a.sock")
+    if accepted:
+        config = with_routes(config, parse(accepted))
+    plan = plan_members([], load_lb_config({"backends": ("web", "api")}, None, {}).plan()).plan
+    path = tmp_path_factory.getbasetemp() / "routes.cfg"
+    path.write_bytes(Renderer(config).render(plan).content)
+    done = subprocess.run(["haproxy", "-c", "-f", path], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+
+
+def test_the_order_in_which_routes_are_written_does_not_matter():
+    table = {**SITE, "*": "web", "b.example": "shop", "*/status": "api"}
+    assert file_for(table) == file_for(dict(reversed(table.items())))
+    assert backends_of(table) == ("web", "api", "next", "shop")
+    assert backends_of(SITE) == ("api", "next", "shop")
+
+
+@given(
+    st.sampled_from(["shop.example.com", "*.example.com", "xn--tda.example"]),
+    st.sampled_from(["{}", "http://{}", "HTTPS://{}", "{}:443", "https://{}.:80", " {}"]),
+    st.sampled_from([str.lower, str.upper, lambda host: host.replace("xn--tda", "ü")]),
+    st.sampled_from(["/api/caf%C3%A9", "/api/caf%c3%a9", "/%61pi/café", "//api/./x/../café"]),
+    st.sampled_from(["", "/", "/*", "/**"]),
+    st.sampled_from(["{}=a", "{} = a", '"{}" = "a"', '{{"{}": "a"}}', "{0}=a,\r\n{0}=a"]),
+)
+def test_every_spelling_gives_the_same_route(host, host_form, respell, path, end, entry):
+    text = entry.format(host_form.format(respell(host)) + path + end)
+    assert parse_route_table(text) == {f"{host}/api/caf%C3%A9": "a"}
+
+
+@pytest.mark.parametrize(("text", "route"), [("/api", "*/api"), ("/", "*"), ("/*", "*"), ("*:80/", "*")])
+def test_route_without_a_host_applies_to_every_host(text, route):
+    assert parse_route_table([f"{text}=a"]) == {route: "a"}
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        ["a.example=web", "a.example=api"],
+        "A.example=web,https://a.example/=api",
+        '{"a.example": "web", "a.example": "api"}',
+        {"ü.example/b/": "web", "xn--tda.example/%62": "api"},
+    ],
+)
+def test_route_with_two_backends_is_rejected(value):
+    with pytest.raises(ValueError, match="is given twice, for 'web' and for 'api'"):
+        parse_route_table(value)
+
+
+def test_length_of_a_path_is_limited():
+    assert parse({"/" + "a" * (MAX_PATH - 1): "web"})
+    with pytest.raises(ConfigError, match=f"at most {MAX_PATH}"):
+        parse({"/" + "a" * MAX_PATH: "web"})
+
+
+def test_route_to_an_unknown_backend_is_rejected():
+    with pytest.raises(ConfigError, match="leads to 'nowhere', which is not in backends"):
+        parse_routes({"a.example": "nowhere"}, ("web",))
+
+
+def test_the_number_of_routes_is_limited():
+    table = {f"{number}.example": "web" for number in range(MAX_ROUTES)}
+    assert len(parse(table)) == MAX_ROUTES
+    with pytest.raises(ConfigError, match=f"{MAX_ROUTES + 1} exceed the limit"):
+        parse({**table, "more.example": "web"})
+
+
+def test_a_template_without_routes_refuses_them():
+    config = with_routes(RenderConfig(), parse(SITE))
+    Renderer(config, default_template())
+    with pytest.raises(ConfigError, match="routes have no effect on the template"):
+        Renderer(config, "{{ digest }}")
+
+
+async def answer(site: Site, host: str, path: str = "/") -> str:
+    """Return status and name of the server that answered."""
+    stream = await trio.open_tcp_stream(HOST, site.port)
+    async with stream:
+        await stream.send_all(f"GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
+        head, _, body = b"".join([part async for part in stream]).decode().partition("\r\n\r\n")
+    return f"{head.split()[1]} {body.strip()}"
+
+
+@pytest.mark.haproxy
+@pytest.mark.trio
+@pytest.mark.parametrize("fallback", [None, "web"])
+async def test_each_request_gets_to_the_backend_of_its_host_and_longest_path(
+    site: Site, fallback: str | None
+) -> None:
+    table = {**SITE, "bücher.example": "web", "*/status": "api"} | ({"*": fallback} if fallback else {})
+    file = site.directory / "lb.toml"
+    lines = [f'"{place}" = "{backend}"\n' for place, backend in table.items()]
+    file.write_text(f'[lb]\nbackend_tag = "for"\n[lb.routes]\n{"".join(lines)}')
+    flags = {"listen": (f"{HOST}:{site.port}",), "stats_bind": "", "admin_socket": str(site.sockets.admin)}
+    config = load_lb_config({**flags, "state_file": str(site.sockets.state_file)}, Path(file), {})
+    async with web_servers("shop", "api", "next", "web") as ports:
+        facts = [
+            MemberFact(name, MemberStatus.ALIVE, HOST, {"role": "backend", "port": str(port), "for": name})
+            for name, port in ports.items()
+        ]
+        content = (
+            Renderer(config.render).render(plan_members(facts, config.plan(allow_loopback=True)).plan).content
+        )
+        async with site.running(content):
+            found = {
+                place: await answer(site, *place)
+                for place in (
+                    *(
+                        ("shop.example.com", path)
+                        for path in ("/", "/api", "/api/", "/api/v2?x", "/apis", "/API")
+                    ),
+                    *(("SHOP.example.com.:8080", path) for path in ("/x", "/api/x")),
+                    *(
+                        ("xn--bcher-kva.example", "/"),
+                        ("other.example", "/status"),
+                        ("other.example", "/api"),
+                    ),
+                )
+            }
+    names = [text.removeprefix("200 ") for text in found.values()]
+    assert names[:10] == ["shop", "api", "api", "next", "shop", "shop", "shop", "api", "web", "api"]
+    assert names[10] == (fallback or "404 No route leads from this host and path to a backend.")

@@ -1,0 +1,56 @@
+"""A template is tried with servers before it replaces one that works."""
+
+import pytest
+
+from gossip.errors import ConfigError
+from lb.haproxy.config.parser import configured_servers
+from lb.haproxy.render.renderer import RenderConfig, Renderer, default_template
+from lb.haproxy.render.template_check import HOSTS, rehearse
+from lb.policy.plan import PlanConfig
+
+SOCKET = "/run/haproxy/admin.sock"
+LONG = PlanConfig(backends=("a" * 63, "a" * 62 + "b", "web"))
+
+
+def tried(template: str, config: PlanConfig = LONG) -> bytes:
+    return rehearse(Renderer(RenderConfig(), template), config, SOCKET)
+
+
+def test_each_backend_gets_servers() -> None:
+    found = configured_servers(tried(default_template()))
+    assert len(found) == len(HOSTS) * len(LONG.backends)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "words"),
+    [
+        ("server.address", "server.adress", "has no attribute 'adress'"),
+        ("    balance {{", "{% if backend.servers %}{{ 1 }}{% endif %}    balance {{", "depends on members"),
+        (" check{%", " check ssl{%", "put it into default-server"),
+        (
+            "stats socket",
+            "# stats socket",
+            "add 'stats socket /run/haproxy/admin.sock",
+        ),
+        ("level admin", "level operator", "no socket for commands"),
+        ("{{ config.admin_socket }}", "/run/other.sock", "no socket for commands"),
+    ],
+)
+def test_a_template_that_will_not_work_is_refused(old: str, new: str, words: str) -> None:
+    assert old in default_template()
+    with pytest.raises(ConfigError, match=words):
+        tried(default_template().replace(old, new))
+
+
+@pytest.mark.parametrize(
+    "words",
+    ["cookie {{ server.name }}", "port 81", "track web/x", "backup # the owner's comment"],
+)
+def test_what_each_server_has_of_its_own_may_stand_in_its_line(words: str) -> None:
+    template = default_template().replace(" check{%", f" check {words}{{%")
+    assert words.partition(" ")[0].encode() in tried(template)
+
+
+@pytest.mark.parametrize("path", ["unix@/run/haproxy/admin.sock", '"/run/haproxy/admin.sock"'])
+def test_the_socket_may_be_written_in_other_ways(path: str) -> None:
+    assert tried(default_template().replace("{{ config.admin_socket }}", path))

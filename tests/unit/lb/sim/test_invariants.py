@@ -1,0 +1,161 @@
+"""No request fails while a server that could answer it is up: on drawn sites, and what the rule catches."""
+
+import pytest
+
+from gossip.sim.actions import OperatorCommand, Partition
+from gossip.sim.run import ScenarioRun
+from gossip.sim.scenario import Scenario, read_scenario
+from lb.policy import rules, server_set
+from lb.policy.rules import reason_to_stop
+from lb.sim.availability import AVAILABILITY, AvailabilityCheck, Expectation
+from lb.sim.change_invariants import LAST_SERVER
+from lb.sim.fleet import Balancers
+from lb.sim.generator import generate
+from lb.sim.haproxy import Request
+from lb.sim.roles import BACKEND, BALANCER, CONTAINER_HOST, POOL
+from lb.sim.routing import RIGHT_SERVICE
+from lb.sim.web import Web
+
+SEEDS = range(9)
+FOUND = (17, 26, 122, 160, 203, 282, 365, 754, 835, 970, 1128, 1398, 1679)
+"""Seeds that once broke the promise, or do so without one of the rules."""
+
+
+def play(scenario):
+    trial = ScenarioRun(scenario)
+    balancers = Balancers(trial.cluster)
+    trial.cluster.observers.append(balancers)
+    return trial.run().failure, balancers
+
+
+@pytest.mark.parametrize("seed", [*SEEDS, *FOUND])
+def test_no_request_fails_on_a_drawn_site(seed):
+    failure, balancers = play(generate(seed, 64))
+    assert failure is None, failure.detail
+    assert balancers.counts()["requests"] > 200
+
+
+def test_the_promise_is_broken_where_the_last_server_may_go(monkeypatch):
+    def drain_all(servers, view, _min_backends, _now):
+        stops = {server.key: reason_to_stop(server, view) for server in servers}
+        return {key: reason for key, reason in stops.items() if reason is not None}, frozenset()
+
+    monkeypatch.setattr(server_set, "keep_last", drain_all)
+    failures = [play(generate(seed, 64))[0] for seed in SEEDS]
+    assert {failure.rule for failure in failures if failure} <= {AVAILABILITY, LAST_SERVER}
+    assert AVAILABILITY in {failure.rule for failure in failures if failure}
+
+
+@pytest.mark.parametrize("died_at", [14.2, 2.0], ids=["just now", "and is silent since"])
+def test_no_other_backend_answers_where_a_container_gets_the_address_of_one_that_died(died_at):
+    orders = {12.0: "replace n4 0 0 n1", died_at: "kill n1 30 0"}
+    silence = [Partition(at=died_at, one=("n1",), lasts=25.0)] if died_at < 12.0 else []
+    pools = {"n1": "web", "n2": "web", "n3": "web", "n4": "api"}
+    site = Scenario(
+        nodes=5,
+        start="agreed",
+        seeds=3,
+        duration=30.0,
+        tags={"n0": BALANCER} | {name: BACKEND | {POOL: pool} for name, pool in pools.items()},
+        acts=(*silence, *(OperatorCommand(at=at, what=what) for at, what in sorted(orders.items()))),
+    )
+    failure, _ = play(site)
+    assert failure is None, failure.detail
+
+
+REUSES = {
+    "container, labelled": ("stop-container n2 32768", "start-container n2 32768 admin"),
+    "container, unlabelled": ("stop-container n2 32768", "start-container n2 32768 unlabelled"),
+    "another application on the port": ("switch n1 api 1",),
+    "no agent at the address": ("reuse n1 3 10",),
+}
+
+
+def site_with(orders):
+    acts = [OperatorCommand(at=1.0, what="start-container n2 32768 shop")]
+    acts += [OperatorCommand(at=10.0 + number, what=what) for number, what in enumerate(orders)]
+    tags = {"n0": BALANCER, "n1": BACKEND | {POOL: "web"}, "n2": CONTAINER_HOST}
+    return Scenario(nodes=3, start="agreed", duration=25.0, tags=tags, acts=tuple(acts))
+
+
+@pytest.mark.parametrize("orders", REUSES.values(), ids=REUSES)
+def test_the_last_server_gets_no_requests_after_another_service_took_its_address(orders):
+    failure, _ = play(site_with(orders))
+    assert failure is None, failure.detail
+
+
+@pytest.mark.parametrize("orders", REUSES.values(), ids=REUSES)
+def test_the_routing_invariant_fails_if_the_last_server_is_kept_at_a_reused_address(orders, monkeypatch):
+    for module in (server_set, rules):
+        monkeypatch.setattr(module, "is_abandoned", lambda *_: False)
+    monkeypatch.setattr(server_set.ServerSet, "_find_replaced", lambda *_: {})
+    failure, _ = play(site_with(orders))
+    assert failure.rule == RIGHT_SERVICE
+
+
+def test_who_returns_to_the_file_has_time_to_take_over_from_one_that_is_killed():
+    old, new = Web("n1", "web", 0.0), Web("n2", "web", 9.0)
+    found = {("10.0.0.1", 80): (old, Expectation.WANTED)}
+    promise = AvailabilityCheck("n0", lambda: found)
+    promise.look(0.0)
+    found |= {("10.0.0.2", 80): (new, Expectation.WANTED)}
+    promise.look(9.0)
+    found |= {("10.0.0.1", 80): (old, Expectation.UNKNOWN)}  # its agent restarts
+    promise.look(10.0)
+    found |= {("10.0.0.1", 80): (old, Expectation.WANTED)}
+    promise.look(10.5)
+    del found["10.0.0.2", 80]
+    request = Request(1, "web", 10.6, 0.0, is_repeatable=True, on_end=lambda *_: None)
+    assert not promise.is_broken_by(request, "503: no server", 10.6)
+    request.since = 15.0
+    assert promise.is_broken_by(request, "503: no server", 15.0)
+
+
+def test_a_drawn_site_survives_its_text():
+    for seed in range(50):
+        scenario = generate(seed, 64)
+        assert read_scenario(scenario.text()) == scenario
+
+
+def test_a_site_has_no_more_hosts_than_are_allowed():
+    assert max(generate(seed, 4).nodes for seed in range(50)) == 4
+
+
+def test_who_arrives_while_the_balancer_stops_is_not_expected_to_serve_until_it_is_back():
+    old, new = Web("n1", "web", 0.0), Web("n2", "web", 9.0)
+    found = {("10.0.0.1", 80): (old, Expectation.WANTED)}
+    promise = AvailabilityCheck("n0", lambda: found)
+    promise.look(0.0)
+    found |= {("10.0.0.2", 80): (new, Expectation.WANTED)}
+    promise.look(9.0)
+    del found["10.0.0.1", 80]
+    promise.look(9.5)
+    found |= {("10.0.0.2", 80): (new, Expectation.UNKNOWN)}  # the balancer stops, and never brought it in
+    promise.look(10.0)
+    request = Request(1, "web", 20.0, 0.0, is_repeatable=True, on_end=lambda *_: None)
+    assert not promise.is_broken_by(request, "503: no server", 20.0)
+    found |= {("10.0.0.2", 80): (new, Expectation.WANTED)}
+    promise.look(30.0)
+    request.since = 33.0
+    assert promise.is_broken_by(request, "503: no server", 33.0)
+
+
+@pytest.mark.parametrize(
+    ("cut_off", "lasts", "others"),
+    [(("n2",), 15.0, ("n1",)), (("n2", "n3", "n4", "n5", "n6"), 50.0, ("n1",)), (("n2",), 50.0, ())],
+    ids=["for a short time", "most of the cluster", "the last server"],
+)
+def test_a_server_whose_agent_stays_away_serves_again_after_an_outage_of_the_network(cut_off, lasts, others):
+    healed = 8.0 + lasts
+    acts = [OperatorCommand(at=8.0, what=f"kill-agent {name} 600") for name in cut_off]
+    acts += [Partition(at=8.0, one=cut_off, lasts=lasts)]
+    acts += [OperatorCommand(at=healed + 3.0, what=f"kill {name} 600 0") for name in others]
+    tags = {"n0": BALANCER} | dict.fromkeys(("n2", *others), BACKEND | {POOL: "web"})
+
+    def failed_until(end):
+        site = Scenario(nodes=7, start="agreed", duration=end, tags=tags, acts=tuple(acts))
+        failure, balancers = play(site)
+        assert failure is None, failure.detail
+        return balancers.counts()["failed for lack of a server"]
+
+    assert failed_until(healed + 15.0) == failed_until(healed + 5.0)

@@ -1,0 +1,69 @@
+"""Any value in a variable or a file results in a configuration or in a one-line error."""
+
+import json
+from contextlib import suppress
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gossip.agent.config.settings import AgentConfig
+from gossip.agent.config.sources import load_config
+from gossip.errors import ConfigError
+from gossip.settings.setting import settings_of
+from gossip.toml_writer import toml_text
+from lb.config import LbConfig
+from lb.config_loader import load_lb_config
+from lb.haproxy.render.renderer import RenderConfig
+
+AGENT, BALANCER = settings_of(AgentConfig), settings_of(LbConfig)
+TYPED = st.text() | st.sampled_from(
+    ["", " ", '"', "''", "*", ",", ";", "=", "a=", "[]", "{}", "[", "{", "0x1", "-1", ":", "::", "/"]
+)
+SCALARS = st.none() | st.booleans() | st.integers() | st.integers(min_value=10**300) | st.floats() | TYPED
+ANYTHING = st.recursive(
+    SCALARS,
+    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(TYPED, inner, max_size=3),
+    max_leaves=5,
+)
+
+
+def take_or_refuse(load):
+    """Anything but a configuration or a `ConfigError` is a bug."""
+    with suppress(ConfigError):
+        load()
+
+
+@given(st.sampled_from(sorted(AGENT)), TYPED)
+def test_any_agent_variable_is_accepted_or_rejected_in_one_line(name, text):
+    take_or_refuse(lambda: load_config(environ={f"GOSSIP_{name.upper()}": text}))
+
+
+@given(st.sampled_from(sorted(BALANCER.keys() - {"haproxy"})), TYPED)
+def test_any_lb_variable_is_accepted_or_rejected_in_one_line(name, text):
+    take_or_refuse(lambda: load_lb_config(environ={f"GOSSIP_LB_{name.upper()}": text}))
+
+
+@given(value=ANYTHING)
+def test_any_value_in_an_agent_file_is_accepted_or_rejected_in_one_line(tmp_path_factory, value):
+    folder = tmp_path_factory.getbasetemp()
+    for name, item in AGENT.items():
+        if item.serf_key:
+            (folder / "a.json").write_text(json.dumps({item.serf_key: value}))
+            take_or_refuse(lambda: load_config({}, [folder / "a.json"], {}))
+        try:
+            text = toml_text({name: value})
+        except ValueError:  # TOML has no null
+            continue
+        (folder / "a.toml").write_text(text, "utf-8", "surrogatepass")
+        take_or_refuse(lambda: load_config({}, [folder / "a.toml"], {}))
+
+
+@given(value=ANYTHING)
+def test_any_value_in_an_lb_file_is_accepted_or_rejected_in_one_line(tmp_path_factory, value):
+    path = tmp_path_factory.getbasetemp() / "lb.toml"
+    inside = [f"haproxy.{name}" for name in RenderConfig.__struct_fields__]
+    for name in (*BALANCER, *inside):
+        table, _, key = f"lb.{name}".rpartition(".")
+        with suppress(ValueError):  # TOML has no null
+            path.write_text(f"[{table}]\n{toml_text({key: value})}", "utf-8", "surrogatepass")
+            take_or_refuse(lambda: load_lb_config({}, path, {}))

@@ -1,0 +1,134 @@
+import os
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gossip.errors import ConfigError
+from gossip.safe_read import (
+    MAX_FILE_BYTES,
+    MAX_KEY_PARTS,
+    decode_text,
+    parse_toml,
+    read_bounded,
+    read_text,
+)
+
+
+def refusal(read, *args):
+    with pytest.raises(ConfigError) as caught:
+        read(*args)
+    text = str(caught.value)
+    assert len(text.splitlines()) == 1
+    assert len(text) < 300
+    return text
+
+
+def test_a_table_is_read(tmp_path):
+    path = tmp_path / "x.toml"
+    path.write_text("a = 1\n[b]\nc = 'ü'", "utf-8")
+    assert parse_toml(read_text(path, "file"), str(path)) == {"a": 1, "b": {"c": "ü"}}
+
+
+def test_a_key_of_as_many_parts_as_are_allowed_is_taken():
+    table = parse_toml(".".join(["a"] * MAX_KEY_PARTS) + " = 1", "x")
+    for _ in range(MAX_KEY_PARTS):
+        table = table["a"]
+    assert table == 1
+
+
+@pytest.mark.parametrize(
+    "text", ["a" * 1_000_000, "a." * 60 + "b" * 900_000, '"' * 500_000, "a.b c" * 200_000]
+)
+def test_the_look_for_deep_keys_takes_linear_time(text):
+    with pytest.raises(ConfigError):
+        parse_toml(text, "x")
+
+
+def test_a_file_of_the_longest_size_is_read_and_one_more_byte_is_too_much(tmp_path):
+    path = tmp_path / "x"
+    path.write_bytes(bytes(MAX_FILE_BYTES))
+    assert len(read_bounded(path, "file")) == MAX_FILE_BYTES
+    path.write_bytes(bytes(MAX_FILE_BYTES + 1))
+    assert refusal(read_bounded, path, "file") == f"cannot read file {path}: longer than 1048576 bytes"
+
+
+def test_what_is_no_regular_file_is_refused_at_once(tmp_path):
+    os.mkfifo(tmp_path / "pipe")
+    for path in ("/dev/zero", tmp_path / "pipe"):
+        assert refusal(read_bounded, path, "file") == f"cannot read file {path}: not a regular file"
+    assert refusal(read_bounded, tmp_path, "file") == f"cannot read file {tmp_path}: is a directory"
+
+
+@pytest.mark.parametrize(
+    ("path", "reason"), [("/none", "no such file or directory"), ("a\0b", "a null byte in the path")]
+)
+def test_what_cannot_be_opened_says_why(path, reason):
+    assert refusal(read_bounded, path, "file").endswith(reason)
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        ("a = ", "invalid value (at end of document)"),
+        ("a =\u00a01", "invalid value (at line 1, column 4): found no-break space"),
+        ("a = “x”", "invalid value (at line 1, column 5): found left double quotation mark"),
+        ("a = 1\n; b = 2", "invalid statement (at line 2, column 1): found ';'"),
+        ("a = secret", "invalid value (at line 1, column 5)"),
+        ("a = " + "[" * 100_000 + "]" * 100_000, "nested too deeply"),
+        ("a = " + "{a=" * 5_000 + "1" + "}" * 5_000, "nested too deeply"),
+        (".".join(["a"] * 200_000) + " = 1", "nested too deeply"),
+        ("a = {" + " . ".join(["'a b'"] * 65) + " = 1}", "nested too deeply"),
+        ("a = " + "9" * 5_000, "a number has too many digits"),
+    ],
+)
+def test_what_is_not_toml_is_one_line(text, reason):
+    assert refusal(parse_toml, text, "x.toml") == f"x.toml is not valid TOML: {reason}"
+
+
+TEXT = "# Größe\na = 'ü'\n[b]\nc = 1\n"
+SAVED = {
+    "UTF-8 with a mark": TEXT.encode("utf-8-sig"),
+    "UTF-16 of Windows": b"\xff\xfe" + TEXT.encode("utf-16-le"),
+    "UTF-16, the other order": b"\xfe\xff" + TEXT.encode("utf-16-be"),
+    "UTF-16 without a mark": TEXT.encode("utf-16-le"),
+    "UTF-16, the other order, without a mark": TEXT.encode("utf-16-be"),
+    "UTF-32": TEXT.encode("utf-32"),
+    "line ends of Windows": TEXT.replace("\n", "\r\n").encode(),
+    "line ends of an old Mac": TEXT.replace("\n", "\r").encode(),
+    "all at once": TEXT.replace("\n", "\r\n").encode("utf-16"),
+    "two joined files, each with a mark": b"".join(
+        part.encode("utf-8-sig") for part in TEXT.splitlines(keepends=True)
+    ),
+}
+
+
+@pytest.mark.parametrize("saved", SAVED.values(), ids=SAVED)
+def test_a_text_is_the_same_however_an_editor_saves_it(tmp_path, saved):
+    path = tmp_path / "x.toml"
+    path.write_bytes(saved)
+    assert read_text(path, "file") == TEXT
+
+
+@given(
+    st.text(st.characters(exclude_characters="\0\r\ufeff", codec="utf-8")),
+    st.sampled_from(["utf-8", "utf-8-sig", "utf-16", "utf-32"]),
+    st.sampled_from(["\n", "\r\n", "\r"]),
+)
+def test_no_text_is_changed_by_any_encoding_with_a_mark(text, encoding, line_end):
+    assert decode_text(text.replace("\n", line_end).encode(encoding)) == text
+
+
+def test_an_old_code_page_is_named_with_the_line_and_what_to_do(tmp_path):
+    path = tmp_path / "x.toml"
+    path.write_bytes("a = 1\nb = 'é'".encode("cp1252"))
+    reason = "it is not UTF-8 text: byte 0xe9 in line 2 (save it as UTF-8)"
+    assert refusal(read_text, path, "file") == f"cannot read file {path}: {reason}"
+
+
+@given(st.binary())
+def test_any_bytes_are_a_text_or_a_value_error(data):
+    try:
+        decode_text(data)
+    except ValueError as error:
+        assert "save it as UTF-8" in str(error)  # noqa: PT017 - either outcome is right
