@@ -1,4 +1,8 @@
-"""The handle of a running agent, for code in the same process."""
+"""`Agent`: the interface to a running agent for code in the same process.
+
+The first group of methods is for programs that embed an agent. The second group is for the agent's own
+components, such as the IPC server and the background tasks. `gossip.agent.service` creates and runs it.
+"""
 
 import logging
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -39,10 +43,10 @@ log = logging.getLogger("gossip.agent")
 
 
 class Sections(Protocol):
-    """The HTTP site, for parts beside the agent that add to it, such as a balancer."""
+    """The agent's HTTP server, as seen by components that add a section to it, such as a load balancer."""
 
     address: str
-    """Where it listens: ``host:port``."""
+    """The listening address, as ``host:port``."""
 
     def add(
         self,
@@ -50,10 +54,14 @@ class Sections(Protocol):
         read: Callable[[], Awaitable[object]],
         collect: "Callable[[], Awaitable[Iterable[Family]]]",
     ) -> None:
-        """Show what `read` returns under ``/v1/<name>`` and on the page, and add the metrics of `collect`."""
+        """Add a section to the API, the dashboard and the metrics.
+
+        The result of `read` is served at ``/v1/<name>`` and shown on the dashboard. The metrics that
+        `collect` returns are added to ``/metrics``.
+        """
 
     def wake(self) -> None:
-        """Tell open pages that something has changed."""
+        """Notify open dashboards that something has changed."""
 
 
 class Agent:
@@ -67,23 +75,27 @@ class Agent:
         flight_recorder: "FlightRecorder | None" = None,
         environ: Mapping[str, str] | None = None,
     ) -> None:
-        """Make the handle of `driver`'s node; `environ` names the supervisor to notify, if there is one."""
+        """Wrap the node that `driver` runs.
+
+        `environ` names the service manager to notify, if there is one.
+        """
         self.config = config
         self.driver = driver
         self.ring = ring
         self.flight_recorder = flight_recorder
         self.environ = environ or {}
-        self.routes: Routes = flight_recorder.routes if flight_recorder else {}  # of the control socket
-        self.site: Sections | None = None  # the page, API and metrics, if there is a setting `http`
+        # served on the control socket
+        self.routes: Routes = flight_recorder.routes if flight_recorder else {}
+        self.site: Sections | None = None  # the dashboard, API and metrics; None unless `http` is set
         self.queries = QueryRouter(driver)
         self.cases = MemberHistory()
         self.keys = Keys(driver, self.queries, config, saved_keyring_path(self.environ))
-        self.event_scripts: EventScripts | None = None  # until the first handler is configured
+        self.event_scripts: EventScripts | None = None  # None until the first handler is configured
         self._has_handlers = trio.Event()
         self._use_handlers(config.event_handlers, known=())
         self.readers: list[Observer] = [self.queries.observe, self.cases.observe, driver.symptoms.observe]
         self.rpc_address = ""
-        self.ready = trio.Event()  # serves, and has completed its first join
+        self.ready = trio.Event()  # set when the agent is serving and has completed its first join
         self.before_finish_leave: Callable[[], Awaitable[None]] | None = None
         self.exit_code = EXIT_LEFT
         self._leave_requested = trio.Event()
@@ -92,10 +104,10 @@ class Agent:
         self._stopping = trio.Event()
         self._failure: Exception | None = None
         self.bugs = Bugs()
-        self.found_tags: Mapping[str, str] = {}  # those of containers, which are announced beside its own
-        self.find_tags: FindTags = lambda own, out: {}
+        self.found_tags: Mapping[str, str] = {}  # tags of containers, advertised in addition to `own_tags`
+        self.find_tags: FindTags = lambda own, drained: {}
 
-    # --- for programs that run an agent of their own --------------------------------------------------------
+    # --- For programs that embed an agent ---
 
     @property
     def name(self) -> str:
@@ -103,83 +115,94 @@ class Agent:
         return self.driver.node.name
 
     def members(self) -> list[SerfMember]:
-        """Return all known members: this agent first, and those that left or failed as well."""
+        """Return all known members, starting with this agent. Failed and left members are included."""
         return self.driver.node.members()
 
     @contextmanager
     def events(self) -> "Iterator[Events]":
-        """Follow the cluster: iterate over the result for the present members, then for each change."""
-        from gossip.agent.events import Events  # only for embedded agents
+        """Subscribe to cluster events. The result yields the current members first, and then every change."""
+        from gossip.agent.events import Events  # only embedded agents need it
 
         with Events(self.driver).opened() as events:
             yield events
 
     def set_tags(self, tags: Mapping[str, str]) -> int:
-        """Announce these tags instead of the present ones, beside those of containers; return a token.
+        """Replace this agent's tags, and return the token of the broadcast that announces the change.
 
-        A service that is out among `tags` stays so, with the containers that it has now, or none.
+        The tags of containers are still advertised. A container service that is drained in `tags` stays
+        drained, and lists the containers that it has now, if any.
 
         Raises:
-            LocalProtocolError: they are too long, or the agent is leaving.
+            LocalProtocolError: the tags are too long, or the agent is leaving.
         """
         own = self.without_found(tags)
-        out = self._found_out(tags)
-        found = self.find_tags(own, out)
-        named = {out_name(tag) if tag in out else tag: value for tag, value in found.items()}
-        token = self.driver.apply(lambda node, now: node.set_tags({**own, **named}, now))
+        drained = self._found_out(tags)
+        found = self.find_tags(own, drained)
+        container_tags = {out_name(tag) if tag in drained else tag: value for tag, value in found.items()}
+        token = self.driver.apply(lambda node, now: node.set_tags({**own, **container_tags}, now))
         self.found_tags = found
         return token
 
     def send_event(self, name: str, payload: bytes = b"", *, coalesce: bool = True) -> None:
-        """Send a user event to all members; handlers may see several of one name as the latest, unless told.
+        """Send a user event to all members.
+
+        If `coalesce` is true and several events with the same name arrive in quick succession, event handlers
+        may see only the latest.
 
         Raises:
-            LocalProtocolError: it is too long.
+            LocalProtocolError: the event is too long.
         """
         self.driver.apply(lambda node, now: node.user_event(name, payload, coalesce=coalesce, now=now))
 
     def check_member(self, name: str) -> bool:
-        """Probe a member now instead of in its turn: what other witnesses doubt is soon a suspect, or alive.
+        """Probe a member now instead of waiting for its turn.
 
-        Returns whether it is being checked: it must be known and not gone, and checks are limited.
+        Call this when another signal, such as a health check, suggests that the member has failed. The probe
+        soon marks the member as suspect or confirms that it is alive.
+
+        Returns whether the member is being probed. Unknown, failed and left members are not probed, and the
+        number of these extra probes is limited.
         """
         return self.driver.apply(lambda node, now: node.check_member(name, now))
 
     async def leave(self) -> None:
-        """Leave gracefully and wait until the leave is complete; the caller stops the agent afterwards."""
+        """Leave gracefully and wait until the leave is complete.
+
+        The caller must stop the agent afterwards.
+        """
         self._leave_requested.set()
         await self._left.wait()
 
     def stop(self, exit_code: int = EXIT_LEFT) -> None:
-        """Shut down at once, whether the agent has left or not."""
+        """Shut down immediately, whether or not the agent has left the cluster."""
         self.exit_code = max(self.exit_code, exit_code)
         self._stopping.set()
 
-    # --- for the parts of the agent ------------------------------------------------------------------------
+    # --- For the agent's own components ---
 
     @property
     def own_tags(self) -> dict[str, str]:
-        """The tags that a person or a program has given it."""
+        """The tags set by an operator or a program, without the tags of containers."""
         return self.without_found(self.driver.node.tags)
 
     @property
     def found_out(self) -> frozenset[str]:
-        """The tags of containers' services that somebody has taken out, as they are called in use."""
+        """The tags of container services that are drained, under their undrained (``svc.``) names."""
         return self._found_out(self.driver.node.tags)
 
     def _found_out(self, tags: Mapping[str, str]) -> frozenset[str]:
         return frozenset(tag for tag, value in self.found_tags.items() if tags.get(out_name(tag)) == value)
 
     def without_found(self, tags: Mapping[str, str]) -> dict[str, str]:
-        """Return those of `tags` that are no container's, whether its service is out or not."""
+        """Return `tags` without the tags of container services, drained or not."""
         found = self.found_tags
         return {name: value for name, value in tags.items() if found.get(in_name(name)) != value}
 
     def use_handlers(self, specifications: Sequence[str]) -> None:
-        """Run the scripts of these event handlers from now on, instead of those of earlier ones.
+        """Replace the event handlers with those in `specifications`.
 
         Raises:
-            ConfigError: one of the specifications cannot be read; the earlier handlers stay.
+            ConfigError: a specification is invalid. The previous handlers stay in effect.
         """
         self._use_handlers(specifications, known=self.members())
 
@@ -197,13 +220,16 @@ class Agent:
             self._has_handlers.set()
 
     async def run_event_scripts(self) -> None:
-        """Run scripts from the first configured handler on."""
+        """Wait until an event handler is configured, and then run the handlers' scripts."""
         await self._has_handlers.wait()
         assert self.event_scripts is not None
         await self.event_scripts.run(self.driver.node)
 
     def request_leave(self) -> None:
-        """Leave gracefully, then stop; returns at once. If the agent has already left, it stops now."""
+        """Start a graceful leave that ends by stopping the agent, and return immediately.
+
+        If the agent has already left, it stops now.
+        """
         self._stops_when_left = True
         self._leave_requested.set()
         if self._left.is_set():
@@ -211,15 +237,15 @@ class Agent:
 
     @cached_property
     def doctor(self) -> "Doctor":
-        """Looks for faults between this agent and its peers."""
-        from gossip.agent.diagnosis.doctor import Doctor  # rarely asked for
+        """The component that checks for network problems between this agent and its peers."""
+        from gossip.agent.diagnosis.doctor import Doctor  # rarely needed
 
         return Doctor(self.driver, self.queries)
 
     @cached_property
     def agreement(self) -> "ConsistencyCheck":
-        """Asks the peers whether they see the same."""
-        from gossip.agent.diagnosis.consistency import ConsistencyCheck  # most agents are never looked at
+        """The component that asks peers whether they see the same member statuses as this agent."""
+        from gossip.agent.diagnosis.consistency import ConsistencyCheck  # rarely needed
 
         return ConsistencyCheck(self.driver, self.queries)
 
@@ -229,7 +255,7 @@ class Agent:
         return self._leave_requested.is_set()
 
     def abort(self) -> None:
-        """Shut down at once, with the exit code of a failure."""
+        """Shut down immediately with `EXIT_FAILED`."""
         self.stop(EXIT_FAILED)
 
     async def wait_stopped(self) -> None:
@@ -243,7 +269,7 @@ class Agent:
             raise self._failure
 
     async def run_task(self, task: "BackgroundTask") -> None:
-        """Run `task` beside the agent; only an error that a person must fix ends the agent."""
+        """Run `task` in the background. Only an error that an operator must fix stops the agent."""
         try:
             await keep_running(task, self, self.bugs)
         except (ConfigError, StartError) as error:
@@ -251,46 +277,49 @@ class Agent:
             self.stop(EXIT_FAILED)
 
     async def run_panel(self, panel: "BackgroundTask") -> None:
-        """Do what `run_task` does, under its name in released versions."""
+        """Call `run_task`. Released versions used this name."""
         await self.run_task(panel)
 
     async def leave_when_asked(self) -> None:
-        """Wait for the request, then go through all stages of the leave, within a time limit."""
+        """Wait until a leave is requested, and then run all its stages within a time limit."""
         await self._leave_requested.wait()
         log.info("leaving gracefully", extra={"member": self.name})
         notify(STOPPING, self.environ)
         with trio.move_on_after(BUDGET) as scope:
-            await self._go_through_leave()
+            await self._run_leave_stages()
         if scope.cancelled_caught:
             log.warning("leave timed out: stopping anyway", extra={"after": Seconds(BUDGET)})
         self._left.set()
         if self._stops_when_left:
             self.stop()
 
-    async def _go_through_leave(self) -> None:
+    async def _run_leave_stages(self) -> None:
         driver = self.driver
         drain = LeaveDrain(driver, self.queries)
         driver.apply(lambda node, now: node.begin_leave(now))
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._survive, drain.wait)
+            nursery.start_soon(self._run_and_log_errors, drain.wait)
             with trio.move_on_at(drain.deadline):
                 await driver.leave_announced.wait()
                 if self.before_finish_leave is not None:
-                    await self._survive(self.before_finish_leave)
+                    await self._run_and_log_errors(self.before_finish_leave)
         left_at = trio.current_time()
         driver.apply(lambda node, now: node.finish_leave(now))
         await driver.leave_finished.wait()
         await drain.wait_scripts(left_at)
 
-    async def _survive(self, drain: Callable[[], Awaitable[None]]) -> None:
+    async def _run_and_log_errors(self, drain: Callable[[], Awaitable[None]]) -> None:
         try:
             await drain()
         except Exception as error:
-            self.bugs.report("drain", error, "the leave goes on without")
+            self.bugs.report("drain", error, "the leave continues without draining")
 
 
 FindTags = Callable[[Mapping[str, str], Collection[str]], Mapping[str, str]]
-"""Returns the tags of containers that fit beside the agent's own, and in any case those that are out."""
+"""Takes the agent's own tags and the names of the drained tags, and returns the container tags to advertise.
+
+The result has the tags that fit into the remaining space, and always the drained ones.
+"""
 
 BackgroundTask = Callable[[Agent], Awaitable[None]]
-"""Something that runs beside an agent, at most as long; it is restarted when it fails."""
+"""A task that runs alongside an agent. It is restarted if it fails, and cancelled when the agent stops."""

@@ -1,8 +1,11 @@
-"""One agent from start to end: listeners, then the RPC, then joining; signals; the graceful leave.
+"""Entry points that run an agent from startup to shutdown.
 
-The order is Serf's (docs/protocol 8.3). A failure before the first nursery opens is one line: a `StartError`
-and exit code 1, or a `ConfigError` and exit code 2. A bug in the core itself ends the process with its
-traceback.
+`main` is the ``gossip agent`` command. `run` is for an agent that owns its process, and `open_agent` is for
+an agent embedded in another Trio program.
+
+Startup follows Serf's order (docs/protocol 8.3): open the listeners, start the RPC server, and then join. A
+failure before the first nursery opens is reported in one line, with exit code 1 for a `StartError` and exit
+code 2 for a `ConfigError`. A bug in the protocol core ends the process with a traceback.
 """
 
 import logging
@@ -41,17 +44,19 @@ from gossip.journald import format_fatal_error
 __all__ = ["EXIT_FAILED", "EXIT_LEFT", "EXIT_USAGE", "Agent", "Panel", "main", "open_agent", "run"]
 
 PROGRAM = "gossip agent"
-Panel = BackgroundTask  # its name in released versions
+Panel = BackgroundTask  # the name in released versions
 
 log = logging.getLogger("gossip.agent")
 
 
 @surviving_early_reloads()
 def main(overrides: Mapping[str, object], config_files: Sequence[Path] = ()) -> int:
-    """Run an agent until it leaves; return the exit code.
+    """Run an agent until it leaves, and return the exit code.
 
-    0 left, 1 failed, 2 wrong configuration, 3 no interface has the agent's address any more.
-    `overrides` are the flags, keyed by the fields of `AgentConfig`; None means "not given".
+    The exit code is 0 after a leave, 1 after a failure, 2 for invalid configuration, and 3 if no network
+    interface has the agent's address any more.
+
+    `overrides` holds the command-line flags, keyed by `AgentConfig` field. None means "not given".
     """
 
     def load() -> AgentConfig:
@@ -67,11 +72,11 @@ def main(overrides: Mapping[str, object], config_files: Sequence[Path] = ()) -> 
             log.warning(warning)
 
         def reload() -> AgentConfig:
-            fresh = load()
-            handler.setLevel(LEVELS[fresh.log_level])
-            return fresh
+            reloaded = load()
+            handler.setLevel(LEVELS[reloaded.log_level])
+            return reloaded
 
-        # Messages here go through the handler: stderr itself may be stuck.
+        # Write errors through the log handler, because a direct write to stderr could block forever.
         try:
             return OwnLoop().run(partial(run, config, reload=reload))
         except ConfigError as error:
@@ -97,18 +102,23 @@ async def run(
     handle_signals: bool = True,
     task_status: trio.TaskStatus[Agent] = trio.TASK_STATUS_IGNORED,
 ) -> int:
-    """Run an agent in a process of its own until it has left or must stop, and return its exit code.
+    """Run an agent that owns its process until it leaves or must stop, and return its exit code.
 
-    `observers` see every batch of the node's effects, without packets. Each of `panels` gets the agent's
-    handle and runs beside it, at most as long; it is restarted when it fails. `reload` is called on SIGHUP.
-    `task_status` gets the handle as soon as the agent serves; `ready` is set once it has joined. Its
-    `before_finish_leave` may be set, and its `routes` may be added to.
+    This function sets the log level, tunes memory allocation and notifies the service manager. Use
+    `open_agent` if your program must keep control of those.
 
-    The log's level, memory allocation and the supervisor's notifications are the agent's; `open_agent` is for
-    programs that keep them.
+    Args:
+        config: The agent's settings.
+        observers: Called with every batch of the node's effects, excluding packets.
+        panels: Background tasks. Each is called with the `Agent`, restarted if it fails, and cancelled when
+            the agent stops.
+        reload: Called on SIGHUP to load the new settings.
+        handle_signals: Whether to install the agent's signal handlers.
+        task_status: Receives the `Agent` as soon as it is serving. The caller may then set
+            `Agent.before_finish_leave` and add to `Agent.routes`. `Agent.ready` is set after the join.
 
     Raises:
-        ConfigError, StartError: it could not start, or a panel could not.
+        ConfigError, StartError: the agent or a background task could not start.
     """
     own_process()
     with LogRing(config.log_level) as ring:
@@ -121,10 +131,12 @@ async def run(
 
 @asynccontextmanager
 async def open_agent(config: AgentConfig) -> AsyncIterator[Agent]:
-    """Run an agent beside the caller's code, in any Trio program; at the end of the block it leaves.
+    """Run an agent inside any Trio program for the duration of an ``async with`` block.
 
-    The block begins when the agent has joined. If an exception ends it, the agent stops without leaving.
-    Nothing of the program is changed: no signal handlers, no level of its log, no notifications.
+    The block starts once the agent has joined, and the agent leaves the cluster when the block ends. If the
+    block raises an exception, the agent stops without leaving.
+
+    The agent does not install signal handlers, change the program's log level or notify a service manager.
 
     Raises:
         ConfigError, StartError: the agent could not start, could not join, or had to stop before the block
@@ -135,7 +147,7 @@ async def open_agent(config: AgentConfig) -> AsyncIterator[Agent]:
         agent = Agent(config, opened.driver, ring, opened.flight_recorder)
         try:
             async with trio.open_nursery() as nursery:
-                await nursery.start(_serve_guest, agent, opened)
+                await nursery.start(_serve_embedded, agent, opened)
                 await agent.ready.wait()
                 yield agent
                 agent.request_leave()
@@ -145,10 +157,10 @@ async def open_agent(config: AgentConfig) -> AsyncIterator[Agent]:
             raise error from error.__cause__
 
 
-async def _serve_guest(agent: Agent, opened: Opened, task_status: trio.TaskStatus[Agent]) -> None:
-    """Run the agent of another program; the program must know when it stops by itself."""
+async def _serve_embedded(agent: Agent, opened: Opened, task_status: trio.TaskStatus[Agent]) -> None:
+    """Run an embedded agent. Raise `StartError` if it fails, so that the host program notices."""
     if await _serve(agent, opened, (), None, task_status) != EXIT_LEFT:
-        raise StartError(f"agent {agent.name} stopped: its last error in the log tells why")
+        raise StartError(f"agent {agent.name} stopped: see the last error in its log for the reason")
 
 
 async def _serve(
@@ -158,7 +170,7 @@ async def _serve(
     signals: Callable[..., Awaitable[None]] | None,
     task_status: trio.TaskStatus[Agent],
 ) -> int:
-    """Run all tasks of an agent until it stops; return its exit code."""
+    """Run all of an agent's tasks until the agent stops, and return its exit code."""
     agent.driver.observers += agent.readers
     agent.driver.observers.append(AnnouncedAddresses(agent.driver.symptoms).observe)
     try:
@@ -168,11 +180,11 @@ async def _serve(
             if not agent.config.disable_name_resolution:
                 agent.driver.observers.append(NameConflictVote(agent, nursery).observe)
             if agent.config.docker:
-                await _follow_containers(agent, nursery, is_alone=not panels)
+                await _watch_containers(agent, nursery, is_standalone=not panels)
             await _start_servers(agent, opened, nursery)
             report_start(agent)
             nursery.start_soon(agent.leave_when_asked)
-            for task in (*_own_tasks(agent, opened), *panels):
+            for task in (*_builtin_tasks(agent, opened), *panels):
                 nursery.start_soon(agent.run_task, task)
             task_status.started(agent)
             nursery.start_soon(join_at_start, agent)
@@ -190,33 +202,33 @@ async def _serve(
     return agent.exit_code
 
 
-def _own_tasks(agent: Agent, opened: Opened) -> Sequence[BackgroundTask]:
-    """Return the tasks of every agent, and those that its settings ask for."""
+def _builtin_tasks(agent: Agent, opened: Opened) -> Sequence[BackgroundTask]:
+    """Return the background tasks that every agent runs, plus those that its settings enable."""
     tasks: list[BackgroundTask] = [Agent.run_event_scripts, watch_address]
     if (snapshot := opened.snapshot) is not None:
         tasks += (lambda agent: snapshot.run(agent.driver.node), report_rejoin)
     if agent.config.discover:
-        from gossip.agent.tasks.mdns import discover  # most agents are given addresses
+        from gossip.agent.tasks.mdns import discover  # most agents do not use mDNS
 
         tasks.append(discover)
     return tasks
 
 
-async def _follow_containers(agent: Agent, nursery: trio.Nursery, *, is_alone: bool) -> None:
-    """Announce the containers of this host, unless another program shares the process, such as a balancer.
+async def _watch_containers(agent: Agent, nursery: trio.Nursery, *, is_standalone: bool) -> None:
+    """Advertise this host's containers, unless the process is shared with, for example, a load balancer.
 
-    Who reads the engine's socket controls the host.
+    Access to the Docker socket gives full control of the host, so only a standalone agent uses it.
     """
-    if not is_alone:
+    if not is_standalone:
         log.warning("containers not announced: a load balancer does not read the engine's socket")
         return
-    from gossip.agent.docker.announcer import announce_containers  # most agents have no engine
+    from gossip.agent.docker.announcer import announce_containers  # most agents do not use Docker
 
     await announce_containers(agent, nursery)
 
 
 async def _start_servers(agent: Agent, opened: Opened, nursery: trio.Nursery) -> None:
-    """Start gossip, then accept commands."""
+    """Start the gossip protocol, and then the servers that accept commands."""
     await nursery.start(opened.driver.run)
     if (recorder := opened.flight_recorder) is not None:
         nursery.start_soon(keep_running, type(recorder).run, recorder, agent.bugs)
@@ -224,7 +236,7 @@ async def _start_servers(agent: Agent, opened: Opened, nursery: trio.Nursery) ->
         agent.rpc_address = opened.rpc.address
         nursery.start_soon(IpcServer(agent, opened.rpc).run)
     if opened.control is not None:
-        from gossip.agent.http.server import HttpServer  # most agents have none
+        from gossip.agent.http.server import HttpServer  # most agents have no control socket
 
         nursery.start_soon(HttpServer(opened.control, agent.routes).run)
     if opened.http is not None:
@@ -235,7 +247,7 @@ async def _start_servers(agent: Agent, opened: Opened, nursery: trio.Nursery) ->
 
 
 def refuse(program: str, error: ConfigError) -> int:
-    """Say why `program` cannot start with its configuration, before there is a log; return the exit code."""
+    """Print a configuration error for `program` before logging is set up, and return the exit code."""
     line = format_fatal_error(f"{program}: {one_line(str(error))}")
     sys.stderr.write(f"{line}\n")
     return EXIT_USAGE

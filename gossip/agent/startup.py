@@ -1,6 +1,6 @@
-"""Opens what an agent needs before it runs: files, sockets, keys, and the node.
+"""Opens the files and sockets that an agent needs, loads its keys, and creates its node.
 
-Everything is open or nothing is: a failure leaves no socket behind.
+If any step fails, the sockets that are already open are closed again.
 """
 
 from collections.abc import Mapping
@@ -50,7 +50,7 @@ if TYPE_CHECKING:
 
 
 class Opened(NamedTuple):
-    """The parts of an agent before it runs."""
+    """The resources of an agent that has been opened but is not running yet."""
 
     driver: Driver
     flight_recorder: "FlightRecorder | None"
@@ -61,21 +61,23 @@ class Opened(NamedTuple):
 
 
 async def open_agent_parts(config: AgentConfig, environ: Mapping[str, str] = {}) -> Opened:
-    """Open all files and sockets, and create the node. A systemd unit names a saved keyring in `environ`.
+    """Open all files and sockets, and create the node.
+
+    Under the systemd unit, `environ` names the file that holds the saved keyring.
 
     Raises:
-        ConfigError, StartError: one of them cannot be opened; none is left open.
+        ConfigError, StartError: a file or socket cannot be opened. Nothing is left open.
     """
     rpc = control = http = snapshot = None
     envelope = _envelope(config, _keyring(config, saved_keyring_path(environ)))
     with ExitStack() as opened:
         if config.snapshot_path:
-            from gossip.agent.state.snapshot import open_snapshot  # most agents have none
+            from gossip.agent.state.snapshot import open_snapshot  # most agents have no snapshot
 
             path, rejoin = Path(config.snapshot_path), config.rejoin_after_leave
             snapshot = open_snapshot(path, config.node_name, rejoin=rejoin)
             opened.callback(snapshot.close)
-        transport, me = await _open_gossip(config)
+        transport, local_member = await _open_gossip(config)
         opened.callback(transport.close)
         if config.rpc_endpoint:
             rpc = await open_rpc_listener(config.rpc_endpoint)
@@ -88,10 +90,10 @@ async def open_agent_parts(config: AgentConfig, environ: Mapping[str, str] = {})
         opened.pop_all()
     saved = snapshot.snapshot.saved if snapshot is not None else FIRST_START
     settings = serf_config(config, envelope.overhead)
-    node = SerfNode(settings, me, rng=Random(), now=trio.current_time(), saved=saved)
+    node = SerfNode(settings, local_member, rng=Random(), now=trio.current_time(), saved=saved)
     flight_recorder = None
     if config.record or config.control:
-        from gossip.agent.flight_recorder import FlightRecorder  # most agents do without
+        from gossip.agent.flight_recorder import FlightRecorder  # most agents do not record
 
         flight_recorder = FlightRecorder(Path(config.record_dir))
         if config.record:
@@ -105,11 +107,11 @@ async def open_agent_parts(config: AgentConfig, environ: Mapping[str, str] = {})
 
 
 def serf_config(config: AgentConfig, packet_overhead: int) -> SerfConfig:
-    """Return the core's parameters: the profile's, and those that were set individually.
+    """Return the protocol parameters: the timing profile, combined with the individual settings.
 
     Args:
         config: The agent's settings.
-        packet_overhead: Bytes that encryption and label add to a datagram.
+        packet_overhead: Bytes that encryption and the cluster label add to a datagram.
     """
     swim: SwimConfig = getattr(SwimConfig, config.profile)()
     return SerfConfig(
@@ -127,7 +129,8 @@ def serf_config(config: AgentConfig, packet_overhead: int) -> SerfConfig:
 
 def _envelope(config: AgentConfig, keyring: Keyring | None) -> Envelope:
     return Envelope(
-        compress=config.profile == "wan" and not config.disable_compression,  # a lan is faster than LZW
+        # On a LAN, compressing with LZW takes longer than sending the extra bytes.
+        compress=config.profile == "wan" and not config.disable_compression,
         keyring=keyring,
         label=config.label_bytes,
         check_label=not config.skip_inbound_label_check,
@@ -142,7 +145,7 @@ def _keyring(config: AgentConfig, saved: Path | None) -> Keyring | None:
 
 
 async def _open_gossip(config: AgentConfig) -> tuple[Transport, LocalMember]:
-    """Open the gossip sockets and decide which address to announce."""
+    """Open the gossip sockets and choose the address to advertise."""
     bind = config.bind_endpoint
     if config.interface:
         check_interface(config.interface)
@@ -151,23 +154,23 @@ async def _open_gossip(config: AgentConfig) -> tuple[Transport, LocalMember]:
         host = address_of_interface(interface_addresses(), config.interface, host)
     transport = open_transport(host, bind.port)
     try:
-        shown = await _advertised(config, transport.address)
+        advertised = await _advertised_address(config, transport.address)
     except GossipError:
         transport.close()
         raise
-    is_chosen = not config.advertise and transport.address.host in UNSPECIFIED
+    is_autodetected = not config.advertise and transport.address.host in UNSPECIFIED
     return transport, LocalMember(
         config.node_name,
-        pack_mapped_address(shown.host) if is_chosen else pack_address(shown.host),
-        shown.port,
+        pack_mapped_address(advertised.host) if is_autodetected else pack_address(advertised.host),
+        advertised.port,
         config.tags,
         config.protocol,
         first_incarnation(time()),
     )
 
 
-async def _advertised(config: AgentConfig, bound: Address) -> Address:
-    """Return the address that peers are told for `bound`."""
+async def _advertised_address(config: AgentConfig, bound: Address) -> Address:
+    """Return the address to advertise to peers for a socket that is bound to `bound`."""
     if (advertise := config.advertise_endpoint) is not None:
         host = await _lookup("advertise", advertise.host)
         if host in UNSPECIFIED:

@@ -1,1 +1,1 @@
-"""The agent's servers for local clients: Serf's IPC, and HTTP on the control socket."""
+"""The server for Serf's IPC protocol, and the listeners that it shares with the HTTP servers."""

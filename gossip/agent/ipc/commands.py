@@ -1,7 +1,8 @@
-"""The IPC commands (docs/protocol 6.3, 6.5): one function per command, which knows nothing of connections.
+"""The IPC command handlers (docs/protocol 6.3, 6.5), one function per command.
 
-A function returns the response's body, or None if the command has none, and raises `CommandError` with the
-text for the client. `RemoteProtocolError` means: close the connection without an answer.
+Handlers know nothing about connections. A handler returns the response body, or None if the command has no
+body. It raises `CommandError` to send an error to the client, or `RemoteProtocolError` to close the
+connection without a response.
 """
 
 import os
@@ -42,20 +43,20 @@ from gossip.wire.messages import MAX_META_BYTES
 from gossip.wire.query_codec import KeyResponse, decode_key_response, encode_key_request
 
 FILTER_SLICE = 0.02
-"""Seconds after which a long filter run lets other tasks run."""
+"""Seconds that filtering members may take before it yields to other tasks."""
 TAGS_TOO_LONG = f"Encoded length of tags exceeds limit of {MAX_META_BYTES} bytes"
-"""Serf's text, which clients know."""
+"""Serf's exact error text, which clients may match."""
 KEY_COMMANDS = (Command.INSTALL_KEY, Command.USE_KEY, Command.REMOVE_KEY, Command.LIST_KEYS)
 """The commands that reveal or change the cluster's keys."""
 _GO_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 class CommandError(GossipError):
-    """The command was understood but failed; the text goes to the client."""
+    """The command was valid but failed. The error text is sent to the client."""
 
     def __init__(self, text: str, body: ResponseBody | None = None) -> None:
         super().__init__(text)
-        self.body = body  # sent with the error, if there is anything to report
+        self.body = body  # optional details, sent with the error
 
 
 async def list_members(agent: Agent, _request: IpcRequest) -> ResponseBody:
@@ -68,13 +69,13 @@ async def list_filtered_members(agent: Agent, request: IpcRequest) -> ResponseBo
     wanted = request.body
     assert isinstance(wanted, MemberFilter)
     try:
-        tests = _member_tests(wanted)
+        predicates = _member_predicates(wanted)
     except ValueError as error:
         raise RemoteProtocolError(str(error)) from None
     found = []
     resumed = trio.current_time()
     for member in agent.driver.node.members():
-        if all(test(member) for test in tests):
+        if all(predicate(member) for predicate in predicates):
             found.append(describe(member))
         if trio.current_time() - resumed > FILTER_SLICE:
             await trio.lowlevel.checkpoint()
@@ -83,7 +84,7 @@ async def list_filtered_members(agent: Agent, request: IpcRequest) -> ResponseBo
 
 
 async def join(agent: Agent, request: IpcRequest) -> ResponseBody:
-    """Join through the given addresses; one that answers is enough."""
+    """Join the cluster through the given addresses. The command succeeds if any address responds."""
     wanted = request.body
     assert isinstance(wanted, JoinRequest)
     if agent.driver.node.status is not MemberStatus.ALIVE:
@@ -95,12 +96,12 @@ async def join(agent: Agent, request: IpcRequest) -> ResponseBody:
 
 
 async def leave(agent: Agent, _request: IpcRequest) -> None:
-    """Leave the cluster; the agent stops after the answer."""
+    """Leave the cluster. The agent stops after it has sent the response."""
     await agent.leave()
 
 
 async def force_leave(agent: Agent, request: IpcRequest) -> None:
-    """Declare that a failed member has left, or erase it."""
+    """Mark a failed member as left, or remove it from the member list if `prune` is set."""
     wanted = request.body
     assert isinstance(wanted, ForceLeave)
     token = agent.driver.apply(lambda node, now: node.force_leave(wanted.node, prune=wanted.prune, now=now))
@@ -109,12 +110,12 @@ async def force_leave(agent: Agent, request: IpcRequest) -> None:
 
 
 async def change_tags(agent: Agent, request: IpcRequest) -> None:
-    """Change this node's own tags: deletions first."""
+    """Change this agent's tags. Deletions are applied before additions."""
     wanted = request.body
     assert isinstance(wanted, TagChange)
-    present = agent.driver.node.tags
-    kept = {name: value for name, value in present.items() if name not in wanted.delete}
-    tags = kept | {name: _moved(name, wanted, present) for name in wanted.tags}
+    current = agent.driver.node.tags
+    kept = {name: value for name, value in current.items() if name not in wanted.delete}
+    tags = kept | {name: _new_tag_value(name, wanted, current) for name in wanted.tags}
     own = agent.without_found(tags)
     try:
         encode_tags(own)
@@ -132,15 +133,19 @@ async def change_tags(agent: Agent, request: IpcRequest) -> None:
         raise CommandError("timeout waiting for update broadcast")
 
 
-def _moved(name: str, wanted: TagChange, present: Mapping[str, str]) -> str:
-    """Return the value for the tag `name`; a service goes out, and comes back, with the containers of now."""
-    other = in_name(name) if in_name(name) != name else out_name(name)
-    is_moving = other in wanted.delete and name not in present
-    return present.get(other, wanted.tags[name]) if is_moving else wanted.tags[name]
+def _new_tag_value(name: str, wanted: TagChange, current: Mapping[str, str]) -> str:
+    """Return the value to store for the tag `name`.
+
+    Draining or undraining a service renames its tag. The renamed tag keeps the current value instead of the
+    client's, because containers may have started or stopped since the client read the tag.
+    """
+    counterpart = in_name(name) if in_name(name) != name else out_name(name)
+    is_renamed = counterpart in wanted.delete and name not in current
+    return current.get(counterpart, wanted.tags[name]) if is_renamed else wanted.tags[name]
 
 
 async def send_event(agent: Agent, request: IpcRequest) -> None:
-    """Send a user event to all members, this one included."""
+    """Send a user event to all members, including this agent."""
     wanted = request.body
     assert isinstance(wanted, SendEvent)
     try:
@@ -154,7 +159,7 @@ async def send_event(agent: Agent, request: IpcRequest) -> None:
 async def change_keys(agent: Agent, request: IpcRequest) -> KeyReport:
     """Install, use, remove or list keys on all members (Serf `keymanager.go`; docs/protocol 5.7).
 
-    A rotation is three changes: install the new key everywhere, use it everywhere, remove the old one.
+    A key rotation takes three commands: install the new key, use the new key, and remove the old key.
     """
     text = request.body.key if isinstance(request.body, KeyChange) else ""
     try:
@@ -185,7 +190,7 @@ async def change_keys(agent: Agent, request: IpcRequest) -> KeyReport:
 
 
 async def get_coordinate(agent: Agent, request: IpcRequest) -> ResponseBody:
-    """Return a member's network coordinate, if it ever answered a ping of this agent."""
+    """Return a member's network coordinate, which is known once the member has acked a ping from this agent."""
     wanted = request.body
     assert isinstance(wanted, GetCoordinate)
     found = agent.driver.node.coordinate(wanted.node)
@@ -195,7 +200,7 @@ async def get_coordinate(agent: Agent, request: IpcRequest) -> ResponseBody:
 
 
 async def show_stats(agent: Agent, _request: IpcRequest) -> ResponseBody:
-    """Return figures about the agent, its process and its cluster."""
+    """Return statistics about the agent, its process and its cluster."""
     driver = agent.driver
     machine = os.uname()
     encrypted = {"encrypted": str(driver.is_encrypted).lower()}
@@ -229,7 +234,7 @@ async def show_stats(agent: Agent, _request: IpcRequest) -> ResponseBody:
 
 
 async def explain(agent: Agent, request: IpcRequest) -> ResponseBody:
-    """Return the case of a member that was suspected or failed, with the reporters."""
+    """Return the history of a member that was suspected or failed, including which members reported it."""
     from gossip.agent.diagnosis.explain import explain_member  # rarely needed
 
     assert isinstance(request.body, Explain)
@@ -238,12 +243,12 @@ async def explain(agent: Agent, request: IpcRequest) -> ResponseBody:
 
 
 async def examine(agent: Agent, _request: IpcRequest) -> ResponseBody:
-    """Look for faults between this agent and its peers."""
+    """Check for network problems between this agent and its peers."""
     return await agent.doctor.examine()
 
 
 async def show_overview(agent: Agent, _request: IpcRequest) -> ResponseBody:
-    """Return the cluster as this agent sees it now."""
+    """Return this agent's current view of the cluster."""
     from gossip.agent.diagnosis.overview import overview  # rarely needed
 
     return overview(agent.driver, agent.cases, agent.agreement.look())
@@ -267,7 +272,7 @@ COMMANDS: dict[str, Callable[[Agent, IpcRequest], Awaitable[ResponseBody | None]
 
 
 def multierror(errors: tuple[str, ...]) -> str:
-    """Return several errors in the form that Serf's clients print."""
+    """Format a list of errors in the way that Serf's clients print them."""
     count = "1 error" if len(errors) == 1 else f"{len(errors)} errors"
     return f"{count} occurred:\n" + "".join(f"\t* {error}\n" for error in errors) + "\n"
 
@@ -279,19 +284,19 @@ def _key_response(payload: bytes) -> KeyResponse:
         return KeyResponse(result=False, message=f"failed to decode key query response: {error}")
 
 
-def _member_tests(wanted: MemberFilter) -> list[Callable[[SerfMember], bool]]:
-    """Return the tests that a member must pass; raise `ValueError` for an unusable pattern."""
-    tests: list[Callable[[SerfMember], bool]] = []
+def _member_predicates(wanted: MemberFilter) -> list[Callable[[SerfMember], bool]]:
+    """Return the predicates that a member must satisfy. Raise `ValueError` for an invalid pattern."""
+    predicates: list[Callable[[SerfMember], bool]] = []
     if wanted.name:
         name = anchored(wanted.name)
-        tests.append(lambda member: name(member.name))
+        predicates.append(lambda member: name(member.name))
     if wanted.status:
         status = anchored(wanted.status)
-        tests.append(lambda member: status(member.status.name.lower()))
+        predicates.append(lambda member: status(member.status.name.lower()))
     for tag, pattern in wanted.tags.items():
-        tests.append(_tag_test(tag, anchored(pattern)))
-    return tests
+        predicates.append(_tag_predicate(tag, anchored(pattern)))
+    return predicates
 
 
-def _tag_test(tag: str, matches: Callable[[str], bool]) -> Callable[[SerfMember], bool]:
+def _tag_predicate(tag: str, matches: Callable[[str], bool]) -> Callable[[SerfMember], bool]:
     return lambda member: matches(member.tags.get(tag, ""))

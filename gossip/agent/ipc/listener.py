@@ -1,4 +1,4 @@
-"""Listeners for IPC and control: a TCP port, or a Unix socket that only the agent's own user may open."""
+"""Listening sockets for IPC and HTTP: a TCP port, or a Unix socket that only the agent's user can open."""
 
 import errno
 import os
@@ -20,13 +20,13 @@ from gossip.errors import StartError, os_reason, path_error
 BACKLOG = 64
 SOCKET_MODE = 0o600
 PROBE_TIMEOUT = 1.0
-"""How long an existing Unix socket may take to answer before it counts as alive but busy."""
-ACCEPT_PAUSE = 0.1
-"""Pause in seconds when the process has run out of descriptors."""
+"""Seconds to wait when connecting to an existing Unix socket. After that, it counts as in use but busy."""
+ACCEPT_RETRY_DELAY = 0.1
+"""Seconds to wait before accepting again when the process has run out of file descriptors."""
 
 
 class RpcListener:
-    """A listening socket. Close it when the agent stops: that removes a Unix socket's file."""
+    """A listening socket. Close it when the agent stops, so that the file of a Unix socket is removed."""
 
     def __init__(self, listener: socket.socket, path: Path | None = None) -> None:
         listener.listen(BACKLOG)
@@ -35,13 +35,13 @@ class RpcListener:
         self._inode = path.stat().st_ino if path else 0
         name = listener.getsockname()
         self.address = str(path) if path else str(Endpoint(name[0], name[1]))
-        self.port: int = 0 if path else name[1]  # 0: it is not TCP
+        self.port: int = 0 if path else name[1]  # 0 for a Unix socket
 
     async def accept(self) -> trio.SocketStream:
         """Wait for the next client. Raises `OSError` if the process has no free descriptor."""
         connection, _ = await self._listener.accept()
         if self._path is None:
-            # Otherwise a client that vanished silently would keep its place forever.
+            # Without keepalive, a client that vanished would hold its connection slot forever.
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         return trio.SocketStream(connection)
 
@@ -50,26 +50,26 @@ class RpcListener:
         self._listener.close()
         if self._path is not None:
             with suppress(OSError):
-                if self._path.stat().st_ino == self._inode:  # not a successor's socket
+                if self._path.stat().st_ino == self._inode:  # a newer agent may have replaced the socket
                     self._path.unlink()
 
 
 async def serve_clients(
     listener: RpcListener,
-    places: ConnectionLimits,
+    limits: ConnectionLimits,
     serve: Callable[[trio.SocketStream, ConnectionSlot], Awaitable[None]],
-    complain: Callable[[str], None],
+    log_error: Callable[[str], None],
 ) -> NoReturn:
-    """Accept clients and serve each in a task and a place of its own; finally close the listener.
+    """Accept clients until cancelled, and then close the listener.
 
-    An exception in `serve` ends only that connection.
+    Each client gets its own task and connection slot. An exception in `serve` closes only that connection.
     """
     bugs = Bugs()
 
-    async def serve_one(stream: trio.SocketStream, place: ConnectionSlot) -> None:
+    async def serve_one(stream: trio.SocketStream, slot: ConnectionSlot) -> None:
         try:
-            with places.occupied(place):
-                await serve(stream, place)
+            with limits.occupied(slot):
+                await serve(stream, slot)
         except* Exception as group:
             bugs.report(f"client of {listener.address}", group, "the connection is closed")
         finally:
@@ -81,23 +81,23 @@ async def serve_clients(
                 try:
                     stream = await listener.accept()
                 except OSError as error:
-                    complain(f"cannot accept a client: {os_reason(error)}")
-                    await trio.sleep(ACCEPT_PAUSE)
+                    log_error(f"cannot accept a client: {os_reason(error)}")
+                    await trio.sleep(ACCEPT_RETRY_DELAY)
                     continue
-                evicted = places.evicted
-                place = places.take(_source(stream), trio.current_time())
-                if place is None or places.evicted > evicted:
-                    complain(f"more than {places.most} clients")
-                if place is None:
+                evicted = limits.evicted
+                slot = limits.take(_source(stream), trio.current_time())
+                if slot is None or limits.evicted > evicted:
+                    log_error(f"more than {limits.most} clients")
+                if slot is None:
                     stream.socket.close()
                     continue
-                nursery.start_soon(serve_one, stream, place)
+                nursery.start_soon(serve_one, stream, slot)
     finally:
         listener.close()
 
 
 def _source(stream: trio.SocketStream) -> str:
-    """Return the host of a client; all clients of a Unix socket, or already gone, count as one."""
+    """Return the client's host. Unix socket clients and disconnected clients all share the source ""."""
     try:
         name = stream.socket.getpeername()
     except OSError:
@@ -106,7 +106,7 @@ def _source(stream: trio.SocketStream) -> str:
 
 
 async def open_rpc_listener(where: Endpoint | Path) -> RpcListener:
-    """Listen at `where`.
+    """Listen on a TCP address or a Unix socket.
 
     Raises:
         ConfigError: the path cannot be used.
@@ -118,7 +118,7 @@ async def open_rpc_listener(where: Endpoint | Path) -> RpcListener:
 
 
 async def open_tcp_listener(where: Endpoint, purpose: str = "rpc", flag: str = "--rpc-addr") -> RpcListener:
-    """Listen at `where`; `purpose` and `flag` are for errors.
+    """Listen on the TCP address `where`. `purpose` and `flag` appear in error messages.
 
     Raises:
         StartError: the address is already in use, or cannot be used.
@@ -141,7 +141,7 @@ async def open_tcp_listener(where: Endpoint, purpose: str = "rpc", flag: str = "
 
 
 async def open_unix_listener(path: Path, purpose: str = "rpc", flag: str = "--rpc-addr") -> RpcListener:
-    """Listen at `path`, for this user only; `purpose` and `flag` are for errors.
+    """Listen on a Unix socket that only this user can open. `purpose` and `flag` appear in error messages.
 
     Raises:
         ConfigError: the path cannot be used.
@@ -151,12 +151,12 @@ async def open_unix_listener(path: Path, purpose: str = "rpc", flag: str = "--rp
     try:
         sock.setblocking(False)
         await _remove_stale(path)
-        # The mode must be right from the start: between bind and chmod others could connect.
-        before = os.umask(0o777 & ~SOCKET_MODE)
+        # Create the socket with the right mode. With chmod after bind, other users could connect in between.
+        previous_umask = os.umask(0o777 & ~SOCKET_MODE)
         try:
             sock.bind(str(path))
         finally:
-            os.umask(before)
+            os.umask(previous_umask)
         return RpcListener(sock, path)
     except OSError as error:
         sock.close()
@@ -165,7 +165,7 @@ async def open_unix_listener(path: Path, purpose: str = "rpc", flag: str = "--rp
 
 
 async def _remove_stale(path: Path) -> None:
-    """Remove a socket left behind by a killed agent; never one that is in use.
+    """Remove a socket that a killed agent left behind. A socket that is in use is never removed.
 
     Raises:
         OSError: the path is in use, or is not a socket.
@@ -185,7 +185,7 @@ async def _remove_stale(path: Path) -> None:
 
 
 def _is_socket(path: Path) -> bool:
-    """Tell whether there is a socket; raise `OSError` if there is something else."""
+    """Return whether a socket exists at `path`. Raise `OSError` if another kind of file exists there."""
     try:
         mode = path.lstat().st_mode
     except FileNotFoundError:

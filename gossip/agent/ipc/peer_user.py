@@ -27,7 +27,7 @@ async def peer_uid(connection: trio.socket.SocketType) -> int | None:
         client, server = connection.getpeername()[:2], connection.getsockname()[:2]
     except OSError:
         return None
-    # The table of a busy load balancer is long.
+    # Use a thread, because the socket table of a busy load balancer is long.
     return await trio.to_thread.run_sync(_tcp_owner, client, server, abandon_on_cancel=True)
 
 

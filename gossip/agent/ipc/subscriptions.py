@@ -1,7 +1,7 @@
-"""Subscriptions of IPC connections: events and log lines (docs/protocol 6.4).
+"""The subscriptions of IPC connections: events, query responses and log lines (docs/protocol 6.4).
 
-Each subscription has a bounded queue. If its client does not read fast enough, records are dropped and
-counted; the producer never waits.
+Each subscription has a bounded queue. If the client does not read fast enough, records are dropped and
+counted, so the producer never waits.
 """
 
 import logging
@@ -24,7 +24,7 @@ from gossip.serf.queries import IncomingQuery
 from gossip.wire.serf_messages import UserEvent
 
 QUEUED_RECORDS = 512
-"""The size of a subscription's queue in Serf."""
+"""The size of a subscription's queue, the same as in Serf."""
 
 log = logging.getLogger("gossip.agent")
 
@@ -35,7 +35,7 @@ class Subscription:
     def __init__(self, seq: int) -> None:
         self.seq = seq
         self.dropped = 0
-        self.is_pumped = False  # a task is writing the queued records
+        self.is_pumped = False  # True once a task is writing the queued records
         self._send, self._receive = trio.open_memory_channel[Record](QUEUED_RECORDS)
 
     def offer(self, record: Record) -> None:
@@ -44,13 +44,14 @@ class Subscription:
             self._send.send_nowait(record)
         except trio.WouldBlock:
             self.dropped += 1
-            if self.dropped == 1:  # logged once: otherwise a monitor would receive reports of its own losses
+            # Log only once. Otherwise a monitor would be sent a warning for each line that it drops.
+            if self.dropped == 1:
                 log.warning("ipc client reads too slowly: records dropped", extra={"seq": self.seq})
         except trio.ClosedResourceError:
             pass
 
     def close(self) -> None:
-        """Take and send no more records; a record that is being written is finished."""
+        """Stop accepting and sending records. A write that is in progress still completes."""
         self._send.close()
         self._receive.close()
 
@@ -62,17 +63,23 @@ class Subscription:
 
 
 class EventStream(Subscription):
-    """The subscription of the stream command."""
+    """The subscription created by the ``stream`` command."""
 
     def __init__(self, seq: int, wanted: EventFilter, number: Callable[[IncomingQuery], int]) -> None:
-        """Send events that `wanted` admits; `number` makes a query answerable on the stream's connection."""
+        """Subscribe to the events that match `wanted`.
+
+        `number` registers a query with the stream's connection, and returns the ID for responding to it.
+        """
         super().__init__(seq)
         self.wanted = wanted
         self.number = number
 
 
 class EventFeed:
-    """Turns the agent's events into records for all event streams; begins with the first stream."""
+    """Converts the agent's events into records for all event streams.
+
+    It starts observing when the first stream is added.
+    """
 
     def __init__(self, agent: Agent, nursery: trio.Nursery) -> None:
         self._agent = agent
@@ -84,22 +91,22 @@ class EventFeed:
         """Send events to `stream` from now on."""
         self._streams[stream] = None
         if self._events is None:
-            self._events = CoalescedEvents(self._tell, self._agent.members())
+            self._events = CoalescedEvents(self._on_event, self._agent.members())
             self._agent.driver.observers.append(self._events.observe)
-            self._agent.queries.respondents.append(self._query)
+            self._agent.queries.respondents.append(self._on_query)
             self._nursery.start_soon(keep_running, CoalescedEvents.run, self._events, self._agent.bugs)
 
     def remove(self, stream: EventStream) -> None:
-        """Send no more events to `stream`."""
+        """Stop sending events to `stream`."""
         self._streams.pop(stream, None)
 
     def close(self) -> None:
-        """Observe the agent no more."""
+        """Stop observing the agent."""
         if self._events is not None:
             self._agent.driver.observers.remove(self._events.observe)
-            self._agent.queries.respondents.remove(self._query)
+            self._agent.queries.respondents.remove(self._on_query)
 
-    def _tell(self, event: Told) -> None:
+    def _on_event(self, event: Told) -> None:
         if isinstance(event, UserEvent):
             self._publish("user", event.name, _user_record(event))
         else:
@@ -110,8 +117,8 @@ class EventFeed:
             if stream.wanted.admits(kind, name):
                 stream.offer(record)
 
-    def _query(self, query: IncomingQuery) -> None:
-        """Pass on a query for this agent, which each connection numbers in its own way."""
+    def _on_query(self, query: IncomingQuery) -> None:
+        """Forward an incoming query to the matching streams. Each connection assigns its own query ID."""
         for stream in list(self._streams):
             if stream.wanted.admits("query", query.name):
                 fields = {
@@ -125,16 +132,16 @@ class EventFeed:
 
 
 class QuerySubscription(Subscription):
-    """The responses to a query of the client, until it is done."""
+    """The acks and responses to a query that the client sent."""
 
-    token = 0  # of the query, once it has been sent
+    token = 0  # identifies the query once it has been sent
 
     def __init__(self, seq: int) -> None:
         super().__init__(seq)
         self._is_done = False
 
     def listen(self, effect: QueryAcked | QueryAnswered | QueryFinished) -> None:
-        """Pass on an ack, an answer, or the end."""
+        """Queue an ack or a response, or record that the query has finished."""
         if isinstance(effect, QueryAcked):
             self.offer(QueryRecord("ack", effect.origin))
         elif isinstance(effect, QueryAnswered):
@@ -144,14 +151,17 @@ class QuerySubscription(Subscription):
             self._send.close()
 
     async def pump(self, write: Callable[[bytes], Awaitable[None]]) -> None:
-        """Write records until the query is done, and then that it is: this one is never dropped."""
+        """Write records until the query finishes. The final "done" record is never dropped."""
         await super().pump(write)
         if self._is_done:
             await write(encode_record(self.seq, QueryRecord("done")))
 
 
 class Monitor(Subscription):
-    """The subscription of the monitor command: the remembered lines first, then live ones."""
+    """The subscription created by the ``monitor`` command.
+
+    It sends buffered log lines, and then live ones.
+    """
 
     def __init__(self, seq: int, ring: LogRing, level: str) -> None:
         super().__init__(seq)
@@ -161,7 +171,7 @@ class Monitor(Subscription):
         self._history: Iterable[str] = ring.subscribe(self._hear, LEVELS[level])
 
     def close(self) -> None:
-        """Stop listening; see also `Subscription.close`."""
+        """Unsubscribe from the log, and close the subscription."""
         self._ring.unsubscribe(self._hear)
         self._history = ()
         super().close()
@@ -171,12 +181,12 @@ class Monitor(Subscription):
         for line in list(self._history):
             await write(encode_record(self.seq, LogLine(line)))
             if not self._history:
-                return  # closed meanwhile
+                return  # the subscription was closed during the write
         self._history = ()
         await super().pump(write)
 
     def _hear(self, _level: int, line: str) -> None:
-        """Take a line from the logging thread, which may be outside Trio."""
+        """Queue a log line. The logging thread calls this, and it may not be Trio's thread."""
         if threading.get_ident() == self._thread:
             self.offer(LogLine(line))
         else:
