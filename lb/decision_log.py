@@ -1,8 +1,8 @@
-"""The balancer's log of its decisions: one line for each server, and one for each wait.
+"""Logs the policy's decisions: one line for each server change, and one for each change of state.
 
-A line about a server has its name, the reason, the reporters, how long it took, and HAProxy's verdict. A line
-about a wait says what it waits for, which servers are kept meanwhile, and the remedy. Faults of a member are
-logged once.
+A line about a server gives its name, the reason, the members that reported it, the delay, and its health in
+HAProxy. A line about a wait says what the policy is waiting for, which servers it keeps in the meantime, and
+what the operator can do. A rejected or renamed member is logged only once.
 """
 
 import logging
@@ -17,10 +17,13 @@ from lb.policy.rules import WaitReason
 
 log = logging.getLogger("lb")
 
-MAX_REMEMBERED_COMPLAINTS = 4096
-"""Complaints that are not logged again; beyond that, the oldest is forgotten, and may be logged once more."""
+MAX_REMEMBERED_PROBLEMS = 4096
+"""How many rejections and renames are remembered so that they are not logged again.
+
+Beyond this limit, the oldest is forgotten and may be logged a second time.
+"""
 MAX_NAMES = 10
-"""Servers named in one line."""
+"""The maximum number of servers that one log line names."""
 
 _WAITS: Mapping[str, tuple[str, str]] = {
     WaitReason.ISOLATED: (
@@ -36,9 +39,9 @@ _WAITS: Mapping[str, tuple[str, str]] = {
         "haproxy to report the servers DOWN, or their members to return or leave",
         "restart the agents of these servers, or stop the servers",
     ),
-    WaitReason.SILENT: ("servers that answer nothing, and may be cut off, to return, 30s at most", ""),
+    WaitReason.SILENT: ("unresponsive servers to recover, in case they are only cut off (at most 30s)", ""),
     WaitReason.MINORITY: (
-        "the larger part of the cluster to return, 5m at most once others are heard",
+        "most of the cluster to become reachable again (at most 5m, if some members are reachable)",
         "check the network between this agent and its peers",
     ),
     WaitReason.UNCONFIRMED: (
@@ -46,56 +49,56 @@ _WAITS: Mapping[str, tuple[str, str]] = {
         "check the admin socket, and that the template's server lines have a check",
     ),
 }
-"""For each detail of a state, what it waits for, and the remedy."""
+"""For each `WaitReason`: what the policy is waiting for, and what the operator can do."""
 
 
 def waits_and_remedies(state: PolicyState) -> tuple[str, str]:
-    """Return what a state waits for, and what a person can do; empty if there is nothing."""
-    waits = [_WAITS[word] for word in state.detail.split(",") if word in _WAITS]
+    """Return what `state` is waiting for, and what the operator can do. Either text can be empty."""
+    waits = [_WAITS[reason] for reason in state.detail.split(",") if reason in _WAITS]
     return "; ".join(wait for wait, _ in waits), "; ".join(remedy for _, remedy in waits if remedy)
 
 
 class DecisionLog:
-    """Writes the log lines."""
+    """Logs the policy's decisions, and remembers enough to avoid repeating itself."""
 
-    __slots__ = ("_full", "_known")
+    __slots__ = ("_full", "_logged")
 
     def __init__(self) -> None:
-        self._known: dict[Hashable, None] = {}
+        self._logged: dict[Hashable, None] = {}
         self._full: frozenset[str] = frozenset()
 
-    def complain(self, about: Rejection | MappedName) -> None:
-        """Log that a member cannot have what it asks for, or that its name may not be in a file."""
-        if about in self._known:
+    def complain(self, problem: Rejection | MappedName) -> None:
+        """Log that a member or service was rejected, or that a member's name was replaced, but only once."""
+        if problem in self._logged:
             return
-        if len(self._known) >= MAX_REMEMBERED_COMPLAINTS:
-            del self._known[next(iter(self._known))]
-        self._known[about] = None
-        if isinstance(about, Rejection) and about.service:
-            extra = {"member": about.member, "service": about.service, "reason": about.reason}
-            # Of several balancers in one cluster, each may have other backends.
+        if len(self._logged) >= MAX_REMEMBERED_PROBLEMS:
+            del self._logged[next(iter(self._logged))]
+        self._logged[problem] = None
+        if isinstance(problem, Rejection) and problem.service:
+            extra = {"member": problem.member, "service": problem.service, "reason": problem.reason}
+            # This is no cause for a warning: load balancers in one cluster may have different backends.
             log.log(
-                logging.INFO if about.reason == NO_BACKEND else logging.WARNING,
+                logging.INFO if problem.reason == NO_BACKEND else logging.WARNING,
                 "service ignored",
                 extra=extra,
             )
-        elif isinstance(about, Rejection):
-            log.warning("member ignored", extra={"member": about.member, "reason": about.reason})
+        elif isinstance(problem, Rejection):
+            log.warning("member ignored", extra={"member": problem.member, "reason": problem.reason})
         else:
-            log.warning("member renamed", extra={"member": about.member, "server": about.server})
+            log.warning("member renamed", extra={"member": problem.member, "server": problem.server})
 
     def tell_changes(self, step: PlanStep) -> None:
-        """Log each server that enters, changes or leaves the plan."""
+        """Log each server that `step` adds, changes or removes."""
         before = {server.key: server for server in step.before.servers}
         after = {server.key: server for server in step.after.servers}
-        for account in step.decision.accounts:
-            key = account.change.key
+        for details in step.decision.accounts:
+            key = details.change.key
             server = after.get(key) or before.get(key)
             if server is not None:
-                _tell(account, server, is_in=key in after, was_in=key in before)
+                _log_change(details, server, is_planned=key in after, was_planned=key in before)
 
     def tell_state(self, state: PolicyState, previous: str, lasted: float, kept: Sequence[str]) -> None:
-        """Log that the state has changed after `lasted` seconds, and which servers the new one keeps."""
+        """Log the new `state` and the servers that it keeps. The `previous` state lasted `lasted` seconds."""
         fields: dict[str, object] = {"event": "lb.state", "state": str(state), "previous": previous}
         fields["for"] = Seconds(lasted)
         waits_for, remedies = waits_and_remedies(state)
@@ -106,11 +109,11 @@ class DecisionLog:
             fields["kept"] = ",".join(kept[:MAX_NAMES]) + more
         if remedies:
             fields["do"] = remedies
-        is_grave = state.phase in (PolicyPhase.HELD, PolicyPhase.DEGRADED)
-        log.log(logging.WARNING if is_grave else logging.INFO, "state changed", extra=fields)
+        needs_attention = state.phase in (PolicyPhase.HELD, PolicyPhase.DEGRADED)
+        log.log(logging.WARNING if needs_attention else logging.INFO, "state changed", extra=fields)
 
     def tell_room(self, full: Mapping[str, int]) -> None:
-        """Log when a backend becomes full, and when it has room again."""
+        """Log each backend that has become full, and each backend that has room again."""
         for backend in sorted(full.keys() - self._full):
             fields = {
                 "event": "lb.full",
@@ -118,25 +121,26 @@ class DecisionLog:
                 "waiting": full[backend],
                 "turned_away": sum(full.values()),
             }
-            do = "look for members that nobody started; without encryption anybody can announce them"
+            do = "check for unknown members: without encryption, any host can announce members"
             log.error("backend is full: new servers wait", extra={**fields, "do": do})
         for backend in sorted(self._full - full.keys()):
             log.info("backend has room again", extra={"event": "lb.full", "backend": backend})
         self._full = frozenset(full)
 
 
-def _tell(account: ChangeDetails, server: Server, *, is_in: bool, was_in: bool) -> None:
-    change = account.change
-    text = "server removed" if not is_in else "server changed" if was_in else "server added"
+def _log_change(details: ChangeDetails, server: Server, *, is_planned: bool, was_planned: bool) -> None:
+    change = details.change
+    text = "server removed" if not is_planned else "server changed" if was_planned else "server added"
     fields: dict[str, object] = {"event": "lb.change", "server": f"{server.backend}/{server.name}"}
     if server.name != server.member:
         fields["member"] = server.member
     fields |= {"addr": server.address, "reason": str(change.reason)}
     if change.successor:
         fields["successor"] = change.successor
-    fields["said_by"] = ",".join(account.said_by) or "nobody"
-    fields["after"] = Seconds(account.seconds)
-    if account.health is not Health.UNKNOWN:
-        fields["haproxy"] = str(account.health).partition(",")[0]  # without the details
-    is_loss = change.reason in (Reason.FAILED, Reason.ABSENT)
-    log.log(logging.WARNING if is_loss else logging.INFO, text, extra=fields)
+    fields["said_by"] = ",".join(details.said_by) or "nobody"
+    fields["after"] = Seconds(details.seconds)
+    if details.health is not Health.UNKNOWN:
+        # without the part after the comma, such as "drained"
+        fields["haproxy"] = str(details.health).partition(",")[0]
+    is_failure = change.reason in (Reason.FAILED, Reason.ABSENT)
+    log.log(logging.WARNING if is_failure else logging.INFO, text, extra=fields)

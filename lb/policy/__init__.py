@@ -1,1 +1,4 @@
-"""Decides which servers the load balancer has, from reports of gossip and of its own checks: pure."""
+"""Decides which servers the load balancer has, based on gossip and on health checks. Does no I/O.
+
+Start with `rules` for what is decided, and with `reconciler` for how the modules work together.
+"""

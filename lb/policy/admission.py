@@ -1,10 +1,11 @@
-"""Who gets which line of the file: one server per address, and no more per backend than there is room for.
+"""Decides which servers get a line: one server per address in a backend, and at most `max_servers`.
 
-Of two alive members that announce one address, the one in the file stays until it is no longer alive.
+If two live members advertise the same address, the configured server keeps the address for as long as its
+member is alive.
 
-Any node that can gossip can announce members, thousands in a second. So room is given by seniority, never by
-name: no number of newcomers displaces a server that is in the file, and of the newcomers, those that wait for
-the longest enter first. Two load balancers may therefore differ while a backend is full. Pure.
+Any node that can gossip can announce thousands of members per second. Slots are therefore given out by
+seniority and not by name. New servers never displace a configured server, and the new server that has waited
+longest is admitted first. As a result, two load balancers can have different servers while a backend is full.
 """
 
 from collections import Counter
@@ -17,11 +18,11 @@ from lb.policy.tracked_server import TrackedServer
 
 
 class Admission(Struct, frozen=True):
-    """The lines that the file should have; a server that is not in `lines` gets none."""
+    """The server lines that the configuration should have, and the servers that were not admitted."""
 
     lines: Mapping[ServerKey, Registration]
-    disputed: Mapping[ServerKey, str]  # a server -> the alive member that has the address which it announces
-    turned_away: Mapping[ServerKey, str]  # a newcomer -> the backend that is full
+    disputed: Mapping[ServerKey, str]  # server -> the member that holds the address that it advertises
+    over_capacity: Mapping[ServerKey, str]  # new server -> the backend that is full
 
 
 def assign(
@@ -30,43 +31,43 @@ def assign(
     blocked: Collection[ServerKey],
     max_servers: int,
 ) -> Admission:
-    """Return the places of all servers; their order does not matter.
+    """Return which servers get which line. The order of the servers does not affect the result.
 
     Args:
-        staying: servers of alive members that want to be in the file.
-        kept: the lines of other servers, which keep them for now.
-        blocked: servers that may not move for now.
-        max_servers: lines per backend.
+        staying: the servers that live members advertise.
+        kept: the lines of other servers, which stay configured for now.
+        blocked: the servers that may not move to a new address yet.
+        max_servers: the maximum number of lines per backend.
     """
-    lines, movers = dict(kept), []
+    lines, applicants = dict(kept), []
     for server in staying:
-        assert server.claim is not None, "a server that stays without a claim"
-        if server.listed is None or (server.is_moving and server.key not in blocked):
-            movers.append((server, server.claim))
+        assert server.registration is not None, "a staying server has no registration"
+        if server.line is None or (server.is_moving and server.key not in blocked):
+            applicants.append((server, server.registration))
         else:
-            lines[server.key] = server.listed if server.is_moving else server.claim
-    holders = {line.place: key[0] for key, line in lines.items()}
+            lines[server.key] = server.line if server.is_moving else server.registration
+    holders = {line.endpoint: key[0] for key, line in lines.items()}
     taken = Counter(line.backend for line in lines.values())
-    taken.update(server.backend for server, _ in movers if server.listed is not None)
+    taken.update(server.backend for server, _ in applicants if server.line is not None)
     disputed: dict[ServerKey, str] = {}
-    turned_away: dict[ServerKey, str] = {}
-    # A place given up in this change is free for all movers; those in the file come first.
-    for server, claim in sorted(movers, key=lambda each: _seniority(each[0])):
-        line = claim
-        if claim.place in holders:
-            disputed[server.key] = holders[claim.place]
-            if server.listed is None or server.listed.place in holders:
+    over_capacity: dict[ServerKey, str] = {}
+    # An address that is vacated in this batch is free for any applicant. Configured servers choose first.
+    for server, registration in sorted(applicants, key=lambda each: _seniority(each[0])):
+        line = registration
+        if registration.endpoint in holders:
+            disputed[server.key] = holders[registration.endpoint]
+            if server.line is None or server.line.endpoint in holders:
                 continue
-            line = server.listed  # it stays where it is: nobody has moved there
-        elif server.listed is None:
-            if taken[claim.backend] >= max_servers:
-                turned_away[server.key] = claim.backend
+            line = server.line  # no other server has taken its old address, so it stays there
+        elif server.line is None:
+            if taken[registration.backend] >= max_servers:
+                over_capacity[server.key] = registration.backend
                 continue
-            taken[claim.backend] += 1
+            taken[registration.backend] += 1
         lines[server.key] = line
-        holders[line.place] = server.member
-    return Admission(lines, disputed, turned_away)
+        holders[line.endpoint] = server.member
+    return Admission(lines, disputed, over_capacity)
 
 
 def _seniority(server: TrackedServer) -> tuple[bool, float, ServerKey]:
-    return server.listed is None, server.changed_at, server.key
+    return server.line is None, server.changed_at, server.key

@@ -1,10 +1,10 @@
-"""Settings of an earlier rule, which programs may still pass: a server that returns enters at once."""
+"""Deprecated flap damping settings. There is no flap damping: a server that returns is added at once."""
 
 from msgspec import Struct
 
 
 class FlapConfig(Struct, frozen=True, kw_only=True):
-    """Accepted, without effect."""
+    """Deprecated. Accepted for compatibility, and has no effect."""
 
     threshold: float = 0.5
     halflife: float = 60.0

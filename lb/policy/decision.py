@@ -1,4 +1,4 @@
-"""The output of `lb.policy.server_set`: decisions, and its state in words for people, logs and history."""
+"""The output of `lb.policy.server_set`: its decisions, and its state for the status, log and history."""
 
 from collections.abc import Mapping
 from enum import StrEnum
@@ -11,7 +11,7 @@ from lb.policy.rules import DrainReason
 
 
 class Reason(StrEnum):
-    """The reason why a member's line changed."""
+    """Why a server was added, changed or removed."""
 
     ARRIVED = "arrived"
     CHANGED = "changed"
@@ -19,21 +19,21 @@ class Reason(StrEnum):
     WITHDRAWN = "withdrawn"
     REPLACED = "replaced"
     FAILED = "failed"
-    ABSENT = "absent"  # in an old file, and not confirmed by gossip since
+    ABSENT = "absent"  # restored from the previous run, and never mentioned by gossip
 
 
 class Change(Struct, frozen=True, order=True):
-    """One member that enters, moves within or leaves the file."""
+    """One server that is added to the configuration, changed or removed."""
 
     member: str
     reason: Reason
-    successor: str = ""  # the newcomer at its address; "" if none
+    successor: str = ""  # the member that took over the server's address, or ""
     backend: str = ""
     instance: str = ""
 
     @property
     def key(self) -> ServerKey:
-        """The server that it is about."""
+        """The key of the server that changed."""
         return self.member, self.backend, self.instance
 
 
@@ -41,23 +41,23 @@ class ChangeDetails(Struct, frozen=True):
     """The background of a change, for the log."""
 
     change: Change
-    said_by: tuple[str, ...]  # the members that reported it; () if none did
-    seconds: float  # from the first report to the change
-    health: Health  # the balancer's verdict on the server
+    said_by: tuple[str, ...]  # the members that reported the change, if any
+    seconds: float  # time from the first report to the change
+    health: Health  # the server's health at the time of the change
 
 
 class Decision(Struct, frozen=True):
-    """The required state: these lines in the file, these servers drained and all others ready."""
+    """The state that the load balancer must have: which servers it has, and which of them are drained."""
 
     members: tuple[Registration, ...]
-    changes: tuple[Change, ...]  # empty: only `draining` is new, the file stays unchanged
+    changes: tuple[Change, ...]  # empty if only `draining` has changed
     draining: Mapping[ServerKey, DrainReason]  # servers of `members` that get no new requests, and why
     settled_in: float  # seconds from the oldest of the changes to this decision
     accounts: tuple[ChangeDetails, ...] = ()  # one for each of `changes`
 
 
 class PolicyPhase(StrEnum):
-    """The state in one word."""
+    """A one-word summary of the policy's state."""
 
     OBSERVE = "observing"
     SETTLE = "settling"
@@ -68,37 +68,37 @@ class PolicyPhase(StrEnum):
 
 
 class PolicyState(Struct, frozen=True):
-    """The state for a person, as in ``observing`` or ``held(min_backends)``."""
+    """The policy's state as shown to operators, such as ``observing`` or ``held(min_backends)``."""
 
     phase: PolicyPhase
     detail: str = ""
 
     def __str__(self) -> str:
-        """Return the word, with its detail in brackets."""
+        """Return the phase, followed by the detail in parentheses if there is one."""
         return f"{self.phase}({self.detail})" if self.detail else self.phase.value
 
 
 class Topic(StrEnum):
-    """The subject of a note about a member, besides its status."""
+    """What a `Note` is about."""
 
     HELD = "held"
     DISPUTED = "disputed"
     SUSPECT = "suspect"
     DRAINING = "draining"
-    MOVING = "moving"  # it is reported elsewhere, but the balancer may reach it at the old place
+    MOVING = "moving"  # the server has a new address, but the old address may still work
     NO_ROOM = "no room"
 
 
 class Note(Struct, frozen=True, order=True):
-    """A note for a person about one member, or one of its servers."""
+    """A status note for operators about a member or one of its servers."""
 
     member: str
     topic: Topic
-    detail: str = ""  # why it is held, or the member that has the disputed place
+    detail: str = ""  # why the server is held, who holds the disputed address, or the new address
     backend: str = ""
     instance: str = ""
 
     @property
     def key(self) -> ServerKey:
-        """The server that it is about."""
+        """The key of the server that the note is about."""
         return self.member, self.backend, self.instance

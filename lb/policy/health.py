@@ -1,7 +1,7 @@
-"""The balancer's own word on a server, besides gossip's on its member.
+"""A server's health according to the load balancer.
 
-Gossip hears the agent, the balancer checks the server itself. A checked server is removed because its agent
-has failed only if both agree; see `lb.policy.rules`.
+Gossip monitors the agent, whereas the load balancer checks the server itself. When an agent fails, a server
+that has a health check is removed only if both agree. See `lb.policy.rules`.
 """
 
 from collections.abc import Mapping
@@ -11,32 +11,32 @@ from lb.policy.plan import ServerKey
 
 
 class Health(StrEnum):
-    """The balancer's verdict on one server at its address in the plan."""
+    """The load balancer's health status for one server, at the address that the server has in the plan."""
 
     UP = "UP"
-    DRAINED = "UP, drained"  # its checks pass, and it gets no new requests
-    IDLE = "unknown, drained"  # the same without a verdict: it has no check, or none has ended yet
-    EXCLUDED = "UP, excluded"  # gets no requests even if we end our drain: weight 0, or an external drain
-    DOWN = "DOWN"  # by its checks, or because it has requests and answers nothing
-    REFUSED = "DOWN, refused"  # the same, and its host refuses connections: the process is gone
-    UNCHECKED = "no check"  # the balancer does not check it, so it cannot know
-    UNKNOWN = "unknown"  # no answer, not checked yet, or the address differs
+    DRAINED = "UP, drained"  # the health check passes, and the server gets no new requests
+    IDLE = "unknown, drained"  # drained, and there is no health check or no result yet
+    EXCLUDED = "UP, excluded"  # gets no requests even if we undrain it: weight 0, or an external drain
+    DOWN = "DOWN"  # the health check fails, or the server has requests and responds to none
+    REFUSED = "DOWN, refused"  # DOWN, and the host refuses connections, so the process is gone
+    UNCHECKED = "no check"  # the server has no health check
+    UNKNOWN = "unknown"  # the load balancer did not respond, has no result yet, or uses another address
 
     @property
     def is_up(self) -> bool:
-        """Whether its checks pass; somebody may have drained it all the same."""
+        """Whether the health check passes. The server may still be drained."""
         return self in (Health.UP, Health.DRAINED, Health.EXCLUDED)
 
     @property
     def is_drained(self) -> bool:
-        """Whether it gets no new requests because somebody said so."""
+        """Whether the server gets no new requests because it was drained or excluded."""
         return self in (Health.DRAINED, Health.IDLE, Health.EXCLUDED)
 
     @property
     def is_down(self) -> bool:
-        """Whether it gets no requests because of its checks."""
+        """Whether the server gets no requests because it is unhealthy."""
         return self in (Health.DOWN, Health.REFUSED)
 
 
 HealthByServer = Mapping[ServerKey, Health]
-"""The balancer's verdict by server; one that is missing is `Health.UNKNOWN`."""
+"""The health status of each server. A server without an entry is `Health.UNKNOWN`."""

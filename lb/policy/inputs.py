@@ -1,4 +1,4 @@
-"""What a decision is based on, besides members and their claims."""
+"""The inputs of a decision, other than the members and their registrations."""
 
 from collections.abc import Mapping
 
@@ -8,46 +8,50 @@ from lb.policy.health import Health, HealthByServer
 from lb.policy.plan import ServerKey
 
 ISOLATION_PROBES = 4
-"""Silence of this many probe intervals is isolation: shorter gaps occur when one of two peers dies."""
+"""The number of probe intervals without a message after which this node counts as isolated.
+
+Shorter gaps are normal when one of two peers crashes.
+"""
 
 
 class PolicyInputs(Struct, frozen=True, kw_only=True):
-    """The knowledge at the time of a decision; times in seconds of the caller's monotonic clock."""
+    """What is known at the time of a decision. Times are seconds on the caller's monotonic clock."""
 
     suspects: frozenset[str]  # names of all suspect members
     probe_interval: float
-    last_heard: float  # last valid message from a known member that is not suspect; -inf: never
+    last_heard: float  # time of the last valid message from a known, unsuspected member, or -inf
     others_alive: int  # other members that are alive or suspect
-    others_lost: int = 0  # other members that failed a short time ago (`lb.policy.reconciler.LOST_FOR`)
-    successors: Mapping[
-        tuple[str, str], str
-    ] = {}  # members that are gone or suspect, and their agents' hosts -> the living one at that address
-    healths: HealthByServer = {}  # the balancer's word; a server that is missing is `Health.UNKNOWN`
+    others_lost: int = 0  # other members that failed within `reconciler.RECENT_FAILURE_TIME`
+    # (failed, left or suspect member, its agent's host) -> the live member that now has the agent's address
+    successors: Mapping[tuple[str, str], str] = {}
+    healths: HealthByServer = {}  # health check results
     answering: frozenset[tuple[str, int]] = frozenset()  # hosts and ports that just accepted a connection
-    drained: Mapping[str, int] = {}  # members that a person has drained, and since when
-    silent: frozenset[ServerKey] = frozenset()  # servers that have requests and answer none
+    drained: Mapping[str, int] = {}  # member -> when an operator drained it
+    silent: frozenset[ServerKey] = frozenset()  # servers that have requests and respond to none
 
     def is_displaced(self, member: str, host: str) -> bool:
-        """Return whether a suspect's server at `host` is gone: another member has its agent's address.
+        """Return whether `member` is suspect and another member has taken over its agent's address at `host`.
 
-        Soon gossip will say so. A service that is elsewhere than its agent may live on.
+        The member's server on `host` is then gone, and gossip will soon report the failure. A service that
+        runs on a different host than its agent may still be running.
         """
         return member in self.suspects and (member, host) in self.successors
 
     def health(self, server: ServerKey) -> Health:
-        """Return the balancer's word on a server; one that is silent is DOWN, whatever its checks say."""
-        found = self.healths.get(server, Health.UNKNOWN)
-        return Health.DOWN if server in self.silent and not found.is_down else found
+        """Return the health of `server`. An unresponsive server is DOWN even if its health check passes."""
+        reported = self.healths.get(server, Health.UNKNOWN)
+        return Health.DOWN if server in self.silent and not reported.is_down else reported
 
     def is_isolated(self, now: float) -> bool:
-        """Return whether no trusted member has been heard for too long."""
+        """Return whether no trusted member has been heard from for `ISOLATION_PROBES` probe intervals."""
         return now > self.last_heard + ISOLATION_PROBES * self.probe_interval
 
     @property
     def is_minority(self) -> bool:
-        """Whether more members were lost than are left, this one included, or nobody else is left.
+        """Whether this node is alone, or more members failed recently than remain (this node included).
 
-        The lost are forgotten after a while, and a balancer that has just started has lost nobody. Without
-        the second half, a deploy behind the back of such a one would take out each server that restarts.
+        Being alone must count by itself, because failures are forgotten after a while and a load balancer
+        that has just started has seen none. Otherwise, a deploy that such a load balancer cannot see would
+        make it remove each server that restarts.
         """
         return self.others_lost > self.others_alive + 1 or not self.others_alive

@@ -1,6 +1,7 @@
-"""Gossip's reports about members, in the form that `lb.policy.server_set` takes.
+"""Converts gossip's membership events to the observations that `lb.policy.server_set` takes.
 
-Each member is judged on its own here (is its address allowed, does it name a port). Nothing is decided.
+Each member is validated on its own: for example, its address must be allowed and it must name a port. No
+decisions are made here.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -31,71 +32,78 @@ from lb.policy.plan import (
 )
 from lb.policy.tracked_server import MemberObservation
 
-MAX_WITNESSES = 5
-_ABOUT_A_MEMBER = (MemberJoined, MemberUpdated, MemberLeaving, MemberLeft)
-_ABOUT_SUSPICION = (MemberSuspected, SuspicionRefuted)
+MAX_REPORTERS = 5
+"""The maximum number of members that are recorded as having reported a failure."""
+_MEMBER_EVENTS = (MemberJoined, MemberUpdated, MemberLeaving, MemberLeft)
+_SUSPICION_EVENTS = (MemberSuspected, SuspicionRefuted)
 
 
-class Membership:
-    """Turns members into sightings."""
+class MemberReader:
+    """Converts members and membership events to observations."""
 
-    __slots__ = ("_complain", "_config")
+    __slots__ = ("_config", "_report")
 
-    def __init__(self, config: PlanConfig, complain: Callable[[Rejection], None]) -> None:
-        """Read tags as `config` says; `complain` gets each refusal, every time it is seen."""
+    def __init__(self, config: PlanConfig, report: Callable[[Rejection], None]) -> None:
+        """Read tags according to `config`. `report` is called with each rejection, every time."""
         self._config = config
-        self._complain = complain
+        self._report = report
 
-    def sight(self, member: SerfMember) -> MemberObservation:
-        """Return the member's status and claims."""
+    def observe(self, member: SerfMember) -> MemberObservation:
+        """Return the status and the registrations of `member`."""
         fact = fact_of(member)
-        whole = as_if_undrained(fact)
-        claims, refused = read_registrations(whole, self._config)
-        for rejection in refused:
-            self._complain(rejection)
-        used = claims if whole is fact else read_registrations(fact, self._config)[0]
-        out = frozenset(claim.backend for claim in claims if claim not in used)
-        addresses = service_addresses(whole, self._config)
+        undrained = as_if_undrained(fact)
+        registrations, rejections = read_registrations(undrained, self._config)
+        for rejection in rejections:
+            self._report(rejection)
+        active = registrations if undrained is fact else read_registrations(fact, self._config)[0]
+        drained_backends = frozenset(
+            registration.backend for registration in registrations if registration not in active
+        )
+        addresses = service_addresses(undrained, self._config)
         return MemberObservation(
-            member.name, member.status, tuple(claims), out=out, service_addresses=addresses
+            member.name,
+            member.status,
+            tuple(registrations),
+            drained_backends=drained_backends,
+            service_addresses=addresses,
         )
 
     def read(
         self, effects: Sequence[Effect], is_member: Callable[[str], bool]
     ) -> tuple[list[MemberObservation], bool]:
-        """Return the sightings in a batch of effects, and whether there is any reason to decide again.
+        """Return the observations in a batch of effects, and whether the batch calls for a new decision.
 
-        `is_member` tells whether a name is in the member list now.
+        `is_member` returns whether a name is currently in the member list.
         """
-        sightings: list[MemberObservation] = []
+        observations: list[MemberObservation] = []
         is_relevant = False
         for effect in effects:
             if isinstance(effect, MemberFailed):
-                sightings.append(replace(self.sight(effect.member), said_by=_witnesses(effect.evidence)))
-            elif isinstance(effect, _ABOUT_A_MEMBER):
-                sightings.append(self.sight(effect.member))
+                observations.append(replace(self.observe(effect.member), said_by=_reporters(effect.evidence)))
+            elif isinstance(effect, _MEMBER_EVENTS):
+                observations.append(self.observe(effect.member))
             elif isinstance(effect, MemberReaped):
-                sightings.append(MemberObservation(effect.member.name, MemberStatus.LEFT))
+                observations.append(MemberObservation(effect.member.name, MemberStatus.LEFT))
             elif isinstance(effect, PushPullReceived):
                 is_relevant = True
-                # Members that left before we joined are in no list of rows, only in the list of names.
+                # A member that left before we joined has no entry of its own. Peers only send its name.
                 gone = [name for name in effect.left if not is_member(name)]
-                sightings += [MemberObservation(name, MemberStatus.LEFT) for name in gone]
-            elif isinstance(effect, _ABOUT_SUSPICION):
+                observations += [MemberObservation(name, MemberStatus.LEFT) for name in gone]
+            elif isinstance(effect, _SUSPICION_EVENTS):
                 is_relevant = True
-        return sightings, is_relevant or bool(sightings)
+        return observations, is_relevant or bool(observations)
 
-    def sight_all(self, members: Iterable[SerfMember]) -> list[MemberObservation]:
-        """Return sightings of all members."""
-        return [self.sight(member) for member in members]
+    def observe_all(self, members: Iterable[SerfMember]) -> list[MemberObservation]:
+        """Return an observation for each of `members`."""
+        return [self.observe(member) for member in members]
 
 
 def fact_of(member: SerfMember) -> MemberFact:
-    """Return what matters of `member`."""
+    """Return the fields of `member` that the policy uses."""
     return MemberFact(member.name, member.status, member.address.host, member.tags)
 
 
-def _witnesses(evidence: Evidence) -> tuple[str, ...]:
-    """Return the members that declared a failure, suspected it first or confirmed it, each once."""
+def _reporters(evidence: Evidence) -> tuple[str, ...]:
+    """Return the members that declared, first suspected or confirmed a failure, without duplicates."""
     names = dict.fromkeys((evidence.reporter, evidence.accuser, *evidence.witnesses))
-    return tuple(name for name in names if name)[:MAX_WITNESSES]
+    return tuple(name for name in names if name)[:MAX_REPORTERS]

@@ -1,7 +1,10 @@
-"""Members and their tags become backends and servers: equal inputs give equal plans, in any order.
+"""Turns members and their tags into a plan: the backends and the servers of each backend.
 
-First `read_registrations` judges one member on its own; then `make_plan` gives every claim a server name and
-an id that are unique in the file. Refusals and renames are returned as data: the caller logs each once.
+There are two steps. `read_registrations` validates the tags of one member and returns the servers that it
+advertises. `make_plan` then gives each registration a server name and an id that are unique in its backend.
+The same registrations always give the same plan, whatever their order.
+
+Rejections and replaced names are returned as data, so that the caller can log each of them once.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Set
@@ -23,7 +26,7 @@ from lb.policy.validation import (
     PRIVATE_NETWORKS,
     Network,
     is_clean,
-    is_own,
+    is_own_listener,
     parse_host,
     parse_port,
     parse_weight,
@@ -37,32 +40,32 @@ NOT_CONFIGURED = "backend is not configured"
 
 
 class PlanConfig(Struct, frozen=True, kw_only=True):
-    """Which members are servers, and what they may ask for.
+    """The settings that determine which members are servers, and what they may advertise.
 
     Raises:
-        ConfigError: a backend name is unusable or given twice, or a number is out of range.
+        ConfigError: a backend name is invalid or duplicated, or a number is out of range.
     """
 
     role_tag: str = "role"
     role: str = "backend"
     port_tag: str = "port"
     weight_tag: str | None = None
-    backend_tag: str | None = None  # if the tag is absent or this is None: the first of `backends`
+    backend_tag: str | None = None  # if None, or if a member lacks the tag, the first backend is used
     backends: tuple[str, ...] = ("web",)
     allowed_networks: tuple[Network, ...] = PRIVATE_NETWORKS
     allow_loopback: bool = False
     max_servers_per_backend: int = 1000
-    default_port: int | None = None  # for members without a port tag; None: they are no servers
+    default_port: int | None = None  # for members without a port tag; None rejects such members
     reserved_names: frozenset[str] = frozenset()  # server names used by the template itself
-    static_servers: Mapping[
-        tuple[str, str, int], str
-    ] = {}  # names of a person's own servers, by `Registration.place`
-    own_listeners: frozenset[tuple[str, int]] = frozenset()  # the balancer's and the agent's: never servers
+    # The names of the servers that the operator has configured, by `Registration.endpoint`.
+    static_servers: Mapping[tuple[str, str, int], str] = {}
+    # The addresses on which the load balancer and its agent listen. They are rejected as servers.
+    own_listeners: frozenset[tuple[str, int]] = frozenset()
     own_hosts: frozenset[str] = frozenset()  # addresses of this machine, besides loopback
-    default_weight: int = 100  # of 256: leaves room for percentages in both directions
+    default_weight: int = 100  # out of 256, so that it can be scaled both up and down
 
     def __post_init__(self) -> None:
-        """Check the values, which a person wrote."""
+        """Validate the settings."""
         if not 1 <= len(self.backends) <= MAX_BACKENDS:
             raise ConfigError(f"{len(self.backends)} backends: give 1 to {MAX_BACKENDS}")
         for name in self.backends:
@@ -79,7 +82,7 @@ class PlanConfig(Struct, frozen=True, kw_only=True):
 
 
 class MemberFact(Struct, frozen=True):
-    """Gossip's facts about one member; every word comes from the member itself."""
+    """What gossip knows about one member. The member chooses these values, so they are untrusted."""
 
     name: str
     status: MemberStatus
@@ -88,32 +91,34 @@ class MemberFact(Struct, frozen=True):
 
 
 ServerKey = tuple[str, str, str]
-"""A server of a member: the member's name, the backend, and which one of several there."""
+"""Identifies a server by member name, backend and instance (see `Registration.instance`)."""
 
 
 class Registration(Struct, frozen=True, order=True):
-    """A place in a backend that a member asks for, checked on its own."""
+    """A server that a member advertises. It has been validated, but may conflict with other registrations."""
 
     backend: str
     member: str
     host: str  # canonical
     port: int
     weight: int
-    instance: str = ""  # the place, as far as it differs from the agent's; "": the member's one server there
+    # Distinguishes a member's servers in one backend: the port, or ``host:port`` if the tag names a host. It
+    # is "" for a member's first server if the tag gives only a plain port.
+    instance: str = ""
 
     @property
     def key(self) -> ServerKey:
-        """Which server of which member this is."""
+        """The key that identifies this server."""
         return self.member, self.backend, self.instance
 
     @property
     def label(self) -> str:
-        """The name of the server, as far as its member's name may be in a file."""
+        """The preferred server name. It is used unchanged only if the member's name is safe."""
         return f"{self.member}:{self.instance}" if self.instance else self.member
 
     @property
-    def place(self) -> tuple[str, str, int]:
-        """The part that only one server can have: backend, host and port."""
+    def endpoint(self) -> tuple[str, str, int]:
+        """The backend, host and port. No two servers can have the same endpoint."""
         return self.backend, self.host, self.port
 
     @property
@@ -123,19 +128,19 @@ class Registration(Struct, frozen=True, order=True):
 
 
 class Rejection(Struct, frozen=True, order=True):
-    """A member that asked to be a server and was refused, or one of its services."""
+    """The reason why a member, or one of its services, was not accepted as a server."""
 
     member: str
-    reason: str  # only our own words: safe to print
-    service: str = ""  # the name of its backend, as far as that is safe
+    reason: str  # contains no text from the member, so it is safe to print
+    service: str = ""  # the service's backend name, or "?" if that name is unsafe
 
     def __str__(self) -> str:
-        """Return the reason, with the service if only that is refused."""
+        """Return the reason, prefixed with the service if only that service was rejected."""
         return f"service {self.service}: {self.reason}" if self.service else self.reason
 
 
 class MappedName(Struct, frozen=True, order=True):
-    """A member whose name may not be in the file, and the server name that it got instead."""
+    """A member whose name cannot be used in the configuration, and the server name that replaces it."""
 
     member: str
     server: str
@@ -145,7 +150,7 @@ class Server(Struct, frozen=True):
     """One server line."""
 
     name: str
-    member: str  # as gossiped: must never be rendered
+    member: str  # untrusted: must never be written to a configuration
     backend: str
     host: str
     port: int
@@ -155,12 +160,12 @@ class Server(Struct, frozen=True):
 
     @property
     def key(self) -> ServerKey:
-        """The key of the claim behind it."""
+        """The key of the registration that this server was made from."""
         return self.member, self.backend, self.instance
 
     @property
     def address(self) -> str:
-        """``host:port``, an IPv6 host in brackets."""
+        """The address as ``host:port``, with an IPv6 host in brackets."""
         return host_port(self.host, self.port)
 
 
@@ -172,7 +177,7 @@ class Backend(Struct, frozen=True):
 
 
 class Plan(Struct, frozen=True):
-    """Everything that depends on members: all configured backends, sorted bytewise by name."""
+    """The part of the configuration that depends on members: all backends, sorted bytewise by name."""
 
     backends: tuple[Backend, ...]
     reason: str = ""  # why it differs from the previous plan, for a log
@@ -180,18 +185,18 @@ class Plan(Struct, frozen=True):
 
     @property
     def servers(self) -> tuple[Server, ...]:
-        """All servers, by backend and name."""
+        """All servers, sorted by backend and name."""
         return tuple(server for backend in self.backends for server in backend.servers)
 
     @property
     def digest(self) -> str:
-        """SHA-256 (hex) of backends and servers: two load balancers must agree on it."""
+        """The SHA-256 (hex) of the backends and servers. Load balancers that agree have the same digest."""
         lines = [f"backend {backend.name}" for backend in self.backends]
         lines += [f"{s.backend} {s.name} {s.address} {s.id} {s.weight}" for s in self.servers]
         return sha256("\n".join(lines).encode()).hexdigest()
 
     def because(self, reason: str, settled_in: float = 0.0) -> "Plan":
-        """Return the same servers, with a reason."""
+        """Return a copy of the plan with the given `reason` and `settled_in`."""
         return Plan(self.backends, reason, settled_in)
 
     def emptied(self) -> "Plan":
@@ -200,7 +205,7 @@ class Plan(Struct, frozen=True):
 
 
 class Planned(Struct, frozen=True):
-    """A plan, and the refusals and renames for a person."""
+    """A plan, with the rejections and replaced names to report to the operator."""
 
     plan: Plan
     rejections: tuple[Rejection, ...]
@@ -208,11 +213,14 @@ class Planned(Struct, frozen=True):
 
 
 def read_registrations(fact: MemberFact, config: PlanConfig) -> tuple[list[Registration], list[Rejection]]:
-    """Return the places that a member asks for, and what is refused: one thing alone, the rest counts.
+    """Return the servers that a member advertises, and a rejection for each invalid one.
 
-    It has a tag ``svc.BACKEND=PORT`` for each of its services, or the role and the port of a single server.
-    Further servers of a service follow after blanks. With ``HOST:PORT`` or ``:PORT``, and behind the first
-    one, a server is known by its place: another place is another server.
+    An invalid server does not affect the member's other servers.
+
+    A member has a tag ``svc.BACKEND=PORT`` for each of its services, or the role and port tags of a single
+    server. A service tag can list several servers, separated by spaces. A server is identified by its address
+    if it is written as ``HOST:PORT`` or ``:PORT``, or if it is not the first in the list. Changing that
+    address creates a different server instead of moving the existing one.
     """
     services = {tag.removeprefix(SERVICE): tag for tag in fact.tags if tag.startswith(SERVICE)}
     found = [
@@ -221,21 +229,23 @@ def read_registrations(fact: MemberFact, config: PlanConfig) -> tuple[list[Regis
     single = _read_single(fact, config)
     if isinstance(single, Rejection) or (single is not None and single.backend not in services):
         found.append(single)
-    claims = [each for each in found if isinstance(each, Registration)]
-    return claims, [each for each in found if isinstance(each, Rejection)]
+    registrations = [each for each in found if isinstance(each, Registration)]
+    return registrations, [each for each in found if isinstance(each, Rejection)]
 
 
 def service_addresses(fact: MemberFact, config: PlanConfig) -> frozenset[tuple[str, int]]:
     """Return the addresses of all services that a member advertises, also of those without a backend here."""
     values = (value for tag, value in fact.tags.items() if tag.startswith(SERVICE))
-    found = (_read_place(*service_place(word, fact.host), config) for text in values for word in text.split())
+    found = (
+        _read_endpoint(*service_place(token, fact.host), config) for text in values for token in text.split()
+    )
     return frozenset(address for address in found if not isinstance(address, str))
 
 
 def as_if_undrained(fact: MemberFact) -> MemberFact:
-    """Return `fact` as if its member wanted requests at all its servers; one without a place has none."""
-    out = {in_name(tag): value for tag, value in fact.tags.items() if value and in_name(tag) != tag}
-    return replace(fact, tags={**fact.tags, **out}) if out else fact
+    """Return `fact` with the member's drained services restored, except those that have no address."""
+    restored = {in_name(tag): value for tag, value in fact.tags.items() if value and in_name(tag) != tag}
+    return replace(fact, tags={**fact.tags, **restored}) if restored else fact
 
 
 def _read_service(
@@ -247,29 +257,29 @@ def _read_service(
         return
     weight = _read_weight(fact, config)
     known: set[str] = set()
-    for index, word in enumerate(fact.tags[tag].split(" ")):
-        place = _read_place(*service_place(word, fact.host), config)
-        if isinstance(place, str) or isinstance(weight, str):
-            yield Rejection(fact.name, place if isinstance(place, str) else str(weight), shown)
+    for index, token in enumerate(fact.tags[tag].split(" ")):
+        endpoint = _read_endpoint(*service_place(token, fact.host), config)
+        if isinstance(endpoint, str) or isinstance(weight, str):
+            yield Rejection(fact.name, endpoint if isinstance(endpoint, str) else str(weight), shown)
             continue
-        host, port = place
-        own = str(port) if word.startswith(":") or ":" not in word else f"{host}:{port}"
-        instance = own if index or ":" in word else ""
+        host, port = endpoint
+        identity = str(port) if token.startswith(":") or ":" not in token else f"{host}:{port}"
+        instance = identity if index or ":" in token else ""
         if instance not in known:
             known.add(instance)
             yield Registration(backend, fact.name, host, port, weight, instance)
 
 
 def _read_single(fact: MemberFact, config: PlanConfig) -> Registration | Rejection | None:
-    """Return the claim of a member's only server, why it is refused, or None if it wants none."""
+    """Return the registration in a member's role and port tags, a rejection, or None for another role."""
     if fact.tags.get(config.role_tag) != config.role:
         return None
     port = fact.tags.get(config.port_tag, config.default_port)
     if port is None:
         return Rejection(fact.name, "no port tag (see --default-port)")
-    place = _read_place(fact.host, str(port), config)
-    if isinstance(place, str):
-        return Rejection(fact.name, place)
+    endpoint = _read_endpoint(fact.host, str(port), config)
+    if isinstance(endpoint, str):
+        return Rejection(fact.name, endpoint)
     backend = _tag(fact.tags, config.backend_tag, config.backends[0])
     if backend not in config.backends:
         return Rejection(fact.name, NOT_CONFIGURED)
@@ -277,63 +287,64 @@ def _read_single(fact: MemberFact, config: PlanConfig) -> Registration | Rejecti
     return (
         Rejection(fact.name, weight)
         if isinstance(weight, str)
-        else Registration(backend, fact.name, *place, weight)
+        else Registration(backend, fact.name, *endpoint, weight)
     )
 
 
 def _read_weight(fact: MemberFact, config: PlanConfig) -> int | str:
-    """Return the member's weight, or why it has none."""
+    """Return the member's weight, or the reason why its weight tag is invalid."""
     weight = parse_weight(_tag(fact.tags, config.weight_tag, str(config.default_weight)))
     return f"weight tag is not in 0..{MAX_WEIGHT}" if weight is None else weight
 
 
-def make_plan(claims: Iterable[Registration], config: PlanConfig) -> Planned:
-    """Return the plan in which each claim, if there is room, has its own name, id and place.
+def make_plan(registrations: Iterable[Registration], config: PlanConfig) -> Planned:
+    """Return the plan in which each registration that fits has a unique name, id and endpoint.
 
-    Within a backend, the bytewise first member wins, so that two load balancers decide alike.
+    In a conflict within a backend, the member whose name sorts first bytewise wins, so that all load
+    balancers make the same choice.
 
     Raises:
-        LocalProtocolError: a server is claimed twice.
+        LocalProtocolError: two registrations have the same key.
     """
-    # str order is the bytewise order of the encoded names: both follow code points
-    ordered = sorted(claims)
-    keys = [claim.key for claim in ordered]
+    # Sorting str gives the bytewise order of the encoded names, because both follow the code points.
+    ordered = sorted(registrations)
+    keys = [registration.key for registration in ordered]
     if len(set(keys)) < len(keys):
-        raise LocalProtocolError("a server was planned twice: pass one claim for each")
+        raise LocalProtocolError("a server was planned twice: pass one registration per server")
     rejections: list[Rejection] = []
     servers: dict[str, tuple[Server, ...]] = {}
-    for backend, group in groupby(ordered, lambda claim: claim.backend):
-        servers[backend], refused = _fill(list(group), config)
-        rejections += refused
+    for backend, group in groupby(ordered, lambda registration: registration.backend):
+        servers[backend], rejected = _make_servers(list(group), config)
+        rejections += rejected
     backends = tuple(Backend(name, servers.pop(name, ())) for name in sorted(config.backends))
-    assert not servers, "a claim came from read_claim with another configuration"
+    assert not servers, "a registration was read with a different configuration"
     plan = Plan(backends)
     mapped = [MappedName(s.member, s.name) for s in plan.servers if s.name.partition(":")[0] != s.member]
     return Planned(plan, tuple(sorted(rejections)), tuple(sorted(mapped)))
 
 
 def plan_members(facts: Iterable[MemberFact], config: PlanConfig) -> Planned:
-    """Return the plan for members as they are now: alive and leaving ones are in, none is held."""
-    claims: list[Registration] = []
+    """Return the plan with the servers of all alive and leaving members. No other server is kept."""
+    registrations: list[Registration] = []
     rejections: list[Rejection] = []
     for fact in facts:
         if fact.status in (MemberStatus.ALIVE, MemberStatus.LEAVING):
-            found, refused = read_registrations(as_if_undrained(fact), config)
-            claims += found
-            rejections += refused
-    planned = make_plan(claims, config)
+            found, rejected = read_registrations(as_if_undrained(fact), config)
+            registrations += found
+            rejections += rejected
+    planned = make_plan(registrations, config)
     return Planned(planned.plan, tuple(sorted((*planned.rejections, *rejections))), planned.mapped)
 
 
-def _read_place(address: str, port_text: str, config: PlanConfig) -> tuple[str, int] | str:
-    """Return a host and a port, or why a server may not be there."""
-    host, refusal = parse_host(address, config.allowed_networks, allow_loopback=config.allow_loopback)
-    if refusal:
-        return refusal
+def _read_endpoint(address: str, port_text: str, config: PlanConfig) -> tuple[str, int] | str:
+    """Return the validated host and port, or the reason why they are rejected."""
+    host, reason = parse_host(address, config.allowed_networks, allow_loopback=config.allow_loopback)
+    if reason:
+        return reason
     port = parse_port(port_text)
     if port is None:
         return "port tag is not a port"
-    if is_own(host, port, config.own_listeners, config.own_hosts):
+    if is_own_listener(host, port, config.own_listeners, config.own_hosts):
         return "address is a listener of this load balancer"
     return host, port
 
@@ -342,39 +353,43 @@ def _tag(tags: Mapping[str, str], key: str | None, default: str) -> str:
     return default if key is None else tags.get(key, default)
 
 
-def _fill(claims: list[Registration], config: PlanConfig) -> tuple[tuple[Server, ...], list[Rejection]]:
-    """Make the servers of one backend; `claims` are sorted by the members' names."""
+def _make_servers(
+    registrations: list[Registration], config: PlanConfig
+) -> tuple[tuple[Server, ...], list[Rejection]]:
+    """Return the servers and rejections of one backend. `registrations` must be sorted by member name."""
     servers: list[Server] = []
-    refused: list[Rejection] = []
-    keepers = {claim.label for claim in claims if is_clean(claim.member)} - config.reserved_names
-    names = keepers | config.reserved_names
-    places: set[tuple[str, str, int]] = set()
+    rejected: list[Rejection] = []
+    unchanged_names = {
+        registration.label for registration in registrations if is_clean(registration.member)
+    } - config.reserved_names
+    names = unchanged_names | config.reserved_names
+    endpoints: set[tuple[str, str, int]] = set()
     ids: set[int] = set()
-    for claim in claims:
-        is_kept = is_clean(claim.member) and claim.label in keepers
-        name = claim.label if is_kept else _free_name(claim.label, names)
-        name = config.static_servers.get(
-            claim.place, name
-        )  # the server is there already: drained, never listed
+    for registration in registrations:
+        is_kept = is_clean(registration.member) and registration.label in unchanged_names
+        name = registration.label if is_kept else _free_name(registration.label, names)
+        # If the operator's own line has this endpoint, that line is drained as needed and none is added.
+        name = config.static_servers.get(registration.endpoint, name)
         if name is None:
-            refused.append(Rejection(claim.member, "name cannot be told apart from others"))
-        elif claim.place in places:
-            refused.append(Rejection(claim.member, "address belongs to another member"))
+            rejected.append(Rejection(registration.member, "name cannot be told apart from others"))
+        elif registration.endpoint in endpoints:
+            rejected.append(Rejection(registration.member, "address belongs to another member"))
         elif len(servers) == config.max_servers_per_backend:
-            refused.append(Rejection(claim.member, f"backend is full ({len(servers)} servers)"))
+            rejected.append(Rejection(registration.member, f"backend is full ({len(servers)} servers)"))
         else:
-            number = _free_id(server_id(claim.label), ids)
+            number = _free_id(server_id(registration.label), ids)
             names.add(name)
-            places.add(claim.place)
+            endpoints.add(registration.endpoint)
             ids.add(number)
-            place = (claim.backend, claim.host, claim.port, claim.weight)
-            servers.append(Server(name, claim.member, *place, number, claim.instance))
-    return tuple(sorted(servers, key=lambda server: server.name)), refused
+            fields = (registration.backend, registration.host, registration.port, registration.weight)
+            servers.append(Server(name, registration.member, *fields, number, registration.instance))
+    return tuple(sorted(servers, key=lambda server: server.name)), rejected
 
 
 def _free_name(label: str, taken: Set[str]) -> str | None:
-    # The replaced name ends in a hash of `label`. If another member announces just that name, it keeps it,
-    # and the hash gets longer. Whoever announces all lengths can keep `label` out, but never pass for it.
+    # The replacement ends in a hash of `label`. If another member has exactly that name, that member keeps it
+    # and a longer hash is tried. An attacker who takes the names of all lengths can keep `label`
+    # out of the plan, but can never impersonate it.
     names = (replaced_name(label, digits) for digits in HASH_DIGITS)
     return next((name for name in names if name not in taken), None)
 

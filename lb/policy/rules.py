@@ -1,28 +1,39 @@
-"""When a server gets requests, and when it goes.
+"""The rules for when a server is in rotation, when it is drained, and when it is removed.
 
-| a server whose member | is | until |
-|---|---|---|
-| is alive | serving | |
-| leaves | drained | no request is left: then it may stop |
-| is drained by a person | drained | the person ends it |
-| is alive, but the server answers no request | drained | it answers |
-| left, or is no server any more | drained | half a second later: gone |
-| failed, or was never seen | serving: the balancer's checks keep requests away | both witnesses agree: gone |
-| is gone, and another has its address | gone at once: other pages may answer there | |
+| Situation | What happens to the server |
+|---|---|
+| The member is alive. | It is in rotation. |
+| The member is leaving. | It is drained. Once its requests have finished, it is released. |
+| An operator has drained the member. | It is drained until the operator undrains it. |
+| The server accepts requests but does not respond. | It is drained until it responds again. |
+| The member has left, or has withdrawn the server. | It is drained, and removed half a second later. |
+| The member has failed, or was never seen. | It is left to the health check until the failure is confirmed. |
+| The member is gone, and another server has the address. | It is removed at once. |
 
-One rule stands above the table: the last servers of a backend that can answer serve on, whoever wants them
-out, until as many others do; until then, those that left stay drained while they answer, and the next of them
-takes over. Only a server whose address another one has goes even then. And while most other members have
-failed for this balancer, or all, it is probably the one that is cut off: no failure counts.
+To *release* a server is to tell its leaving member that the server may stop. A server whose address was taken
+over is removed at once because a different application may respond there.
 
-The witnesses of a failure are gossip, which hears the agent, and the balancer, which checks the server. Where
-the server's host refuses connections, the process is gone, and nobody need wait. Where nothing answers, the
-network may be broken, which would deceive both, so they must agree for a while. Pure; `lb.policy.server_set`
-puts the answers together, and `_keeps_line` there has the last word on a removal.
+**Confirming a failure.** There are two independent signals. Gossip monitors the agent, and the load
+balancer's health check monitors the server. A failed member's server is removed only if both signals agree.
+If the host refuses connections, the process is gone and there is no need to wait. If the host does not
+respond at all, a network fault could be misleading both signals, so they must agree for `CONFIRMATION_TIME`.
+No failure is confirmed while this load balancer has lost most or all other members, because it is then
+probably the one that is cut off.
+
+**Last servers.** One rule overrides the table. If fewer than `min_backends` servers of a backend are serving,
+then servers that should be drained stay in rotation until enough others are serving. These are the backend's
+*last servers*, and `LastServerRank` chooses them. During that time, servers whose members have left stay
+configured and drained for as long as they respond, so that one of them can take over. The only exception is a
+server whose address was taken over: it is always removed.
+
+The functions here do no I/O and change nothing. `lb.policy.server_set` combines their results, and its
+`_keeps_line` makes the final decision on a removal.
 """
 
+import math
 from collections.abc import Collection, Iterable, Mapping
-from enum import Enum, IntEnum, StrEnum, auto
+from enum import Enum, IntEnum, StrEnum
+from typing import NamedTuple
 
 from gossip.serf.members import MemberStatus
 from lb.policy.health import Health
@@ -30,163 +41,230 @@ from lb.policy.inputs import PolicyInputs
 from lb.policy.plan import ServerKey
 from lb.policy.tracked_server import TrackedServer
 
-AGREED_FOR = {Health.REFUSED: 0.0, Health.DOWN: 30.0, Health.UNCHECKED: 60.0}
-"""Seconds for which the balancer's word must stand, without a break, until a failed server may go. A server
-without a check has no second witness; if gossip has never mentioned its member, it stays."""
-CHECK_TIME = 5.0
-"""Seconds in the file after which a server counts as serving although the balancer has no verdict on it:
-right after a reload this is true of all."""
+CONFIRMATION_TIME = {Health.REFUSED: 0.0, Health.DOWN: 30.0, Health.UNCHECKED: 60.0}
+"""Seconds for which each health status must last without interruption before a failed server is removed.
+
+A server without a health check has no second signal. If gossip has never mentioned its member, it is kept.
+"""
+FIRST_CHECK_TIME = 5.0
+"""Seconds after which a configured server counts as healthy even without a health check result.
+
+Right after a reload, no server has a result.
+"""
 RETURN_TIME = 1.0
-"""Seconds after the return of a member for which the balancer may still call its server UP because of the
-last process: that is how long its checks take."""
+"""Seconds after a member returns during which UP may still describe the server's previous process.
+
+This is how long the health checks take to notice a change.
+"""
 STOP_TIME = 2.0
-"""Seconds after a leave for which a server may be about to stop; one that answers later runs on alone."""
+"""Seconds after a leave during which the server may be about to stop.
+
+A server that still responds after this time is running independently of its agent.
+"""
 
 
 class WaitReason(StrEnum):
-    """What a change waits for, in one word for people."""
+    """Why a change is being delayed. The values appear in the status and in the log."""
 
-    LAST = "min_backends"  # another server that answers
-    ISOLATED = "isolated"  # any word from the cluster
-    MINORITY = "minority"  # the larger part of the cluster
-    DISPUTED = "disputed"  # the balancer calls the server UP
-    UNCONFIRMED = "unconfirmed"  # the balancer has no verdict
-    SILENT = "silent"  # nothing answers: the server may return
-    MOVING = "moving"  # an answer at the new address
+    LAST = "min_backends"  # the backend has too few other healthy servers
+    ISOLATED = "isolated"  # no message is arriving from the cluster
+    MINORITY = "minority"  # most of the cluster is unreachable
+    DISPUTED = "disputed"  # the member has failed, but the health check reports the server UP
+    UNCONFIRMED = "unconfirmed"  # there is no health check result
+    SILENT = "silent"  # the host does not respond, so it may only be cut off
+    MOVING = "moving"  # the server's new address does not accept connections yet
 
 
 class DrainReason(Enum):
-    """Why a server should get no new requests; of the last ones, those with the first of these serve on."""
+    """Why a server should get no new requests. The values are shown to operators."""
 
-    DRAINED = "drained by a person"
+    DRAINED = "drained by an operator"
     LEAVING = "its member leaves"
     GONE = "its member left"
-    SILENT = "it answers no request"
+    SILENT = "it does not respond to requests"
+
+
+DRAIN_URGENCY = {DrainReason.DRAINED: 0, DrainReason.LEAVING: 1, DrainReason.GONE: 2, DrainReason.SILENT: 3}
+"""How urgent each reason for a drain is. The server with the least urgent reason stays in rotation."""
 
 
 class Risk(IntEnum):
-    """How likely requests fail at a server that serves on as the last one; the least first."""
+    """How likely requests are to fail on a server that stays in rotation. A lower value is safer."""
 
-    NONE = auto()  # it answers, and is not about to stop
-    NEW = auto()  # a leaver that has just come, but has requests; once drained, it would stop as well
-    STOPPING = auto()  # it answers, but has just left, or was told that it may stop
-    UP = auto()  # perhaps because of its last process
-    UNKNOWN = auto()  # or silent: then it has at least accepted requests
-    DOWN = auto()  # nothing is gained by a drain, and it may be back in a moment
+    NONE = 0
+    """The server is healthy and is not about to stop."""
+    NEW = 1
+    """The server is leaving and is too new to count as healthy, but it is in rotation.
+
+    It has not been released. If it were drained, it would be released and would stop as well.
+    """
+    STOPPING = 2
+    """The server is healthy, but its member has just left or it has been released."""
+    UP = 3
+    """HAProxy reports the server UP, but that result may be about the server's previous process."""
+    UNKNOWN = 4
+    """There is no health check result, or the server accepts requests without responding to them."""
+    DOWN = 5
+    """The health check fails. Draining the server gains nothing, and it may recover at any moment."""
 
 
-def reason_to_stop(server: TrackedServer, view: PolicyInputs) -> DrainReason | None:
-    """Return why `server` should get no new requests, None if it should."""
-    if server.key in view.silent:
+class LastServerRank(NamedTuple):
+    """The sort key of the candidates for a backend's last server. The lowest rank stays in rotation.
+
+    The fields are compared from top to bottom, so each field only breaks ties in the fields above it. Among
+    equal risks, the aim is to choose the process that is most likely to keep running. Otherwise requests
+    would reach a process at the moment when it exits.
+    """
+
+    risk: Risk
+    """How likely requests are to fail on the server."""
+    is_futile_handover: bool
+    """Whether the server is drained and about to stop. Moving the traffic to it would gain nothing."""
+    drain_urgency: int
+    """The `DRAIN_URGENCY` of the reason to drain the server."""
+    outlived_agent_since: float
+    """When the member left, if the server has kept running since then. Otherwise infinity.
+
+    A server that has outlived its agent is likely to keep running, and the longer it has, the more likely.
+    """
+    drain_age: float
+    """The negated time at which the drain was requested. The most recently drained server will stop last."""
+    key: ServerKey
+    """The final tie-breaker, so that all load balancers choose the same server."""
+
+
+def drain_reason(server: TrackedServer, inputs: PolicyInputs) -> DrainReason | None:
+    """Return why `server` should get no new requests, or None if it should be in rotation."""
+    if server.key in inputs.silent:
         return DrainReason.SILENT
     if server.is_gone:
         return DrainReason.GONE
     if server.status is MemberStatus.LEAVING:
         return DrainReason.LEAVING
-    return DrainReason.DRAINED if server.member in view.drained else None
+    return DrainReason.DRAINED if server.member in inputs.drained else None
 
 
-def serves(server: TrackedServer, view: PolicyInputs, now: float) -> bool:
-    """Return whether `server` gets requests and answers them, as far as anybody can know."""
-    return server.has_weight and not view.health(server.key).is_drained and answers(server, view, now)
+def is_serving(server: TrackedServer, inputs: PolicyInputs, now: float) -> bool:
+    """Return whether `server` is in rotation and, as far as is known, responds to requests."""
+    return (
+        server.has_weight and not inputs.health(server.key).is_drained and is_responsive(server, inputs, now)
+    )
 
 
-def is_abandoned(server: TrackedServer, view: PolicyInputs) -> bool:
+def is_abandoned(server: TrackedServer, inputs: PolicyInputs) -> bool:
     """Return whether another application may be the next to answer at the address of `server`.
 
     A health check cannot tell two applications apart. So an abandoned server never serves again, not even as
     the last server of its backend: a 503 is better than a response from the wrong application.
     """
-    has_stopped = server.is_gone and view.healths.get(server.key, Health.UNKNOWN).is_down
+    has_stopped = server.is_gone and inputs.healths.get(server.key, Health.UNKNOWN).is_down
     return server.is_disowned or has_stopped
 
 
-def answers(server: TrackedServer, view: PolicyInputs, now: float) -> bool:
-    """Return whether `server` would answer requests now, as far as anybody can know."""
-    match view.health(server.key):
+def is_responsive(server: TrackedServer, inputs: PolicyInputs, now: float) -> bool:
+    """Return whether `server` would respond to a request now, as far as is known."""
+    match inputs.health(server.key):
         case Health.UP | Health.DRAINED:
             return now >= server.returned_at + RETURN_TIME
         case Health.UNCHECKED:
-            is_known = True
+            is_presumed_healthy = True
         case Health.UNKNOWN | Health.IDLE:
-            is_known = now >= max(server.listed_at, server.returned_at) + CHECK_TIME
+            is_presumed_healthy = now >= max(server.configured_at, server.returned_at) + FIRST_CHECK_TIME
         case _:
             return False
-    return is_known and not server.is_missing and server.member not in view.suspects
+    return is_presumed_healthy and not server.is_missing and server.member not in inputs.suspects
 
 
-def count_serving(servers: Iterable[TrackedServer], view: PolicyInputs, now: float) -> int:
-    """Return how many of `servers` serve and are to go on with it."""
-    return sum(serves(server, view, now) for server in servers if reason_to_stop(server, view) is None)
+def count_serving(servers: Iterable[TrackedServer], inputs: PolicyInputs, now: float) -> int:
+    """Return how many of `servers` are serving and have no reason to be drained."""
+    return sum(is_serving(server, inputs, now) for server in servers if drain_reason(server, inputs) is None)
 
 
 def keep_last(
-    servers: Collection[TrackedServer], view: PolicyInputs, lacking: int, now: float
+    servers: Collection[TrackedServer], inputs: PolicyInputs, shortfall: int, now: float
 ) -> tuple[Mapping[ServerKey, DrainReason], frozenset[ServerKey]]:
-    """Return which `servers` of one backend get no new requests, and which serve on as the last ones.
+    """Decide which servers of one backend are drained, and which stay in rotation as its last servers.
 
     Args:
-        servers: all that the file has in this backend.
-        view: as of `now`.
-        lacking: how many must serve on although they should stop.
+        servers: all configured servers of the backend.
+        inputs: the state of the cluster and of the health checks at `now`.
+        shortfall: how many servers must stay in rotation although there is a reason to drain them.
         now: monotonic seconds.
+
+    Returns:
+        The servers to drain, each with its reason, and the last servers.
     """
-    stops = {server: reason for server in servers if (reason := reason_to_stop(server, view)) is not None}
-    able = [s for s in stops if s.has_weight and view.health(s.key) is not Health.EXCLUDED]
-    able = [server for server in able if not is_abandoned(server, view)]
-    # One that HAProxy has, but has not checked since a reload, gets requests: better than one that stops.
-    wanted = (s for s in servers if s.is_staying and s.has_weight and s not in stops)
-    if any(view.healths.get(server.key) is Health.UNKNOWN for server in wanted):
-        able = [server for server in able if not _may_stop(server, stops[server], now)]
-    able.sort(key=lambda server: _preference(server, stops[server], view, now))
-    last = frozenset(server.key for server in able[:lacking])
-    return {server.key: stops[server] for server in stops if server.key not in last}, last
+    reasons = {server: reason for server in servers if (reason := drain_reason(server, inputs)) is not None}
+    candidates = [server for server in reasons if _can_be_last(server, inputs)]
+    if _has_unchecked_server(servers, inputs):
+        candidates = [server for server in candidates if not _may_stop(server, reasons[server], now)]
+    candidates.sort(key=lambda server: _rank(server, reasons[server], inputs, now))
+    last = frozenset(server.key for server in candidates[:shortfall])
+    return {server.key: reason for server, reason in reasons.items() if server.key not in last}, last
 
 
-def _may_stop(server: TrackedServer, why: DrainReason, now: float) -> bool:
-    """Return whether `server` is about to stop: it has just left, or was told that it may."""
-    return now < (server.changed_at + STOP_TIME if why is DrainReason.GONE else server.released_until)
+def _can_be_last(server: TrackedServer, inputs: PolicyInputs) -> bool:
+    """Return whether `server` would get requests if it were not drained, and may safely get them."""
+    is_excluded = not server.has_weight or inputs.health(server.key) is Health.EXCLUDED
+    return not is_excluded and not is_abandoned(server, inputs)
 
 
-def _risk(server: TrackedServer, why: DrainReason, view: PolicyInputs, now: float) -> Risk:
-    may_stop, health = _may_stop(server, why, now), view.health(server.key)
-    if answers(server, view, now):
+def _has_unchecked_server(servers: Iterable[TrackedServer], inputs: PolicyInputs) -> bool:
+    """Return whether a server is in rotation that HAProxy has not checked since a reload.
+
+    Such a server does not count as serving yet. But it does get requests, and it is a better choice than a
+    server that is about to stop.
+    """
+    wanted = (s for s in servers if s.is_staying and s.has_weight and drain_reason(s, inputs) is None)
+    return any(inputs.healths.get(server.key) is Health.UNKNOWN for server in wanted)
+
+
+def _may_stop(server: TrackedServer, reason: DrainReason, now: float) -> bool:
+    """Return whether `server` may stop at any moment: its member has just left, or it was released."""
+    return now < (server.changed_at + STOP_TIME if reason is DrainReason.GONE else server.released_until)
+
+
+def _risk(server: TrackedServer, reason: DrainReason, inputs: PolicyInputs, now: float) -> Risk:
+    """Return how likely requests are to fail if `server` stays in rotation."""
+    may_stop, health = _may_stop(server, reason, now), inputs.health(server.key)
+    if is_responsive(server, inputs, now):
         return Risk.STOPPING if may_stop else Risk.NONE
-    if why is DrainReason.LEAVING and not may_stop and health in (Health.UP, Health.UNKNOWN):
+    if reason is DrainReason.LEAVING and not may_stop and health in (Health.UP, Health.UNKNOWN):
         return Risk.NEW
-    if view.healths.get(server.key, Health.UNKNOWN).is_down:
+    # `inputs.health` would also report an unresponsive server as DOWN. Only the health check counts here.
+    if inputs.healths.get(server.key, Health.UNKNOWN).is_down:
         return Risk.DOWN
     return Risk.UP if health.is_up else Risk.UNKNOWN
 
 
-def _preference(
-    server: TrackedServer, why: DrainReason, view: PolicyInputs, now: float
-) -> tuple[object, ...]:
-    """Return the rank of `server` as the last one; the lowest serves on.
+def _rank(server: TrackedServer, reason: DrainReason, inputs: PolicyInputs, now: float) -> LastServerRank:
+    """Return the rank of `server` among the candidates for the last server of its backend."""
+    may_stop = _may_stop(server, reason, now)
+    has_outlived_agent = reason is DrainReason.GONE and not may_stop
+    since = inputs.drained.get(server.member, 0) if reason is DrainReason.DRAINED else server.changed_at
+    return LastServerRank(
+        risk=_risk(server, reason, inputs, now),
+        is_futile_handover=may_stop and inputs.health(server.key).is_drained,
+        drain_urgency=DRAIN_URGENCY[reason],
+        outlived_agent_since=since if has_outlived_agent else math.inf,
+        drain_age=-since,
+        key=server.key,
+    )
 
-    At the same risk, it is the one that is likeliest to run on: who has outlived its agent, or was asked to
-    stop last. Otherwise requests would go to a process in the moment in which it ends.
-    """
-    since = view.drained.get(server.member, 0) if why is DrainReason.DRAINED else server.changed_at
-    may_stop = _may_stop(server, why, now)
-    turn = (0, since) if why is DrainReason.GONE and not may_stop else (1, -since)
-    is_handover = may_stop and view.health(server.key).is_drained  # to one that stops: it gains nothing
-    return _risk(server, why, view, now), is_handover, list(DrainReason).index(why), turn, server.key
 
-
-def doubt(server: TrackedServer, view: PolicyInputs) -> WaitReason | None:
-    """Return why the failure of a missing `server` does not count yet, None if both witnesses agree."""
-    match view.health(server.key):
+def unconfirmed_reason(server: TrackedServer, inputs: PolicyInputs) -> WaitReason | None:
+    """Return why the failure of a missing `server` is not confirmed, or None if both signals agree."""
+    match inputs.health(server.key):
         case Health.UP | Health.DRAINED | Health.EXCLUDED:
             return WaitReason.DISPUTED
         case Health.UNKNOWN | Health.IDLE:
             return WaitReason.UNCONFIRMED
         case Health.UNCHECKED if server.status is MemberStatus.NONE:
             return WaitReason.UNCONFIRMED
-    return WaitReason.MINORITY if view.is_minority else None
+    return WaitReason.MINORITY if inputs.is_minority else None
 
 
-def certain_at(server: TrackedServer, view: PolicyInputs) -> float:
-    """Return from when on the failure of a missing `server` is certain; both witnesses must agree now."""
-    assert server.agreed_since is not None, "a failure that somebody contradicts"
-    return server.agreed_since + AGREED_FOR[view.health(server.key)]
+def removable_at(server: TrackedServer, inputs: PolicyInputs) -> float:
+    """Return when a missing `server` may be removed. Its failure must currently be confirmed."""
+    assert server.confirmed_since is not None, "the failure is not confirmed"
+    return server.confirmed_since + CONFIRMATION_TIME[inputs.health(server.key)]

@@ -1,7 +1,17 @@
-"""Which servers the file has, and which of them get no new requests: a state machine without I/O.
+"""The state machine that decides which servers are configured and which are drained. It does no I/O.
 
-`lb.policy.rules` has the rules for one server, `lb.policy.admission` those for one address. Here is the time:
-what happens within half a second goes into one change of the file.
+`ServerSet` has one `TrackedServer` for each server. `observe` only records what gossip reports. All decisions
+are made in `handle_timeout`, in these steps:
+
+1. Find the servers whose address another server has taken over (`_find_replaced`).
+2. Record which failures the health checks confirm (`_update_failure_timers`).
+3. Choose the servers to drain, sparing the last servers of each backend (`_choose_drains`).
+4. Work out which server lines are wanted (`_lines_to_keep` and `lb.policy.admission`).
+5. If a batch of changes is due (`_batch_due_at`), make the wanted lines the configured lines (`_apply`) and
+   repeat steps 1 to 4.
+
+Drains take effect at once. Changes to the lines are debounced: whatever happens within half a second becomes
+one configuration update. `lb.policy.rules` has the rules for a single server.
 """
 
 import math
@@ -20,37 +30,40 @@ from lb.policy.plan import Registration, ServerKey
 from lb.policy.rules import (
     DrainReason,
     WaitReason,
-    certain_at,
     count_serving,
-    doubt,
+    drain_reason,
     is_abandoned,
     keep_last,
-    reason_to_stop,
+    removable_at,
+    unconfirmed_reason,
 )
 from lb.policy.tracked_server import MemberObservation, TrackedServer
 from lb.policy.validation import HASH_DIGITS, is_clean, replaced_name
 
-RECHECK = 0.25
-"""Seconds between two looks while a server waits for another one, or for certainty,"""
-SLOW_RECHECK = 1.0
-"""and the same once it has waited for `SURPRISE`."""
-SURPRISE = 5.0
-"""Seconds for which the balancer may lag behind gossip until a person is warned: its checks take a moment."""
-INSTANCE_SHARE = 0.2
-"""Part of the time between two changes that an instance of a service waits: its agent collects them, too."""
-RIVAL_MEMORY = 600.0
-"""Seconds for which a second claimant of a name is remembered after it was last seen."""
+POLL_INTERVAL = 0.25
+"""Seconds between health polls while a server waits for a replacement, or for a failure to be confirmed."""
+SLOW_POLL_INTERVAL = 1.0
+"""Seconds between health polls once a server has been waiting for `WARN_AFTER`."""
+WARN_AFTER = 5.0
+"""Seconds for which health checks may lag behind gossip before the operator is warned."""
+INSTANCE_DEBOUNCE_FACTOR = 0.2
+"""The fraction of the debounce time that a new instance of a service waits.
+
+The wait is shorter because the instance's agent has already batched its announcements.
+"""
+NAME_CONFLICT_MEMORY = 600.0
+"""Seconds for which a conflict over a member name is remembered after it was last seen."""
 
 
 class SettleConfig(Struct, frozen=True, kw_only=True):
-    """How long changes wait for others, in seconds, and limits."""
+    """The debounce time for configuration changes, in seconds, and the limits on the number of servers."""
 
-    quiet: float = 0.5  # between two changes
-    at_most: float = 2.0  # the same: the lower one counts
+    quiet: float = 0.5  # minimum time between two changes
+    at_most: float = 2.0  # upper limit for `quiet`
     min_backends: int = 1
     max_servers: int = 1000  # per backend
     max_members: int = 65_536
-    # Accepted from earlier programs, without effect:
+    # Deprecated. These fields are accepted for compatibility and have no effect.
     calm: float = 0.5
     settle_max: float = 30.0
     join_wait: float = 15.0
@@ -58,145 +71,165 @@ class SettleConfig(Struct, frozen=True, kw_only=True):
 
 
 class ServerSet:
-    """Decides which servers are in the file.
+    """Decides which servers are configured and which are drained.
 
-    Call `observe` with the changes, then `handle_timeout`, also at `next_deadline`; it may be called at any
-    time. `now` never goes back.
+    Call `observe` with each membership change, and then `handle_timeout`. Also call `handle_timeout` at
+    `next_deadline`. Additional calls are harmless. `now` must never decrease.
     """
 
     __slots__ = (
+        "_admission",
         "_config",
         "_deadline",
-        "_last",
         "_last_change",
-        "_places",
+        "_last_servers",
+        "_name_conflicts",
         "_replaced",
-        "_rivals",
         "_servers",
         "draining",
         "ignored",
     )
 
     def __init__(self, config: SettleConfig) -> None:
-        """Begin without a file."""
+        """Start without any servers."""
         self._config = config
         self._servers: dict[ServerKey, TrackedServer] = {}
-        self._rivals: dict[str, float] = {}  # names that two agents claim, and when that was last seen
+        self._name_conflicts: dict[str, float] = {}  # member name -> when a conflict over it was last seen
         self._last_change = -math.inf
-        self._places = Admission({}, {}, {})
+        self._admission = Admission({}, {}, {})
         self.draining: Mapping[ServerKey, DrainReason] = {}  # servers that get no new requests, and why
-        self._replaced: Mapping[
-            ServerKey, str
-        ] = {}  # servers whose address another member has now, and its name
-        self._last: frozenset[ServerKey] = frozenset()  # servers that serve on only because they are the last
+        self._replaced: Mapping[ServerKey, str] = {}  # server -> the member that took over its address
+        self._last_servers: frozenset[ServerKey] = (
+            frozenset()
+        )  # servers in rotation only because they are the last
         self._deadline = math.inf
-        self.ignored = 0  # servers ignored because `max_members` were known already
+        self.ignored = 0  # servers ignored because `max_members` servers were already tracked
 
-    def seed(self, listed: Iterable[Registration], now: float) -> None:
-        """Begin with the servers of an old file.
+    def seed(self, lines: Iterable[Registration], now: float) -> None:
+        """Start with the servers that the previous run left in the configuration.
 
-        A server whose member's name may not stand in a file is given under its server's name; the member is
-        recognised when gossip mentions it.
+        If a member's name is not allowed in a configuration, pass the server's name as the member name. The
+        real member is matched to the server when gossip mentions it.
         """
-        for claim in listed:
-            self._servers[claim.key] = TrackedServer(claim.key, claim, now)
+        for registration in lines:
+            self._servers[registration.key] = TrackedServer(registration.key, registration, now)
         self._deadline = min(self._deadline, now)
 
-    def observe(self, sightings: Iterable[MemberObservation], now: float) -> None:
-        """Process gossip's reports. A member that was erased, or is only known to have left, is LEFT."""
+    def observe(self, observations: Iterable[MemberObservation], now: float) -> None:
+        """Record what gossip reports about members.
+
+        The caller reports a member as LEFT if it was reaped, or if its leave is all that is known about it.
+        """
         known: dict[str, list[TrackedServer]] = defaultdict(list)
         for server in self._servers.values():
             known[server.member].append(server)
-        for sighting in sightings:
-            claims = {claim.key: claim for claim in sighting.claims}
-            status = self._believable(sighting, now)
-            if not known[sighting.member]:
-                known[sighting.member] = self._recognise(sighting, known)
-            said = {key: sighting.status_of(key[1], status) for key in claims}
-            new = [key for key in claims if key not in self._servers and said[key] is MemberStatus.ALIVE]
+        for observation in observations:
+            registrations = {registration.key: registration for registration in observation.registrations}
+            status = self._trusted_status(observation, now)
+            if not known[observation.member]:
+                known[observation.member] = self._match_restored_servers(observation, known)
+            statuses = {key: observation.status_of(key[1], status) for key in registrations}
+            new = [
+                key
+                for key in registrations
+                if key not in self._servers and statuses[key] is MemberStatus.ALIVE
+            ]
             for key in new:
                 if len(self._servers) >= self._config.max_members:
                     self.ignored += 1
                     continue
                 self._servers[key] = TrackedServer(key, None, now)
-                known[sighting.member].append(self._servers[key])
-            for server in known[sighting.member]:
-                now_said = said.get(server.key, status)
-                server.is_disowned |= server.listed is not None and sighting.disowns(server.listed)
-                if server.see(now_said, claims.get(server.key), sighting.said_by, now):
+                known[observation.member].append(self._servers[key])
+            for server in known[observation.member]:
+                server_status = statuses.get(server.key, status)
+                server.is_disowned |= server.line is not None and observation.disowns(server.line)
+                if server.observe(server_status, registrations.get(server.key), observation.said_by, now):
                     self._deadline = min(self._deadline, now)
 
-    def note_rival(self, member: str, now: float) -> None:
-        """Note that another agent claims the name of `member`."""
-        self._rivals = {name: at for name, at in self._rivals.items() if now < at + RIVAL_MEMORY}
+    def note_name_conflict(self, member: str, now: float) -> None:
+        """Record that a second agent is using the name `member`."""
+        self._name_conflicts = {
+            name: at for name, at in self._name_conflicts.items() if now < at + NAME_CONFLICT_MEMORY
+        }
         if any(server.member == member for server in self._servers.values()):
-            self._rivals[member] = now
+            self._name_conflicts[member] = now
 
     def note_release(self, servers: Iterable[ServerKey], until: float) -> None:
-        """Expect leaving servers to stop `until` then; of repeated answers the first one counts."""
+        """Record that the leaving `servers` were released, and are expected to stop by the time `until`.
+
+        If a server is released repeatedly, only the first release counts.
+        """
         for server in map(self._servers.get, servers):
             if server and server.status is MemberStatus.LEAVING and server.released_until == -math.inf:
                 server.released_until = until
 
-    def handle_timeout(self, view: PolicyInputs, now: float) -> Decision | None:
-        """Return what must become true now, None if nothing has changed."""
-        draining, accounts = self._look(view, now), []
-        if self._due(view) <= now:
-            accounts = self._apply(view, now)
-            draining = self._look(view, now)  # a newcomer does not serve yet
-        for server in [s for s in self._servers.values() if s.listed is None and not s.is_staying]:
+    def handle_timeout(self, inputs: PolicyInputs, now: float) -> Decision | None:
+        """Return the state that the load balancer must have now, or None if nothing has changed."""
+        draining, details = self._reevaluate(inputs, now), []
+        if self._batch_due_at(inputs) <= now:
+            details = self._apply(inputs, now)
+            draining = self._reevaluate(inputs, now)  # a server that was just added is not serving yet
+        for server in [s for s in self._servers.values() if s.line is None and not s.is_staying]:
             del self._servers[server.key]
-        self._deadline = self._next(view, now)
-        is_news = accounts or draining.keys() != self.draining.keys()
+        self._deadline = self._next_wakeup(inputs, now)
+        has_changed = details or draining.keys() != self.draining.keys()
         self.draining = draining
-        if not is_news:
+        if not has_changed:
             return None
-        # a server that is replaced may have failed long ago: its successor's time counts
-        times = (a.seconds for a in accounts if a.change.reason is not Reason.REPLACED)
-        changes = tuple(account.change for account in accounts)
-        return Decision(self.lines, changes, draining, max(times, default=0.0), tuple(accounts))
+        # A replaced server may have failed long ago, so only its successor's waiting time counts.
+        times = (each.seconds for each in details if each.change.reason is not Reason.REPLACED)
+        changes = tuple(detail.change for detail in details)
+        return Decision(self.lines, changes, draining, max(times, default=0.0), tuple(details))
 
     def next_deadline(self) -> float:
-        """Return when to call `handle_timeout` at the latest, infinity if nothing is pending."""
+        """Return the latest time to call `handle_timeout`, or infinity if nothing is pending."""
         return self._deadline
 
-    def needs_health(self, view: PolicyInputs) -> bool:
-        """Return whether the balancer's verdict matters now: some server is not simply in or out."""
-        return any(True for _ in self._undecided(view))
+    def needs_health(self, inputs: PolicyInputs) -> bool:
+        """Return whether the next decision depends on health check results."""
+        return any(True for _ in self._undecided(inputs))
 
-    def _undecided(self, view: PolicyInputs) -> Iterator[TrackedServer]:
-        """Yield the servers about which the balancer is asked; a drained one may be needed again at once."""
-        for server in self._listed():
-            if server.is_missing or server.is_moving or reason_to_stop(server, view) is not None:
+    def _undecided(self, inputs: PolicyInputs) -> Iterator[TrackedServer]:
+        """Yield the servers whose health must be polled.
+
+        That includes drained servers, because they may be needed as last servers at any moment.
+        """
+        for server in self._configured():
+            if server.is_missing or server.is_moving or drain_reason(server, inputs) is not None:
                 yield server
 
     @property
     def lines(self) -> tuple[Registration, ...]:
-        """The lines that the file should have, in order."""
-        return tuple(sorted(server.listed for server in self._listed() if server.listed is not None))
+        """The server lines that the configuration should have, sorted."""
+        return tuple(sorted(server.line for server in self._configured() if server.line is not None))
 
     @property
     def moves(self) -> tuple[Registration, ...]:
-        """New places of servers, which may be taken as soon as a server answers there."""
-        claims = (server.claim for server in self._servers.values() if server.is_moving)
-        return tuple(claim for claim in claims if claim is not None)
+        """Registrations with a new address. Each server moves once its new address accepts connections."""
+        registrations = (server.registration for server in self._servers.values() if server.is_moving)
+        return tuple(registration for registration in registrations if registration is not None)
 
     @property
     def full(self) -> Mapping[str, int]:
-        """Backends that are full, and how many newcomers wait for room in each."""
-        return Counter(self._places.turned_away.values())
+        """The backends that are full, each with the number of new servers that are waiting for a slot."""
+        return Counter(self._admission.over_capacity.values())
 
-    def _listed(self) -> Iterator[TrackedServer]:
-        return (server for server in self._servers.values() if server.listed is not None)
+    def _configured(self) -> Iterator[TrackedServer]:
+        return (server for server in self._servers.values() if server.line is not None)
 
-    def _recognise(
-        self, sighting: MemberObservation, known: Mapping[str, list[TrackedServer]]
+    def _match_restored_servers(
+        self, observation: MemberObservation, known: Mapping[str, list[TrackedServer]]
     ) -> list[TrackedServer]:
-        """Return the servers of an old file that have other names than the member of `sighting`."""
-        member = sighting.member
+        """Give the observed member the restored servers that are tracked under a substitute for its name.
+
+        Returns those servers. See `seed`.
+        """
+        member = observation.member
         if is_clean(member):
             return []
-        labels = {claim.label: claim.instance for claim in sighting.claims} | {member: ""}
+        labels = {registration.label: registration.instance for registration in observation.registrations} | {
+            member: ""
+        }
         found = [
             (server, instance)
             for label, instance in labels.items()
@@ -206,56 +239,55 @@ class ServerSet:
         ]
         for server, instance in found:
             del self._servers[server.key]
-            assert server.listed is not None, "a server that nobody has announced and no file has"
-            server.claim = server.listed = replace(server.listed, member=member, instance=instance)
-            server.key = server.listed.key
+            assert server.line is not None, "a server is neither advertised nor configured"
+            server.registration = server.line = replace(server.line, member=member, instance=instance)
+            server.key = server.line.key
             self._servers[server.key] = server
         return [server for server, _ in found]
 
-    def _believable(self, sighting: MemberObservation, now: float) -> MemberStatus:
-        """Return the status to believe for the member at our address.
+    def _trusted_status(self, observation: MemberObservation, now: float) -> MemberStatus:
+        """Return the status to assume for the observed member, allowing for a name conflict.
 
-        If two agents claim a name, a leave under it may be that of the other one: then the server stays,
-        unless the balancer calls it DOWN.
+        If two agents use one name, a leave under that name may come from the other agent. The leave is then
+        treated as a failure, so the server stays unless the health check reports it DOWN.
         """
-        status = sighting.status
-        if now >= self._rivals.get(sighting.member, -math.inf) + RIVAL_MEMORY:
+        status = observation.status
+        if now >= self._name_conflicts.get(observation.member, -math.inf) + NAME_CONFLICT_MEMORY:
             return status
         if status is MemberStatus.LEAVING:
-            return next((s.status for s in self._servers.values() if s.member == sighting.member), status)
+            return next((s.status for s in self._servers.values() if s.member == observation.member), status)
         return MemberStatus.FAILED if status is MemberStatus.LEFT else status
 
-    def _look(self, view: PolicyInputs, now: float) -> dict[ServerKey, DrainReason]:
-        """Judge all servers as of now; return those that get no new requests, and why."""
+    def _reevaluate(self, inputs: PolicyInputs, now: float) -> dict[ServerKey, DrainReason]:
+        """Update all state that depends on `inputs`, and return the servers to drain with their reasons.
+
+        This decides which lines are wanted. It does not change the configured lines: `_apply` does that.
+        """
         staying = [
             server
             for server in self._servers.values()
-            if server.is_staying and server.claim and not view.is_displaced(server.member, server.claim.host)
+            if server.is_staying
+            and server.registration
+            and not inputs.is_displaced(server.member, server.registration.host)
         ]
-        blocked = {server.key for server in staying if server.is_moving and not _may_move(server, view)}
-        self._replaced = self._find_replaced([s for s in staying if s.key not in blocked], view)
-        blocked -= self._replaced.keys()
-        backends: dict[str, list[TrackedServer]] = defaultdict(list)
-        for server in self._listed():
-            if server.key not in self._replaced:
-                backends[server.backend].append(server)
-        draining: dict[ServerKey, DrainReason] = {}
-        last: set[ServerKey] = set()
-        kept_lines: dict[ServerKey, Registration] = {}
-        for servers in backends.values():
-            lacking = max(0, self._config.min_backends - count_serving(servers, view, now))
-            stops, kept = keep_last(servers, view, lacking, now)
-            draining |= stops
-            last |= kept
-            for server in servers:
-                server.agree(now, is_agreed=server.is_missing and doubt(server, view) is None)
-                if server.listed and not server.is_staying and _keeps_line(server, view, now, lacking):
-                    kept_lines[server.key] = server.listed
-        self._last = frozenset(last)
-        self._places = assign(staying, kept_lines, blocked, self._config.max_servers)
+        blocked = {server.key for server in staying if server.is_moving and not _may_move(server, inputs)}
+        self._replaced = self._find_replaced([s for s in staying if s.key not in blocked], inputs)
+        remaining = [server for server in self._configured() if server.key not in self._replaced]
+        _update_failure_timers(remaining, inputs, now)
+        shortfalls = self._shortfalls(remaining, inputs, now)
+        draining, self._last_servers = _choose_drains(remaining, shortfalls, inputs, now)
+        kept = _lines_to_keep(remaining, shortfalls, inputs, now)
+        self._admission = assign(staying, kept, blocked - self._replaced.keys(), self._config.max_servers)
         return draining
 
-    def _find_replaced(self, staying: list[TrackedServer], view: PolicyInputs) -> dict[ServerKey, str]:
+    def _shortfalls(self, servers: list[TrackedServer], inputs: PolicyInputs, now: float) -> dict[str, int]:
+        """Return, for each backend of `servers`, how many serving servers it is short of `min_backends`."""
+        return {
+            backend: max(0, self._config.min_backends - count_serving(group, inputs, now))
+            for backend, group in _by_backend(servers).items()
+        }
+
+    def _find_replaced(self, staying: list[TrackedServer], inputs: PolicyInputs) -> dict[ServerKey, str]:
         """Return the servers whose address now belongs to another server, with the name of the new owner.
 
         The new owner may be in any backend. It passes the old server's health check, because containers reuse
@@ -263,164 +295,227 @@ class ServerSet:
         """
         owners: dict[tuple[str, int], list[TrackedServer]] = defaultdict(list)
         for server in staying:
-            assert server.claim is not None, "a server that stays without a claim"
-            owners[server.claim.address].append(server)
+            assert server.registration is not None, "a staying server has no registration"
+            owners[server.registration.address].append(server)
         replaced: dict[ServerKey, str] = {}
-        for server in self._listed():
-            line = server.listed
-            assert line is not None, "a listed server without a line"
-            if view.is_displaced(server.member, line.host) or not server.is_staying:
-                others = (other.member for other in owners[line.address] if not _shares(server, other))
-                owner = next(others, None) or view.successors.get((server.member, line.host))
+        for server in self._configured():
+            line = server.line
+            assert line is not None, "a configured server has no line"
+            if inputs.is_displaced(server.member, line.host) or not server.is_staying:
+                others = (
+                    other.member for other in owners[line.address] if not _shares_process(server, other)
+                )
+                owner = next(others, None) or inputs.successors.get((server.member, line.host))
             elif server.is_moving:
-                new = (o for o in owners[line.address] if o.listed is None or o.is_moving)
+                new = (o for o in owners[line.address] if o.line is None or o.is_moving)
                 owner = next((other.member for other in new if other.backend != server.backend), None)
             else:
                 owner = None
             replaced |= {server.key: owner} if owner else {}
         return replaced
 
-    def _due(self, view: PolicyInputs) -> float:
-        """Return when the file is to change, infinity if it is as it should be.
+    def _batch_due_at(self, inputs: PolicyInputs) -> float:
+        """Return when the next batch of changes is due, or infinity if there is nothing to change.
 
-        Between two changes is half a second, so that a deploy of many servers costs a few. A newcomer waits
-        for nothing else; who is gone gets no requests any more, and waits for others that go: half a second
-        after a leave, after a failure until nobody is suspected. So hosts that die together go together. Only
-        a server whose address another one has goes at once.
+        Batches are at least half a second apart, so that a deploy of many servers causes only a few updates.
+        A new server waits for nothing else.
+
+        A removal can wait longer, because the server already gets no requests. After a leave, the removal
+        waits half a second for further leaves. After a failure, it waits until no member with a server is
+        suspected, so that hosts that crash together are removed together. Only a server whose address was
+        taken over is removed at once.
         """
         if self._replaced:
             return -math.inf
         changing = self._changing()
-        if self._suspects(view):
+        if self._suspects(inputs):
             changing = [server for server in changing if not server.is_missing]
         since = min((-math.inf if s.is_staying else s.changed_at for s in changing), default=math.inf)
         quiet = min(self._config.quiet, self._config.at_most)
-        has_instance = any(s.listed is None and s.claim and s.claim.instance for s in changing)
-        return max(since, self._last_change) + quiet * (INSTANCE_SHARE if has_instance else 1.0)
+        has_instance = any(s.line is None and s.registration and s.registration.instance for s in changing)
+        return max(since, self._last_change) + quiet * (INSTANCE_DEBOUNCE_FACTOR if has_instance else 1.0)
 
     def _changing(self) -> list[TrackedServer]:
-        """Return the servers whose lines are not as they should be."""
-        lines = self._places.lines
-        return [server for server in self._servers.values() if lines.get(server.key) != server.listed]
+        """Return the servers whose configured line differs from the wanted line."""
+        lines = self._admission.lines
+        return [server for server in self._servers.values() if lines.get(server.key) != server.line]
 
-    def _apply(self, view: PolicyInputs, now: float) -> list[ChangeDetails]:
-        """Change all lines that differ from their places; return the reasons."""
-        accounts: list[ChangeDetails] = []
+    def _apply(self, inputs: PolicyInputs, now: float) -> list[ChangeDetails]:
+        """Make the wanted lines the configured lines, and return the details of each change."""
+        details: list[ChangeDetails] = []
         for server in self._changing():
-            line = self._places.lines.get(server.key)
+            line = self._admission.lines.get(server.key)
             change = Change(server.member, *self._reason(server, line), *server.key[1:])
             said_by = () if server.status is MemberStatus.NONE else server.said_by
-            health = view.health(server.key)
-            accounts.append(ChangeDetails(change, said_by, now - server.changed_at, health))
-            server.list(line, now)
+            health = inputs.health(server.key)
+            details.append(ChangeDetails(change, said_by, now - server.changed_at, health))
+            server.set_line(line, now)
         self._last_change = now
-        return sorted(accounts, key=lambda account: account.change)
+        return sorted(details, key=lambda detail: detail.change)
 
     def _reason(self, server: TrackedServer, line: Registration | None) -> tuple[Reason, str]:
         if line is not None:
-            return (Reason.ARRIVED if server.listed is None else Reason.CHANGED), ""
+            return (Reason.ARRIVED if server.line is None else Reason.CHANGED), ""
         if server.key in self._replaced:
             return Reason.REPLACED, self._replaced[server.key]
         if server.is_gone:
             return (Reason.LEFT if server.status is MemberStatus.LEFT else Reason.WITHDRAWN), ""
         if server.is_missing:
             return (Reason.FAILED if server.status is MemberStatus.FAILED else Reason.ABSENT), ""
-        return Reason.REPLACED, ""  # it announced a new address, and meanwhile another one took the old one
+        return Reason.REPLACED, ""  # it advertised a new address, and another server took the old one
 
-    def _next(self, view: PolicyInputs, now: float) -> float:
-        """Return when something may be due, or when the balancer should be asked again."""
-        due = self._due(view)
-        times = [due if due > now else now + RECHECK]
-        changed_at = max((server.changed_at for server in self._undecided(view)), default=None)
+    def _next_wakeup(self, inputs: PolicyInputs, now: float) -> float:
+        """Return when the next batch is due or the next health poll is needed, whichever is earlier."""
+        due = self._batch_due_at(inputs)
+        times = [due if due > now else now + POLL_INTERVAL]
+        changed_at = max((server.changed_at for server in self._undecided(inputs)), default=None)
         if changed_at is not None:
-            times.append(now + (RECHECK if now < changed_at + SURPRISE else SLOW_RECHECK))
-        elif view.others_alive and view.is_isolated(now):
-            times.append(now + SLOW_RECHECK)
+            times.append(now + (POLL_INTERVAL if now < changed_at + WARN_AFTER else SLOW_POLL_INTERVAL))
+        elif inputs.others_alive and inputs.is_isolated(now):
+            times.append(now + SLOW_POLL_INTERVAL)
         return min(times)
 
-    def _suspects(self, view: PolicyInputs) -> list[str]:
-        """Return the suspected members that are servers of ours."""
-        ours = {server.member for server in self._servers.values()}
-        return [member for member in view.suspects if member in ours]
+    def _suspects(self, inputs: PolicyInputs) -> list[str]:
+        """Return the suspected members that have a tracked server."""
+        with_servers = {server.member for server in self._servers.values()}
+        return [member for member in inputs.suspects if member in with_servers]
 
-    # --- for people
+    # --- status reporting
 
-    def state(self, view: PolicyInputs, now: float) -> PolicyState:
-        """Return the state as of the last `handle_timeout`, in words."""
-        kept = [(server, reason) for server in self._listed() if (reason := self._kept(server, view, now))]
+    def state(self, inputs: PolicyInputs, now: float) -> PolicyState:
+        """Return a summary for operators of the state after the last `handle_timeout`."""
+        kept = [
+            (server, reason)
+            for server in self._configured()
+            if (reason := self._wait_reason(server, inputs, now))
+        ]
         if kept:
-            is_surprising = any(now >= server.changed_at + SURPRISE for server, _ in kept)
-            details = ",".join(sorted({why for _, why in kept}))
-            return PolicyState(PolicyPhase.HELD if is_surprising else PolicyPhase.WAITING, details)
+            is_overdue = any(now >= server.changed_at + WARN_AFTER for server, _ in kept)
+            details = ",".join(sorted({reason for _, reason in kept}))
+            return PolicyState(PolicyPhase.HELD if is_overdue else PolicyPhase.WAITING, details)
         if self._changing():
             return PolicyState(PolicyPhase.SETTLE)
         if self.moves:
             return PolicyState(PolicyPhase.WAITING, WaitReason.MOVING)
-        if view.others_alive and view.is_isolated(now):
+        if inputs.others_alive and inputs.is_isolated(now):
             return PolicyState(PolicyPhase.DEGRADED, WaitReason.ISOLATED)
-        return PolicyState(PolicyPhase.OBSERVE if view.others_alive else PolicyPhase.EMPTY)
+        return PolicyState(PolicyPhase.OBSERVE if inputs.others_alive else PolicyPhase.EMPTY)
 
     @property
     def kept(self) -> tuple[str, ...]:
-        """Members whose servers stay unchanged although gossip says otherwise, as of `handle_timeout`."""
+        """The members whose servers the last `handle_timeout` left unchanged in spite of gossip."""
         return tuple(
-            sorted({s.member for s in self._listed() if s.is_missing or s.is_moving or s.key in self._last})
+            sorted(
+                {
+                    s.member
+                    for s in self._configured()
+                    if s.is_missing or s.is_moving or s.key in self._last_servers
+                }
+            )
         )
 
-    def notes(self, view: PolicyInputs, now: float) -> tuple[Note, ...]:
+    def notes(self, inputs: PolicyInputs, now: float) -> tuple[Note, ...]:
         """Return notes about individual members as of the last `handle_timeout`."""
 
         def note(key: ServerKey, topic: Topic, detail: str = "") -> Note:
             return Note(key[0], topic, detail, *key[1:])
 
         notes = [
-            note(key, Topic.DRAINING) for key, why in self.draining.items() if why is not DrainReason.DRAINED
+            note(key, Topic.DRAINING)
+            for key, reason in self.draining.items()
+            if reason is not DrainReason.DRAINED
         ]
-        notes += [Note(member, Topic.SUSPECT) for member in self._suspects(view)]
-        notes += [note(key, Topic.DISPUTED, holder) for key, holder in self._places.disputed.items()]
-        notes += [note(claim.key, Topic.MOVING, f"{claim.host} {claim.port}") for claim in self.moves]
-        notes += [note(key, Topic.NO_ROOM) for key in self._places.turned_away]
-        for server in self._listed():
-            if reason := self._kept(server, view, now):
+        notes += [Note(member, Topic.SUSPECT) for member in self._suspects(inputs)]
+        notes += [note(key, Topic.DISPUTED, holder) for key, holder in self._admission.disputed.items()]
+        notes += [
+            note(registration.key, Topic.MOVING, f"{registration.host} {registration.port}")
+            for registration in self.moves
+        ]
+        notes += [note(key, Topic.NO_ROOM) for key in self._admission.over_capacity]
+        for server in self._configured():
+            if reason := self._wait_reason(server, inputs, now):
                 notes.append(note(server.key, Topic.HELD, reason))
         return tuple(sorted(set(notes)))
 
-    def _kept(self, server: TrackedServer, view: PolicyInputs, now: float) -> WaitReason | None:
-        """Return why a server stays although gossip says otherwise, None if it does not."""
-        if server.key in self._last:
+    def _wait_reason(self, server: TrackedServer, inputs: PolicyInputs, now: float) -> WaitReason | None:
+        """Return why `server` is being kept in spite of gossip, or None if it is not."""
+        if server.key in self._last_servers:
             return WaitReason.LAST
-        if not server.is_missing or server.key not in self._places.lines:
+        if not server.is_missing or server.key not in self._admission.lines:
             return None
-        if reason := doubt(server, view):
+        if reason := unconfirmed_reason(server, inputs):
             return reason
-        if certain_at(server, view) > now:
-            return WaitReason.SILENT if view.health(server.key).is_down else WaitReason.UNCONFIRMED
+        if removable_at(server, inputs) > now:
+            return WaitReason.SILENT if inputs.health(server.key).is_down else WaitReason.UNCONFIRMED
         return WaitReason.LAST
 
 
-def _shares(server: TrackedServer, other: TrackedServer) -> bool:
-    """Return whether one process serves both backends, and its member has drained only that of `server`."""
+def _by_backend(servers: Iterable[TrackedServer]) -> dict[str, list[TrackedServer]]:
+    backends: dict[str, list[TrackedServer]] = defaultdict(list)
+    for server in servers:
+        backends[server.backend].append(server)
+    return backends
+
+
+def _update_failure_timers(servers: Iterable[TrackedServer], inputs: PolicyInputs, now: float) -> None:
+    """Start the timer of each server whose failure is now confirmed, and reset the timers of the others."""
+    for server in servers:
+        server.update_failure_timer(
+            now, is_confirmed=server.is_missing and unconfirmed_reason(server, inputs) is None
+        )
+
+
+def _choose_drains(
+    servers: Iterable[TrackedServer], shortfalls: Mapping[str, int], inputs: PolicyInputs, now: float
+) -> tuple[dict[ServerKey, DrainReason], frozenset[ServerKey]]:
+    """Return the servers to drain, each with its reason, and the last servers of all backends."""
+    draining: dict[ServerKey, DrainReason] = {}
+    last: set[ServerKey] = set()
+    for backend, group in _by_backend(servers).items():
+        backend_draining, backend_last = keep_last(group, inputs, shortfalls[backend], now)
+        draining |= backend_draining
+        last |= backend_last
+    return draining, frozenset(last)
+
+
+def _lines_to_keep(
+    servers: Iterable[TrackedServer], shortfalls: Mapping[str, int], inputs: PolicyInputs, now: float
+) -> dict[ServerKey, Registration]:
+    """Return the lines that stay configured for now although no live member advertises them."""
+    return {
+        server.key: server.line
+        for server in servers
+        if server.line
+        and not server.is_staying
+        and _keeps_line(server, inputs, now, shortfalls[server.backend])
+    }
+
+
+def _shares_process(server: TrackedServer, other: TrackedServer) -> bool:
+    """Return whether one process is behind both servers, and its member has drained only `server`."""
     return server.member == other.member and server.status is MemberStatus.LEAVING
 
 
-def _keeps_line(server: TrackedServer, view: PolicyInputs, now: float, lacking: int) -> bool:
-    """Return whether a server whose member is not alive stays in the file for now.
+def _keeps_line(server: TrackedServer, inputs: PolicyInputs, now: float, shortfall: int) -> bool:
+    """Return whether a server that no live member advertises stays configured for now.
 
-    Where servers are `lacking`, no failure removes any: if HAProxy does not check them, all may run on beside
-    agents that have died. A server whose member left stays in reserve for as long as its process runs,
-    because its agent may have restarted alone.
+    While the backend has a `shortfall`, no server is removed because of a failure. If HAProxy does not check
+    the servers, they may all still be running although their agents have crashed. A server whose member has
+    left is kept as a fallback for as long as its process runs, because only its agent may have restarted.
     """
     if server.is_gone:
-        return lacking > 0 and not is_abandoned(server, view)
-    return lacking > 0 or server.agreed_since is None or certain_at(server, view) > now
+        return shortfall > 0 and not is_abandoned(server, inputs)
+    return shortfall > 0 or server.confirmed_since is None or removable_at(server, inputs) > now
 
 
-def _may_move(server: TrackedServer, view: PolicyInputs) -> bool:
-    """Return whether a server whose member announces another place may be moved there.
+def _may_move(server: TrackedServer, inputs: PolicyInputs) -> bool:
+    """Return whether `server` may be moved to the new address that its member advertises.
 
-    It may not while the balancer may reach it at the old place and nothing answers at the new one: one forged
-    message would send all traffic to a closed port.
+    The move is blocked while the old address may still work and the new address does not accept connections.
+    Otherwise one forged message could send all traffic to a closed port.
     """
-    claim = server.claim
-    is_down = view.health(server.key).is_down
-    return is_down or (claim is not None and (claim.host, claim.port) in view.answering)
+    registration = server.registration
+    is_down = inputs.health(server.key).is_down
+    return is_down or (
+        registration is not None and (registration.host, registration.port) in inputs.answering
+    )

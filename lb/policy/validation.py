@@ -1,8 +1,8 @@
-"""The required form of a member's words before a configuration may have them: an allow-list, never escaping.
+"""Validates the names, addresses and numbers that members advertise before they enter a configuration.
 
-Names, tags and addresses come from the network, and a balancer's own check of its file passes most
-injections, so a value either has the exact form below or is refused (a name is replaced). This module does
-not know members, backends or files.
+These values come from the network, and a load balancer's own configuration check accepts most injected text.
+So nothing is escaped: a value either matches an allow-list exactly or is rejected. An invalid name is
+replaced instead of rejected. This module knows nothing about members, backends or files.
 """
 
 import re
@@ -18,9 +18,9 @@ Network = IPv4Network | IPv6Network
 
 MAX_NAME = 63
 MAX_STEM = 48
-"""Characters kept of a name that must be replaced; the hash follows."""
+"""How many characters of an invalid name are kept in its replacement, before the hash."""
 HASH_DIGITS = (8, 16, 32)
-"""Lengths of the hash in a replaced name: a longer one is used only if a shorter one is taken."""
+"""The possible lengths of the hash in a replacement name. The shortest that gives a free name is used."""
 MAX_WEIGHT = 256
 MAX_SERVER_ID = 2**31 - 1
 PRIVATE_NETWORKS: tuple[Network, ...] = (
@@ -39,17 +39,17 @@ _NUMBER = re.compile(r"0|[1-9][0-9]{0,4}")
 
 
 def is_clean(name: str) -> bool:
-    """Return whether `name` may appear unchanged in the file and in a runtime command."""
+    """Return whether `name` is safe to use unchanged in a configuration and in a Runtime API command."""
     return _NAME.fullmatch(name) is not None
 
 
 def is_server_name(name: str) -> bool:
-    """Return whether `name` is clean, with the place behind it if its member has several servers."""
+    """Return whether `name` is a safe name, optionally followed by a colon and an instance's address."""
     return _SERVER_NAME.fullmatch(name) is not None
 
 
 def replaced_name(name: str, digits: int = HASH_DIGITS[0]) -> str:
-    """Return a clean name for `name`, distinguished from similar ones by `digits` of its SHA-256."""
+    """Return a safe replacement for `name`. It ends in `digits` digits of the name's SHA-256 hash."""
     stem = _UNSAFE.sub("-", name).lstrip("-_.")[: min(MAX_STEM, MAX_NAME - 1 - digits)]
     return f"{stem or 'member'}-{_hash(name).hex()[:digits]}"
 
@@ -60,22 +60,22 @@ def server_id(name: str) -> int:
 
 
 def parse_port(text: str) -> int | None:
-    """Return the port in 1..65535 that `text` is in plain decimal, or None."""
+    """Parse `text` as a plain decimal port in 1..65535. Return None if it is anything else."""
     port = _parse_number(text)
     return port if port is not None and 1 <= port <= MAX_PORT else None
 
 
 def parse_weight(text: str) -> int | None:
-    """Return the weight in 0..256 that `text` is in plain decimal, or None."""
+    """Parse `text` as a plain decimal weight in 0..256. Return None if it is anything else."""
     weight = _parse_number(text)
     return weight if weight is not None and weight <= MAX_WEIGHT else None
 
 
 def parse_networks(texts: tuple[str, ...]) -> tuple[Network, ...]:
-    """Return the networks written in `texts`, as in ``10.0.0.0/8``.
+    """Parse networks in CIDR notation, such as ``10.0.0.0/8``.
 
     Raises:
-        ConfigError: one of them is not a network in CIDR notation.
+        ConfigError: a text is not a network in CIDR notation.
     """
     networks: list[Network] = []
     for text in texts:
@@ -87,10 +87,10 @@ def parse_networks(texts: tuple[str, ...]) -> tuple[Network, ...]:
 
 
 def parse_host(text: str, networks: tuple[Network, ...], *, allow_loopback: bool) -> tuple[str, str]:
-    """Return the canonical text of the IP address `text`, and why it is refused; one of the two is empty.
+    """Validate the IP address `text`. Return ``(canonical address, "")`` or ``("", reason for rejection)``.
 
-    IPv4 inside IPv6 (``::ffff:10.0.0.1``) is judged and printed as IPv4. `networks` does not cover loopback,
-    so that a list that is too wide cannot expose the balancer's own sockets.
+    An IPv4-mapped address (``::ffff:10.0.0.1``) is validated and returned as IPv4. `networks` never allows
+    loopback, so that an overly broad network cannot expose the load balancer's own sockets.
     """
     try:
         ip = ip_address(text)
@@ -100,27 +100,29 @@ def parse_host(text: str, networks: tuple[Network, ...], *, allow_loopback: bool
         if ip.scope_id is not None:
             return "", "address has a scope"
         ip = ip.ipv4_mapped or ip
-    refusal = _refusal(ip, networks, allow_loopback=allow_loopback)
-    return ("", refusal) if refusal else (str(ip), "")
+    reason = _rejection_reason(ip, networks, allow_loopback=allow_loopback)
+    return ("", reason) if reason else (str(ip), "")
 
 
-def is_own(host: str, port: int, listeners: Set[tuple[str, int]], own_hosts: Set[str]) -> bool:
-    """Return whether a server at `host` and `port` would be one of our own `listeners`.
+def is_own_listener(host: str, port: int, listeners: Set[tuple[str, int]], own_hosts: Set[str]) -> bool:
+    """Return whether `host` and `port` are the address of one of this machine's own `listeners`.
 
     Args:
-        host: canonical, as returned by `parse_host`.
+        host: a canonical address, as returned by `parse_host`.
         port: the server's port.
-        listeners: hosts and ports; a host of `WILDCARDS` stands for every address of ours.
-        own_hosts: the addresses of this machine, canonical; loopback is always included.
+        listeners: hosts and ports. A host in `WILDCARDS` matches every address of this machine.
+        own_hosts: the canonical addresses of this machine. Loopback is always included.
     """
     if (host, port) in listeners:
         return True
-    is_here = host in own_hosts or ip_address(host).is_loopback
-    return is_here and any((wildcard, port) in listeners for wildcard in WILDCARDS)
+    is_local = host in own_hosts or ip_address(host).is_loopback
+    return is_local and any((wildcard, port) in listeners for wildcard in WILDCARDS)
 
 
-def _refusal(ip: IPv4Address | IPv6Address, networks: tuple[Network, ...], *, allow_loopback: bool) -> str:
-    """Return why a server may not be at `ip`, "" if it may."""
+def _rejection_reason(
+    ip: IPv4Address | IPv6Address, networks: tuple[Network, ...], *, allow_loopback: bool
+) -> str:
+    """Return why `ip` is not allowed as a server address, or "" if it is allowed."""
     if ip.is_loopback:
         return "" if allow_loopback else "address is loopback"
     if ip in METADATA_SERVICES:
@@ -135,5 +137,5 @@ def _parse_number(text: str) -> int | None:
 
 
 def _hash(name: str) -> bytes:
-    # surrogates stand for the bytes of a name that is not UTF-8; "surrogatepass" encodes any str
+    # In a name that is not UTF-8, surrogates represent the raw bytes. "surrogatepass" can encode any str.
     return sha256(name.encode("utf-8", "surrogatepass")).digest()

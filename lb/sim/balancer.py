@@ -284,7 +284,7 @@ class SimulatedBalancer:
 def _advertised(host: str, tags: tuple[tuple[str, str], ...]) -> frozenset[tuple[str, str, int]]:
     """Return the backend, host and port of each server that a member with these tags advertises."""
     claims, _ = read_registrations(MemberFact("", MemberStatus.ALIVE, host, dict(tags)), PLAN)
-    return frozenset(claim.place for claim in claims)
+    return frozenset(claim.endpoint for claim in claims)
 
 
 def _in_words(step: PlanStep) -> str:

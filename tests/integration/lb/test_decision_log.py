@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from lb.decision_log import _WAITS, MAX_NAMES, MAX_REMEMBERED_COMPLAINTS, DecisionLog
+from lb.decision_log import _WAITS, MAX_NAMES, MAX_REMEMBERED_PROBLEMS, DecisionLog
 from lb.policy.decision import Change, ChangeDetails, Decision, PolicyPhase, PolicyState, Reason
 from lb.policy.health import Health
 from lb.policy.plan import MappedName, PlanConfig, Registration, Rejection, make_plan
@@ -45,7 +45,7 @@ def test_remembered_complaints_are_bounded(
 ) -> None:
     events = DecisionLog()
     events.complain(Rejection("first", "x"))
-    for number in range(MAX_REMEMBERED_COMPLAINTS - 1 + excess):
+    for number in range(MAX_REMEMBERED_PROBLEMS - 1 + excess):
         events.complain(Rejection(str(number), "x"))
     caplog.clear()
     events.complain(Rejection("first", "x"))

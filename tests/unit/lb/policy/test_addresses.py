@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from lb.policy.decision import Change, Note, Reason, Topic
 from lb.policy.health import Health
-from lb.policy.server_set import RECHECK
+from lb.policy.server_set import POLL_INTERVAL
 from lb.policy.tracked_server import MemberObservation
 from tests.unit.lb.policy.harness import ALIVE, FAILED, LEAVING, LEFT, Balancer, claim
 
@@ -46,7 +46,7 @@ def test_when_a_newcomer_replaces_the_last_server_another_one_that_left_serves_u
     lb.advance(3.0)
     assert lb.servers == ["web-2", "web-3"]
     lb.up.add("web-3")
-    lb.advance(RECHECK)
+    lb.advance(POLL_INTERVAL)
     assert lb.servers == ["web-3"]
 
 
@@ -165,7 +165,7 @@ def test_a_process_that_serves_two_backends_keeps_both_servers_while_one_service
     both = (claim("web-1", backend="api"), claim("web-1"))
     lb = Balancer()
     lb.see("web-1", ALIVE, *both)
-    lb.set.observe([MemberObservation("web-1", ALIVE, both, out=frozenset({"web"}))], lb.now)
+    lb.set.observe([MemberObservation("web-1", ALIVE, both, drained_backends=frozenset({"web"}))], lb.now)
     lb.advance(5.0)
     assert lb.set.lines == both
 

@@ -43,7 +43,7 @@ def test_a_disputed_server_is_not_foreseen_to_go():
 
 
 def test_a_forecast_ends_after_so_many_looks(monkeypatch):
-    monkeypatch.setattr(forecast_module, "MAX_LOOKS", 1)
+    monkeypatch.setattr(forecast_module, "MAX_STEPS", 1)
     lb = Balancer("web-1", "web-2")
     lb.see("web-2", FAILED)
     lb.advance(0.1)

@@ -6,12 +6,12 @@ import pytest
 
 from lb.policy.decision import Change, Note, Reason, Topic
 from lb.policy.health import Health
-from lb.policy.rules import AGREED_FOR
-from lb.policy.server_set import SLOW_RECHECK, SURPRISE
+from lb.policy.rules import CONFIRMATION_TIME
+from lb.policy.server_set import SLOW_POLL_INTERVAL, WARN_AFTER
 from lb.policy.tracked_server import MemberObservation
 from tests.unit.lb.policy.harness import ALIVE, FAILED, LEAVING, LEFT, Balancer, Q, changes, claim, seeded
 
-SILENCE = AGREED_FOR[Health.DOWN]
+SILENCE = CONFIRMATION_TIME[Health.DOWN]
 
 
 def webs(count):
@@ -28,7 +28,7 @@ def test_a_failed_server_goes_when_both_witnesses_have_agreed_for_long_enough(wo
     lb.see("web-1", FAILED)
     lb.advance(100.0)
     assert [changes(d) for _, d in lb.swaps] == [[("web-1", "failed")]]
-    assert lb.swaps[0][0] - start == pytest.approx(seconds + Q, abs=SLOW_RECHECK if seconds else 0.001)
+    assert lb.swaps[0][0] - start == pytest.approx(seconds + Q, abs=SLOW_POLL_INTERVAL if seconds else 0.001)
     assert lb.state == "observing"
     assert not lb.set.needs_health(lb.view)
 
@@ -120,7 +120,7 @@ def test_a_dispute_ends_when_haproxy_agrees():
     lb.see("web-1", FAILED)
     lb.advance(100.0)
     lb.up = {"web-2"}
-    lb.advance(SLOW_RECHECK + Q)
+    lb.advance(SLOW_POLL_INTERVAL + Q)
     assert (lb.changed, lb.state) == ([["web-1"]], "observing")
 
 
@@ -160,7 +160,7 @@ def test_while_haproxy_does_not_answer_a_failed_server_stays():
     lb.advance(120.0)
     assert (lb.state, lb.swaps) == ("held(unconfirmed)", [])
     lb.healths = {}
-    lb.advance(SLOW_RECHECK + Q)
+    lb.advance(SLOW_POLL_INTERVAL + Q)
     assert lb.servers == ["web-2"]
 
 
@@ -191,9 +191,9 @@ def test_a_silent_server_goes_as_soon_as_its_host_refuses_connections():
     lb = Balancer("web-1", "web-2")
     lb.dark = {"web-1"}
     lb.see("web-1", FAILED)
-    lb.advance(SURPRISE + 1.0)
+    lb.advance(WARN_AFTER + 1.0)
     lb.dark = set()
-    lb.advance(SLOW_RECHECK)
+    lb.advance(SLOW_POLL_INTERVAL)
     assert lb.changed == [["web-1"]]
 
 
@@ -241,7 +241,7 @@ def test_the_last_servers_stay_and_everything_else_goes_on(word):
     lb.advance(60.0)
     assert lb.servers == ["web-1", "web-2", "web-3"]  # it is there, but not UP
     lb.up = {"web-3"}
-    lb.advance(SLOW_RECHECK)
+    lb.advance(SLOW_POLL_INTERVAL)
     assert lb.servers == ["web-3"]
 
 
@@ -374,7 +374,7 @@ def test_on_the_smaller_side_of_a_cluster_servers_stay():
     lb.advance(300.0)
     assert (lb.state, lb.swaps) == ("held(minority)", [])
     lb.lost = 4  # half of a cluster is no minority
-    lb.advance(SLOW_RECHECK + Q)
+    lb.advance(SLOW_POLL_INTERVAL + Q)
     assert lb.changed == [["web-1"]]
 
 
@@ -404,7 +404,7 @@ def test_what_an_old_file_has_goes_when_others_are_heard_and_haproxy_agrees():
     assert (lb.state, lb.decisions) == ("held(disputed,minority)", [])
     lb.others = 3
     lb.see("web-1", ALIVE)
-    lb.advance(SLOW_RECHECK)
+    lb.advance(SLOW_POLL_INTERVAL)
     (account,) = lb.swaps[0][1].accounts
     assert (account.change, account.said_by) == (Change("web-2", Reason.ABSENT, "", "web"), ())
 
@@ -442,7 +442,7 @@ def test_a_server_that_nobody_has_mentioned_stays_unless_haproxy_calls_it_down(w
     assert lb.servers == ["web-1", "web-2", "web-3", "web-4"]
     assert lb.state == ("held(disputed)" if word is Health.UP else "held(unconfirmed)")
     lb.healths = {}
-    lb.advance(SLOW_RECHECK + Q)
+    lb.advance(SLOW_POLL_INTERVAL + Q)
     assert lb.servers == ["web-4"]
 
 
@@ -499,7 +499,7 @@ def test_two_webs_both_killed_are_kept_until_newcomers_are_up():
     lb.advance(1.0)
     assert lb.servers == ["web-2", "web-3", "web-4"]
     lb.up = {"web-3", "web-4"}
-    lb.advance(SLOW_RECHECK + Q)
+    lb.advance(SLOW_POLL_INTERVAL + Q)
     assert (lb.servers, lb.state) == (["web-3", "web-4"], "observing")
 
 

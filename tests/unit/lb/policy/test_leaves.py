@@ -4,8 +4,8 @@ import pytest
 
 from lb.policy.decision import Change, Note, Reason, Topic
 from lb.policy.health import Health
-from lb.policy.rules import CHECK_TIME, RETURN_TIME, DrainReason
-from lb.policy.server_set import RECHECK, RIVAL_MEMORY
+from lb.policy.rules import FIRST_CHECK_TIME, RETURN_TIME, DrainReason
+from lb.policy.server_set import NAME_CONFLICT_MEMORY, POLL_INTERVAL
 from lb.policy.tracked_server import MemberObservation
 from tests.unit.lb.policy.harness import ALIVE, FAILED, LEAVING, LEFT, Balancer, changes, claim
 
@@ -30,7 +30,7 @@ def test_a_leaver_is_drained_at_once_without_a_swap():
 
 def test_a_server_that_its_member_takes_out_is_drained_and_comes_back_without_a_swap():
     lb = Balancer("web-1", "web-2")
-    sighting = MemberObservation("web-1", ALIVE, (claim("web-1"),), out=frozenset(["web"]))
+    sighting = MemberObservation("web-1", ALIVE, (claim("web-1"),), drained_backends=frozenset(["web"]))
     lb.set.observe([sighting], lb.now)
     lb.advance(600.0)
     assert (lb.draining, lb.servers) == ({"web-1"}, ["web-1", "web-2"])
@@ -41,7 +41,9 @@ def test_a_server_that_its_member_takes_out_is_drained_and_comes_back_without_a_
 
 def test_a_server_that_is_out_from_the_start_is_in_no_file():
     lb = Balancer("web-2")
-    lb.set.observe([MemberObservation("web-1", ALIVE, (claim("web-1"),), out=frozenset(["web"]))], lb.now)
+    lb.set.observe(
+        [MemberObservation("web-1", ALIVE, (claim("web-1"),), drained_backends=frozenset(["web"]))], lb.now
+    )
     lb.advance(5.0)
     assert lb.servers == ["web-2"]
 
@@ -160,10 +162,10 @@ def test_a_newcomer_takes_over_when_it_is_up_not_when_it_is_there(want_out):
     want_out(lb)
     lb.healths = {"web-2": Health.UNKNOWN}  # its first check has not ended
     lb.see("web-2", ALIVE)
-    lb.advance(CHECK_TIME - RECHECK)
+    lb.advance(FIRST_CHECK_TIME - POLL_INTERVAL)
     assert (lb.draining, lb.servers) == (set(), ["web-1", "web-2"])
     lb.healths = {"web-2": Health.UP}
-    lb.advance(RECHECK)
+    lb.advance(POLL_INTERVAL)
     assert lb.draining == {"web-1"} or lb.servers == ["web-2"]
 
 
@@ -300,7 +302,7 @@ def test_a_leaver_that_gossip_hears_is_a_better_last_server_than_a_drained_one_t
 def test_right_after_a_reload_no_server_that_is_about_to_stop_takes_over():
     lb = Balancer("web-1", "web-2")
     lb.up = {"web-1", "web-2"}
-    lb.advance(CHECK_TIME)
+    lb.advance(FIRST_CHECK_TIME)
     lb.see("web-2", LEAVING)
     lb.see("web-1", LEFT)
     lb.healths = {"web-2": Health.UNKNOWN}  # web-1 was the first to be checked
@@ -310,7 +312,7 @@ def test_right_after_a_reload_no_server_that_is_about_to_stop_takes_over():
 
 def test_right_after_a_reload_the_last_of_several_leavers_still_serves_on():
     lb = Balancer("web-1", "web-2")
-    lb.advance(CHECK_TIME)
+    lb.advance(FIRST_CHECK_TIME)
     lb.see("web-1", LEAVING)
     lb.advance(1.0)
     lb.see("web-2", LEAVING)
@@ -442,8 +444,8 @@ def test_a_spared_server_goes_when_its_process_is_gone():
 def test_a_second_agent_of_the_same_name_that_leaves_drains_nobody(status):
     lb = Balancer("web-1", "web-2")
     lb.up = {"web-1", "web-2"}
-    lb.set.note_rival("web-1", lb.now)
-    lb.set.note_rival("nobody", lb.now)
+    lb.set.note_name_conflict("web-1", lb.now)
+    lb.set.note_name_conflict("nobody", lb.now)
     lb.see("web-1", status)
     lb.see("nobody", status, None)
     lb.advance(10.0)
@@ -454,7 +456,7 @@ def test_a_second_agent_of_the_same_name_that_leaves_drains_nobody(status):
 
 def test_the_member_whose_name_another_claims_goes_when_haproxy_agrees():
     lb = Balancer("web-1", "web-2")
-    lb.set.note_rival("web-1", lb.now)
+    lb.set.note_name_conflict("web-1", lb.now)
     lb.see("web-1", LEFT)
     lb.advance(10.0)
     assert lb.servers == ["web-2"]
@@ -463,8 +465,8 @@ def test_the_member_whose_name_another_claims_goes_when_haproxy_agrees():
 @pytest.mark.parametrize(("seconds", "draining"), [(-0.1, set()), (0.0, {"web-1"})])
 def test_a_rival_is_forgotten_after_ten_minutes(seconds, draining):
     lb = Balancer("web-1", "web-2")
-    lb.set.note_rival("web-1", lb.now)
-    lb.advance(RIVAL_MEMORY + seconds)
+    lb.set.note_name_conflict("web-1", lb.now)
+    lb.advance(NAME_CONFLICT_MEMORY + seconds)
     lb.see("web-1", LEAVING)
     assert lb.draining == draining
 
@@ -498,7 +500,7 @@ def test_a_server_that_is_still_drained_in_haproxy_is_no_successor(word):
     lb = Balancer("web-1", "web-2")
     lb.healths = {"web-2": word}
     lb.see("web-1", LEAVING)
-    lb.advance(CHECK_TIME + 1.0)
+    lb.advance(FIRST_CHECK_TIME + 1.0)
     assert lb.draining == set()
     lb.healths = {}
     lb.advance(1.0)
@@ -570,4 +572,11 @@ def test_a_server_of_weight_zero_is_not_kept_as_the_last_server():
     lb.see("web-1", ALIVE, claim("web-1", weight=0))
     lb.advance(10.0)
     lb.drain("web-1", "web-2")
+    assert lb.draining == {"web-1"}
+
+
+def test_an_excluded_server_is_not_kept_as_the_last_server():
+    lb = Balancer("web-1")
+    lb.healths["web-1"] = Health.EXCLUDED
+    lb.drain("web-1")
     assert lb.draining == {"web-1"}

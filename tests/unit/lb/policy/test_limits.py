@@ -9,13 +9,13 @@ from lb.policy.health import Health
 @pytest.mark.parametrize(
     ("limit", "number"),
     [
-        (reconciler.LOST_FOR, 300.0),
-        (server_set.RECHECK, 0.25),
-        (server_set.RIVAL_MEMORY, 600.0),
-        (server_set.SLOW_RECHECK, 1.0),
-        (server_set.SURPRISE, 5.0),
-        (rules.AGREED_FOR, {Health.REFUSED: 0.0, Health.DOWN: 30.0, Health.UNCHECKED: 60.0}),
-        (rules.CHECK_TIME, 5.0),
+        (reconciler.RECENT_FAILURE_TIME, 300.0),
+        (server_set.POLL_INTERVAL, 0.25),
+        (server_set.NAME_CONFLICT_MEMORY, 600.0),
+        (server_set.SLOW_POLL_INTERVAL, 1.0),
+        (server_set.WARN_AFTER, 5.0),
+        (rules.CONFIRMATION_TIME, {Health.REFUSED: 0.0, Health.DOWN: 30.0, Health.UNCHECKED: 60.0}),
+        (rules.FIRST_CHECK_TIME, 5.0),
         (rules.STOP_TIME, 2.0),
     ],
 )

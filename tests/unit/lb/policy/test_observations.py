@@ -16,7 +16,7 @@ from gossip.serf.tags import encode_tags
 from gossip.swim.evidence import Evidence
 from gossip.wire.messages import Alive
 from gossip.wire.serf_messages import UserEvent
-from lb.policy.observations import Membership
+from lb.policy.observations import MemberReader
 from lb.policy.plan import PlanConfig, Registration, Rejection
 from lb.policy.tracked_server import MemberObservation
 
@@ -38,34 +38,34 @@ def nobody(_name: str) -> bool:
     return False
 
 
-def reading() -> Membership:
-    return Membership(PlanConfig(), pytest.fail)
+def reading() -> MemberReader:
+    return MemberReader(PlanConfig(), pytest.fail)
 
 
 CLAIM = Registration("web", "a", "10.0.0.1", 80, 100)
 
 
 def test_backend_is_seen_with_its_claim() -> None:
-    assert reading().sight(member()) == MemberObservation("a", MemberStatus.ALIVE, (CLAIM,))
+    assert reading().observe(member()) == MemberObservation("a", MemberStatus.ALIVE, (CLAIM,))
 
 
 @pytest.mark.parametrize("tags", [{"out:role": "backend", "port": "80"}, {"out.web": "80"}])
 def test_a_server_that_its_member_has_taken_out_keeps_its_claim(tags: dict[str, str]) -> None:
-    seen = reading().sight(member(**tags))
-    assert (seen.status, seen.claims, seen.out) == (MemberStatus.ALIVE, (CLAIM,), {"web"})
+    seen = reading().observe(member(**tags))
+    assert (seen.status, seen.registrations, seen.drained_backends) == (MemberStatus.ALIVE, (CLAIM,), {"web"})
     assert seen.status_of("web", seen.status) is MemberStatus.LEAVING
     assert seen.status_of("web", MemberStatus.FAILED) is MemberStatus.LEFT
 
 
 def test_all_members_are_seen() -> None:
-    seen = reading().sight_all([member("a"), member("b", role="lb")])
-    assert [sighting.claims for sighting in seen] == [(CLAIM,), ()]
+    seen = reading().observe_all([member("a"), member("b", role="lb")])
+    assert [observation.registrations for observation in seen] == [(CLAIM,), ()]
 
 
 def test_unacceptable_member_is_seen_without_claim_and_complained_about() -> None:
     complaints: list[Rejection] = []
-    membership = Membership(PlanConfig(), complaints.append)
-    assert membership.sight(member(role="backend", port="0")).claims == ()
+    membership = MemberReader(PlanConfig(), complaints.append)
+    assert membership.observe(member(role="backend", port="0")).registrations == ()
     assert complaints == [Rejection("a", "port tag is not a port")]
 
 
@@ -86,8 +86,8 @@ def test_events_about_members_become_sightings() -> None:
 )
 def test_a_failure_is_said_by_its_first_five_witnesses(witnesses: str, said_by: str) -> None:
     evidence = Evidence(reporter="b", accuser="c", witnesses=tuple(witnesses))
-    (sighting,), _ = reading().read([MemberFailed(member("a", MemberStatus.FAILED), evidence)], nobody)
-    assert sighting.said_by == tuple(said_by)
+    (observation,), _ = reading().read([MemberFailed(member("a", MemberStatus.FAILED), evidence)], nobody)
+    assert observation.said_by == tuple(said_by)
 
 
 def test_suspicion_is_a_reason_to_look_again_but_no_sighting() -> None:

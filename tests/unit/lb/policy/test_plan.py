@@ -17,6 +17,7 @@ from lb.policy.plan import (
     make_plan,
     plan_members,
     read_registrations,
+    service_addresses,
 )
 from lb.policy.validation import MAX_SERVER_ID, is_clean, replaced_name, server_id
 
@@ -83,7 +84,7 @@ def test_members_without_a_port_tag_have_the_default_port():
 
 def test_a_server_that_a_person_wrote_has_his_name_for_it():
     claim = Registration("web", "web-1", "10.0.0.1", 80, 100)
-    config = PlanConfig(static_servers={claim.place: "mine"}, reserved_names=frozenset({"mine"}))
+    config = PlanConfig(static_servers={claim.endpoint: "mine"}, reserved_names=frozenset({"mine"}))
     [server] = make_plan([claim], config).plan.servers
     assert (server.name, server.member) == ("mine", "web-1")
 
@@ -401,3 +402,8 @@ def test_a_reason_changes_neither_servers_nor_digest():
     told = plan.because("web-1 left", 1.5)
     assert (told.reason, told.settled_in) == ("web-1 left", 1.5)
     assert (told.backends, told.digest) == (plan.backends, plan.digest)
+
+
+def test_service_addresses_include_unconfigured_backends_and_skip_invalid_addresses():
+    member = fact("a", **{"svc.web": "81 10.0.0.2:82", "svc.unconfigured": ":83 not-a-port"})
+    assert service_addresses(member, PlanConfig()) == {("10.0.0.1", 81), ("10.0.0.2", 82), ("10.0.0.1", 83)}

@@ -149,7 +149,7 @@ def test_other_rules_change_the_plan_at_once_and_all_members_are_looked_at_again
     lb.begin(node(**BACKEND), 5.0)
     lb.handle_timeout({}, 5.0)
     claim = Registration("web", "lb-1", lb.plan.servers[0].host, lb.plan.servers[0].port, 100)
-    rules = PlanConfig(static_servers={claim.place: "mine"}, allow_loopback=True)
+    rules = PlanConfig(static_servers={claim.endpoint: "mine"}, allow_loopback=True)
     assert [server.name for server in lb.replanned(rules).servers] == ["mine"]
     assert [server.name for server in lb.plan.servers] == ["lb-1"]
     lb.reconfigure(rules)

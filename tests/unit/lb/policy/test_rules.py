@@ -9,8 +9,8 @@ from gossip.serf.members import MemberStatus
 from lb.policy.decision import Reason, Topic
 from lb.policy.health import Health
 from lb.policy.plan import PlanConfig, make_plan
-from lb.policy.rules import AGREED_FOR, CHECK_TIME, STOP_TIME
-from lb.policy.server_set import SLOW_RECHECK, SettleConfig
+from lb.policy.rules import CONFIRMATION_TIME, FIRST_CHECK_TIME, STOP_TIME
+from lb.policy.server_set import SLOW_POLL_INTERVAL, SettleConfig
 from tests.unit.lb.policy.harness import ALIVE, FAILED, LEAVING, LEFT, Balancer, claim
 
 QUIET = SettleConfig().quiet
@@ -105,10 +105,10 @@ class Watched(Balancer):
         known = len(self.decisions)
         super().poll()
         after = {line.member: line for line in self.set.lines}
-        places = [line.place for line in after.values()]
+        places = [line.endpoint for line in after.values()]
         assert len(set(places)) == len(places), "one address, one server"
         for member, line in after.items():
-            if member not in before or before[member].place != line.place:
+            if member not in before or before[member].endpoint != line.endpoint:
                 self.listed_at[member] = self.now
         self.check_last(before, after)
         self.check_drains(after)
@@ -136,12 +136,14 @@ class Watched(Balancer):
         if word in (Health.UP, *DOWN):
             return word is Health.UP
         is_heard = self.statuses[member] in (ALIVE, LEAVING, LEFT) and member not in self.suspects
-        is_checked = word is Health.UNCHECKED or self.now >= self.listed_at.get(member, 0.0) + CHECK_TIME
+        is_checked = (
+            word is Health.UNCHECKED or self.now >= self.listed_at.get(member, 0.0) + FIRST_CHECK_TIME
+        )
         return is_heard and is_checked
 
     def check_last(self, before, after):
         """The invariant above all: where somebody answers, somebody who answers gets the requests."""
-        heirs = {line.place for member, line in after.items() if before.get(member) != line}
+        heirs = {line.endpoint for member, line in after.items() if before.get(member) != line}
         # One that has just left is about to stop: it is no better than one that HAProxy has not checked yet.
         has_unchecked = any(self.verdict(each) is Health.UNKNOWN for each in after.keys() - self.draining)
         able = [
@@ -149,7 +151,7 @@ class Watched(Balancer):
             for member, line in before.items()
             if self.verdict(member) is Health.UP
             if not (self.statuses[member] is not ALIVE and member in self.successors)
-            if line.place not in heirs
+            if line.endpoint not in heirs
             if not (has_unchecked and self.now < self.left_at.get(member, -inf) + STOP_TIME)
         ]
         serving = [member for member in after if member not in self.draining and self.serves(member)]
@@ -168,18 +170,18 @@ class Watched(Balancer):
                 assert status is ALIVE
                 line, old = after[member], before.get(member, after[member])
                 is_safe = self.verdict(member) in DOWN or (line.host, line.port) in self.answering
-                assert line.place == old.place or is_safe, "no move to where nobody answers"
+                assert line.endpoint == old.endpoint or is_safe, "no move to where nobody answers"
             case Reason.LEFT:
                 assert status is LEFT
             case Reason.WITHDRAWN:
                 assert status is ALIVE
                 assert not self.asked[member]
             case Reason.REPLACED:
-                is_taken = before[member].place in {line.place for line in after.values()}
+                is_taken = before[member].endpoint in {line.endpoint for line in after.values()}
                 assert is_taken or (member in self.successors and status is not ALIVE)
             case _:
                 assert status in (FAILED, MemberStatus.NONE)
-                assert self.now >= self.agreed[member] + AGREED_FOR[self.verdict(member)] - EPSILON
+                assert self.now >= self.agreed[member] + CONFIRMATION_TIME[self.verdict(member)] - EPSILON
                 assert any(self.serves(each) for each in after), "the last servers stay"
 
     def calm_down(self):
@@ -188,7 +190,7 @@ class Watched(Balancer):
         self.up, self.healths, self.drained, self.lost, self.successors = None, {}, {}, 0, {}
         self.answering = {("10.0.0.1", port) for port in range(10)}
         self.advance(5.0)
-        self.now += max(AGREED_FOR.values())  # a late look is a look
+        self.now += max(CONFIRMATION_TIME.values())  # a late look is a look
         self.poll()
         self.advance(5.0)
 
@@ -227,7 +229,7 @@ def test_when_the_trouble_is_over_all_alive_members_are_in_and_no_other_but_the_
 @given(STORIES)
 def test_who_left_is_out_after_a_second_whatever_else_is_wrong(steps):
     lb = play(steps)
-    lb.advance(2 * QUIET + SLOW_RECHECK)
+    lb.advance(2 * QUIET + SLOW_POLL_INTERVAL)
     gone = [m for m in lb.servers if lb.statuses[m] is LEFT or (lb.statuses[m] is ALIVE and not lb.asked[m])]
     assert len(set(gone) - lb.draining) <= 1, "only the last one serves on"
     recent = {m for m in gone if m in lb.draining}  # one that is short of servers waits for them to be back

@@ -11,7 +11,7 @@ from lb.policy.validation import (
     MAX_SERVER_ID,
     PRIVATE_NETWORKS,
     is_clean,
-    is_own,
+    is_own_listener,
     is_server_name,
     parse_host,
     parse_networks,
@@ -158,7 +158,7 @@ def test_metadata_services_are_refused_in_any_network(text):
 )
 def test_our_own_listeners_are_known_at_every_address_of_ours(host, port, expected):
     listeners = {("0.0.0.0", 80), ("10.0.0.9", 7373)}
-    assert is_own(host, port, listeners, {"10.0.0.5", "fd00::5"}) is expected
+    assert is_own_listener(host, port, listeners, {"10.0.0.5", "fd00::5"}) is expected
 
 
 @pytest.mark.parametrize("text", ["127.0.0.1", "127.9.9.9", "::1"])

@@ -6,7 +6,7 @@ from gossip.sim.actions import OperatorCommand, Partition
 from gossip.sim.run import ScenarioRun
 from gossip.sim.scenario import Scenario, read_scenario
 from lb.policy import rules, server_set
-from lb.policy.rules import reason_to_stop
+from lb.policy.rules import drain_reason
 from lb.sim.availability import AVAILABILITY, AvailabilityCheck, Expectation
 from lb.sim.change_invariants import LAST_SERVER
 from lb.sim.fleet import Balancers
@@ -37,7 +37,7 @@ def test_no_request_fails_on_a_drawn_site(seed):
 
 def test_the_promise_is_broken_where_the_last_server_may_go(monkeypatch):
     def drain_all(servers, view, _min_backends, _now):
-        stops = {server.key: reason_to_stop(server, view) for server in servers}
+        stops = {server.key: drain_reason(server, view) for server in servers}
         return {key: reason for key, reason in stops.items() if reason is not None}, frozenset()
 
     monkeypatch.setattr(server_set, "keep_last", drain_all)
