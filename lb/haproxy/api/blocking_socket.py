@@ -1,6 +1,7 @@
-"""HAProxy's command line for callers without an event loop; all others use `lb.haproxy.api.command_socket`.
+"""A blocking client for HAProxy's command sockets, for callers that have no event loop.
 
-Only the standard library is imported: a container that stops has no time for Trio.
+All other callers use `lb.haproxy.api.command_socket`. This module imports only the standard library, because
+it runs while a container stops, when importing Trio would take too long.
 """
 
 import errno
@@ -10,19 +11,20 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-MAX_ANSWER_BYTES = 64 * 1024 * 1024
-"""One kB of ``show stat`` for each of 1,000 servers in 64 backends. A typical line has 200 to 400 bytes."""
-CHUNK = 65536
+MAX_RESPONSE_BYTES = 64 * 1024 * 1024
+"""Allows 1 kB of ``show stat`` for each of 1,000 servers in 64 backends. A typical row has 200 to 400 bytes.
+"""
+RECEIVE_BYTES = 65536
 CREDENTIALS = struct.Struct("iII")
-"""``struct ucred`` of unix(7): process, user, group."""
+"""The layout of ``struct ucred`` in unix(7): process id, user id and group id."""
 
 
 @contextmanager
 def connected(path: Path, timeout: float) -> Iterator[socket.socket]:
-    """Yield a connection on which each call may take `timeout` seconds.
+    """Yield a connection to the Unix socket at `path`. Each socket call times out after `timeout` seconds.
 
     Raises:
-        OSError: nobody listens.
+        OSError: the connection failed, for example because no process listens on the socket.
     """
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(timeout)
@@ -30,20 +32,21 @@ def connected(path: Path, timeout: float) -> Iterator[socket.socket]:
         yield connection
 
 
-def ask(path: Path, command: str, timeout: float) -> str:
-    """Return the answer to `command`.
+def send_command(path: Path, command: str, timeout: float) -> str:
+    """Send `command` to the socket at `path` and return the complete response.
 
     Raises:
-        OSError: nobody answers within `timeout` seconds, or the answer exceeds `MAX_ANSWER_BYTES`.
+        OSError: HAProxy did not respond within `timeout` seconds, or the response exceeds
+            `MAX_RESPONSE_BYTES`.
     """
-    answer = bytearray()
+    response = bytearray()
     with connected(path, timeout) as connection:
         connection.sendall(command.encode() + b"\n")
-        connection.shutdown(socket.SHUT_WR)  # or a master would wait for the next command
-        while chunk := connection.recv(CHUNK):
-            answer += chunk
-            if len(answer) > MAX_ANSWER_BYTES:
+        connection.shutdown(socket.SHUT_WR)  # otherwise the master waits for the next command
+        while chunk := connection.recv(RECEIVE_BYTES):
+            response += chunk
+            if len(response) > MAX_RESPONSE_BYTES:
                 raise OSError(
-                    errno.EMSGSIZE, f"haproxy's reply exceeds the limit of {MAX_ANSWER_BYTES} bytes"
+                    errno.EMSGSIZE, f"haproxy's reply exceeds the limit of {MAX_RESPONSE_BYTES} bytes"
                 )
-    return answer.decode("utf-8", "surrogateescape")
+    return response.decode("utf-8", "surrogateescape")

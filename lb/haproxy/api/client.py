@@ -1,7 +1,14 @@
-"""The running HAProxy: give it a configuration, and find out whether it runs it.
+"""High-level client for a running HAProxy: reloads it, and verifies which configuration it runs.
 
-Combines the master (which reloads) and the worker (which knows what it runs). A reload counts only once the
-worker shows the digest and the servers of the file.
+HAProxy in master-worker mode has two command sockets, and this module needs both. Only the master CLI can
+reload, and only the worker's Runtime API can report what is loaded. A reload has these steps:
+
+1. Check whether the worker already runs the configuration. If it does, no reload is needed.
+2. Write the server state file, so that the new worker keeps drains, weights and health check results.
+3. Send ``reload`` to the master and wait for a new worker.
+4. Poll the worker until it reports the digest and the servers of the configuration. Only then does the reload
+   count as successful.
+5. Empty the state file, so that a later reload by another process does not load stale state.
 """
 
 import os
@@ -16,18 +23,18 @@ from msgspec import Struct
 from gossip.atomic_file import overwrite_file, replace_file
 from gossip.errors import is_transient
 from lb.haproxy.api import statistics
-from lb.haproxy.api.command_socket import CommandSocket, HAProxyError, UnreachableError, first_present
+from lb.haproxy.api.command_socket import CommandSocket, HAProxyError, UnreachableError, first_existing
 from lb.haproxy.api.master import POLL_INTERVAL, Master, Processes, ReloadError
-from lb.haproxy.api.old_worker_routing import steering
+from lb.haproxy.api.old_worker_routing import reroute_commands
 from lb.haproxy.api.runtime import RuntimeApi, WorkerIdentity
-from lb.haproxy.api.server_commands import cut
+from lb.haproxy.api.server_commands import shutdown_sessions_command
 from lb.haproxy.api.servers_state import (
     AdminState,
     ServerRow,
-    comparable,
     difference,
+    servers_to_compare,
 )
-from lb.haproxy.api.state_file import EMPTY_STATE, absent_lines, make_state
+from lb.haproxy.api.state_file import EMPTY_STATE, make_state, new_server_lines
 from lb.haproxy.config.parser import (
     ServerName,
     configured_servers,
@@ -36,16 +43,17 @@ from lb.haproxy.config.parser import (
 )
 
 DEFAULT_RELOAD_TIMEOUT = 5.0
-"""More than the 2.2 s that a master needs to find out that a listener cannot be bound."""
-STEERING_PATIENCE = 0.3
+"""Seconds to wait for a reload. Longer than the 2.2 s that the master takes to give up binding a listener."""
+REROUTE_TIMEOUT = 0.3
+"""Seconds to wait for the master before giving up on rerouting the requests of old workers."""
 STATE_MODE = 0o644
-"""HAProxy may run as a different user."""
+"""The state file is world-readable because HAProxy may run as a different user."""
 
 
 class Sockets(Struct, frozen=True):
-    """HAProxy's command sockets, and the file through which workers hand over their state.
+    """The paths of HAProxy's command sockets and of its server state file.
 
-    `other_masters` are used if `master` does not exist.
+    `other_masters` are fallback paths for the master socket. They are used if `master` does not exist.
     """
 
     master: Path
@@ -54,19 +62,19 @@ class Sockets(Struct, frozen=True):
     other_masters: tuple[Path, ...] = ()
 
     def present_master(self) -> Path:
-        """Return the master's socket: the first that exists, otherwise `master`."""
-        return first_present(self.master, self.other_masters)
+        """Return the first master socket path that exists, or `master` if none exists."""
+        return first_existing(self.master, self.other_masters)
 
 
-class Taken(Struct, frozen=True):
-    """What it took to make HAProxy run a file: seconds, and the worker if there was a reload."""
+class LoadResult(Struct, frozen=True):
+    """How long it took to load a configuration, and the new worker's pid if a reload was needed."""
 
     seconds: float
     worker: int | None = None
 
 
 class HAProxy:
-    """One HAProxy in master-worker mode; times in seconds."""
+    """A client for one HAProxy in master-worker mode. Timeouts are in seconds."""
 
     __slots__ = (
         "_reload_timeout",
@@ -88,28 +96,28 @@ class HAProxy:
         self._reload_timeout = reload_timeout
 
     async def processes(self) -> Processes | None:
-        """Return HAProxy's processes, None if its master does not answer."""
+        """Return HAProxy's processes, or None if the master does not respond."""
         try:
             return await self.master.processes()
-        except HAProxyError:  # also for an empty answer: the master is re-executing itself
+        except HAProxyError:  # includes the empty response of a master that is re-executing itself
             return None
 
     async def identity(self) -> WorkerIdentity | None:
-        """Return the worker that serves, None if it does not answer."""
+        """Return the identity of the current worker, or None if the worker does not respond."""
         try:
             return await self.runtime.identity()
         except HAProxyError:
             return None
 
     async def digest(self) -> str | None:
-        """Return the digest that the worker runs, None if it has none or does not answer."""
+        """Return the worker's configuration digest, or None if it has no digest or does not respond."""
         try:
             return await self.runtime.digest()
         except UnreachableError:
             return None
 
     async def wait_ready(self) -> bool:
-        """Wait until a HAProxy that was just started answers; False if it does not in the reload timeout."""
+        """Wait until a newly started HAProxy responds. Return False if the reload timeout expires first."""
         deadline = trio.current_time() + self._reload_timeout
         while trio.current_time() < deadline:
             with suppress(UnreachableError):
@@ -120,21 +128,22 @@ class HAProxy:
         return False
 
     def keep_state_in(self, path: Path) -> None:
-        """Use another state file from now on: the one that the next configuration names."""
+        """Use `path` as the state file from now on. Pass the path that the next configuration names."""
         self._state_file = path
 
     def forget_state(self) -> None:
-        """Write an empty state file: a cold start must not restore an old state.
+        """Write an empty state file, so that a cold start does not restore stale server state.
 
         Raises:
-            HAProxyError: it cannot be written.
+            HAProxyError: the state file cannot be written.
         """
         try:
             self._write_state(EMPTY_STATE)
         except HAProxyError as error:
             if not (isinstance(error.__cause__, OSError) and is_transient(error.__cause__)):
                 raise
-            # On a full disk there is room where the old one is. Without one, HAProxy starts as well.
+            # On a full disk, overwriting the existing file still works. If no file exists, there is no
+            # stale state, and HAProxy starts without the file.
             if self._state_file.exists():
                 self._empty_in_place()
 
@@ -145,9 +154,10 @@ class HAProxy:
             raise HAProxyError(f"cannot empty the state file {self._state_file}: {error.strerror}") from error
 
     def end_handover(self) -> None:
-        """Empty the state file: the next reload may be somebody else's, when it is no longer true."""
-        with suppress(OSError):  # there is none, or it cannot be written, which the next reload reports
-            os.truncate(self._state_file, len(EMPTY_STATE))  # needs no space on a full disk
+        """Empty the state file after a reload, so that an external reload cannot load stale state."""
+        # A missing file is fine. If the file is not writable, the next reload reports the error.
+        with suppress(OSError):
+            os.truncate(self._state_file, len(EMPTY_STATE))  # truncating works on a full disk
 
     async def take(
         self,
@@ -156,116 +166,126 @@ class HAProxy:
         states: Mapping[ServerName, AdminState] = MappingProxyType({}),
         *,
         must_reload: bool = False,
-    ) -> Taken:
-        """Reload, and return once the worker was seen to run `content`.
+    ) -> LoadResult:
+        """Reload HAProxy, and return once the worker is confirmed to run `content`.
 
-        The file that HAProxy reads must already have `content`. A HAProxy started meanwhile has read it by
-        itself, which needs no reload, unless `must_reload` is set. `before` is the last content that worked;
-        servers that the present worker lacks begin with their `states`.
+        The caller must already have written `content` to haproxy.cfg. If the worker already runs `content`,
+        for example because HAProxy has just started, the reload is skipped unless `must_reload` is set.
+
+        `before` is the last configuration that loaded successfully. `states` gives the initial admin state of
+        servers that the current worker does not have.
 
         Raises:
-            UnreachableError: the master does not answer; nothing was done.
+            UnreachableError: the master does not respond. Nothing was changed.
             ReloadError: the reload failed, or the new worker does not run `content`.
-            HAProxyError: the state file cannot be written, or an answer is invalid.
+            HAProxyError: the state file cannot be written, or a response is invalid.
         """
         start = trio.current_time()
         deadline = start + self._reload_timeout
         await self.master.wait_answer(deadline)
         if not must_reload and not await self.find_problem(content):
-            return Taken(trio.current_time() - start)
-        self._write_state(await self._known_state(content, before, states))
+            return LoadResult(trio.current_time() - start)
+        self._write_state(await self._build_state_file(content, before, states))
         try:
             worker = (await self.master.reload(deadline)).worker
             await self.confirm(content, deadline)
         finally:
             self.end_handover()
-        return Taken(trio.current_time() - start, worker)
+        return LoadResult(trio.current_time() - start, worker)
 
     async def confirm(self, content: bytes, deadline: float) -> None:
-        """Wait until the worker shows the digest and the servers of `content`.
+        """Wait until the worker reports the digest and the servers of `content`.
 
         Raises:
-            ReloadError: at `deadline` (Trio's time) it still differs; the text says how.
+            ReloadError: the worker still differs at `deadline` (on Trio's clock). The message describes the
+                difference.
         """
-        while problem := await self.find_problem(content):
+        while mismatch := await self.find_problem(content):
             if trio.current_time() >= deadline:
-                raise ReloadError(f"the running haproxy does not have the new configuration: {problem}")
+                raise ReloadError(f"the running haproxy does not have the new configuration: {mismatch}")
             await trio.sleep(POLL_INTERVAL)
 
     async def find_problem(self, content: bytes) -> str:
-        """Return the difference between the worker and `content` in words, "" if there is none.
+        """Describe how the worker differs from `content`. Return "" if the worker runs `content`.
 
-        Content without a digest (a file that we did not write) is compared only by its servers.
+        A configuration that gossip-lb did not write has no digest, so only its servers are compared. If the
+        worker cannot be queried, the error message is returned.
         """
         expected = embedded_digest(content)
         try:
             running = await self.runtime.digest(digest_variable(content))
             if expected is not None and running != expected:
-                return f"it shows digest {_short(running)} instead of {_short(expected)}"
+                return f"the worker shows digest {_abbreviate(running)} instead of {_abbreviate(expected)}"
             return await self.find_difference(content)
         except HAProxyError as error:
             return str(error)
 
     async def find_difference(self, content: bytes) -> str:
-        """Return the difference between the worker's servers and those of `content`, "" if there is none.
+        """Describe how the worker's servers differ from the servers in `content`. Return "" if they match.
 
         Raises:
-            HAProxyError: the worker does not answer.
+            HAProxyError: the worker does not respond.
         """
         return self.compare(content, await self.runtime.servers())
 
     async def lacks_servers(self, content: bytes) -> bool:
-        """Return whether `content` has servers to which the worker cannot send requests until a reload.
+        """Return whether `content` has servers that the worker cannot send requests to until a reload.
 
-        A server that only changed its address counts if no other server of its backend can take over.
+        A server whose address has changed counts only if no other server in its backend is in rotation.
         """
         try:
-            expected, rows = comparable(content, await self.runtime.servers())
+            expected, rows = servers_to_compare(content, await self.runtime.servers())
         except HAProxyError:
             return False
         running = {row.place.name: row.place for row in rows}
         moved = {p.name for p in expected if p.host is not None and running.get(p.name) != p}
-        staying = {place.name for place in expected} - moved
-        served = {row.place.name.backend for row in rows if row.is_serving and row.place.name in staying}
-        return any(name not in running or name.backend not in served for name in moved)
+        unchanged = {server.name for server in expected} - moved
+        backends_in_service = {
+            row.place.name.backend for row in rows if row.is_serving and row.place.name in unchanged
+        }
+        return any(name not in running or name.backend not in backends_in_service for name in moved)
 
     def compare(self, content: bytes, rows: Iterable[ServerRow]) -> str:
-        """Return how `rows` differ from the servers of `content`; more that are drained do not count."""
-        expected, found = comparable(content, rows)
-        names = {place.name for place in expected}
-        leaving = {row.place.name for row in found if row.is_drained} - names
-        return difference(expected, [row for row in found if row.place.name not in leaving])
+        """Describe how `rows` differ from the servers in `content`. Extra drained servers are ignored."""
+        expected, actual = servers_to_compare(content, rows)
+        names = {server.name for server in expected}
+        being_removed = {row.place.name for row in actual if row.is_drained} - names
+        return difference(expected, [row for row in actual if row.place.name not in being_removed])
 
     async def cut_in_old_workers(self, servers: Collection[ServerName]) -> None:
-        """End the requests that wait on `servers` since before a reload.
+        """Shut down the sessions that old workers, left over from reloads, still have with `servers`.
 
         Raises:
-            HAProxyError: the master does not answer.
+            HAProxyError: the master does not respond.
         """
         for worker in (await self.master.processes()).old_workers:
             for name in servers:
-                await self.master.ask(f"@!{worker} {cut(name)}")
+                await self.master.ask(f"@!{worker} {shutdown_sessions_command(name)}")
 
     async def steer_old_workers(self) -> bool:
-        """Keep old workers away from servers that the present one does not use; tell if that worked."""
+        """Route old workers away from servers that the current worker does not use.
+
+        Return False if a command failed. See `lb.haproxy.api.old_worker_routing` for how the routing works.
+        """
         try:
-            # Right after a reload, when it matters most, the master is away for a moment.
-            found = await self.master.wait_answer(trio.current_time() + STEERING_PATIENCE)
-            current = await self.runtime.statistics() if found.old_workers else {}
-            for worker in found.old_workers:
+            # Rerouting matters most right after a reload, when the master is briefly unreachable.
+            processes = await self.master.wait_answer(trio.current_time() + REROUTE_TIMEOUT)
+            current = await self.runtime.statistics() if processes.old_workers else {}
+            for worker in processes.old_workers:
                 old = statistics.parse(await self.master.ask(f"@!{worker} {statistics.COMMAND}"))
-                for command in steering(old, current, worker):
+                for command in reroute_commands(old, current, worker):
                     await self.master.ask(f"experimental-mode on;@!{worker} {command}")
         except HAProxyError:
             return False
         return True
 
-    async def _known_state(
+    async def _build_state_file(
         self, content: bytes, before: bytes | None, states: Mapping[ServerName, AdminState]
     ) -> bytes:
+        """Return the state file for the next worker. It is empty if the current worker does not respond."""
         with suppress(UnreachableError):
             table = await self.runtime.servers_table()
-            new = absent_lines(table, configured_servers(content), states)
+            new = new_server_lines(table, configured_servers(content), states)
             return make_state(table, content, before) + "".join(f"{line}\n" for line in new.values()).encode()
         return EMPTY_STATE
 
@@ -278,5 +298,5 @@ class HAProxy:
             ) from error
 
 
-def _short(digest: str | None) -> str:
+def _abbreviate(digest: str | None) -> str:
     return "none" if digest is None else digest[:12]

@@ -1,7 +1,7 @@
-"""HAProxy's command line on a Unix socket: one command, one answer, one connection.
+"""An async client for HAProxy's command sockets. Each command uses its own Unix socket connection.
 
-The master's socket and the worker's admin socket use the same language. `lb.haproxy.api.master` and
-`lb.haproxy.api.runtime` know the commands; nothing here interprets an answer.
+The master CLI and the worker's admin socket use the same line protocol. This module only transports text.
+`lb.haproxy.api.master` and `lb.haproxy.api.runtime` build the commands and parse the responses.
 """
 
 import logging
@@ -14,128 +14,132 @@ from socket import SO_PEERCRED, SOL_SOCKET
 import trio
 
 from gossip.errors import GossipError, LocalProtocolError
-from lb.haproxy.api.blocking_socket import CHUNK, CREDENTIALS, MAX_ANSWER_BYTES
+from lb.haproxy.api.blocking_socket import CREDENTIALS, MAX_RESPONSE_BYTES, RECEIVE_BYTES
 
 log = logging.getLogger("lb.haproxy.cli_socket")
 
 MAX_COMMAND_BYTES = 15_000
-"""HAProxy reads a command line into one buffer (tune.bufsize, 16 kB)."""
+"""HAProxy reads a whole command line into one buffer, which holds 16 kB by default (``tune.bufsize``)."""
 DEFAULT_TIMEOUT = 1.0
 MIN_BYTES_PER_SECOND = 1024 * 1024
-"""A reply that arrives at least this fast does not time out, however long it is."""
-_TABLE = re.compile(r"(^|;)show (stat|servers state|sess)\b")
-"""Commands whose reply would look like a valid, shorter table if it were cut off."""
+"""A response that arrives at least this fast does not time out, however long it is."""
+_TABLE_COMMAND = re.compile(r"(^|;)show (stat|servers state|sess)\b")
+"""Matches commands whose response would look like a valid, shorter table if it were truncated."""
 
 
-def first_present(path: Path, others: Sequence[Path]) -> Path:
-    """Return the first socket that exists, `path` if none does."""
-    return next((found for found in (path, *others) if found.exists()), path)
+def first_existing(path: Path, others: Sequence[Path]) -> Path:
+    """Return the first of `path` and `others` that exists, or `path` if none exists."""
+    return next((candidate for candidate in (path, *others) if candidate.exists()), path)
 
 
 class HAProxyError(GossipError):
-    """HAProxy did not carry out a request; the text says which, and why if that is known."""
+    """HAProxy did not carry out an operation. The message names the operation, and the cause if known."""
 
 
 class UnreachableError(HAProxyError):
-    """The socket does not answer: HAProxy is down, restarting, or elsewhere."""
+    """The socket does not respond: HAProxy is down, is restarting, or uses a different socket."""
 
 
 class AbsentError(UnreachableError):
-    """Nothing listens on the socket: no HAProxy, or a master in the middle of a reload."""
+    """No process listens on the socket: HAProxy is not running, or its master is reloading."""
 
 
 class CommandSocket:
-    """Sends commands to the HAProxy behind the socket at `path`; each answer may take `timeout` seconds.
+    """Sends commands to the HAProxy socket at `path`, and waits `timeout` seconds for each response.
 
-    If `path` does not exist, the first of `others` that does is used.
+    If `path` does not exist, the first existing path in `others` is used.
     """
 
-    __slots__ = ("_others", "_oversized", "_path", "timeout")
+    __slots__ = ("_fallback_paths", "_oversized_command", "_path", "timeout")
 
     def __init__(self, path: Path, timeout: float = DEFAULT_TIMEOUT, others: Sequence[Path] = ()) -> None:
         self._path = path
-        self._others = others
-        self._oversized: str | None = None  # the command whose reply was last logged as too long
+        self._fallback_paths = others
+        self._oversized_command: str | None = None  # the command whose response was last logged as too long
         self.timeout = timeout
 
     @property
     def path(self) -> Path:
-        """The socket in use now."""
-        return first_present(self._path, self._others)
+        """The socket path that is currently in use."""
+        return first_existing(self._path, self._fallback_paths)
 
     async def peer(self) -> int:
-        """Return the id of the listening process, 0 if it is in another process namespace.
+        """Return the pid of the listening process, or 0 if that process is in another PID namespace.
 
         Raises:
-            AbsentError: nothing listens.
-            UnreachableError: the connection failed for another reason, possibly on our side.
+            AbsentError: no process listens on the socket.
+            UnreachableError: the connection failed for another reason, which may lie in this process.
         """
-        with self._explaining(self.timeout):
+        with self._translate_errors(self.timeout):
             async with await trio.open_unix_socket(str(self.path)) as stream:
                 credentials = stream.socket.getsockopt(SOL_SOCKET, SO_PEERCRED, CREDENTIALS.size)
         pid: int = CREDENTIALS.unpack(credentials)[0]
         return pid
 
-    async def ask(self, command: str, timeout: float | None = None) -> str:  # noqa: ASYNC109 - one bound per answer
-        """Send `command` and return the whole answer, "" if the connection just closes.
+    async def ask(self, command: str, timeout: float | None = None) -> str:  # noqa: ASYNC109 - limits one response
+        """Send `command` and return the complete response, or "" if HAProxy closes without responding.
 
         Raises:
-            AbsentError: nothing listens.
-            UnreachableError: there was no complete answer in time, or it exceeds `MAX_ANSWER_BYTES`. HAProxy
-                may have executed all, some or none of the commands in the line, or may do so later.
-            LocalProtocolError: `command` has a line break or is too long: a bug here.
+            AbsentError: no process listens on the socket.
+            UnreachableError: no complete response arrived in time, or the response exceeds
+                `MAX_RESPONSE_BYTES`. HAProxy may have executed all, some or none of the commands in the line,
+                or may do so later.
+            LocalProtocolError: `command` contains a line break or is too long. This is a bug in the caller.
         """
         if "\n" in command or len(command) > MAX_COMMAND_BYTES:
-            raise LocalProtocolError(f"a command for HAProxy of {len(command)} bytes is not one short line")
-        with self._explaining(self.timeout if timeout is None else timeout) as scope:
-            answer = await self._converse(command, scope)
-        if _TABLE.search(command) and not answer.endswith("\n\n") and answer != "\n":
+            raise LocalProtocolError(
+                f"an HAProxy command ({len(command)} bytes) is too long or contains a line break"
+            )
+        with self._translate_errors(self.timeout if timeout is None else timeout) as scope:
+            response = await self._exchange(command, scope)
+        if _TABLE_COMMAND.search(command) and not response.endswith("\n\n") and response != "\n":
             raise UnreachableError(
                 f"haproxy at {self.path} closed the connection before the end of {command!r}"
             )
-        if command == self._oversized:
-            self._oversized = None
-        return answer
+        if command == self._oversized_command:
+            self._oversized_command = None
+        return response
 
     @contextmanager
-    def _explaining(self, bound: float) -> Iterator[trio.CancelScope]:
+    def _translate_errors(self, timeout: float) -> Iterator[trio.CancelScope]:
+        """Apply `timeout`, and convert socket errors to `UnreachableError` or `AbsentError`."""
         try:
-            with trio.fail_after(bound) as scope:
+            with trio.fail_after(timeout) as scope:
                 yield scope
         except trio.TooSlowError:
-            raise UnreachableError(f"haproxy at {self.path} did not answer within {bound:g} s") from None
+            raise UnreachableError(f"haproxy at {self.path} did not answer within {timeout:g} s") from None
         except (OSError, trio.BrokenResourceError) as error:
             is_absent = isinstance(error, FileNotFoundError | ConnectionRefusedError)
-            kind = AbsentError if is_absent else UnreachableError
-            raise kind(f"cannot ask haproxy at {self.path}: {_why(error)}") from error
+            error_type = AbsentError if is_absent else UnreachableError
+            raise error_type(f"cannot ask haproxy at {self.path}: {_describe_error(error)}") from error
 
-    async def _converse(self, command: str, scope: trio.CancelScope) -> str:
+    async def _exchange(self, command: str, scope: trio.CancelScope) -> str:
         stream = await trio.open_unix_socket(str(self.path))
         async with stream:
             await stream.send_all(command.encode() + b"\n")
-            # The master keeps the connection open after its answer unless we signal that there are no more
-            # commands.
+            # The master keeps the connection open after responding, unless the client signals that no
+            # more commands follow.
             await stream.send_eof()
-            answer = bytearray()
-            while chunk := await stream.receive_some(CHUNK):
-                answer += chunk
+            response = bytearray()
+            while chunk := await stream.receive_some(RECEIVE_BYTES):
+                response += chunk
                 scope.deadline += len(chunk) / MIN_BYTES_PER_SECOND
-                if len(answer) > MAX_ANSWER_BYTES:
-                    raise self._too_long(command)
-        return answer.decode("utf-8", "replace")
+                if len(response) > MAX_RESPONSE_BYTES:
+                    raise self._oversized_error(command)
+        return response.decode("utf-8", "replace")
 
-    def _too_long(self, command: str) -> UnreachableError:
-        """Return the error for an oversized reply, and log it once: callers that poll ignore errors."""
+    def _oversized_error(self, command: str) -> UnreachableError:
+        """Return the error for an oversized response. Also log it once, because pollers ignore errors."""
         reason = (
-            f"haproxy at {self.path} answers more than the limit of {MAX_ANSWER_BYTES} bytes to {command!r}"
+            f"haproxy at {self.path} answers more than the limit of {MAX_RESPONSE_BYTES} bytes to {command!r}"
         )
-        if command != self._oversized:
-            self._oversized = command
+        if command != self._oversized_command:
+            self._oversized_command = command
             log.error("haproxy reply exceeds the size limit", extra={"reason": reason})
         return UnreachableError(reason)
 
 
-def _why(error: OSError | trio.BrokenResourceError) -> str:
+def _describe_error(error: OSError | trio.BrokenResourceError) -> str:
     cause = error if isinstance(error, OSError) else error.__cause__
     if isinstance(cause, FileNotFoundError):
         return "no such socket (is haproxy running, in master-worker mode with this socket?)"

@@ -1,9 +1,11 @@
-"""HAProxy's master process: its list of processes, and a reload whose success is known.
+"""A client for HAProxy's master CLI: lists the processes, and reloads with a verified result.
 
-In HAProxy 2.6 ``reload`` has no answer: the connection closes, the master re-executes itself and its socket
-is away for up to 150 ms (2.2 s if a listener cannot be bound). Only the counters of ``show proc`` show
-afterwards whether the reload succeeded. Later versions answer when the worker has started, or at once if they
-are busy with another reload.
+In HAProxy 2.6, ``reload`` has no response. The connection closes and the master re-executes itself. The
+master socket is then unreachable for up to 150 ms, or for 2.2 s if a listener cannot be bound. The only way
+to learn the result is to compare the counters of ``show proc`` before and after the reload.
+
+Later versions respond once the new worker has started. If another reload is in progress, they respond
+immediately and the command has to be repeated.
 """
 
 import re
@@ -17,24 +19,26 @@ from lb.haproxy.api.command_socket import CommandSocket, HAProxyError, Unreachab
 
 POLL_INTERVAL = 0.02
 POLL_TIMEOUT = 0.5
-FIRST_ANSWER_TIMEOUT = 3.0
-"""Longer than a master is ever away (2.2 s while it tries to bind)."""
+FIRST_RESPONSE_TIMEOUT = 3.0
+"""Seconds to wait for an unreachable master. A reload makes it unreachable for at most 2.2 s."""
 BUSY_INTERVAL = 0.1
-"""Seconds until a reload is requested again from a master that is busy with another one."""
+"""Seconds to wait before repeating ``reload`` while the master is busy with another reload."""
 _BUSY = "reload is still in progress"
 _MASTER = re.compile(r"^(\d{1,10})\s+master\s+(\d{1,10})\b(?:\s+\[failed:\s*(\d{1,10})\])?", re.MULTILINE)
 _WORKER = re.compile(r"^(\d{1,10})\s+worker\s+(?:\[was: \d+\]\s+)?(\d{1,10})\s", re.MULTILINE)
 
 
 class ReloadError(HAProxyError):
-    """A reload was requested and failed; the old worker continues."""
+    """A reload was requested and failed. The old worker keeps running."""
 
 
 class Processes(Struct, frozen=True):
-    """The answer to ``show proc``; `failed` counts the failed reloads since the last good one.
+    """The parsed response to ``show proc``.
 
-    `worker` is the newest one. It may still be starting (3.1 and later) while the one before it serves: the
-    admin socket knows.
+    `failed` counts the failed reloads since the last successful reload.
+
+    `worker` is the pid of the newest worker. In HAProxy 3.1 and later, that worker may still be starting
+    while the previous worker serves traffic. Query the admin socket to find out which worker is serving.
     """
 
     master: int
@@ -45,7 +49,7 @@ class Processes(Struct, frozen=True):
 
 
 class Master:
-    """The master behind its command socket."""
+    """A client for the master CLI."""
 
     __slots__ = ("_socket",)
 
@@ -54,117 +58,124 @@ class Master:
 
     @property
     def path(self) -> Path:
-        """The path of the socket."""
+        """The path of the master socket."""
         return self._socket.path
 
     async def peer(self) -> int:
-        """Return the id of the process behind the socket, 0 if it is in another process namespace.
+        """Return the pid of the listening process, or 0 if that process is in another PID namespace.
 
         Raises:
-            AbsentError: nothing listens.
+            AbsentError: no process listens on the socket.
             UnreachableError: the connection failed for another reason.
         """
         return await self._socket.peer()
 
     async def ask(self, command: str) -> str:
-        """Return the answer to a command; ``@!PID …`` is for one of the workers.
+        """Send `command` and return the response. The prefix ``@!PID`` forwards a command to a worker.
 
         Raises:
-            UnreachableError: the master does not answer.
+            UnreachableError: the master does not respond.
         """
         return await self._socket.ask(command)
 
     async def processes(self) -> Processes:
-        """Return the current processes.
+        """Return the current master and worker processes.
 
         Raises:
-            UnreachableError: the master does not answer.
-            HAProxyError: its answer is not a list of processes.
+            UnreachableError: the master does not respond.
+            HAProxyError: the response is not a process list.
         """
         return parse_processes(await self._socket.ask("show proc"))
 
     async def wait_answer(self, deadline: float) -> Processes:
-        """Repeat the request until the master answers: it is away briefly after a start or a reload.
+        """Poll until the master responds, and return its processes.
+
+        The master is briefly unreachable after a start or a reload.
 
         Raises:
-            UnreachableError: it stays away for longer, or until `deadline` (Trio's time).
+            UnreachableError: the master has not responded by `deadline` (on Trio's clock) or within
+                `FIRST_RESPONSE_TIMEOUT`, whichever comes first.
         """
-        patience = min(deadline, trio.current_time() + FIRST_ANSWER_TIMEOUT)
+        give_up_at = min(deadline, trio.current_time() + FIRST_RESPONSE_TIMEOUT)
         while True:
             try:
                 return await self.processes()
             except UnreachableError:
-                if trio.current_time() >= patience:
+                if trio.current_time() >= give_up_at:
                     raise
             await trio.sleep(POLL_INTERVAL)
 
     async def reload(self, deadline: float) -> Processes:
-        """Reload and return the processes once a new worker is there; `deadline` in Trio's time.
+        """Reload HAProxy, and return its processes once a new worker exists.
 
-        The new worker may not serve yet, and may have read any file: check its digest.
+        The new worker may not be serving yet, and it may have read a different version of the file. The
+        caller must check the worker's digest. `deadline` is on Trio's clock.
 
         Raises:
-            ReloadError: the master refused the configuration, or there was no new worker by `deadline`.
-            UnreachableError: the master did not answer in the first place, or was busy until `deadline`.
+            ReloadError: the master rejected the configuration, or no new worker appeared by `deadline`.
+            UnreachableError: the master did not respond before the reload, or was busy until `deadline`.
         """
         before = await self.wait_answer(deadline)
-        answer = await self._request_reload(deadline)
-        if answer.startswith("Success=0"):  # HAProxy 2.7 and later
-            raise ReloadError(f"haproxy refused to reload: {_last_alert(answer)}")
+        response = await self._request_reload(deadline)
+        if response.startswith("Success=0"):  # HAProxy 2.7 and later
+            raise ReloadError(f"haproxy refused to reload: {_first_alert(response)}")
         while trio.current_time() < deadline:
             await trio.sleep(POLL_INTERVAL)
             with suppress(UnreachableError):
-                now = await self._poll(before)
-                if now is not None:
-                    return now
+                current = await self._poll(before)
+                if current is not None:
+                    return current
         raise ReloadError("haproxy did not start a new worker in time")
 
     async def _request_reload(self, deadline: float) -> str:
-        """Request a reload until the master begins it; return its answer, "" if it gives none."""
+        """Send ``reload`` until the master accepts it. Return the response, or "" if there is none."""
         while True:
-            patience = max((deadline - trio.current_time()) / 2, self._socket.timeout)
+            timeout = max((deadline - trio.current_time()) / 2, self._socket.timeout)
             try:
-                answer = await self._socket.ask("reload", patience)
+                response = await self._socket.ask("reload", timeout)
             except UnreachableError:
-                return ""  # it may already be re-executing itself: its later answers count
-            if _BUSY not in answer:
-                return answer
-            # The other reload may have read the file before it was ours.
+                return ""  # the master may already be re-executing itself; `show proc` will show the result
+            if _BUSY not in response:
+                return response
+            # The reload in progress may have read haproxy.cfg before it was updated, so another is needed.
             if trio.current_time() >= deadline:
                 raise UnreachableError("haproxy is still busy with another reload: its log says why")
             await trio.sleep(BUSY_INTERVAL)
 
     async def _poll(self, before: Processes) -> Processes | None:
-        """Return the processes if the reload succeeded, None while that is open."""
-        now = parse_processes(await self._socket.ask("show proc", POLL_TIMEOUT))
-        if now.master != before.master:
+        """Return the processes if the reload has succeeded, or None while the result is unknown."""
+        current = parse_processes(await self._socket.ask("show proc", POLL_TIMEOUT))
+        if current.master != before.master:
             raise ReloadError(f"haproxy was restarted during the reload (process {before.master} is gone)")
-        if now.reloads <= before.reloads:
+        if current.reloads <= before.reloads:
             return None
-        if now.failed:
-            raise ReloadError("haproxy could not start a worker with it (its log says why)")
-        return None if now.worker in (None, before.worker) else now
+        if current.failed:
+            raise ReloadError(
+                "haproxy could not start a worker with the new configuration (its log says why)"
+            )
+        return None if current.worker in (None, before.worker) else current
 
 
 def parse_processes(text: str) -> Processes:
-    """Read the answer to ``show proc``.
+    """Parse the response to ``show proc``.
 
     Raises:
-        UnreachableError: it is empty, because the master is re-executing itself.
-        HAProxyError: it does not list a master.
+        UnreachableError: the response is empty, because the master is re-executing itself.
+        HAProxyError: the response does not list a master.
     """
     if not text:
-        raise UnreachableError("haproxy's master closed the connection without an answer")
+        raise UnreachableError("haproxy's master closed the connection without responding")
     master = _MASTER.search(text)
     if master is None:
-        raise HAProxyError(f"haproxy's answer to 'show proc' lists no master: {text[:80]!r}")
-    # By age in reloads, not by heading: after a failed reload, 3.1 and later list the serving one as old.
+        raise HAProxyError(f"haproxy's response to 'show proc' lists no master: {text[:80]!r}")
+    # Sort by the number of reloads that each worker has survived, and ignore the headings. After a failed
+    # reload, HAProxy 3.1 and later list the serving worker under "old workers".
     workers = sorted((int(age), order, int(pid)) for order, (pid, age) in enumerate(_WORKER.findall(text)))
     pids = tuple(pid for _, _, pid in workers)
     reloads, failed = int(master[2]), int(master[3] or 0)
     return Processes(int(master[1]), reloads, failed, pids[0] if pids else None, pids[1:])
 
 
-def _last_alert(answer: str) -> str:
-    alerts = [line for line in answer.splitlines() if "[ALERT]" in line]
+def _first_alert(response: str) -> str:
+    alerts = [line for line in response.splitlines() if "[ALERT]" in line]
     return (alerts or ["no reason given"])[0].strip()

@@ -1,9 +1,12 @@
-"""Keeps the last requests of old workers away from servers that are drained.
+"""Builds the commands that route the last requests of old workers away from drained servers. No I/O.
 
-After a reload, the old worker answers one more request of each client that was connected, and the requests in
-flight. Its servers cannot be drained: HAProxy answers "Proxy is disabled" (2.6 to 3.2). But a variable can be
-set, and our template has a ``use-server`` for it: all that the worker still gets goes to one server that
-stays. It is only one, as these are the last requests of each connection. Pure.
+After a reload, the old worker finishes its requests in flight. It also serves one more request on each open
+client connection. Its servers cannot be drained: HAProxy 2.6 to 3.2 respond with "Proxy is disabled".
+
+An old worker does still accept ``set var``. The default template therefore gives each backend a
+``use-server`` rule that reads a process variable. Setting that variable sends all remaining requests of the
+old worker to one server that stays in rotation. A single server is enough, because each connection has at
+most one request left.
 """
 
 from collections import defaultdict
@@ -17,18 +20,19 @@ from lb.haproxy.config.parser import ServerName
 Statistics = Mapping[ServerName, ServerStatistics]
 
 NO_SERVER = "+"
-"""Not a valid server name: HAProxy ignores the ``use-server`` rule and balances as usual."""
+"""An invalid server name. It makes HAProxy ignore the ``use-server`` rule and balance as usual."""
 
 
 def use_server(backend: str) -> str:
-    """Return the line for `backend` that makes it obey; without it, old workers go on as before."""
-    return f"use-server %[var({_variable(backend)})] if {{ var({_variable(backend)}) -m found }}"
+    """Return the ``use-server`` rule for `backend`. Without this rule, old workers cannot be rerouted."""
+    return f"use-server %[var({_variable_name(backend)})] if {{ var({_variable_name(backend)}) -m found }}"
 
 
-def steering(old: Statistics, current: Statistics, worker: int = 0) -> Iterator[str]:
-    """Yield the commands that keep an `old` worker on servers that the `current` worker would choose.
+def reroute_commands(old: Statistics, current: Statistics, worker: int = 0) -> Iterator[str]:
+    """Yield the commands that restrict an old worker to servers that the current worker has in rotation.
 
-    Different numbers for `worker` spread several old workers over the servers.
+    `old` and `current` are the statistics of the two workers. `worker` is the old worker's pid. It selects
+    the target server, so that several old workers are spread over the servers.
     """
     in_use = serving(current)
     backends: dict[str, set[ServerName]] = defaultdict(set)
@@ -39,22 +43,29 @@ def steering(old: Statistics, current: Statistics, worker: int = 0) -> Iterator[
         if name in in_use and row.is_up and row.address == current[name].address:
             allowed[name.backend].append(name)
     with_backup = {name.backend for name, row in old.items() if row.is_backup}
-    for backend, chosen in backends.items():
-        targets = [] if chosen <= set(allowed[backend]) else _targets(allowed[backend], chosen, current)
+    for backend, used_by_old in backends.items():
+        targets = (
+            [] if used_by_old <= set(allowed[backend]) else _targets(allowed[backend], used_by_old, current)
+        )
         if targets:
-            yield f"set var {_variable(backend)} str({checked(targets[worker % len(targets)]).server})"
-        elif backend in with_backup:  # the worker may have been steered to a backup server earlier
-            yield f"set var {_variable(backend)} str({NO_SERVER})"
+            yield f"set var {_variable_name(backend)} str({checked(targets[worker % len(targets)]).server})"
+        elif backend in with_backup:  # the worker may have been routed to a backup server earlier
+            yield f"set var {_variable_name(backend)} str({NO_SERVER})"
 
 
-def _targets(allowed: list[ServerName], chosen: set[ServerName], current: Statistics) -> list[ServerName]:
-    """Return those `allowed` servers that may get all requests of a worker that has `chosen` others."""
-    if any(name in current and current[name].is_down and not current[name].is_backup for name in chosen):
-        # Steering is not repeated when that server is UP again, so a backup server would stay in use.
+def _targets(
+    allowed: list[ServerName], used_by_old: set[ServerName], current: Statistics
+) -> list[ServerName]:
+    """Return the `allowed` servers that may receive all requests of an old worker.
+
+    `used_by_old` are the servers that the old worker has in rotation.
+    """
+    if any(name in current and current[name].is_down and not current[name].is_backup for name in used_by_old):
+        # Rerouting is not repeated when the active server recovers, so a backup server would stay in use.
         allowed = [name for name in allowed if not current[name].is_backup]
     least_throttled = max((current[name].throttle for name in allowed), default=0)
     return [name for name in allowed if current[name].throttle == least_throttled]
 
 
-def _variable(backend: str) -> str:
+def _variable_name(backend: str) -> str:
     return f"proc.lb_use_{backend.replace('-', '_')}"

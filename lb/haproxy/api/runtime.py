@@ -1,7 +1,7 @@
-"""The running worker, queried and controlled through its admin socket (HAProxy's runtime API).
+"""A client for HAProxy's Runtime API: queries and controls the running worker through its admin socket.
 
-Only names from the allow-list ever become part of a command: a ``;`` or a line break in a
-server's name would be a second command.
+Server names are validated before they become part of a command. A ``;`` or a line break in a name would start
+a second command.
 """
 
 import re
@@ -16,44 +16,47 @@ from lb.haproxy.api.server_commands import (
     Version,
     checked,
     commands,
-    complaint,
-    deletion,
+    delete_command,
     enable_checks,
-    without_adding,
+    first_error,
+    update_instead_of_add,
 )
-from lb.haproxy.api.servers_state import AdminState, ServerRow, commanded_states, parse_servers
+from lb.haproxy.api.servers_state import AdminState, ServerRow, parse_admin_states, parse_servers
 from lb.haproxy.api.statistics import ServerStatistics
 from lb.haproxy.config.parser import DIGEST_VARIABLE, ServerName
 
 MAX_BATCH = 100
-"""Commands in one line; measured: 1.3 ms for 100."""
+"""The maximum number of commands in one line. A line of 100 commands was measured at 1.3 ms."""
 MAX_BATCH_BYTES = 7000
-"""Bytes in one line: it also fits into half of the default buffer (tune.bufsize)."""
+"""The maximum length of one command line. It fits even if ``tune.bufsize`` is half of its default."""
 TABLE_TIMEOUT = 5.0
-"""``show servers state`` of a thousand servers was measured at 1.1-1.6 s."""
+"""Seconds to wait for ``show servers state``, which was measured at 1.1 to 1.6 s with 1,000 servers."""
 
-LAST_TO_REPEAT = (2, 6)
-"""The last version that was seen to send requests elsewhere that were cut; 3.0 and 3.2 close instead."""
+LAST_VERSION_WITH_SHUTDOWN_RETRY = (2, 6)
+"""The newest HAProxy version that was seen to retry a request after ``shutdown session``.
+
+Versions 3.0 and 3.2 close the client connection instead.
+"""
 
 _SESSION = re.compile(r"^(0x[0-9a-f]+): .*? be=(\S+) srv=(\S+) ", re.MULTILINE)
 
 
 class WorkerIdentity(Struct, frozen=True):
-    """A worker by its own view of its process id, and the second in which it started (since 1970)."""
+    """Identifies a worker by its pid (in its own PID namespace) and its start time (Unix seconds)."""
 
     pid: int
     started: int
 
 
 class AdminSnapshot(Struct, frozen=True):
-    """One worker, and the states that commands have given to its servers."""
+    """The admin state of each server, and the worker that reported these states."""
 
     worker: WorkerIdentity
     states: Mapping[ServerName, AdminState | None]
 
 
 class RuntimeApi:
-    """The worker behind the admin socket."""
+    """A client for the worker's admin socket."""
 
     __slots__ = ("_socket",)
 
@@ -65,90 +68,94 @@ class RuntimeApi:
         return max(TABLE_TIMEOUT, self._socket.timeout)
 
     async def digest(self, variable: str = DIGEST_VARIABLE) -> str | None:
-        """Return the digest of the configuration that the worker runs, None if it has none in `variable`.
+        """Return the digest of the worker's configuration, or None if `variable` is not set.
 
         Raises:
-            UnreachableError: the worker does not answer.
+            UnreachableError: the worker does not respond.
         """
-        answer = await self._socket.ask(f"get var proc.{variable};show env {variable}")
-        # The environment is that of the start. Commands since then have left their word in a variable.
-        found = re.search(rf"^proc\.{variable}: .*<(\w+)>|^{variable}=(.*)", answer, re.MULTILINE)
+        response = await self._socket.ask(f"get var proc.{variable};show env {variable}")
+        # The environment variable holds the digest of the file that the worker loaded. The process variable
+        # is set by later runtime updates, so it takes precedence.
+        found = re.search(rf"^proc\.{variable}: .*<(\w+)>|^{variable}=(.*)", response, re.MULTILINE)
         return None if found is None else found[1] or found[2]
 
     async def set_digest(self, variable: str, digest: str) -> None:
-        """Make the worker say that it runs the configuration with this digest.
+        """Store `digest` in the worker, to record which configuration its servers now match.
 
         Raises:
-            HAProxyError: it does not answer, or refuses.
+            HAProxyError: the worker does not respond, or rejects the command.
         """
-        answer = await self._socket.ask(f"experimental-mode on;set var proc.{variable} str({digest})")
-        if answer.strip():
-            raise HAProxyError(f"haproxy refused to note the digest: {answer.strip()[:200]}")
+        response = await self._socket.ask(f"experimental-mode on;set var proc.{variable} str({digest})")
+        if response.strip():
+            raise HAProxyError(f"haproxy refused to store the digest: {response.strip()[:200]}")
 
     async def identity(self) -> WorkerIdentity:
-        """Return the identity of the worker that answers.
+        """Return the identity of the worker that listens on the admin socket.
 
         Raises:
-            UnreachableError: the worker does not answer.
-            HAProxyError: its answer does not have it.
+            UnreachableError: the worker does not respond.
+            HAProxyError: the response contains no pid.
         """
-        return _identity(await self._socket.ask("show info"))
+        return _parse_identity(await self._socket.ask("show info"))
 
     async def look(self) -> AdminSnapshot:
-        """Return the states of all servers, and whose they are: another worker may answer the next question.
+        """Return the admin states of all servers, together with the identity of the worker.
+
+        Both are read in one request, because after a reload a different worker could receive a second
+        request.
 
         Raises:
-            HAProxyError: the worker does not answer, or not with these tables.
+            HAProxyError: the worker does not respond, or the response is invalid.
         """
-        answer = await self._socket.ask("show info;show servers state", self._table_timeout)
-        about, _, table = answer.partition("\n\n")
-        return AdminSnapshot(_identity(about), commanded_states(table))
+        response = await self._socket.ask("show info;show servers state", self._table_timeout)
+        info, _, table = response.partition("\n\n")
+        return AdminSnapshot(_parse_identity(info), parse_admin_states(table))
 
     async def statistics(self) -> Mapping[ServerName, ServerStatistics]:
         """Return the statistics of all servers.
 
         Raises:
-            HAProxyError: the worker does not answer, or not with a table.
+            HAProxyError: the worker does not respond, or the response is invalid.
         """
         return await statistics.ask(self._socket)
 
     async def sessions(self, servers: Container[ServerName]) -> list[str]:
-        """Return the requests and connections of clients at `servers`, the oldest first, by HAProxy's names.
+        """Return the ids of the client sessions that use one of `servers`, oldest first.
 
         Raises:
-            UnreachableError: the worker does not answer, or there are too many to list.
+            UnreachableError: the worker does not respond, or there are too many sessions to list.
         """
         rows = _SESSION.findall(await self._socket.ask("show sess"))
         return [session for session, backend, server in rows if ServerName(backend, server) in servers]
 
     async def cut(self, sessions: Iterable[str]) -> None:
-        """End these sessions; one that is gone is no error.
+        """Shut down the sessions with these ids. Sessions that have already ended are ignored.
 
         Raises:
-            UnreachableError: the worker does not answer.
+            UnreachableError: the worker does not respond.
         """
-        for line in _joined(f"shutdown session {session}" for session in sessions):
+        for line in _batch_commands(f"shutdown session {session}" for session in sessions):
             await self._socket.ask(line)
 
     async def repeats_cut_requests(self) -> bool:
-        """Tell whether requests that are `cut` are sent to another server, if they may be repeated.
+        """Return whether the worker retries a retryable request on another server after ``shutdown session``.
 
         Raises:
-            UnreachableError: the worker does not answer.
+            UnreachableError: the worker does not respond.
         """
-        return await self.version() <= LAST_TO_REPEAT
+        return await self.version() <= LAST_VERSION_WITH_SHUTDOWN_RETRY
 
     async def version(self) -> Version:
-        """Return the worker's version, (0, 0) if it does not tell.
+        """Return the worker's HAProxy version, or (0, 0) if the worker does not report a version.
 
         Raises:
-            UnreachableError: the worker does not answer.
+            UnreachableError: the worker does not respond.
         """
         found = re.search(r"^Version: (\d+)\.(\d+)", await self._socket.ask("show info"), re.MULTILINE)
         return (0, 0) if found is None else (int(found[1]), int(found[2]))
 
     async def servers_table(self) -> str:
-        """Return the unchanged answer to ``show servers state``."""
+        """Return the raw response to ``show servers state``."""
         return await self._socket.ask("show servers state", self._table_timeout)
 
     async def servers(self) -> tuple[ServerRow, ...]:
@@ -156,78 +163,81 @@ class RuntimeApi:
         return parse_servers(await self.servers_table())
 
     async def set_states(self, servers: Iterable[ServerName], state: AdminState) -> None:
-        """Set the administrative state of each server; traffic follows within milliseconds.
+        """Set the admin state of each server. The change affects traffic within milliseconds.
 
         Raises:
-            HAProxyError: the worker refuses (for example: no such server); the other servers are set.
-                LocalProtocolError: a name is unsafe in a command; nothing was sent.
+            HAProxyError: the worker rejected a command, for example for an unknown server. The other servers
+                have been set.
+            LocalProtocolError: a name is not safe to use in a command. Nothing was sent.
         """
         commands = [f"set server {checked(name)} state {state}" for name in servers]
-        complaints: list[str] = []
-        for line in _joined(commands):
-            answer = await self._socket.ask(line)
-            complaints += [line for line in answer.splitlines() if line.strip()]
-        if complaints:
-            raise HAProxyError(f"haproxy refused to set servers to {state}: {complaints[0][:200]}")
+        errors: list[str] = []
+        for line in _batch_commands(commands):
+            response = await self._socket.ask(line)
+            errors += [line for line in response.splitlines() if line.strip()]
+        if errors:
+            raise HAProxyError(f"haproxy refused to set servers to {state}: {errors[0][:200]}")
 
     async def enable_checks(self, servers: Iterable[ServerName]) -> None:
         """Start the health checks and agent checks that are configured for `servers`.
 
         Raises:
-            UnreachableError: the worker does not answer.
+            UnreachableError: the worker does not respond.
         """
-        for line in _joined(map(enable_checks, servers)):
+        for line in _batch_commands(map(enable_checks, servers)):
             await self._socket.ask(line)
 
     async def change_servers(self, change: ServerChange, rows: Collection[ServerRow]) -> None:
-        """Add, move and weight servers. Removed ones get no new request; `delete` them when they are idle.
+        """Add servers, change addresses and weights, and drain the servers that `change` removes.
 
-        `rows` are the worker's servers before the change.
+        Call `delete` for the removed servers once they are idle. `rows` are the worker's servers before the
+        change.
 
         Raises:
-            HAProxyError: the worker refuses something; the rest is done.
+            HAProxyError: the worker rejected a command. The other commands in the same line were executed.
         """
         present = {row.place.name for row in rows}
         staying = [row for row in rows if row.place.name not in change.removed]
         serving = {row.place.name.backend for row in staying if row.is_serving}
-        returning = [new for new in change.added if new.place.name in present]
-        if returning:
-            # One that serves is here by commands that no file has followed; anew, it would begin as down.
+        readded = [new for new in change.added if new.place.name in present]
+        if readded:
+            # A server can already be in rotation if an earlier runtime update added it and haproxy.cfg was
+            # not written afterwards. Do not delete and re-add that server: it would start as DOWN.
             in_use = {row.place for row in rows if row.is_serving}
-            await self.delete([new.place.name for new in returning if new.place not in in_use])
-            left = {row.place.name for row in await self.servers()}
-            returning = [new for new in returning if new.place.name in left]
-            change = without_adding(returning, change)
+            await self.delete([new.place.name for new in readded if new.place not in in_use])
+            remaining = {row.place.name for row in await self.servers()}
+            readded = [new for new in readded if new.place.name in remaining]
+            change = update_instead_of_add(readded, change)
         await self.set_states(free_among(change.removed, rows), AdminState.DRAIN)
-        for line in _joined(commands(change, serving)):
-            if problem := complaint(await self._socket.ask(line)):
-                raise HAProxyError(f"haproxy refused to change its servers: {problem[:200]}")
-        for new in returning:
+        for line in _batch_commands(commands(change, serving)):
+            if error := first_error(await self._socket.ask(line)):
+                raise HAProxyError(f"haproxy refused to change its servers: {error[:200]}")
+        for new in readded:
             await self.set_states([new.place.name], new.state)
 
     async def delete(self, servers: Collection[ServerName]) -> None:
-        """Delete those of `servers` that have no requests; the others stay drained.
+        """Delete the `servers` that have no sessions. Servers that still have sessions stay drained.
 
         Raises:
-            HAProxyError: the worker does not answer.
+            HAProxyError: the worker does not respond.
         """
         if servers:
             found = await self.statistics()
             idle = [name for name in servers if name in found and not found[name].sessions]
-            for line in _joined(map(deletion, idle)):
+            for line in _batch_commands(map(delete_command, idle)):
                 await self._socket.ask(line)
 
 
-def _identity(answer: str) -> WorkerIdentity:
-    fields = dict(line.split(": ", 1) for line in answer.splitlines() if ": " in line)
+def _parse_identity(response: str) -> WorkerIdentity:
+    fields = dict(line.split(": ", 1) for line in response.splitlines() if ": " in line)
     try:
         return WorkerIdentity(int(fields["Pid"]), int(fields.get("Start_time_sec", 0)))
     except (KeyError, ValueError) as error:
-        raise HAProxyError(f"haproxy's answer to 'show info' names no process: {answer[:80]!r}") from error
+        raise HAProxyError(f"haproxy's response to 'show info' contains no pid: {response[:80]!r}") from error
 
 
-def _joined(commands: Iterable[str]) -> Iterator[str]:
-    """Yield the commands in lines that HAProxy can read."""
+def _batch_commands(commands: Iterable[str]) -> Iterator[str]:
+    """Join `commands` into lines that stay within `MAX_BATCH` and `MAX_BATCH_BYTES`."""
     line = ""
     count = 0
     for command in commands:
@@ -240,5 +250,5 @@ def _joined(commands: Iterable[str]) -> Iterator[str]:
 
 
 def free_among(servers: Collection[ServerName], rows: Iterable[ServerRow]) -> list[ServerName]:
-    """Return those of `servers` that nobody has drained or put into maintenance."""
+    """Return the `servers` that no command has drained or put into maintenance."""
     return [r.place.name for r in rows if r.place.name in servers and r.by_command is AdminState.READY]

@@ -1,8 +1,14 @@
-"""Changes of a running worker's servers, as commands of HAProxy's runtime API. Pure.
+"""Builds the Runtime API commands that change the servers of a running worker. No I/O.
 
-A server that is added starts in maintenance and unchecked, ignores ``default-server`` (so every option is
-given again), and would take traffic before its first check. So it is made ready and marked down in the same
-line: its check then admits it. The global ``max-spread-checks`` makes that first check run promptly.
+``add server`` differs from a ``server`` line in haproxy.cfg in three ways:
+
+- It ignores ``default-server``, so every option has to be repeated in the command.
+- The new server starts in maintenance, with its checks disabled.
+- Once it is set to ``ready``, the server would receive traffic before its first health check.
+
+One command line therefore adds the server, enables its checks, sets it to ``ready`` and marks it DOWN. The
+health check then puts the server into rotation. The global setting ``max-spread-checks`` makes the first
+check run promptly.
 """
 
 import re
@@ -19,20 +25,20 @@ from lb.haproxy.config.parser import ServerAddress, ServerName
 from lb.policy.validation import is_clean, is_server_name
 
 PLAIN = re.compile(r"[A-Za-z0-9_.:/@+%,=*()\[\]-]+")
-"""A word that means the same in a file and in a command."""
-_OURS = ("pool-purge-delay", "5s", "pool-max-conn", "-1")
-"""HAProxy's own defaults, which it omits for added servers. Without them, no connection would be reused."""
-_EXPECTED = re.compile(
+"""Matches a token that has the same meaning in haproxy.cfg and in a Runtime API command."""
+_POOL_DEFAULTS = ("pool-purge-delay", "5s", "pool-max-conn", "-1")
+"""HAProxy's own defaults, which it does not apply to added servers. Connection reuse depends on them."""
+_SUCCESS_MESSAGE = re.compile(
     r"New server registered\.|((IP|port) changed from|no need to change|nothing changed).*"
 )
 
 
 Version = tuple[int, int]
-"""Of HAProxy, as (2, 6)."""
+"""An HAProxy version as (major, minor), such as (2, 6)."""
 
 
 class NewServer(Struct, frozen=True):
-    """A server to add: its place, its options as words of a ``server`` line, and its state."""
+    """A server to add: its address, the option tokens of its ``server`` line, and its admin state."""
 
     place: ServerAddress
     options: tuple[str, ...]
@@ -40,42 +46,45 @@ class NewServer(Struct, frozen=True):
 
 
 class ServerChange(Struct, frozen=True):
-    """What has to be done to a worker's servers."""
+    """The changes to apply to a worker's servers. `moved` are the servers with a new address."""
 
     added: tuple[NewServer, ...] = ()
     removed: tuple[ServerName, ...] = ()
     moved: tuple[ServerAddress, ...] = ()
     weighted: tuple[tuple[ServerName, int], ...] = ()
-    with_cookies: frozenset[str] = frozenset()  # backends in which HAProxy makes the cookies of servers
+    with_cookies: frozenset[str] = frozenset()  # the backends that use dynamic cookies
 
 
 def commands(change: ServerChange, serving: Container[str]) -> Iterator[str]:
-    """Yield one line for each server that is added, moved or gets another weight.
+    """Yield one command line for each server that is added or gets a new address or weight.
 
-    In a backend that is not among `serving`, requests fail anyway: a new server gets them at once.
+    `serving` names the backends that have a server in rotation. In any other backend all requests fail
+    anyway, so a new server receives traffic immediately, without waiting for its first health check.
 
     Raises:
-        LocalProtocolError: a word is unsafe in a command.
+        LocalProtocolError: a name or an option is not safe to use in a command.
     """
     for new in change.added:
         name = checked(new.place.name)
         if not all(map(PLAIN.fullmatch, new.options)):
-            raise LocalProtocolError(f"options of server {name} must not reach a command: {new.options}")
-        options = " ".join((*_OURS, *new.options))
-        line = f"add server {name} {_address(new.place)} {options}"
-        # 2.6 gives a new server no cookie until it is told again that the backend has them.
+            raise LocalProtocolError(
+                f"options of server {name} are not safe to use in a command: {new.options}"
+            )
+        options = " ".join((*_POOL_DEFAULTS, *new.options))
+        line = f"add server {name} {_format_address(new.place)} {options}"
+        # HAProxy 2.6 generates a cookie for a new server only when dynamic cookies are enabled again.
         line += (
             f";enable dynamic-cookie backend {name.backend}" if name.backend in change.with_cookies else ""
         )
         line += f";enable health {name}" if "check" in new.options else ""
         line += f";{_enable_agent(name)}" if "agent-check" in new.options else ""
         line += f";set server {name} state {new.state}"
-        must_wait = "check" in new.options and new.state is AdminState.READY and name.backend in serving
-        yield f"{line};set server {name} health down" if must_wait else line
+        waits_for_check = "check" in new.options and new.state is AdminState.READY and name.backend in serving
+        yield f"{line};set server {name} health down" if waits_for_check else line
     for backend in sorted(change.with_cookies - {new.place.name.backend for new in change.added}):
         yield f"enable dynamic-cookie backend {backend}"  # an interrupted line may have omitted it
-    for place in change.moved:
-        yield f"set server {checked(place.name)} addr {place.host} port {place.port}"
+    for moved in change.moved:
+        yield f"set server {checked(moved.name)} addr {moved.host} port {moved.port}"
     for name, weight in change.weighted:
         yield f"set server {checked(name)} weight {weight}"
 
@@ -90,52 +99,53 @@ def _enable_agent(name: ServerName) -> str:
     return f"enable agent {name};set server {name} agent up"
 
 
-def without_adding(returning: Collection[NewServer], change: ServerChange) -> ServerChange:
-    """Return `change` for a worker that still has the servers `returning`, which open connections keep there.
+def update_instead_of_add(readded: Collection[NewServer], change: ServerChange) -> ServerChange:
+    """Return `change` with address and weight updates in place of ``add server`` for `readded` servers.
 
-    Only place, weight and state can differ from when they left: for anything else the worker was reloaded.
+    These servers were removed earlier, but the worker still has them because they have open connections. Only
+    their address, weight and state can have changed since then: any other change causes a reload.
     """
-    names = {new.place.name for new in returning}
+    names = {new.place.name for new in readded}
     weights = [
         (new.place.name, int(value))
-        for new in returning
-        for word, value in pairwise(new.options)
-        if word == "weight"
+        for new in readded
+        for option, value in pairwise(new.options)
+        if option == "weight"
     ]
     return replace(
         change,
         added=tuple(new for new in change.added if new.place.name not in names),
-        moved=(*change.moved, *(new.place for new in returning)),
+        moved=(*change.moved, *(new.place for new in readded)),
         weighted=(*change.weighted, *weights),
     )
 
 
-def deletion(name: ServerName) -> str:
-    """Return the line that deletes a server without connections; one that has some stays drained."""
+def delete_command(name: ServerName) -> str:
+    """Return the command line that deletes a server. A server that still has connections stays drained."""
     return f"set server {checked(name)} state maint;del server {name};set server {name} state drain"
 
 
-def cut(name: ServerName) -> str:
-    """Return the line that ends all requests and connections of clients at a server."""
+def shutdown_sessions_command(name: ServerName) -> str:
+    """Return the command that shuts down all client sessions of a server."""
     return f"shutdown sessions server {checked(name)}"
 
 
-def complaint(answer: str) -> str:
-    """Return the first line of an answer that is not one of success, "" if there is none."""
-    lines = [line.strip() for line in answer.splitlines()]
-    return next((line for line in lines if line and not _EXPECTED.fullmatch(line)), "")
+def first_error(response: str) -> str:
+    """Return the first line of `response` that is not a success message, or "" if there is no such line."""
+    lines = [line.strip() for line in response.splitlines()]
+    return next((line for line in lines if line and not _SUCCESS_MESSAGE.fullmatch(line)), "")
 
 
 def checked(name: ServerName) -> ServerName:
-    """Return `name` if it is safe in a command: a ``;`` in it would begin a second one.
+    """Return `name` after checking that it is safe in a command, where a ``;`` would start a second command.
 
     Raises:
-        LocalProtocolError: it is not.
+        LocalProtocolError: the name is not safe.
     """
     if not (is_clean(name.backend) and is_server_name(name.server)):
-        raise LocalProtocolError(f"server name {str(name)!r} must not reach a command")
+        raise LocalProtocolError(f"server name {str(name)!r} is not safe to use in a command")
     return name
 
 
-def _address(place: ServerAddress) -> str:
-    return host_port(str(place.host), place.port)
+def _format_address(server: ServerAddress) -> str:
+    return host_port(str(server.host), server.port)

@@ -1,4 +1,4 @@
-"""Servers as the running HAProxy sees them: the table ``show servers state``. Pure."""
+"""Parses the response to ``show servers state``, and compares it with a configuration. No I/O."""
 
 from collections.abc import Iterable
 from enum import StrEnum
@@ -36,14 +36,14 @@ class AdminState(StrEnum):
     MAINT = "maint"
 
 
-def _state(bits: int) -> AdminState | None:
-    """Return what commands have made of a server, by its bits; None if it is `disabled` in the file."""
+def _admin_state(bits: int) -> AdminState | None:
+    """Return the admin state for the ``srv_admin_state`` `bits`, or None if haproxy.cfg says ``disabled``."""
     if bits & MAINTENANCE_BY_COMMAND:
         return None if bits & _DISABLED else AdminState.MAINT
     return AdminState.DRAIN if bits & DRAINED_BY_COMMAND else AdminState.READY
 
 
-_STATES = tuple(map(_state, range(_BY_COMMAND + 1)))
+_STATE_BY_BITS = tuple(map(_admin_state, range(_BY_COMMAND + 1)))
 
 
 class ServerRow(Struct, frozen=True):
@@ -58,7 +58,7 @@ class ServerRow(Struct, frozen=True):
 
     @property
     def health(self) -> Health:
-        """The verdict of HAProxy's checks; a server that was not checked yet begins as running."""
+        """The result of HAProxy's health checks. A server starts as running, before its first check."""
         if self.operation == _STOPPED:
             return Health.DOWN
         if not self.check_bits & _CHECK_CONFIGURED:
@@ -67,7 +67,7 @@ class ServerRow(Struct, frozen=True):
 
     @property
     def is_serving(self) -> bool:
-        """Whether it gets new requests."""
+        """Whether the server is running and is neither drained nor in maintenance."""
         return self.operation != _STOPPED and not self.is_drained and not self.is_in_maintenance
 
     @property
@@ -77,93 +77,95 @@ class ServerRow(Struct, frozen=True):
 
     @property
     def by_command(self) -> AdminState:
-        """The state that a command has set."""
+        """The admin state that was set through the Runtime API."""
         if self.admin_bits & MAINTENANCE_BY_COMMAND:
             return AdminState.MAINT
         return AdminState.DRAIN if self.is_drained else AdminState.READY
 
     @property
     def is_unresolved(self) -> bool:
-        """Whether it is stopped because its name had no address; a new worker looks it up again."""
+        """Whether the server is stopped because its host name did not resolve. A new worker tries again."""
         return bool(self.admin_bits & _UNRESOLVED)
 
     @property
     def is_in_maintenance(self) -> bool:
-        """Whether the server takes no traffic at all, for any reason except its checks."""
+        """Whether the server receives no traffic at all, for any reason other than its health checks."""
         return bool(self.admin_bits & _MAINTENANCE)
 
 
 def parse_servers(table: str) -> tuple[ServerRow, ...]:
-    """Read the answer to ``show servers state``.
+    """Parse the response to ``show servers state``.
 
     Raises:
-        HAProxyError: it is not version 1 of that table.
+        HAProxyError: the response is not a server state table in format version 1.
     """
     lines = table.strip().splitlines()
     if len(lines) < 2 or lines[0] != STATE_VERSION or not lines[1].startswith("# "):
-        raise HAProxyError(f"haproxy's answer to 'show servers state' is not a table: {table[:80]!r}")
+        raise HAProxyError(f"haproxy's response to 'show servers state' is not a table: {table[:80]!r}")
     columns = lines[1][2:].split(" ")
     return tuple(_parse_row(columns, line) for line in lines[2:] if line.strip())
 
 
-def commanded_states(table: str) -> dict[ServerName, AdminState | None]:
-    """Return the state that commands have given to each server, None if it is `disabled` in the file.
+def parse_admin_states(table: str) -> dict[ServerName, AdminState | None]:
+    """Return each server's admin state, or None for a server that is ``disabled`` in haproxy.cfg.
 
-    Reads nothing else of the table, as this happens every second, also with a thousand servers.
+    The other columns are not parsed, because this function runs every second, even with 1,000 servers.
 
     Raises:
-        HAProxyError: `table` is not an answer to ``show servers state``.
+        HAProxyError: `table` is not a response to ``show servers state``.
     """
     lines = table.strip().splitlines()
     if lines[:1] != [STATE_VERSION]:
-        raise HAProxyError(f"haproxy's answer to 'show servers state' is not a table: {table[:80]!r}")
+        raise HAProxyError(f"haproxy's response to 'show servers state' is not a table: {table[:80]!r}")
     found = {}
     try:
         for line in lines[2:]:
             _, backend, _, server, _, _, bits, _ = line.split(" ", 7)
-            found[ServerName(backend, server)] = _STATES[int(bits) & _BY_COMMAND]
+            found[ServerName(backend, server)] = _STATE_BY_BITS[int(bits) & _BY_COMMAND]
     except ValueError as error:
-        raise HAProxyError(f"haproxy's table of servers has an invalid line: {line!r}") from error
+        raise HAProxyError(f"haproxy's server state table has an invalid line: {line!r}") from error
     return found
 
 
-def comparable(
+def servers_to_compare(
     content: bytes, rows: Iterable[ServerRow]
 ) -> tuple[tuple[ServerAddress, ...], tuple[ServerRow, ...]]:
-    """Return the servers that `content` and `rows` must agree on: in a person's file, only ours.
+    """Return the configured servers and the worker's `rows` that are expected to match each other.
 
-    Other backends are in other files of the same HAProxy.
+    In a user-managed haproxy.cfg, only the servers in managed blocks are compared. In a generated file, all
+    servers are compared. Backends that `content` does not define are ignored, because they come from other
+    files that the same HAProxy loads.
     """
     if not has_marks(content):
         backends = {section.name for section in sections(content) if section.keyword in WITH_SERVERS}
         return configured_servers(content), tuple(r for r in rows if r.place.name.backend in backends)
-    ours = configured_servers(only_marked(content))
-    names = {place.name for place in ours}
-    return ours, tuple(row for row in rows if row.place.name in names)
+    managed = configured_servers(only_marked(content))
+    names = {address.name for address in managed}
+    return managed, tuple(row for row in rows if row.place.name in names)
 
 
 def difference(expected: Iterable[ServerAddress], rows: Iterable[ServerRow]) -> str:
-    """Return the difference between running and expected servers in words, "" if there is none."""
+    """Describe how the running servers differ from the `expected` servers. Return "" if they match."""
     running = {row.place.name: row.place for row in rows}
-    configured = {place.name: place for place in expected}
+    configured = {address.name: address for address in expected}
     missing = [str(name) for name in configured if name not in running]
-    surplus = [str(name) for name in running if name not in configured]
+    extra = [str(name) for name in running if name not in configured]
     moved = [
         str(name)
-        for name, place in configured.items()
-        if name in running and place.host is not None and running[name] != place
+        for name, address in configured.items()
+        if name in running and address.host is not None and running[name] != address
     ]
-    parts = (("missing", missing), ("not in the file", surplus), ("elsewhere", moved))
-    return "; ".join(f"{words}: {', '.join(sorted(names)[:5])}" for words, names in parts if names)
+    parts = (("missing", missing), ("not in the file", extra), ("at another address", moved))
+    return "; ".join(f"{label}: {', '.join(sorted(names)[:5])}" for label, names in parts if names)
 
 
 def _parse_row(columns: list[str], line: str) -> ServerRow:
     row = dict(zip(columns, line.split(" "), strict=False))
     try:
         name = ServerName(row["be_name"], row["srv_name"])
-        place = ServerAddress(name, canonical_host(row["srv_addr"]), int(row["srv_port"]))
+        address = ServerAddress(name, canonical_host(row["srv_addr"]), int(row["srv_port"]))
         bits = (int(row["srv_op_state"]), int(row["srv_admin_state"]))
         check = (int(row["srv_check_result"]), int(row["srv_check_state"]))
-        return ServerRow(place, *bits, line, *check)
+        return ServerRow(address, *bits, line, *check)
     except (KeyError, ValueError) as error:
-        raise HAProxyError(f"haproxy's table of servers has an invalid line: {line!r}") from error
+        raise HAProxyError(f"haproxy's server state table has an invalid line: {line!r}") from error

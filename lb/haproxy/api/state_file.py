@@ -1,9 +1,12 @@
-"""The file through which a new worker takes over what only its predecessor knows. Pure.
+"""Builds the server state file that carries runtime state from the old worker to the new one. No I/O.
 
-That is what commands have set, and which servers are down. All else is the word of the new configuration. A
-full table would replace it by the port of a server that moved (HAProxy issues 1412, 2103, 2506), its former
-use of TLS, the port of its checks, or a weight that commands have changed. And a server that was down for a
-reason that its owner has removed might stay so, as nobody checks it.
+The file should carry only what the new worker cannot read from its configuration: the states and weights that
+were set through the Runtime API, and which servers are DOWN.
+
+The unfiltered output of ``show servers state`` is not suitable, because HAProxy lets it override the new
+configuration. It would restore the old port of a server whose address has changed (HAProxy issues 1412, 2103
+and 2506), the old TLS setting, the old check port, and an outdated weight. A server could also stay DOWN
+forever after the operator has removed the health check that marked it DOWN.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -40,19 +43,22 @@ COLUMNS = (
     *("srv_check_state", "srv_agent_state", "bk_f_forced_id", "srv_f_forced_id", "srv_fqdn", "srv_port"),
     "srvrecord",
 )
-"""Those that HAProxy needs; it applies the later ones over the new configuration."""
+"""The columns that HAProxy requires. The later, optional columns would override the new configuration."""
 _UNCHECKED = {"srv_op_state": "2", "srv_check_status": "1", "srv_check_result": "0"}
-"""Running, and not checked yet. With status 0, as without a check, HAProxy would ignore its checks."""
+"""The fields for a server that is running and has not been checked yet.
+
+The check status must not be 0, which means "no check". HAProxy would then ignore the server's checks.
+"""
 
 
-class _Said:
-    """What a file says about its servers."""
+class _ServerSettings:
+    """The settings that a configuration gives to each of its servers."""
 
-    __slots__ = ("_defaults", "_servers", "_shared")
+    __slots__ = ("_backend_lines", "_defaults", "_servers")
 
     def __init__(self, content: bytes) -> None:
         self._servers: dict[ServerName, tuple[str, ...]] = {}
-        self._shared: dict[str, list[tuple[str, ...]]] = {}  # the other lines of each backend
+        self._backend_lines: dict[str, list[tuple[str, ...]]] = {}  # the other lines of each backend
         self._defaults: list[tuple[str, ...]] = []
         for section in sections(content):
             others = [] if section.keyword in WITH_SERVERS else self._defaults
@@ -62,95 +68,105 @@ class _Said:
                 elif section.keyword in (*WITH_SERVERS, "defaults"):
                     others.append(line.words)
             if section.keyword in WITH_SERVERS:
-                self._shared[section.name] = others
+                self._backend_lines[section.name] = others
 
     def weight(self, name: ServerName) -> str | None:
-        """Return the weight in the server's line."""
+        """Return the weight in the server's ``server`` line, or None if the line has no weight."""
         words = self._servers.get(name, ())
         return next((value for word, value in pairwise(words) if word == "weight"), None)
 
-    def about(self, name: ServerName) -> Iterator[object]:
-        """Yield all that may decide whether the server is up; its weight does not."""
+    def health_settings(self, name: ServerName) -> Iterator[object]:
+        """Yield every setting that can affect whether the server is UP, following ``track`` options.
+
+        The weight is left out, because it does not affect health.
+        """
         yield self._defaults
         seen: set[ServerName] = set()
-        following: ServerName | None = name
-        while following is not None and following not in seen:
-            seen.add(following)
-            words = self._servers.get(following, ())
-            at = words.index("weight") if "weight" in words else len(words)
-            yield self._shared.get(following.backend)
-            yield (*words[:at], *words[at + 2 :])
+        current: ServerName | None = name
+        while current is not None and current not in seen:
+            seen.add(current)
+            words = self._servers.get(current, ())
+            weight_index = words.index("weight") if "weight" in words else len(words)
+            yield self._backend_lines.get(current.backend)
+            yield (*words[:weight_index], *words[weight_index + 2 :])
             tracked = next((value for word, value in pairwise(words) if word == "track"), "")
             backend, _, server = tracked.rpartition("/")
-            following = ServerName(backend or following.backend, server) if tracked else None
+            current = ServerName(backend or current.backend, server) if tracked else None
 
 
 def make_state(table: str, content: bytes, before: bytes | None) -> bytes:
-    """Return the state file for a worker that will read `content`; `before` was in force until now.
+    """Return the state file for a new worker that will load `content`.
 
-    `table` is the old worker's answer to ``show servers state``. What it says about a server with another
-    address is left out. If `before` is not known, all servers begin as running.
+    `table` is the old worker's response to ``show servers state``, and `before` is the old worker's
+    configuration. Servers whose address has changed are left out. If `before` is None (unknown), all servers
+    start as running.
 
     Raises:
-        HAProxyError: `table` is not that answer.
+        HAProxyError: `table` is not a response to ``show servers state``.
     """
     wanted = set(configured_servers(content))
-    old, new = (None if before is None else _Said(before)), _Said(content)
+    old, new = (None if before is None else _ServerSettings(before)), _ServerSettings(content)
     lines: list[str] = []
     for row in parse_servers(table):
         name = row.place.name
-        is_named = ServerAddress(name, None, row.place.port) in wanted  # HAProxy looks its address up
+        is_named = ServerAddress(name, None, row.place.port) in wanted  # configured by host name
         if not row.is_unresolved and (is_named or row.place in wanted):
-            fields = _fields(table, row) | {"srv_fqdn": "-"} | ({"srv_addr": "-"} if is_named else {})
-            if old is None or row.is_in_maintenance or list(old.about(name)) != list(new.about(name)):
+            fields = _parse_fields(table, row) | {"srv_fqdn": "-"} | ({"srv_addr": "-"} if is_named else {})
+            if (
+                old is None
+                or row.is_in_maintenance
+                or list(old.health_settings(name)) != list(new.health_settings(name))
+            ):
                 fields |= _UNCHECKED
             if old is not None:
-                fields |= _weights(old.weight(name), new.weight(name))
-            lines.append(_line(fields))
+                fields |= _weight_fields(old.weight(name), new.weight(name))
+            lines.append(_format_line(fields))
     return "\n".join((STATE_VERSION, f"# {' '.join(COLUMNS)}", *lines, "")).encode()
 
 
-def _weights(old: str | None, new: str | None) -> dict[str, str]:
-    """Return the fields that keep a person's weight, unless the file has another one than before.
+def _weight_fields(old: str | None, new: str | None) -> dict[str, str]:
+    """Return the fields that keep a weight set by the operator, unless the configured weight has changed.
 
-    HAProxy takes the old worker's weight if that one was started with the same as the new one. But commands
-    may have brought other weights from the file since then.
+    HAProxy keeps the runtime weight (``srv_uweight``) only if the initial weight (``srv_iweight``) equals the
+    weight in the new configuration. The old worker's initial weight can be outdated, because a runtime update
+    may have applied a new configured weight since that worker started. The configured weights `old` and `new`
+    are therefore compared here.
     """
     if old != new:
-        return {"srv_uweight": "1", "srv_iweight": "1"}  # equal ones change nothing
+        return {"srv_uweight": "1", "srv_iweight": "1"}  # equal values leave the configured weight in effect
     return {} if new is None else {"srv_iweight": new}
 
 
-def absent_lines(
+def new_server_lines(
     table: str, servers: Iterable[ServerAddress], states: Mapping[ServerName, AdminState]
 ) -> dict[ServerName, str]:
-    """Return lines of the state file that give servers their `states` although `table` does not have them.
+    """Return state file lines that set the initial `states` of servers that are not in `table`.
 
-    Without one, a new server gets requests until somebody commands otherwise.
+    Without such a line, a new server would receive requests until a command changes its state.
     """
     present = {row.place.name for row in parse_servers(table)}
     lines: dict[ServerName, str] = {}
-    for place in servers:
-        state = states.get(place.name, AdminState.READY)
-        if place.host is None or place.name in present or state is AdminState.READY:
+    for server in servers:
+        state = states.get(server.name, AdminState.READY)
+        if server.host is None or server.name in present or state is AdminState.READY:
             continue
         bits = DRAINED_BY_COMMAND if state is AdminState.DRAIN else MAINTENANCE_BY_COMMAND
         weight = str(DEFAULT_WEIGHT)
-        lines[place.name] = _line(
+        lines[server.name] = _format_line(
             {
-                **{"be_name": place.name.backend, "srv_name": place.name.server},
-                **{"srv_addr": place.host, "srv_port": str(place.port), **_UNCHECKED},
+                **{"be_name": server.name.backend, "srv_name": server.name.server},
+                **{"srv_addr": server.host, "srv_port": str(server.port), **_UNCHECKED},
                 **{"srv_admin_state": str(bits), "srv_uweight": weight, "srv_iweight": weight},
-                **{"be_id": "1", "srv_id": "1", "srv_fqdn": "-", "srvrecord": "-"},  # names decide
+                **{"be_id": "1", "srv_id": "1", "srv_fqdn": "-", "srvrecord": "-"},  # matched by name
             }
         )
     return lines
 
 
-def _fields(table: str, row: ServerRow) -> dict[str, str]:
+def _parse_fields(table: str, row: ServerRow) -> dict[str, str]:
     columns = table.strip().split("\n", 2)[1][2:].split(" ")
     return dict(zip(columns, row.line.split(" "), strict=False))
 
 
-def _line(fields: Mapping[str, str]) -> str:
+def _format_line(fields: Mapping[str, str]) -> str:
     return " ".join(fields.get(column, "0") for column in COLUMNS)

@@ -1,8 +1,9 @@
-"""Which servers HAProxy sends new requests to. Pure.
+"""Works out which servers HAProxy sends new requests to. No I/O.
 
-HAProxy's status column alone does not say so. A server of weight 0 is shown as ``UP``, whether the weight
-comes from the configuration, a command or an agent check. So is a backup server that is not in use. A server
-in slow start does get requests: its throttle is part of its effective weight, which stays above 0.
+The status column of ``show stat`` is not enough for this. A server with weight 0 is shown as ``UP``, whether
+the weight comes from the configuration, a command or an agent check. A backup server that is not in use is
+also shown as ``UP``. A server in slow start does receive requests: the throttle lowers its effective weight,
+but never to 0.
 """
 
 from collections.abc import Mapping
@@ -30,29 +31,29 @@ class Traffic(StrEnum):
 
 
 def traffic(servers: Mapping[ServerName, ServerStatistics]) -> dict[ServerName, Traffic]:
-    """Return the traffic of each of a worker's `servers`, which must be in the order of ``show stat``.
+    """Return the traffic state of each of a worker's `servers`, which must be in ``show stat`` order.
 
     Backup servers are used only in a backend without a usable active server. HAProxy then uses the first
     usable backup server, or all of them with ``option allbackups``.
     """
     with_active = {name.backend for name, row in servers.items() if row.is_up and not row.is_backup}
     with_backup: set[str] = set()
-    found = {}
+    states = {}
     for name, row in servers.items():
         if not row.is_up:
-            found[name] = _why_unusable(row)
+            states[name] = _why_unusable(row)
         elif not row.is_backup:
-            found[name] = Traffic.ACTIVE
+            states[name] = Traffic.ACTIVE
         elif name.backend in with_active or (name.backend in with_backup and not row.shares_load):
-            found[name] = Traffic.STANDBY
+            states[name] = Traffic.STANDBY
         else:
-            found[name] = Traffic.BACKUP
+            states[name] = Traffic.BACKUP
             with_backup.add(name.backend)
-    return found
+    return states
 
 
 def serving(servers: Mapping[ServerName, ServerStatistics]) -> set[ServerName]:
-    """Return those of a worker's `servers` that get new requests."""
+    """Return the `servers` that receive new requests."""
     return {name for name, state in traffic(servers).items() if state.gets_requests}
 
 

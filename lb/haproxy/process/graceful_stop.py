@@ -13,7 +13,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from lb.haproxy.api.blocking_socket import ask
+from lb.haproxy.api.blocking_socket import send_command
 
 POLL_INTERVAL = 0.01
 ANSWER_TIMEOUT = 0.5
@@ -29,7 +29,7 @@ _REQUEST = re.compile(r"^0x[0-9a-f]+: proto=(?!.* fe=GLOBAL ).*$", re.MULTILINE)
 _STOPPING = re.compile(r"^Stopping: 1", re.MULTILINE)
 _TUNNEL = re.compile(r" rq\[[^]]*,an=00h,.* rp\[[^]]*,an=00h,")
 """HAProxy analyses neither direction."""
-_ask = partial(ask, timeout=ANSWER_TIMEOUT)
+_ask = partial(send_command, timeout=ANSWER_TIMEOUT)
 
 
 def wait_for_worker(master: Path) -> None:

@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from lb.haproxy.api.blocking_socket import CREDENTIALS, ask, connected
+from lb.haproxy.api.blocking_socket import CREDENTIALS, connected, send_command
 from lb.haproxy.process.discovery import Incumbent, identify
 
 NAME = "haproxy"
@@ -71,7 +71,7 @@ def environment(master_socket: Path) -> dict[str, str] | None:
     The search path is ours: the program that checks a configuration is found as before.
     """
     try:
-        found = _VARIABLE.findall(ask(master_socket, "@1 show env", _PATIENCE))
+        found = _VARIABLE.findall(send_command(master_socket, "@1 show env", _PATIENCE))
     except OSError:
         return None
     return dict(found) | {"PATH": os.environ.get("PATH", os.defpath)} if found else None

@@ -66,7 +66,7 @@ async def test_file_that_was_not_the_one_meant_is_noticed(site: Site) -> None:
     old, meant = site.content({"a": DEAD}), site.content({"b": DEAD + 1})
     async with site.running(old):
         impatient = HAProxy(site.sockets, reload_timeout=2.0)
-        with pytest.raises(ReloadError, match="does not have the new configuration: it shows digest"):
+        with pytest.raises(ReloadError, match="does not have the new configuration: the worker shows"):
             await impatient.take(meant)
 
 

@@ -10,8 +10,8 @@ import trio
 from gossip.errors import LocalProtocolError
 from lb.haproxy.api import blocking_socket
 from lb.haproxy.api.command_socket import (
-    MAX_ANSWER_BYTES,
     MAX_COMMAND_BYTES,
+    MAX_RESPONSE_BYTES,
     CommandSocket,
     HAProxyError,
     UnreachableError,
@@ -63,7 +63,7 @@ async def test_question_ends_in_one_line_break_and_the_answer_comes_whole(tmp_pa
 
 
 async def test_command_with_a_line_break_never_leaves(tmp_path: Path) -> None:
-    with pytest.raises(LocalProtocolError, match="not one short line"):
+    with pytest.raises(LocalProtocolError, match="too long or contains a line break"):
         await CommandSocket(tmp_path / "s").ask("show proc\nreload")
 
 
@@ -80,25 +80,25 @@ async def test_command_is_bounded(tmp_path: Path, excess: int) -> None:
 
 @pytest.mark.parametrize("excess", [0, 1])
 async def test_answer_is_bounded(tmp_path: Path, excess: int) -> None:
-    async with answering(tmp_path / "s", b"x" * (MAX_ANSWER_BYTES + excess)):
+    async with answering(tmp_path / "s", b"x" * (MAX_RESPONSE_BYTES + excess)):
         socket = CommandSocket(tmp_path / "s", timeout=30)
         if excess:
             with pytest.raises(UnreachableError, match="answers more than"):
                 await socket.ask("show")
         else:
-            assert len(await socket.ask("show")) == MAX_ANSWER_BYTES
+            assert len(await socket.ask("show")) == MAX_RESPONSE_BYTES
 
 
 async def test_oversized_reply_is_logged_once_with_its_limit(tmp_path: Path, monkeypatch, caplog) -> None:
-    monkeypatch.setattr("lb.haproxy.api.command_socket.MAX_ANSWER_BYTES", 9)
-    monkeypatch.setattr("lb.haproxy.api.blocking_socket.MAX_ANSWER_BYTES", 9)
+    monkeypatch.setattr("lb.haproxy.api.command_socket.MAX_RESPONSE_BYTES", 9)
+    monkeypatch.setattr("lb.haproxy.api.blocking_socket.MAX_RESPONSE_BYTES", 9)
     socket = CommandSocket(tmp_path / "s", timeout=30)
     async with answering(tmp_path / "s", *[b"x" * 10] * 3):
         for _ in range(2):
             with pytest.raises(UnreachableError, match="limit of 9 bytes"):
                 await socket.ask("show stat")
         with pytest.raises(OSError, match="limit of 9 bytes"):
-            await trio.to_thread.run_sync(blocking_socket.ask, tmp_path / "s", "show sess", 30)
+            await trio.to_thread.run_sync(blocking_socket.send_command, tmp_path / "s", "show sess", 30)
     assert caplog.messages == ["haproxy reply exceeds the size limit"]
 
 
@@ -278,7 +278,7 @@ async def test_a_batch_of_long_names_fits_into_the_buffer_of_haproxy(tmp_path: P
 async def test_hostile_name_never_becomes_part_of_a_command(tmp_path: Path, name: str) -> None:
     runtime = RuntimeApi(CommandSocket(tmp_path / "s"))
     for server in (ServerName("web", name), ServerName(name, "a")):
-        with pytest.raises(LocalProtocolError, match="must not reach a command"):
+        with pytest.raises(LocalProtocolError, match="not safe to use in a command"):
             await runtime.set_states([server], AdminState.DRAIN)
 
 

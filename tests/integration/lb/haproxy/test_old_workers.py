@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from lb.haproxy.api.command_socket import CommandSocket
-from lb.haproxy.api.old_worker_routing import NO_SERVER, steering
+from lb.haproxy.api.old_worker_routing import NO_SERVER, reroute_commands
 from lb.haproxy.api.statistics import ServerStatistics
 from lb.haproxy.config.parser import ServerName
 from tests.integration.lb.haproxy.hand_written import Client, configuration
@@ -32,7 +32,7 @@ BACKUP = ServerStatistics("UP", 0, is_backup=True)
 def test_old_worker_is_steered_to_a_server_in_use(old, current, targets):
     names = [ServerName("web", name) for name in "abc"]
     tables = [dict(zip(names, rows, strict=False)) for rows in (old, current)]
-    commands = {command for worker in range(6) for command in steering(tables[0], tables[1], worker)}
+    commands = {command for worker in range(6) for command in reroute_commands(tables[0], tables[1], worker)}
     assert commands == {f"set var proc.lb_use_web str({target})" for target in targets}
 
 

@@ -56,7 +56,9 @@ def test_difference_names_what_is_missing_surplus_and_elsewhere() -> None:
         table(row("x", "10.0.0.1", 80), row("moved", "10.0.0.2", 80), row("n", "10.0.0.7", 9))
     )
     expected = [place("y", "10.0.0.1", 80), place("moved", "10.0.0.2", 81), place("n", None, 9)]
-    assert difference(expected, rows) == "missing: web/y; not in the file: web/x; elsewhere: web/moved"
+    assert (
+        difference(expected, rows) == "missing: web/y; not in the file: web/x; at another address: web/moved"
+    )
     assert difference([row.place for row in rows], rows) == ""
 
 
