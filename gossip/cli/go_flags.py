@@ -10,12 +10,13 @@ from collections.abc import Iterable, Sequence
 import click
 
 from gossip.cli.flag_spelling import long_flag
+from gossip.cli.help import DocumentedCommand, DocumentedGroup
 
 TRUE_WORDS = frozenset(("1", "t", "T", "TRUE", "true", "True"))
 FALSE_WORDS = frozenset(("0", "f", "F", "FALSE", "false", "False"))
 
 
-class SerfCommand(click.Command):
+class SerfCommand(DocumentedCommand):
     """A command that understands both spellings, and flags after arguments."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -39,7 +40,7 @@ class SerfCommand(click.Command):
         return ""
 
 
-class SerfGroup(SerfCommand, click.Group):
+class SerfGroup(SerfCommand, DocumentedGroup):
     """A command with sub-commands."""
 
 

@@ -29,7 +29,7 @@ def agent_options(command: Callable[P, R]) -> Callable[P, R]:
         envvar=["GOSSIP_RPC_ADDR", "SERF_RPC_ADDR"],
         callback=_as_meant,
         show_envvar=True,
-        help="The agent to ask: HOST:PORT or unix:PATH.",
+        help="Address of the agent: HOST:PORT or unix:PATH.",
     )
     auth = click.option(
         "--rpc-auth",

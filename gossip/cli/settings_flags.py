@@ -1,10 +1,10 @@
-"""Settings as flags of a command; a flag is None, or an empty tuple, when it is not given.
+"""Turns settings into the flags of a command. A flag that is not given has the value None or ().
 
-The declarations are read when a command line is parsed or its help is shown: a command that only lists its
-sub-commands does not import the modules that declare them.
+The settings are loaded only when the command is parsed or shows its help. Listing the commands of a program
+therefore does not import the modules that declare settings.
 """
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -18,6 +18,9 @@ if TYPE_CHECKING:
 
     from gossip.settings.setting import Declared
 
+AGENT_PREFIX = "GOSSIP_"
+OBSOLETE_SETTINGS = frozenset(("arrive_calm", "join_wait", "msgpack_use_new_time_format"))
+"""Settings without effect. The help hides them, but existing configurations may still set them."""
 
 config_files_option = click.option(
     "--config-file",
@@ -25,67 +28,106 @@ config_files_option = click.option(
     "config_files",
     type=click.Path(path_type=Path),
     multiple=True,
-    help="The agent's configuration: a file in TOML or Serf's JSON, or a directory of them; repeatable.",
+    help="Agent configuration file (TOML or Serf's JSON), or a directory of such files. Repeatable.",
 )
-"""One option with both names, so that files and directories keep their order, as in Serf."""
+"""Both flags are one option, so that files and directories are read in the order given, as in Serf."""
 
 
 print_config_option = click.option(
-    "--print-config", is_flag=True, help="Print each setting with its value and where it came from, and exit."
+    "--print-config", is_flag=True, help="Print every setting with its value and its source, and exit."
 )
 
 
 class SettingsCommand(SerfCommand):
-    """A command whose flags are settings: those that `settings` returns, before its other parameters."""
+    """A command whose flags are settings.
+
+    `settings` returns the options, which come before the command's other parameters. `without_flag` returns
+    the variables that the help lists in addition.
+    """
 
     def __init__(
         self,
         name: str | None,
         *,
         settings: Callable[[], Iterable[click.Parameter]],
+        without_flag: Callable[[], Iterable[str]] = tuple,
         callback: Callable[..., object] | None = None,
         params: list[click.Parameter] | None = None,
         help: str | None = None,
     ) -> None:
         super().__init__(name, callback=callback, params=params, help=help)
         self._settings = settings
+        self._without_flag = without_flag
         self._others = self.params
 
+    def notes(self) -> Mapping[str, str]:
+        """Return the paragraph about the settings that have no flag."""
+        if not (variables := ", ".join(self._without_flag())):
+            return {}
+        text = (
+            f"Set these in the environment or in a configuration file: {variables}. "
+            "See docs/reference/settings.md for their meanings and defaults."
+        )
+        return {"Settings without a flag": text}
+
     def get_params(self, ctx: click.Context) -> list[click.Parameter]:
-        """Return all parameters; those of the settings are created when they are needed."""
+        """Return all parameters, creating the options for the settings on first use."""
         if self.params is self._others:
             self.params = [*self._settings(), *self._others]
         return super().get_params(ctx)
 
     def invoke(self, ctx: click.Context) -> object:
-        """Run the command, without the parameters of the settings: an agent lives long."""
+        """Free the options for the settings, which would stay in an agent's memory, and run the command."""
         self.params = self._others
         return super().invoke(ctx)
 
     def advice(self, flag: str) -> str:
-        """Return the alternative to a flag of Serf's that is deliberately unsupported."""
+        """Return what to use instead of a Serf flag that is deliberately unsupported."""
         return absent_flag(flag)
 
 
-def setting_flags(kind: "type[Struct]", leave_out: Collection[str] = ()) -> list[click.Parameter]:
-    """Return an option for each setting of `kind` that has a flag, except those in `leave_out`."""
+def setting_flags(
+    kind: "type[Struct]",
+    leave_out: Collection[str] = (),
+    *,
+    prefix: str = AGENT_PREFIX,
+    shown: Collection[str] | None = None,
+) -> list[click.Parameter]:
+    """Return an option for each setting of `kind` that has a flag, except for the settings in `leave_out`.
+
+    `prefix` starts the names of the settings' variables. If `shown` is given, the help lists only those
+    settings. The other flags are still accepted.
+    """
     from gossip.settings.setting import settings_of
 
     return [
-        _option(item)
+        _option(item, prefix, hidden=name in OBSOLETE_SETTINGS or (shown is not None and name not in shown))
         for name, item in settings_of(kind).items()
         if item.setting.flag and name not in leave_out
     ]
 
 
-def _option(item: "Declared") -> click.Option:
+def variables_without_flag(kind: "type[Struct]", prefix: str = AGENT_PREFIX) -> list[str]:
+    """Return the environment variables of the settings of `kind` that have no flag."""
+    from gossip.settings.setting import settings_of
+
+    return [
+        prefix + name.upper()
+        for name, item in settings_of(kind).items()
+        if not (item.setting.flag or item.setting.is_table or name in OBSOLETE_SETTINGS)
+    ]
+
+
+def _option(item: "Declared", prefix: str, *, hidden: bool) -> click.Option:
     setting = item.setting
     spelling = f"{setting.flag}/{item.off_flag}" if item.is_switch else setting.flag
-    text = f"{setting.help.rstrip('.')}; repeatable." if item.is_repeatable else setting.help
-    if item.default_text:
-        text += f"  [default: {item.default_text}]"
+    repeatable = " Repeatable." if item.is_repeatable else ""
+    default = f"; default: {item.default_text}" if item.default_text else ""
+    # The variable is only named here. gossip.settings reads it, so that an error can name its source.
+    text = f"{setting.help}{repeatable}  [env var: {prefix}{item.name.upper()}{default}]"
     if item.is_switch:
-        return click.Option([spelling, item.name], default=None, help=text)
+        return click.Option([spelling, item.name], default=None, help=text, hidden=hidden)
+    metavar = setting.metavar or "TEXT"
     return click.Option(
-        [spelling, item.name], metavar=setting.metavar or "TEXT", multiple=item.is_repeatable, help=text
+        [spelling, item.name], metavar=metavar, multiple=item.is_repeatable, help=text, hidden=hidden
     )

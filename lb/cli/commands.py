@@ -1,7 +1,4 @@
-"""``gossip-lb status`` and its siblings: each asks the running balancer, prints the answer, returns a code.
-
-Exit codes: 0 done; 1 the balancer does not answer; 2 wrong usage; 3 held or degraded; 4 broken.
-"""
+"""The ``gossip-lb`` commands that send a request to the running load balancer and print the response."""
 
 from __future__ import annotations
 
@@ -14,130 +11,179 @@ from urllib.parse import quote
 
 import click
 
+from gossip.cli.help import documented
 from gossip.cli.output import format_option, show_json
 from gossip.cli.program import DONE
 from gossip.cli.settings_flags import SettingsCommand, setting_flags
+from lb.cli.help import CLIENT_OPTIONS, ENVIRONMENT_PREFIX
 
 HELD, BROKEN = 3, 4
 _CODES = {"held": HELD, "broken": BROKEN}
+NOT_REACHED = {1: "gossip-lb cannot be reached, or cannot carry out the request."}
+UNKNOWN_CHANGE = {**NOT_REACHED, 2: "The ID is not in the history, or a flag or setting is invalid."}
+DRAIN_EXIT_CODES = {
+    **NOT_REACHED,
+    2: "No member has this name, or a flag or setting is invalid.",
+    HELD: "A load balancer did not confirm. It gets the command when it is back.",
+}
 
-_lb_file = click.option(
-    "--lb-config", "lb_config_file", type=click.Path(path_type=Path), help="TOML file with a table [lb]."
+lb_config_option = click.option(
+    "--lb-config",
+    "lb_config_file",
+    type=click.Path(path_type=Path),
+    help="TOML file with the load balancer's settings in an [lb] table.",
 )
 
 
 def _socket_flags() -> Iterable[click.Parameter]:
-    """Return the one setting that leads to the socket; the file and the environment may have others."""
+    """Return the flag ``--config-path``. The control socket is in the directory of that file."""
     from lb.config import LbConfig
 
-    return setting_flags(LbConfig, leave_out=set(LbConfig.__struct_fields__) - {"config_path"})
+    return setting_flags(
+        LbConfig, set(LbConfig.__struct_fields__) - {"config_path"}, prefix=ENVIRONMENT_PREFIX
+    )
 
 
+@documented(
+    "gossip-lb status",
+    "gossip-lb status --format json",
+    exit_codes={
+        **NOT_REACHED,
+        0: "The load balancer is healthy.",
+        HELD: "Changes are held or frozen, or service is degraded, as when a backend has no server UP.",
+        BROKEN: "HAProxy is not running the desired configuration.",
+    },
+    option_groups=CLIENT_OPTIONS,
+)
 @click.command(cls=SettingsCommand, settings=_socket_flags)
 @format_option
-@_lb_file
+@lb_config_option
 def status(output_format: str, lb_config_file: Path | None, **flags: object) -> int:
-    """Show each server as gossip and as HAProxy see it, and what the balancer does.
-
-    Exit codes: 0 all is well, 1 no answer, 3 held or degraded, as when a backend has no server that answers,
-    4 HAProxy does not run what was decided.
-    """
+    """Show each server's state in the cluster and in HAProxy, and what gossip-lb is doing."""
     from lb.cli.format_status import tell
 
     told = _show("/v1/status", lambda told: tell(told, time.time()), output_format, lb_config_file, flags)
     return _CODES.get(told["verdict"], DONE)
 
 
+@documented("gossip-lb plan", exit_codes=NOT_REACHED, option_groups=CLIENT_OPTIONS)
 @click.command(cls=SettingsCommand, settings=_socket_flags)
 @format_option
-@_lb_file
+@lb_config_option
 def plan(output_format: str, lb_config_file: Path | None, **flags: object) -> None:
-    """Show what the next change of the file would be, and why; nothing is changed."""
+    """Preview the next change to haproxy.cfg and its reason. Nothing is modified."""
     from lb.cli.format_changes import tell_plan
 
     _show("/v1/plan", tell_plan, output_format, lb_config_file, flags)
 
 
+@documented("gossip-lb history", exit_codes=NOT_REACHED, option_groups=CLIENT_OPTIONS)
 @click.command(cls=SettingsCommand, settings=_socket_flags)
 @format_option
-@_lb_file
+@lb_config_option
 def history(output_format: str, lb_config_file: Path | None, **flags: object) -> None:
-    """List the changes of the file with their reasons, newest last."""
+    """List past changes to haproxy.cfg with their IDs and reasons, newest last."""
     from lb.cli.format_changes import tell_history
 
     _show("/v1/history", tell_history, output_format, lb_config_file, flags)
 
 
+@documented(
+    "gossip-lb diff 12", "gossip-lb diff 9 12", exit_codes=UNKNOWN_CHANGE, option_groups=CLIENT_OPTIONS
+)
 @click.command(cls=SettingsCommand, settings=_socket_flags)
 @click.argument("change", type=click.IntRange(1), metavar="ID")
 @click.argument("other", type=click.IntRange(1), metavar="[ID]", required=False)
 @format_option
-@_lb_file
+@lb_config_option
 def diff(
     change: int, other: int | None, output_format: str, lb_config_file: Path | None, **flags: object
 ) -> None:
-    """Show what the change ID did to the file, or how the files of two changes differ."""
+    """Show what the change ID did to haproxy.cfg, or compare two changes.
+
+    'gossip-lb history' lists the IDs.
+    """
     from lb.cli.format_changes import tell_diff
 
     path = f"/v1/diff/{change}" if other is None else f"/v1/diff/{change}-{other}"
     _show(path, tell_diff, output_format, lb_config_file, flags)
 
 
+@documented("gossip-lb freeze", exit_codes=NOT_REACHED, option_groups=CLIENT_OPTIONS)
 @click.command(cls=SettingsCommand, settings=_socket_flags)
 @format_option
-@_lb_file
+@lb_config_option
 def freeze(output_format: str, lb_config_file: Path | None, **flags: object) -> None:
-    """Leave HAProxy and its file as they are, whatever happens to members, until 'release'.
+    """Stop updating HAProxy and haproxy.cfg until 'gossip-lb release'.
 
-    Servers that leave are still drained. A restart of gossip-lb does not end it.
+    Servers whose members leave are still drained. The freeze survives a restart of gossip-lb.
     """
     from lb.cli.format_outcome import format_freeze
 
     _show("/v1/freeze", format_freeze, output_format, lb_config_file, flags, "POST")
 
 
+@documented("gossip-lb release", exit_codes=NOT_REACHED, option_groups=CLIENT_OPTIONS)
 @click.command(cls=SettingsCommand, settings=_socket_flags)
 @format_option
-@_lb_file
+@lb_config_option
 def release(output_format: str, lb_config_file: Path | None, **flags: object) -> None:
-    """End 'freeze' or 'rollback': HAProxy gets the members as they are now."""
+    """End a freeze or rollback, and update HAProxy with the current members."""
     from lb.cli.format_outcome import format_release
 
     _show("/v1/release", format_release, output_format, lb_config_file, flags, "POST")
 
 
+@documented(
+    "gossip-lb rollback", "gossip-lb rollback 12", exit_codes=UNKNOWN_CHANGE, option_groups=CLIENT_OPTIONS
+)
 @click.command(cls=SettingsCommand, settings=_socket_flags)
 @click.argument("change", type=click.IntRange(1), metavar="[ID]", required=False)
 @format_option
-@_lb_file
+@lb_config_option
 def rollback(change: int | None, output_format: str, lb_config_file: Path | None, **flags: object) -> None:
-    """Go back to the file of the change ID (default: the last other one), and freeze."""
+    """Restore haproxy.cfg as it was after the change ID, and freeze.
+
+    The default is the most recent version that differs from the current file. Run 'gossip-lb release' to
+    resume updates.
+    """
     from lb.cli.format_outcome import format_rollback
 
     path = f"/v1/rollback/{change or 'last'}"
     _show(path, format_rollback, output_format, lb_config_file, flags, "POST")
 
 
+@documented("gossip-lb drain web-2", exit_codes=DRAIN_EXIT_CODES, option_groups=CLIENT_OPTIONS)
 @click.command(cls=SettingsCommand, settings=_socket_flags)
 @click.argument("name")
 @format_option
-@_lb_file
+@lb_config_option
 def drain(name: str, output_format: str, lb_config_file: Path | None, **flags: object) -> int:
-    """Send no new requests to the server of member NAME, at every balancer, until 'undrain'.
+    """Stop sending new requests to the member NAME, on every load balancer.
 
-    This outlasts restarts of balancers and of the server. The last server of a backend serves until there is
-    another one. The output says what HAProxy does at each balancer. Exit code 3: a balancer does not answer;
-    it will be told when it is back.
+    The drain covers all of the member's services. It survives restarts of the member and of the load
+    balancers, and lasts until 'gossip-lb undrain NAME'. The command does not wait for requests to finish. The
+    last server of a backend stays in rotation until another server is available. The output shows the result
+    on each load balancer.
+
+    'gossip drain' is different: it runs on the host itself, can drain single services, waits for requests to
+    finish, and ends when that host's agent restarts. Each drain is undone only by the 'undrain' of the same
+    program.
     """
     return _set_drained("drain", name, output_format, lb_config_file, flags)
 
 
+@documented("gossip-lb undrain web-2", exit_codes=DRAIN_EXIT_CODES, option_groups=CLIENT_OPTIONS)
 @click.command(cls=SettingsCommand, settings=_socket_flags)
 @click.argument("name")
 @format_option
-@_lb_file
+@lb_config_option
 def undrain(name: str, output_format: str, lb_config_file: Path | None, **flags: object) -> int:
-    """End 'drain' for the server of member NAME, at every balancer, and say whether it gets requests."""
+    """Undo 'gossip-lb drain NAME' on every load balancer.
+
+    The output shows whether the member gets requests again. This does not undo 'gossip drain': for that, run
+    'gossip undrain' on the member's host.
+    """
     return _set_drained("undrain", name, output_format, lb_config_file, flags)
 
 
@@ -159,7 +205,7 @@ def _show(
     flags: dict[str, object],
     method: str = "GET",
 ) -> dict[str, Any]:
-    """Print the balancer's answer, and return it."""
+    """Send a request to the load balancer, print the response, and return it."""
     from lb.cli.api_client import ask
 
     told: dict[str, Any] = ask(flags, lb_config_file, path, method)

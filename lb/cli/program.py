@@ -1,40 +1,42 @@
-"""The command ``gossip-lb``: run a load balancer, check whether one could run, watch one, simulate many."""
+"""The ``gossip-lb`` command, and those of its subcommands that do not need a running load balancer."""
 
 import sys
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
+from gossip.cli.commands.completion import completion
 from gossip.cli.finite_range import FiniteRange
 from gossip.cli.go_flags import SerfCommand, SerfGroup
+from gossip.cli.help import documented
 from gossip.cli.program import DONE, run_process, run_program, version_option
 from gossip.cli.settings_flags import (
     SettingsCommand,
     config_files_option,
     print_config_option,
     setting_flags,
+    variables_without_flag,
 )
+from gossip.cli.sim_help import document_sim
 from gossip.cli.simulator.command import sim_commands
 from gossip.escape import one_line
 from gossip.version import build
-from lb.cli.commands import COMMANDS
+from lb.cli.commands import COMMANDS, lb_config_option
+from lb.cli.help import CHECK_OPTIONS, COMMAND_TABLE, ENVIRONMENT_PREFIX, RUN_OPTIONS
 
 if TYPE_CHECKING:
     from gossip.sim.plugins import Riders
 
 PROGRAM = "gossip-lb"
 
-_LB_FILE = click.option(
-    "--lb-config", "lb_config_file", type=click.Path(path_type=Path), help="TOML file with a table [lb]."
-)
 
-
-def _lb_flags() -> Iterable[click.Parameter]:
+def _lb_flags(shown: Collection[str] | None = None) -> Iterable[click.Parameter]:
     from lb.config import LbConfig
 
-    return setting_flags(LbConfig)
+    return setting_flags(LbConfig, prefix=ENVIRONMENT_PREFIX, shown=shown)
 
 
 def _all_flags() -> Iterable[click.Parameter]:
@@ -44,28 +46,64 @@ def _all_flags() -> Iterable[click.Parameter]:
     return (*_lb_flags(), *setting_flags(AgentConfig, leave_out=LbConfig.__struct_fields__))
 
 
+def _lb_variables() -> Iterable[str]:
+    from lb.config import LbConfig
+
+    return variables_without_flag(LbConfig, ENVIRONMENT_PREFIX)
+
+
+def _all_variables() -> Iterable[str]:
+    from gossip.agent.config.settings import AgentConfig
+
+    return (*_lb_variables(), *variables_without_flag(AgentConfig))
+
+
 def _show_version() -> None:
     click.echo(build())
 
 
+@documented(
+    "gossip-lb run --start-haproxy --listen :80 --retry-join 10.0.0.1",
+    "gossip-lb status",
+    "gossip-lb drain web-2",
+    commands=COMMAND_TABLE,
+)
 @click.group(cls=SerfGroup, no_args_is_help=False, context_settings={"help_option_names": ["-h", "--help"]})
 @version_option(_show_version)
 def cli() -> None:
-    """Let the members of a gossip cluster be the servers of HAProxy."""
+    """Keep HAProxy's servers in sync with the members of a gossip cluster.
+
+    Run 'gossip-lb COMMAND --help' for the details of a command.
+    """
 
 
-@cli.command("run", cls=SettingsCommand, settings=_all_flags)
-@_LB_FILE
+@documented(
+    "# Add servers to the backend nodes of your own haproxy.cfg",
+    "gossip-lb run --backend nodes --retry-join 10.0.0.1",
+    "# Generate haproxy.cfg and start HAProxy",
+    "gossip-lb run --start-haproxy --listen :80 --health-check 'GET /healthz'",
+    exit_codes={
+        0: "gossip-lb left the cluster.",
+        1: "gossip-lb failed, or stopped without leaving the cluster.",
+    },
+    option_groups=RUN_OPTIONS,
+)
+@cli.command("run", cls=SettingsCommand, settings=_all_flags, without_flag=_all_variables)
+@lb_config_option
 @config_files_option
 @print_config_option
 def run_balancer(
     config_files: tuple[Path, ...], lb_config_file: Path | None, print_config: bool, **flags: object
 ) -> int:
-    """Run a load balancer until it is told to leave (SIGINT, SIGTERM).
+    """Run the load balancer until SIGINT or SIGTERM stops it.
 
-    HAProxy must run in master-worker mode (haproxy -W -S MASTER_SOCKET -f FILE), or is started with
-    --start-haproxy. It goes on serving when gossip-lb exits (see --stop-haproxy-on-exit). SIGHUP reloads the
-    template and settings. Flags of the agent may also be set as GOSSIP_<KEY>, the others as GOSSIP_LB_<KEY>.
+    HAProxy must already run in master-worker mode (haproxy -W -S MASTER_SOCKET -f FILE), unless you pass
+    --start-haproxy. HAProxy keeps serving when gossip-lb exits (see --stop-haproxy-on-exit). SIGHUP reloads
+    the template and the settings.
+
+    Each setting can also be given as the environment variable shown, or in a file: GOSSIP_LB_* settings in
+    the --lb-config file, the others in a --config-file. The key in a file is the variable's name in lower
+    case, without the prefix. The table [lb.haproxy] can be set only in the --lb-config file.
     """
     overrides, lb_overrides = _split(flags)
     if print_config:
@@ -79,57 +117,99 @@ def run_balancer(
     return start(overrides, lb_overrides, config_files, lb_config_file)
 
 
-@cli.command("stop-haproxy", cls=SettingsCommand, settings=_lb_flags)
-@_LB_FILE
+@documented(
+    "gossip-lb stop-haproxy",
+    exit_codes={
+        1: "There was no such HAProxy to stop.",
+        2: "gossip-lb is still running, or a flag or setting is invalid.",
+    },
+)
+@cli.command(
+    "stop-haproxy", cls=SettingsCommand, settings=partial(_lb_flags, ("config_path", "master_socket"))
+)
+@lb_config_option
 def stop_haproxy(lb_config_file: Path | None, **flags: object) -> int:
-    """Stop the HAProxy that a gossip-lb started and left running; requests in flight may finish.
+    """Stop the HAProxy that gossip-lb started and left running.
 
-    A HAProxy that was started by something else is never stopped. Exit code 1: there was none to stop.
+    Requests in flight get time to finish. Stop gossip-lb first. A HAProxy that another program started is
+    never stopped.
     """
     from lb.cli.serve import stop
 
     return stop(flags, lb_config_file, click.echo)
 
 
-@cli.command(cls=SettingsCommand, settings=_lb_flags)
-@_LB_FILE
+@documented(
+    "gossip-lb check --backend nodes",
+    exit_codes={0: "No check failed. There may be warnings.", 1: "At least one check failed."},
+    option_groups=CHECK_OPTIONS,
+)
+@cli.command(cls=SettingsCommand, settings=_lb_flags, without_flag=_lb_variables)
+@lb_config_option
 def check(lb_config_file: Path | None, **flags: object) -> int:
-    """Say whether a load balancer could run here, and what is in its way."""
+    """Check that the load balancer can run on this host, and report each problem.
+
+    Pass the same load balancer settings as to 'gossip-lb run'. HAProxy and haproxy.cfg are not modified.
+    """
     from lb.cli.check import check_all
 
     return check_all(flags, lb_config_file, click.echo)
 
 
-@cli.command(cls=SettingsCommand, settings=_lb_flags)
-@_LB_FILE
+@documented(
+    "gossip-lb unmark --config-path /etc/haproxy/haproxy.cfg",
+    exit_codes={
+        1: "The file has no markers, or cannot be replaced.",
+        2: "gossip-lb is still running, or a flag, setting or marker is invalid.",
+    },
+)
+@cli.command(
+    cls=SettingsCommand,
+    settings=partial(_lb_flags, ("config_path", "master_socket", "haproxy_binary", "validate_command")),
+)
+@lb_config_option
 def unmark(lb_config_file: Path | None, **flags: object) -> int:
-    """Leave a haproxy.cfg to its owner: the marks go, the servers in it stay.
+    """Remove gossip-lb's markers from your haproxy.cfg, and keep the current servers.
 
-    Exit code 1: the file has no marked lines.
+    Stop gossip-lb first.
     """
-    from lb.cli.unmark import unmark as give_back
+    from lb.cli.unmark import unmark as remove_markers
 
-    return give_back(flags, lb_config_file, click.echo)
+    return remove_markers(flags, lb_config_file, click.echo)
 
 
+@documented("gossip-lb template > haproxy.cfg.j2")
 @cli.command(cls=SerfCommand)
 def template() -> int:
-    """Print the built-in template, to start one of your own from (--template)."""
+    """Print the built-in template, as a starting point for your own --template."""
     from lb.haproxy.render.renderer import default_template
 
     click.echo(default_template(), nl=False)
     return DONE
 
 
+@documented("gossip-lb demo", "gossip-lb demo --keep")
 @cli.command(cls=SerfCommand)
 @click.option("--keep", is_flag=True, help="Leave everything running at the end, until Ctrl-C.")
-@click.option("--rate", default=200.0, show_default=True, type=FiniteRange(1.0, 5000.0), help="Requests/s.")
-@click.option("--plain", is_flag=True, help="A timeline instead of a live screen.")
+@click.option(
+    "--rate", default=200.0, show_default=True, type=FiniteRange(1.0, 5000.0), help="Requests per second."
+)
+@click.option("--plain", is_flag=True, help="Print a timeline instead of the live screen.")
 def demo(keep: bool, rate: float, plain: bool) -> int:
-    """Watch HAProxy follow a cluster: five servers come, one is killed, one leaves; under load."""
+    """Watch HAProxy follow a local cluster while it serves requests.
+
+    Five servers join. Then one server is killed, and another leaves gracefully.
+    """
     from lb.demo.runner import perform
 
     return perform(keep=keep, rate=rate, is_live=sys.stdout.isatty() and not plain)
+
+
+@documented("gossip-lb version")
+@cli.command(cls=SerfCommand)
+def version() -> None:
+    """Show the version of gossip-lb."""
+    _show_version()
 
 
 def _riders() -> "Riders":
@@ -138,9 +218,11 @@ def _riders() -> "Riders":
     return RIDERS
 
 
-for command in COMMANDS:
+sim = sim_commands(_riders, group=SerfGroup, command=SerfCommand)
+sim.help = "Simulate load balancers in a cluster with reproducible faults, and check which servers they use."
+document_sim(sim)
+for command in (*COMMANDS, completion, sim):
     cli.add_command(command)
-cli.add_command(sim_commands(_riders, group=SerfGroup, command=SerfCommand))
 
 
 def _print_config(
@@ -149,7 +231,7 @@ def _print_config(
     config_files: Sequence[Path],
     lb_config_file: Path | None,
 ) -> int:
-    """Print both parts; each can be used as a file."""
+    """Print the agent's and the load balancer's settings. Each part is a valid configuration file."""
     from gossip.agent.config.printed import explain_agent
     from gossip.settings.dump import explain
     from lb.config_loader import conflict_warnings, explained_agent_config, explained_lb_config
@@ -164,7 +246,7 @@ def _print_config(
 
 
 def _split(flags: dict[str, object]) -> tuple[dict[str, object], dict[str, object]]:
-    """Sort flags into those of the agent and those of the load balancer."""
+    """Split the flags into the agent's flags and the load balancer's flags."""
     from lb.config import LbConfig
 
     lb_keys = set(LbConfig.__struct_fields__)
@@ -175,7 +257,7 @@ def _split(flags: dict[str, object]) -> tuple[dict[str, object], dict[str, objec
 
 
 def main(args: Sequence[str] | None = None) -> int:
-    """Run the command line of this process, or `args` as `run` does, and return its exit code."""
+    """Run `args`, or this process's command line if `args` is None, and return the exit code."""
     return run_process(cli, PROGRAM) if args is None else run(args)
 
 

@@ -1,6 +1,7 @@
-"""The command ``gossip`` and its sub-commands.
+"""The ``gossip`` command and its table of subcommands.
 
-They are imported when they are called: `gossip members` must not pay for importing an agent.
+A subcommand is imported only when it is called, so that `gossip members` does not spend time importing the
+agent.
 """
 
 from importlib import import_module
@@ -9,62 +10,92 @@ import click
 
 from gossip.cli.commands.version import show_version
 from gossip.cli.go_flags import SerfGroup
+from gossip.cli.help import CommandTable, documented
 from gossip.cli.program import MISUSED, version_option
 
-COMMANDS = {
-    "agent": "gossip.cli.commands.agent",
-    "completion": "gossip.cli.commands.completion",
-    "deploy": "gossip.cli.commands.deploy",
-    "doctor": "gossip.cli.commands.doctor",
-    "drain": "gossip.cli.commands.deploy",
-    "event": "gossip.cli.commands.event",
-    "explain": "gossip.cli.commands.explain",
-    "force-leave": "gossip.cli.commands.force_leave",
-    "info": "gossip.cli.commands.info",
-    "join": "gossip.cli.commands.join",
-    "keygen": "gossip.cli.commands.keygen",
-    "keys": "gossip.cli.commands.keys",
-    "leave": "gossip.cli.commands.leave",
-    "members": "gossip.cli.commands.members",
-    "monitor": "gossip.cli.commands.monitor",
-    "query": "gossip.cli.commands.query",
-    "reachability": "gossip.cli.commands.reachability",
-    "record": "gossip.cli.commands.record",
-    "rtt": "gossip.cli.commands.rtt",
-    "sim": "gossip.cli.commands.sim",
-    "tags": "gossip.cli.commands.tags",
-    "top": "gossip.cli.commands.top",
-    "undrain": "gossip.cli.commands.deploy",
-    "version": "gossip.cli.commands.version",
+COMMAND_TABLE: CommandTable = {
+    "Run": {
+        "agent": "Run the agent on this host",
+        "join": "Join a cluster",
+        "leave": "Leave the cluster and stop the agent",
+    },
+    "Deploy": {
+        "deploy": "Drain this host, run a command, and undrain",
+        "drain": "Stop traffic to this host",
+        "undrain": "Resume traffic to this host",
+    },
+    "Inspect": {
+        "members": "List the cluster members",
+        "top": "Watch the cluster live",
+        "info": "Show the agent's state and counters",
+        "monitor": "Follow the agent's log and events",
+    },
+    "Troubleshoot": {
+        "doctor": "Check for network and configuration problems",
+        "explain": "Show why a member was suspected or failed",
+        "reachability": "Check that every live member responds",
+        "rtt": "Estimate the round-trip time between two members",
+        "record": "Save and read an agent's recordings",
+    },
+    "Manage": {
+        "tags": "Change the agent's tags",
+        "force-leave": "Mark a failed member as having left",
+        "keygen": "Generate an encryption key",
+        "keys": "List or rotate the encryption keys",
+        "event": "Send a user event to all members",
+        "query": "Send a query and show the responses",
+    },
+    "Tools": {
+        "sim": "Simulate a cluster with faults",
+        "completion": "Print a shell completion script",
+        "version": "Show the program and protocol versions",
+    },
 }
-"""The module of each sub-command; the function in it has the command's name."""
+_SHARED_MODULES = {"drain": "deploy", "undrain": "deploy"}
+
+COMMANDS = {
+    name: f"{__name__}.{_SHARED_MODULES.get(name, name).replace('-', '_')}"
+    for name in sorted(name for rows in COMMAND_TABLE.values() for name in rows)
+}
+"""The module of each subcommand. The module defines a function with the command's name."""
 
 
 class LazyGroup(SerfGroup):
-    """The top-level command; imports each sub-command when it is needed."""
+    """The top-level command, which imports a subcommand only when it is needed."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """Return the names of the sub-commands."""
+        """Return the names of the subcommands."""
         return list(COMMANDS)
 
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """Import and return a sub-command, None if it does not exist."""
-        if cmd_name not in COMMANDS:
+    def load_command(self, name: str) -> click.Command | None:
+        """Import and return the subcommand `name`, or return None if it does not exist."""
+        if name not in COMMANDS:
             return None
-        command = getattr(import_module(COMMANDS[cmd_name]), cmd_name.replace("-", "_"))
+        command = getattr(import_module(COMMANDS[name]), name.replace("-", "_"))
         assert isinstance(command, click.Command)
         return command
 
 
+@documented(
+    "gossip agent --retry-join 10.0.0.1 --service shop=8001",
+    "gossip members",
+    "gossip deploy -- systemctl restart shop",
+    commands=COMMAND_TABLE,
+)
 @click.group(
     cls=LazyGroup, invoke_without_command=True, context_settings={"help_option_names": ["-h", "--help"]}
 )
 @version_option(show_version)
 @click.pass_context
 def cli(ctx: click.Context) -> None:
-    """Run and ask membership agents that speak Serf's protocols.
+    """Run and control the agent that advertises this host's services to a cluster.
 
-    Flags may be written as Serf writes them, with one dash.
+    'gossip drain' runs on the host that you want to drain. It waits for requests to finish, and lasts until
+    'gossip undrain' or until the agent restarts. 'gossip-lb drain NAME' runs on a load balancer, does not
+    wait, and survives restarts. Each is undone only by the 'undrain' of the same program.
+
+    The agent speaks Serf's protocols, and flags may be written with one dash as in Serf. Run 'gossip COMMAND
+    --help' for the details of a command.
     """
     if ctx.invoked_subcommand is None:
         click.echo(ctx.get_help(), err=True)

@@ -1,15 +1,18 @@
-"""``gossip agent``: its flags are the settings of an agent (docs/protocol 8.1)."""
+"""``gossip agent``: run an agent. The flags are the agent's settings (docs/protocol 8.1)."""
 
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 import click
 
+from gossip.cli.agent_help import CLUSTER_OPTIONS, OTHER_AGENT_OPTIONS
+from gossip.cli.help import documented
 from gossip.cli.settings_flags import (
     SettingsCommand,
     config_files_option,
     print_config_option,
     setting_flags,
+    variables_without_flag,
 )
 
 
@@ -17,6 +20,12 @@ def _flags() -> Iterable[click.Parameter]:
     from gossip.agent.config.settings import AgentConfig
 
     return setting_flags(AgentConfig)
+
+
+def _without_flag() -> Iterable[str]:
+    from gossip.agent.config.settings import AgentConfig
+
+    return variables_without_flag(AgentConfig)
 
 
 def _print_config(flags: Mapping[str, object], config_files: tuple[Path, ...]) -> int:
@@ -28,13 +37,26 @@ def _print_config(flags: Mapping[str, object], config_files: tuple[Path, ...]) -
     return 0
 
 
-@click.command(cls=SettingsCommand, settings=_flags)
+@documented(
+    "# Join a cluster and advertise the service shop on port 8001",
+    "gossip agent --retry-join 10.0.0.1 --service shop=8001",
+    "# Advertise labelled Docker containers, with encryption",
+    "gossip agent --retry-join 10.0.0.1 --docker --encrypt-file gossip.key",
+    exit_codes={
+        0: "The agent left the cluster.",
+        1: "The agent failed, or stopped without leaving the cluster.",
+    },
+    option_groups={**CLUSTER_OPTIONS, **OTHER_AGENT_OPTIONS},
+)
+@click.command(cls=SettingsCommand, settings=_flags, without_flag=_without_flag)
 @config_files_option
 @print_config_option
 def agent(*, config_files: tuple[Path, ...], print_config: bool, **flags: object) -> int:
-    """Run an agent until it is told to leave (SIGINT, SIGTERM, 'gossip leave').
+    """Run the agent until SIGINT, SIGTERM or 'gossip leave' stops it.
 
-    Every flag may also be set as GOSSIP_<KEY> in the environment or as a key in a configuration file.
+    Each setting can also be given as the environment variable shown, or in a configuration file. Its key in a
+    file is the variable's name in lower case, without the prefix. Flags override variables, and variables
+    override files.
     """
     if print_config:
         return _print_config(flags, config_files)

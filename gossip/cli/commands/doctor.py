@@ -1,8 +1,9 @@
-"""``gossip doctor``: faults between an agent and its peers, and their remedies."""
+"""``gossip doctor``: report faults between an agent and its peers, and how to fix them."""
 
 import click
 
 from gossip.cli.go_flags import SerfCommand
+from gossip.cli.help import documented
 from gossip.cli.output import format_option, show_json
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.escape import printable
@@ -11,15 +12,19 @@ from gossip.ipc.doctor_bodies import Diagnosis, DoctorFinding
 HEALTHY, HAS_FINDINGS = 0, 1
 
 
+@documented(
+    "gossip doctor",
+    exit_codes={0: "No problem was found.", 1: "A problem was found, or the agent cannot be reached."},
+)
 @click.command(cls=SerfCommand)
 @format_option
 @agent_options
 def doctor(output_format: str, rpc_addr: str, rpc_auth: str) -> int:
-    """Let the agent look for faults in its surroundings: one line for each, with the remedy.
+    """Check for network and configuration problems, and suggest a fix for each.
 
-    It pings its peers over UDP, with short and with full datagrams, and over TCP, and tells what it has seen
-    in the last ten minutes: keys that do not match, names used twice, a stalled process. Takes a few seconds
-    if something is wrong. The exit code is 1 if there is any finding.
+    The agent pings its peers with small and full-size UDP datagrams, and over TCP. It also reports what it
+    has noticed in the last ten minutes, such as mismatched keys, duplicate names or a stalled process. The
+    check takes a few seconds if something is wrong.
     """
     unsupported = "cannot examine itself: it is Serf's, or an older gossip agent"
     with connected(rpc_addr, rpc_auth, doing="examining the agent", unsupported=unsupported) as client:

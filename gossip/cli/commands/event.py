@@ -3,10 +3,12 @@
 import click
 
 from gossip.cli.go_flags import SerfCommand
+from gossip.cli.help import documented
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.escape import printable
 
 
+@documented("gossip event flush-cache products")
 @click.command(cls=SerfCommand)
 @click.argument("name")
 @click.argument("payload", default="")
@@ -14,11 +16,11 @@ from gossip.escape import printable
     "--coalesce/--no-coalesce",
     default=True,
     show_default=True,
-    help="Whether members may deliver only the newest of several events with this name.",
+    help="Let members skip all but the newest of several events with this name.",
 )
 @agent_options
 def event(*, name: str, payload: str, coalesce: bool, rpc_addr: str, rpc_auth: str) -> None:
-    """Send the user event NAME, with PAYLOAD, to every member."""
+    """Send the user event NAME, with an optional PAYLOAD, to every member."""
     with connected(rpc_addr, rpc_auth, doing="sending event") as client:
         client.send_event(name, payload.encode("utf-8", "surrogateescape"), coalesce=coalesce)
     click.echo(f"Event '{printable(name)}' dispatched! Coalescing enabled: {str(coalesce).lower()}")

@@ -3,20 +3,27 @@
 import click
 
 from gossip.cli.go_flags import SerfCommand
+from gossip.cli.help import documented
 from gossip.cli.output import format_option, show_json
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.errors import CommandFailedError
 from gossip.escape import one_line, printable
 
 
+@documented(
+    "gossip explain web-3",
+    "gossip explain web-3 --rpc-addr 10.0.0.2:7373",
+    exit_codes={1: "No member has this name, or the agent cannot be queried."},
+)
 @click.command(cls=SerfCommand)
 @click.argument("name")
 @format_option
 @agent_options
 def explain(name: str, output_format: str, rpc_addr: str, rpc_auth: str) -> None:
-    """Tell why the member NAME was suspected, failed or came back, and who said so.
+    """Show why the member NAME was suspected, failed or recovered, and who reported it.
 
-    The agent tells what it saw itself and what it was told; another agent may have seen it otherwise.
+    The output is the view of one agent: what it observed, and what other members told it. Another agent may
+    have seen different events.
     """
     from gossip.cli.explain_format import as_json, tell
 

@@ -1,19 +1,21 @@
-"""``gossip force-leave``: declare a failed member to have left (docs/protocol 8.4)."""
+"""``gossip force-leave``: mark a failed member as having left (docs/protocol 8.4)."""
 
 import click
 
 from gossip.cli.go_flags import SerfCommand
+from gossip.cli.help import documented
 from gossip.cli.rpc_options import agent_options, connected
 
 
+@documented("gossip force-leave --prune web-3")
 @click.command("force-leave", cls=SerfCommand)
 @click.argument("node", metavar="NODE")
-@click.option("--prune", is_flag=True, help="Remove the member from the list as well.")
+@click.option("--prune", is_flag=True, help="Also remove the member from the member list.")
 @agent_options
 def force_leave(node: str, prune: bool, rpc_addr: str, rpc_auth: str) -> None:
-    """Declare the failed member NODE to have left for good.
+    """Mark the failed member NODE as having left the cluster.
 
-    A member that is still alive will come back by itself.
+    Use this for a host that is gone for good. A member that is still alive rejoins by itself.
     """
     with connected(rpc_addr, rpc_auth, doing="force leaving") as client:
         client.force_leave(node, prune=prune)

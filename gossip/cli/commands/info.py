@@ -1,13 +1,15 @@
-"""``gossip info``: an agent's counters and facts about itself (docs/protocol 6.5, 8.4)."""
+"""``gossip info``: show an agent's state and counters (docs/protocol 6.5, 8.4)."""
 
 import click
 
 from gossip.cli.go_flags import SerfCommand
+from gossip.cli.help import documented
 from gossip.cli.output import format_option, show_json
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.escape import printable
 
 
+@documented("gossip info --format json")
 @click.command(cls=SerfCommand)
 @format_option
 @agent_options

@@ -3,6 +3,7 @@
 import click
 
 from gossip.cli.go_flags import SerfCommand
+from gossip.cli.help import documented
 from gossip.cli.output import columns
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.errors import CommandFailedError
@@ -11,18 +12,27 @@ from gossip.ipc.client import KeyChangeError
 from gossip.ipc.protocol import Command
 from gossip.ipc.query_bodies import KeyReport
 
-WORDS = {
+PROGRESS_TEXTS = {
     Command.INSTALL_KEY: ("Installing key", "installed key"),
     Command.USE_KEY: ("Changing primary key", "changed primary key"),
     Command.REMOVE_KEY: ("Removing key", "removed key"),
 }
 
 
+@documented(
+    'gossip keys --install "$NEW_KEY"',
+    'gossip keys --use "$NEW_KEY"',
+    'gossip keys --remove "$OLD_KEY"',
+    "gossip keys --list",
+    exit_codes={1: "The agent cannot be reached, or a member failed or did not respond."},
+)
 @click.command(cls=SerfCommand)
 @click.option("--list", "is_list", is_flag=True, help="List each key and how many members have it.")
 @click.option("--install", metavar="KEY", help="Install a key on all members (base64).")
-@click.option("--use", metavar="KEY", help="Make an installed key the one that all members encrypt with.")
-@click.option("--remove", metavar="KEY", help="Remove a key from all members; never the one in use.")
+@click.option("--use", metavar="KEY", help="Make all members encrypt with this installed key.")
+@click.option(
+    "--remove", metavar="KEY", help="Remove a key from all members. The key in use cannot be removed."
+)
 @agent_options
 def keys(
     *,
@@ -33,7 +43,10 @@ def keys(
     rpc_addr: str,
     rpc_auth: str,
 ) -> None:
-    """Rotate the keys: install the new one, use it, remove the old one."""
+    """List or change the encryption keys of all members.
+
+    To rotate a key, install the new key, use it, and then remove the old key.
+    """
     given = {Command.INSTALL_KEY: install, Command.USE_KEY: use, Command.REMOVE_KEY: remove}
     changes = [(command, key) for command, key in given.items() if key is not None]
     context = click.get_current_context()
@@ -54,7 +67,7 @@ def _list_keys(rpc_addr: str, rpc_auth: str) -> None:
             report, failure = client.change_key(Command.LIST_KEYS), ""
         except KeyChangeError as error:
             report, failure = error.report, str(error)
-    _complain(report)
+    _show_messages(report)
     if failure:
         raise CommandFailedError(f"Failed to gather member keys: {one_line(failure)}")
     click.echo("==> Keys gathered, listing cluster keys...\n")
@@ -64,22 +77,22 @@ def _list_keys(rpc_addr: str, rpc_auth: str) -> None:
 
 
 def _change_key(command: Command, key: str, rpc_addr: str, rpc_auth: str) -> None:
-    doing, done = WORDS[command]
+    doing, done = PROGRESS_TEXTS[command]
     with connected(rpc_addr, rpc_auth, doing=doing[:1].lower() + doing[1:]) as client:
         click.echo(f"==> {doing} on all members...")
         try:
             report = client.change_key(command, key)
         except KeyChangeError as error:
-            _complain(error.report)
+            _show_messages(error.report)
             raise CommandFailedError(
                 f"Error {doing[:1].lower()}{doing[1:]}: {one_line(str(error))}"
             ) from None
-    _complain(report)
+    _show_messages(report)
     click.echo(f"==> Successfully {done}!")
 
 
-def _complain(report: KeyReport) -> None:
-    """Show the members' messages: reasons for failures, or warnings."""
+def _show_messages(report: KeyReport) -> None:
+    """Print the members' error messages and warnings."""
     if report.messages:
-        word = "failed:" if report.num_err else "note:"
-        click.echo(columns([(word, name, text) for name, text in sorted(report.messages.items())]) + "\n")
+        label = "failed:" if report.num_err else "note:"
+        click.echo(columns([(label, name, text) for name, text in sorted(report.messages.items())]) + "\n")

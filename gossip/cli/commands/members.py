@@ -1,10 +1,11 @@
-"""``gossip members``: the member table (docs/protocol 8.4)."""
+"""``gossip members``: list the cluster members (docs/protocol 8.4)."""
 
 from collections.abc import Mapping, Sequence
 
 import click
 
 from gossip.cli.go_flags import SerfCommand
+from gossip.cli.help import documented
 from gossip.cli.output import columns, format_option, show_json, show_table, wants_table
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.cli.tag_options import parse_tags
@@ -16,21 +17,20 @@ DETAILED_TITLES = (*TITLES, "PROTOCOL", "RANGE")
 STATUS_COLUMN = 2
 
 
+@documented("gossip members", "gossip members --status failed", "gossip members --tag role=lb --format json")
 @click.command(cls=SerfCommand)
 @click.option("--detailed", is_flag=True, help="Also show protocol versions (text only).")
 @format_option
-@click.option(
-    "--name", metavar="REGEXP", default="", help="Only members with this name (the whole value must match)."
-)
+@click.option("--name", metavar="REGEXP", default="", help="Only members with this name.")
 @click.option("--role", metavar="REGEXP", default="", help="Deprecated: use --tag role=REGEXP.")
 @click.option(
     "--status",
     metavar="REGEXP",
     default="",
-    help="Only members with this status (the whole value must match).",
+    help="Only members with this status.",
 )
-@click.option("--tag", metavar="KEY=REGEXP", multiple=True, help="Only members with this tag; repeatable.")
-@click.option("--watch", is_flag=True, help="Show them live; keys sort, filter and scroll.")
+@click.option("--tag", metavar="KEY=REGEXP", multiple=True, help="Only members with this tag. Repeatable.")
+@click.option("--watch", is_flag=True, help="Show a live list that you can sort, filter and scroll.")
 @agent_options
 def members(
     *,
@@ -44,14 +44,17 @@ def members(
     rpc_addr: str,
     rpc_auth: str,
 ) -> None:
-    """List the members of the cluster: name, address, status, tags."""
+    """List the cluster members with their addresses, statuses and tags.
+
+    A REGEXP must match the whole value.
+    """
     wanted = parse_tags(tag)
     if role:
         click.echo("Deprecation warning: '--role' has been replaced with '--tag role=REGEXP'", err=True)
-        wanted["role"] = role  # as in Serf, it is stronger than --tag
+        wanted["role"] = role  # as in Serf, --role overrides --tag
     with connected(rpc_addr, rpc_auth, doing="retrieving members") as client:
         if watch:
-            from gossip.cli.tui.watch import watch_members  # rarely wanted
+            from gossip.cli.tui.watch import watch_members  # imported late: rarely needed
 
             if watch_members(lambda: client.members_filtered(name=name, status=status, tags=wanted)):
                 return
@@ -64,7 +67,7 @@ def members(
 
 
 def members_json(rows: Sequence[Member]) -> list[dict[str, object]] | None:
-    """Return the members in the form of Serf's JSON."""
+    """Return the members as in Serf's JSON, where an empty list is null."""
     return [_as_json(member) for member in rows] or None
 
 
@@ -103,7 +106,7 @@ def _detailed_row(member: Member) -> tuple[str, ...]:
 
 
 def _as_json(member: Member) -> dict[str, object]:
-    """Return Serf's object; we add `host`, the address without the port."""
+    """Return Serf's JSON object for a member, plus `host`: the address without the port."""
     return {
         "name": member.name,
         "addr": _address(member),

@@ -1,9 +1,10 @@
-"""``gossip monitor``: an agent's log lines and events as they arrive (docs/protocol 6.4, 8.4)."""
+"""``gossip monitor``: follow an agent's log lines and events (docs/protocol 6.4, 8.4)."""
 
 import click
 
 from gossip.cli.go_flags import SerfCommand
 from gossip.cli.go_syntax import go_syntax
+from gossip.cli.help import documented
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.errors import CommandFailedError, GossipError
 from gossip.escape import one_line, printable
@@ -11,6 +12,10 @@ from gossip.ipc.bodies import LogLine, Record, StreamEvent
 from gossip.ipc.client import Client
 
 
+@documented(
+    "gossip monitor --log-level debug",
+    exit_codes={0: "Stopped with Ctrl-C.", 1: "The agent cannot be reached, or closed the connection."},
+)
 @click.command(cls=SerfCommand)
 @click.option(
     "--log-level",
@@ -21,7 +26,7 @@ from gossip.ipc.client import Client
 )
 @agent_options
 def monitor(log_level: str, rpc_addr: str, rpc_auth: str) -> None:
-    """Show the agent's latest log lines, then lines and events as they come, until interrupted."""
+    """Show the agent's recent log lines, then follow its log and events until Ctrl-C."""
     with connected(rpc_addr, rpc_auth, doing="starting monitor") as client:
         subscriptions = [client.stream("*"), client.monitor(log_level)]
         try:
@@ -46,7 +51,7 @@ def _show(record: Record) -> None:
 
 
 def _stop(client: Client, subscriptions: list[int]) -> None:
-    """End the subscriptions, latest first; the connection ends anyway, so this may fail."""
+    """Cancel the subscriptions, newest first. Errors are ignored because the connection is about to close."""
     try:
         for subscription in reversed(subscriptions):
             client.stop(subscription)

@@ -1,10 +1,11 @@
-"""``gossip query``: query the members, and show their acks and answers (docs/protocol 8.4)."""
+"""``gossip query``: send a query, and show the acks and responses (docs/protocol 8.4)."""
 
 from collections.abc import Sequence
 
 import click
 
 from gossip.cli.go_flags import SerfCommand
+from gossip.cli.help import documented
 from gossip.cli.output import format_option, show_json
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.cli.tag_options import parse_tags
@@ -13,22 +14,23 @@ from gossip.ipc.query_bodies import SendQuery
 from gossip.settings.duration import parse_duration
 
 
+@documented("gossip query uptime --tag role=web --timeout 5s")
 @click.command(cls=SerfCommand)
 @click.argument("name")
 @click.argument("payload", default="")
 @format_option
-@click.option("--node", "nodes", metavar="NAME", multiple=True, help="Ask only this member; repeatable.")
+@click.option("--node", "nodes", metavar="NAME", multiple=True, help="Query only this member. Repeatable.")
 @click.option(
-    "--tag", metavar="KEY=REGEXP", multiple=True, help="Ask only members with this tag; repeatable."
+    "--tag", metavar="KEY=REGEXP", multiple=True, help="Query only members with this tag. Repeatable."
 )
-@click.option("--timeout", metavar="DURATION", help="How long to wait.  [default: by the cluster's size]")
-@click.option("--no-ack", is_flag=True, help="Do not ask for acknowledgements.")
+@click.option("--timeout", metavar="DURATION", help="Time to wait.  [default: depends on the cluster size]")
+@click.option("--no-ack", is_flag=True, help="Do not request acknowledgements.")
 @click.option(
     "--relay-factor",
     type=click.IntRange(0, 255),
     default=0,
     show_default=True,
-    help="Repeat each answer through this many other members.",
+    help="Also relay each response through this many other members.",
 )
 @agent_options
 def query(
@@ -44,7 +46,10 @@ def query(
     rpc_addr: str,
     rpc_auth: str,
 ) -> None:
-    """Send the query NAME, with PAYLOAD, and show the answers until its time is over."""
+    """Send the query NAME, with an optional PAYLOAD, and show the responses until it times out.
+
+    Members respond through their event handlers (see 'gossip agent --event-handler').
+    """
     request = SendQuery(
         name,
         payload.encode("utf-8", "surrogateescape"),
@@ -66,9 +71,9 @@ def query(
                 acks.append(record.origin)
                 line = f"Ack from '{printable(record.origin)}'"
             else:
-                answer = record.payload.decode("utf-8", "surrogateescape")
-                responses[record.origin] = answer
-                line = f"Response from '{printable(record.origin)}': {_shown(answer)}"
+                response = record.payload.decode("utf-8", "surrogateescape")
+                responses[record.origin] = response
+                line = f"Response from '{printable(record.origin)}': {_format_response(response)}"
             if is_text:
                 click.echo(line)
     if not is_text:
@@ -86,6 +91,6 @@ def _nanoseconds(timeout: str) -> int:
         raise click.UsageError(f"--timeout: {error}", click.get_current_context()) from None
 
 
-def _shown(answer: str) -> str:
-    """Return an answer without its last newline; other line breaks stay."""
-    return "\n".join(map(printable, answer.removesuffix("\n").split("\n")))
+def _format_response(response: str) -> str:
+    """Return a response without its final newline, escaped except for its other line breaks."""
+    return "\n".join(map(printable, response.removesuffix("\n").split("\n")))

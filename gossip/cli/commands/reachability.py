@@ -1,6 +1,6 @@
-"""``gossip reachability``: does a query reach all live members, and do the acks return? (docs/protocol 8.4).
+"""``gossip reachability``: check that every live member acknowledges a query (docs/protocol 8.4).
 
-All texts are Serf's: scripts look for them.
+The output is the same as Serf's, because scripts match it.
 """
 
 import time
@@ -8,6 +8,7 @@ import time
 import click
 
 from gossip.cli.go_flags import SerfCommand
+from gossip.cli.help import documented
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.escape import printable
 from gossip.ipc.query_bodies import SendQuery
@@ -28,38 +29,45 @@ Troubleshooting tips:
 * Verify networking equipment is functional"""
 
 
+@documented(
+    "gossip reachability --verbose",
+    exit_codes={
+        0: "Every live member responded exactly once.",
+        1: "Acks were missing, unexpected or duplicated, or the agent cannot be reached.",
+    },
+)
 @click.command(cls=SerfCommand)
 @click.option("--verbose", is_flag=True, help="Show each ack as it arrives.")
 @agent_options
 def reachability(*, verbose: bool, rpc_addr: str, rpc_auth: str) -> int:
-    """Send a ping query to all members and compare the acks with the live members."""
+    """Send a query to all members, and check that every live member acknowledges it."""
     with connected(rpc_addr, rpc_auth, doing="testing reachability") as client:
         members = client.members()
         live = {member.name for member in members if member.status == "alive"}
         click.echo(f"Total members: {len(members)}, live members: {len(live)}")
         click.echo("Starting reachability test...")
         last = start = time.monotonic()
-        heard: set[str] = set()
+        acked: set[str] = set()
         acks = 0
         for record in client.query(SendQuery("_serf_ping")):
             if record.type != "ack":
                 continue
             if verbose:
                 click.echo(f"\tAck from '{printable(record.origin)}'")
-            if record.origin in heard:
+            if record.origin in acked:
                 click.echo(f"Duplicate response from '{printable(record.origin)}'")
-            heard.add(record.origin)
+            acked.add(record.origin)
             acks += 1
             last = time.monotonic()
     if verbose:
         total = time.monotonic() - start
         click.echo(f"Query time: {total:.2f} sec, time to last response: {last - start:.2f} sec")
-    return _judge(live, heard, acks)
+    return _report(live, acked, acks)
 
 
-def _judge(live: set[str], heard: set[str], acks: int) -> int:
-    """Print what the number of acks and the members `heard` from mean; return the exit code."""
-    has_duplicates = len(heard) < acks
+def _report(live: set[str], acked: set[str], acks: int) -> int:
+    """Compare the members that acknowledged with the live members, print the result, and return the code."""
+    has_duplicates = len(acked) < acks
     if has_duplicates:
         click.echo(DUPLICATE_RESPONSES)
     if acks == len(live):
@@ -67,10 +75,10 @@ def _judge(live: set[str], heard: set[str], acks: int) -> int:
         return int(has_duplicates)
     if acks > len(live):
         click.echo("Received more acks than live nodes! Acks from non-live nodes:")
-        names, meaning = heard - live, TOO_MANY_ACKS
+        names, meaning = acked - live, TOO_MANY_ACKS
     else:
         click.echo("Received less acks than live nodes! Missing acks from:")
-        names, meaning = live - heard, TOO_FEW_ACKS
+        names, meaning = live - acked, TOO_FEW_ACKS
     for name in sorted(names):
         click.echo(f"\t{printable(name)}")
     click.echo(meaning)

@@ -1,11 +1,12 @@
-"""``gossip record``: get an agent's flight recording, and read recordings of any earlier version."""
+"""``gossip record``: save an agent's recording, and read recordings from any earlier version."""
 
 from pathlib import Path
 
 import click
 
 from gossip.cli.finite_range import FiniteRange
-from gossip.cli.go_flags import SerfCommand
+from gossip.cli.go_flags import SerfCommand, SerfGroup
+from gossip.cli.help import documented
 from gossip.cli.output import format_option, show_json
 from gossip.cli.output_file import OutputFile
 from gossip.errors import CommandFailedError, ConfigError, os_reason
@@ -14,15 +15,28 @@ from gossip.escape import one_line, printable
 DUMP_PATH = "/v1/record/dump"
 
 
-class RecordGroup(SerfCommand, click.Group):
-    """The sub-commands, with flags in both spellings."""
+SUMMARIES = {
+    "dump": "Save the agent's recording to a file",
+    "show": "List the inputs and member events in a recording",
+    "members": "List the members in a recording",
+    "explain": "Show why a member failed in a recording",
+}
 
 
-@click.group(cls=RecordGroup, no_args_is_help=False)
+@documented(
+    "gossip record dump --control /run/gossip/control web-1.rec",
+    "gossip record show web-1.rec",
+    commands={"": SUMMARIES},
+)
+@click.group(cls=SerfGroup, no_args_is_help=False)
 def record() -> None:
-    """Get the recording of an agent that runs with --record, and read recordings of any earlier version."""
+    """Save and read the recordings of an agent that runs with --record.
+
+    Recordings from earlier versions can be read too.
+    """
 
 
+@documented("gossip record dump --control /run/gossip/control web-1.rec")
 @record.command(cls=SerfCommand)
 @click.argument("file", type=OutputFile(), required=False)
 @click.option(
@@ -33,9 +47,10 @@ def record() -> None:
     help="The agent's control socket, as given to the agent with --control.",
 )
 def dump(*, file: Path | None, control: str | None) -> None:
-    """Write what the agent remembers to FILE, for 'gossip sim replay-recording'.
+    """Save the agent's recording to FILE.
 
-    Without FILE the name is made of the node's name and the time. A file that is there already is replaced.
+    Read the file with the other 'gossip record' commands or with 'gossip sim replay-recording'. The default
+    file name consists of the agent's name and the time. An existing file is overwritten.
     """
     from gossip.cli.control_client import ask_control
     from gossip.recording.framing import RecordingError
@@ -73,12 +88,13 @@ until_option = click.option(
 )
 
 
+@documented("gossip record show web-1.rec --member web-3")
 @record.command(cls=SerfCommand)
 @file_argument
 @until_option
-@click.option("--member", metavar="NAME", help="Only what happened to this member, and what led to it.")
+@click.option("--member", metavar="NAME", help="Show only this member's events and their causes.")
 def show(*, file: Path, until: float | None, member: str | None) -> None:
-    """List the inputs in FILE, and what happened to members."""
+    """List the inputs in the recording FILE, and the member events that they caused."""
     from gossip.cli.record_format import Narrator, headline, reading
 
     with reading(file) as recording:
@@ -88,13 +104,14 @@ def show(*, file: Path, until: float | None, member: str | None) -> None:
             narrator.show(step)
 
 
+@documented("gossip record members web-1.rec --until 30")
 @record.command(cls=SerfCommand)
 @file_argument
-@click.option("--start", is_flag=True, help="The table before the first input.")
+@click.option("--start", is_flag=True, help="Show the members at the start of the recording.")
 @until_option
 @format_option
 def members(*, file: Path, start: bool, until: float | None, output_format: str) -> None:
-    """Show the member table at the end of FILE."""
+    """List the members at the end of the recording FILE."""
     from gossip.cli.commands.members import members_json, show_members
     from gossip.cli.record_format import reading, rows_of
     from gossip.recording.events import apply_events
@@ -110,12 +127,15 @@ def members(*, file: Path, start: bool, until: float | None, output_format: str)
         show_members(rows)
 
 
+@documented(
+    "gossip record explain web-1.rec web-3", exit_codes={1: "The recording has no member with this name."}
+)
 @record.command(cls=SerfCommand)
 @file_argument
 @click.argument("name")
 @format_option
 def explain(*, file: Path, name: str, output_format: str) -> None:
-    """Tell why the member NAME was suspected, failed or came back, as 'gossip explain' does."""
+    """Show why the member NAME was suspected, failed or recovered in the recording FILE."""
     from gossip.cli.explain_format import as_json, tell
     from gossip.cli.record_format import case_of, reading
 

@@ -14,6 +14,7 @@ import click
 
 from gossip.cli.finite_range import FiniteRange
 from gossip.cli.go_flags import SerfCommand
+from gossip.cli.help import documented
 from gossip.cli.output import format_option, show_json
 from gossip.errors import CommandFailedError
 from gossip.escape import one_line
@@ -27,6 +28,10 @@ SHOWN_DIFFERENCES = 5
 """The first difference matters most; the others usually follow from it."""
 
 
+@documented(
+    "gossip sim replay-recording web-1.rec --trace",
+    exit_codes={1: "The replay differs from the recording, or cannot be run."},
+)
 @click.command(cls=SerfCommand)
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
 @click.option(
@@ -35,10 +40,10 @@ SHOWN_DIFFERENCES = 5
 @click.option("--trace", is_flag=True, help="Print every input and its effects.")
 @format_option
 def replay_recording(*, file: Path, until: float | None, trace: bool, output_format: str) -> None:
-    """Replay a recording: the core must end in the agent's state.
+    """Replay the recording FILE, and check that it ends in the recorded state.
 
-    Prints the member table and the counters at the end. Fails if anything differs from the recording. This
-    may need the version that wrote it; 'gossip record show' reads recordings of all earlier versions.
+    Prints the members and the counters at the end. An exact replay may need the version of gossip that wrote
+    the file. 'gossip record show' reads recordings from all earlier versions.
     """
     from gossip.cli.record_format import Narrator, open_recording, rows_of
     from gossip.recording.framing import RecordingError, as_recording_error

@@ -1,23 +1,25 @@
-"""``gossip rtt``: the estimated round trip between two members (docs/protocol 5.9, 8.4)."""
+"""``gossip rtt``: estimate the round-trip time between two members (docs/protocol 5.9, 8.4)."""
 
 import click
 
 from gossip.cli.go_flags import SerfCommand
 from gossip.cli.go_syntax import go_syntax
+from gossip.cli.help import documented
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.errors import CommandFailedError
 from gossip.escape import printable
 from gossip.ipc.coordinate_bodies import FoundCoordinate
 
 
+@documented("gossip rtt web-1 web-2")
 @click.command(cls=SerfCommand)
 @click.argument("node", metavar="NODE1")
 @click.argument("other", metavar="[NODE2]", required=False)
 @agent_options
 def rtt(node: str, other: str | None, rpc_addr: str, rpc_auth: str) -> None:
-    """Estimate the round trip between two members, from their network coordinates.
+    """Estimate the round-trip time between two members from their network coordinates.
 
-    Without NODE2 it is the one between NODE1 and the agent that is asked.
+    NODE2 defaults to the agent that you query.
     """
     with connected(rpc_addr, rpc_auth, doing="getting coordinates") as client:
         nodes = (node, other or client.stats().get("agent", {}).get("name", ""))

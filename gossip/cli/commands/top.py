@@ -1,17 +1,20 @@
-"""``gossip top``: the cluster, live in a terminal."""
+"""``gossip top``: watch the cluster live in a terminal."""
 
 import click
 
 from gossip.cli.go_flags import SerfCommand
+from gossip.cli.help import documented
 from gossip.cli.rpc_options import agent_options, connected
 
 
+@documented("gossip top")
 @click.command(cls=SerfCommand)
 @agent_options
 def top(rpc_addr: str, rpc_auth: str) -> None:
-    """Watch the cluster: who is suspected by whom, since when, and whether all views agree.
+    """Watch the members, their suspicions, and whether all members agree.
 
-    Keys: s sorts, / filters, arrows scroll, q quits. Without a terminal it is shown once.
+    Press s to sort, / to filter, the arrow keys to scroll and q to quit. If the output is not a terminal, the
+    cluster is printed once.
     """
     from gossip.cli.tui.watch import watch
 

@@ -204,7 +204,7 @@ def test_every_command_has_help(command, capsys):
 def test_the_help_lists_all_commands(capsys):
     assert run(["--help"]) == 0
     out = capsys.readouterr().out
-    assert all(f"\n  {command} " in out for command in COMMANDS)
+    assert all(f"\n    {command} " in out for command in COMMANDS)
 
 
 @pytest.mark.parametrize(
@@ -459,7 +459,7 @@ def test_the_command_alone_lists_the_commands(capsys):
     assert out == ""
     assert err.startswith("Usage: gossip")
     for name in COMMANDS:
-        assert f"\n  {name} " in err
+        assert f"\n    {name} " in err
 
 
 def test_flags_of_an_agent_that_are_zero_or_false_reach_its_configuration(monkeypatch):

@@ -1,0 +1,99 @@
+"""The help of every command has a whole summary, valid examples and exit codes, and fits 80 columns."""
+
+import re
+import shlex
+
+import click
+import pytest
+
+from gossip.agent.config.settings import AgentConfig
+from gossip.cli.commands import cli as gossip
+from gossip.cli.settings_flags import OBSOLETE_SETTINGS
+from gossip.settings.setting import settings_of
+from lb.cli import cli as gossip_lb
+from lb.config import LbConfig
+from tests.compat.surface import every_command
+from tests.integration.cli.programs import PROGRAMS
+
+COMMANDS = dict([*every_command("gossip", gossip), *every_command("gossip-lb", gossip_lb)])
+WITHOUT_EXAMPLES = ("gossip deploy", "gossip drain", "gossip undrain")
+
+
+@pytest.fixture
+def help_of(capsys, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "80")
+
+    def read(path: str) -> str:
+        program, *words = path.split()
+        assert PROGRAMS[program].run([*words, "--help"]) == 0
+        return capsys.readouterr().out
+
+    return read
+
+
+@pytest.mark.parametrize("path", [path for path in COMMANDS if " " in path])
+def test_every_command_has_a_whole_summary_on_one_line(path, help_of):
+    parent, _, name = path.rpartition(" ")
+    summary = COMMANDS[path].short_help
+    assert summary
+    assert not summary.endswith(".")
+    assert re.search(rf"^ +{name} +{re.escape(summary)}$", help_of(parent), re.MULTILINE)
+
+
+@pytest.mark.parametrize(
+    "path",
+    [pytest.param(path, marks=pytest.mark.xfail) if path in WITHOUT_EXAMPLES else path for path in COMMANDS],
+)
+def test_every_command_has_an_example_and_exit_codes_within_80_columns(path, help_of):
+    text = help_of(path)
+    examples, _, exit_codes = text.partition("\nExamples:\n")[2].partition("\nExit codes:\n")
+    assert f"{path} " in examples.replace("\n", " ")
+    assert {"0", "1", "2"} <= set(re.findall(r"^  (\d+) ", exit_codes, re.MULTILINE))
+    assert [line for line in text.splitlines() if len(line) > 80] == []
+
+
+@pytest.mark.parametrize("path", COMMANDS)
+def test_examples_use_only_flags_that_exist(path):
+    for line in COMMANDS[path].examples:
+        words = shlex.split(line.replace("{program}", path.split()[0]), comments=True)
+        words = words[: words.index("--")] if "--" in words else words
+        if named := [each for each in COMMANDS if each.split() == words[: len(each.split())]]:
+            command = COMMANDS[max(named, key=len)]
+            params = command.get_params(click.Context(command))
+            known = {flag for param in params for flag in (*param.opts, *param.secondary_opts)}
+            assert {word for word in words if word.startswith("--")} <= known, line
+
+
+@pytest.mark.parametrize(
+    ("path", "kind", "prefix"),
+    [("gossip agent", AgentConfig, "GOSSIP_"), ("gossip-lb run", LbConfig, "GOSSIP_LB_")],
+)
+def test_help_names_the_variable_of_every_setting_that_has_an_effect(path, kind, prefix, help_of):
+    shown = set(re.findall(r"GOSSIP_[A-Z0-9_]+", help_of(path)))
+    for name, item in settings_of(kind).items():
+        is_expected = name not in OBSOLETE_SETTINGS and not item.setting.is_table
+        assert (prefix + name.upper() in shown) == is_expected, name
+
+
+@pytest.mark.parametrize("command", ["unmark", "stop-haproxy"])
+def test_irrelevant_flags_are_hidden_but_accepted(command, help_of, tmp_path):
+    text = help_of(f"gossip-lb {command}")
+    assert "--config-path" in text
+    assert "--listen" not in text
+    words = [command, f"--config-path={tmp_path}/haproxy.cfg", "--listen=127.0.0.1:80", "--join-wait=1s"]
+    assert PROGRAMS["gossip-lb"].run(words) == 1  # nothing to do; a rejected flag would give 2
+
+
+def test_balancer_has_version_and_completion(capsys, monkeypatch):
+    run = PROGRAMS["gossip-lb"].run
+    assert run(["version"]) == run(["--version"]) == 0
+    first, second = capsys.readouterr().out.splitlines()
+    assert first == second
+    assert run(["completion", "zsh"]) == 0
+    assert "_GOSSIP_LB_COMPLETE=zsh_complete gossip-lb" in capsys.readouterr().out
+    monkeypatch.setenv("_GOSSIP_LB_COMPLETE", "bash_complete")
+    monkeypatch.setenv("COMP_WORDS", "gossip-lb fre")
+    monkeypatch.setenv("COMP_CWORD", "1")
+    with pytest.raises(SystemExit):
+        run([])
+    assert capsys.readouterr().out == "plain,freeze\n"
