@@ -1,8 +1,9 @@
-"""An agent inside your own Trio program: it joins a cluster, and your code sees who comes and goes.
+"""Run an agent inside your own Trio program, and print membership changes.
 
     python examples/agent_in_your_program.py 127.0.0.21 [SEED …]
 
-Run it in two terminals, the second one with another address and the first one's as a seed. Ctrl-C leaves.
+Run it in two terminals. Give the second instance a different address, and the first instance's address as a
+seed. Press Ctrl-C to leave the cluster.
 """
 
 import signal
@@ -14,7 +15,7 @@ import gossip
 
 
 async def print_changes(agent: gossip.Agent) -> None:
-    """Print the present members, then every change."""
+    """Print the current members, then every change."""
     with agent.events() as events:
         async for event in events:
             match event:
@@ -26,13 +27,13 @@ async def print_changes(agent: gossip.Agent) -> None:
                     print(f"event {message.name}: {message.payload!r}", flush=True)
 
 
-async def main(*words: str) -> None:
+async def main(*args: str) -> None:
     """Take part in the cluster until the program is interrupted."""
-    address, *seeds = words or ("127.0.0.21",)
+    address, *seeds = args or ("127.0.0.21",)
     config = gossip.AgentConfig(
         node_name=f"app-{address}",
         bind=address,
-        rpc_addr="",  # this agent needs no port for the command line
+        rpc_addr="",  # no RPC port, because the gossip command is not used with this agent
         tags={"role": "app"},
         retry_join=tuple(seeds),
     )
@@ -40,7 +41,7 @@ async def main(*words: str) -> None:
         nursery.start_soon(print_changes, agent)
         with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
             await anext(signals)
-        nursery.cancel_scope.cancel()  # the end of the block leaves the cluster
+        nursery.cancel_scope.cancel()  # exiting the block leaves the cluster
 
 
 if __name__ == "__main__":

@@ -1,8 +1,9 @@
-"""nginx follows the cluster: each member with the tags role=backend and port=… is a server of `upstream web`.
+"""Keep nginx's `upstream web` in sync with the members that have the tags role=backend and port=PORT.
 
     python examples/nginx_upstreams.py /etc/nginx/upstreams.conf 10.0.0.5 [SEED …]
 
-Start it before nginx, `include` the file in `http`, and `proxy_pass http://web;`. Ctrl-C leaves the cluster.
+Start this program before nginx. In nginx.conf, `include` the file in the `http` block and use `proxy_pass
+http://web;`. Press Ctrl-C to leave the cluster.
 """
 
 import signal
@@ -17,7 +18,7 @@ import lb
 
 
 class Nginx:
-    """nginx, with its upstreams in a file of their own."""
+    """A `Balancer` that writes nginx's upstreams to a separate file."""
 
     def __init__(self, file: Path) -> None:
         self.file, self.plan, self.drained = file, lb.Plan(()), frozenset[lb.Server]()
@@ -25,7 +26,7 @@ class Nginx:
             file.write_text("upstream web { server 127.0.0.1:9 down; }\n")
 
     async def apply(self, plan: lb.Plan) -> None:
-        """Replace the file as a whole, and let nginx read it; open requests end normally."""
+        """Replace the file atomically and reload nginx. Requests in flight finish normally."""
         self.plan, text = plan, ""
         for backend in plan.backends:
             servers = [f"server {s.address}{' down' * (s in self.drained)};" for s in backend.servers]
@@ -41,13 +42,13 @@ class Nginx:
         await self.apply(self.plan)
 
     async def healths(self) -> Mapping[lb.Server, lb.Health]:
-        """Say that nginx has no checks of its own: the server of a failed member goes after a minute."""
+        """Report that nginx has no health checks. A failed member's server is then removed after a minute."""
         return dict.fromkeys(self.plan.servers, lb.Health.UNCHECKED)
 
 
-async def main(*words: str) -> None:
+async def main(*args: str) -> None:
     """Run until the program is interrupted."""
-    file, address, *seeds = words
+    file, address, *seeds = args
     config = gossip.AgentConfig(node_name=f"lb-{address}", bind=address, rpc_addr="", retry_join=tuple(seeds))
     async with gossip.open_agent(config) as agent, trio.open_nursery() as nursery:
         nursery.start_soon(lb.run_balancer, agent, Nginx(Path(file)))

@@ -1,7 +1,7 @@
-"""Keeps the servers of a load balancer in step with the members of a gossip cluster.
+"""Keeps a load balancer's servers in sync with the members of a gossip cluster.
 
-`run_balancer` does so for any `Balancer`, inside your own program; `gossip-lb` is the program for HAProxy.
-All other modules may change.
+Use `run_balancer` to drive any `Balancer` from your own program. The `gossip-lb` command does the same for
+HAProxy. Only the names exported here are public. The submodules may change.
 """
 
 from typing import TYPE_CHECKING

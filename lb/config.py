@@ -1,7 +1,7 @@
-"""The settings of the load balancer's side: each with its type, default, flag, limits and meaning.
+"""The load balancer's settings, each with its type, default, flag, limits and help text.
 
-The settings of its agent are in `gossip.agent.config.settings`; the values for the template are in
-``[lb.haproxy]``. `lb.config_loader` reads and checks them.
+The settings of the embedded agent are in `gossip.agent.config.settings`. The values for the template are in
+the table ``[lb.haproxy]``. `lb.config_loader` loads and validates the settings.
 """
 
 import os
@@ -40,38 +40,45 @@ from lb.policy.server_set import SettleConfig
 from lb.policy.validation import parse_networks
 
 MAX_SOCKET_PATH = 91
-"""A Unix socket's path has 107 bytes, and HAProxy appends its process id and ``.tmp`` while it binds."""
+"""Unix socket paths are limited to 107 bytes, and HAProxy appends its PID and ``.tmp`` while it binds."""
 SETTLE = SettleConfig()
-RETIRED = "From earlier versions, without effect"
-DEPLOYMENT = ApplierSettings()
+APPLIER_DEFAULTS = ApplierSettings()
 STATE_NAME = ".lb.state"
 MASTER_SOCKETS = (Path("/run/haproxy/master.sock"), Path("/run/haproxy-master.sock"))
-"""Our path, and that of Debian's systemd unit."""
+"""The default path of gossip-lb, and the path that Debian's systemd unit uses."""
 
 
 BACKENDS = Implied(("web",))
 _JINJA = re.compile(
     rb"\{\{|\{%[-+]?\s*(if|for|set|macro|include|import|from|block|extends|raw|with|call|filter)\b"
 )
-"""HAProxy's own formats have ``%{...}``, and ``{`` around conditions."""
+"""Matches Jinja2 syntax, but not HAProxy's ``%{...}`` formats or the braces around its conditions."""
 
 
 class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The settings of the load balancer's side. Times are in seconds."""
+    """The load balancer's settings. Durations are in seconds."""
 
-    config_path: Annotated[str, Setting("HAProxy's configuration.", "--config-path", "FILE")] = (
-        "/etc/haproxy/haproxy.cfg"
-    )
+    config_path: Annotated[
+        str, Setting("Path of the haproxy.cfg that HAProxy reads.", "--config-path", "FILE")
+    ] = "/etc/haproxy/haproxy.cfg"
     template: Annotated[
-        str, Setting("Jinja2 template.", "--template", "FILE", default="the built-in one", is_live=True)
+        str,
+        Setting(
+            "Jinja2 template, or ordinary haproxy.cfg, from which the configuration is generated.",
+            "--template",
+            "FILE",
+            default="the built-in template",
+            is_live=True,
+        ),
     ] = ""
     listen: Annotated[
-        tuple[str, ...], Setting("Address for requests.", "--listen", "HOST:PORT", is_live=True)
+        tuple[str, ...],
+        Setting("Address on which HAProxy accepts client requests.", "--listen", "HOST:PORT", is_live=True),
     ] = ()
     stats_bind: Annotated[
         str | None,
         Setting(
-            "HAProxy's status page; empty: none.",
+            "Address of HAProxy's stats page. An empty value turns the page off.",
             "--stats-bind",
             "HOST:PORT",
             default="127.0.0.1:8404",
@@ -80,53 +87,63 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
         ),
     ] = None  # default: as in [lb.haproxy]
     stats_auth: Annotated[
-        str, Setting("USER:PASSWORD for that page, which may then be public.", is_secret=True, is_live=True)
+        str,
+        Setting(
+            "USER:PASSWORD for HAProxy's stats page. Required if `stats_bind` is not a loopback address.",
+            is_secret=True,
+            is_live=True,
+        ),
     ] = ""
     health_check: Annotated[
         str,
         Setting(
-            "Request that a healthy server answers, such as 'GET /healthz'.",
+            "HTTP request for HAProxy's health checks, such as 'GET /healthz'.",
             "--health-check",
             "REQUEST",
-            default="its port is open",
+            default="a TCP connect check",
             is_live=True,
         ),
     ] = ""
     master_socket: Annotated[
         str,
         Setting(
-            "Socket of HAProxy's master process.",
+            "Path of HAProxy's master CLI socket.",
             "--master-socket",
             "PATH",
             default="/run/haproxy/master.sock, or Debian's /run/haproxy-master.sock",
         ),
     ] = ""  # default: the first of MASTER_SOCKETS that exists, else the first
     admin_socket: Annotated[
-        str, Setting("Socket of HAProxy's worker for commands.", "--admin-socket", "PATH")
+        str, Setting("Path of HAProxy's Runtime API socket.", "--admin-socket", "PATH")
     ] = "/run/haproxy/admin.sock"
     state_file: Annotated[
         str,
         Setting(
-            "File that keeps server states across reloads.",
+            "File in which server states are saved across HAProxy reloads.",
             "--state-file",
             "PATH",
-            default="beside the configuration",
+            default="next to haproxy.cfg",
         ),
     ] = ""
-    start_haproxy: Annotated[bool, Setting("Start HAProxy and keep it running.", "--start-haproxy")] = False
+    start_haproxy: Annotated[
+        bool, Setting("Start HAProxy, and restart it if it exits.", "--start-haproxy")
+    ] = False
     stop_haproxy_on_exit: Annotated[
         bool,
         Setting(
-            "Stop the HAProxy that was started, after a clean leave.", "--stop-haproxy-on-exit", is_live=True
+            "With --start-haproxy, stop HAProxy when gossip-lb shuts down gracefully.",
+            "--stop-haproxy-on-exit",
+            is_live=True,
         ),
     ] = False
     take_over: Annotated[
-        bool, Setting("Replace a file that gossip-lb did not write; keep a copy.", "--take-over")
+        bool, Setting("Back up and replace a haproxy.cfg that gossip-lb did not write.", "--take-over")
     ] = False
     on_foreign_edit: Annotated[
         OnForeignEdit,
         Setting(
-            "What to do when the file was edited: restore it, or hold.",
+            "What to do after an external edit of haproxy.cfg: 'restore' reverts the edit, 'hold' keeps it "
+            "and stops updating the file.",
             "--on-foreign-edit",
             "POLICY",
             is_live=True,
@@ -135,67 +152,88 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     mode: Annotated[
         Mode,
         Setting(
-            "How HAProxy gets other servers: by commands where possible (auto), or by a reload.",
+            "How server changes are applied: 'auto' uses the Runtime API where possible, 'reload' always "
+            "reloads HAProxy.",
             "--mode",
             "MODE",
             is_live=True,
         ),
     ] = Mode.AUTO
-    haproxy_binary: Annotated[str, Setting("HAProxy's program.", "--haproxy-binary", "FILE")] = "haproxy"
-    stop_timeout: Annotated[Seconds, Setting("How long a HAProxy that is stopped may finish requests.")] = (
-        Seconds(5)
-    )
+    haproxy_binary: Annotated[
+        str, Setting("Name or path of the HAProxy executable.", "--haproxy-binary", "FILE")
+    ] = "haproxy"
+    stop_timeout: Annotated[
+        Seconds, Setting("How long HAProxy may take to finish its requests when gossip-lb stops it.")
+    ] = Seconds(5)
     validate_command: Annotated[
         tuple[str, ...],
         Setting(
-            "Command that checks {file}.",
+            "Command that validates a new configuration. {file} is replaced with the path of the file.",
             "--validate-command",
             "COMMAND",
             default="haproxy -c -f {file}",
             words=Words.SHELL,
         ),
     ] = ()  # default: haproxy_binary -c -f {file}
-    validate_timeout: Annotated[Seconds, Setting("How long the check of a file may take.", above=0)] = (
+    validate_timeout: Annotated[Seconds, Setting("Timeout for validating a new configuration.", above=0)] = (
         Seconds(10)
     )
-    runtime_timeout: Annotated[
-        Seconds, Setting("How long HAProxy may take to answer a command.", above=0)
-    ] = Seconds(1)
-    reload_timeout: Annotated[Seconds, Setting("How long a reload may take.", above=0)] = Seconds(5)
+    runtime_timeout: Annotated[Seconds, Setting("Timeout for a Runtime API command.", above=0)] = Seconds(1)
+    reload_timeout: Annotated[Seconds, Setting("Timeout for an HAProxy reload.", above=0)] = Seconds(5)
     min_reload_interval: Annotated[
-        Seconds, Setting("Least time between two reloads.", "--min-reload-interval", "DURATION", is_live=True)
-    ] = Seconds(DEPLOYMENT.min_reload_interval)
+        Seconds,
+        Setting(
+            "Minimum time between two HAProxy reloads.", "--min-reload-interval", "DURATION", is_live=True
+        ),
+    ] = Seconds(APPLIER_DEFAULTS.min_reload_interval)
     max_old_workers: Annotated[
         int,
         Setting(
-            "Workers of earlier reloads that may still finish requests before a reload waits.",
+            "Number of old HAProxy workers, still finishing requests after earlier reloads, at which the "
+            "next reload is delayed.",
             at_least=1,
             is_live=True,
         ),
-    ] = DEPLOYMENT.max_old_workers
-    max_old_workers_wait: Annotated[Seconds, Setting("How long a reload waits for them.", is_live=True)] = (
-        Seconds(DEPLOYMENT.max_old_workers_wait)
-    )
+    ] = APPLIER_DEFAULTS.max_old_workers
+    max_old_workers_wait: Annotated[
+        Seconds,
+        Setting(
+            "Maximum time that a reload is delayed by `max_old_workers`. A reload that new servers need "
+            "waits at most 2s.",
+            is_live=True,
+        ),
+    ] = Seconds(APPLIER_DEFAULTS.max_old_workers_wait)
     reconcile_interval: Annotated[
-        Seconds, Setting("Time between two looks at what HAProxy runs.", above=0, is_live=True)
-    ] = Seconds(DEPLOYMENT.reconcile_interval)
+        Seconds,
+        Setting(
+            "How often gossip-lb checks that HAProxy runs the desired configuration.", above=0, is_live=True
+        ),
+    ] = Seconds(APPLIER_DEFAULTS.reconcile_interval)
     arrive_calm: Annotated[
-        Seconds, Setting(f"{RETIRED}: `arrive_quiet` is the time between two changes.")
+        Seconds, Setting("Has no effect. Use `arrive_quiet` to set the time between server changes.")
     ] = Seconds(SETTLE.calm)
     arrive_quiet: Annotated[
-        Seconds, Setting("Time between two changes of the servers: what happens meanwhile goes together.")
+        Seconds,
+        Setting(
+            "Minimum time between two updates of the server list. Changes within this time are applied as "
+            "one batch."
+        ),
     ] = Seconds(SETTLE.quiet)
-    arrive_at_most: Annotated[Seconds, Setting("Longest time that an arrival waits for others.")] = Seconds(
-        SETTLE.at_most
-    )
+    arrive_at_most: Annotated[
+        Seconds, Setting("Maximum time that a new server waits to be batched with other changes.")
+    ] = Seconds(SETTLE.at_most)
     settle_max: Annotated[
         Seconds,
-        Setting("Time, plus 10s, for which another balancer may have other servers until `status` names it."),
+        Setting(
+            "How long two load balancers may have different server lists before `gossip-lb status` warns "
+            "about it. 10s is added to this value."
+        ),
     ] = Seconds(SETTLE.settle_max)
     join_wait: Annotated[
         Seconds,
         Setting(
-            f"{RETIRED}: a server of an old file stays until HAProxy calls it DOWN.",
+            "Has no effect. After a restart, a server in the existing haproxy.cfg stays until HAProxy "
+            "reports it DOWN.",
             "--join-wait",
             "DURATION",
         ),
@@ -203,32 +241,51 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     min_backends: Annotated[
         int,
         Setting(
-            "Servers that each backend keeps: no failure removes these last ones, a leave only if DOWN.",
+            "Minimum number of servers in each backend. gossip-lb does not go below it when agents fail. "
+            "When an agent leaves, gossip-lb goes below it only if HAProxy reports that server DOWN.",
             at_least=1,
         ),
     ] = SETTLE.min_backends
-    role_tag: Annotated[str, Setting("Tag that says which members are servers.")] = "role"
-    role: Annotated[str, Setting("Members with tag role=ROLE are servers.", "--role", "ROLE")] = "backend"
-    default_port: Annotated[
+    min_servers: Annotated[
         int | None,
         Setting(
-            "Port of members without the tag.",
-            "--default-port",
-            "PORT",
-            default="none: they are no servers",
+            "Another name for `min_backends`. If both are set, this one applies.",
+            default="`min_backends`",
             at_least=1,
         ),
     ] = None
-    port_tag: Annotated[str, Setting("Tag with a server's port.", "--port-tag", "TAG")] = "port"
-    weight_tag: Annotated[str | None, Setting("Tag with a server's weight.", default="none")] = None
-    backend_tag: Annotated[
-        str | None, Setting("Tag with the backend that a server is for.", default="none")
+    role_tag: Annotated[str, Setting("Name of the tag that is compared with `role`.")] = "role"
+    role: Annotated[str, Setting("Members with the tag role=ROLE become servers.", "--role", "ROLE")] = (
+        "backend"
+    )
+    default_port: Annotated[
+        int | None,
+        Setting(
+            "Server port for members that have no port tag.",
+            "--default-port",
+            "PORT",
+            default="none, so such members are ignored",
+            at_least=1,
+        ),
     ] = None
-    backends: Annotated[tuple[str, ...], Setting("Backend name.", "--backend", "NAME")] = BACKENDS
+    port_tag: Annotated[str, Setting("Name of the tag that holds a server's port.", "--port-tag", "TAG")] = (
+        "port"
+    )
+    weight_tag: Annotated[
+        str | None, Setting("Name of the tag that holds a server's weight.", default="none")
+    ] = None
+    backend_tag: Annotated[
+        str | None, Setting("Name of the tag that selects a server's backend.", default="none")
+    ] = None
+    backends: Annotated[
+        tuple[str, ...],
+        Setting("Name of an HAProxy backend whose servers gossip-lb manages.", "--backend", "NAME"),
+    ] = BACKENDS
     routes: Annotated[
         dict[str, str],
         Setting(
-            "Backend for a host, for a path there, or for all others (*); `backends` follows from them.",
+            "Send requests for a host, or for a path on that host, to a backend. The route * matches all "
+            "other requests. `backends` defaults to the backends in the routes.",
             "--route",
             "HOST[/PATH]=BACKEND",
             is_live=True,
@@ -237,21 +294,28 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     ] = {}
     allowed_networks: Annotated[
         tuple[str, ...],
-        Setting("Network that servers may be in.", "--allow-network", "CIDR", default="RFC 1918, fc00::/7"),
+        Setting(
+            "Accept only servers whose address is in one of these networks.",
+            "--allow-network",
+            "CIDR",
+            default="RFC 1918, fc00::/7",
+        ),
     ] = ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7")
-    haproxy: Annotated[RenderConfig, Setting("What the template may print.", is_table=True, is_live=True)] = (
-        RenderConfig()
-    )
+    haproxy: Annotated[
+        RenderConfig,
+        Setting("Values for the template, such as timeouts and frontends.", is_table=True, is_live=True),
+    ] = RenderConfig()
 
     @property
     def target(self) -> Path:
-        """The file that HAProxy reads; for a symbolic link, the file that it leads to."""
+        """The path of haproxy.cfg, with symbolic links resolved."""
         return Path(os.path.realpath(self.config_path))
 
     def beside(self, name: str) -> Path:
-        """Return the path of our file `name`, which is in the directory of the configuration.
+        """Return the path of the state file `name`, which is in the same directory as haproxy.cfg.
 
-        Earlier versions had some of them beside a symbolic link instead: such a file stays in use.
+        If `config_path` is a symbolic link, earlier releases stored some state files next to the link. Such a
+        file stays in use.
         """
         old = Path(self.config_path).absolute().with_name(name)
         path = self.target.with_name(name)
@@ -271,12 +335,12 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
     @property
     def view_file(self) -> Path:
-        """The file with the addresses of members for the next start."""
+        """The peer cache: the file with member addresses to join at the next start."""
         return self.sockets.state_file.parent / VIEW_NAME
 
     @property
     def render(self) -> RenderConfig:
-        """The values for the template; without other frontends there is one, on the first backend."""
+        """The values for the template. The default is a single frontend that uses the first backend."""
         sockets = self.sockets
         changes: dict[str, object] = {
             "admin_socket": str(sockets.admin),
@@ -292,23 +356,26 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
         return with_routes(config, parse_routes(self.routes, self.backends)) if self.routes else config
 
     def render_here(self, carried: Carried | None = None) -> RenderConfig:
-        """Return `render` with the additions of this machine: carried lines, and a user other than root.
+        """Return `render` plus the host-specific values: imported settings and an unprivileged user.
 
-        `carried` is what a take-over would carry over; default: the result of an earlier take-over.
+        `carried` holds the settings that a take-over would import. The default is what a previous take-over
+        imported.
 
         Raises:
-            ConfigError: the result of an earlier take-over cannot be read or used.
+            ConfigError: the settings from a previous take-over cannot be read or used.
         """
         config = with_carried(self.render, carried or read_carried(self.target.parent))
-        has_own = any(line.split()[0] in ("uid", "gid", "user", "group") for line in config.global_lines)
-        if config.user is None and config.group is None and not has_own:
+        sets_identity = any(
+            line.split()[0] in ("uid", "gid", "user", "group") for line in config.global_lines
+        )
+        if config.user is None and config.group is None and not sets_identity:
             identity = unprivileged(self.sockets.present_master(), is_started_by_us=self.start_haproxy)
             user, group = identity or (None, None)
             config = msgspec.structs.replace(config, user=user, group=group)
         return config
 
     def plan(self, *, allow_loopback: bool = False) -> PlanConfig:
-        """Return the rules for which members are servers, without the agent's own listeners."""
+        """Return the rules that decide which members become servers. The caller adds its own listeners."""
         return PlanConfig(
             role_tag=self.role_tag,
             role=self.role,
@@ -323,16 +390,16 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
     @property
     def settle(self) -> SettleConfig:
-        """The timings of changes of the file."""
+        """The settings that control when servers are added and removed."""
         return SettleConfig(
             quiet=self.arrive_quiet,
             at_most=self.arrive_at_most,
-            min_backends=self.min_backends,
+            min_backends=self.min_servers or self.min_backends,
         )
 
     @property
     def deployment(self) -> ApplierSettings:
-        """The timings of reloads."""
+        """The settings that control how a configuration is applied to HAProxy."""
         return ApplierSettings(
             min_reload_interval=self.min_reload_interval,
             max_old_workers=self.max_old_workers,
@@ -344,13 +411,13 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
     @property
     def validator(self) -> Validator:
-        """The validator of candidates."""
+        """The validator for new versions of haproxy.cfg."""
         command = self.validate_command or (self.haproxy_binary, "-c", "-f", FILE_PLACEHOLDER)
         return Validator(
             command,
             self.validate_timeout,
             lambda: working_directory(self.sockets.present_master()),
-            # A command of one's own may need its own variables.
+            # A custom command may need gossip-lb's environment instead of HAProxy's.
             lambda: None if self.validate_command else environment(self.sockets.present_master()),
             lambda: (
                 () if self.validate_command else files_read_by(self.sockets.present_master(), self.target)
@@ -359,10 +426,10 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
         )
 
     def read_plain(self) -> bytes | None:
-        """Return the template if it is no template but an ordinary haproxy.cfg, otherwise None.
+        """Return the content of `template` if it is an ordinary haproxy.cfg without Jinja2, otherwise None.
 
         Raises:
-            ConfigError: it cannot be read, or is the file that HAProxy reads.
+            ConfigError: the template cannot be read, or is the same file as `config_path`.
         """
         if not self.template:
             return None
@@ -374,10 +441,10 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
         return content if is_plain else None
 
     def read_template(self) -> str | None:
-        """Return the text of the template, None for the one in the package.
+        """Return the text of the template, or None if the built-in template is used.
 
         Raises:
-            ConfigError: it cannot be read.
+            ConfigError: the template cannot be read.
         """
         if not self.template:
             return None

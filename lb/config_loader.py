@@ -1,4 +1,8 @@
-"""Sources of the load balancer's settings: a TOML table ``[lb]``, the environment, flags; the last wins."""
+"""Loads and validates the load balancer's settings.
+
+The sources are the TOML table ``[lb]``, environment variables and flags. A later source overrides an earlier
+one.
+"""
 
 import os
 from collections.abc import Mapping, Sequence
@@ -31,12 +35,12 @@ def load_lb_config(
     config_file: Path | None = None,
     environ: Mapping[str, str] | None = None,
 ) -> LbConfig:
-    """Read every source, merge them and check the result.
+    """Read all sources, merge them and validate the result.
 
-    `overrides` are the flags: keys are the fields of `LbConfig`, None and () mean "not given".
+    `overrides` holds the flags, keyed by the field names of `LbConfig`. None and () mean "not given".
 
     Raises:
-        ConfigError: one line that names the source, the key, the value and the expected form.
+        ConfigError: a setting is invalid. The message names the source, key, value and expected form.
     """
     return explained_lb_config(overrides, config_file, environ).config
 
@@ -46,7 +50,7 @@ def explained_agent_config(
     config_files: Sequence[Path] = (),
     environ: Mapping[str, str] | None = None,
 ) -> Merged[AgentConfig]:
-    """Return the settings of the load balancer's own agent, which has a default role.
+    """Return the settings of the load balancer's embedded agent, with its default tags added.
 
     Raises:
         ConfigError: as for `gossip.agent.config.sources.load_config`.
@@ -60,7 +64,7 @@ def explained_lb_config(
     config_file: Path | None = None,
     environ: Mapping[str, str] | None = None,
 ) -> Merged[LbConfig]:
-    """Like `load_lb_config`, with the origin of each value."""
+    """Return the same settings as `load_lb_config`, together with the source of each value."""
     merged = _with_routed_backends(_merged(overrides, config_file, environ))
     _check(merged.config)
     return merged
@@ -71,25 +75,26 @@ def load_surroundings(
     config_file: Path | None = None,
     environ: Mapping[str, str] | None = None,
 ) -> LbConfig:
-    """Read the settings for a command beside ``run``, which only needs HAProxy's file, sockets and program.
+    """Load the settings for a command that needs only HAProxy's paths, sockets and executable.
 
-    What ``run`` puts into the file is not checked: that may fit together only with the flags of ``run``.
+    The settings that determine the content of haproxy.cfg are not validated, because they may be consistent
+    only together with the flags of ``gossip-lb run``.
 
     Raises:
         ConfigError: as for `load_lb_config`.
     """
     config = _merged(overrides, config_file, environ).config
-    _check_surroundings(config)
+    _check_haproxy_access(config)
     return config
 
 
 def lb_warnings(
     overrides: Mapping[str, object], config: AgentConfig, environ: Mapping[str, str] | None = None
 ) -> list[str]:
-    """Return warnings about the agent's valid `config`, and about variables that set nothing."""
+    """Return warnings about the agent's `config` and about unknown environment variables."""
     environ = os.environ if environ is None else environ
-    foreign = foreign_variables(LbConfig, environ, ENVIRONMENT_PREFIX)
-    return [*config_warnings(overrides, config, environ), *map(FOREIGN_VARIABLE.format, foreign)]
+    unknown = foreign_variables(LbConfig, environ, ENVIRONMENT_PREFIX)
+    return [*config_warnings(overrides, config, environ), *map(FOREIGN_VARIABLE.format, unknown)]
 
 
 def conflict_warnings(
@@ -128,7 +133,7 @@ def _merged(
 
 
 def _with_routed_backends(merged: Merged[LbConfig]) -> Merged[LbConfig]:
-    """Let the backends follow from the routes, unless somebody gave them."""
+    """Derive `backends` from the routes, unless the user has set `backends`."""
     config, origins = merged
     if not config.routes or "backends" in origins:
         return merged
@@ -146,28 +151,30 @@ def _read_file(path: Path) -> Source:
 
 
 def _check(config: LbConfig) -> None:
-    """Check what the parts cannot check on their own; constructing them checks the rest."""
+    """Validate combinations of settings. Building the derived configurations validates the rest."""
     if config.role == "*":
-        raise ConfigError("role '*': a star stands only for itself here: name the role of the servers")
+        raise ConfigError(
+            "role '*': wildcards are not supported: give the exact value of the role tag, such as 'backend'"
+        )
     if not config.target.name:
-        raise ConfigError(f"config_path {config.config_path}: this is a directory: name a file in one")
+        raise ConfigError(f"config_path {config.config_path}: this is a directory: give the path of a file")
     _ = config.render, config.plan()
     if config.read_plain() is None:
         config.read_template()
-    _check_surroundings(config)
+    _check_haproxy_access(config)
     for frontend in config.haproxy.frontends if config.routes else ():
         if frontend.backend not in (Frontend().backend, config.routes.get(ALL)):
             raise ConfigError(
-                f"frontend {frontend.name} wants backend {frontend.backend!r}, but routes decide for all "
-                "frontends: leave out its backend"
+                f"frontend {frontend.name} sets backend {frontend.backend!r}, but routes apply to all "
+                "frontends: remove the frontend's backend setting"
             )
     frontends = [frontend.name for frontend in config.render.frontends if not frontend.binds]
     if frontends:
-        raise ConfigError(f"frontend {frontends[0]} has no binds: say where it listens")
+        raise ConfigError(f"frontend {frontends[0]} has no binds: add an address to listen on")
     check_backends(config.render, config.backends)
 
 
-def _check_surroundings(config: LbConfig) -> None:
+def _check_haproxy_access(config: LbConfig) -> None:
     master = str(config.sockets.master)
     if not Path(master).is_absolute() or len(master) > MAX_SOCKET_PATH:
         raise ConfigError(
@@ -176,5 +183,5 @@ def _check_surroundings(config: LbConfig) -> None:
     if not any(FILE_PLACEHOLDER in part for part in config.validator.command):
         raise ConfigError(
             f"validate_command {' '.join(config.validate_command)!r}: it needs {FILE_PLACEHOLDER} "
-            "where the candidate's path goes"
+            "as a placeholder for the file to validate"
         )

@@ -1,7 +1,8 @@
-"""The addresses of this machine, from the kernel: a server there would be ourselves.
+"""Lists this host's IP addresses, so that HAProxy's own listeners are not accepted as servers.
 
-Read from /proc/net/fib_trie (IPv4, the entries marked ``host LOCAL``) and /proc/net/if_inet6 (IPv6), which
-need no privileges and no other program. Loopback is left out: all of 127.0.0.0/8 is this machine.
+The addresses are read from /proc/net/fib_trie (IPv4, the entries marked ``host LOCAL``) and
+/proc/net/if_inet6 (IPv6). This needs no privileges and no external program. Loopback addresses are omitted,
+because all of 127.0.0.0/8 is local anyway.
 """
 
 import re
@@ -15,7 +16,7 @@ _LOCAL = re.compile(r"\|-- ([0-9.]+)\n\s+/32 host LOCAL")
 
 
 def local_addresses() -> frozenset[str]:
-    """Return the addresses of this machine in canonical form; none if /proc does not have them."""
+    """Return this host's addresses in canonical form. The set is empty if /proc is unavailable."""
     ipv4 = _LOCAL.findall(_read(FIB_TRIE))
     ipv6 = (str(IPv6Address(int(line.split()[0], 16))) for line in _read(IF_INET6).splitlines() if line)
     return frozenset(text for text in (*ipv4, *ipv6) if not ip_address(text).is_loopback)

@@ -1,8 +1,8 @@
-"""The cluster as this load balancer last saw it: seeds for its next life.
+"""Caches the addresses of cluster members, to use them as seeds after a restart.
 
-A balancer restarted without seeds would know no members, while its file is full of servers whose agents could
-be asked. So the addresses of members are kept in a small file beside HAProxy's state file, and the hosts of
-the servers in the configuration are asked, too.
+A balancer that restarts without seeds would know no members, although haproxy.cfg still lists their servers.
+Member addresses are therefore saved in a small file next to HAProxy's state file. At startup, the balancer
+tries to join those addresses and the hosts of the servers in haproxy.cfg.
 """
 
 import logging
@@ -24,16 +24,16 @@ log = logging.getLogger("lb.deploy.last_view")
 
 VIEW_NAME = ".lb.members"
 VIEW_INTERVAL = 5.0
-"""Seconds between two checks whether the view has changed."""
+"""Seconds between checks for changed member addresses."""
 MAX_REMEMBERED = 32
-"""Members whose addresses are kept, longest alive first."""
+"""Maximum number of cached addresses. The members that have been alive longest are preferred."""
 MAX_SEEDS = 64
-"""Addresses that are asked at the start."""
+"""Maximum number of addresses to join at startup."""
 MAX_VIEW_BYTES = 64 * 1024
 
 
 def read_view(path: Path) -> tuple[str, ...]:
-    """Return the addresses (``host:port``) kept by an earlier life; () if none can be read."""
+    """Return the addresses (``host:port``) that the previous run cached, or () if they are unreadable."""
     try:
         addresses = load(path, list[str], MAX_VIEW_BYTES) or []
     except DamagedError as error:
@@ -43,7 +43,7 @@ def read_view(path: Path) -> tuple[str, ...]:
 
 
 def write_view(path: Path, addresses: Iterable[str]) -> None:
-    """Replace the kept addresses, completely or not at all; blocks.
+    """Replace the cached addresses atomically. This function blocks.
 
     Raises:
         OSError: the directory cannot be written.
@@ -58,25 +58,28 @@ def addresses_of(members: Iterable[SerfMember], me: str) -> tuple[str, ...]:
     return tuple(str(m.address) for m in others[:MAX_REMEMBERED])
 
 
-def seeds(view: Iterable[str], claims: Iterable[Registration]) -> tuple[str, ...]:
-    """Return the addresses to ask at the start: the members of the last view, then the file's servers."""
-    hosts = [f"[{claim.host}]" if ":" in claim.host else claim.host for claim in claims]
-    return tuple(dict.fromkeys((*view, *hosts)))[:MAX_SEEDS]
+def seeds(cached: Iterable[str], registrations: Iterable[Registration]) -> tuple[str, ...]:
+    """Return the addresses to join at startup: the cached members, then the hosts of restored servers."""
+    hosts = [
+        f"[{registration.host}]" if ":" in registration.host else registration.host
+        for registration in registrations
+    ]
+    return tuple(dict.fromkeys((*cached, *hosts)))[:MAX_SEEDS]
 
 
 async def keep_view(node: SerfNode, path: Path) -> None:
-    """Keep the addresses of `node`'s members until cancelled; a node that is alone changes nothing."""
-    kept: frozenset[str] = frozenset()
+    """Update the cache until cancelled. While `node` has no live peers, the cache is left unchanged."""
+    saved: frozenset[str] = frozenset()
     while True:
         await trio.sleep(VIEW_INTERVAL)
         addresses = addresses_of(node.members(), node.name)
-        if not addresses or kept == frozenset(addresses):
+        if not addresses or saved == frozenset(addresses):
             continue
         try:
             await trio.to_thread.run_sync(write_view, path, addresses)
         except OSError as error:
             log.warning("cannot save the members for the next start", extra={"reason": str(error)})
-        kept = frozenset(addresses)
+        saved = frozenset(addresses)
 
 
 def _is_address(text: str) -> bool:

@@ -1,4 +1,4 @@
-"""Does an address accept a connection, refuse it, or neither? HAProxy's check would find the same."""
+"""TCP probes that find out whether an address accepts or refuses connections, as HAProxy's check would."""
 
 from collections.abc import Iterable
 from socket import AF_INET, AF_INET6
@@ -6,44 +6,46 @@ from socket import AF_INET, AF_INET6
 import trio
 
 MAX_CONNECTS = 16
-"""Connections per check: members choose the addresses, and must not be able to use us as a port scanner."""
+"""Maximum connections per call. Members choose the addresses, and must not get a port scanner that way."""
 ANSWER_TIME = 0.5
 REFUSAL_TIME = 0.2
-"""Seconds: a refusal takes one round trip, and each silent server is tried again and again while it stays."""
+"""Seconds. A refusal takes only one round trip, and an unresponsive server is probed repeatedly."""
 
 Place = tuple[str, int]
 """IP address and port."""
 
 
-async def find_answering(places: Iterable[Place]) -> frozenset[Place]:
-    """Return the places that accept a connection in time; only `MAX_CONNECTS` are tried."""
-    return frozenset(place for place, error in (await _try(places, ANSWER_TIME)).items() if error is None)
+async def find_answering(addresses: Iterable[Place]) -> frozenset[Place]:
+    """Return the addresses that accept a connection in time. At most `MAX_CONNECTS` are probed."""
+    return frozenset(
+        address for address, error in (await _connect_all(addresses, ANSWER_TIME)).items() if error is None
+    )
 
 
-async def find_refusing(places: Iterable[Place]) -> frozenset[Place]:
-    """Return the places that refuse a connection in time: the host is there, and the server is not.
+async def find_refusing(addresses: Iterable[Place]) -> frozenset[Place]:
+    """Return the addresses that refuse a connection in time: the host is up, but nothing is listening.
 
-    Only `MAX_CONNECTS` are tried.
+    At most `MAX_CONNECTS` addresses are probed.
     """
-    found = await _try(places, REFUSAL_TIME)
-    return frozenset(place for place, error in found.items() if isinstance(error, ConnectionRefusedError))
+    found = await _connect_all(addresses, REFUSAL_TIME)
+    return frozenset(address for address, error in found.items() if isinstance(error, ConnectionRefusedError))
 
 
-async def _try(places: Iterable[Place], patience: float) -> dict[Place, OSError | None]:
-    """Return how connecting ended, where it did within `patience` seconds."""
-    ended: dict[Place, OSError | None] = {}
+async def _connect_all(addresses: Iterable[Place], seconds: float) -> dict[Place, OSError | None]:
+    """Return the error, or None, of each connection attempt that finishes within `seconds`."""
+    results: dict[Place, OSError | None] = {}
 
-    async def connect(place: Place) -> None:
+    async def connect(address: Place) -> None:
         try:
-            # Creating the socket fails, too: without IPv6, or at the limit of open files.
-            with trio.socket.socket(AF_INET6 if ":" in place[0] else AF_INET) as socket:
-                await socket.connect(place)
-            ended[place] = None
+            # Creating the socket can fail too: without IPv6, or at the limit of open files.
+            with trio.socket.socket(AF_INET6 if ":" in address[0] else AF_INET) as socket:
+                await socket.connect(address)
+            results[address] = None
         except OSError as error:
-            ended[place] = error
+            results[address] = error
 
-    with trio.move_on_after(patience):
+    with trio.move_on_after(seconds):
         async with trio.open_nursery() as nursery:
-            for place in list(places)[:MAX_CONNECTS]:
-                nursery.start_soon(connect, place)
-    return ended
+            for address in list(addresses)[:MAX_CONNECTS]:
+                nursery.start_soon(connect, address)
+    return results

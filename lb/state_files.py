@@ -1,4 +1,4 @@
-"""Small JSON files that an earlier run left: anything may have happened to them since."""
+"""Loads the small JSON files that a previous run saved. Any of them may be missing or damaged."""
 
 from pathlib import Path
 from typing import TypeVar
@@ -11,14 +11,14 @@ Content = TypeVar("Content")
 
 
 class DamagedError(GossipError):
-    """The file cannot be used; the text says why."""
+    """A state file cannot be used. The message gives the reason."""
 
 
 def decode(content: bytes, kind: type[Content]) -> Content:
-    """Return what `content` holds.
+    """Decode the JSON in `content` as `kind`.
 
     Raises:
-        DamagedError: it is not JSON, or not of this kind.
+        DamagedError: `content` is not JSON, or does not match `kind`.
     """
     try:
         return msgspec.json.decode(content, type=kind)
@@ -27,10 +27,10 @@ def decode(content: bytes, kind: type[Content]) -> Content:
 
 
 def load(path: Path, kind: type[Content], limit: int) -> Content | None:
-    """Return what the file at `path` holds, None if there is none; it may have `limit` bytes.
+    """Decode the JSON file at `path` as `kind`. Return None if the file does not exist.
 
     Raises:
-        DamagedError: it cannot be read, is longer, or holds something else.
+        DamagedError: the file cannot be read, is larger than `limit` bytes, or does not match `kind`.
     """
     try:
         if path.exists() and not path.is_file():

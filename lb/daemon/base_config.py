@@ -1,7 +1,9 @@
-"""Where the text of HAProxy's file comes from: a template, or a file that a person wrote for HAProxy itself.
+"""Chooses what haproxy.cfg is rendered from: a Jinja2 template, or a user-managed haproxy.cfg.
 
-A person's file is followed: an edit needs no signal. It is either the very file that HAProxy reads, in which
-only marked lines are ours, or a template, whose result is wholly ours.
+A user-managed file is watched, so an edit takes effect without a signal. The file is used in one of two ways:
+
+- In place: HAProxy reads the file itself, and gossip-lb changes only the managed blocks.
+- As ``--template``: gossip-lb generates a separate haproxy.cfg from the file, and owns all of the result.
 """
 
 import os
@@ -31,9 +33,10 @@ _ROUTE_SAMPLE = re.compile(r"\{ \S+(?= -m (?:str|end|beg) )")
 
 
 class BaseConfig(Struct, frozen=True):
-    """What the file is made from; `followed` is a person's file, None for a template.
+    """The source of haproxy.cfg.
 
-    HAProxy reads `files` together with the result.
+    `followed` is the user-managed file to watch, or None for a Jinja2 template. `files` are the other
+    configuration files that HAProxy loads.
     """
 
     renderer: ConfigRenderer
@@ -42,23 +45,25 @@ class BaseConfig(Struct, frozen=True):
     files: FileSet = FileSet()
 
     def renewed(self, config: LbConfig, content: bytes, files: FileSet) -> "BaseConfig":
-        """Return the source for another `content` of the person's file, or among other `files`.
+        """Return the base configuration after the user-managed file or HAProxy's other `files` have changed.
 
         Raises:
-            ConfigError: it cannot take servers.
+            ConfigError: servers cannot be added to `content`.
         """
         assert self.followed is not None, "a template is read by `find_base_config`"
-        return _from_person(config, content, self.followed, files, is_shared=self.is_shared)
+        return _from_user_config(config, content, self.followed, files, is_shared=self.is_shared)
 
     def is_part(self, content: bytes) -> bool:
-        """Whether `content` cannot be judged: it listens nowhere, and HAProxy's other files are unknown."""
+        """Whether `content` may be a fragment: it has no listener, and HAProxy's other files are unknown."""
         return not self.files.is_known and not listeners(content, self.files.variables)
 
     def with_own(self, config: PlanConfig) -> PlanConfig:
-        """Return `config` with the file's own content: its listeners are no servers, its servers no members.
+        """Return `config` extended with the listeners and static servers of the base configuration.
+
+        This keeps members from registering one of HAProxy's own listeners, or the name of a static server.
 
         Raises:
-            ConfigError: it cannot be rendered.
+            ConfigError: the base configuration cannot be rendered.
         """
         content = self.renderer.render(make_plan([], config).plan).content
         variables = self.files.variables
@@ -67,34 +72,35 @@ class BaseConfig(Struct, frozen=True):
             for text in (content, *(file.content for file in self.files.others))
             for listener in (*listeners(text, variables), *peers(text, variables))
         }
-        places = configured_servers(content)
+        servers = configured_servers(content)
         static = (
-            {(p.name.backend, p.host, p.port): p.name.server for p in places if p.host is not None}
+            {(p.name.backend, p.host, p.port): p.name.server for p in servers if p.host is not None}
             if isinstance(self.renderer, MarkedRenderer)
             else {}
         )
         return msgspec.structs.replace(
             config,
             own_listeners=config.own_listeners | own,
-            reserved_names=config.reserved_names | {place.name.server for place in places},
+            reserved_names=config.reserved_names | {server.name.server for server in servers},
             static_servers=static,
         )
 
 
 def shares_file(config: LbConfig, found: FileOnDisk) -> bool:
-    """Return whether the file stays its owner's: he named the backend that gets servers.
+    """Return whether haproxy.cfg is managed in place, which the operator requests by naming a backend.
 
-    So does one that was made from his `--template`, once that is left out: his lines are only there.
+    This also applies to a file that was generated from a plain ``--template`` once that flag is omitted,
+    because the operator's lines then exist only in that file.
     """
-    has_his_lines = found.is_somebodys or has_marks(found.content or b"")
-    return has_his_lines and config.names_backend and not config.take_over and not config.template
+    has_user_lines = found.is_somebodys or has_marks(found.content or b"")
+    return has_user_lines and config.names_backend and not config.take_over and not config.template
 
 
 def lost_frontends(config: LbConfig, found: FileOnDisk) -> tuple[str, ...]:
-    """Return what a file of ours has for clients, and the next one will not: it had another template.
+    """Return the frontend lines that the next update will remove, because they came from another template.
 
     Raises:
-        ConfigError: the next file cannot be rendered.
+        ConfigError: the new file cannot be rendered.
     """
     if found.content is None or found.is_somebodys or config.template:
         return ()
@@ -116,7 +122,7 @@ def _frontend_lines(content: bytes) -> dict[str, str]:
 
 
 def backends_by_service(config: LbConfig) -> tuple[tuple[str, ...], str]:
-    """Return the backends that members have to ask for by the tag of a service, and how."""
+    """Return the backends that members can join only with a service tag, and a hint on how to set it."""
     first, *others = config.backends
     if config.backend_tag is not None or not others:
         return (), ""
@@ -127,10 +133,10 @@ def backends_by_service(config: LbConfig) -> tuple[tuple[str, ...], str]:
 
 
 def find_files(config: LbConfig) -> FileSet:
-    """Read the other files of the running HAProxy; blocks.
+    """Read the other configuration files of the running HAProxy. This function blocks.
 
     Raises:
-        ConfigError: one of them cannot be read.
+        ConfigError: one of the files cannot be read.
     """
     master = config.sockets.present_master()
     found = files_read_by(master, config.target)
@@ -138,33 +144,40 @@ def find_files(config: LbConfig) -> FileSet:
 
 
 def variables_of(config: LbConfig) -> Mapping[str, str] | None:
-    """Return HAProxy's environment without our digest; None if it is unknown. A HAProxy of ours has ours."""
+    """Return HAProxy's environment without the digest variables, or None if it is unknown.
+
+    An HAProxy that gossip-lb starts inherits the environment of gossip-lb.
+    """
     found = environment(config.sockets.present_master()) or (
         dict(os.environ) if config.start_haproxy else None
     )
-    ours = (DIGEST_VARIABLE, MARKS_VARIABLE)
-    return None if found is None else {name: value for name, value in found.items() if name not in ours}
+    digest_variables = (DIGEST_VARIABLE, MARKS_VARIABLE)
+    return (
+        None
+        if found is None
+        else {name: value for name, value in found.items() if name not in digest_variables}
+    )
 
 
 def find_base_config(config: LbConfig, found: FileOnDisk) -> BaseConfig:
-    """Return the source that `config` and the present file ask for.
+    """Return the base configuration for these settings and the haproxy.cfg on disk.
 
     Raises:
-        ConfigError: it cannot be read or used.
+        ConfigError: the template or user-managed file cannot be read or used.
     """
     if shares_file(config, found) and found.content is not None:
         path = Path(config.config_path)
-        return _from_person(config, found.content, path, find_files(config), is_shared=True)
+        return _from_user_config(config, found.content, path, find_files(config), is_shared=True)
     if (content := config.read_plain()) is not None:
-        return _from_person(config, content, Path(config.template), find_files(config), is_shared=False)
+        return _from_user_config(config, content, Path(config.template), find_files(config), is_shared=False)
     try:
         files = find_files(config)
     except ConfigError:
-        files = FileSet()  # a template says all that matters to its servers
+        files = FileSet()  # a template's servers do not depend on the other files
     return BaseConfig(Renderer(config.render_here(), config.read_template()), files=files)
 
 
-def _from_person(
+def _from_user_config(
     config: LbConfig, content: bytes, path: Path, files: FileSet, *, is_shared: bool
 ) -> BaseConfig:
     flags = {
@@ -173,9 +186,9 @@ def _from_person(
         "--stats-bind": config.stats_bind,
         "--health-check": config.health_check,
     }
-    if useless := [flag for flag, value in flags.items() if value]:
+    if ignored := [flag for flag, value in flags.items() if value]:
         raise ConfigError(
-            f"{useless[0]} has no effect on {path}: write it into that file, and leave out the flag"
+            f"{ignored[0]} has no effect on {path}: write it into that file, and leave out the flag"
         )
     variable = MARKS_VARIABLE if is_shared else DIGEST_VARIABLE
     try:

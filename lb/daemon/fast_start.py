@@ -1,8 +1,11 @@
-"""Starts HAProxy before most of this program is imported, if settings and file are those of the last run.
+"""Starts HAProxy before most of gossip-lb is imported, if nothing has changed since the previous run.
 
-After a reboot, and in a container whose first process is ``gossip-lb run --start-haproxy``, requests would
-otherwise wait for Python, and for an agent that may have no address yet. Each run leaves how it starts
-HAProxy, with a digest of all that may change this; the supervisor then adopts the HAProxy that it finds.
+After a reboot, or in a container that runs ``gossip-lb run --start-haproxy``, requests would otherwise wait
+for Python's imports and for an agent that may not have an address yet.
+
+Each run saves its HAProxy command line in ``.lb.start``, with a digest of everything that could affect that
+command. If the digest still matches and haproxy.cfg equals the last known good file, the next run starts
+HAProxy at once. The supervisor later adopts the running process.
 """
 
 import logging
@@ -28,7 +31,7 @@ MAX_START_BYTES = 64 * 1024
 
 
 class Start(Struct, frozen=True):
-    """How HAProxy was started: with which settings (a digest), command, and files of its surroundings."""
+    """How the previous run started HAProxy: the digest of its settings, the command, and the paths used."""
 
     settings: str
     command: tuple[str, ...]
@@ -39,7 +42,7 @@ class Start(Struct, frozen=True):
 
 
 def digest_settings(flags: Mapping[str, object], config_file: Path | None) -> str:
-    """Return the digest of the settings' sources, and of who and where we are; "" if one cannot be read."""
+    """Return a digest of the settings, user and working directory, or "" if one of them is unreadable."""
     prefixes = (ENVIRONMENT_PREFIX, "PATH")
     variables = sorted((key, value) for key, value in os.environ.items() if key.startswith(prefixes))
     try:
@@ -51,15 +54,15 @@ def digest_settings(flags: Mapping[str, object], config_file: Path | None) -> st
 
 
 def remember(start: Start, target: Path) -> None:
-    """Leave `start` for the next run, beside the file `target`; without it, that one starts HAProxy later."""
+    """Save `start` next to `target`. Errors are ignored: the next run then only starts HAProxy later."""
     with suppress(OSError):
         replace_file(target.with_name(START_NAME), msgspec.json.encode(start), prefix=f"{START_NAME}.")
 
 
 def start_early(flags: Mapping[str, object], config_file: Path | None) -> None:
-    """Start HAProxy as the last run did, if nothing has changed and none is running.
+    """Start HAProxy as the previous run did, if nothing has changed and HAProxy is not running.
 
-    Whatever is in the way is left to the run itself, which reports it.
+    Errors are ignored here. The normal startup meets the same errors and reports them.
     """
     with suppress(OSError, ValueError, GossipError):
         lb_flags = {name: value for name, value in flags.items() if name in LbConfig.__struct_fields__}
@@ -74,10 +77,10 @@ def start_early(flags: Mapping[str, object], config_file: Path | None) -> None:
 
 
 def read_start(path: Path) -> Start | None:
-    """Return what the last run left, unless somebody else may have written it: it has a command."""
+    """Return the saved `Start`, or None if another user could have written it: it contains a command."""
     found = path.lstat()
-    is_ours = found.st_uid == os.geteuid() and not found.st_mode & WRITE_PERMISSION_BITS & ~stat.S_IWUSR
-    return load(path, Start, MAX_START_BYTES) if is_ours else None
+    is_trusted = found.st_uid == os.geteuid() and not found.st_mode & WRITE_PERMISSION_BITS & ~stat.S_IWUSR
+    return load(path, Start, MAX_START_BYTES) if is_trusted else None
 
 
 def _start(start: Start, target: Path) -> None:
@@ -104,10 +107,10 @@ def _start(start: Start, target: Path) -> None:
     async def begin() -> None:
         async with trio.open_nursery() as nursery:
             await nursery.start(supervisor.run)
-            nursery.cancel_scope.cancel()  # HAProxy goes on
+            nursery.cancel_scope.cancel()  # HAProxy keeps running
 
     lock = DirectoryLock(target.parent)
-    lock.acquire()  # or else another gossip-lb has it, and a HAProxy
+    lock.acquire()  # fails if another gossip-lb already manages HAProxy here
     try:
         trio.run(begin)
     finally:

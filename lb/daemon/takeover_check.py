@@ -1,4 +1,4 @@
-"""Asks HAProxy about a file before there is one: a setting, a template or a carried line may be wrong."""
+"""Validates a configuration before the first start, to catch a bad setting, template or imported line."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -14,24 +14,24 @@ from lb.policy.plan import make_plan
 
 
 def validate(file: ConfigFile, content: bytes, config: LbConfig) -> tuple[str, ...]:
-    """Let HAProxy judge `content`; return its warnings.
+    """Validate `content` with HAProxy, and return HAProxy's warnings.
 
     Raises:
-        RejectedError: it is invalid.
-        SwapError: it could not be written.
+        RejectedError: `content` is invalid.
+        SwapError: the temporary file could not be written.
     """
     if config.sockets.state_file.exists():
         return file.validate(content)
     with TemporaryDirectory() as directory:
-        # A run makes the state file first. Without it there is a warning, which `zero-warning` turns into an
-        # error.
+        # `gossip-lb run` creates the state file before it starts HAProxy. A missing state file causes a
+        # warning, which `zero-warning` turns into an error.
         state = Path(directory, "state")
         state.write_bytes(EMPTY_STATE)
         return file.validate(content.replace(str(config.sockets.state_file).encode(), bytes(state)))
 
 
 def refuser(file: ConfigFile, config: LbConfig) -> Callable[[Carried], str]:
-    """Return a function that tells why a first file with carried lines is refused, "" if it is not."""
+    """Return a function that validates carried lines. It returns the error message, or "" if they pass."""
 
     def refuse(carried: Carried) -> str:
         try:

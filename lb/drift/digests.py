@@ -1,7 +1,8 @@
-"""What the balancers of one cluster run: a digest of each one's servers, and for how long it differs.
+"""Detects drift between load balancers by comparing digests of their server lists.
 
-Balancers decide on their own, so they differ for a moment at each change, and where servers come and go all
-the time they differ often. Only one whose servers stay as they are although ours are others has drifted.
+Each balancer makes its own decisions, so server lists differ briefly after every change. In a cluster with
+constant churn they differ often. A balancer has drifted only if its list stays the same, and different from
+the local list, for longer than a change takes to reach all balancers.
 """
 
 from __future__ import annotations
@@ -19,31 +20,31 @@ if TYPE_CHECKING:
 
 DIGEST_BYTES = 8
 CALM = 5.0
-"""Seconds after a change of our servers until the others are told: by then they have made the same one."""
+"""Seconds from a local change until the digest is sent. By then the peers have made the same change."""
 AT_MOST = 20.0
-"""Seconds until they are told although our servers go on changing."""
+"""Maximum seconds until the digest is sent, if the local servers keep changing."""
 REGULAR = 300.0
-"""Seconds after which they are told again: a message may be lost, and a network may have been cut."""
+"""Seconds between periodic resends, which make up for lost messages and network partitions."""
 ASK_INTERVAL = 30.0
-"""Seconds between two questions about the same difference: an answer may be lost, too."""
+"""Minimum seconds between queries that recheck a difference. A response can be lost, too."""
 
 
 def servers_digest(content: bytes, backends: Sequence[str]) -> bytes:
-    """Return the digest of the servers that `content` has in `backends`.
+    """Return a digest of the servers that `content` has in `backends`.
 
-    Names of backends and servers do not count: they may come from a person's own file.
+    The names of backends and servers are ignored, because they can differ between user-managed files.
     """
     weight_of = weights(content)
     servers = sorted(
-        (backends.index(place.name.backend), place.host, place.port, weight_of[place.name])
-        for place in configured_servers(content)
-        if place.name.backend in backends and place.host is not None
+        (backends.index(server.name.backend), server.host, server.port, weight_of[server.name])
+        for server in configured_servers(content)
+        if server.name.backend in backends and server.host is not None
     )
     return sha256(repr(servers).encode()).digest()[:DIGEST_BYTES]
 
 
 class PeerDigest(Struct, frozen=True):
-    """The word of another balancer: its digest, since when it is not ours, and when it was last heard."""
+    """A peer's digest, since when it has differed from the local digest, and when it was last received."""
 
     digest: bytes
     since: float
@@ -51,67 +52,67 @@ class PeerDigest(Struct, frozen=True):
 
 
 class ServerDigests:
-    """Our digest and those of the others; `patience` is how long (seconds) a change may take everywhere."""
+    """The local digest and the peers' digests. A difference is drift once it lasts `patience` seconds."""
 
     def __init__(self, patience: float) -> None:
         self.ours: bytes | None = None
-        self._patience = patience
-        self._heard: dict[str, PeerDigest] = {}
-        self._changed: tuple[float, float] | None = None  # first and last change that nobody was told of
-        self._told_at = math.inf  # ours is not known yet
-        self._asked_at = -math.inf
+        self._grace_period = patience
+        self._peers: dict[str, PeerDigest] = {}
+        self._changed: tuple[float, float] | None = None  # first and last change since the digest was sent
+        self._sent_at = math.inf  # the local digest is not known yet
+        self._queried_at = -math.inf
 
     def run(self, digest: bytes, now: float) -> None:
-        """Our HAProxy runs servers with this digest."""
+        """Record the digest of the servers that the local HAProxy runs."""
         if digest == self.ours:
             return
-        for name, heard in self._heard.items():
-            if heard.digest == self.ours:
-                self._heard[name] = PeerDigest(heard.digest, now, heard.at)
+        for name, peer in self._peers.items():
+            if peer.digest == self.ours:
+                self._peers[name] = PeerDigest(peer.digest, now, peer.at)
         self.ours = digest
         self._changed = (self._changed[0] if self._changed else now, now)
 
     def hear(self, name: str, digest: bytes, now: float) -> None:
-        """The balancer `name` runs servers with this digest."""
-        known = self._heard.get(name)
-        is_as_before = known is not None and known.digest == digest and digest != self.ours
-        self._heard[name] = PeerDigest(digest, known.since if known and is_as_before else now, now)
+        """Record the digest that the balancer `name` has reported."""
+        known = self._peers.get(name)
+        still_differs = known is not None and known.digest == digest and digest != self.ours
+        self._peers[name] = PeerDigest(digest, known.since if known and still_differs else now, now)
 
     def ask(self, now: float) -> None:
-        """All others are asked, and told our digest."""
-        self._asked_at = now
+        """Record that a query with the local digest was sent to all peers."""
+        self._queried_at = now
         self.tell(now)
 
     def tell(self, now: float) -> None:
-        """All others know our digest, be it from one who has the same."""
+        """Record that all peers have received the local digest, possibly from a peer with the same digest."""
         self._changed = None
-        self._told_at = now
+        self._sent_at = now
 
     def keep(self, names: Collection[str]) -> None:
-        """Forget all balancers but these."""
-        self._heard = {name: heard for name, heard in self._heard.items() if name in names}
+        """Forget all balancers that are not in `names`."""
+        self._peers = {name: peer for name, peer in self._peers.items() if name in names}
 
     @property
     def drifted(self) -> dict[str, float]:
-        """The balancers that have other servers for longer than a change takes, and since when."""
+        """The balancers that have drifted, each with the time at which its servers began to differ."""
         return {
-            name: heard.since for name, heard in self._differing.items() if heard.at >= self._lasts_at(heard)
+            name: peer.since for name, peer in self._differing.items() if peer.at >= self._drift_time(peer)
         }
 
     @property
     def ask_at(self) -> float:
-        """When to ask the others next: before a difference counts as a drift, it is asked about once more."""
-        moments = [self._told_at + REGULAR]
-        unsure = [heard for heard in self._differing.values() if heard.at < self._lasts_at(heard)]
-        moments += [max(self._lasts_at(heard), self._asked_at + ASK_INTERVAL) for heard in unsure]
+        """When to query the peers next. A difference is rechecked once before it counts as drift."""
+        times = [self._sent_at + REGULAR]
+        unconfirmed = [peer for peer in self._differing.values() if peer.at < self._drift_time(peer)]
+        times += [max(self._drift_time(peer), self._queried_at + ASK_INTERVAL) for peer in unconfirmed]
         if self._changed:
             first, last = self._changed
-            moments.append(min(last + CALM, first + AT_MOST))
-        return min(moments)
+            times.append(min(last + CALM, first + AT_MOST))
+        return min(times)
 
     @property
     def _differing(self) -> dict[str, PeerDigest]:
-        return {name: heard for name, heard in self._heard.items() if heard.digest != self.ours}
+        return {name: peer for name, peer in self._peers.items() if peer.digest != self.ours}
 
-    def _lasts_at(self, heard: PeerDigest) -> float:
-        return heard.since + self._patience
+    def _drift_time(self, peer: PeerDigest) -> float:
+        return peer.since + self._grace_period

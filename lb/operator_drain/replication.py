@@ -1,8 +1,9 @@
-"""Tells all balancers of the cluster which servers a person has drained.
+"""Replicates operator drains to all load balancers in the cluster.
 
-A balancer is a member with the same ``role`` as this one. A new word goes to all of them as one query, which
-each answers. One that comes (back) asks each of the others once, by a message without words: they may not
-have noticed that it was away.
+The other balancers (*peers*) are the members with the same ``role`` tag as this one. A new drain record is
+sent to all peers in one query, and each peer responds. When a peer joins, it is sent all records. After a
+start, a balancer also sends each peer one empty message to request that peer's records, because the peer may
+not have noticed the restart.
 
 After a command, a second query asks each balancer what its HAProxy now does with the member's servers. It is
 a separate query because released versions accept only the exact response ``done`` to the first.
@@ -44,18 +45,18 @@ QUERY = "lb-word"
 OUTCOME_QUERY = "lb-outcome"
 ROLE = "role"
 PATIENCE = 3.0
-"""Seconds that the others have to answer."""
-TRIES = 3
-"""How often a balancer that does not answer is told: it may be an earlier version, or a message was lost."""
-WORDS_PER_QUERY = 3
-"""With the longest names, they fit into half of a query."""
+"""Seconds to wait for the responses of peers."""
+MAX_ATTEMPTS = 3
+"""Attempts to send a message to a peer. The peer may run an older version, or a message may be lost."""
+RECORDS_PER_QUERY = 3
+"""Even with the longest member names, this many records fill only half of a query."""
 DONE, REFUSED = b"done", b"refused"
 MAX_OUTCOME_QUERIES = 32
-"""Queries about outcomes that are answered at the same time; the sender of another reports "unknown"."""
+"""Outcome queries that are handled concurrently. The sender of any further query reports "unknown"."""
 
 
 class Delivery(Struct, frozen=True):
-    """The balancers that accepted a drain or undrain, this one first, and the alive ones that did not."""
+    """The balancers that accepted a drain or undrain (this one first), did not respond, or rejected it."""
 
     accepted: list[str]
     silent: list[str]
@@ -63,7 +64,7 @@ class Delivery(Struct, frozen=True):
 
 
 class DrainReplication:
-    """Keeps `drains` in step with the other balancers, and `controller` in step with `drains`."""
+    """Keeps `drains` in sync with the other balancers, and passes every change to `controller`."""
 
     def __init__(self, agent: Agent, drains: DrainStore, controller: Controller, outcomes: Outcomes) -> None:
         self._agent = agent
@@ -71,8 +72,8 @@ class DrainReplication:
         self._controller = controller
         self._outcomes = outcomes
         self._outcome_asked, self._outcome_queries = trio.open_memory_channel["IncomingQuery"](0)
-        self._newcomers: set[str] = set()
-        self._asked: set[str] = set()  # balancers that were asked for their words
+        self._peers_to_sync: set[str] = set()
+        self._requested_from: set[str] = set()  # peers whose records have been requested
         self._wake = trio.Event()
         self._save = trio.Event()
 
@@ -89,28 +90,30 @@ class DrainReplication:
         members = self._agent.members()[1:]
         return [member.name for member in members if self._is_peer(member, MemberStatus.FAILED)]
 
-    async def tell(self, word: DrainRecord) -> Delivery:
-        """Apply a drain or undrain here, and send it to all other balancers.
+    async def tell(self, record: DrainRecord) -> Delivery:
+        """Apply a drain or undrain locally, and send it to all other balancers.
 
         Raises:
-            FullError: there is no room for it; nothing has changed.
-            SwapError: it counts only here, and until a restart.
-            LocalProtocolError: the others cannot be asked now; it counts here.
+            FullError: the store is full. Nothing has changed.
+            SwapError: the record cannot be saved. It applies only to this balancer, until a restart.
+            LocalProtocolError: the query cannot be sent now. The record applies to this balancer.
         """
-        self._take((word,), self._agent.name)
+        self._merge((record,), self._agent.name)
         await trio.to_thread.run_sync(self._drains.save, self._drains.words)
         peers, me = self.peers(), self._agent.name
-        responses = await self._ask(peers, QUERY, msgspec.msgpack.encode((word,)), PATIENCE)
-        silent = [peer for peer in peers if peer not in responses]
-        self._newcomers.update(silent)  # if only the message was lost, no join will prompt a repetition
+        responses = await self._query_peers(peers, QUERY, msgspec.msgpack.encode((record,)), PATIENCE)
+        unresponsive = [peer for peer in peers if peer not in responses]
+        self._peers_to_sync.update(
+            unresponsive
+        )  # if the message was merely lost, no join will trigger a resend
         self._wake.set()
         return Delivery(
             [me, *(peer for peer in peers if responses.get(peer) == DONE)],
-            silent,
+            unresponsive,
             [peer for peer in peers if responses.get(peer, DONE) != DONE],
         )
 
-    async def outcomes(self, word: DrainRecord, balancers: Sequence[str]) -> dict[str, CommandOutcome]:
+    async def outcomes(self, record: DrainRecord, balancers: Sequence[str]) -> dict[str, CommandOutcome]:
         """Return what HAProxy does with the member's servers at each of `balancers`."""
         me = self._agent.name
         unknown = CommandOutcome(
@@ -119,19 +122,23 @@ class DrainReplication:
         found = dict.fromkeys(balancers, unknown)
 
         async def read_own() -> None:
-            found[me] = await self._outcomes.of_member(word.member)
+            found[me] = await self._outcomes.of_member(record.member)
 
         peers = [name for name in balancers if name != me]
         async with trio.open_nursery() as nursery:
             nursery.start_soon(read_own)
             with suppress(LocalProtocolError):
-                responses = await self._ask(peers, OUTCOME_QUERY, word.name, SETTLE_TIMEOUT + PATIENCE)
+                responses = await self._query_peers(
+                    peers, OUTCOME_QUERY, record.name, SETTLE_TIMEOUT + PATIENCE
+                )
                 found.update(
                     {peer: CommandOutcome.decode(responses[peer]) for peer in peers if peer in responses}
                 )
         return found
 
-    async def _ask(self, peers: Sequence[str], name: str, payload: bytes, seconds: float) -> dict[str, bytes]:
+    async def _query_peers(
+        self, peers: Sequence[str], name: str, payload: bytes, seconds: float
+    ) -> dict[str, bytes]:
         """Query all balancers; return the responses when all `peers` have responded, or after `seconds`.
 
         Raises:
@@ -160,15 +167,15 @@ class DrainReplication:
         return responses
 
     async def run(self) -> None:
-        """Listen, and tell newcomers, until cancelled."""
+        """Handle queries from peers, and send all records to peers that join, until cancelled."""
         with self._listening():
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._keep)
+                nursery.start_soon(self._save_changes)
                 for _ in range(MAX_OUTCOME_QUERIES):
                     nursery.start_soon(self._report_outcomes)
                 while True:
-                    while self._newcomers:
-                        await self._tell_all(self._newcomers.pop())
+                    while self._peers_to_sync:
+                        await self._send_all_records(self._peers_to_sync.pop())
                     self._wake = trio.Event()
                     await self._wake.wait()
 
@@ -176,13 +183,13 @@ class DrainReplication:
     def _listening(self) -> Iterator[None]:
         driver, queries = self._agent.driver, self._agent.queries
         driver.observers.append(self._observe)
-        queries.respondents.append(self._answer)
-        self._newcomers.update(self.peers())
+        queries.respondents.append(self._handle_query)
+        self._peers_to_sync.update(self.peers())
         try:
             yield
         finally:
             driver.observers.remove(self._observe)
-            queries.respondents.remove(self._answer)
+            queries.respondents.remove(self._handle_query)
 
     def _is_peer(self, member: SerfMember, status: MemberStatus = MemberStatus.ALIVE) -> bool:
         role = self._agent.members()[0].tags.get(ROLE)
@@ -191,27 +198,27 @@ class DrainReplication:
     def _observe(self, effects: Sequence[Effect], _now: float) -> None:
         for effect in effects:
             if isinstance(effect, MemberJoined) and self._is_peer(effect.member):
-                self._newcomers.add(effect.member.name)
+                self._peers_to_sync.add(effect.member.name)
                 self._wake.set()
 
-    def _answer(self, query: IncomingQuery) -> None:
+    def _handle_query(self, query: IncomingQuery) -> None:
         if query.name == OUTCOME_QUERY and query.source_node != self._agent.name:
             with suppress(trio.WouldBlock):  # all `MAX_OUTCOME_QUERIES` tasks are busy
                 self._outcome_asked.send_nowait(query)
         if query.name != QUERY:
             return
         try:
-            words = read_words(query.payload)
-            self._take(words, query.source_node)
-            if not words and query.source_node in self.peers():
-                self._newcomers.add(query.source_node)
+            records = read_words(query.payload)
+            self._merge(records, query.source_node)
+            if not records and query.source_node in self.peers():
+                self._peers_to_sync.add(query.source_node)
                 self._wake.set()
-            answer = DONE
+            response = DONE
         except (DamagedError, FullError) as error:
             log.warning("drain refused", extra={"asked_by": query.source_node, "reason": str(error)})
-            answer = REFUSED
-        with suppress(LocalProtocolError):  # too late: the person has been told that we are silent
-            self._agent.queries.respond(query, answer)
+            response = REFUSED
+        with suppress(LocalProtocolError):  # too late: the sender has already reported a timeout
+            self._agent.queries.respond(query, response)
 
     async def _report_outcomes(self) -> None:
         """Answer the other balancers' queries about outcomes until cancelled."""
@@ -220,22 +227,22 @@ class DrainReplication:
             with suppress(LocalProtocolError):  # too late: the sender reports the outcome as unknown
                 self._agent.queries.respond(query, outcome.encode())
 
-    def _take(self, words: Sequence[DrainRecord], said_at: str) -> None:
+    def _merge(self, records: Sequence[DrainRecord], origin: str) -> None:
         before = self._drains.words
         try:
-            self._drains.merge(words)
-        finally:  # the records that had room count even if others had none
+            self._drains.merge(records)
+        finally:  # the records that fit take effect even if others did not fit
             if self._drains.words != before:
                 drained = ",".join(self._drains.members)
                 log.warning(
                     "servers drained by a person",
-                    extra={"event": "lb.command", "said_at": said_at, "members": drained},
+                    extra={"event": "lb.command", "said_at": origin, "members": drained},
                 )
                 self._controller.drain(self._drains.members)
                 self._save.set()
 
-    async def _keep(self) -> None:
-        """Write the drains to the disk after each change."""
+    async def _save_changes(self) -> None:
+        """Save the drain records after each change."""
         while True:
             await self._save.wait()
             self._save = trio.Event()
@@ -244,11 +251,13 @@ class DrainReplication:
             except SwapError as error:
                 log.warning("cannot keep the drained servers", extra={"reason": str(error)})
 
-    async def _tell_all(self, peer: str) -> None:
-        words = self._drains.words
-        messages = [words[first : first + WORDS_PER_QUERY] for first in range(0, len(words), WORDS_PER_QUERY)]
-        if peer not in self._asked:
-            self._asked.add(peer)
+    async def _send_all_records(self, peer: str) -> None:
+        records = self._drains.words
+        messages = [
+            records[first : first + RECORDS_PER_QUERY] for first in range(0, len(records), RECORDS_PER_QUERY)
+        ]
+        if peer not in self._requested_from:
+            self._requested_from.add(peer)
             messages.append(())
         for message in messages:
             payload = msgspec.msgpack.encode(message)
@@ -256,12 +265,12 @@ class DrainReplication:
                 name=QUERY, payload=payload, nodes=(peer,), wants_acks=False, timeout=PATIENCE
             )
             try:
-                for _ in range(TRIES):
+                for _ in range(MAX_ATTEMPTS):
                     if await self._agent.queries.collect(request, 1):
                         break
                 else:
                     if message:
-                        extra = {"member": peer, "reason": f"no response to {TRIES} attempts"}
+                        extra = {"member": peer, "reason": f"no response to {MAX_ATTEMPTS} attempts"}
                         log.warning("cannot tell a balancer the drains", extra=extra)
             except LocalProtocolError as error:
                 log.warning("cannot tell a balancer the drains", extra={"member": peer, "reason": str(error)})

@@ -1,6 +1,6 @@
-"""Servers that a person has taken out of service, until he brings them back: the latest word counts.
+"""Stores which members an operator has drained. For each member, the latest record wins.
 
-Each balancer keeps all of them in a file, so they outlast its own restarts and those of the servers.
+Each balancer saves all records in a file, so a drain survives restarts of the balancer and of the server.
 """
 
 from __future__ import annotations
@@ -24,16 +24,16 @@ log = logging.getLogger("lb")
 
 DRAINS_NAME = ".lb.drains"
 MAX_DRAINS = 200
-"""Words that are remembered, those that ended a drain included; at the limit the oldest of these go first."""
+"""Maximum number of records, including undrains. At the limit, the oldest undrain is dropped first."""
 MAX_NAME_BYTES = 128
 """The longest name that Serf permits."""
 MILLISECONDS = 1000
 
 
 class DrainRecord(Struct, frozen=True, array_like=True):
-    """A person's word about a member: drained or not, and when he said so (ms since 1970)."""
+    """A drain (`is_on`) or undrain of a member, and when the operator requested it (Unix time in ms)."""
 
-    name: bytes  # as gossiped: it may be no valid text
+    name: bytes  # the raw name, which may not be valid UTF-8
     is_on: bool
     at: int
 
@@ -48,100 +48,99 @@ class FullError(GossipError):
 
 
 class DrainStore:
-    """The words about all members, kept beside `file`."""
+    """The latest drain record of each member, saved next to `file`."""
 
     def __init__(self, file: ConfigFile) -> None:
         self._file = file
-        self._words: dict[bytes, DrainRecord] = {}
+        self._records: dict[bytes, DrainRecord] = {}
 
     @property
     def words(self) -> tuple[DrainRecord, ...]:
-        """All of them, oldest first."""
-        return tuple(sorted(self._words.values(), key=lambda drain: drain.at))
+        """All records, oldest first."""
+        return tuple(sorted(self._records.values(), key=lambda drain: drain.at))
 
     @property
     def members(self) -> dict[str, int]:
-        """The members that are drained, and since when (ms since 1970)."""
-        return {drain.member: drain.at for drain in self._words.values() if drain.is_on}
+        """The drained members, each with the time of its drain (Unix time in ms)."""
+        return {drain.member: drain.at for drain in self._records.values() if drain.is_on}
 
     def is_known(self, member: str) -> bool:
-        """Return whether there is a word about `member`."""
-        return member.encode("utf-8", "surrogateescape") in self._words
+        """Return whether there is a record for `member`."""
+        return member.encode("utf-8", "surrogateescape") in self._records
 
     def say(self, member: str, *, is_on: bool) -> DrainRecord:
-        """Return a new word about `member`, later than all others; it does not count yet."""
+        """Return a new record for `member`, later than its current record. Pass it to `merge` to apply it."""
         name = member.encode("utf-8", "surrogateescape")
-        before = self._words.get(name)
+        before = self._records.get(name)
         at = round(time.time() * MILLISECONDS)
         return DrainRecord(name, is_on, at if before is None else max(at, before.at + 1))
 
-    def merge(self, words: Iterable[DrainRecord]) -> bool:
-        """Let `words` count if they are later than the known ones; return whether any is.
+    def merge(self, records: Iterable[DrainRecord]) -> bool:
+        """Store the `records` that are newer than the known records. Return whether any was stored.
 
         Raises:
-            FullError: so many members are drained that there is no room for another one. All of
-                `words` that have room count nevertheless.
+            FullError: too many members are drained to store all `records`. Those that fit are still stored.
         """
-        has_news = False
+        has_changed = False
         rejected: list[str] = []
         # Undrains first: they make room.
-        for word in sorted(words, key=lambda word: word.is_on):
-            known = self._words.get(word.name)
-            if known is not None and known.at >= word.at:
+        for record in sorted(records, key=lambda record: record.is_on):
+            known = self._records.get(record.name)
+            if known is not None and known.at >= record.at:
                 continue
             if known is None and not self._make_room():
-                rejected.append(word.member)
+                rejected.append(record.member)
                 continue
-            self._words[word.name] = word
-            has_news = True
+            self._records[record.name] = record
+            has_changed = True
         if rejected:
             raise FullError(
                 f"{MAX_DRAINS} servers are drained already, so there is no room for {rejected[0]!r}"
                 + (f" and {len(rejected) - 1} more" if len(rejected) > 1 else "")
                 + "; end a drain with 'gossip-lb undrain'"
             )
-        return has_news
+        return has_changed
 
     def load(self) -> None:
-        """Read what an earlier run kept; blocks.
+        """Load the records that the previous run saved. This method blocks.
 
         Raises:
-            SwapError, DamagedError: it cannot be read.
+            SwapError, DamagedError: the file cannot be read.
         """
         content = self._file.read_beside(DRAINS_NAME)
         if content is not None:
             self.merge(decode(content, tuple[DrainRecord, ...]))
 
-    def save(self, words: Sequence[DrainRecord]) -> None:
-        """Keep `words` for the next run; blocks.
+    def save(self, records: Sequence[DrainRecord]) -> None:
+        """Save `records` for the next run. This method blocks.
 
         Raises:
             SwapError: the file cannot be written.
         """
-        self._file.write_beside(DRAINS_NAME, msgspec.json.encode(words) + b"\n")
+        self._file.write_beside(DRAINS_NAME, msgspec.json.encode(records) + b"\n")
 
     def _make_room(self) -> bool:
         """Return whether there is room for another record, if need be after dropping the oldest undrain."""
-        if len(self._words) < MAX_DRAINS:
+        if len(self._records) < MAX_DRAINS:
             return True
         oldest = next((drain for drain in self.words if not drain.is_on), None)
         if oldest is None:
             return False
-        del self._words[oldest.name]
+        del self._records[oldest.name]
         log.info("oldest undrain record dropped", extra={"member": oldest.member, "limit": MAX_DRAINS})
         return True
 
 
 def read_words(payload: bytes) -> tuple[DrainRecord, ...]:
-    """Read a message of another balancer.
+    """Decode the drain records in a message from another balancer.
 
     Raises:
-        DamagedError: it is none.
+        DamagedError: the message is malformed.
     """
     try:
-        words = msgspec.msgpack.decode(payload, type=tuple[DrainRecord, ...])
+        records = msgspec.msgpack.decode(payload, type=tuple[DrainRecord, ...])
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
         raise DamagedError(str(error)) from None
-    if any(not 0 < len(word.name) <= MAX_NAME_BYTES or not 0 <= word.at < 2**53 for word in words):
+    if any(not 0 < len(record.name) <= MAX_NAME_BYTES or not 0 <= record.at < 2**53 for record in records):
         raise DamagedError("a name or a time is out of range")
-    return words
+    return records

@@ -1,9 +1,12 @@
-"""Replaces one configuration file so that no reader ever sees half of it.
+"""Replaces haproxy.cfg atomically, so that no reader ever sees a partly written file.
 
-A candidate is written beside the target, validated by HAProxy itself, and renamed over it: after a crash or
-on a full disk, readers find the old file or the new one. If a rename can never work (the target is a mount
-point, the directory is read-only), `open` reports it at the start, not at the first change. This module does
-not know members, templates or the running HAProxy.
+The new content is written to a temporary file in the same directory (the *candidate*), validated by HAProxy,
+and renamed over haproxy.cfg (the *target*). After a crash or on a full disk, readers find either the old file
+or the new file.
+
+A rename can never work if the target is a mount point or the directory is read-only. `ConfigFile.open`
+reports that at startup rather than at the first change. This module knows nothing about members, templates or
+the running HAProxy.
 """
 
 import hashlib
@@ -26,31 +29,34 @@ from lb.haproxy.process.validate import Validator
 log = logging.getLogger("lb")
 
 MAX_CONFIG_BYTES = 4 * 1024 * 1024
-"""Far above a thousand servers (100 kB); a larger file means a broken template."""
+"""A thousand servers take about 100 kB, so a larger file indicates a broken template."""
 NEW_FILE_MODE = 0o640
 TEMP_PREFIX = ".lb."
 TEMP_SUFFIX = ".tmp"
 GOOD_NAME = ".lb.good"
 MAX_COPIES = 100
-"""Copies of one kind beside the file. None is removed here: at the limit, no file is overwritten any more."""
+"""Maximum number of backups of each kind. Backups are never deleted, so at the limit no more are made.
+
+A file that needs a backup is then no longer overwritten.
+"""
 
 
 class RejectedError(SwapError):
-    """HAProxy (or a limit of ours) refuses the candidate; the target was not touched."""
+    """The candidate is too large, or HAProxy rejected it. The target is unchanged."""
 
     def __init__(self, reason: str) -> None:
         super().__init__("validate", reason)
 
 
 class ChangedError(SwapError):
-    """Somebody else has just changed the target: his content is there."""
+    """Another process changed the target during the swap. The target has that process's content."""
 
     def __init__(self, reason: str) -> None:
         super().__init__("replace", reason)
 
 
 class Swapped(Struct, frozen=True):
-    """The result of a swap. Durations in seconds; digests are sha256 of the whole file, in hex."""
+    """The result of a swap. Durations are in seconds. Digests are the hex SHA-256 of the whole file."""
 
     changed: bool
     digest: str
@@ -60,10 +66,10 @@ class Swapped(Struct, frozen=True):
 
 
 class ConfigFile:
-    """The file that HAProxy reads, and the only way to change it.
+    """The file that HAProxy reads. All changes to that file go through this class.
 
-    `open` it once, `swap` as often as needed, `close` it at the end. All methods block: call them from a
-    thread, one swap at a time.
+    Call `open` once, `swap` as often as needed, and `close` at the end. All methods block, so call them from
+    a thread. Only one swap may run at a time.
     """
 
     __slots__ = ("_files", "_lost", "_validator", "directory", "good_path", "target")
@@ -75,26 +81,25 @@ class ConfigFile:
         self.good_path = self.directory / GOOD_NAME
         self._validator = validator
         self._files = Directory(self.directory)
-        self._lost: tuple[str, ...] = ()  # what the last candidate could not get
+        self._lost: tuple[str, ...] = ()  # attributes that could not be copied to the last candidate
 
     def open(self) -> str:
-        """Lock the directory, remove the leftovers of a killed writer, verify that a swap can work here.
+        """Lock the directory, remove stale temporary files, and verify that a swap can work.
 
         Returns:
-            Why a swap would fail now though it may succeed later, as on a full disk; "" if it would not.
+            The reason why a swap would fail temporarily, such as a full disk, or "" if a swap would succeed.
 
         Raises:
-            ConfigError: another writer is active, or no swap can ever work; the text has the reason and the
-                remedy.
-            StartError: the directory cannot be locked now.
+            ConfigError: another gossip-lb holds the lock, or a swap can never work in this directory.
+            StartError: the directory cannot be locked at the moment.
         """
         if not self.directory.is_dir():
             raise ConfigError(f"cannot write {self.target}: {self.directory} is not a directory (create it)")
         try:
-            is_something_else = path_exists(self.target) and not self.target.is_file()
+            is_special_file = path_exists(self.target) and not self.target.is_file()
         except OSError as error:
             raise ConfigError(f"cannot write {self.target}: {os_reason(error)}") from None
-        if is_something_else:
+        if is_special_file:
             raise ConfigError(f"cannot write {self.target}: it is not a regular file")
         self._files.hold()
         try:
@@ -105,52 +110,52 @@ class ConfigFile:
             raise
 
     def follow_link(self, path: Path) -> None:
-        """Use the file that `path` leads to now, if it is another one than before.
+        """Switch to the file that `path` now resolves to, if that file is not the current target.
 
         Raises:
-            ConfigError: it cannot be used, as in `open`; the one before stays in use.
+            ConfigError: the new target cannot be used (see `open`). The current target stays in use.
         """
         target = Path(os.path.realpath(path))
         if target == self.target:
             return
-        successor = ConfigFile(target, self._validator)
-        if successor.directory != self.directory:
-            successor.open()
+        new_file = ConfigFile(target, self._validator)
+        if new_file.directory != self.directory:
+            new_file.open()
             self._files.release()
-            self._files = successor._files
-        self.target, self.directory, self.good_path = target, successor.directory, successor.good_path
+            self._files = new_file._files
+        self.target, self.directory, self.good_path = target, new_file.directory, new_file.good_path
 
     def close(self) -> None:
         """Release the lock."""
         self._files.release()
 
     def read(self) -> bytes | None:
-        """Return the current content, None if there is no file.
+        """Return the content of the target, or None if it does not exist.
 
         Raises:
-            SwapError: the file cannot be read or is larger than `MAX_CONFIG_BYTES`, or its directory is no
-                longer the held one.
+            SwapError: the file cannot be read or exceeds `MAX_CONFIG_BYTES`, or the locked directory was
+                replaced and cannot be used.
         """
         self._files.check()
         return self._read(self.target.name)
 
     def read_good(self) -> bytes | None:
-        """Return the last content that a HAProxy was seen to run, None if there is none that can be read."""
-        return self._peek(self.good_path.name)
+        """Return the last known good configuration, or None if it is missing or unreadable."""
+        return self._read_optional(self.good_path.name)
 
     def read_beside(self, name: str) -> bytes | None:
-        """Return the content of the file `name` in the directory, None if it does not exist.
+        """Return the content of the file `name` next to the target, or None if it does not exist.
 
         Raises:
-            SwapError: it cannot be read or is larger than `MAX_CONFIG_BYTES`.
+            SwapError: the file cannot be read or exceeds `MAX_CONFIG_BYTES`.
         """
         return self._read(name)
 
     def validate(self, content: bytes) -> tuple[str, ...]:
-        """Let HAProxy validate `content` without touching the target; return its warnings.
+        """Validate `content` with HAProxy and return HAProxy's warnings. The target is not changed.
 
         Raises:
-            RejectedError: it is invalid.
+            RejectedError: `content` is invalid.
             SwapError: the candidate could not be written.
         """
         candidate = self._write_candidate(content)
@@ -167,20 +172,21 @@ class ConfigFile:
         may_replace: Collection[bytes | None] | None = None,
         is_tested: bool = True,
     ) -> Swapped:
-        """Make `content` the configuration file; equal content is left alone.
+        """Replace the target with `content`, unless the target already has that content.
 
         Args:
-            content: the new file.
-            may_replace: contents that may be replaced, None for no file; if not given, any content.
-            is_tested: whether HAProxy is asked before.
+            content: the new configuration.
+            may_replace: the contents that may be overwritten, where an item None stands for a missing file.
+                By default, any content may be overwritten.
+            is_tested: whether to validate `content` with HAProxy first.
 
         Returns:
-            The result; `changed` is False if the file already had exactly these bytes.
+            The result. `changed` is False if the file already had exactly these bytes.
 
         Raises:
-            RejectedError: HAProxy reports that it is invalid; nothing changed.
-            ChangedError: the file has content that may not be replaced, or got another one at once.
-            SwapError: a system call failed; `step` names the step.
+            RejectedError: `content` is invalid. Nothing was changed.
+            ChangedError: the target's content is not in `may_replace`, or changed right after the swap.
+            SwapError: a system call failed. The error's `step` names the step.
         """
         start = perf_counter()
         digest = content_digest(content)
@@ -195,32 +201,32 @@ class ConfigFile:
                 self._validate(candidate)
             validated_in = perf_counter() - validating
             if self._read(candidate.name) != content:
-                reason = "differs from what was written to it: somebody else is changing it"
+                reason = "differs from what was written to it: another process is changing it"
                 raise SwapError("rehash", f"{candidate} {reason}")
             if may_replace is not None and self.read() not in may_replace:
-                raise ChangedError(f"{self.target} was changed by somebody else meanwhile")
+                raise ChangedError(f"{self.target} was changed by another process during the update")
             self._replace(candidate)
         finally:
             self._files.unlink(candidate.name)
         if self.read() != content:
-            raise ChangedError(f"{self.target} was changed by somebody else right after")
+            raise ChangedError(f"{self.target} was changed by another process right after the update")
         return Swapped(True, digest, previous, validated_in, perf_counter() - start)
 
     def keep_good(self, content: bytes) -> None:
-        """Keep `content` as the last known good one; call this once a worker was seen to run it.
+        """Save `content` as the last known good configuration. Call this once a worker has loaded it.
 
         Raises:
-            SwapError: it could not be written; the older file stays.
+            SwapError: the file could not be written. The previous version is kept.
         """
         if self.read_good() == content:
             return
         self.write_beside(self.good_path.name, content)
 
     def write_beside(self, name: str, content: bytes) -> None:
-        """Write the file `name` in the directory, completely or not at all; owner and mode are the target's.
+        """Atomically write the file `name` next to the target, with the target's owner and mode.
 
         Raises:
-            SwapError: it could not be written; the older file stays.
+            SwapError: the file could not be written. The previous version is kept.
         """
         candidate = self._write_candidate(content)
         try:
@@ -230,16 +236,17 @@ class ConfigFile:
             raise SwapError("keep", f"cannot write {self.directory / name}: {error.strerror}") from error
 
     def keep_copy(self, content: bytes, kind: str) -> Path:
-        """Keep `content` as ``<file>.<kind>-<UTC time>``, with the file's owner and mode; return its path.
+        """Back up `content` as ``<file>.<kind>-<UTC time>``, and return the path of the backup.
 
-        A copy is never overwritten or removed. Content equal to the newest copy is not kept again.
+        The backup gets the target's owner and mode. Backups are never overwritten or deleted. If the newest
+        backup already has this content, its path is returned.
 
         Raises:
-            SwapError: it could not be written, or there are `MAX_COPIES` of this kind.
+            SwapError: the backup could not be written, or `MAX_COPIES` backups of this kind exist.
         """
         prefix = f"{self.target.name}.{kind}-"
         copies = sorted(name for name in self._files.names() if name.startswith(prefix))
-        if copies and self._peek(copies[-1]) == content:
+        if copies and self._read_optional(copies[-1]) == content:
             return self.directory / copies[-1]
         if len(copies) >= MAX_COPIES:
             raise SwapError(
@@ -258,7 +265,7 @@ class ConfigFile:
             raise SwapError("copy", f"cannot keep a copy of {self.target}: {error.strerror}") from error
         finally:
             self._files.unlink(candidate.name)
-        raise SwapError("copy", f"cannot keep a copy of {self.target}: no name is free")
+        raise SwapError("copy", f"cannot keep a copy of {self.target}: all backup names are in use")
 
     def _write_candidate(self, content: bytes) -> Path:
         if len(content) > MAX_CONFIG_BYTES:
@@ -277,15 +284,15 @@ class ConfigFile:
             with os.fdopen(fd, "wb") as out:
                 out.write(content)
                 out.flush()
-                self._adopt_access(out.fileno())
+                self._copy_permissions(out.fileno())
                 os.fsync(out.fileno())
         except OSError as error:
             self._files.unlink(candidate.name)
             raise SwapError("write", f"cannot write the candidate {candidate}: {error.strerror}") from error
         return candidate
 
-    def _adopt_access(self, fd: int) -> None:
-        """Let the same people read and write the candidate as the file that it will replace."""
+    def _copy_permissions(self, fd: int) -> None:
+        """Give the candidate the same owner and permissions as the target."""
         try:
             old = self._files.open(self.target.name, os.O_RDONLY | os.O_NONBLOCK)
         except FileNotFoundError:
@@ -297,9 +304,9 @@ class ConfigFile:
             os.close(old)
 
     def _validate(self, candidate: Path) -> None:
-        verdict = self._validator.check(candidate, shown_as=self.target)
-        if verdict is not None:
-            raise RejectedError(verdict)
+        problem = self._validator.check(candidate, shown_as=self.target)
+        if problem is not None:
+            raise RejectedError(problem)
 
     def _replace(self, candidate: Path) -> None:
         try:
@@ -315,8 +322,8 @@ class ConfigFile:
     def _read(self, name: str) -> bytes | None:
         return self._files.read(name, MAX_CONFIG_BYTES)
 
-    def _peek(self, name: str) -> bytes | None:
-        """Return the content of a file that we can do without."""
+    def _read_optional(self, name: str) -> bytes | None:
+        """Return the content of an optional file. If it is unreadable, log a warning and return None."""
         try:
             return self._read(name)
         except SwapError as error:
@@ -324,14 +331,14 @@ class ConfigFile:
             return None
 
     def _remove_stale_candidates(self) -> None:
-        """Remove candidates of earlier writers: the lock is ours, so none of them is running."""
-        with suppress(SwapError):  # they do no harm
+        """Delete leftover candidates. This process holds the lock, so no other writer is using them."""
+        with suppress(SwapError):  # leftover candidates are harmless
             for name in self._files.names():
                 if name.startswith(TEMP_PREFIX) and name.endswith(TEMP_SUFFIX):
                     self._files.unlink(name)
 
     def _probe(self) -> str:
-        """Do a swap on a small scale, and look for causes that would make the real rename fail."""
+        """Write and rename a small test file, and check for conditions that would make a real swap fail."""
         if self.target.exists() and self._files.is_mount_point(self.target.name):
             raise ConfigError(
                 f"cannot swap {self.target}: it is a mount point, and a rename over one fails (EBUSY); "

@@ -1,8 +1,8 @@
-"""The directory of the configuration, locked and held by its descriptor: all operations happen in it.
+"""The directory of haproxy.cfg, locked and accessed through a file descriptor.
 
-A path can be redirected while a program runs; a descriptor cannot. Every file is named relative to it, no
-symbolic link at the end of a name is followed, and `check` compares the path with the held directory before
-anything is written.
+A path can be redirected while the program runs, but a descriptor cannot. Every file is therefore opened
+relative to the descriptor, and never through a symbolic link. Before anything is written, `Directory.check`
+verifies that the path still leads to the locked directory.
 """
 
 import os
@@ -18,7 +18,7 @@ FDINFO = Path("/proc/self/fdinfo")
 
 
 class SwapError(GossipError):
-    """The swap stopped at `step`; the target is the old file, or the complete new one after ``replace``."""
+    """A file operation failed at `step`. The target is complete: either the old file or the new file."""
 
     def __init__(self, step: str, reason: str) -> None:
         super().__init__(reason)
@@ -26,7 +26,7 @@ class SwapError(GossipError):
 
 
 class Directory:
-    """One directory. Until it is held, and after `release`, names are resolved by its path."""
+    """A lockable directory. Before `hold` and after `release`, file names are resolved through its path."""
 
     __slots__ = ("_checking", "_fd", "_lock", "path")
 
@@ -40,12 +40,12 @@ class Directory:
         """Lock the directory and open it.
 
         Raises:
-            ConfigError: another process holds it, or it cannot be opened.
-            StartError: it cannot be opened now, as the disk is full or too many files are open.
+            ConfigError: another process holds the lock, or the directory cannot be opened.
+            StartError: a temporary condition, such as a full disk or too many open files.
         """
         self._lock.acquire()
         try:
-            self._fd = self._open_itself()
+            self._fd = self._open_directory()
         except (ConfigError, StartError):
             self._lock.release()
             raise
@@ -58,13 +58,13 @@ class Directory:
         self._lock.release()
 
     def check(self) -> None:
-        """Verify that the path still leads to the held directory.
+        """Verify that the path still leads to the locked directory.
 
-        One that was removed and created again is locked in turn. One behind a symbolic link is not: the
-        author of the link has chosen which file HAProxy reads.
+        If the directory was deleted and recreated, the new directory is locked instead. A symbolic link in
+        its place is not followed, because whoever created the link would choose which file gossip-lb writes.
 
         Raises:
-            SwapError: it leads to another directory, or to none.
+            SwapError: the path is missing, has become a symbolic link, or cannot be locked again.
         """
         with self._checking:
             if self._fd is None:
@@ -79,21 +79,21 @@ class Directory:
             if Path(os.path.realpath(self.path)) != self.path:
                 reason = f"{self.path} was replaced by a symbolic link: nothing is written"
                 raise SwapError("directory", reason)
-            self._hold_successor(self._fd)
+            self._hold_recreated(self._fd)
 
     def open(self, name: str, flags: int, mode: int = 0) -> int:
-        """Open a file as `os.open` does, but follow no symbolic link."""
+        """Open a file like `os.open`, but without following a symbolic link."""
         return os.open(self._at(name), flags | os.O_NOFOLLOW | os.O_CLOEXEC, mode, dir_fd=self._fd)
 
     def read(self, name: str, limit: int) -> bytes | None:
-        """Return the content of a file, None if it does not exist.
+        """Return the content of a file, or None if it does not exist.
 
         Raises:
-            SwapError: it cannot be read or has more than `limit` bytes.
+            SwapError: the file cannot be read or is larger than `limit` bytes.
         """
         path = self.path / name
         try:
-            # Non-blocking: it may be a pipe.
+            # Opening a named pipe would block without O_NONBLOCK.
             with os.fdopen(self.open(name, os.O_RDONLY | os.O_NONBLOCK), "rb") as source:
                 if not stat.S_ISREG(os.fstat(source.fileno()).st_mode):
                     raise SwapError("read", f"cannot read {path}: it is not a regular file")
@@ -107,26 +107,27 @@ class Directory:
         return content
 
     def is_mount_point(self, name: str) -> bool:
-        """Return whether something is mounted over the file, so that a rename cannot replace it.
+        """Return whether the file is a mount point, which a rename cannot replace.
 
-        Its device does not tell: a bind mount has the directory's, and a file of some overlays another one.
+        Comparing device numbers is not enough. A bind mount can have the same device as the directory, and on
+        some overlay file systems an ordinary file has a different device.
         """
         if self._fd is None:
             return False
         file = self.open(name, os.O_PATH)
         try:
-            return _mount_of(file) != _mount_of(self._fd)
+            return _mount_id(file) != _mount_id(self._fd)
         finally:
             os.close(file)
 
     def rename(self, source: str, target: str, *, sync: bool = True) -> None:
-        """Rename a file over another, so that a power cut cannot undo it."""
+        """Rename a file over another file. With `sync`, the rename survives a power failure."""
         os.replace(self._at(source), self._at(target), src_dir_fd=self._fd, dst_dir_fd=self._fd)
         if sync:
             self._sync()
 
     def link(self, source: str, target: str) -> None:
-        """Give a file a second name; unlike `rename`, this never replaces a file."""
+        """Create a hard link. Unlike `rename`, this never replaces an existing file."""
         os.link(self._at(source), self._at(target), src_dir_fd=self._fd, dst_dir_fd=self._fd)
         self._sync()
 
@@ -139,7 +140,7 @@ class Directory:
         """Return the names of all files in the directory.
 
         Raises:
-            SwapError: it cannot be read.
+            SwapError: the directory cannot be listed.
         """
         try:
             with os.scandir(self.path if self._fd is None else self._fd) as entries:
@@ -147,12 +148,12 @@ class Directory:
         except OSError as error:
             raise SwapError("directory", f"cannot list {self.path}: {error.strerror}") from error
 
-    def _hold_successor(self, descriptor: int) -> None:
-        """Lock the directory that is now at the path, and put it behind the same descriptor."""
+    def _hold_recreated(self, descriptor: int) -> None:
+        """Lock the directory that is now at the path, and make `descriptor` refer to it."""
         lock = DirectoryLock(self.path)
         try:
             lock.acquire()
-            fd = self._open_itself()
+            fd = self._open_directory()
         except (ConfigError, StartError) as error:
             lock.release()
             raise SwapError("directory", str(error)) from error
@@ -161,7 +162,7 @@ class Directory:
         self._lock.release()
         self._lock = lock
 
-    def _open_itself(self) -> int:
+    def _open_directory(self) -> int:
         try:
             return os.open(self.path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
         except OSError as error:
@@ -175,8 +176,8 @@ class Directory:
             os.fsync(self._fd)
 
 
-def _mount_of(descriptor: int) -> str:
-    """Return the mount that an open file belongs to, "" if that is unknown."""
+def _mount_id(descriptor: int) -> str:
+    """Return the mount ID of an open file, or "" if it is unknown."""
     try:
         lines = (FDINFO / str(descriptor)).read_text("ascii").splitlines()
     except OSError:

@@ -1,7 +1,8 @@
-"""A change of the file by somebody else: keep a copy, log the difference, and let the policy decide.
+"""Backs up and logs an external edit of haproxy.cfg.
 
-The copy is ``haproxy.cfg.edited-<UTC time>``. By default our file is then restored; with ``hold`` no file is
-swapped until it is as we left it, because an operator in the middle of an incident is usually right.
+The backup is named ``haproxy.cfg.edited-<UTC time>``. By default, gossip-lb then restores its own version.
+With the policy ``hold``, gossip-lb stops updating the file until the edit is undone, because an operator who
+edits the file during an incident usually has a good reason.
 """
 
 import logging
@@ -23,18 +24,18 @@ MAX_DIFF_LINES = 20
 MAX_DIFF_LINE = 160
 _SECRET = re.compile(r"\b(auth|password|insecure-password)\s.*")
 MAX_COMPARED_LINES = 20_000
-"""Longer files are not compared: it could take seconds."""
+"""Files with more lines in total are not compared, because the diff could take seconds."""
 
 
 class OnForeignEdit(StrEnum):
-    """The reaction to a file or a worker that somebody else changed."""
+    """What to do after an external change to haproxy.cfg or to the HAProxy worker."""
 
     RESTORE = "restore"
     HOLD = "hold"
 
 
 class ForeignEdit(Struct, frozen=True):
-    """The content found instead of our file; None if the file is gone."""
+    """An external edit: the content found (None if the file was deleted), its backup and the diff."""
 
     content: bytes | None
     copy: Path | None
@@ -42,10 +43,10 @@ class ForeignEdit(Struct, frozen=True):
 
 
 def keep_edit(file: ConfigFile, expected: bytes | None, found: bytes | None) -> ForeignEdit:
-    """Keep a copy of `found`, and log it with its difference from `expected`; blocks.
+    """Back up `found`, and log how it differs from `expected`. This function blocks.
 
     Raises:
-        SwapError: the copy cannot be written, so nothing may be overwritten either.
+        SwapError: the backup cannot be written. The caller must then not overwrite the file.
     """
     copy = file.keep_copy(found, EDITED) if found else None
     edit = ForeignEdit(found, copy, compare(expected or b"", found or b""))
@@ -61,17 +62,17 @@ def keep_edit(file: ConfigFile, expected: bytes | None, found: bytes | None) -> 
 
 
 def compare(before: bytes, after: bytes) -> tuple[str, ...]:
-    """Return the lines that differ, prefixed with ``+`` and ``-``; only some of them, if there are many."""
+    """Return up to `MAX_DIFF_LINES` changed lines, each prefixed with ``+`` or ``-``."""
     old, new = (text.decode("utf-8", "replace").splitlines() for text in (before, after))
     if len(old) + len(new) > MAX_COMPARED_LINES:
         return (f"too large to compare: {len(old)} lines before, {len(new)} lines now",)
-    without_head = islice(unified_diff(old, new, n=0, lineterm=""), 2, None)
-    marked = [line for line in without_head if not line.startswith("@@")]
-    lines = [_shown(line) for line in marked[:MAX_DIFF_LINES]]
-    more = len(marked) - MAX_DIFF_LINES
+    without_header = islice(unified_diff(old, new, n=0, lineterm=""), 2, None)
+    changed = [line for line in without_header if not line.startswith("@@")]
+    lines = [_redacted(line) for line in changed[:MAX_DIFF_LINES]]
+    more = len(changed) - MAX_DIFF_LINES
     return (*lines, f"and {more} more lines") if more > 0 else tuple(lines)
 
 
-def _shown(line: str) -> str:
-    words = " ".join((line[0], *line[1:].split()))
-    return _SECRET.sub(r"\1 ...", words)[:MAX_DIFF_LINE]
+def _redacted(line: str) -> str:
+    text = " ".join((line[0], *line[1:].split()))
+    return _SECRET.sub(r"\1 ...", text)[:MAX_DIFF_LINE]

@@ -1,10 +1,11 @@
-"""Lets HAProxy start although its file does not work: the last good copy stands in for it.
+"""Starts HAProxy with the last known good configuration if haproxy.cfg is invalid.
 
-HAProxy reads its file once, at the start. So the copy is in the file's place only until HAProxy answers; then
-the file is as its owner left it again. His text is kept beside the file: any process may give it back.
+HAProxy reads its configuration only at startup. The last known good file therefore replaces haproxy.cfg only
+until HAProxy responds, and then the operator's version is put back. In the meantime the operator's version is
+saved as ``.lb.refused``, so that a different process can restore it.
 
-``python -m lb.haproxy.files.fallback_config FILE`` lends where something else than gossip-lb starts HAProxy;
-the gossip-lb there gives back.
+If gossip-lb does not start HAProxy itself, run ``python -m lb.haproxy.files.fallback_config FILE`` before
+HAProxy starts. The gossip-lb that manages the file then restores the operator's version.
 """
 
 import logging
@@ -15,14 +16,14 @@ from lb.haproxy.files.config_file import ConfigFile, RejectedError
 from lb.haproxy.files.directory import SwapError
 from lb.haproxy.process.validate import Validator
 
-log = logging.getLogger("lb.deploy.stand_in")  # also if this file is the program
+log = logging.getLogger("lb.deploy.stand_in")  # not __name__, which is "__main__" when run as a program
 
 INVALID = "invalid"
 REPLACED_NAME = ".lb.refused"
 
 
 class FallbackConfig:
-    """The stand-in for `file`. All methods block."""
+    """Temporarily replaces `file` with the last known good configuration. All methods block."""
 
     __slots__ = ("_file",)
 
@@ -30,10 +31,10 @@ class FallbackConfig:
         self._file = file
 
     def lend(self) -> None:
-        """Put the last good copy in place if HAProxy refuses the file, and there is one.
+        """Install the last known good configuration, if one exists and HAProxy rejects the current file.
 
         Raises:
-            SwapError: the owner's text cannot be kept, or the copy cannot be written.
+            SwapError: the operator's version cannot be saved, or the fallback cannot be written.
         """
         content, good = self._file.read(), self._file.read_good()
         if content is None or good is None or content == good:
@@ -41,23 +42,23 @@ class FallbackConfig:
         try:
             self._file.validate(content)
         except RejectedError as error:
-            kept = self._file.keep_copy(content, INVALID)
+            backup = self._file.keep_copy(content, INVALID)
             self._file.write_beside(REPLACED_NAME, content)
             self._file.write_beside(self._file.target.name, good)
-            extra = {"file": self._file.target, "copy": kept, "reason": str(error)}
+            extra = {"file": self._file.target, "copy": backup, "reason": str(error)}
             log.error("haproxy refuses its file: starting it with the last good one", extra=extra)  # noqa: TRY400
 
     def give_back(self) -> None:
-        """Put the owner's text back, unless he has written another one meanwhile.
+        """Restore the operator's version, unless the file has been edited since the fallback was installed.
 
-        If that is impossible now, as on a full disk, the next call does it.
+        If the file cannot be written, for example on a full disk, the next call tries again.
         """
         try:
-            owners = self._file.read_beside(REPLACED_NAME)
-            if owners is None:
+            original = self._file.read_beside(REPLACED_NAME)
+            if original is None:
                 return
             if self._file.read() == self._file.read_good():
-                self._file.write_beside(self._file.target.name, owners)
+                self._file.write_beside(self._file.target.name, original)
             (self._file.directory / REPLACED_NAME).unlink(missing_ok=True)
         except (SwapError, OSError) as error:
             extra = {"file": self._file.target, "reason": str(error)}
@@ -65,7 +66,7 @@ class FallbackConfig:
 
 
 def main(path: str) -> None:
-    """Lend once; a HAProxy that then does not start says why."""
+    """Install the fallback if needed. A failure is only logged: HAProxy reports an invalid file itself."""
     from gossip.agent.log.handlers import logging_to_stderr
 
     with logging_to_stderr("logfmt", "INFO"):

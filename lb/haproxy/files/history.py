@@ -1,7 +1,8 @@
-"""What HAProxy ran, when and why: one line for each change, and the files themselves by their digest.
+"""The history of applied configurations: what HAProxy ran, when and why.
 
-Lines are only ever appended, so a crash damages at most the last one, and a damaged line is skipped. Above
-twice `MAX_ENTRIES` the older half goes, in one swap.
+A log has one line per change, and each configuration is stored in a file named after its digest. Lines are
+only appended, so a crash can damage only the last line, and damaged lines are skipped. When the log exceeds
+twice `MAX_ENTRIES`, its older half is dropped atomically.
 """
 
 from __future__ import annotations
@@ -30,22 +31,22 @@ log = logging.getLogger("lb")
 FOLDER_NAME = ".lb.history"
 LOG_NAME = "changes"
 MAX_ENTRIES = 500
-"""Changes that are always remembered."""
+"""The number of most recent changes that are always kept."""
 MAX_LOG_BYTES = 8 * 1024 * 1024
-"""Read from the end of the log; more than it can have."""
+"""How much is read from the end of the log. An intact log is always smaller."""
 MAX_FILES = 50
-"""Files that are kept, newest first,"""
+"""Maximum number of stored configurations. The newest are kept."""
 MAX_FILES_BYTES = 10 * 1024 * 1024
-"""as long as they fit in here; the newest always is."""
+"""Maximum total size of the stored configurations. The newest is kept even if it is larger."""
 MAX_REASON = 500
 ELLIPSIS = "..."
-_FILE = re.compile(r"[0-9a-f]{64}")
-_OURS = re.compile(r"[0-9a-f]{64}|new\..*\.tmp")
-"""Files that may be removed: a crash leaves some of the second kind."""
+_DIGEST = re.compile(r"[0-9a-f]{64}")
+_DELETABLE = re.compile(r"[0-9a-f]{64}|new\..*\.tmp")
+"""The files that may be deleted: stored configurations, and temporary files left by a crash."""
 
 
 class HistoryEntry(Struct, frozen=True):
-    """One change: its number, when it was in effect (ms since 1970), why, and the file's SHA-256 (hex)."""
+    """One change: its ID, when it took effect (Unix time in ms), why, and the file's SHA-256 in hex."""
 
     id: int
     at: int
@@ -54,20 +55,20 @@ class HistoryEntry(Struct, frozen=True):
 
 
 class History:
-    """The history in one folder. All methods but `witness` block; one task at a time may call `note`."""
+    """The history stored in `folder`. Synchronous methods block. Only one task at a time may write."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._log = folder / LOG_NAME
         self._last: HistoryEntry | None = None
         self._length = 0
-        self._is_lost = False
+        self._has_warned = False
 
     def note(self, content: bytes, reason: str, *, again: bool) -> None:
-        """Remember that HAProxy runs `content`; if it did before, only if it was put there `again`.
+        """Record that HAProxy runs `content`. A repeat of the last entry is recorded only with `again`.
 
         Raises:
-            OSError: it cannot be written.
+            OSError: the history cannot be written.
         """
         if self._last is None:
             entries = self.entries()
@@ -83,19 +84,19 @@ class History:
             replace_file(self._folder / digest, content, prefix="new.")
         self._append(entry)
         self._last = entry
-        self._forget()
+        self._prune()
 
     async def witness(self, content: bytes, reason: str, is_new: bool) -> int:
-        """Call `note` in a thread; return the ID of the change in the history, 0 if it cannot be written."""
+        """Record a change in a thread. Return its ID, or 0 if the history cannot be written."""
         try:
             await trio.to_thread.run_sync(lambda: self.note(content, reason, again=is_new))
         except OSError as error:
-            if not self._is_lost:
+            if not self._has_warned:
                 extra = {"folder": self._folder, "reason": os_reason(error)}
                 log.warning("cannot write the history", extra=extra)
-            self._is_lost = True
+            self._has_warned = True
             return 0
-        self._is_lost = False
+        self._has_warned = False
         return self._last.id if self._last else 0
 
     def entries(self) -> list[HistoryEntry]:
@@ -109,7 +110,7 @@ class History:
         return [entry for line in lines if (entry := _read(line)) is not None]
 
     def content(self, entry: HistoryEntry) -> bytes | None:
-        """Return the file of a change, None if it is no longer kept, or damaged."""
+        """Return the configuration of `entry`, or None if it has been deleted or is damaged."""
         try:
             content = (self._folder / entry.digest).read_bytes()
         except OSError:
@@ -122,25 +123,25 @@ class History:
             file.write(b"\n" + _line(entry))
         self._length += 1
 
-    def _forget(self) -> None:
-        """Keep log and files within their limits."""
+    def _prune(self) -> None:
+        """Trim the log and delete stored configurations that exceed the limits."""
         entries = self.entries()
         if self._length > 2 * MAX_ENTRIES:
             entries = entries[-MAX_ENTRIES:]
             replace_file(self._log, b"".join(_line(entry) for entry in entries), prefix="new.")
             self._length = len(entries)
-        kept = self._kept(entries)
+        kept = self._digests_to_keep(entries)
         for path in self._folder.iterdir():
-            if _OURS.fullmatch(path.name) and path.name not in kept:
+            if _DELETABLE.fullmatch(path.name) and path.name not in kept:
                 path.unlink(missing_ok=True)
 
-    def _kept(self, entries: Sequence[HistoryEntry]) -> set[str]:
+    def _digests_to_keep(self, entries: Sequence[HistoryEntry]) -> set[str]:
         kept: set[str] = set()
-        room = MAX_FILES_BYTES
+        bytes_left = MAX_FILES_BYTES
         for digest in dict.fromkeys(entry.digest for entry in reversed(entries)):
             path = self._folder / digest
-            room -= path.stat().st_size if path.exists() else 0
-            if kept and (room < 0 or len(kept) == MAX_FILES):
+            bytes_left -= path.stat().st_size if path.exists() else 0
+            if kept and (bytes_left < 0 or len(kept) == MAX_FILES):
                 break
             kept.add(digest)
         return kept
@@ -151,7 +152,7 @@ def _shortened(reason: str) -> str:
 
 
 def _line(entry: HistoryEntry) -> bytes:
-    # Names of members may be no valid text: `json` escapes what `msgspec` refuses.
+    # Member names may not be valid UTF-8. `json` escapes such text, whereas `msgspec` rejects it.
     return json.dumps(msgspec.to_builtins(entry)).encode() + b"\n"
 
 
@@ -160,4 +161,4 @@ def _read(line: bytes) -> HistoryEntry | None:
         entry = msgspec.convert(json.loads(line), HistoryEntry)
     except (ValueError, RecursionError, msgspec.ValidationError):
         return None
-    return entry if _FILE.fullmatch(entry.digest) else None
+    return entry if _DIGEST.fullmatch(entry.digest) else None

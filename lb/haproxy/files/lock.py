@@ -1,7 +1,8 @@
-"""One writer per configuration directory: a lock held for the life of the agent.
+"""A lock that allows only one gossip-lb per configuration directory.
 
-Two agents that write the same haproxy.cfg would overwrite each other's work forever, so the second one must
-stop at once and name the process in its way. The kernel drops the lock when the holder dies, for any reason.
+Two processes that manage the same haproxy.cfg would keep overwriting each other's changes. The second process
+must therefore exit at once, and report the PID of the first. The lock is held for the lifetime of the
+process, and the kernel releases it however the process ends.
 """
 
 import fcntl
@@ -16,7 +17,7 @@ MAX_PID_DIGITS = 20
 
 
 class LockedError(ConfigError):
-    """Another gossip-lb uses the directory; `holder` is its process id, or "unknown"."""
+    """Another gossip-lb has locked the directory. `holder` is its PID, or "unknown"."""
 
     def __init__(self, reason: str, holder: str) -> None:
         super().__init__(reason)
@@ -24,7 +25,7 @@ class LockedError(ConfigError):
 
 
 class DirectoryLock:
-    """An exclusive `flock` on ``<directory>/.lb.lock``; the file holds the holder's process id."""
+    """An exclusive `flock` on ``<directory>/.lb.lock``. The file contains the PID of the lock holder."""
 
     __slots__ = ("_fd", "path")
 
@@ -33,12 +34,12 @@ class DirectoryLock:
         self._fd: int | None = None
 
     def acquire(self) -> None:
-        """Take the lock without waiting.
+        """Acquire the lock without waiting.
 
         Raises:
-            LockedError: another process holds it.
-            ConfigError: the file cannot be created, or not be locked.
-            StartError: the same, but that may pass: the disk is full, or too many files are open.
+            LockedError: another process holds the lock.
+            ConfigError: the lock file cannot be created or locked.
+            StartError: a temporary condition, such as a full disk or too many open files.
         """
         try:
             fd = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
@@ -58,20 +59,20 @@ class DirectoryLock:
         except OSError as error:
             os.close(fd)
             raise path_error(f"cannot lock {self.path}: {error.strerror}", error) from error
-        with suppress(OSError):  # the disk is full: the lock counts, not what it says
+        with suppress(OSError):  # the lock also works without the PID, for example on a full disk
             os.ftruncate(fd, 0)
             os.pwrite(fd, str(os.getpid()).encode(), 0)
         self._fd = fd
 
     def release(self) -> None:
-        """Release the lock. The file stays: removing it would let two holders lock two files."""
+        """Release the lock. The file is kept: otherwise two processes could each lock a different file."""
         if self._fd is not None:
             os.close(self._fd)
             self._fd = None
 
 
 def _holder(fd: int) -> str:
-    """Return the process that wrote the lock's content, "unknown" if there is none."""
+    """Return the PID in the lock file, or "unknown" if the file is empty or unreadable."""
     with suppress(OSError):
         return os.pread(fd, MAX_PID_DIGITS, 0).decode("ascii", "replace").strip() or "unknown"
     return "unknown"

@@ -1,7 +1,7 @@
-"""Whose change is this? Tells what this program left in the configuration file from what others wrote.
+"""Determines who wrote the haproxy.cfg on disk: gossip-lb, the operator, or both.
 
-A complete file of ours states its own digest, so any edit shows. What was in it before is in the last known
-good file beside it. Everything that replaces, restores or refuses a file asks here.
+A generated file contains its own digest, so any edit can be detected. The content from before the edit is in
+the last known good file. All code that replaces, restores or rejects haproxy.cfg uses this classification.
 """
 
 from enum import Enum
@@ -25,16 +25,17 @@ class FileOrigin(Enum):
 
 
 class FileOnDisk(Struct, frozen=True):
-    """The file as found, and the last known good one."""
+    """The content of haproxy.cfg and of the last known good file. None means that the file is missing."""
 
     content: bytes | None
     good: bytes | None
 
     @property
     def origin(self) -> FileOrigin:
-        """Whose file it is.
+        """Who wrote the file.
 
-        A file with a digest line is ours, edited or complete; so is the rest of a truncated one.
+        A file with a digest line counts as generated, even if it was edited afterwards. A truncated copy of
+        the last known good file also counts as generated.
         """
         content, good = self.content, self.good
         if content is not None and is_ours(content):
@@ -48,12 +49,12 @@ class FileOnDisk(Struct, frozen=True):
 
     @property
     def is_somebodys(self) -> bool:
-        """Whether a person wrote the file; he may have left some lines to us."""
+        """Whether the file is user-managed, with or without managed blocks."""
         return self.origin in (FileOrigin.FOREIGN, FileOrigin.SHARED)
 
     @property
     def left(self) -> bytes | None:
-        """What an earlier life left in the file; None if that is unknown, and all of it may be an edit."""
+        """The content that the previous run left. None if it is unknown, so that any line may be an edit."""
         match self.origin:
             case FileOrigin.REPAIRED:
                 return self.good
@@ -64,22 +65,23 @@ class FileOnDisk(Struct, frozen=True):
 
     @property
     def with_servers(self) -> bytes | None:
-        """The content whose servers were ours; None if there is none.
+        """The content from which to restore the managed servers, or None if there is no such content.
 
-        HAProxy has the servers of the last good file at once, while the file itself may follow late.
+        The last known good file is preferred. HAProxy is known to have its servers, whereas haproxy.cfg may
+        be written later than a runtime update.
         """
         match self.origin:
             case FileOrigin.REPAIRED:
                 return self.good
             case FileOrigin.OURS | FileOrigin.EDITED | FileOrigin.SHARED:
-                has_ours = self.good is not None and (is_ours(self.good) or has_marks(self.good))
-                return self.good if has_ours else self.content
+                is_good_managed = self.good is not None and (is_ours(self.good) or has_marks(self.good))
+                return self.good if is_good_managed else self.content
             case _:
                 return None
 
 
 def read_from_disk(file: ConfigFile) -> FileOnDisk:
-    """Read the file and the last known good one.
+    """Read haproxy.cfg and the last known good file.
 
     Raises:
         SwapError: the file cannot be read.

@@ -1,4 +1,4 @@
-"""What a person should know about his file before it gets servers: what is added, and what to improve."""
+"""Notes for the operator about a configuration: what gossip-lb adds, and what should be improved."""
 
 from collections.abc import Iterable, Iterator
 
@@ -12,37 +12,37 @@ from lb.haproxy.render.resilience_defaults import asks_application
 from lb.policy.plan import Plan
 
 _OTHER_CHECKS = frozenset(("agent-check", "layer7", "no-check"))
-"""Words about servers whose owner has decided how he learns that one is sick."""
+"""Server keywords which show that the operator has chosen another way to detect unhealthy servers."""
 _ANY_PAGE = "a page that every healthy server answers with 200"
 _SPREAD = "close-spread-time"
 _IDLE_CLOSE = ("option", "idle-close-on-response")
 
 
 def advise(renderer: MarkedRenderer) -> tuple[str, ...]:
-    """Return notes about each backend that gets servers, and about requests that reloads lose elsewhere."""
-    notes = [note for name in renderer.protections for note in _about_backend(renderer, name)]
-    return (*notes, *_about_reloads(renderer.file))
+    """Return notes about each managed backend, and about settings that make reloads drop requests."""
+    notes = [note for name in renderer.protections for note in _backend_notes(renderer, name)]
+    return (*notes, *_reload_notes(renderer.file))
 
 
 def about_checks(renderer: ConfigRenderer, plan: Plan) -> str:
-    """Return a note about the HTTP backends of `plan` whose servers are well while their ports are open."""
+    """Return a note that names the HTTP backends of `plan` with only a TCP health check, or ""."""
     if isinstance(renderer, MarkedRenderer):
-        proxies, do = renderer.proxies, f"add 'option httpchk GET PATH' for {_ANY_PAGE}"
+        proxies, advice = renderer.proxies, f"add 'option httpchk GET PATH' for {_ANY_PAGE}"
     else:
         file = UserConfig(renderer.render(plan.emptied()).content)
         try:
             proxies = {name: file.proxy(name) for name in file.backends}
-        except ConfigError:  # a template may have backends in .if blocks; a person's file may not
+        except ConfigError:  # unlike a user-managed file, a template may have backends in .if blocks
             return ""
-        do = f"set --health-check or GOSSIP_LB_HEALTH_CHECK to 'GET PATH' for {_ANY_PAGE}"
-    found = [b.name for b in plan.backends if b.name in proxies and _is_port_enough(proxies[b.name])]
-    return f"no HTTP check in backend {', '.join(found)}: {do}" if found else ""
+        advice = f"set --health-check or GOSSIP_LB_HEALTH_CHECK to 'GET PATH' for {_ANY_PAGE}"
+    found = [b.name for b in plan.backends if b.name in proxies and _has_only_tcp_check(proxies[b.name])]
+    return f"no HTTP check in backend {', '.join(found)}: {advice}" if found else ""
 
 
 def about_rings(contents: Iterable[bytes]) -> tuple[str, ...]:
-    """Return notes about files that HAProxy moves whenever it judges a configuration."""
+    """Return a note for each ring backing file, which HAProxy renames when it validates a configuration."""
     return tuple(
-        f"{section}: from HAProxy 2.8, every check of the configuration, also ours before each change, moves "
+        f"{section}: from HAProxy 2.8, each validation, which gossip-lb runs before a change, moves "
         f"{unquoted(line.words[1])} to {unquoted(line.words[1])}.bak: copy that file before you need it"
         for content in contents
         for section in sections(content)
@@ -51,37 +51,37 @@ def about_rings(contents: Iterable[bytes]) -> tuple[str, ...]:
     )
 
 
-def _is_port_enough(proxy: Proxy) -> bool:
-    said = {word for line in proxy.said if line.words[0] == "default-server" for word in line.words}
-    has_other_way = not _OTHER_CHECKS.isdisjoint(said)
-    return proxy.is_http and not asks_application(proxy) and not has_other_way
+def _has_only_tcp_check(proxy: Proxy) -> bool:
+    tokens = {word for line in proxy.said if line.words[0] == "default-server" for word in line.words}
+    has_other_check = not _OTHER_CHECKS.isdisjoint(tokens)
+    return proxy.is_http and not asks_application(proxy) and not has_other_check
 
 
-def _about_backend(renderer: MarkedRenderer, name: str) -> Iterator[str]:
+def _backend_notes(renderer: MarkedRenderer, name: str) -> Iterator[str]:
     protection = renderer.protections[name]
     yield f"backend {name} gets: {'; '.join((*protection.rules, *protection.lines))}"
     if protection.kept:
-        yield f"backend {name} keeps its owner's {'; '.join(protection.kept)}"
-    yield from (f"backend {name}: {lack}" for lack in protection.lacks)
-    if own := renderer.proxies[name].find(STATE_KEYWORDS[0]):
-        said = " ".join(own.words)
-        yield f"{own.place}: '{said}' counts only elsewhere: gossip-lb keeps this backend's states"
+        yield f"backend {name} keeps your {'; '.join(protection.kept)}"
+    yield from (f"backend {name}: {limitation}" for limitation in protection.lacks)
+    if state_line := renderer.proxies[name].find(STATE_KEYWORDS[0]):
+        tokens = " ".join(state_line.words)
+        yield f"{state_line.place}: '{tokens}' is overridden: gossip-lb saves this backend's states"
     for line in renderer.proxies[name].section.lines:
         if line.words[0] == "server":
             yield (
-                f"line {line.number}: '{' '.join(line.words[:3])}' stays, also when that server leaves: "
+                f"line {line.number}: '{' '.join(line.words[:3])}' stays even when that server leaves: "
                 "remove the line if a member announces the address"
             )
 
 
-def _about_reloads(file: UserConfig) -> Iterator[str]:
+def _reload_notes(file: UserConfig) -> Iterator[str]:
     for line in file.global_lines():
         if line.words[0] == _SPREAD:
             yield f"{line.place}: {_SPREAD} lets reloads close connections in use: remove it"
     if file.is_strict:
         yield (
-            "zero-warning: each reload forgets which servers are down, as haproxy would warn about them: "
-            "remove it to keep that"
+            "zero-warning: reloads forget which servers are down, because haproxy would warn about them: "
+            "remove this setting to preserve server states"
         )
     exposed = [str(section) for section in file.clients() if not file.says(section, *_IDLE_CLOSE)]
     if exposed:

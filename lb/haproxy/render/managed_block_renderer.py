@@ -1,7 +1,8 @@
-"""Turns a plan into a person's haproxy.cfg: his lines, byte for byte, and marked ones with the servers.
+"""Renders a plan into the managed blocks of a user-managed haproxy.cfg.
 
-The same file, settings and plan give the same bytes. `lb.haproxy.config.managed_block` says what a marked
-part looks like, `lb.haproxy.render.resilience_defaults` what it contains besides servers.
+The operator's lines are preserved byte for byte. The same file, settings and plan always give the same
+output. `lb.haproxy.config.managed_block` defines the format of a managed block, and
+`lb.haproxy.render.resilience_defaults` defines what a block contains besides servers.
 """
 
 from collections.abc import Mapping, Sequence
@@ -39,10 +40,10 @@ from lb.policy.plan import Backend, Plan, Server
 
 
 class MarkedRenderer:
-    """A person's file, ready to take servers.
+    """Adds servers to a user-managed haproxy.cfg.
 
     Raises:
-        ConfigError: one of `backends` is not in it, or its lines and ours exclude each other.
+        ConfigError: one of `backends` is missing, or the operator's lines conflict with the managed lines.
     """
 
     __slots__ = (
@@ -68,14 +69,15 @@ class MarkedRenderer:
         variable: str = MARKS_VARIABLE,
         has_weights: bool = False,
     ) -> None:
-        """Read `content`, with or without marked lines; HAProxy reads `files` together with it.
+        """Parse `content`, which may already contain managed blocks.
 
-        `variable` gets the digest. If not `has_weights`, servers have the owner's weight, as his own ones do.
+        `files` are the other files that HAProxy loads. `variable` is the environment variable that holds the
+        digest. Without `has_weights`, server lines have no weight, so the operator's default weight applies.
         """
         self.base = without_marked(content)
         if count_digests(self.base):
             raise ConfigError(
-                f"it has a line 'setenv {DIGEST_VARIABLE}', which is for files of gossip-lb: remove it"
+                f"it has a line 'setenv {DIGEST_VARIABLE}', which is reserved for generated files: remove it"
             )
         self.file = file = UserConfig(with_gaps(content), files)
         self._above = owned_above(content)
@@ -84,32 +86,34 @@ class MarkedRenderer:
             name: _protect(proxy, config) for name, proxy in self.proxies.items()
         }
         self.servers: tuple[ServerAddress, ...] = tuple(
-            place for place in configured_servers(self.base) if place.name.backend in self.proxies
+            server for server in configured_servers(self.base) if server.name.backend in self.proxies
         )
-        # HAProxy warns about each server that is down in the state file: it would refuse to start.
+        # HAProxy warns about each server that is down in the state file. With zero-warning, such a warning
+        # would prevent it from starting.
         state = () if file.is_strict else zip(STATE_KEYWORDS, ("local", config.state_file), strict=True)
         self._state = tuple(map(" ".join, state))
         self._variable = variable
         self._has_weights = has_weights
-        # Two sockets of one path are none, and a file without `global` may be one of several.
-        is_part = variable == MARKS_VARIABLE and file.global_place() is None and not file.is_known
-        self._global = _global_part(file, "" if is_part else config.admin_socket, files.variables)
+        # Two sockets with the same path conflict. A file without `global` may be one of several files, and
+        # another of them may already define the socket.
+        is_fragment = variable == MARKS_VARIABLE and file.global_place() is None and not file.is_known
+        self._global = _global_part(file, "" if is_fragment else config.admin_socket, files.variables)
 
     def render(self, plan: Plan) -> Rendered:
-        """Return the owner's file with the servers of `plan`.
+        """Return the operator's file with the servers of `plan` in its managed blocks.
 
         Raises:
-            ConfigError: its last line is cut off.
+            ConfigError: the last line of the file is truncated.
         """
-        place, lines = self._global
+        point, lines = self._global
         parts = {
-            self._above[place.above]: marked(
-                (*lines, f"setenv {self._variable} {BLANK_DIGEST}"), place.indent
+            self._above[point.above]: marked(
+                (*lines, f"setenv {self._variable} {BLANK_DIGEST}"), point.indent
             )
         }
-        for backend in self._listed(plan).backends:
+        for backend in self._managed_servers(plan).backends:
             proxy, protection = self.proxies[backend.name], self.protections[backend.name]
-            servers = [self._line(server, protection) for server in backend.servers]
+            servers = [self._server_line(server, protection) for server in backend.servers]
             end = (*protection.lines, *self._state, *servers)
             if proxy.rules == proxy.end:
                 end = (*protection.rules, *end)
@@ -120,23 +124,23 @@ class MarkedRenderer:
         return Rendered(content, digest, plan.digest)
 
     def inspect(self, content: bytes, plan: Plan) -> tuple[str, ...]:
-        """Return what speaks against the marked lines of `content`; the others are the owner's business."""
+        """Return the problems in the managed blocks of `content`. The other lines must be unchanged."""
         if without_marked(content) != self.base:
-            return ("the owner's lines differ from his file",)
+            return ("the lines outside the managed blocks differ from the user-managed file",)
         reference = only_marked(self.render(plan.emptied()).content)
-        return inspect(only_marked(content), reference, self._listed(plan))
+        return inspect(only_marked(content), reference, self._managed_servers(plan))
 
-    def _listed(self, plan: Plan) -> Plan:
-        """Return `plan` without the servers for which the owner has a line."""
-        own = {(place.name.backend, place.host, place.port) for place in self.servers}
+    def _managed_servers(self, plan: Plan) -> Plan:
+        """Return `plan` without the servers that already have a ``server`` line written by the operator."""
+        static = {(server.name.backend, server.host, server.port) for server in self.servers}
         return Plan(
             tuple(
-                Backend(b.name, tuple(s for s in b.servers if (s.backend, s.host, s.port) not in own))
+                Backend(b.name, tuple(s for s in b.servers if (s.backend, s.host, s.port) not in static))
                 for b in plan.backends
             )
         )
 
-    def _line(self, server: Server, protection: Protection) -> str:
+    def _server_line(self, server: Server, protection: Protection) -> str:
         weight = f" weight {server.weight}" if self._has_weights else ""
         cookie = f" cookie {server.name}" if protection.has_cookie else ""
         check = " check" if protection.is_checked else ""
@@ -144,29 +148,32 @@ class MarkedRenderer:
 
 
 def _protect(proxy: Proxy, config: RenderConfig) -> Protection:
-    """Return what the backend gets: nothing that could replace what its owner says in another file."""
+    """Return the lines to add to a backend, except any that could override a setting in another file."""
     protection = protect(proxy, retry_non_idempotent=config.retry_non_idempotent)
     if not proxy.is_known:
-        lack = "it has no defaults, and haproxy, which may read others, does not run: only servers are added"
+        limitation = (
+            "only servers are added: this file has no defaults, and haproxy's other files are unknown"
+        )
         steering = tuple(line for line in protection.lines if line.startswith("use-server"))
-        return replace(protection, rules=(), lines=steering, lacks=(lack,))
-    said = [line for line in proxy.said if line.words[0] == "default-server"]
-    if not any(line.file for line in said):
+        return replace(protection, rules=(), lines=steering, lacks=(limitation,))
+    default_servers = [line for line in proxy.said if line.words[0] == "default-server"]
+    if not any(line.file for line in default_servers):
         return protection
-    # Commands that add servers repeat what the file says by default, and can only look into this one.
-    repeated = " ".join(word for line in said for word in line.words[1:])
+    # `add server` must repeat the default-server options, and only this file is searched for them. So copy
+    # the options from the other files into this file.
+    repeated = " ".join(word for line in default_servers for word in line.words[1:])
     return replace(protection, lines=(f"default-server {repeated}", *protection.lines))
 
 
 def _global_part(
     file: UserConfig, admin_socket: str, variables: Variables | None
 ) -> tuple[InsertionPoint, tuple[str, ...]]:
-    """Return what ``global`` lacks, and where to add it; `admin_socket` is "" if it needs none."""
-    place = file.global_place()
-    is_there = not admin_socket or _has_socket(file, admin_socket, variables)
-    lines: tuple[str, ...] = () if is_there else (_socket_line(admin_socket),)
+    """Return where to add lines to ``global``, and which. `admin_socket` is "" if no socket is needed."""
+    point = file.global_place()
+    has_socket = not admin_socket or _has_socket(file, admin_socket, variables)
+    lines: tuple[str, ...] = () if has_socket else (_socket_line(admin_socket),)
     lines = (*lines, *missing_global_lines(file))
-    return (file.top(), ("global", *lines)) if place is None else (place, lines)
+    return (file.top(), ("global", *lines)) if point is None else (point, lines)
 
 
 def _socket_line(path: str) -> str:
@@ -174,17 +181,17 @@ def _socket_line(path: str) -> str:
 
 
 def _has_socket(file: UserConfig, path: str, variables: Variables | None) -> bool:
-    """Return whether the owner's file has the socket for commands.
+    """Return whether the operator's file defines the Runtime API socket at `path`.
 
     Raises:
-        ConfigError: it is there, and does not take all commands.
+        ConfigError: the socket is defined without ``level admin``.
     """
     for line in file.global_lines():
         if is_socket(line, path, variables):
             if ("level", "admin") in pairwise(map(unquoted, line.words)):
                 return True
             raise ConfigError(
-                f"{line.place}: the socket {path} does not take all commands: add 'level admin' to it, "
-                "or give gossip-lb another one with --admin-socket"
+                f"{line.place}: the socket {path} does not accept admin commands: add 'level admin' to it, "
+                "or choose another socket with --admin-socket"
             )
     return False

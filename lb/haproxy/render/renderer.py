@@ -1,8 +1,9 @@
-"""Turns a plan into the bytes of haproxy.cfg: the same plan and template give the same bytes.
+"""Renders a plan as haproxy.cfg, using a Jinja2 template.
 
-The text does not depend on clock, host name or dict order. It contains its own digest, as ``setenv
-LB_DIGEST``, so that the running worker can be asked which file it has; the digest is computed with its fields
-blanked. `lb.haproxy.render.verify_output` checks the result without trusting this module.
+The same plan and template always give the same bytes: the output does not depend on the clock, the host name
+or dict order. The file contains its own digest in a ``setenv LB_DIGEST`` line, so that gossip-lb can query
+which file a worker has loaded. The digest is computed with the digest fields blanked.
+`lb.haproxy.render.verify_output` verifies the result independently of this module.
 """
 
 import re
@@ -31,13 +32,13 @@ BALANCE = ("roundrobin", "leastconn", "first", "random")
 MAX_SOCKET_PATH = 91
 """HAProxy first binds ``PATH.PID.tmp``, which must fit in a socket address (107 bytes)."""
 MAX_FILE_PATH = 1000
-"""Longer than any path in use; a template prints it into one line."""
+"""Maximum length of a path that the template prints. Real paths are much shorter."""
 MAX_LINE = 16_000
-"""Characters of a line that a person adds. HAProxy has no limit, only one of 64 words."""
+"""Maximum length of a line that the operator adds. HAProxy itself limits a line only to 64 words."""
 MAX_CARRIED_LINES = 500
-"""Lines that a person, or a take-over, adds to ``global`` or to ``defaults``."""
+"""Maximum number of lines that the operator or a take-over adds to ``global`` or to ``defaults``."""
 TEMPLATE_NAME = "haproxy.cfg.j2"
-_REFUSED_WORDS = ("daemon", "master-worker")
+_FORBIDDEN_KEYWORDS = ("daemon", "master-worker")
 """HAProxy must stay in the foreground of the process that started it."""
 
 _SAFE = re.compile(r"[A-Za-z0-9_.:/*@\[\]+=,~-]+")
@@ -50,9 +51,9 @@ _BIND = re.compile(r"(?:\*|\[([0-9A-Fa-f:.]+)\]|([0-9.]+))?:([0-9]+)")
 
 
 class Frontend(Struct, frozen=True, forbid_unknown_fields=True):
-    """Where requests come in (``*:80``, ``127.0.0.1:8080``, ``[::]:80``), and the backend that answers.
+    """An HAProxy frontend: its bind addresses (``*:80``, ``[::]:80``) and its default backend.
 
-    Options of HAProxy's ``bind`` may follow an address: ``:443 ssl crt /etc/ssl/site.pem alpn h2,http/1.1``.
+    An address may be followed by ``bind`` options: ``:443 ssl crt /etc/ssl/site.pem alpn h2,http/1.1``.
     """
 
     name: str = "http"
@@ -61,16 +62,16 @@ class Frontend(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Values for the template besides the plan. Durations are in HAProxy's notation (``500ms``, ``30s``).
+    """The template's values other than the plan. Durations use HAProxy's notation (``500ms``, ``30s``).
 
     Raises:
-        ConfigError: a value is not one plain word of haproxy.cfg.
+        ConfigError: a value is invalid, or is not safe to write into haproxy.cfg.
     """
 
     frontends: tuple[Frontend, ...] = (Frontend(),)
-    routes: tuple[Route, ...] = ()  # they come before the backends of frontends
+    routes: tuple[Route, ...] = ()  # take priority over the default backend of a frontend
     stats_bind: str | None = "127.0.0.1:8404"
-    stats_auth: str = ""  # USER:PASSWORD for that page; "" for none
+    stats_auth: str = ""  # USER:PASSWORD for the stats page; "" for none
     admin_socket: str = "/run/haproxy/admin.sock"
     state_file: str = "/var/lib/gossip-lb/server-state"
     user: str | None = None
@@ -80,10 +81,11 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     defaults_lines: tuple[str, ...] = ()
     balance: str = "roundrobin"
     health_check: str = ""  # such as "GET /healthz"; "" to check only that the port is open
-    sticky_cookie: str = ""  # name of a cookie that keeps each client at its server; "" for none
+    sticky_cookie: str = ""  # name of the cookie for session persistence; "" for none
     retry_non_idempotent: bool = False
     hard_stop_after: str = "5m"
-    close_spread_time: str = "30s"  # ours prints only another value: it closes connections that are in use
+    # The built-in template omits the default value, because this option closes connections that are in use.
+    close_spread_time: str = "30s"
     timeout_connect: str = "500ms"
     timeout_client: str = "30s"
     timeout_server: str = "30s"
@@ -92,14 +94,14 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     timeout_http_keep_alive: str = "10s"
 
     def __post_init__(self) -> None:
-        """Check the values, which a person wrote."""
+        """Validate the values, which come from the operator."""
         _check_frontends(self.frontends)
         _check_stats(self.stats_bind, self.stats_auth)
         if self.health_check and not _HEALTH_CHECK.fullmatch(self.health_check):
             raise ConfigError(f"health_check {self.health_check!a:.80}: write it like 'GET /healthz'")
         for field in ("user", "group", "sticky_cookie"):
             if (value := getattr(self, field)) and not is_clean(value):
-                raise ConfigError(f"{field} {value!r}: not a name")
+                raise ConfigError(f"{field} {value!r}: use 1-63 letters, digits, '_', '.' or '-'")
         for field, limit in (("admin_socket", MAX_SOCKET_PATH), ("state_file", MAX_FILE_PATH)):
             path = getattr(self, field)
             if len(path) > limit or not _PATH.fullmatch(path):
@@ -119,7 +121,7 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class Rendered(Struct, frozen=True):
-    """A finished file, its digest and the digest of the plan in it."""
+    """A rendered configuration, its digest, and the digest of its plan."""
 
     content: bytes
     digest: str
@@ -127,23 +129,23 @@ class Rendered(Struct, frozen=True):
 
 
 class ConfigRenderer(Protocol):
-    """Anything that turns plans into files."""
+    """The interface of renderers, which turn a plan into the content of haproxy.cfg."""
 
     def render(self, plan: Plan) -> Rendered:
         """Return the file for `plan`.
 
         Raises:
-            ConfigError: it cannot be rendered.
+            ConfigError: the file cannot be rendered.
         """
         ...
 
     def inspect(self, content: bytes, plan: Plan) -> tuple[str, ...]:
-        """Return what speaks against `content`, the file for `plan`; () means that it may be used."""
+        """Return the problems in `content`, which was rendered from `plan`, or () if it is safe to use."""
         ...
 
 
 class Renderer:
-    """A template and a configuration, ready to turn plans into files.
+    """Renders plans with a Jinja2 template.
 
     Raises:
         ConfigError: the template has a syntax error.
@@ -152,16 +154,16 @@ class Renderer:
     __slots__ = ("_config", "_template", "_variables")
 
     def __init__(self, config: RenderConfig, template: str | None = None) -> None:
-        """Compile `template` (None: the one in the package)."""
+        """Compile `template`, or the built-in template if it is None."""
         text = default_template() if template is None else template
         if config.routes and "config.routes" not in text:
             raise ConfigError(
                 "routes have no effect on the template: print config.routes as 'gossip-lb template' does, or "
-                "leave them out"
+                "remove the routes"
             )
         environment = SandboxedEnvironment(
             undefined=StrictUndefined,
-            # HTML's escapes mean nothing to HAProxy: `finalize` refuses values that they would hide
+            # HTML escaping means nothing to HAProxy. `finalize` rejects unsafe values instead.
             autoescape=False,
             trim_blocks=True,
             lstrip_blocks=True,
@@ -192,7 +194,7 @@ class Renderer:
         return Rendered(content, digest, plan.digest)
 
     def inspect(self, content: bytes, plan: Plan) -> tuple[str, ...]:
-        """Return what speaks against `content`: besides their own lines, it may not depend on members."""
+        """Return the problems in `content`. Only its ``server`` lines may depend on members."""
         return inspect(content, self.render(plan.emptied()).content, plan)
 
     def _render(self, plan: Plan) -> str:
@@ -232,11 +234,13 @@ class Renderer:
             TypeError,
             ValueError,
         ) as error:
-            raise ConfigError(f"cannot render the template: {error} (line {_line(error)})") from error
+            raise ConfigError(
+                f"cannot render the template: {error} (line {_template_line(error)})"
+            ) from error
 
 
 def with_routes(config: RenderConfig, routes: Sequence[Route]) -> RenderConfig:
-    """Return `config` with `routes` for all frontends; requests that none of them matches get a 404."""
+    """Return `config` with `routes` applied to all frontends. Requests that match no route get a 404."""
     is_complete = not routes[-1].condition
     default = routes[-1].backend if is_complete else NO_ROUTE
     return replace(
@@ -247,10 +251,10 @@ def with_routes(config: RenderConfig, routes: Sequence[Route]) -> RenderConfig:
 
 
 def check_backends(config: RenderConfig, backends: Sequence[str]) -> None:
-    """Check that requests are sent only to `backends`.
+    """Verify that every frontend uses one of `backends`.
 
     Raises:
-        ConfigError: a frontend names another one.
+        ConfigError: a frontend names an unknown backend.
     """
     for frontend in config.frontends:
         if frontend.backend not in (*backends, NO_ROUTE):
@@ -261,18 +265,18 @@ def check_backends(config: RenderConfig, backends: Sequence[str]) -> None:
 
 
 def default_template() -> str:
-    """Return the text of the template in the package."""
+    """Return the text of the built-in template."""
     return files("lb.haproxy.render").joinpath("templates", TEMPLATE_NAME).read_text("utf-8")
 
 
 def refuse_unsafe(value: object) -> str:
-    """Return `value` as one plain word, the last gate of every expression in a template.
+    """Return `value` as a single safe token. Every expression in a template passes through this check.
 
-    A template's author may permit text of another form with ``|safe``, but not control characters.
+    With ``|safe``, a template may print any text except control characters.
 
     Raises:
-        ValueError: `value` is neither an int nor a plain word.
-        UndefinedError: `value` does not exist.
+        ValueError: `value` is neither an int nor a safe token.
+        UndefinedError: `value` is undefined.
     """
     if isinstance(value, Undefined):
         return str(value)  # StrictUndefined raises, and names the missing value
@@ -293,25 +297,25 @@ def is_duration(text: str) -> bool:
 
 
 def line_problem(line: str) -> str:
-    """Return why `line` cannot be added to ``global`` or ``defaults``, "" if HAProxy may judge it."""
+    """Return why `line` cannot be added to ``global`` or ``defaults``, or "" to leave that to HAProxy."""
     words = split_words(line)
     if not words or _UNPRINTABLE.search(line) or len(line) > MAX_LINE:
         return f"give lines of 1 to {MAX_LINE} printable characters"
-    if words[0] in SECTIONS or words[0] in _REFUSED_WORDS or words[:2] == ("setenv", "LB_DIGEST"):
+    if words[0] in SECTIONS or words[0] in _FORBIDDEN_KEYWORDS or words[:2] == ("setenv", "LB_DIGEST"):
         return f"{words[0]} is not allowed here"
     return ""
 
 
 def _frontend_names(names: Sequence[str], backends: Set[str]) -> list[str]:
-    """Return other names for frontends that share theirs with a backend: HAProxy 3.3 refuses that."""
+    """Return `names`, with a suffix on each that is also a backend name. HAProxy 3.3 rejects duplicates."""
     taken = {*names, *backends}
     found = []
     for name in names:
-        other = name
-        while other in (taken if name in backends else ()):
-            other += "-in"
-        taken.add(other)
-        found.append(other)
+        unique = name
+        while unique in (taken if name in backends else ()):
+            unique += "-in"
+        taken.add(unique)
+        found.append(unique)
     return found
 
 
@@ -321,7 +325,7 @@ def _check_log(log: str) -> None:
 
 
 def _check_lines(field: str, lines: tuple[str, ...]) -> None:
-    """Check lines that a person adds: HAProxy judges their meaning, we only where they end."""
+    """Check that each of the operator's lines is a single allowed line. HAProxy validates its meaning."""
     if len(lines) > MAX_CARRIED_LINES:
         raise ConfigError(f"{field}: {len(lines)} lines exceed the limit of {MAX_CARRIED_LINES}")
     for line in lines:
@@ -350,12 +354,12 @@ def _check_stats(bind: str | None, auth: str) -> None:
     if auth and (not is_clean(user) or not password or "'" in password or _UNPRINTABLE.search(password)):
         raise ConfigError("stats_auth: write it like USER:PASSWORD, without ' in the password")
     if bind is not None and not (_is_bind(bind) if auth else _is_loopback(bind)):
-        way = (
+        advice = (
             "write it like *:8404"
             if auth
             else "the page has no password, use 127.0.0.1:PORT or set stats_auth"
         )
-        raise ConfigError(f"stats_bind {bind!r}: {way}")
+        raise ConfigError(f"stats_bind {bind!r}: {advice}")
 
 
 def _is_bind(text: str) -> bool:
@@ -377,7 +381,7 @@ def _is_loopback(bind: str) -> bool:
     return ip_address(host).is_loopback
 
 
-def _line(error: Exception) -> int:
-    """Return the template's line where `error` arose: Jinja2 rewrites its tracebacks to show it."""
+def _template_line(error: Exception) -> int:
+    """Return the template line that raised `error`. Jinja2 rewrites tracebacks to include that line."""
     frames = walk_tb(error.__traceback__)
     return [0, *(line for frame, line in frames if frame.f_code.co_filename == "<template>")][-1]

@@ -1,7 +1,8 @@
-"""The options that keep requests from failing when a server stops, for a backend that a person wrote. Pure.
+"""The retry and health check options that gossip-lb adds to a backend in a user-managed haproxy.cfg.
 
-Each is added only if nothing is said about it: the owner's word counts, also where ours would lose less.
-`lb/haproxy/render/templates/haproxy.cfg.j2` explains the same options.
+These options keep requests from failing when a server stops. An option is added only if the operator has not
+set it. The operator's value always wins, even if the default would lose fewer requests. The built-in template
+(`lb/haproxy/render/templates/haproxy.cfg.j2`) uses the same options. The module does no I/O.
 """
 
 import re
@@ -15,7 +16,7 @@ from lb.haproxy.config.user_config import Proxy, UserConfig
 
 
 class Option(NamedTuple):
-    """Lines to add unless the owner has one that begins with `words`."""
+    """Lines to add, unless the operator has written a line that starts with `words`."""
 
     words: tuple[str, ...]
     lines: tuple[str, ...]
@@ -33,9 +34,9 @@ OPTIONS = (
 )
 CHECK_TIMEOUT = "timeout check 300ms"
 SLOW_CHECK_TIMEOUT = "timeout check 2s"
-"""For checks that the application answers: one that takes 400 ms is not down."""
+"""The timeout for application-level checks. An application that takes 400 ms to respond is not down."""
 RULE = "http-request disable-l7-retry unless { method GET HEAD OPTIONS PUT DELETE TRACE }"
-"""No named ACL: the owner may have one of the same name."""
+"""Uses an anonymous ACL, because a named ACL could clash with one of the operator's."""
 FIRST_CHECK = ("max-spread-checks", "100ms")
 """Limits the delay before a server's first check. A server added at run time would wait a whole `inter`."""
 SERVER_KEYWORDS = {
@@ -47,37 +48,37 @@ SERVER_KEYWORDS = {
     "error-limit": "3",
     "on-error": "mark-down",
 }
-_UNSEEN = frozenset(("none", "conn-failure"))
-"""Values of `retry-on` with which no server gets a request that another one has seen."""
+_SAFE_RETRIES = frozenset(("none", "conn-failure"))
+"""The `retry-on` values that never resend a request that a server has already received."""
 _APPLICATION_CHECK = re.compile(r"(http|tcp|external)-check .*|option \S+(chk|-check)")
 
 
 class Protection(Struct, frozen=True):
-    """What one backend gets: its rules, its other lines, and what each server line needs."""
+    """What to add to one backend: its rules, its other lines, and the options for each server line."""
 
     rules: tuple[str, ...]
     lines: tuple[str, ...]
     is_checked: bool
     has_cookie: bool
-    """Whether each server needs a cookie of its own, or its clients would not stay with it."""
+    """Whether each server line needs a cookie value for session persistence."""
     kept: tuple[str, ...]
-    """The owner's lines that stand in place of ours, for a person."""
+    """The operator's lines that override a default, formatted for display."""
     lacks: tuple[str, ...]
-    """What the backend cannot have, for a person."""
+    """Descriptions of the protection that this backend cannot have."""
 
 
 def protect(proxy: Proxy, *, retry_non_idempotent: bool = False) -> Protection:
-    """Return what `proxy` lacks."""
+    """Return the options that `proxy` does not set yet."""
     lines: list[str] = []
     kept: list[str] = []
     keywords = proxy.server_keywords()
     for option in (*_check_timeout(proxy, keywords), *OPTIONS):
-        if (said := proxy.find(*option.words)) is not None:
-            kept.append(f"{' '.join(said.words)} ({said.place})")
+        if (existing := proxy.find(*option.words)) is not None:
+            kept.append(f"{' '.join(existing.words)} ({existing.place})")
         elif proxy.is_http or not option.needs_http:
             lines += option.lines
     lines.append(use_server(proxy.section.name))
-    # A server that nobody checks would stay down once an error has marked it so.
+    # Without health checks, a server that an error has marked DOWN would never come back up.
     is_checked = "no-check" not in keywords
     defaults = [f"{key} {value}" for key, value in SERVER_KEYWORDS.items() if key not in keywords]
     if is_checked and defaults:
@@ -89,7 +90,9 @@ def protect(proxy: Proxy, *, retry_non_idempotent: bool = False) -> Protection:
         is_checked=is_checked,
         has_cookie=proxy.is_http and cookie is not None and "dynamic" not in cookie.words,
         kept=tuple(kept),
-        lacks=() if proxy.is_http else ("in TCP mode, a request that a dying server had is not sent again",),
+        lacks=()
+        if proxy.is_http
+        else ("in TCP mode, requests in flight on a crashed server are not retried",),
     )
 
 
@@ -100,19 +103,20 @@ def missing_global_lines(file: UserConfig) -> tuple[str, ...]:
 
 
 def asks_application(proxy: Proxy) -> bool:
-    """Return whether a check of a server needs an answer, not only an open port."""
+    """Return whether the backend has an application-level health check rather than only a TCP check."""
     return any(_APPLICATION_CHECK.fullmatch(" ".join(line.words[:2])) for line in proxy.said)
 
 
 def _repeats_requests(proxy: Proxy) -> bool:
-    """Return whether a request that a server may have seen is sent again, as we or the owner said."""
-    said = proxy.find("retry-on")
-    return proxy.is_http and (said is None or not _UNSEEN.issuperset(said.words[1:]))
+    """Return whether HAProxy may retry a request that a server has already received."""
+    existing = proxy.find("retry-on")
+    return proxy.is_http and (existing is None or not _SAFE_RETRIES.issuperset(existing.words[1:]))
 
 
 def _check_timeout(proxy: Proxy, keywords: Container[str]) -> Iterator[Option]:
-    is_asked = asks_application(proxy)
-    line = SLOW_CHECK_TIMEOUT if is_asked else CHECK_TIMEOUT
-    # Without a time-out, a check may take as long as the interval: the owner may have chosen that one for it.
-    is_timed = is_asked and "inter" in keywords
-    yield Option(("timeout", "check"), () if is_timed else (line,))
+    has_application_check = asks_application(proxy)
+    line = SLOW_CHECK_TIMEOUT if has_application_check else CHECK_TIMEOUT
+    # Without `timeout check`, a check may take as long as `inter`. The operator may have chosen `inter` with
+    # that in mind, so no timeout is added in that case.
+    has_own_interval = has_application_check and "inter" in keywords
+    yield Option(("timeout", "check"), () if has_own_interval else (line,))

@@ -1,4 +1,4 @@
-"""Tries a template before it is needed: with servers, because mistakes in their lines show with them only."""
+"""Test-renders a template with sample servers, because errors in server lines only show with servers."""
 
 from itertools import pairwise
 
@@ -13,7 +13,7 @@ HOSTS = ("10.0.0.1", "10.0.0.2", "fd00::3")
 
 
 def sample(config: PlanConfig) -> Plan:
-    """Return a plan with made-up servers in each backend."""
+    """Return a plan with sample servers in each backend."""
     rules = PlanConfig(backend_tag="backend", weight_tag="weight", backends=config.backends)
     facts = [
         MemberFact(
@@ -29,19 +29,19 @@ def sample(config: PlanConfig) -> Plan:
 
 
 def rehearse(renderer: ConfigRenderer, config: PlanConfig, admin_socket: str) -> bytes:
-    """Return the file for made-up servers.
+    """Render the file with sample servers, verify it and return it.
 
     Raises:
-        ConfigError: it cannot be rendered, depends on members outside their lines, or HAProxy could not be
-            asked about it.
+        ConfigError: the file cannot be rendered, depends on members outside its ``server`` lines, or has no
+            Runtime API socket.
     """
     plan = sample(config)
     content = renderer.render(plan).content
     findings = list(renderer.inspect(content, plan))
-    # A person's file gets the socket, unless another file of the same HAProxy has it.
+    # A user-managed file gets the socket added, unless another of HAProxy's files defines it.
     if not isinstance(renderer, MarkedRenderer) and not _has_admin_socket(content, admin_socket):
         findings.append(
-            f"it has no socket for commands: add 'stats socket {admin_socket} mode 660 level admin' to global"
+            f"it has no admin socket: add 'stats socket {admin_socket} mode 660 level admin' to global"
         )
     if findings:
         raise ConfigError(f"cannot use the template: {'; '.join(findings)}")
@@ -49,7 +49,7 @@ def rehearse(renderer: ConfigRenderer, config: PlanConfig, admin_socket: str) ->
 
 
 def _has_admin_socket(content: bytes, path: str) -> bool:
-    """Return whether HAProxy takes all commands at `path`, however the line is written."""
+    """Return whether `content` defines an admin-level socket at `path`, in any spelling."""
     for section in sections(content):
         for line in section.lines if section.keyword == "global" else ():
             words = [word.strip("\"'") for word in line.words]

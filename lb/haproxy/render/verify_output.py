@@ -18,7 +18,7 @@ from lb.policy.plan import Plan, Server
 MAX_FILE_BYTES = 4 * 1024 * 1024
 """1,000 servers make about 120 kB."""
 MAX_FINDINGS = 10
-"""Problems reported for one file, which the first one already makes unusable."""
+"""Maximum number of problems reported for one file. A single problem already makes the file unusable."""
 
 _DIGEST = re.compile(
     r"^([ \t]*setenv[ \t]+(?:LB_DIGEST|GOSSIP_LB_MARKS)[ \t]+\"?|# digest |# backends )[0-9a-f]{64}"
@@ -45,7 +45,7 @@ def inspect(content: bytes, reference: bytes, plan: Plan) -> tuple[str, ...]:
     if len(content) > MAX_FILE_BYTES:
         return (f"file has {len(content)} bytes: the limit is {MAX_FILE_BYTES}",)
     if not content.endswith(b"\n"):
-        return ("last line has no newline: the file is cut or its template is",)
+        return ("last line has no newline: the file or its template is truncated",)
     try:
         lines = _lines(content)
     except UnicodeDecodeError as error:
@@ -53,16 +53,16 @@ def inspect(content: bytes, reference: bytes, plan: Plan) -> tuple[str, ...]:
     expected = {(server.backend, server.name): server for server in plan.servers}
     findings = [f"line {number}: control character" for number, line in lines if _CONTROL.search(line)]
     findings += [
-        f"server {name} of backend {backend} is the template's own: reserve its name"
+        f"server {name} of backend {backend} is already defined by the template: reserve its name"
         for backend, name in sorted(_server_keys(reference) & expected.keys())
     ]
     rest: list[tuple[int, str]] = []
     for number, line, section in _in_backends(lines):
         words = list(split_words(line))
-        server = _named(words, section, expected)
+        server = _declared_server(words, section, expected)
         if server is None:
             rest.append((number, line))
-        elif finding := _judge(words, server):
+        elif finding := _mismatch(words, server):
             findings.append(f"line {number}: {finding}")
         else:
             del expected[server.backend, server.name]
@@ -74,7 +74,9 @@ def inspect(content: bytes, reference: bytes, plan: Plan) -> tuple[str, ...]:
 def _server_keys(content: bytes) -> frozenset[tuple[str, str]]:
     rows = ((backend, line.split()) for _, line, backend in _in_backends(_lines(content)))
     return frozenset(
-        (at, words[1]) for at, words in rows if at and words[:1] == ["server"] and len(words) > 1
+        (backend, words[1])
+        for backend, words in rows
+        if backend and words[:1] == ["server"] and len(words) > 1
     )
 
 
@@ -93,15 +95,17 @@ def _lines(content: bytes) -> list[tuple[int, str]]:
     return list(enumerate(text.split("\n"), 1))
 
 
-def _named(words: list[str], section: str, expected: dict[tuple[str, str], Server]) -> Server | None:
+def _declared_server(
+    words: list[str], section: str, expected: dict[tuple[str, str], Server]
+) -> Server | None:
     """Return the expected server that this line declares; a second line for it counts as unexpected."""
     return expected.get((section, words[1])) if len(words) > 2 and words[0] == "server" else None
 
 
-def _judge(words: list[str], server: Server) -> str | None:
+def _mismatch(words: list[str], server: Server) -> str | None:
     """Return why the line `words` does not match `server`; None if it does."""
     if words[2] != server.address:
-        return f"server {server.name} has another address than its member"
+        return f"server {server.name} has a different address from its member"
     rest = iter(words[3:])
     for keyword in rest:
         if _FLAG.fullmatch(keyword):
@@ -120,7 +124,7 @@ def _compare(lines: list[tuple[int, str]], reference: list[str]) -> list[str]:
     """Return the first difference between `lines` and `reference`, if any."""
     for (number, line), wanted in zip(lines, reference, strict=False):
         if line != wanted:
-            return [f"line {number}: {line!a:.60} depends on members: without any it is {wanted!a:.60}"]
+            return [f"line {number}: {line!a:.60} depends on members: without members it is {wanted!a:.60}"]
     if len(lines) != len(reference):
         return [f"file has {len(lines)} lines besides its servers: without members it has {len(reference)}"]
     return []

@@ -1,8 +1,8 @@
-"""The inheritance of an earlier life: the file on disk shows which servers there were.
+"""Restores the server list from the existing haproxy.cfg at startup.
 
-A file of ours (with the digest that it states) is trusted. One that was edited or truncated is replaced by
-the last known good one. A file that was never ours is refused, unless a take-over was requested: then it
-stays until there is a replacement.
+This keeps a restart from removing servers before gossip has converged. A generated file whose digest matches
+is trusted. For an edited or truncated file, the last known good file is used instead. A file that gossip-lb
+never wrote to provides no servers.
 """
 
 from msgspec import Struct
@@ -16,16 +16,17 @@ from lb.policy.validation import is_server_name
 
 
 class RestoredServers(Struct, frozen=True):
-    """The servers of the old file, and its origin."""
+    """The servers restored from the existing haproxy.cfg, and the origin of that file."""
 
     origin: FileOrigin
     claims: tuple[Registration, ...] = ()
 
 
 def restore_servers(file: ConfigFile, config: PlanConfig) -> RestoredServers:
-    """Read the existing file; servers of backends that are not in `config` any more are left out.
+    """Return the servers in the existing haproxy.cfg.
 
-    So are servers with reserved names: they belong to the template, not to members.
+    Servers in backends that are no longer in `config` are skipped. Servers with reserved names are skipped
+    too, because they belong to the template and not to members.
 
     Raises:
         SwapError: a file cannot be read.
@@ -36,24 +37,24 @@ def restore_servers(file: ConfigFile, config: PlanConfig) -> RestoredServers:
 
 
 def listed_registrations(content: bytes, config: PlanConfig) -> tuple[Registration, ...]:
-    """Return the servers of a file as claims; each member has the name of its server.
+    """Return the managed servers in `content` as registrations. Member names come from server names.
 
-    The servers of a backend that is no longer configured are left out, unless the backend was renamed.
+    The servers of a backend that is no longer configured are skipped, unless the backend was renamed.
     """
-    ours = only_marked(content) if has_marks(content) else content
-    weight_of = weights(ours)
-    old_name = _former_name(ours, config)
-    claims: dict[ServerKey, Registration] = {}
-    for place in configured_servers(ours):
-        name = place.name
+    managed = only_marked(content) if has_marks(content) else content
+    weight_of = weights(managed)
+    old_name = _former_name(managed, config)
+    registrations: dict[ServerKey, Registration] = {}
+    for server in configured_servers(managed):
+        name = server.name
         member, _, instance = name.server.partition(":")
         # A server with an instance belongs to a service, and a service names its backend itself.
         backend = config.backends[0] if name.backend == old_name and not instance else name.backend
         is_eligible = backend in config.backends and name.server not in config.reserved_names
-        if is_eligible and is_server_name(name.server) and place.host is not None and place.port:
-            claim = Registration(backend, member, place.host, place.port, weight_of[name], instance)
-            claims[claim.key] = claim
-    return tuple(claims.values())
+        if is_eligible and is_server_name(name.server) and server.host is not None and server.port:
+            registration = Registration(backend, member, server.host, server.port, weight_of[name], instance)
+            registrations[registration.key] = registration
+    return tuple(registrations.values())
 
 
 def _former_name(content: bytes, config: PlanConfig) -> str | None:

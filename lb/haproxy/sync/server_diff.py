@@ -1,7 +1,10 @@
-"""Decides whether commands can bring a worker from one file to another, or only a reload can. Pure.
+"""Decides whether a configuration change can be applied through the Runtime API, or needs a reload.
 
-Commands can add, remove, move and weight servers. Any other difference needs a reload, which may have to
-wait; `with_servers_of` is as far as commands can go until then.
+The Runtime API can add and remove servers, and change their addresses and weights. `find_change` compares the
+running file with the desired file. If they differ only in those ways, it returns the changes to make.
+
+Any other difference needs a reload, which may be delayed. In the meantime, `with_servers_of` builds an
+intermediate file: the running configuration with the desired servers. The module does no I/O.
 """
 
 import re
@@ -29,40 +32,40 @@ from lb.haproxy.config.parser import (
 from lb.haproxy.config.user_config import DEPTH, Proxy, UserConfig
 from lb.policy.validation import is_server_name, parse_weight
 
-WITHOUT = ("tcp-ut",)
-"""Options that no version accepts in ``add server``, and that a server does without until the next reload."""
+OMITTED = ("tcp-ut",)
+"""Options that ``add server`` never accepts, and that a server can do without until the next reload."""
 REFUSED = frozenset(("disabled", "log-proto", "max-reuse", "namespace", "non-stick", "redir", "socks4"))
-"""Options that matter, and that ``add server`` rejects or, as with ``disabled``, would not keep."""
-TAKES_BACK = {"no-check": "check", "no-check-ssl": "check-ssl", "stick": "non-stick", "enabled": "disabled"}
-"""Options that `add server` refuses, and that only undo another one."""
+"""Options that force a reload, because ``add server`` rejects them or (``disabled``) does not keep them."""
+CANCELS = {"no-check": "check", "no-check-ssl": "check-ssl", "stick": "non-stick", "enabled": "disabled"}
+"""Options that ``add server`` rejects, each mapped to the option that it cancels."""
 COOKIES_SINCE: Version = (3, 0)
 """The first version that was seen to accept ``cookie`` in ``add server``."""
 COOKIE = re.compile(r"\s+cookie\s+\S+")
 DYNAMIC = re.compile(r"(roundrobin|leastconn|first|random)\b.*")
-"""What follows ``balance`` where commands can change servers and weights; others need consistent hashing."""
-FOR_NAMES = ("init-addr", "resolvers", "resolve-prefer", "resolve-net", "resolve-opts")
-"""Options that `add server` refuses, and that do nothing for a server with an IP address."""
+"""The ``balance`` algorithms that allow runtime changes. Other algorithms need consistent hashing."""
+DNS_OPTIONS = ("init-addr", "resolvers", "resolve-prefer", "resolve-net", "resolve-opts")
+"""DNS options, which ``add server`` rejects. They have no effect on a server with an IP address."""
 
 
 class _Server(Struct, frozen=True):
-    """A ``server`` line: `words` are its options."""
+    """A parsed ``server`` line. `words` holds its options."""
 
-    place: ServerAddress
+    address: ServerAddress
     words: tuple[str, ...]
 
     @property
     def weight(self) -> int | None:
-        """Its weight, None if the line has none."""
+        """The server's weight, or None if the line has no weight."""
         given = [value for word, value in pairwise(self.words) if word == "weight"]
         return parse_weight(given[-1]) if given else None
 
     def can_become(self, other: "_Server") -> bool:
-        """Return whether only place and weight differ."""
+        """Return whether `other` differs from this server only in address and weight."""
         if self.weight is None or other.weight is None:
             return self.words == other.words
-        return self._rest() == other._rest()
+        return self._options_without_weight() == other._options_without_weight()
 
-    def _rest(self) -> tuple[str, ...]:
+    def _options_without_weight(self) -> tuple[str, ...]:
         at = self.words.index("weight")
         return (*self.words[:at], *self.words[at + 2 :])
 
@@ -75,34 +78,38 @@ def find_change(
     *,
     is_certain: bool = True,
 ) -> ServerChange | None:
-    """Return what commands have to do to a worker that runs `running`; None if it has to be reloaded.
+    """Return the runtime changes that turn `running` into `wanted`, or None if a reload is needed.
 
-    `present` are the servers that it really has, if somebody may have changed them by commands. If it is not
-    `is_certain` that it runs `running`, the wanted ones among them count as known. What HAProxy of this
-    `version` is known to refuse is not tried.
+    Args:
+        running: the configuration that the worker has loaded.
+        wanted: the desired configuration.
+        present: the servers that the worker actually has, if runtime commands may have changed them.
+        version: the HAProxy version. Changes that this version is known to reject need a reload.
+        is_certain: whether the worker is known to have loaded `running`. If not, a server that is in both
+            `present` and `wanted` is assumed to have the options in `wanted`, unless `running` lists it.
     """
-    if list(_frame(running)) != list(_frame(wanted)):
+    if list(_non_server_lines(running)) != list(_non_server_lines(wanted)):
         return None
     old, new = _servers(running), _servers(wanted)
-    old = _really(old if is_certain else {**new, **old}, present)
+    old = _as_present(old if is_certain else {**new, **old}, present)
     changed = [(old[name], new[name]) for name in sorted(new.keys() & old.keys()) if old[name] != new[name]]
     added = [new[name] for name in sorted(new.keys() - old.keys())]
     removed = [old[name] for name in sorted(old.keys() - new.keys())]
     weighted = tuple(
-        (after.place.name, after.weight)
+        (after.address.name, after.weight)
         for before, after in changed
         if after.weight is not None and after.weight != before.weight
     )
-    backends = {server.place.name.backend for server in added}
+    backends = {server.address.name.backend for server in added}
     proxies = _proxies(wanted, backends | {name.backend for name, _ in weighted})
-    created = tuple(_created(server, proxies.get(server.place.name.backend)) for server in added)
-    placed = [server.place for server in (*added, *chain.from_iterable(changed))]
-    names = [server.place.name.server for server in (*added, *removed, *chain.from_iterable(changed))]
+    created = tuple(_new_server(server, proxies.get(server.address.name.backend)) for server in added)
+    addresses = [server.address for server in (*added, *chain.from_iterable(changed))]
+    names = [server.address.name.server for server in (*added, *removed, *chain.from_iterable(changed))]
     is_possible = (
         backends <= proxies.keys()
         and all(_is_dynamic(proxy) for proxy in proxies.values())
-        and not any(_refused(server.options, version) for server in created)
-        and all(place.host for place in placed)  # HAProxy looks names up only at its start
+        and not any(_first_rejected(server.options, version) for server in created)
+        and all(address.host for address in addresses)  # HAProxy resolves host names only at startup
         and all(map(is_server_name, names))
         and all(PLAIN.fullmatch(word) for server in created for word in server.options)
         and all(before.can_become(after) for before, after in changed)
@@ -111,47 +118,47 @@ def find_change(
         return None
     return ServerChange(
         added=created,
-        removed=tuple(server.place.name for server in removed),
-        moved=tuple(after.place for before, after in changed if before.place != after.place),
+        removed=tuple(server.address.name for server in removed),
+        moved=tuple(after.address for before, after in changed if before.address != after.address),
         weighted=weighted,
         with_cookies=frozenset(name for name in backends if _makes_cookies(proxies[name])),
     )
 
 
-def _really(
+def _as_present(
     servers: Mapping[ServerName, _Server], present: Mapping[ServerName, ServerAddress] | None
 ) -> Mapping[ServerName, _Server]:
-    """Return those of `servers` that a worker has, at their places there."""
+    """Return the `servers` that the worker actually has, with the addresses that the worker reports."""
     if present is None:
         return servers
-    # HAProxy itself finds the address of a server that has none in the file.
+    # A server with a host name keeps its entry, because HAProxy resolves that address itself.
     found = {name: server for name, server in servers.items() if name in present}
-    return {name: _Server(present[name], s.words) if s.place.host else s for name, s in found.items()}
+    return {name: _Server(present[name], s.words) if s.address.host else s for name, s in found.items()}
 
 
 def with_servers_of(wanted: bytes, running: bytes, version: Version = COOKIES_SINCE) -> bytes:
-    """Return the file `running` with the servers that `wanted` has in the same backends.
+    """Return `running` with its servers replaced by the servers that `wanted` has in the same backends.
 
-    A server that only a reload can change stays as it is. In a person's file, his own servers do, too. A new
-    one serves without its cookie where HAProxy of this `version` takes none by commands.
+    A server that only a reload can change is left as it is, and so are the operator's own ``server`` lines.
+    If this HAProxy `version` cannot set a cookie at runtime, new servers are added without their cookie.
 
     Raises:
-        ConfigError: the marks of one of the files are damaged.
+        ConfigError: a managed block in one of the files is damaged.
     """
     old, new = _servers(running), _servers(wanted)
-    theirs = _member_lines(wanted)
+    wanted_lines = _managed_lines(wanted)
     backends = {section.name for section in sections(wanted) if section.keyword in WITH_SERVERS}
     texts = dict(enumerate(running.decode("utf-8", "surrogateescape").split("\n"), 1))
     for section in sections(running):
         if section.keyword in WITH_SERVERS and section.name in backends:
-            added = [theirs[n].text for n in theirs if n.backend == section.name and n not in old]
+            added = [wanted_lines[n].text for n in wanted_lines if n.backend == section.name and n not in old]
             if version < COOKIES_SINCE:
                 added = [COOKIE.sub("", text) for text in added]
-            place = _end_of(section, running)
-            texts[place] = "\n".join((texts[place], *added))
-    for name, line in _member_lines(running).items():
-        if name in new and name in theirs and old[name].can_become(new[name]):
-            texts[line.number] = texts[line.number].replace(line.text, theirs[name].text, 1)
+            end = _end_of(section, running)
+            texts[end] = "\n".join((texts[end], *added))
+    for name, line in _managed_lines(running).items():
+        if name in new and name in wanted_lines and old[name].can_become(new[name]):
+            texts[line.number] = texts[line.number].replace(line.text, wanted_lines[name].text, 1)
         elif name not in new and name.backend in backends:
             rest = texts.pop(line.number).removeprefix(line.text).removeprefix("\n")
             texts |= {line.number: rest} if rest else {}
@@ -160,8 +167,8 @@ def with_servers_of(wanted: bytes, running: bytes, version: Version = COOKIES_SI
     )
 
 
-def _member_lines(content: bytes) -> Mapping[ServerName, Line]:
-    """Return the ``server`` lines that are not a person's own."""
+def _managed_lines(content: bytes) -> Mapping[ServerName, Line]:
+    """Return the ``server`` lines that gossip-lb manages, as opposed to those that the operator wrote."""
     marked = marked_lines(content) if has_marks(content) else None
     return {
         ServerName(section.name, unquoted(line.words[1])): line
@@ -172,14 +179,14 @@ def _member_lines(content: bytes) -> Mapping[ServerName, Line]:
 
 
 def _end_of(section: Section, content: bytes) -> int:
-    """Return the number of the line below which servers may stand: the last one, or the last marked one."""
+    """Return the line after which to add servers: the section's last managed line, or else its last line."""
     numbers = [section.header.number, *(line.number for line in section.lines)]
     marked = marked_lines(content) if has_marks(content) else frozenset()
     return max([number for number in numbers if number in marked] or numbers)
 
 
-def _frame(content: bytes) -> Iterator[tuple[str, ...]]:
-    """Yield everything but our digest, comments and servers; an ``.if`` decides about servers inside it."""
+def _non_server_lines(content: bytes) -> Iterator[tuple[str, ...]]:
+    """Yield all lines except the digest, comments and servers. Servers inside an ``.if`` are included."""
     for section in sections(content):
         yield section.header.words
         depth = 0
@@ -191,13 +198,13 @@ def _frame(content: bytes) -> Iterator[tuple[str, ...]]:
 
 
 def _servers(content: bytes) -> Mapping[ServerName, _Server]:
-    places = {place.name: place for place in configured_servers(content)}
+    addresses = {address.name: address for address in configured_servers(content)}
     found = {}
     for section in sections(content):
         for line in section.lines:
             if _is_server(section, line.words):
                 name = ServerName(section.name, unquoted(line.words[1]))
-                found[name] = _Server(places[name], line.words[3:])
+                found[name] = _Server(addresses[name], line.words[3:])
     return found
 
 
@@ -206,28 +213,34 @@ def _is_server(section: Section, words: tuple[str, ...]) -> bool:
 
 
 def explain_reloads(content: bytes, version: Version) -> Iterator[str]:
-    """Yield for each backend whose servers cannot be added by commands what would change that, for a person.
+    """Yield advice for each backend in which adding a server needs a reload.
 
-    The last server of a backend stands for those that join.
+    The backend's last server is taken as representative of the servers that will join.
     """
     last = {name.backend: server for name, server in _servers(content).items()}
     for backend, proxy in _proxies(content, last).items():
-        refused = _refused(_created(last[backend], proxy).options, version)
-        way = f"without '{refused}'"
+        rejected = _first_rejected(_new_server(last[backend], proxy).options, version)
+        remedy = f"without '{rejected}'"
         if not _is_dynamic(proxy):
-            refused, way = "balance", "with 'balance roundrobin', or 'hash-type consistent' where it hashes"
-        elif refused == "cookie":
-            way = (
+            rejected, remedy = (
+                "balance",
+                "with 'balance roundrobin', or 'hash-type consistent' where it hashes",
+            )
+        elif rejected == "cookie":
+            remedy = (
                 "with HAProxy 3.0, or if that line ends in 'dynamic' and 'dynamic-cookie-key SECRET' follows"
             )
-        if refused:
-            line = proxy.find(refused)
-            cause = refused if line is None else " ".join(line.words)
-            yield f"backend {backend}: each server that joins costs a reload, due to '{cause}': none {way}"
+        if rejected:
+            line = proxy.find(rejected)
+            cause = rejected if line is None else " ".join(line.words)
+            yield (
+                f"backend {backend}: each server that joins costs a reload, due to '{cause}': "
+                f"no reload is needed {remedy}"
+            )
 
 
 def _is_dynamic(proxy: Proxy) -> bool:
-    """Return whether HAProxy adds and weights servers in this backend while it runs."""
+    """Return whether HAProxy can add servers and change weights in this backend at runtime."""
     balance, hashing = proxy.find("balance"), proxy.find("hash-type")
     if balance is None or DYNAMIC.fullmatch(" ".join(balance.words[1:])):
         return True
@@ -238,34 +251,34 @@ def _makes_cookies(proxy: Proxy) -> bool:
     return (line := proxy.find("cookie")) is not None and "dynamic" in line.words
 
 
-def _refused(options: Iterable[str], version: Version) -> str:
-    """Return the first of `options` that this version is known to refuse, "" if there is none."""
+def _first_rejected(options: Iterable[str], version: Version) -> str:
+    """Return the first of `options` that `version` is known to reject, or "" if there is none."""
     known = REFUSED if version >= COOKIES_SINCE else REFUSED | {"cookie"}
     return next((word for word in options if word in known), "")
 
 
 def _proxies(content: bytes, backends: Iterable[str]) -> Mapping[str, Proxy]:
-    """Return those of `backends` of which it is certain what the file says."""
+    """Return the parsed sections of `backends`, except those whose settings cannot be determined."""
     file = UserConfig(content)
     found = {}
     for name in backends:
-        with suppress(ConfigError):  # an `.if` decides whether there is such a backend
+        with suppress(ConfigError):  # the backend is inside an `.if` block
             found[name] = file.proxy(name)
     return found
 
 
-def _created(server: _Server, proxy: Proxy | None) -> NewServer:
-    said = () if proxy is None else proxy.said
-    defaults = [word for line in said if line.words[0] == "default-server" for word in line.words[1:]]
+def _new_server(server: _Server, proxy: Proxy | None) -> NewServer:
+    lines = () if proxy is None else proxy.said
+    defaults = [word for line in lines if line.words[0] == "default-server" for word in line.words[1:]]
     words = iter((*defaults, *server.words))
     options: list[str] = []
     for word in words:
-        if word in (*WITHOUT, *FOR_NAMES):
+        if word in (*OMITTED, *DNS_OPTIONS):
             next(words, "")
-        elif word in TAKES_BACK:
-            options = [option for option in options if option != TAKES_BACK[word]]
+        elif word in CANCELS:
+            options = [option for option in options if option != CANCELS[word]]
         elif word == "cookie":
             options += [word, next(words, "")]
         else:
             options.append(word)
-    return NewServer(server.place, tuple(options))
+    return NewServer(server.address, tuple(options))

@@ -1,10 +1,12 @@
-"""What a hand-written haproxy.cfg says about the process, and how much of it our own file can express. Pure.
+"""Decides which settings of a hand-written haproxy.cfg survive a take-over. The module does no I/O.
 
-A take-over replaces the whole file. ``global`` and the unnamed ``defaults`` have settings that no member
-knows: user, chroot, log, TLS settings, limits, time-outs, error pages. These lines are carried over, as
-settings of the template if it has them and unchanged otherwise; everything else is reported as lost, with the
-reason. The file is read as one that stays its owner's (`lb.haproxy.config.user_config`), and the options that
-protect requests are the same (`lb.haproxy.render.resilience_defaults`); but here ours count, not his.
+A take-over replaces the whole file. The ``global`` section and the unnamed ``defaults`` section hold settings
+that cannot be derived from the cluster: user, chroot, logging, TLS, limits, timeouts and error pages. These
+lines are *carried over*: as template settings where the template has an equivalent, and verbatim otherwise.
+Everything else is reported as lost, with a reason.
+
+The file is parsed like a user-managed haproxy.cfg (`lb.haproxy.config.user_config`). Unlike in a user-managed
+file, the options of `lb.haproxy.render.resilience_defaults` override the operator's values.
 """
 
 import re
@@ -20,19 +22,19 @@ from lb.haproxy.render.resilience_defaults import OPTIONS
 from lb.policy.validation import is_clean
 
 TEMPLATE_HINT = "write it into a template of your own: --template"
-_SET_BY_US = "gossip-lb sets it"
+_SET_BY_TEMPLATE = "gossip-lb sets it"
 _REPLACED_GLOBAL = ("server-state-file", "server-state-base")
-_REFUSED_GLOBAL = {
+_REJECTED_GLOBAL = {
     "close-spread-time": "a reload would close idle connections that clients are about to reuse",
     "daemon": "HAProxy stays in the foreground, or it would outlive its supervisor",
     "master-worker": "HAProxy is started with -W",
     "nbproc": "master-worker mode has one worker",
 }
-_OF_TEMPLATE = ("mode http", "load-server-state-from-file global", "option idle-close-on-response")
-_SAME = frozenset((*_OF_TEMPLATE, *(line for option in OPTIONS for line in option.lines)))
-"""Lines that the template has as well."""
+_TEMPLATE_LINES = ("mode http", "load-server-state-from-file global", "option idle-close-on-response")
+_REDUNDANT = frozenset((*_TEMPLATE_LINES, *(line for option in OPTIONS for line in option.lines)))
+"""Lines that the template already contains."""
 _REPLACED_DEFAULTS = (
-    *(option.words for option in OPTIONS if "srvtcpka" not in option.words),  # the owner may turn that off
+    *(option.words for option in OPTIONS if "srvtcpka" not in option.words),  # the operator may turn it off
     *(
         ("default-server",),
         ("balance",),
@@ -40,7 +42,7 @@ _REPLACED_DEFAULTS = (
         ("option", "idle-close-on-response"),
     ),
 )
-_REFERRING = (
+_REFERENCE_KEYWORDS = (
     *(
         "default_backend",
         "use_backend",
@@ -62,9 +64,9 @@ _REFERRING = (
         "acme",
     ),
 )
-"""Words that are followed by the name of a section."""
+"""Keywords that are followed by the name of a section."""
 _REFERENCE = re.compile(r"(?:ring@|backend@|\()([A-Za-z0-9_.:-]+)")
-"""The name of a section within a word: `log ring@buffer`, `nbsrv(app)`."""
+"""Matches a section name inside a token, as in `log ring@buffer` or `nbsrv(app)`."""
 MAX_CARRIED_TEXT = 1024 * 1024
 _TIMEOUTS = ("connect", "client", "server", "check", "http-request", "http-keep-alive")
 
@@ -74,7 +76,7 @@ SETTINGS = ("user", "group", "hard_stop_after", *(f"timeout_{name.replace('-', '
 
 
 class Carried(Struct, frozen=True, kw_only=True):
-    """What a take-over kept: settings of the template, and lines of its first two sections."""
+    """What a take-over carries over: template settings, and lines for ``global`` and ``defaults``."""
 
     settings: dict[str, str] = {}
     global_lines: tuple[str, ...] = ()
@@ -82,29 +84,30 @@ class Carried(Struct, frozen=True, kw_only=True):
 
 
 class Loss(Struct, frozen=True):
-    """A part of the old file that the new one will not have; `line` counts from 1, 0 for a section."""
+    """A part of the old file that the new file will lack. `line` starts at 1, and is 0 for a section."""
 
     line: int
     what: str
     reason: str
 
     def __str__(self) -> str:
-        """Return the loss in words."""
+        """Describe the loss for the operator."""
         where = f"line {self.line}: " if self.line else ""
         return f"{where}{self.what} ({self.reason})"
 
 
 class Adoption(Struct, frozen=True):
-    """A file that somebody else wrote, read for a take-over."""
+    """The result of importing a hand-written file: what is carried over, and what is lost."""
 
     carried: Carried
     lost: tuple[Loss, ...]
 
 
 def adopt(content: bytes, admin_socket: str) -> Adoption:
-    """Sort the lines of `content` into those carried over and those lost.
+    """Split the lines of `content` into those that are carried over and those that are lost.
 
-    `admin_socket` is the path of our own socket: a ``stats socket`` there is replaced, any other one is kept.
+    `admin_socket` is the path of gossip-lb's Runtime API socket. A ``stats socket`` line with that path is
+    replaced. Other ``stats socket`` lines are kept.
     """
     settings: dict[str, str] = {}
     lines: dict[str, list[str]] = {"global": [], "defaults": []}
@@ -121,13 +124,13 @@ def adopt(content: bytes, admin_socket: str) -> Adoption:
             continue
         for line in section.lines:
             text = " ".join(line.words)
-            if text in _SAME:
+            if text in _REDUNDANT:
                 continue
-            verdict = _judge(section.keyword, line, admin_socket) or _obstacle(line, dropped, lines)
-            if isinstance(verdict, str) and verdict:
-                lost.append(Loss(line.number, text, verdict))
-            elif verdict:
-                settings |= verdict
+            result = _classify(section.keyword, line, admin_socket) or _blocked_reason(line, dropped, lines)
+            if isinstance(result, str) and result:
+                lost.append(Loss(line.number, text, result))
+            elif result:
+                settings |= result
             elif len(lines[section.keyword]) == MAX_CARRIED_LINES:
                 lost.append(Loss(line.number, text, f"more than {MAX_CARRIED_LINES} lines"))
             else:
@@ -140,8 +143,8 @@ def adopt(content: bytes, admin_socket: str) -> Adoption:
     return Adoption(carried, tuple(lost))
 
 
-def _obstacle(line: Line, dropped: Mapping[str, Section], lines: Mapping[str, list[str]]) -> str:
-    """Return why a line cannot be added unchanged to those carried so far, "" if it can."""
+def _blocked_reason(line: Line, dropped: Mapping[str, Section], lines: Mapping[str, list[str]]) -> str:
+    """Return why `line` cannot be added verbatim to the carried `lines`, or "" if it can."""
     if NOT_UTF_8 in line.text:
         return "it is not UTF-8: save the file as UTF-8"
     text = " ".join(line.words)
@@ -154,9 +157,9 @@ def _obstacle(line: Line, dropped: Mapping[str, Section], lines: Mapping[str, li
 
 
 def _reference(words: tuple[str, ...], dropped: Mapping[str, Section]) -> str:
-    """Return the section among `dropped` to which a line refers, "" if there is none."""
+    """Return the section in `dropped` that a line refers to, or "" if there is none."""
     for before, word in pairwise(words):
-        names = [word] if before in _REFERRING else _REFERENCE.findall(word)
+        names = [word] if before in _REFERENCE_KEYWORDS else _REFERENCE.findall(word)
         for name in names:
             if name.strip("\"'") in dropped:
                 return str(dropped[name.strip("\"'")])
@@ -169,27 +172,27 @@ def _describe(section: Section) -> str:
     return f"{name}, {count} line{'' if count == 1 else 's'}"
 
 
-def _judge(keyword: str, line: Line, admin_socket: str) -> Mapping[str, str] | str:
-    """Return settings equivalent to the line, or why it is lost; empty if the line is kept unchanged."""
+def _classify(keyword: str, line: Line, admin_socket: str) -> Mapping[str, str] | str:
+    """Return the template settings that replace `line`, or why it is lost, or {} to keep it verbatim."""
     if keyword != "global":
-        return _judge_defaults(line.words)
-    return _SET_BY_US if is_socket(line, admin_socket) else _judge_global(line.words)
+        return _classify_defaults(line.words)
+    return _SET_BY_TEMPLATE if is_socket(line, admin_socket) else _classify_global(line.words)
 
 
-def _judge_global(words: tuple[str, ...]) -> Mapping[str, str] | str:
+def _classify_global(words: tuple[str, ...]) -> Mapping[str, str] | str:
     first, value = words[0], words[1] if len(words) > 1 else ""
     if first in ("user", "group") and is_clean(value):
         return {first: value}
     if first == "hard-stop-after" and is_duration(value):
         return {"hard_stop_after": value}
-    if first in _REFUSED_GLOBAL:
-        return _REFUSED_GLOBAL[first]
+    if first in _REJECTED_GLOBAL:
+        return _REJECTED_GLOBAL[first]
     if first in _REPLACED_GLOBAL or (first, value) == ("setenv", "LB_DIGEST"):
-        return _SET_BY_US
+        return _SET_BY_TEMPLATE
     return {}
 
 
-def _judge_defaults(words: tuple[str, ...]) -> Mapping[str, str] | str:
+def _classify_defaults(words: tuple[str, ...]) -> Mapping[str, str] | str:
     first, value = words[0], words[1] if len(words) > 1 else ""
     if first == "mode":
         return "the template's proxies are HTTP"
@@ -197,7 +200,7 @@ def _judge_defaults(words: tuple[str, ...]) -> Mapping[str, str] | str:
         duration = f"{words[2]}ms" if words[2].isdecimal() else words[2]
         if is_duration(duration):
             return {f"timeout_{value.replace('-', '_')}": duration}
-    said = words[1:] if first == "no" else words
-    if any(said[: len(ours)] == ours for ours in _REPLACED_DEFAULTS):
-        return _SET_BY_US
+    tokens = words[1:] if first == "no" else words
+    if any(tokens[: len(prefix)] == prefix for prefix in _REPLACED_DEFAULTS):
+        return _SET_BY_TEMPLATE
     return {}

@@ -1,8 +1,8 @@
-"""Replaces a file that somebody else wrote: only on request, with a copy, after naming what will be lost.
+"""Prepares the replacement of a hand-written haproxy.cfg, if the operator has passed ``--take-over``.
 
-The copy is ``haproxy.cfg.bak-<UTC time>`` beside the file, byte for byte. The lines carried over from it are
-kept in ``.lb.carried``, because from then on the file itself is ours; without that file, those lines are
-lost.
+The lines that will be lost are logged first. The original is then backed up, byte for byte, as
+``haproxy.cfg.bak-<UTC time>``. The lines that are carried over are saved in ``.lb.carried``, because
+haproxy.cfg is generated from then on. If ``.lb.carried`` is deleted, those lines are lost.
 """
 
 import logging
@@ -28,14 +28,14 @@ MAX_LOGGED_LOSSES = 50
 
 
 class TakeOver(Struct, frozen=True):
-    """The parts kept from a file that was taken over."""
+    """The result of a take-over: the path of the backup, and what was carried over or lost."""
 
     backup: Path
     adoption: Adoption
 
 
 def refusal(file: ConfigFile) -> str:
-    """Return why a file that somebody else wrote is left alone, and the remedy."""
+    """Return the error message for a file that gossip-lb did not write and may not replace."""
     return (
         f"cannot use {file.target}: gossip-lb did not write it (--take-over keeps it as "
         f"{file.target.name}.{BACKUP}-TIME and replaces it, --backend NAME only adds servers to it; "
@@ -46,13 +46,13 @@ def refusal(file: ConfigFile) -> str:
 def take_over(
     file: ConfigFile, admin_socket: str, *, allowed: bool, refuse: Callable[[Carried], str] = lambda _: ""
 ) -> TakeOver | None:
-    """Prepare the replacement of a foreign file, if there is one; the file itself stays. `file` must be open.
+    """Back up a hand-written haproxy.cfg and save its settings. Return None if there is no such file.
 
-    `refuse` is as for `keep_accepted`.
+    haproxy.cfg itself is not changed. `file` must be open. See `keep_accepted` for `refuse`.
 
     Raises:
-        ConfigError: somebody else wrote the file and a take-over is not `allowed`.
-        SwapError: it cannot be read, or the copy cannot be written.
+        ConfigError: the file is hand-written and a take-over is not `allowed`.
+        SwapError: the file cannot be read, or the backup cannot be written.
     """
     found = read_from_disk(file)
     if found.content is None or not found.is_somebodys:
@@ -70,16 +70,17 @@ def take_over(
 
 
 def keep_accepted(adoption: Adoption, refuse: Callable[[Carried], str]) -> Adoption:
-    """Return `adoption` without the lines that HAProxy does not take in a new file: they are lost.
+    """Return `adoption` with the lines that HAProxy rejects in a generated file marked as lost.
 
-    `refuse` returns why a file with these lines is refused, "" if it is not.
+    `refuse` returns why HAProxy rejects a file with the given lines, or "" if HAProxy accepts it. The
+    rejected lines are found by bisection.
     """
     if not refuse(adoption.carried) or refuse(Carried()):
-        return adoption  # all are fine, or something else is wrong
+        return adoption  # all lines are accepted, or the file is invalid even without them
     lost: list[Loss] = []
 
-    def fitting(kept: list[_Part], parts: list[_Part]) -> list[_Part]:
-        """Return those of `parts` that HAProxy takes together with those that are `kept`."""
+    def accepted(kept: list[_Part], parts: list[_Part]) -> list[_Part]:
+        """Return the `parts` that HAProxy accepts in addition to `kept`."""
         problem = refuse(_joined([*kept, *parts])) if parts else ""
         if not problem:
             return parts
@@ -87,14 +88,14 @@ def keep_accepted(adoption: Adoption, refuse: Callable[[Carried], str]) -> Adopt
             lost.append(Loss(0, " ".join(parts[0][1:]), problem))
             return []
         half = len(parts) // 2
-        first = fitting(kept, parts[:half])
-        return first + fitting([*kept, *first], parts[half:])
+        first = accepted(kept, parts[:half])
+        return first + accepted([*kept, *first], parts[half:])
 
     carried = adoption.carried
     parts: list[_Part] = [("settings", key, value) for key, value in carried.settings.items()]
     parts += [("global", line) for line in carried.global_lines]
     parts += [("defaults", line) for line in carried.defaults_lines]
-    return Adoption(_joined(fitting([], parts)), (*adoption.lost, *lost))
+    return Adoption(_joined(accepted([], parts)), (*adoption.lost, *lost))
 
 
 _Part = tuple[str, ...]
@@ -110,23 +111,23 @@ def _joined(parts: Iterable[_Part]) -> Carried:
 
 
 def read_carried(directory: Path) -> Carried:
-    """Return the lines and settings that an earlier take-over in this directory carried over.
+    """Return the lines and settings that a previous take-over in `directory` carried over.
 
-    If their file is damaged, they are read from the newest copy of the original again.
+    If ``.lb.carried`` is damaged, they are imported again from the newest backup of the original file.
     """
     path = directory / CARRIED_NAME
     try:
         carried = load(path, Carried, MAX_CARRIED_BYTES) or Carried()
         with_carried(RenderConfig(), carried)
     except (DamagedError, ConfigError) as error:
-        carried, source = _carried_again(directory)
+        carried, source = _import_from_backup(directory)
         extra = {"file": path, "reason": str(error), "instead": source or "none of them"}
         log.warning("cannot read the carried lines", extra=extra)
     return carried
 
 
-def _carried_again(directory: Path) -> tuple[Carried, Path | None]:
-    """Return what a take-over of the newest original would carry over, and that original."""
+def _import_from_backup(directory: Path) -> tuple[Carried, Path | None]:
+    """Import the newest usable backup. Return the carried lines and the path of that backup."""
     for copy in sorted(directory.glob(f"*.{BACKUP}-*"), reverse=True):
         try:
             with copy.open("rb") as original:
@@ -139,7 +140,7 @@ def _carried_again(directory: Path) -> tuple[Carried, Path | None]:
 
 
 def with_carried(config: RenderConfig, carried: Carried) -> RenderConfig:
-    """Return `config` with the carried settings and lines; a setting that differs from its default wins.
+    """Return `config` plus the carried settings and lines. Non-default values in `config` take priority.
 
     Raises:
         ConfigError: a carried setting or line cannot be used.
@@ -152,7 +153,8 @@ def with_carried(config: RenderConfig, carried: Carried) -> RenderConfig:
     }
     if any(line.startswith("log ") for line in carried.global_lines):
         changes["log"] = ""
-    # A template prints lines after its settings, and HAProxy takes the last one.
+    # The template prints carried lines after its settings, and HAProxy uses the last occurrence. Drop the
+    # lines that would override an explicit setting.
     given = {key.replace("_", "-") for key in SETTINGS if getattr(config, key) != defaults[key]}
 
     def lines(carried: Iterable[str]) -> list[str]:

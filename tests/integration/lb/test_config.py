@@ -264,3 +264,12 @@ def test_a_carried_user_by_number_is_the_only_one(tmp_path: Path) -> None:
     (tmp_path / ".lb.carried").write_text('{"global_lines": ["uid 99", "gid 99"]}')
     config = load(config_path=str(tmp_path / "haproxy.cfg"), start_haproxy=True)
     assert (config.render_here().user, config.render_here().group) == (None, None)
+
+
+def test_min_servers_is_another_name_for_min_backends(tmp_path: Path) -> None:
+    file = tmp_path / "lb.toml"
+    file.write_text("[lb]\nmin_servers = 3\n")
+    assert load_lb_config({}, file, {}).settle.min_backends == 3
+    assert load_lb_config({}, None, {"GOSSIP_LB_MIN_SERVERS": "2"}).settle.min_backends == 2
+    assert load_lb_config({}, None, {"GOSSIP_LB_MIN_BACKENDS": "2"}).settle.min_backends == 2
+    assert load_lb_config({}, file, {"GOSSIP_LB_MIN_BACKENDS": "2"}).settle.min_backends == 3

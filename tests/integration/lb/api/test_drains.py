@@ -1,4 +1,4 @@
-"""The words of persons about servers: the latest counts, in bounded numbers, and no message breaks them."""
+"""Operator drain records: the latest wins, their number is limited, and malformed messages are rejected."""
 
 import msgspec
 import pytest
@@ -15,7 +15,7 @@ def kept(tmp_path) -> DrainStore:
     return DrainStore(ConfigFile(tmp_path / "haproxy.cfg", Validator()))
 
 
-def test_the_latest_word_counts_in_whatever_order_it_comes(kept):
+def test_latest_record_wins_regardless_of_arrival_order(kept):
     on, off = DrainRecord(b"web-1", True, 1), DrainRecord(b"web-1", False, 2)
     assert kept.merge([on])
     assert kept.merge([off])
@@ -23,13 +23,13 @@ def test_the_latest_word_counts_in_whatever_order_it_comes(kept):
     assert kept.members == {}
 
 
-def test_a_word_from_a_clock_that_is_ahead_can_be_taken_back(kept):
+def test_drain_with_a_future_timestamp_can_be_undone(kept):
     kept.merge([DrainRecord(b"web-1", True, 2**53 - 2)])
     kept.merge([kept.say("web-1", is_on=False)])
     assert kept.members == {}
 
 
-def test_drains_survive_a_restart_with_names_that_are_no_text(kept, tmp_path):
+def test_drains_survive_a_restart_with_non_utf8_names(kept, tmp_path):
     kept.merge([kept.say("web-\udcff", is_on=True)])
     kept.save(kept.words)
     later = DrainStore(ConfigFile(tmp_path / "haproxy.cfg", Validator()))
@@ -38,7 +38,7 @@ def test_drains_survive_a_restart_with_names_that_are_no_text(kept, tmp_path):
     assert later.members.keys() == {"web-\udcff"}
 
 
-def test_the_oldest_ended_drain_makes_room_and_no_other(kept, monkeypatch):
+def test_only_the_oldest_undrain_is_dropped_at_the_limit(kept, monkeypatch):
     monkeypatch.setattr(store, "MAX_DRAINS", 2)
     kept.merge([DrainRecord(b"a", False, 1), DrainRecord(b"b", True, 2), DrainRecord(b"c", True, 3)])
     assert kept.members.keys() == {"b", "c"}
@@ -59,7 +59,7 @@ def test_the_oldest_ended_drain_makes_room_and_no_other(kept, monkeypatch):
         msgspec.msgpack.encode([[b"x", True, -1]]),
     ],
 )
-def test_a_message_that_is_none_is_refused(payload):
+def test_malformed_message_is_rejected(payload):
     with pytest.raises(DamagedError):
         read_words(payload)
 

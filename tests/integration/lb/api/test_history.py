@@ -1,4 +1,4 @@
-"""The history: bounded, and a damaged line harms only itself."""
+"""The history stays within its limits, and a damaged line does not affect other entries."""
 
 import json
 
@@ -31,7 +31,7 @@ def test_each_change_survives_a_restart_with_its_reason_and_its_file(tmp_path):
 
 
 @pytest.mark.parametrize("damage", [b'{"id": 3, "at', b"\xff\x00", b"[" * 100_000, b'{"id": "x"}', b"\n\n"])
-def test_a_damaged_line_harms_only_itself(tmp_path, damage):
+def test_damaged_line_does_not_affect_other_entries(tmp_path, damage):
     History(tmp_path).note(b"one", "first", again=True)
     with (tmp_path / history.LOG_NAME).open("ab") as log:
         log.write(damage)
@@ -39,7 +39,7 @@ def test_a_damaged_line_harms_only_itself(tmp_path, damage):
     assert reasons(tmp_path) == ["first", "second"]
 
 
-def test_what_a_crash_left_is_removed_and_nothing_of_others(tmp_path):
+def test_crash_leftovers_are_deleted_and_unrelated_files_are_kept(tmp_path):
     for name in ("new.x1.tmp", "notes.txt"):
         (tmp_path / name).touch()
     kept = History(tmp_path)
@@ -48,7 +48,7 @@ def test_what_a_crash_left_is_removed_and_nothing_of_others(tmp_path):
     assert {path.name for path in tmp_path.iterdir()} == {"notes.txt", history.LOG_NAME, entry.digest}
 
 
-def test_a_changed_file_is_not_shown_as_the_old_one(tmp_path):
+def test_modified_stored_file_is_not_returned(tmp_path):
     kept = History(tmp_path)
     kept.note(b"one", "first", again=True)
     (entry,) = kept.entries()
@@ -56,7 +56,7 @@ def test_a_changed_file_is_not_shown_as_the_old_one(tmp_path):
     assert kept.content(entry) is None
 
 
-def test_changes_and_files_above_their_limits_are_forgotten_oldest_first(tmp_path, monkeypatch):
+def test_oldest_entries_and_files_are_dropped_at_the_limits(tmp_path, monkeypatch):
     monkeypatch.setattr(history, "MAX_ENTRIES", 4)
     monkeypatch.setattr(history, "MAX_FILES", 3)
     kept = History(tmp_path)
@@ -71,7 +71,7 @@ def test_changes_and_files_above_their_limits_are_forgotten_oldest_first(tmp_pat
     assert [entry.id for entry in kept.entries()] == [6, 7, 8, 9, 10]
 
 
-def test_large_files_leave_room_for_fewer_but_the_newest_stays(tmp_path, monkeypatch):
+def test_size_limit_drops_old_files_but_keeps_the_newest(tmp_path, monkeypatch):
     monkeypatch.setattr(history, "MAX_FILES_BYTES", 10)
     kept = History(tmp_path)
     for content in (b"12345", b"67890", b"12345678901"):
@@ -80,7 +80,7 @@ def test_large_files_leave_room_for_fewer_but_the_newest_stays(tmp_path, monkeyp
         assert sizes == {b"12345": [5], b"67890": [5, 5]}.get(content, [0, 0, 11])
 
 
-def test_the_longest_reason_is_cut(tmp_path):
+def test_long_reason_is_truncated(tmp_path):
     History(tmp_path).note(b"", "x" * (history.MAX_REASON + 1), again=True)
     reason = json.loads((tmp_path / history.LOG_NAME).read_bytes())["reason"]
     assert reason == "x" * (history.MAX_REASON - 3) + "..."

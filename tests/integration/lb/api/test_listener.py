@@ -1,4 +1,4 @@
-"""The socket for a person's commands."""
+"""The control socket for operator commands."""
 
 import pytest
 import trio
@@ -7,7 +7,7 @@ from lb.api.server import serve
 
 
 @pytest.mark.trio
-async def test_a_path_that_cannot_be_used_costs_the_commands_and_nothing_else(tmp_path, caplog):
+async def test_unusable_socket_path_disables_only_the_commands(tmp_path, caplog):
     with trio.fail_after(20):
         await serve(tmp_path / ("x" * 108), {})
         (tmp_path / "file").touch()

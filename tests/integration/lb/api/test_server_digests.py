@@ -1,16 +1,16 @@
-"""Which balancer has drifted: on virtual time."""
+"""Drift detection between load balancers, on virtual time."""
 
 from hypothesis import given
 from hypothesis import strategies as st
 
 from lb.drift.digests import ASK_INTERVAL, AT_MOST, CALM, REGULAR, ServerDigests, servers_digest
 
-PATIENCE = 40.0
+GRACE_PERIOD = 40.0
 OLD, NEW = b"old", b"new"
 
 
 def one_that_runs(digest: bytes, now: float = 0.0) -> ServerDigests:
-    digests = ServerDigests(PATIENCE)
+    digests = ServerDigests(GRACE_PERIOD)
     digests.run(digest, now)
     return digests
 
@@ -30,19 +30,19 @@ backend other
 """
 
 
-def test_digest_is_that_of_the_servers_and_not_of_their_names_order_or_options():
+def test_digest_ignores_server_names_order_and_options():
     assert servers_digest(OURS, ["web"]) == servers_digest(PERSONS, ["nodes"])
     for changed in (OURS.replace(b"0.1:80", b"0.1:81"), OURS.replace(b"100 check", b"50"), b"backend web\n"):
         assert servers_digest(changed, ["web"]) != servers_digest(OURS, ["web"])
 
 
-def test_server_in_another_backend_is_another_server():
+def test_moving_a_server_to_another_backend_changes_the_digest():
     a, b = b"backend a\n server s 10.0.0.1:80\nbackend b\n", b"backend a\nbackend b\n server s 10.0.0.1:80\n"
     assert servers_digest(a, ["a", "b"]) != servers_digest(b, ["a", "b"])
 
 
-def test_others_are_told_once_a_change_is_over_or_has_gone_on_for_long():
-    digests = ServerDigests(PATIENCE)
+def test_digest_is_sent_after_changes_settle_or_after_the_maximum_delay():
+    digests = ServerDigests(GRACE_PERIOD)
     assert digests.ask_at == float("inf")
     digests.run(OLD, 100.0)
     assert digests.ask_at == 100.0 + CALM
@@ -64,22 +64,22 @@ def test_balancer_that_makes_the_same_change_a_little_later_has_not_drifted():
     assert not digests.drifted
 
 
-def test_difference_counts_as_a_drift_only_if_it_is_there_when_asked_again():
+def test_difference_counts_as_drift_only_after_a_recheck():
     digests = one_that_runs(NEW)
     digests.ask(CALM)
     digests.hear("lb-2", OLD, CALM)
-    assert digests.ask_at == CALM + PATIENCE
+    assert digests.ask_at == CALM + GRACE_PERIOD
     assert not digests.drifted
-    digests.ask(CALM + PATIENCE)
-    assert digests.ask_at == CALM + PATIENCE + ASK_INTERVAL  # there is no answer
-    digests.hear("lb-2", OLD, CALM + PATIENCE)
+    digests.ask(CALM + GRACE_PERIOD)
+    assert digests.ask_at == CALM + GRACE_PERIOD + ASK_INTERVAL  # no response arrives
+    digests.hear("lb-2", OLD, CALM + GRACE_PERIOD)
     assert digests.drifted == {"lb-2": CALM}
-    assert digests.ask_at == CALM + PATIENCE + REGULAR
+    assert digests.ask_at == CALM + GRACE_PERIOD + REGULAR
     digests.keep(["lb-3"])
     assert not digests.drifted
 
 
-def test_balancer_that_stands_still_has_drifted_however_often_ours_changes():
+def test_stuck_balancer_has_drifted_however_often_local_servers_change():
     digests = one_that_runs(b"0")
     digests.hear("frozen", b"0", 0.0)
     digests.hear("well", b"0", 0.0)
@@ -101,8 +101,8 @@ def test_balancer_that_stands_still_has_drifted_however_often_ours_changes():
         max_size=30,
     )
 )
-def test_no_history_delays_the_truth_beyond_the_next_question(steps):
-    now, digests = 0.0, ServerDigests(PATIENCE)
+def test_drift_is_reported_correctly_after_the_next_query_whatever_came_before(steps):
+    now, digests = 0.0, ServerDigests(GRACE_PERIOD)
     digests.run(b"a", now)
     theirs = b"a"
     for what, digest, seconds in steps:
@@ -114,7 +114,7 @@ def test_no_history_delays_the_truth_beyond_the_next_question(steps):
             digests.hear("lb-2", digest, now)
         else:
             digests.ask(now)
-    for _ in range(4):  # from now on nothing changes, and the other one answers
+    for _ in range(4):  # from now on nothing changes, and the peer responds
         now = max(now, digests.ask_at)
         digests.ask(now)
         digests.hear("lb-2", theirs, now)

@@ -1,4 +1,4 @@
-"""Files as people write them, and the plan of servers that go into them."""
+"""Typical hand-written haproxy.cfg files, and plans with servers to add to them."""
 
 from gossip.serf.members import MemberStatus
 from lb.haproxy.render.managed_block_renderer import MarkedRenderer

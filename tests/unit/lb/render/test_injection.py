@@ -1,4 +1,4 @@
-"""Hostile names, tags and addresses: nothing foreign reaches the file (lb design, security rules)."""
+"""Hostile member names, tags and addresses cannot inject text into haproxy.cfg."""
 
 import re
 import subprocess
@@ -125,7 +125,7 @@ def assert_only_server_lines_were_added(content, count):
     assert len(without_digests(content)) - len(rest) == count
 
 
-def test_the_corpus_is_as_large_as_it_should_be():
+def test_corpus_has_the_expected_size():
     assert len(NAMES) + len(TAGS) + len(ADDRESSES) >= 70
     assert len(set(NAMES)) == len(NAMES) >= 40
 
@@ -159,7 +159,7 @@ def test_a_hostile_address_rejects_its_member(host):
     assert [rejection.member for rejection in planned.rejections] == ["web-1"]
 
 
-def test_reasons_repeat_no_word_of_the_member():
+def test_rejection_reasons_do_not_echo_member_input():
     facts = [fact(f"m{i}", tags=tags) for i, tags in enumerate(TAGS)]
     facts += [fact(f"a{i}", host=host) for i, host in enumerate(ADDRESSES)]
     reasons = {rejection.reason for rejection in plan_members(facts, CONFIG).rejections}
@@ -189,7 +189,7 @@ FACT = st.builds(
 
 @given(st.lists(FACT, max_size=4, unique_by=lambda fact: fact.name))
 @example([fact(name, host=f"10.0.0.{i}") for i, name in enumerate(NAMES[:4], 1)])
-def test_nothing_foreign_reaches_the_file_whatever_members_say(facts):
+def test_no_member_input_can_inject_text_into_the_file(facts):
     planned, content = render(facts)
     assert_only_server_lines_were_added(content, len(planned.plan.servers))
     assert inspect(content, EMPTY, planned.plan) == ()

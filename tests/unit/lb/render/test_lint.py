@@ -1,4 +1,4 @@
-"""What `gossip-lb check` says about a person's file."""
+"""The notes that `gossip-lb check` prints about a user-managed haproxy.cfg."""
 
 import pytest
 
@@ -12,28 +12,28 @@ def advice(text: str) -> list[str]:
     return list(advise(MarkedRenderer(text.encode(), ("nodes",), RenderConfig())))
 
 
-def test_each_protective_option_is_named() -> None:
+def test_each_added_option_is_listed() -> None:
     [added, reloads] = advice(ORDINARY)
     assert added.startswith("backend nodes gets: http-request disable-l7-retry")
     assert "timeout check 2s; retries 3; option redispatch 1" in added
     assert reloads.startswith("frontend www: a client that reuses an idle connection after a reload")
 
 
-def test_a_state_file_of_the_owner_is_named() -> None:
+def test_user_state_file_setting_is_reported() -> None:
     found = advice(ORDINARY.replace("mode http", "mode http\n    load-server-state-from-file global"))
-    assert found[1].startswith("line 7: 'load-server-state-from-file global' counts only elsewhere")
+    assert found[1].startswith("line 7: 'load-server-state-from-file global' is overridden")
 
 
-def test_what_the_owner_may_want_to_change_is_named_with_its_line() -> None:
+def test_advice_includes_line_numbers() -> None:
     text = ORDINARY.replace("maxconn 2000", "close-spread-time 30s\n\tzero-warning")
     text = text.replace("mode http", "mode http\n    option idle-close-on-response")
     text = text.replace("    balance roundrobin", "    retries 1\n    mode tcp\n    server old 10.0.0.9:80")
     found = advice(text)
-    assert found[1] == "backend nodes keeps its owner's retries 1 (line 18)"
+    assert found[1] == "backend nodes keeps your retries 1 (line 18)"
     assert found[2].startswith("backend nodes: in TCP mode")
     assert found[3].startswith("line 20: 'server old 10.0.0.9:80' stays")
     assert found[4].startswith("line 3: close-spread-time")
-    assert found[5].startswith("zero-warning: each reload forgets")
+    assert found[5].startswith("zero-warning: reloads forget")
     assert len(found) == 6
 
 
@@ -52,13 +52,13 @@ PAGE = "for a page that every healthy server answers with 200"
         (ORDINARY.replace(CHECK, "    default-server agent-check agent-port 9\n"), False),
     ],
 )
-def test_a_backend_whose_servers_only_need_an_open_port_is_named(text: str, is_named: bool) -> None:
+def test_backend_with_only_a_tcp_check_is_reported(text: str, is_named: bool) -> None:
     found = about_checks(MarkedRenderer(text.encode(), ("nodes",), RenderConfig()), plan("a"))
     do = f"no HTTP check in backend nodes: add 'option httpchk GET PATH' {PAGE}"
     assert found == (do if is_named else "")
 
 
-def test_the_template_has_a_setting_for_the_check() -> None:
+def test_advice_for_the_template_names_the_health_check_setting() -> None:
     config = RenderConfig(frontends=(Frontend(backend="nodes"),))
     named = (
         f"no HTTP check in backend nodes: set --health-check or GOSSIP_LB_HEALTH_CHECK to 'GET PATH' {PAGE}"
@@ -71,7 +71,7 @@ def test_the_template_has_a_setting_for_the_check() -> None:
     )
 
 
-def test_nothing_is_said_about_a_template_with_conditions_around_backends() -> None:
+def test_template_with_conditional_backends_gets_no_advice() -> None:
     config = RenderConfig(frontends=(Frontend(backend="nodes"),))
     template = default_template().replace(
         "backend {{ backend.name }}\n", ".if defined(X)\nbackend {{ backend.name }}\n"

@@ -251,3 +251,16 @@ async def test_each_request_gets_to_the_backend_of_its_host_and_longest_path(
     names = [text.removeprefix("200 ") for text in found.values()]
     assert names[:10] == ["shop", "api", "api", "next", "shop", "shop", "shop", "api", "web", "api"]
     assert names[10] == (fallback or "404 No route leads from this host and path to a backend.")
+
+
+@pytest.mark.parametrize(
+    ("table", "message"),
+    [
+        ({"shop": {"example": {"com": "web"}}}, r'write hosts in \[lb.routes\] in quotes: "shop\.'),
+        ({"shop.example.com": ["web", "api"]}, "write the name of one backend"),
+        ({"shop.example.com": ""}, "write the name of one backend"),
+    ],
+)
+def test_route_whose_value_is_not_a_backend_name_is_rejected(table: dict[str, object], message: str) -> None:
+    with pytest.raises(ValueError, match=message):
+        parse_route_table(table)
