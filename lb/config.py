@@ -142,8 +142,8 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     on_foreign_edit: Annotated[
         OnForeignEdit,
         Setting(
-            "What to do after an external edit of haproxy.cfg: 'restore' reverts the edit, 'hold' keeps it "
-            "and stops updating the file.",
+            "After an external edit of haproxy.cfg, 'restore' reverts the edit. 'hold' keeps it and "
+            "stops updating the file.",
             "--on-foreign-edit",
             "POLICY",
             is_live=True,
@@ -225,8 +225,8 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     settle_max: Annotated[
         Seconds,
         Setting(
-            "How long two load balancers may have different server lists before `gossip-lb status` warns "
-            "about it. 10s is added to this value."
+            "How long two load balancers may have different server lists before `gossip-lb status` "
+            "warns. 10s is added to this."
         ),
     ] = Seconds(SETTLE.settle_max)
     join_wait: Annotated[
@@ -241,8 +241,8 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     min_backends: Annotated[
         int,
         Setting(
-            "Minimum number of servers in each backend. gossip-lb does not go below it when agents fail. "
-            "When an agent leaves, gossip-lb goes below it only if HAProxy reports that server DOWN.",
+            "Minimum number of servers in each backend. These last servers are removed only if their "
+            "agent left and they are DOWN.",
             at_least=1,
         ),
     ] = SETTLE.min_backends
@@ -284,8 +284,8 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     routes: Annotated[
         dict[str, str],
         Setting(
-            "Send requests for a host, or for a path on that host, to a backend. The route * matches all "
-            "other requests. `backends` defaults to the backends in the routes.",
+            "Send requests for a host or path to a backend (* matches all others). `backends` defaults "
+            "to the routes' backends.",
             "--route",
             "HOST[/PATH]=BACKEND",
             is_live=True,

@@ -1,4 +1,4 @@
-"""What the tests of the load balancer share."""
+"""Fixtures shared by the load balancer's integration tests."""
 
 from pathlib import Path
 
@@ -9,5 +9,5 @@ from tests.support.real_haproxy import Site
 
 @pytest.fixture
 def site(tmp_path: Path) -> Site:
-    """Hand out a place for one HAProxy and its files."""
+    """Provide a sandbox for one HAProxy and its files."""
     return Site(tmp_path)

@@ -1,4 +1,4 @@
-"""Several backends: tags tell for which ones a member is."""
+"""With several backends, a member's tags select the backends in which it serves."""
 
 import pytest
 import trio

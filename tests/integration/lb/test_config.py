@@ -1,4 +1,4 @@
-"""The load balancer's configuration: sources, their order, and one line for every mistake."""
+"""The load balancer's settings: their sources, their precedence, and one-line errors."""
 
 import shlex
 from pathlib import Path
@@ -18,7 +18,7 @@ def load(text: str = "", tmp_path: Path | None = None, environ=None, **flags: ob
     return load_lb_config(flags, path, environ or {})
 
 
-def test_defaults_are_those_of_the_documentation() -> None:
+def test_defaults_match_the_documentation() -> None:
     config = load()
     assert config.target == Path("/etc/haproxy/haproxy.cfg")
     assert config.sockets.state_file == Path("/etc/haproxy/.lb.state")
@@ -70,7 +70,7 @@ def test_without_a_frontend_requests_go_to_the_first_backend(tmp_path: Path) -> 
     assert (frontend.binds, frontend.backend) == (("*:80",), "api")
 
 
-def test_a_frontend_for_a_backend_that_is_not_configured_is_refused(tmp_path: Path) -> None:
+def test_frontend_with_an_unknown_backend_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="frontend x wants backend 'web': configured are api"):
         load('[lb]\nbackends = ["api"]\n[[lb.haproxy.frontends]]\nname = "x"', tmp_path)
 
@@ -107,11 +107,11 @@ def test_backends_follow_from_the_routes_unless_they_are_given() -> None:
         ('[lb.routes]\n"*" = "web 1"', "backend 'web 1'"),
         (
             '[lb.routes]\n"*" = "a"\n[[lb.haproxy.frontends]]\nbackend = "b"',
-            "routes decide for all frontends",
+            "routes apply to all frontends",
         ),
     ],
 )
-def test_routes_that_cannot_be_meant_are_refused(tmp_path: Path, text: str, reason: str) -> None:
+def test_invalid_routes_are_rejected(tmp_path: Path, text: str, reason: str) -> None:
     with pytest.raises(ConfigError, match=reason):
         load(text, tmp_path)
 
@@ -141,24 +141,24 @@ def test_validation_command_is_split_alike_from_every_source(tmp_path: Path, com
     assert {config.validator.command for config in sources} == {tuple(shlex.split(command))}
 
 
-def test_validation_command_with_an_open_quote_is_refused() -> None:
+def test_validation_command_with_an_unclosed_quote_is_rejected() -> None:
     with pytest.raises(
         ConfigError, match=r"environment variable GOSSIP_LB_VALIDATE_COMMAND: .*no closing quotation"
     ):
         load(environ={"GOSSIP_LB_VALIDATE_COMMAND": "sh -c '{file}"})
 
 
-def test_misspelt_variable_is_refused_with_the_right_one() -> None:
+def test_misspelt_variable_is_rejected_with_a_suggestion() -> None:
     with pytest.raises(
         ConfigError, match=r"GOSSIP_LB_LISTENN sets nothing \(did you mean GOSSIP_LB_LISTEN\?\)"
     ):
         load(environ={"GOSSIP_LB_LISTENN": ":80"})
     load(
         environ={"GOSSIP_LB_PORT": "tcp://10.0.0.1:80", "GOSSIP_LB_PORT_80_TCP": "x"}
-    )  # Kubernetes sets such
+    )  # Kubernetes sets variables like this
 
 
-def test_policy_for_foreign_edits_is_one_of_two() -> None:
+def test_on_foreign_edit_accepts_only_restore_and_hold() -> None:
     assert load(on_foreign_edit="hold").deployment.on_foreign_edit == "hold"
     with pytest.raises(ConfigError, match="--on-foreign-edit: expected one of restore, hold, got 'ask'"):
         load(on_foreign_edit="ask")
@@ -174,7 +174,7 @@ def test_template_is_read(tmp_path: Path) -> None:
     [
         ("[lb]\nconfig_pat = 1", "unknown key 'config_pat' in [lb] (did you mean config_path?)"),
         ("[lb]\nconfig_path = 1", "lb.config_path: expected a string, got 1"),
-        ('[lb]\nconfig_path = "/"', "config_path /: this is a directory: name a file in one"),
+        ('[lb]\nconfig_path = "/"', "config_path /: this is a directory: give the path of a file"),
         ("[lb]\nmin_backends = 'x'", "lb.min_backends: expected a whole number, got 'x'"),
         ("[lb]\nreload_timeout = 'soon'", "expected a duration such as 5s or 1m30s, got 'soon'"),
         ("[lb.haproxy]\nbalanc = 'x'", "lb.haproxy: unknown key 'balanc'"),
@@ -185,7 +185,7 @@ def test_template_is_read(tmp_path: Path) -> None:
         ("[lb", "is not valid TOML"),
     ],
 )
-def test_mistake_in_a_file_is_one_line_that_names_file_and_key(tmp_path: Path, text: str, words: str) -> None:
+def test_error_in_a_file_is_one_line_that_names_file_and_key(tmp_path: Path, text: str, words: str) -> None:
     with pytest.raises(ConfigError) as caught:
         load(text, tmp_path)
     assert words in str(caught.value)
@@ -212,11 +212,11 @@ def test_missing_file_is_named(tmp_path: Path) -> None:
         ({"listen": ("80",)}, "bind '80': write it like"),
         ({"stats_bind": "0.0.0.0:80"}, "the page has no password"),
         ({"backends": ("a$b",)}, "backend 'a$b'"),
-        ({"role": "*"}, "role '*': a star stands only for itself here"),
+        ({"role": "*"}, "role '*': wildcards are not supported"),
         ({"allowed_networks": ("10.0.0.1/8",)}, "allowed network '10.0.0.1/8'"),
     ],
 )
-def test_wrong_value_is_refused(flags: dict[str, object], words: str) -> None:
+def test_invalid_value_is_rejected(flags: dict[str, object], words: str) -> None:
     with pytest.raises(ConfigError) as caught:
         load(**flags)
     assert words in str(caught.value)
@@ -226,13 +226,13 @@ def test_longest_socket_path_is_accepted() -> None:
     load(master_socket="/" + "m" * (MAX_SOCKET_PATH - 1))
 
 
-def test_template_that_is_no_text_is_refused(tmp_path: Path) -> None:
+def test_non_utf8_template_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "t.j2").write_bytes(b"\xff")
     with pytest.raises(ConfigError, match="is not UTF-8 text"):
         load(template=str(tmp_path / "t.j2"))
 
 
-def test_frontend_without_binds_is_refused(tmp_path: Path) -> None:
+def test_frontend_without_binds_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="frontend x has no binds"):
         load("[[lb.haproxy.frontends]]\nname = 'x'\nbinds = []", tmp_path)
 
@@ -244,7 +244,7 @@ def test_wrong_value_in_the_environment_names_the_environment() -> None:
         load(environ={"GOSSIP_LB_MIN_BACKENDS": "x"})
 
 
-def test_files_beside_a_linked_configuration_are_where_it_leads(tmp_path: Path) -> None:
+def test_state_files_are_next_to_the_target_of_a_linked_configuration(tmp_path: Path) -> None:
     store, etc = tmp_path / "store", tmp_path / "etc"
     for folder in (store, etc):
         folder.mkdir()
@@ -256,11 +256,11 @@ def test_files_beside_a_linked_configuration_are_where_it_leads(tmp_path: Path) 
     assert config.sockets.state_file.parent == config.view_file.parent == store
     assert config.render_here().global_lines == ("maxconn 1234",)
     assert config.beside(".lb.haproxy") == store / ".lb.haproxy"
-    (etc / ".lb.haproxy").touch()  # of an earlier version: the HAProxy that it started can still be stopped
+    (etc / ".lb.haproxy").touch()  # left by an earlier release, whose HAProxy must remain stoppable
     assert config.beside(".lb.haproxy") == etc / ".lb.haproxy"
 
 
-def test_a_carried_user_by_number_is_the_only_one(tmp_path: Path) -> None:
+def test_carried_numeric_uid_suppresses_the_default_user(tmp_path: Path) -> None:
     (tmp_path / ".lb.carried").write_text('{"global_lines": ["uid 99", "gid 99"]}')
     config = load(config_path=str(tmp_path / "haproxy.cfg"), start_haproxy=True)
     assert (config.render_here().user, config.render_here().group) == (None, None)

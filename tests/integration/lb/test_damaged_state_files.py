@@ -1,4 +1,4 @@
-"""A haproxy.cfg as people write or cut it: no reader takes a word for granted, as HAProxy judges it."""
+"""The parsers cope with unusual or truncated haproxy.cfg lines, and leave validation to HAProxy."""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -65,11 +65,11 @@ READERS: tuple[Callable[[bytes], object], ...] = (
 
 
 @pytest.mark.parametrize("read", READERS)
-def test_lines_that_end_after_any_word_are_read(read: Callable[[bytes], object]) -> None:
+def test_line_truncated_after_any_token_is_parsed(read: Callable[[bytes], object]) -> None:
     for at, words in CUT:
         cut = " ".join(LINES[at].split()[:words])
         for line in (cut, f"{BEGIN}\n{cut}\n{END}"):
-            with suppress(ConfigError):  # a person's mistake has its words
+            with suppress(ConfigError):  # a clear error for the operator is an acceptable result
                 read("\n".join((*LINES[:at], line, *LINES[at + 1 :], "")).encode())
 
 

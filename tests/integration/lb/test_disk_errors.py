@@ -1,4 +1,4 @@
-"""A disk that is full, and files of ours that are none: HAProxy serves, and the balancer goes on without."""
+"""On a full disk or with unusable state files, HAProxy keeps serving and gossip-lb keeps running."""
 
 import shutil
 import subprocess
@@ -32,7 +32,7 @@ DISPENSABLE = [
 
 @pytest.fixture
 def small(tmp_path: Path) -> Iterator[Site]:
-    """Hand out a place on a small disk of its own."""
+    """Provide a sandbox on a small file system of its own."""
     disk = tmp_path / "disk"
     disk.mkdir()
     mount = shutil.which("mount") or "mount"
@@ -70,7 +70,7 @@ async def test_haproxy_starts_on_a_full_disk_and_gets_servers_once_there_is_room
     full = fill(small.directory)
     prepare(lb_config(small, **FLAGS))
     assert "it cannot be replaced now" in caplog.text
-    patience = 3  # for the socket for commands, which the file as it is does not have
+    patience = 3  # waits for the admin socket, which the unchanged file does not define
     async with web_servers("a") as ports, balancing(small, **FLAGS, reload_timeout=patience) as scene:
         await eventually(partial(is_answered, small))
         full.unlink()
@@ -80,7 +80,7 @@ async def test_haproxy_starts_on_a_full_disk_and_gets_servers_once_there_is_room
 
 
 @pytest.mark.trio
-async def test_files_that_are_directories_keep_no_server_out(site: Site) -> None:
+async def test_directories_in_place_of_state_files_do_not_block_servers(site: Site) -> None:
     write(site)
     for name in DISPENSABLE:
         (site.directory / f".lb.{name}" / "full").mkdir(parents=True)

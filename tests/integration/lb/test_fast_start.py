@@ -1,4 +1,4 @@
-"""After a reboot HAProxy serves although the agent beside it cannot start; other settings are read first."""
+"""After a reboot, HAProxy serves even if the agent cannot start. Changed settings disable the fast start."""
 
 import os
 import socket
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.haproxy
 
 
 class Machine:
-    """Has one `gossip-lb run --start-haproxy`, and can be rebooted."""
+    """A host that runs `gossip-lb run --start-haproxy` and can be rebooted."""
 
     def __init__(self, folder: Path) -> None:
         self.site, self.gossip = Site(folder), (HOST, free_port())
@@ -37,7 +37,7 @@ class Machine:
         return Forked([*BALANCER, "run", "--start-haproxy", *flags], Path(os.devnull))
 
     async def reboot(self) -> None:
-        """Run once, and lose power."""
+        """Run gossip-lb once, then simulate a power failure."""
         with self.start() as running:
             try:
                 await eventually((self.site.directory / ".lb.good").exists, 60)
@@ -51,7 +51,7 @@ class Machine:
         end_haproxy(found)
 
     async def code_without_an_address(self) -> int:
-        """Return how gossip-lb ends while somebody else has the agent's port."""
+        """Run gossip-lb while another process holds the agent's port, and return the result."""
         with socket.create_server(self.gossip), self.start() as running:
             return await trio.to_thread.run_sync(running.wait, 60)
 
@@ -98,7 +98,7 @@ def test_unusable_settings_file_is_rejected_in_one_line(
 
 
 @pytest.mark.parametrize("content", [b"", b"{}", b"\xff", b"[" * 70_000])
-def test_damaged_record_of_a_start_is_ignored(tmp_path: Path, content: bytes) -> None:
+def test_damaged_start_record_is_ignored(tmp_path: Path, content: bytes) -> None:
     (tmp_path / START_NAME).write_bytes(content)
     (tmp_path / START_NAME).chmod(0o600)
     start_early({"config_path": str(tmp_path / "haproxy.cfg")}, None)

@@ -1,4 +1,4 @@
-"""The options that we add change nothing as long as servers are healthy, however slow they are."""
+"""The options that gossip-lb adds do not affect healthy servers, however slow those servers are."""
 
 from contextlib import suppress
 from functools import partial
@@ -11,11 +11,11 @@ from tests.support.real_haproxy import HOST, Site, eventually
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 
 UPLOAD = 40_000_000
-"""More bytes than all buffers on the way can hold."""
+"""More bytes than all buffers between client and server can hold."""
 
 
 async def _read_head(stream: trio.SocketStream) -> bytes:
-    """Return what was read up to the end of a request's head; nothing for a health check."""
+    """Read and return a request's headers. A health check sends no data."""
     got = b""
     while b"\r\n\r\n" not in got and (more := await stream.receive_some(4096)):
         got += more
@@ -23,7 +23,7 @@ async def _read_head(stream: trio.SocketStream) -> bytes:
 
 
 async def _take_slowly(stream: trio.SocketStream) -> None:
-    """Read the head, nothing for three seconds, and then the rest."""
+    """Read the headers, pause for three seconds, and then read the body."""
     head = await _read_head(stream)
     if not head:
         return
@@ -36,7 +36,7 @@ async def _take_slowly(stream: trio.SocketStream) -> None:
 
 
 async def _request(site: Site, content: bytes) -> bytes:
-    """Return the first line of the answer."""
+    """Return the status line of the response."""
     stream = await trio.open_tcp_stream(HOST, site.port)
     async with stream:
         await stream.send_all(content)
@@ -54,7 +54,7 @@ async def test_upload_waits_for_a_server_that_stops_reading(site: Site) -> None:
         nursery.cancel_scope.cancel()
 
 
-async def test_request_that_takes_too_long_runs_once(site: Site) -> None:
+async def test_request_that_times_out_is_not_retried(site: Site) -> None:
     runs: list[bytes] = []
 
     async def work(stream: trio.SocketStream) -> None:

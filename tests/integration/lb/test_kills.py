@@ -1,6 +1,6 @@
-"""SIGKILL of the load balancer at any instant leaves a whole, valid file, and HAProxy serving: short version.
+"""Killing gossip-lb at any moment leaves a complete, valid haproxy.cfg, and HAProxy keeps serving.
 
-The long one is in tests/e2e/lb.
+These are the short tests. The long-running version is in tests/e2e/lb.
 """
 
 from pathlib import Path
@@ -26,14 +26,13 @@ async def test_kills_at_random_instants(tmp_path: Path) -> None:
 
 
 async def test_killed_before_the_rename(tmp_path: Path) -> None:
-    # After the verdict and before the rename; tests/integration/lb/test_swap.py kills at the very system
-    # call.
-    murderer = tmp_path / "validate"
-    murderer.write_text('haproxy -c -f "$1" && kill -9 $PPID')
+    # Kill between validation and rename. sync/test_config_file.py kills at each individual system call.
+    killer = tmp_path / "validate"
+    killer.write_text('haproxy -c -f "$1" && kill -9 $PPID')
     async with victim(Site(tmp_path)) as scene:
         await scene.kill()
         before = scene.site.config.read_bytes()
-        scene.start("--start-haproxy", "--validate-command", f"sh {murderer} {{file}}")
+        scene.start("--start-haproxy", "--validate-command", f"sh {killer} {{file}}")
         scene.move()
         await scene.wait_dead()
         assert scene.site.config.read_bytes() == before
@@ -41,7 +40,8 @@ async def test_killed_before_the_rename(tmp_path: Path) -> None:
         await scene.assert_intact()
         scene.start("--start-haproxy")
         await scene.assert_recovered()
-        await eventually(lambda: candidates(tmp_path) == [])  # one of a later swap may be there
+        # a later swap may briefly have its own candidate
+        await eventually(lambda: candidates(tmp_path) == [])
 
 
 @pytest.mark.parametrize("forward_first", [False, True], ids=["before_the_reload", "before_the_verification"])

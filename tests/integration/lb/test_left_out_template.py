@@ -1,4 +1,4 @@
-"""`--template` is left out at a restart: what it gave clients does not go without a word."""
+"""If `--template` is omitted at a restart, its frontend lines are either kept or reported as lost."""
 
 import pytest
 import trio
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.haproxy
 
 
 @pytest.mark.trio
-async def test_the_lines_of_an_ordinary_file_stay(site: Site) -> None:
+async def test_lines_from_a_plain_template_are_kept(site: Site) -> None:
     theirs = site.directory / "theirs.cfg"
     text = write(site)
     site.config.rename(theirs)
@@ -37,7 +37,7 @@ async def test_the_lines_of_an_ordinary_file_stay(site: Site) -> None:
         prepare(lb_config(site))
 
 
-def test_what_a_jinja_template_gave_is_named(site: Site, caplog: pytest.LogCaptureFixture) -> None:
+def test_lines_lost_from_a_jinja_template_are_logged(site: Site, caplog: pytest.LogCaptureFixture) -> None:
     content = site.content({})
     site.config.write_bytes(content)
     prepare(lb_config(site))

@@ -1,4 +1,4 @@
-"""The kernel's word on which addresses are ours."""
+"""Reading this host's IP addresses from /proc."""
 
 import socket
 from pathlib import Path
@@ -33,7 +33,7 @@ def test_own_addresses_are_read_without_loopback_networks_and_broadcasts(
     assert local_addresses() == {"10.1.0.7", "fd00::2"}
 
 
-def test_without_proc_nothing_is_known(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_addresses_are_found_without_proc(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "FIB_TRIE", tmp_path / "none")
     monkeypatch.setattr(module, "IF_INET6", tmp_path / "none")
     assert local_addresses() == frozenset()

@@ -1,4 +1,4 @@
-"""Whatever is wrong with files and rights: each command says it in a line, and ends with a code."""
+"""Each command reports a problem with files or permissions in one line, and exits with an error code."""
 
 import errno
 import os
@@ -11,7 +11,7 @@ import pytest
 from lb.cli import run
 from tests.integration.lb.sync.test_config_file import failing
 
-COMMANDS = ("run", "check", "unmark", "stop-haproxy", "status")  # all that ask the balancer are like `status`
+COMMANDS = ("run", "check", "unmark", "stop-haproxy", "status")  # `status` represents all API clients
 MARKED = b"""defaults
     mode http
 backend web
@@ -57,7 +57,7 @@ def _socket(target: Path) -> None:
     "spoil",
     [_no_directory, _file_as_directory, _directory_as_file, _directories_beside, _link_to_itself, _socket],
 )
-def test_spoiled_files_are_one_line(
+def test_damaged_file_gives_a_one_line_error(
     tmp_path: Path,
     command: str,
     spoil: Callable[[Path], None],
@@ -75,7 +75,7 @@ def test_spoiled_files_are_one_line(
 @pytest.mark.parametrize("number", [errno.ENOSPC, errno.EACCES])
 @pytest.mark.parametrize("call", ["open", "fsync", "replace"])
 @pytest.mark.parametrize("command", ["check", "unmark", "stop-haproxy"])
-def test_refusals_of_the_system_are_one_line(
+def test_system_error_gives_a_one_line_error(
     tmp_path: Path, command: str, call: str, number: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     target = tmp_path / "haproxy.cfg"
@@ -84,7 +84,7 @@ def test_refusals_of_the_system_are_one_line(
     assert run([command, "--config-path", str(target), "--validate-command", "true {file}"]) in (0, 1, 2)
 
 
-def test_a_file_that_haproxy_refused_before_is_given_back_all_the_same(
+def test_file_replaced_by_the_fallback_is_still_restored(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     target = tmp_path / "haproxy.cfg"

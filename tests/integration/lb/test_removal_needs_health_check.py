@@ -1,4 +1,4 @@
-"""Gossip's word alone takes no server out that a real HAProxy calls UP."""
+"""A gossip failure alone never removes a server that a real HAProxy reports as UP."""
 
 from functools import partial
 
@@ -14,7 +14,7 @@ from tests.support.real_haproxy import Site, eventually, web_servers
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 
 
-async def test_agents_of_three_of_four_healthy_servers_killed_removes_none(
+async def test_killing_the_agents_of_three_of_four_healthy_servers_removes_none(
     site: Site, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with web_servers("a", "b", "c", "d") as ports, balancing(site) as scene:
@@ -24,7 +24,7 @@ async def test_agents_of_three_of_four_healthy_servers_killed_removes_none(
         for name in "abc":
             scene.crash(name)
         await eventually(lambda: "disputed" in scene.balancer._controller.state, 60)
-        await trio.sleep(2.0)  # two more looks at HAProxy
+        await trio.sleep(2.0)  # two more polls of HAProxy
         assert scene.servers() == ["a", "b", "c", "d"]
         await scene.join_server("a", ports["a"])
         await scene.join_server("b", ports["b"])
@@ -33,7 +33,7 @@ async def test_agents_of_three_of_four_healthy_servers_killed_removes_none(
     assert scene.servers() == ["a", "b", "c", "d"]
 
 
-async def test_old_servers_that_answer_stay_though_a_newcomer_is_all_that_gossip_knows(site: Site) -> None:
+async def test_healthy_restored_servers_stay_when_gossip_knows_only_a_new_member(site: Site) -> None:
     async with web_servers("a", "b", "c", "d") as ports:
         site.config.write_bytes(site.content({name: ports[name] for name in "abc"}))
         async with balancing(site, join_wait=0.5, settle_max=2.0) as scene:
@@ -59,7 +59,7 @@ async def test_a_balancer_restarted_without_seeds_joins_the_servers_of_its_last_
             nursery.cancel_scope.cancel()
 
 
-async def test_a_second_agent_of_the_same_name_that_leaves_drains_nobody(
+async def test_leave_of_a_second_agent_with_the_same_name_drains_no_server(
     site: Site, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO")

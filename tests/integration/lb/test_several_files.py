@@ -1,4 +1,4 @@
-"""HAProxy reads several files, and one of them gets servers: what the others say counts, too."""
+"""HAProxy loads several files, one of which gets servers. The settings in the other files apply too."""
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
@@ -67,7 +67,7 @@ def head(site: Site) -> Path:
 
 @pytest.mark.haproxy
 @pytest.mark.trio
-async def test_what_another_file_says_is_not_overwritten_before_and_after_its_edit(
+async def test_settings_in_another_file_are_not_overridden_before_or_after_an_edit(
     site: Site, head: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with (
@@ -92,7 +92,7 @@ async def test_what_another_file_says_is_not_overwritten_before_and_after_its_ed
 
 @pytest.mark.haproxy
 @pytest.mark.trio
-async def test_servers_in_other_files_are_no_difference_from_a_file_of_ours(
+async def test_servers_in_other_files_do_not_count_as_a_difference(
     site: Site, head: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     site.config.unlink()
@@ -122,7 +122,7 @@ async def test_an_error_in_another_file_is_found_before_a_reload_and_named(
 async def test_files_that_are_valid_only_with_haproxys_own_options_get_servers(
     site: Site, head: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    no_name = "a" * 64  # longer than a part of a name may be: nobody is asked for its address
+    no_name = "a" * 64  # too long for a DNS label, so no DNS query is sent
     edit(site.config.parent / "z.cfg", "127.0.0.1", no_name)
     async with reading(site, head, site.config.parent, more=["-dr"]), balancing(site, **FLAGS) as scene:
         await scene.join_server("a", 1)
@@ -132,10 +132,10 @@ async def test_files_that_are_valid_only_with_haproxys_own_options_get_servers(
 
 @pytest.mark.haproxy
 @pytest.mark.trio
-async def test_a_file_with_a_program_gets_servers(
+async def test_file_with_a_program_section_gets_servers(
     site: Site, head: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """So people start the Data Plane API; HAProxy knows the section only with -W."""
+    """The Data Plane API is often started this way. HAProxy accepts the section only with -W."""
     with_program = site.config.parent / "z.cfg"
     with_program.write_text("program api\n    command sleep 60\n")
     command = ["haproxy", "-W", "-c", "-f", str(head), "-f", str(site.config.parent)]
@@ -149,9 +149,7 @@ async def test_a_file_with_a_program_gets_servers(
 
 @pytest.mark.haproxy
 @pytest.mark.trio
-async def test_files_are_read_in_haproxys_order_also_one_that_is_not_there_yet(
-    site: Site, head: Path
-) -> None:
+async def test_files_are_read_in_haproxys_order_including_a_missing_one(site: Site, head: Path) -> None:
     folder = site.config.parent
     for name in ("B.cfg", "a.cfg", "10.cfg", "9.cfg", ".hidden.cfg", "ä.cfg", "a.conf"):
         (folder / name).write_text(f"backend {name[0].encode().hex()}\n")
@@ -173,7 +171,7 @@ def test_a_file_that_cannot_be_read_is_named(tmp_path: Path) -> None:
 
 @pytest.mark.haproxy
 @pytest.mark.trio
-async def test_a_haproxy_that_starts_later_tells_its_files(
+async def test_files_of_an_haproxy_that_starts_later_are_discovered(
     site: Site, head: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with balancing(site, **FLAGS) as scene:

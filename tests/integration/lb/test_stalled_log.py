@@ -1,4 +1,4 @@
-"""gossip-lb whose log nobody reads goes on, and ends when it is told to."""
+"""gossip-lb keeps running, and still shuts down on request, while its log output is blocked."""
 
 import fcntl
 import os
@@ -24,7 +24,7 @@ def answers(address: str) -> bool:
 
 
 @pytest.mark.haproxy
-def test_load_balancer_whose_log_nobody_reads_answers_and_leaves(tmp_path: Path) -> None:
+def test_balancer_with_a_blocked_log_responds_and_leaves(tmp_path: Path) -> None:
     block = free_block()
     host = f"{block}.1"
     reading, writing = os.pipe()
@@ -43,7 +43,7 @@ def test_load_balancer_whose_log_nobody_reads_answers_and_leaves(tmp_path: Path)
     os.close(writing)
     try:
         eventually(lambda: answers(f"{host}:7373"), 30, "the agent to answer")
-        for number in range(2, 200):  # a line for each
+        for number in range(2, 200):  # each iteration writes a log line
             with socket.socket(type=socket.SOCK_DGRAM) as sock:
                 sock.bind((f"{block}.{number}", 0))
                 sock.sendto(b"\xff", (host, 7946))

@@ -1,4 +1,4 @@
-"""An application answers 503 while its port is open: another server gets the request, unless it is a POST."""
+"""If an application returns 503 while its port is open, a GET is retried elsewhere, but a POST is not."""
 
 from collections import Counter
 from collections.abc import AsyncIterator, Mapping
@@ -23,7 +23,7 @@ RETRY = "retry-on conn-failure empty-response 503"
 
 @asynccontextmanager
 async def applications(answers: Mapping[str, str]) -> AsyncIterator[tuple[dict[str, int], Counter[str]]]:
-    """Run servers that always give their answer; yields ports by name, and how often each method came."""
+    """Run servers with fixed responses. Yield their ports by name, and the request count per method."""
     asked: Counter[str] = Counter()
 
     async def handle(answer: str, stream: trio.SocketStream) -> None:
@@ -45,7 +45,7 @@ async def applications(answers: Mapping[str, str]) -> AsyncIterator[tuple[dict[s
 
 
 def owners(site: Site, defaults: str = "", backend: str = "") -> ConfigRenderer:
-    """Return the renderer of a person's file with these lines of his."""
+    """Return the renderer for a user-managed file that contains these lines."""
     text = (
         f"{DEFAULTS}{defaults}frontend www\n    bind {HOST}:{site.port}\n    default_backend web\n"
         f"backend web\n    balance roundrobin\n{backend}"
@@ -68,7 +68,7 @@ def ours(site: Site) -> ConfigRenderer:
 
 
 async def status(site: Site, method: str) -> str:
-    """Return the status of the answer to one request."""
+    """Send one request and return the status code."""
     stream = await trio.open_tcp_stream(HOST, site.port)
     async with stream:
         request = f"{method} / HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"

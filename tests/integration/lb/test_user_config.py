@@ -1,4 +1,4 @@
-"""A person's haproxy.cfg with servers from the cluster: his lines stay, his edits count."""
+"""A user-managed haproxy.cfg gets servers from the cluster. The operator's lines and edits are preserved."""
 
 import os
 from collections.abc import Callable
@@ -46,19 +46,19 @@ FLAGS = {"listen": (), "stats_bind": None, "backends": ("nodes",)}
 
 
 def write(site: Site, change: Callable[[str], str] = str) -> bytes:
-    """Write the owner's file, as he has changed it."""
+    """Write the user-managed file, as the operator would after an edit."""
     text = change(OWN.format(address=f"{HOST}:{site.port}")).encode()
     site.config.write_bytes(text)
     return text
 
 
 def with_socket(site: Site, text: str) -> str:
-    """Return the file with a socket for commands."""
+    """Return the file with an admin socket added."""
     return text.replace("global\n", f"global\n    stats socket {site.sockets.admin} level admin\n")
 
 
 async def get(site: Site, path: str = "/") -> str:
-    """Return the answer to one request."""
+    """Send one request and return the response."""
     stream = await trio.open_tcp_stream(HOST, site.port)
     async with stream:
         await stream.send_all(f"GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n".encode())
@@ -66,7 +66,7 @@ async def get(site: Site, path: str = "/") -> str:
 
 
 @pytest.mark.trio
-async def test_members_serve_from_the_owners_file_and_every_line_of_his_stays(site: Site) -> None:
+async def test_members_serve_from_a_user_managed_file_and_its_lines_are_preserved(site: Site) -> None:
     text = write(site)
     async with web_servers("a", "b") as ports, balancing(site, **FLAGS) as scene:
         await scene.join_server("a", ports["a"])
@@ -77,7 +77,7 @@ async def test_members_serve_from_the_owners_file_and_every_line_of_his_stays(si
 
 
 @pytest.mark.trio
-async def test_a_server_that_arrives_while_an_edit_is_tried_serves(site: Site, tmp_path: Path) -> None:
+async def test_server_that_joins_while_an_edit_is_validated_gets_traffic(site: Site, tmp_path: Path) -> None:
     write(site)
     trying, go = tmp_path / "trying", tmp_path / "go"
     go.touch()
@@ -98,7 +98,7 @@ async def test_a_server_that_arrives_while_an_edit_is_tried_serves(site: Site, t
 
 
 @pytest.mark.trio
-async def test_an_edit_is_in_force_without_a_signal(site: Site) -> None:
+async def test_edit_takes_effect_without_a_signal(site: Site) -> None:
     write(site)
     async with web_servers("a") as ports, balancing(site, **FLAGS) as scene:
         await scene.join_server("a", ports["a"])
@@ -129,7 +129,7 @@ async def test_a_standby_listens_on_an_address_that_another_machine_has(site: Si
             found = await scene.haproxy.processes()
             try:
                 return found is not None and ("203.0.113.7", site.port) in listening(found.worker)
-            except OSError:  # it was the old worker, which has just ended
+            except OSError:  # the connection went to the old worker, which has just exited
                 return False
 
         await eventually(is_listening)
@@ -153,7 +153,7 @@ async def test_an_invalid_edit_changes_nothing_but_the_log(
 
 
 @pytest.mark.trio
-async def test_a_file_whose_invalid_edit_is_taken_back_gets_the_servers_that_came_meanwhile(
+async def test_reverting_an_invalid_edit_adds_the_servers_that_joined_meanwhile(
     site: Site, caplog: pytest.LogCaptureFixture
 ) -> None:
     write(site)
@@ -166,7 +166,7 @@ async def test_a_file_whose_invalid_edit_is_taken_back_gets_the_servers_that_cam
         await eventually(lambda: logged(caplog, "lb.refused"))
         await scene.join_server("b", ports["b"])
         await serve(site, "a", "b")
-        await trio.sleep(2 * LOOK_INTERVAL)  # nothing is under way any more
+        await trio.sleep(2 * LOOK_INTERVAL)  # until no update is in progress
         site.config.write_bytes(good)
         await eventually(lambda: b"server b " in site.config.read_bytes())
 
@@ -189,13 +189,13 @@ async def test_a_valid_edit_that_cannot_be_loaded_leaves_file_and_worker_alone(
 
 
 @pytest.mark.trio
-async def test_the_owners_own_server_serves_for_the_member_at_its_address(site: Site) -> None:
+async def test_existing_server_line_is_used_for_the_member_at_its_address(site: Site) -> None:
     async with web_servers("a", "b") as ports:
         write(site, lambda text: f"{text}    server b {HOST}:{ports['a']}\n")
         async with balancing(site, **FLAGS) as scene:
             a = await scene.join_server("a", ports["a"])
             await scene.join_server("b", ports["b"])
-            # The owner's line has the address of a, and the name of b.
+            # The operator's line has the address of a, and the name of b.
             await eventually(lambda: len(scene.servers()) == 2)
             [other] = [name for name in scene.servers() if name != "b"]
             assert other.startswith("b-")
@@ -217,7 +217,7 @@ async def test_the_owners_own_server_serves_for_the_member_at_its_address(site: 
 
 
 @pytest.mark.trio
-async def test_a_tool_that_rewrites_the_file_gets_the_marks_again_and_its_owner_advice_once(
+async def test_managed_blocks_removed_by_a_tool_are_restored_with_one_warning(
     site: Site, caplog: pytest.LogCaptureFixture
 ) -> None:
     text = write(site)
@@ -234,7 +234,7 @@ async def test_a_tool_that_rewrites_the_file_gets_the_marks_again_and_its_owner_
 
 
 @pytest.mark.trio
-async def test_lines_between_the_marks_are_restored_and_kept_as_a_copy(site: Site) -> None:
+async def test_edit_inside_a_managed_block_is_reverted_and_backed_up(site: Site) -> None:
     write(site)
     async with web_servers("a") as ports, balancing(site, **FLAGS) as scene:
         await scene.join_server("a", ports["a"])
@@ -247,7 +247,7 @@ async def test_lines_between_the_marks_are_restored_and_kept_as_a_copy(site: Sit
 
 
 @pytest.mark.trio
-async def test_a_link_that_leads_elsewhere_is_an_edit(site: Site) -> None:
+async def test_retargeted_symlink_counts_as_an_edit(site: Site) -> None:
     releases = [site.directory / name for name in ("one", "two")]
     for release in releases:
         release.mkdir()
@@ -284,7 +284,7 @@ async def test_a_file_uses_the_variables_of_the_running_haproxy(
 
 
 @pytest.mark.trio
-async def test_an_invalid_file_stays_while_the_running_haproxy_serves_on(
+async def test_invalid_file_is_kept_while_the_running_haproxy_keeps_serving(
     site: Site, caplog: pytest.LogCaptureFixture
 ) -> None:
     text = write(site, partial(with_socket, site))
@@ -345,7 +345,7 @@ def command(site: Site, *more: str) -> list[str]:
         ("", "", [], "--backend NAME only adds servers to it"),
     ],
 )
-def test_what_cannot_work_ends_the_start_with_code_2_and_changes_nothing(
+def test_unusable_setup_exits_with_code_2_and_changes_nothing(
     site: Site, capsys: pytest.CaptureFixture[str], old: str, new: str, flags: list[str], words: str
 ) -> None:
     text = write(site, lambda text: text.replace(old, new))
@@ -354,7 +354,7 @@ def test_what_cannot_work_ends_the_start_with_code_2_and_changes_nothing(
     assert site.config.read_bytes() == text
 
 
-def test_a_file_that_is_gone_is_not_replaced_by_one_without_the_owners_lines(
+def test_deleted_file_is_not_replaced_by_one_without_the_user_lines(
     site: Site, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (site.directory / ".lb.good").write_bytes(write(site) + f"    {BEGIN}\n    {END}\n".encode())
@@ -385,7 +385,7 @@ def test_a_file_that_only_root_may_change_is_left_alone(site: Site) -> None:
 
 
 @pytest.mark.trio
-async def test_a_template_can_be_an_ordinary_file_that_is_only_read(site: Site) -> None:
+async def test_plain_haproxy_cfg_can_be_a_read_only_template(site: Site) -> None:
     theirs = site.directory / "theirs.cfg"
     write(site)
     site.config.rename(theirs)
@@ -403,9 +403,7 @@ async def test_a_template_can_be_an_ordinary_file_that_is_only_read(site: Site) 
 
 
 @pytest.mark.trio
-async def test_one_command_leaves_a_static_file_that_works(
-    site: Site, capsys: pytest.CaptureFixture[str]
-) -> None:
+async def test_unmark_leaves_a_working_static_file(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     text = write(site)
     async with web_servers("a") as ports:
         async with balancing(site, **FLAGS) as scene:
@@ -422,7 +420,7 @@ async def test_one_command_leaves_a_static_file_that_works(
         assert gossip_lb(["unmark", "--config-path", str(site.config)]) == 1
 
 
-def test_files_of_gossip_lb_stay_wholly_its_own(site: Site) -> None:
+def test_generated_file_stays_fully_generated(site: Site) -> None:
     site.config.write_bytes(site.content({}))
     config = lb_config(site, **FLAGS)
     file = ConfigFile(site.config, config.validator)

@@ -1,4 +1,4 @@
-"""The swap of one file: old or new, never mixed; and what stops it, in words."""
+"""Swapping haproxy.cfg: readers see the old or the new file, never a mix, and failures are explained."""
 
 import errno
 import os
@@ -50,12 +50,12 @@ def candidates(target: Path) -> list[Path]:
 
 
 def last_change(path: Path) -> tuple[int, int, int]:
-    """Return what any write to a file, its owner or mode changes, and no reader does."""
+    """Return the metadata that changes when a file's content, owner or mode is written, but not on reads."""
     found = path.stat()
     return found.st_ino, found.st_mtime_ns, found.st_ctime_ns
 
 
-def test_swap_replaces_the_content_and_tells_both_digests(target: Path) -> None:
+def test_swap_replaces_the_content_and_returns_both_digests(target: Path) -> None:
     file = opened(target)
     done = file.swap(NEW)
     assert (done.changed, done.digest, done.previous) == (True, content_digest(NEW), content_digest(OLD))
@@ -71,7 +71,7 @@ def test_equal_content_is_not_written(target: Path) -> None:
     assert last_change(target) == before
 
 
-def test_first_file_gets_a_mode_that_strangers_cannot_read(tmp_path: Path) -> None:
+def test_new_file_is_not_world_readable(tmp_path: Path) -> None:
     file = opened(tmp_path / "haproxy.cfg")
     assert file.read() is None
     assert file.swap(NEW).previous is None
@@ -101,7 +101,7 @@ def test_swap_follows_a_symbolic_link_and_keeps_it(target: Path, tmp_path: Path)
     assert target.read_bytes() == NEW
 
 
-def test_refused_candidate_leaves_the_old_file_and_no_trace(target: Path) -> None:
+def test_rejected_candidate_leaves_the_old_file_and_no_temporary_file(target: Path) -> None:
     file = opened(target, REFUSE)
     before = last_change(target)
     with pytest.raises(RejectedError, match="no good") as caught:
@@ -119,16 +119,16 @@ def test_validate_touches_nothing(target: Path) -> None:
     assert candidates(target) == []
 
 
-def test_candidate_that_somebody_changed_after_validation_is_not_used(target: Path) -> None:
+def test_candidate_modified_after_validation_is_not_used(target: Path) -> None:
     meddler = Validator(("sh", "-c", 'echo more >> "$0"', "{file}"))
-    with pytest.raises(SwapError, match="somebody else is changing it") as caught:
+    with pytest.raises(SwapError, match="another process is changing it") as caught:
         opened(target, meddler).swap(NEW)
     assert caught.value.step == "rehash"
     assert target.read_bytes() == OLD
     assert candidates(target) == []
 
 
-def test_content_at_the_limit_is_swapped_and_one_above_refused(target: Path) -> None:
+def test_content_at_the_size_limit_is_swapped_and_one_byte_more_is_rejected(target: Path) -> None:
     file = opened(target)
     file.swap(b"x" * MAX_CONFIG_BYTES)
     with pytest.raises(RejectedError, match=f"exceeds the limit of {MAX_CONFIG_BYTES}"):
@@ -215,7 +215,7 @@ def test_unreadable_file_is_reported(target: Path) -> None:
         file.swap(NEW)
 
 
-def test_start_removes_candidates_that_a_killed_writer_left(target: Path) -> None:
+def test_open_removes_candidates_that_a_killed_writer_left(target: Path) -> None:
     (target.parent / ".lb.abc.tmp").write_bytes(b"half")
     (target.parent / GOOD_NAME).write_bytes(OLD)
     file = opened(target)
@@ -231,7 +231,7 @@ def test_start_removes_candidates_that_a_killed_writer_left(target: Path) -> Non
         (lambda d: os.mkfifo(d / "haproxy.cfg"), "not a regular file"),
     ],
 )
-def test_start_refuses_what_cannot_work(
+def test_open_rejects_an_unusable_target(
     tmp_path: Path, prepare: Callable[[Path], object], complaint: str
 ) -> None:
     directory = tmp_path / "etc"
@@ -241,30 +241,28 @@ def test_start_refuses_what_cannot_work(
         ConfigFile(directory / "haproxy.cfg", ACCEPT).open()
 
 
-def test_start_refuses_a_name_that_no_file_can_have(tmp_path: Path) -> None:
+def test_open_rejects_an_invalid_file_name(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="file name too long"):
         ConfigFile(tmp_path / ("x" * 300), ACCEPT).open()
 
 
-def test_a_pipe_is_not_waited_for(tmp_path: Path) -> None:
+def test_named_pipe_does_not_block(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "haproxy.cfg")
     with pytest.raises(SwapError, match="not a regular file"):
         ConfigFile(tmp_path / "haproxy.cfg", ACCEPT).read()
 
 
-def test_start_refuses_a_directory_where_renaming_fails(
-    target: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_open_rejects_a_directory_where_renaming_fails(target: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "replace", failing(errno.EACCES))
     with pytest.raises(ConfigError, match=r"cannot rename within .*Permission denied"):
         ConfigFile(target, ACCEPT).open()
     monkeypatch.undo()
-    opened(target)  # and the lock was given back
+    opened(target)  # the lock was released
 
 
 @pytest.mark.parametrize("number", [errno.ENOSPC, errno.EDQUOT, errno.EMFILE])
 @pytest.mark.parametrize("call", ["fsync", "replace", "pwrite", "scandir"])
-def test_start_goes_on_where_a_swap_may_work_later(
+def test_open_succeeds_despite_a_temporary_error(
     target: Path, monkeypatch: pytest.MonkeyPatch, call: str, number: int
 ) -> None:
     monkeypatch.setattr(os, call, failing(number))
@@ -276,7 +274,7 @@ def test_start_goes_on_where_a_swap_may_work_later(
     file.close()
 
 
-def test_start_refuses_a_second_writer(target: Path) -> None:
+def test_open_rejects_a_second_writer(target: Path) -> None:
     opened_first = opened(target)
     with pytest.raises(ConfigError, match=f"process {os.getpid()} holds it"):
         ConfigFile(target, ACCEPT).open()
@@ -284,7 +282,7 @@ def test_start_refuses_a_second_writer(target: Path) -> None:
     opened(target)
 
 
-def test_mount_table_that_cannot_be_read_is_no_obstacle(
+def test_unreadable_mount_information_is_ignored(
     target: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("lb.haproxy.files.directory.FDINFO", tmp_path / "missing")
@@ -292,7 +290,7 @@ def test_mount_table_that_cannot_be_read_is_no_obstacle(
     assert target.read_bytes() == NEW
 
 
-def test_directory_replaced_by_a_symbolic_link_gets_nothing(target: Path, tmp_path: Path) -> None:
+def test_nothing_is_written_to_a_directory_replaced_by_a_symbolic_link(target: Path, tmp_path: Path) -> None:
     directory = tmp_path / "etc"
     directory.mkdir()
     file = opened(directory / "haproxy.cfg")
@@ -311,7 +309,7 @@ def test_directory_replaced_by_a_symbolic_link_gets_nothing(target: Path, tmp_pa
     assert (tmp_path / "moved" / "haproxy.cfg").read_bytes() == OLD
 
 
-def test_directory_that_was_removed_and_made_again_is_locked_again(tmp_path: Path) -> None:
+def test_recreated_directory_is_locked_again(tmp_path: Path) -> None:
     directory = tmp_path / "etc"
     directory.mkdir()
     file = opened(directory / "haproxy.cfg")
@@ -365,7 +363,7 @@ def in_mount_namespace(prepare: str, target: Path) -> subprocess.CompletedProces
 
 
 @pytest.mark.parametrize("name", ["haproxy.cfg", "ha proxy.cfg"])
-def test_start_refuses_a_target_that_is_a_bind_mount(tmp_path: Path, name: str) -> None:
+def test_open_rejects_a_target_that_is_a_bind_mount(tmp_path: Path, name: str) -> None:
     target = tmp_path / name
     target.write_bytes(OLD)
     done = in_mount_namespace('mount --bind "$TARGET" "$TARGET"', target)
@@ -374,17 +372,17 @@ def test_start_refuses_a_target_that_is_a_bind_mount(tmp_path: Path, name: str) 
     assert f"mount the directory {tmp_path} instead" in done.stderr
 
 
-def test_start_refuses_a_target_mounted_from_another_file_system(target: Path) -> None:
+def test_open_rejects_a_target_mounted_from_another_file_system(target: Path) -> None:
     other = 'mkdir "$TARGET.d"; mount -t tmpfs none "$TARGET.d"; touch "$TARGET.d/f"'
     done = in_mount_namespace(f'{other}; mount --bind "$TARGET.d/f" "$TARGET"', target)
     assert done.returncode == 1
     assert "is a mount point" in done.stderr
 
 
-def test_plain_file_of_an_overlay_is_no_mount_point(tmp_path: Path) -> None:
+def test_plain_file_on_an_overlay_is_not_a_mount_point(tmp_path: Path) -> None:
     root = tmp_path / "root"
     root.mkdir()
-    # On layers of different file systems, a file has another device than its directory.
+    # If the layers are on different file systems, a file's device differs from its directory's.
     prepare = f"""cd "{tmp_path}"; mkdir image changes; mount -t tmpfs none image; mount -t tmpfs none changes
         mkdir -p image/haproxy changes/up changes/work; touch image/haproxy/haproxy.cfg
         mount -t overlay none -o lowerdir=image,upperdir=changes/up,workdir=changes/work root ||
@@ -396,7 +394,7 @@ def test_plain_file_of_an_overlay_is_no_mount_point(tmp_path: Path) -> None:
     assert (done.returncode, done.stderr) == (0, "")
 
 
-def test_start_refuses_a_read_only_directory(tmp_path: Path) -> None:
+def test_open_rejects_a_read_only_directory(tmp_path: Path) -> None:
     directory = tmp_path / "etc"
     directory.mkdir()
     prepare = 'D="${TARGET%/*}"; mount --bind "$D" "$D"; mount -o remount,ro,bind "$D"'
@@ -405,7 +403,7 @@ def test_start_refuses_a_read_only_directory(tmp_path: Path) -> None:
     assert "Read-only file system" in done.stderr
 
 
-def test_start_accepts_a_bind_mounted_directory(tmp_path: Path) -> None:
+def test_open_accepts_a_bind_mounted_directory(tmp_path: Path) -> None:
     directory = tmp_path / "etc"
     directory.mkdir()
     done = in_mount_namespace(

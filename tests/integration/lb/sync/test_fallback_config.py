@@ -1,4 +1,4 @@
-"""HAProxy starts with the last good file, and the owner's text is there again afterwards, whoever dies."""
+"""HAProxy starts with the last known good file, and the operator's version is restored even after a crash."""
 
 import subprocess
 import sys
@@ -32,12 +32,12 @@ def file(tmp_path: Path) -> ConfigFile:
 
 
 def lend(file: ConfigFile) -> str:
-    """Do what the start of a container does."""
+    """Install the fallback as a container's startup script does."""
     command = [sys.executable, "-m", "lb.haproxy.files.fallback_config", str(file.target)]
     return subprocess.run(command, check=True, capture_output=True, text=True).stderr
 
 
-def test_another_process_gives_back_what_one_has_lent(file: ConfigFile) -> None:
+def test_another_process_restores_the_original_file(file: ConfigFile) -> None:
     file.target.write_bytes(BROKEN)
     assert "haproxy refuses its file: starting it with the last good one" in lend(file)
     assert file.target.read_bytes() == GOOD
@@ -47,13 +47,13 @@ def test_another_process_gives_back_what_one_has_lent(file: ConfigFile) -> None:
     assert file.target.read_bytes() == BROKEN
 
 
-def test_a_file_that_works_is_left_alone(file: ConfigFile) -> None:
+def test_valid_file_is_left_alone(file: ConfigFile) -> None:
     file.target.write_bytes(GOOD + b"# mine\n")
     assert lend(file) == ""
     assert file.target.read_bytes() == GOOD + b"# mine\n"
 
 
-def test_what_the_owner_has_written_meanwhile_stays(file: ConfigFile) -> None:
+def test_edit_made_while_the_fallback_is_installed_is_kept(file: ConfigFile) -> None:
     file.target.write_bytes(BROKEN)
     lend(file)
     file.target.write_bytes(GOOD + b"# better\n")

@@ -1,4 +1,4 @@
-"""A hand-written file, sorted into what a take-over carries over and what it loses."""
+"""Which lines of a hand-written haproxy.cfg a take-over carries over, and which it loses."""
 
 import subprocess
 from pathlib import Path
@@ -82,25 +82,25 @@ def test_own_socket_is_replaced_and_others_stay() -> None:
 
 
 @pytest.mark.parametrize("written", [f"unix@{SOCKET}", f'"{SOCKET}"'])
-def test_own_socket_is_recognised_as_in_a_file_that_stays_its_owners(written: str) -> None:
+def test_admin_socket_is_recognised_as_in_a_user_managed_file(written: str) -> None:
     assert adopted(f"global\n stats socket {written} level admin\n").carried.global_lines == ()
 
 
-def test_an_option_that_the_new_file_has_as_well_is_no_loss() -> None:
+def test_option_that_the_template_also_has_is_not_reported_as_lost() -> None:
     assert lost("defaults\n mode http\n retries 3\n option redispatch 1\n") == []
 
 
-def test_an_owner_who_has_turned_off_keep_alive_probes_keeps_them_off() -> None:
+def test_disabled_keepalive_probes_stay_disabled() -> None:
     adoption = adopt(b"defaults\n    mode http\n    no option srvtcpka\n", "")
     assert (adoption.carried.defaults_lines, adoption.lost) == (("no option srvtcpka",), ())
 
 
-def test_defaults_are_for_http_as_haproxy_reads_them() -> None:
+def test_http_defaults_are_chosen_as_haproxy_chooses_them() -> None:
     text = "defaults\n mode http\n mode tcp\n timeout client 1h\ndefaults\n mode http\n timeout client 2s\n"
     assert adopted(text).carried.settings == {"timeout_client": "2s"}
 
 
-def test_what_the_template_has_a_setting_for_becomes_that_setting() -> None:
+def test_line_with_an_equivalent_template_setting_becomes_that_setting() -> None:
     text = "global\n user www\n hard-stop-after 9s\ndefaults\n timeout connect 700\n"
     text += " timeout http-request 3s\n timeout queue 1s\n"
     carried = adopted(text).carried
@@ -114,7 +114,7 @@ def test_what_the_template_has_a_setting_for_becomes_that_setting() -> None:
     assert lost("defaults\n timeout connect\n timeout client soon\n") == []
 
 
-def test_settings_that_a_person_gave_win_over_those_carried_over() -> None:
+def test_explicit_settings_win_over_carried_settings() -> None:
     carried = adopted("global\n user www\n log /dev/log local0\ndefaults\n timeout client 9s\n").carried
     config = with_carried(RenderConfig(user="web", global_lines=("nbthread 2",)), carried)
     assert (config.user, config.timeout_client, config.log) == ("web", "9s", "")
@@ -151,21 +151,21 @@ def test_settings_that_a_person_gave_win_over_those_carried_over() -> None:
         ),
     ],
 )
-def test_what_is_lost_is_named_with_its_reason(text: str, loss: str) -> None:
+def test_lost_line_is_reported_with_its_reason(text: str, loss: str) -> None:
     assert lost(text) == [loss]
 
 
-def test_the_defaults_of_http_proxies_are_carried_over_wherever_they_stand() -> None:
+def test_http_defaults_are_carried_over_from_any_position() -> None:
     text = "defaults\n mode tcp\n timeout client 1h\ndefaults\n mode http\n timeout client 20s\n"
     assert adopted(text).carried.settings == {"timeout_client": "20s"}
     assert lost(text) == ["defaults, 2 lines (write it into a template of your own: --template)"]
 
 
-def test_a_notice_is_no_conditional_block() -> None:
+def test_notice_directive_is_not_a_conditional_block() -> None:
     assert adopted('global\n maxconn 9\n .notice "x"\n').carried.global_lines == ("maxconn 9", '.notice "x"')
 
 
-def test_a_line_in_an_old_code_page_is_named_and_not_changed() -> None:
+def test_non_utf8_line_is_reported_and_not_altered() -> None:
     adoption = adopt("global\n maxconn 9\n description équipe\n".encode("latin-1"), SOCKET)
     assert adoption.carried.global_lines == ("maxconn 9",)
     (loss,) = adoption.lost
@@ -182,7 +182,7 @@ def test_carried_lines_are_bounded(excess: int) -> None:
 
 
 @pytest.mark.parametrize("value", ["0", "15min", '"${TIMEOUT}"', "7s"])
-def test_each_carried_limit_is_in_force(value: str) -> None:
+def test_each_carried_limit_takes_effect(value: str) -> None:
     text = f"global\n hard-stop-after {value}\ndefaults\n timeout client {value}\n timeout server {value}\n"
     found = {line[:-1]: line[-1] for key in ("global", "defaults") for line in lines_of(adopted(text), key)}
     assert found["hard-stop-after",] == found["timeout", "client"] == found["timeout", "server"] == value
@@ -192,7 +192,7 @@ def lines_of(adoption: Adoption, keyword: str) -> list[tuple[str, ...]]:
     return [line.words for s in sections(render(adoption)) if s.keyword == keyword for line in s.lines]
 
 
-def test_a_limit_that_a_person_gave_wins_over_a_carried_line() -> None:
+def test_explicit_limit_wins_over_a_carried_line() -> None:
     carried = adopted("global\n hard-stop-after 0\ndefaults\n timeout client 0\n timeout queue 0\n").carried
     config = with_carried(RenderConfig(timeout_client="9s", hard_stop_after="9s"), carried)
     assert (config.global_lines, config.defaults_lines) == ((), ("timeout queue 0",))

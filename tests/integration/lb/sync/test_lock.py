@@ -19,7 +19,7 @@ sys.stdin.read()
 """
 
 
-def test_second_holder_is_refused_and_told_the_pid_of_the_first(tmp_path: Path) -> None:
+def test_second_process_is_rejected_with_the_pid_of_the_holder(tmp_path: Path) -> None:
     holder = subprocess.Popen(
         [sys.executable, "-c", HOLD, str(tmp_path)], stdin=subprocess.PIPE, stdout=subprocess.PIPE
     )
@@ -30,7 +30,7 @@ def test_second_holder_is_refused_and_told_the_pid_of_the_first(tmp_path: Path) 
             DirectoryLock(tmp_path).acquire()
         holder.kill()
     lock = DirectoryLock(tmp_path)
-    lock.acquire()  # a killed holder holds nothing
+    lock.acquire()  # killing the holder has released the lock
     lock.release()
 
 

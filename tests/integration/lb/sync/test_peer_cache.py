@@ -1,4 +1,4 @@
-"""Addresses of members from one life of the balancer to the next."""
+"""The cache of member addresses that a restarted load balancer uses as seeds."""
 
 from pathlib import Path
 
@@ -24,7 +24,7 @@ def member(name: str, last: int, status: MemberStatus = MemberStatus.ALIVE, sinc
     )
 
 
-def test_what_was_kept_is_read(tmp_path: Path) -> None:
+def test_saved_addresses_are_read_back(tmp_path: Path) -> None:
     path = tmp_path / VIEW_NAME
     assert read_view(path) == ()
     write_view(path, ("10.0.0.1:7946", "[fd00::1]:7947"))
@@ -34,7 +34,7 @@ def test_what_was_kept_is_read(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("content", [b"", b"{}", b"[1]", b'["10.0.0.1:79', b"\xff\xfe"])
-def test_a_damaged_file_is_no_seed_and_a_warning(
+def test_damaged_file_gives_no_seeds_and_a_warning(
     tmp_path: Path, content: bytes, caplog: pytest.LogCaptureFixture
 ) -> None:
     (tmp_path / VIEW_NAME).write_bytes(content)
@@ -43,12 +43,12 @@ def test_a_damaged_file_is_no_seed_and_a_warning(
 
 
 @pytest.mark.parametrize(("length", "read"), [(64 * 1024, ("10.0.0.1:7946",)), (64 * 1024 + 1, ())])
-def test_a_file_of_64_kib_is_read_and_none_longer(tmp_path: Path, length: int, read: tuple[str, ...]) -> None:
+def test_file_size_is_limited_to_64_kib(tmp_path: Path, length: int, read: tuple[str, ...]) -> None:
     (tmp_path / VIEW_NAME).write_bytes(b'["10.0.0.1:7946"]'.rjust(length))
     assert read_view(tmp_path / VIEW_NAME) == read
 
 
-def test_what_is_no_address_is_left_out(tmp_path: Path) -> None:
+def test_invalid_addresses_are_skipped(tmp_path: Path) -> None:
     bad = ("example.org:1", "10.0.0.1", "10.0.0.1:0", "10.0.0.1:65536", "10.0.0.1:x", "x/10.0.0.1:7")
     write_view(tmp_path / VIEW_NAME, (*bad, "10.0.0.1:" + "9" * 5000, "10.0.0.1:65535"))
     assert read_view(tmp_path / VIEW_NAME) == ("10.0.0.1:65535",)
@@ -70,7 +70,7 @@ def test_a_failed_write_leaves_nothing_behind(tmp_path: Path) -> None:
     assert [p.name for p in tmp_path.iterdir()] == [VIEW_NAME]
 
 
-def test_others_that_are_alive_are_kept_the_longest_alive_first() -> None:
+def test_alive_members_are_cached_longest_alive_first() -> None:
     members = [
         member("me", 1),
         member("late", 2, since=9.0),
@@ -86,7 +86,7 @@ def claims(*hosts: str) -> list[Registration]:
     return [Registration("web", f"w{i}", host, 80, 1) for i, host in enumerate(hosts)]
 
 
-def test_seeds_are_the_view_and_the_hosts_of_the_file_each_once_and_not_too_many() -> None:
+def test_seeds_are_cached_members_and_server_hosts_deduplicated_and_limited() -> None:
     old = claims("10.0.0.1", "fd00::1", "10.0.0.1")
     assert seeds(("10.0.0.9:7946",), old) == ("10.0.0.9:7946", "10.0.0.1", "[fd00::1]")
     assert len(seeds((), claims(*(f"10.0.1.{i}" for i in range(MAX_SEEDS + 1))))) == MAX_SEEDS

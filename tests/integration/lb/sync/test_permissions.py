@@ -1,4 +1,4 @@
-"""Whoever could read or change a configuration file still can after a swap, and nobody else."""
+"""After a swap, the same users can read and write the configuration file as before."""
 
 import errno
 import os
@@ -30,7 +30,7 @@ def target(tmp_path: Path) -> Path:
 
 
 def access_list(rows: list[tuple[int, int, int]]) -> bytes:
-    """Return what setfacl writes: whose access, the bits, and the user or group."""
+    """Return an ACL as setfacl stores it. Each entry has a tag, permission bits, and a user or group ID."""
     return struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *row) for row in rows)
 
 
@@ -52,8 +52,8 @@ def swap(target: Path) -> None:
 
 
 def can(do: Callable[[], object], *, user: int, group: int = NOBODY) -> bool:
-    """Do something as somebody else; return whether it worked."""
-    child = os.fork()  # his rights may not suffice to start Python
+    """Run an action as another user, and return whether it succeeded."""
+    child = os.fork()  # that user may not be permitted to start Python
     if child == 0:
         try:
             os.setgroups([])
@@ -66,7 +66,7 @@ def can(do: Callable[[], object], *, user: int, group: int = NOBODY) -> bool:
     return os.waitpid(child, 0)[1] == 0
 
 
-def test_swap_keeps_access_list_and_attributes(target: Path) -> None:
+def test_swap_keeps_acl_and_extended_attributes(target: Path) -> None:
     set_attribute(target, ACCESS_LIST, access_list(NAMED_USER))
     set_attribute(target, "user.origin", b"ansible")
     swap(target)
@@ -76,7 +76,7 @@ def test_swap_keeps_access_list_and_attributes(target: Path) -> None:
 
 @is_root
 def test_swap_keeps_capabilities_of_another_owners_file(target: Path) -> None:
-    os.chown(target, TOOL, GAMES)  # which takes them away
+    os.chown(target, TOOL, GAMES)  # chown clears the capabilities
     capability = struct.pack("<IIIII", 0x02000001, 1 << 10, 0, 0, 0)
     set_attribute(target, "security.capability", capability)
     swap(target)
@@ -84,7 +84,7 @@ def test_swap_keeps_capabilities_of_another_owners_file(target: Path) -> None:
     assert (target.stat().st_uid, target.stat().st_gid) == (TOOL, GAMES)
 
 
-def test_default_access_of_the_directory_does_not_open_the_file(target: Path) -> None:
+def test_default_acl_of_the_directory_does_not_widen_access(target: Path) -> None:
     set_attribute(target.parent, "system.posix_acl_default", access_list(NAMED_USER))
     swap(target)
     assert ACCESS_LIST not in os.listxattr(target)
@@ -93,11 +93,9 @@ def test_default_access_of_the_directory_does_not_open_the_file(target: Path) ->
 
 @is_root
 @pytest.mark.parametrize("listed", [False, True])
-def test_old_owner_and_group_read_on_if_the_file_cannot_be_given_to_them(
-    tmp_path: Path, listed: bool
-) -> None:
+def test_old_owner_and_group_keep_access_if_chown_is_not_permitted(tmp_path: Path, listed: bool) -> None:
     for directory in (tmp_path, *tmp_path.parents):
-        if directory.name.startswith(("pytest-", "popen-", "test_")):  # pytest's own, closed to others
+        if directory.name.startswith(("pytest-", "popen-", "test_")):  # pytest makes these private
             directory.chmod(0o755)
     ours = tmp_path / "haproxy"
     ours.mkdir()

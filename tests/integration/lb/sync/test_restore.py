@@ -1,4 +1,4 @@
-"""What a former life left on disk."""
+"""Restoring the server list from the files that the previous run left."""
 
 from pathlib import Path
 
@@ -36,32 +36,32 @@ def left(tmp_path: Path, content: bytes | None, good: bytes | None = None) -> Re
     return restore_servers(ConfigFile(tmp_path / "haproxy.cfg", Validator()), PlanConfig())
 
 
-def test_file_of_ours_tells_the_servers(tmp_path: Path) -> None:
+def test_servers_are_restored_from_a_generated_file(tmp_path: Path) -> None:
     assert left(tmp_path, CONTENT) == RestoredServers(FileOrigin.OURS, CLAIMS)
 
 
-def test_no_file_is_a_new_start(tmp_path: Path) -> None:
+def test_missing_file_restores_no_servers(tmp_path: Path) -> None:
     assert left(tmp_path, None) == RestoredServers(FileOrigin.NOWHERE)
 
 
 @pytest.mark.parametrize("damaged", [None, b"", CONTENT[:400], CONTENT + b"# edited\n"])
-def test_damaged_or_missing_file_gives_way_to_the_last_known_good_one(
+def test_last_known_good_file_is_used_for_a_damaged_or_missing_file(
     tmp_path: Path, damaged: bytes | None
 ) -> None:
     assert left(tmp_path, damaged, CONTENT) == RestoredServers(FileOrigin.REPAIRED, CLAIMS)
 
 
-def test_servers_that_haproxy_got_before_the_file_stay(tmp_path: Path) -> None:
-    """A program that dies in the middle of a change leaves this."""
+def test_servers_added_at_runtime_before_the_file_was_written_are_restored(tmp_path: Path) -> None:
+    """A crash in the middle of an update leaves the files in this state."""
     before = render(("a", "10.0.0.1", 80, 100))
     assert left(tmp_path, before, CONTENT) == RestoredServers(FileOrigin.OURS, CLAIMS)
 
 
-def test_file_of_somebody_else_is_recognised(tmp_path: Path) -> None:
+def test_hand_written_file_is_recognised(tmp_path: Path) -> None:
     assert left(tmp_path, b"global\n", b"also foreign\n") == RestoredServers(FileOrigin.FOREIGN)
 
 
-def test_servers_by_name_and_those_of_backends_that_a_tag_named_are_left_out() -> None:
+def test_servers_with_host_names_or_in_unconfigured_tag_backends_are_skipped() -> None:
     config = b"backend web\n    server a example.org:80 id 1\n    server b 10.0.0.1:80 check\nbackend old\n"
     config += b"    server c 10.0.0.2:80\n"
     assert listed_registrations(config, PlanConfig(backend_tag="for")) == (
@@ -103,5 +103,5 @@ def test_servers_of_a_removed_backend_are_not_restored_into_another_backend(old,
         "backend\n server a 10.0.0.1:80",
     ],
 )
-def test_what_cannot_be_a_member_is_no_claim(line: str) -> None:
+def test_server_that_cannot_be_a_member_is_not_restored(line: str) -> None:
     assert listed_registrations(f"backend web\n {line}\n".encode(), PlanConfig()) == ()

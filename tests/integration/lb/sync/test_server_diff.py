@@ -1,4 +1,4 @@
-"""What commands can do, and what needs a reload: decided from two files alone."""
+"""Deciding from two files whether the Runtime API can apply a change, or a reload is needed."""
 
 import pytest
 
@@ -53,7 +53,7 @@ def test_moves_weights_and_removals_need_no_reload():
     ],
     ids=["balance", "option", "first weight", "host name", "quotes", "name", "refused option", "condition"],
 )
-def test_anything_else_is_reloaded(wanted: bytes):
+def test_any_other_change_needs_a_reload(wanted: bytes):
     assert find_change(file("a 10.0.0.1:80"), wanted) is None
 
 
@@ -66,14 +66,14 @@ def test_anything_else_is_reloaded(wanted: bytes):
         ("balance random(2)", True),
     ],
 )
-def test_what_a_way_of_balancing_does_not_allow_is_not_tried(line: str, is_possible: bool):
+def test_static_balance_algorithm_needs_a_reload(line: str, is_possible: bool):
     more = f"    {line}\n"
     old = file("a 10.0.0.1:80 weight 5", more=more)
     for new in (["a 10.0.0.1:80 weight 5", "b 10.0.0.2:80"], ["a 10.0.0.1:80 weight 7"]):
         assert (find_change(old, file(*new, more=more)) is not None) is is_possible
 
 
-def test_cookies_need_a_reload_before_3_0_unless_haproxy_makes_them():
+def test_cookies_need_a_reload_before_3_0_unless_they_are_dynamic():
     old, new = (
         file(more="    cookie SRV insert\n"),
         file("b 10.0.0.2:80 cookie b", more="    cookie SRV insert\n"),
@@ -88,7 +88,7 @@ def test_cookies_need_a_reload_before_3_0_unless_haproxy_makes_them():
     assert not list(explain_reloads(file("b 10.0.0.2:80", more=more), (2, 6)))
 
 
-def test_option_that_only_takes_another_one_back_is_no_obstacle():
+def test_option_that_only_cancels_another_needs_no_reload():
     more = "    default-server check no-check stick agent-check agent-port 9\n"
     change = find_change(file(more=more), file("b 10.0.0.2:80", more=more))
     assert "check" not in change.added[0].options
@@ -134,7 +134,7 @@ def test_a_server_with_other_options_stays_as_it_is_until_the_reload():
     )
 
 
-def test_in_a_persons_file_only_marked_servers_change():
+def test_only_managed_servers_change_in_a_user_managed_file():
     base = ORDINARY.replace("    balance", "    server mine 10.0.0.77:80\n    balance")
     running, wanted = (rendered(text, *names) for text, names in ((base, "a"), (base + EDITED, "bc")))
     content = with_servers_of(wanted.encode(), running.encode())
@@ -142,7 +142,7 @@ def test_in_a_persons_file_only_marked_servers_change():
     assert find_change(running.encode(), content) is not None
 
 
-def test_a_newcomer_serves_without_its_cookie_where_no_command_takes_one():
+def test_new_server_is_added_without_its_cookie_if_the_runtime_api_rejects_cookies():
     more = "    cookie SRV insert\n"
     running, wanted = file(more=more), file("a 10.0.0.1:80 cookie a check", more=more)
     assert find_change(running, wanted, version=(2, 6)) is None

@@ -1,4 +1,4 @@
-"""A file that somebody else wrote: refused, or kept as a copy and replaced."""
+"""A hand-written haproxy.cfg is either rejected, or backed up and replaced."""
 
 import os
 import stat
@@ -45,7 +45,7 @@ def file(target: Path):
     file.close()
 
 
-def test_foreign_file_is_refused_with_what_to_do(file: ConfigFile, target: Path) -> None:
+def test_hand_written_file_is_rejected_with_advice(file: ConfigFile, target: Path) -> None:
     with pytest.raises(
         ConfigError, match=r"gossip-lb did not write it \(--take-over keeps it as haproxy.cfg.bak-TIME"
     ):
@@ -88,7 +88,7 @@ def test_log_names_fifty_losses_and_the_summary_counts_all(
     assert caplog.records[-1].lost == lost
 
 
-def test_second_look_at_the_same_file_makes_no_second_copy(file: ConfigFile, target: Path) -> None:
+def test_repeated_take_over_makes_no_second_backup(file: ConfigFile, target: Path) -> None:
     first = take_over(file, SOCKET, allowed=True)
     second = take_over(file, SOCKET, allowed=True)
     assert first is not None
@@ -97,7 +97,7 @@ def test_second_look_at_the_same_file_makes_no_second_copy(file: ConfigFile, tar
 
 
 @pytest.mark.parametrize("content", [None, OURS, OURS + b"# edited\n"])
-def test_own_file_edited_or_not_and_no_file_need_no_take_over(
+def test_generated_or_missing_file_needs_no_take_over(
     file: ConfigFile, target: Path, content: bytes | None
 ) -> None:
     target.unlink()
@@ -106,14 +106,14 @@ def test_own_file_edited_or_not_and_no_file_need_no_take_over(
     assert take_over(file, SOCKET, allowed=False) is None
 
 
-def test_copies_are_never_overwritten(file: ConfigFile, target: Path) -> None:
+def test_backups_are_never_overwritten(file: ConfigFile, target: Path) -> None:
     paths = [file.keep_copy(str(number).encode(), "bak") for number in range(5)]
     assert [path.read_bytes() for path in paths] == [b"0", b"1", b"2", b"3", b"4"]
     assert len(set(paths)) == 5
 
 
 @pytest.mark.parametrize("excess", [0, 1])
-def test_nothing_is_replaced_once_there_are_too_many_copies(
+def test_nothing_is_replaced_once_there_are_too_many_backups(
     file: ConfigFile, target: Path, excess: int
 ) -> None:
     for number in range(MAX_COPIES - 1 + excess):
@@ -145,7 +145,7 @@ ODD = [
         " " * MAX_CARRIED_BYTES + "{}",
     ],
 )
-def test_a_damaged_list_of_carried_lines_is_made_again_from_the_original(
+def test_damaged_carried_lines_are_imported_again_from_the_backup(
     file: ConfigFile, target: Path, content: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     assert take_over(file, SOCKET, allowed=True) is not None
@@ -155,15 +155,13 @@ def test_a_damaged_list_of_carried_lines_is_made_again_from_the_original(
     assert "cannot read the carried lines" in caplog.text
 
 
-def test_without_the_original_there_are_no_carried_lines(target: Path) -> None:
+def test_no_lines_are_carried_without_a_backup(target: Path) -> None:
     (target.parent / CARRIED_NAME).mkdir()
     assert read_carried(target.parent) == Carried()
 
 
 @pytest.mark.parametrize("content", ODD)
-def test_no_damaged_file_beside_the_configuration_stops_a_start(
-    file: ConfigFile, target: Path, content: str
-) -> None:
+def test_damaged_state_file_does_not_prevent_startup(file: ConfigFile, target: Path, content: str) -> None:
     for name in (RECORD_NAME, HAPROXY_RECORD, VIEW_NAME):
         (target.parent / name).write_text(content, "latin-1")
     assert read_record(file) == WorkerRecord()
@@ -171,7 +169,7 @@ def test_no_damaged_file_beside_the_configuration_stops_a_start(
     assert read_view(target.parent / VIEW_NAME) == ()
 
 
-def test_a_last_known_good_file_that_cannot_be_read_is_none(file: ConfigFile, target: Path) -> None:
+def test_unreadable_last_known_good_file_counts_as_missing(file: ConfigFile, target: Path) -> None:
     file.good_path.mkdir()
     (target.parent / "haproxy.cfg.bak-x").mkdir()
     assert file.read_good() is None
@@ -179,7 +177,7 @@ def test_a_last_known_good_file_that_cannot_be_read_is_none(file: ConfigFile, ta
 
 
 @pytest.mark.parametrize("bad", [(), (0,), (3,), (0, 6), (2, 3, 4), tuple(range(7))])
-def test_lines_that_haproxy_refuses_are_lost_and_all_others_stay(bad: tuple[int, ...]) -> None:
+def test_only_lines_that_haproxy_rejects_are_lost(bad: tuple[int, ...]) -> None:
     lines = [f"setenv A{number} x" for number in range(5)]
     carried = Carried(settings={"user": "x5"}, global_lines=tuple(lines), defaults_lines=("setenv A6 x",))
     refused = {[*lines, "x5", "setenv A6 x"][number] for number in bad}
@@ -193,6 +191,6 @@ def test_lines_that_haproxy_refuses_are_lost_and_all_others_stay(bad: tuple[int,
     assert kept.carried.global_lines == tuple(line for line in lines if line not in refused)
 
 
-def test_if_the_fault_is_elsewhere_all_lines_stay() -> None:
+def test_all_lines_are_kept_if_the_error_has_another_cause() -> None:
     adoption = Adoption(Carried(global_lines=("maxconn 1",)), ())
     assert keep_accepted(adoption, lambda _: "no such program") == adoption

@@ -1,4 +1,4 @@
-"""A person's haproxy.cfg takes servers: his lines stay, and HAProxy accepts the result."""
+"""Adding servers to a user-managed haproxy.cfg preserves the operator's lines and gives a valid file."""
 
 import re
 import subprocess
@@ -48,8 +48,8 @@ lines_of_people = st.sampled_from(
 
 
 @given(st.lists(lines_of_people), st.lists(lines_of_people), st.sampled_from(["", "a", "ab"]))
-@example([f"# digest {'5' * 64}"], [], "a")  # copied from a file that was wholly ours
-def test_every_line_of_the_owner_stays_and_a_second_time_changes_nothing(
+@example([f"# digest {'5' * 64}"], [], "a")  # copied from a fully generated file
+def test_user_lines_are_preserved_and_rendering_is_idempotent(
     above: list[str], below: list[str], members: str
 ) -> None:
     owners = "".join(f"{line}\n" for line in (*above, "backend nodes", *below)).encode("latin-1")
@@ -66,7 +66,7 @@ def test_every_line_of_the_owner_stays_and_a_second_time_changes_nothing(
 
 
 def verdict(text: str, folder: Path) -> str:
-    """Return what HAProxy says about a file, "" if it accepts it without a word."""
+    """Return HAProxy's output for a file, which is "" if the file is valid and causes no warning."""
     path = folder / "haproxy.cfg"
     path.write_text(
         text.replace("/run/haproxy", str(folder)).replace("/var/lib/gossip-lb/server-state", "/dev/null")
@@ -114,13 +114,13 @@ def test_a_backend_with_cookies_has_one_for_each_server() -> None:
     assert "cookie" not in line
 
 
-def test_servers_weigh_as_much_as_the_owners_unless_members_have_weights() -> None:
+def test_servers_use_the_default_weight_unless_members_have_weights() -> None:
     assert "weight" not in servers(ORDINARY, "web-1")[0]
     renderer = MarkedRenderer(ORDINARY.encode(), ("nodes",), RenderConfig(), has_weights=True)
     assert b" weight 100 " in renderer.render(plan("web-1")).content
 
 
-def test_where_the_owner_has_a_line_for_an_address_his_line_serves() -> None:
+def test_existing_server_line_is_used_for_a_member_at_its_address() -> None:
     own = ORDINARY.replace("\n# the end", "    server mine 10.0.0.1:3000\n\n# the end")
     assert [line.split()[0] for line in servers(own, "web-1", "web-2")] == ["mine", "web-2"]
     claim = Registration("nodes", "web-1", "10.0.0.1", 3000, 100)
@@ -128,7 +128,7 @@ def test_where_the_owner_has_a_line_for_an_address_his_line_serves() -> None:
     assert [server.name for server in make_plan([claim], config).plan.servers] == ["mine"]
 
 
-def test_several_backends_have_a_part_each() -> None:
+def test_each_backend_has_its_own_managed_block() -> None:
     text = f"{ORDINARY}backend api\n"
     renderer = MarkedRenderer(text.encode(), ("nodes", "api"), RenderConfig())
     config = PlanConfig(backends=("nodes", "api"))
@@ -138,14 +138,14 @@ def test_several_backends_have_a_part_each() -> None:
     assert "server a " in api
 
 
-def test_another_file_than_the_owners_is_not_accepted() -> None:
+def test_changed_user_lines_fail_verification() -> None:
     renderer = MarkedRenderer(ORDINARY.encode(), ("nodes",), RenderConfig())
     content = renderer.render(plan("web-1")).content
     assert renderer.inspect(content.replace(b"maxconn", b"maxcon"), plan("web-1"))
     assert renderer.inspect(content.replace(b"10.0.0.1", b"10.0.0.9"), plan("web-1"))
 
 
-def test_only_a_result_that_is_wholly_ours_says_so() -> None:
+def test_only_a_fully_generated_file_is_marked_as_generated() -> None:
     shared = MarkedRenderer(ORDINARY.encode(), ("nodes",), RenderConfig()).render(Plan(()))
     whole = MarkedRenderer(ORDINARY.encode(), ("nodes",), RenderConfig(), variable=DIGEST_VARIABLE).render(
         Plan(())
@@ -173,7 +173,7 @@ def test_only_a_result_that_is_wholly_ours_says_so() -> None:
         ("maxconn 2000", f"setenv LB_DIGEST {'0' * 64}", "remove it"),
     ],
 )
-def test_a_file_that_cannot_take_servers_is_refused_with_what_to_do(old: str, new: str, words: str) -> None:
+def test_file_that_cannot_take_servers_is_rejected_with_advice(old: str, new: str, words: str) -> None:
     with pytest.raises(ConfigError, match=words):
         rendered(ORDINARY.replace(old, new, 1))
 
@@ -185,7 +185,7 @@ def test_a_file_that_cannot_take_servers_is_refused_with_what_to_do(old: str, ne
         *('"${RUN-/run/haproxy}/admin.sock"', "/run/haproxy/admin\\.sock"),
     ],
 )
-def test_the_owners_socket_for_commands_is_used(path: str) -> None:
+def test_existing_admin_socket_is_reused(path: str) -> None:
     text = ORDINARY.replace(
         "maxconn 2000", f"stats socket /run/o.sock\n\tstats socket {path} mode 600 level admin"
     )

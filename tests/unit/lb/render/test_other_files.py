@@ -1,4 +1,4 @@
-"""What other files of the same HAProxy say counts for the one that gets servers."""
+"""Settings in HAProxy's other configuration files apply to the file that contains the managed blocks."""
 
 from pathlib import Path
 
@@ -36,12 +36,14 @@ def rendered(files: FileSet, text: str = BACKEND) -> str:
         ([], BACKEND, True),
     ],
 )
-def test_the_nearest_defaults_of_all_files_hold(above: list[str], backend: str, is_added: bool) -> None:
+def test_nearest_defaults_section_of_all_files_applies(
+    above: list[str], backend: str, is_added: bool
+) -> None:
     later = "defaults\n retries 2\n"
     assert ("    retries 3\n" in rendered(files(*above, below=later), backend)) == is_added
 
 
-def test_while_nobody_knows_the_other_files_only_servers_are_added() -> None:
+def test_only_servers_are_added_while_the_other_files_are_unknown() -> None:
     text = rendered(files(is_known=False))
     assert "server a 10.0.0.1:3000" in text
     assert "retries" not in text
@@ -63,12 +65,12 @@ def test_a_backend_in_another_file_is_found_there() -> None:
         rendered(files(below=BACKEND), "backend api\n")
 
 
-def test_options_that_another_file_gives_to_servers_are_repeated_here() -> None:
+def test_default_server_options_from_another_file_are_repeated() -> None:
     text = rendered(files("defaults\n mode http\n default-server inter 700ms\n"))
     assert "    default-server inter 700ms\n" in text
 
 
-def test_a_file_that_every_check_moves_is_named() -> None:
+def test_ring_backing_file_is_reported() -> None:
     [note] = about_rings([b"ring logs\n size 9\n backing-file /var/log/ring\n", BACKEND.encode()])
     assert note.startswith("ring logs: from HAProxy 2.8")
     assert "moves /var/log/ring to /var/log/ring.bak" in note

@@ -51,7 +51,7 @@ def test_the_digest_in_the_file_is_that_of_the_file_with_its_digests_blanked():
     assert BLANK_DIGEST.encode() not in rendered.content
 
 
-def test_a_file_cut_anywhere_does_not_have_its_own_digest():
+def test_truncated_file_does_not_match_its_digest():
     content = render().content
     for end in range(len(content)):
         assert embedded_digest(content[:end]) in (None, embedded_digest(content))
@@ -116,13 +116,13 @@ def test_settings_reach_the_file():
     assert not any("disable-l7-retry" in line for line in text)
 
 
-def test_a_request_can_decide_whether_a_server_is_healthy():
+def test_http_health_check_can_be_configured():
     text = lines(render(health_check="GET /healthz"))
     assert {"    option httpchk GET /healthz", "    timeout check 2s"} <= set(text)
     assert "    timeout check 1s" in lines(render(health_check="GET /healthz", timeout_check="1s"))
 
 
-def test_clients_can_be_kept_at_their_server():
+def test_sticky_cookie_can_be_configured():
     text = render(sticky_cookie="SRV").content.decode()
     assert "    cookie SRV insert indirect nocache httponly\n" in text
     found = re.findall(r"server (\S+) .* check cookie (\S+)\n", text)
@@ -130,13 +130,13 @@ def test_clients_can_be_kept_at_their_server():
     assert all(name == cookie for name, cookie in found)
 
 
-def test_a_public_status_page_has_a_password_that_stays_text():
+def test_stats_password_is_written_literally():
     text = lines(render(stats_bind="*:8404", stats_auth='ops:a b"$HOME#:'))
     assert "    user ops insecure-password 'a b\"$HOME#:'" in text
     assert "    http-request auth realm stats unless { http_auth(stats) }" in text
 
 
-def test_a_listener_can_have_haproxys_own_options():
+def test_bind_line_accepts_haproxy_options():
     bind = ":443 ssl crt /etc/ssl/site.pem alpn h2,http/1.1"
     assert f"    bind {bind}" in lines(render(frontends=(Frontend(binds=(bind,)),)))
 
@@ -152,8 +152,8 @@ def test_a_listener_can_have_haproxys_own_options():
         ({"admin_socket": "/" + "x" * 91}, "use an absolute path of at most 91 letters"),
         ({"state_file": "/a b"}, "state_file '/a b': use an absolute path"),
         ({"state_file": "/" + "x" * 1000}, "use an absolute path of at most 1000 letters"),
-        ({"user": "a b"}, "user 'a b': not a name"),
-        ({"group": "$HOME"}, "group '$HOME': not a name"),
+        ({"user": "a b"}, "user 'a b': use 1-63 letters"),
+        ({"group": "$HOME"}, "group '$HOME': use 1-63 letters"),
         ({"balance": "source"}, "balance 'source': use one of roundrobin, leastconn, first, random"),
         ({"timeout_connect": "5"}, "timeout_connect '5': write it like 500ms, 30s or 5m"),
         ({"hard_stop_after": "0s"}, "hard_stop_after '0s': write it like 500ms, 30s or 5m"),
@@ -171,10 +171,10 @@ def test_a_listener_can_have_haproxys_own_options():
         ({"stats_auth": "ops:it's"}, "stats_auth: write it like USER:PASSWORD, without ' in the password"),
         ({"health_check": "/healthz"}, "health_check '/healthz': write it like 'GET /healthz'"),
         ({"health_check": "GET / #"}, "health_check 'GET / #': write it like"),
-        ({"sticky_cookie": "a b"}, "sticky_cookie 'a b': not a name"),
+        ({"sticky_cookie": "a b"}, "sticky_cookie 'a b': use 1-63 letters"),
     ],
 )
-def test_a_wrong_setting_is_one_clear_line(settings, message):
+def test_invalid_setting_gives_a_one_line_error(settings, message):
     with pytest.raises(ConfigError) as caught:
         RenderConfig(**settings)
     assert message in str(caught.value)
@@ -185,7 +185,7 @@ def test_the_longest_paths_are_accepted():
     RenderConfig(admin_socket="/" + "x" * 90, state_file="/" + "x" * 999, stats_bind="[::1]:8404")
 
 
-def test_a_frontend_without_a_backend_is_named():
+def test_frontend_with_an_unknown_backend_is_reported():
     with pytest.raises(ConfigError, match="frontend http wants backend 'db': configured are api, web"):
         render(frontends=(Frontend(backend="db"),))
 
@@ -210,7 +210,7 @@ def test_a_frontend_without_a_backend_is_named():
         (HEAD + HEAD, "it needs exactly one line 'setenv LB_DIGEST {{ digest }}'"),
     ],
 )
-def test_a_template_that_asks_for_too_much_is_refused_with_its_line(template, message):
+def test_invalid_template_expression_is_rejected_with_its_line_number(template, message):
     with pytest.raises(ConfigError) as caught:
         render(template)
     assert message in str(caught.value)
@@ -218,12 +218,12 @@ def test_a_template_that_asks_for_too_much_is_refused_with_its_line(template, me
 
 
 @pytest.mark.parametrize("bad", [*"\"'\\#$ {};%&|<>()`!?^\n\r\t\0", "é", "\udcff", "²", "\u2028"])
-def test_no_expression_can_print_a_character_that_haproxy_gives_a_meaning(bad):
+def test_no_expression_can_print_a_haproxy_metacharacter(bad):
     with pytest.raises(ConfigError, match="may not be printed"):
         render(HEAD + "{{ " + ascii("a" + bad) + " }}\n")
 
 
-def test_the_author_of_a_template_can_vouch_for_text():
+def test_safe_filter_lets_a_template_print_arbitrary_text():
     assert b"\nlog stdout format raw\n" in render(HEAD + "{{ 'log stdout format raw'|safe }}\n").content
 
 
@@ -250,13 +250,13 @@ def test_haproxy_accepts_the_file(tmp_path, plan, settings):
     assert "WARNING" not in done.stderr
 
 
-def test_log_goes_to_standard_output_unless_it_is_told_otherwise():
+def test_log_goes_to_standard_output_by_default():
     assert "    log stdout format raw local0 notice" in lines(render())
     assert "    log /dev/log local0" in lines(render(log="/dev/log local0"))
     assert [line for line in lines(render(log="")) if "log" in line] == []
 
 
-def test_lines_of_a_person_stand_in_the_first_two_sections():
+def test_extra_lines_are_added_to_global_and_defaults():
     text = lines(render(global_lines=("maxconn 9",), defaults_lines=("errorfile 503 /e/503.http",)))
     assert text.index("global") < text.index("    maxconn 9") < text.index("defaults")
     assert text.index("defaults") < text.index("    errorfile 503 /e/503.http") < text.index("frontend http")
@@ -276,13 +276,13 @@ def test_lines_of_a_person_stand_in_the_first_two_sections():
         "setenv LB_DIGEST 1",
     ],
 )
-def test_line_that_would_change_more_than_itself_is_refused(field, line):
+def test_extra_line_that_would_affect_other_lines_is_rejected(field, line):
     with pytest.raises(ConfigError, match=field):
         RenderConfig(**{field: (line,)})
 
 
 @pytest.mark.parametrize("excess", [0, 1])
-def test_lines_of_a_person_are_bounded(excess):
+def test_number_of_extra_lines_is_limited(excess):
     lines = ("maxconn " + "9" * (MAX_LINE - 8),) * (MAX_CARRIED_LINES + excess)
     if excess:
         with pytest.raises(ConfigError, match="exceed the limit of 500"):
@@ -292,7 +292,7 @@ def test_lines_of_a_person_are_bounded(excess):
 
 
 @pytest.mark.parametrize("log", ["a  b", "stdout;", "$X", " x"])
-def test_log_that_is_not_plain_words_is_refused(log):
+def test_unsafe_log_setting_is_rejected(log):
     with pytest.raises(ConfigError, match="write it like"):
         RenderConfig(log=log)
 
@@ -308,6 +308,6 @@ def test_no_frontend_shares_its_name_with_a_backend():
 
 
 @pytest.mark.parametrize(("value", "is_printed"), [("30s", False), ("60s", True)])
-def test_idle_connections_are_closed_at_random_only_if_somebody_wants_it(value, is_printed):
+def test_close_spread_time_is_written_only_if_configured(value, is_printed):
     content = Renderer(RenderConfig(close_spread_time=value)).render(PLAN).content
     assert (b"close-spread-time" in content) == is_printed

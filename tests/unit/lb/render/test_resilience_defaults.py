@@ -1,4 +1,4 @@
-"""Protective options are added where the owner has said nothing."""
+"""Retry and health check options are added only where the operator has not set them."""
 
 import pytest
 
@@ -24,14 +24,14 @@ def protection(*lines: str, defaults: str = "mode http") -> Protection:
         ("no option srvtcpka", "option srvtcpka"),
     ],
 )
-def test_the_owners_word_counts_in_the_section_and_in_its_defaults(own: str, ours: str) -> None:
+def test_user_options_in_the_section_or_its_defaults_win(own: str, ours: str) -> None:
     assert any(line.startswith(ours) for line in protection().lines)
     for found in (protection(own), protection(defaults=f"mode http\n    {own}")):
         assert not any(line.startswith(ours) for line in found.lines)
         assert found.kept[0].startswith(f"{own} (line ")
 
 
-def test_defaults_of_servers_are_merged_by_keyword() -> None:
+def test_default_server_options_are_merged_by_keyword() -> None:
     found = protection("default-server inter 3s check", "default-server fall 9")
     assert (
         "default-server fastinter 100ms rise 2 observe layer4 error-limit 3 on-error mark-down" in found.lines
@@ -40,30 +40,30 @@ def test_defaults_of_servers_are_merged_by_keyword() -> None:
     assert not any("default-server" in line for line in protection(f"default-server {everything}").lines)
 
 
-def test_servers_that_nobody_checks_are_never_marked_down() -> None:
+def test_unchecked_servers_are_never_marked_down() -> None:
     found = protection("default-server no-check")
     assert not any("default-server" in line for line in found.lines)
     assert not found.is_checked
 
 
 @pytest.mark.parametrize("line", ["option httpchk GET /", "http-check send uri /", "option redis-check"])
-def test_an_application_has_more_time_to_answer_a_check_than_a_port(line: str) -> None:
+def test_application_check_gets_a_longer_timeout_than_a_tcp_check(line: str) -> None:
     assert "timeout check 2s" in protection(line).lines
 
 
-def test_check_may_take_as_long_as_the_interval_that_its_owner_chose() -> None:
+def test_no_check_timeout_is_added_if_the_user_set_the_interval() -> None:
     found = protection("option httpchk GET /", "default-server inter 10s")
     assert not any("timeout check" in line for line in found.lines)
 
 
-def test_tcp_has_no_rules_of_http_and_says_what_is_lost() -> None:
+def test_tcp_backend_gets_no_http_rules_and_reports_the_limitation() -> None:
     for found in (protection("mode tcp"), protection(defaults="maxconn 5")):
         assert found.rules == ()
         assert not any(line.startswith("retry-on") for line in found.lines)
-        assert "not sent again" in found.lacks[0]
+        assert "not retried" in found.lacks[0]
 
 
-def test_the_nearest_defaults_count_unless_others_are_named() -> None:
+def test_nearest_defaults_apply_unless_the_backend_names_others() -> None:
     text = (
         "defaults base\n    mode http\ndefaults one from base\n    retries 1\ndefaults\n    mode tcp\n"
         "backend a\nbackend b from one\nbackend c from missing\n"
@@ -74,12 +74,12 @@ def test_the_nearest_defaults_count_unless_others_are_named() -> None:
     assert file.proxy("a").find("retries") is None
 
 
-def test_a_file_without_warnings_loads_no_states_because_haproxy_warns_about_servers_that_are_down() -> None:
+def test_zero_warning_file_does_not_load_server_states() -> None:
     assert "load-server-state-from-file" in rendered(ORDINARY)
     assert "load-server-state-from-file" not in rendered(ORDINARY.replace("maxconn 2000", "zero-warning"))
 
 
-def test_posts_are_sent_again_only_on_request() -> None:
+def test_posts_are_retried_only_if_enabled() -> None:
     proxy = UserConfig(ORDINARY.encode()).proxy("nodes")
     assert protect(proxy).rules
     assert not protect(proxy, retry_non_idempotent=True).rules
@@ -89,12 +89,12 @@ def test_posts_are_sent_again_only_on_request() -> None:
     ("own", "is_needed"),
     [("503", True), ("conn-failure 503", True), ("conn-failure", False), ("none", False)],
 )
-def test_posts_are_not_sent_again_either_if_the_owner_chose_when_to_retry(own: str, is_needed: bool) -> None:
+def test_posts_are_not_retried_with_a_user_defined_retry_on(own: str, is_needed: bool) -> None:
     for found in (protection(f"retry-on {own}"), protection(defaults=f"mode http\n    retry-on {own}")):
         assert bool(found.rules) is is_needed
 
 
-def test_the_rule_against_repeated_posts_comes_before_the_owners() -> None:
+def test_rule_against_retrying_posts_precedes_user_rules() -> None:
     lines = rendered(
         ORDINARY.replace("http-request", ".if defined(X)\n.endif\n.if defined(Y)\n    http-request")
         + ".endif\n"

@@ -121,7 +121,7 @@ PLACE = st.from_regex(
 @given(
     table=st.dictionaries(st.one_of(PLACE, TEXT), st.sampled_from(["web", "api"]), min_size=1, max_size=30)
 )
-def test_haproxy_accepts_whatever_is_not_refused(tmp_path_factory, table):
+def test_haproxy_accepts_every_route_that_passes_validation(tmp_path_factory, table):
     accepted = {}
     for place, backend in table.items():
         try:
@@ -196,7 +196,7 @@ def test_the_number_of_routes_is_limited():
         parse({**table, "more.example": "web"})
 
 
-def test_a_template_without_routes_refuses_them():
+def test_template_that_ignores_routes_is_rejected():
     config = with_routes(RenderConfig(), parse(SITE))
     Renderer(config, default_template())
     with pytest.raises(ConfigError, match="routes have no effect on the template"):
@@ -204,7 +204,7 @@ def test_a_template_without_routes_refuses_them():
 
 
 async def answer(site: Site, host: str, path: str = "/") -> str:
-    """Return status and name of the server that answered."""
+    """Return the status code and the name of the server that responded."""
     stream = await trio.open_tcp_stream(HOST, site.port)
     async with stream:
         await stream.send_all(f"GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())

@@ -1,4 +1,4 @@
-"""A template is tried with servers before it replaces one that works."""
+"""A template is test-rendered with sample servers before it replaces a working template."""
 
 import pytest
 
@@ -32,11 +32,11 @@ def test_each_backend_gets_servers() -> None:
             "# stats socket",
             "add 'stats socket /run/haproxy/admin.sock",
         ),
-        ("level admin", "level operator", "no socket for commands"),
-        ("{{ config.admin_socket }}", "/run/other.sock", "no socket for commands"),
+        ("level admin", "level operator", "no admin socket"),
+        ("{{ config.admin_socket }}", "/run/other.sock", "no admin socket"),
     ],
 )
-def test_a_template_that_will_not_work_is_refused(old: str, new: str, words: str) -> None:
+def test_broken_template_is_rejected(old: str, new: str, words: str) -> None:
     assert old in default_template()
     with pytest.raises(ConfigError, match=words):
         tried(default_template().replace(old, new))
@@ -46,7 +46,7 @@ def test_a_template_that_will_not_work_is_refused(old: str, new: str, words: str
     "words",
     ["cookie {{ server.name }}", "port 81", "track web/x", "backup # the owner's comment"],
 )
-def test_what_each_server_has_of_its_own_may_stand_in_its_line(words: str) -> None:
+def test_server_line_may_contain_per_server_values(words: str) -> None:
     template = default_template().replace(" check{%", f" check {words}{{%")
     assert words.partition(" ")[0].encode() in tried(template)
 

@@ -1,4 +1,4 @@
-"""What a person's file says, for those who ask before they replace it."""
+"""Reading the parts of a hand-written haproxy.cfg that a take-over needs."""
 
 import pytest
 
@@ -13,11 +13,11 @@ from lb.haproxy.config.user_config import UserConfig, has_conditions
         ("global\n", None),
     ],
 )
-def test_the_defaults_for_http_are_the_first_unnamed_ones_that_say_so_or_the_first_at_all(text, line):
+def test_http_defaults_are_the_first_unnamed_section_in_http_mode_or_else_the_first(text, line):
     found = UserConfig(text.encode()).http_defaults()
     assert (found and found.header.number) == line
 
 
-def test_a_block_that_spans_two_sections_is_a_condition_of_both():
+def test_conditional_block_that_spans_two_sections_affects_both():
     file = UserConfig(b"global\n .if 1\ndefaults\n .endif\nbackend b\n .notice x\n")
     assert [has_conditions(section) for section in file.sections] == [True, True, False]

@@ -25,12 +25,12 @@ def edited(old, new):
     return findings(CONTENT.replace(old, new))
 
 
-def test_a_file_as_rendered_may_be_used():
+def test_rendered_file_passes():
     assert findings(CONTENT) == ()
     assert findings(REFERENCE, PLAN.emptied()) == ()
 
 
-def test_a_user_template_may_be_used_too():
+def test_file_from_a_custom_template_passes():
     template = (
         "global\n\tsetenv LB_DIGEST {{ digest }}\n# grüße\nlisten x\n server web-1 10.9.9.9:1\n"
         "{% for b in backends %}backend {{ b.name }} from y\n server static 10.0.0.9:80 backup\n"
@@ -43,11 +43,11 @@ def test_a_user_template_may_be_used_too():
 
 
 def test_a_missing_final_newline_is_found():
-    assert findings(CONTENT[:-1]) == ("last line has no newline: the file is cut or its template is",)
-    assert findings(b"") == ("last line has no newline: the file is cut or its template is",)
+    assert findings(CONTENT[:-1]) == ("last line has no newline: the file or its template is truncated",)
+    assert findings(b"") == ("last line has no newline: the file or its template is truncated",)
 
 
-def test_a_file_cut_at_any_line_is_found():
+def test_file_truncated_at_any_line_is_found():
     ends = [i + 1 for i, byte in enumerate(CONTENT) if byte == 10]
     assert all(findings(CONTENT[:end]) for end in ends[:-1])
 
@@ -60,7 +60,7 @@ def test_a_file_at_the_size_limit_is_read_and_one_byte_more_is_not():
     )
 
 
-def test_bytes_that_are_no_text_are_found():
+def test_invalid_utf8_is_found():
     assert findings(b"a\xff\n") == ("byte 1 is not UTF-8",)
 
 
@@ -85,7 +85,7 @@ def test_a_control_character_is_found(control):
         LINE,
     ],
 )
-def test_a_foreign_line_is_found_wherever_it_stands(foreign):
+def test_injected_line_is_found_at_any_position(foreign):
     starts = [0, *(i + 1 for i, byte in enumerate(CONTENT) if byte == 10)]
     assert all(findings(CONTENT[:start] + foreign + CONTENT[start:]) for start in starts)
 
@@ -93,7 +93,7 @@ def test_a_foreign_line_is_found_wherever_it_stands(foreign):
 @pytest.mark.parametrize(
     ("line", "finding"),
     [
-        (b" server web-1 10.0.0.2:80 check\n", "server web-1 has another address than its member"),
+        (b" server web-1 10.0.0.2:80 check\n", "server web-1 has a different address from its member"),
         (b" server web-1 10.0.0.1:80 id 1\n", "server web-1 has id 1 instead of the plan's"),
         (b" server web-1 10.0.0.1:80 weight 101\n", "server web-1 has weight 101 instead of the plan's"),
         (b" server web-1 10.0.0.1:80 ssl\n", "server web-1 has keyword 'ssl' (put it into default-server)"),
@@ -103,7 +103,7 @@ def test_a_foreign_line_is_found_wherever_it_stands(foreign):
         (b" server web-1 10.0.0.1:80 check \\\n", r"server web-1 has keyword '\\' (put it into"),
     ],
 )
-def test_a_server_line_that_says_more_or_else_is_found(line, finding):
+def test_altered_server_line_is_found(line, finding):
     found = edited(LINE, line)
     assert finding in found[0]
     assert found[-1] == "no server line for web-1 in backend web"
@@ -133,9 +133,9 @@ def test_a_server_outside_a_backend_is_found():
         (b"# Written", b"# written"),
     ],
 )
-def test_a_changed_line_is_found_with_both_forms(old, new):
+def test_changed_line_is_reported_with_both_versions(old, new):
     found = edited(old, new) if CONTENT.count(old) == 1 else findings(CONTENT.replace(old, new, 1))
-    assert "depends on members: without any it is" in found[0]
+    assert "depends on members: without members it is" in found[0]
 
 
 def test_only_the_first_findings_are_returned():
@@ -147,7 +147,7 @@ def test_a_member_may_not_share_a_name_with_a_server_of_the_template():
     static = CONTENT.replace(b"backend web\n", b"backend web\n    server web-1 10.0.0.9:80\n")
     reference = REFERENCE.replace(b"backend web\n", b"backend web\n    server web-1 10.0.0.9:80\n")
     found = findings(static, reference=reference)
-    assert found[0] == "server web-1 of backend web is the template's own: reserve its name"
+    assert found[0] == "server web-1 of backend web is already defined by the template: reserve its name"
 
 
 def test_a_template_may_have_lines_that_only_look_like_a_server():
