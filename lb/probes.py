@@ -11,18 +11,18 @@ ANSWER_TIME = 0.5
 REFUSAL_TIME = 0.2
 """Seconds. A refusal takes only one round trip, and an unresponsive server is probed repeatedly."""
 
-Place = tuple[str, int]
+SocketAddress = tuple[str, int]
 """IP address and port."""
 
 
-async def find_answering(addresses: Iterable[Place]) -> frozenset[Place]:
+async def find_answering(addresses: Iterable[SocketAddress]) -> frozenset[SocketAddress]:
     """Return the addresses that accept a connection in time. At most `MAX_CONNECTS` are probed."""
     return frozenset(
         address for address, error in (await _connect_all(addresses, ANSWER_TIME)).items() if error is None
     )
 
 
-async def find_refusing(addresses: Iterable[Place]) -> frozenset[Place]:
+async def find_refusing(addresses: Iterable[SocketAddress]) -> frozenset[SocketAddress]:
     """Return the addresses that refuse a connection in time: the host is up, but nothing is listening.
 
     At most `MAX_CONNECTS` addresses are probed.
@@ -31,11 +31,13 @@ async def find_refusing(addresses: Iterable[Place]) -> frozenset[Place]:
     return frozenset(address for address, error in found.items() if isinstance(error, ConnectionRefusedError))
 
 
-async def _connect_all(addresses: Iterable[Place], seconds: float) -> dict[Place, OSError | None]:
+async def _connect_all(
+    addresses: Iterable[SocketAddress], seconds: float
+) -> dict[SocketAddress, OSError | None]:
     """Return the error, or None, of each connection attempt that finishes within `seconds`."""
-    results: dict[Place, OSError | None] = {}
+    results: dict[SocketAddress, OSError | None] = {}
 
-    async def connect(address: Place) -> None:
+    async def connect(address: SocketAddress) -> None:
         try:
             # Creating the socket can fail too: without IPv6, or at the limit of open files.
             with trio.socket.socket(AF_INET6 if ":" in address[0] else AF_INET) as socket:

@@ -99,7 +99,7 @@ class DrainReplication:
             LocalProtocolError: the query cannot be sent now. The record applies to this balancer.
         """
         self._merge((record,), self._agent.name)
-        await trio.to_thread.run_sync(self._drains.save, self._drains.words)
+        await trio.to_thread.run_sync(self._drains.save, self._drains.records)
         peers, me = self.peers(), self._agent.name
         responses = await self._query_peers(peers, QUERY, msgspec.msgpack.encode((record,)), PATIENCE)
         unresponsive = [peer for peer in peers if peer not in responses]
@@ -228,11 +228,11 @@ class DrainReplication:
                 self._agent.queries.respond(query, outcome.encode())
 
     def _merge(self, records: Sequence[DrainRecord], origin: str) -> None:
-        before = self._drains.words
+        before = self._drains.records
         try:
             self._drains.merge(records)
         finally:  # the records that fit take effect even if others did not fit
-            if self._drains.words != before:
+            if self._drains.records != before:
                 drained = ",".join(self._drains.members)
                 log.warning(
                     "servers drained by a person",
@@ -247,12 +247,12 @@ class DrainReplication:
             await self._save.wait()
             self._save = trio.Event()
             try:
-                await trio.to_thread.run_sync(self._drains.save, self._drains.words)
+                await trio.to_thread.run_sync(self._drains.save, self._drains.records)
             except SwapError as error:
                 log.warning("cannot keep the drained servers", extra={"reason": str(error)})
 
     async def _send_all_records(self, peer: str) -> None:
-        records = self._drains.words
+        records = self._drains.records
         messages = [
             records[first : first + RECORDS_PER_QUERY] for first in range(0, len(records), RECORDS_PER_QUERY)
         ]

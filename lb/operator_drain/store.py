@@ -55,7 +55,7 @@ class DrainStore:
         self._records: dict[bytes, DrainRecord] = {}
 
     @property
-    def words(self) -> tuple[DrainRecord, ...]:
+    def records(self) -> tuple[DrainRecord, ...]:
         """All records, oldest first."""
         return tuple(sorted(self._records.values(), key=lambda drain: drain.at))
 
@@ -123,7 +123,7 @@ class DrainStore:
         """Return whether there is room for another record, if need be after dropping the oldest undrain."""
         if len(self._records) < MAX_DRAINS:
             return True
-        oldest = next((drain for drain in self.words if not drain.is_on), None)
+        oldest = next((drain for drain in self.records if not drain.is_on), None)
         if oldest is None:
             return False
         del self._records[oldest.name]

@@ -64,7 +64,7 @@ class History:
         self._length = 0
         self._has_warned = False
 
-    def note(self, content: bytes, reason: str, *, again: bool) -> None:
+    def record(self, content: bytes, reason: str, *, again: bool) -> None:
         """Record that HAProxy runs `content`. A repeat of the last entry is recorded only with `again`.
 
         Raises:
@@ -89,7 +89,7 @@ class History:
     async def witness(self, content: bytes, reason: str, is_new: bool) -> int:
         """Record a change in a thread. Return its ID, or 0 if the history cannot be written."""
         try:
-            await trio.to_thread.run_sync(lambda: self.note(content, reason, again=is_new))
+            await trio.to_thread.run_sync(lambda: self.record(content, reason, again=is_new))
         except OSError as error:
             if not self._has_warned:
                 extra = {"folder": self._folder, "reason": os_reason(error)}

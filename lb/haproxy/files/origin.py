@@ -64,7 +64,7 @@ class FileOnDisk(Struct, frozen=True):
                 return self.content
 
     @property
-    def with_servers(self) -> bytes | None:
+    def server_source(self) -> bytes | None:
         """The content from which to restore the managed servers, or None if there is no such content.
 
         The last known good file is preferred. HAProxy is known to have its servers, whereas haproxy.cfg may

@@ -8,7 +8,7 @@ from lb.haproxy.config.parser import sections, unquoted
 from lb.haproxy.config.user_config import Proxy, UserConfig
 from lb.haproxy.render.managed_block_renderer import MarkedRenderer
 from lb.haproxy.render.renderer import ConfigRenderer
-from lb.haproxy.render.resilience_defaults import asks_application
+from lb.haproxy.render.resilience_defaults import has_application_check
 from lb.policy.plan import Plan
 
 _OTHER_CHECKS = frozenset(("agent-check", "layer7", "no-check"))
@@ -54,7 +54,7 @@ def about_rings(contents: Iterable[bytes]) -> tuple[str, ...]:
 def _has_only_tcp_check(proxy: Proxy) -> bool:
     tokens = {word for line in proxy.said if line.words[0] == "default-server" for word in line.words}
     has_other_check = not _OTHER_CHECKS.isdisjoint(tokens)
-    return proxy.is_http and not asks_application(proxy) and not has_other_check
+    return proxy.is_http and not has_application_check(proxy) and not has_other_check
 
 
 def _backend_notes(renderer: MarkedRenderer, name: str) -> Iterator[str]:

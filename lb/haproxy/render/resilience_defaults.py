@@ -102,7 +102,7 @@ def missing_global_lines(file: UserConfig) -> tuple[str, ...]:
     return () if is_set else (" ".join(FIRST_CHECK),)
 
 
-def asks_application(proxy: Proxy) -> bool:
+def has_application_check(proxy: Proxy) -> bool:
     """Return whether the backend has an application-level health check rather than only a TCP check."""
     return any(_APPLICATION_CHECK.fullmatch(" ".join(line.words[:2])) for line in proxy.said)
 
@@ -114,9 +114,9 @@ def _repeats_requests(proxy: Proxy) -> bool:
 
 
 def _check_timeout(proxy: Proxy, keywords: Container[str]) -> Iterator[Option]:
-    has_application_check = asks_application(proxy)
-    line = SLOW_CHECK_TIMEOUT if has_application_check else CHECK_TIMEOUT
+    checks_application = has_application_check(proxy)
+    line = SLOW_CHECK_TIMEOUT if checks_application else CHECK_TIMEOUT
     # Without `timeout check`, a check may take as long as `inter`. The operator may have chosen `inter` with
     # that in mind, so no timeout is added in that case.
-    has_own_interval = has_application_check and "inter" in keywords
+    has_own_interval = checks_application and "inter" in keywords
     yield Option(("timeout", "check"), () if has_own_interval else (line,))

@@ -32,7 +32,7 @@ def restore_servers(file: ConfigFile, config: PlanConfig) -> RestoredServers:
         SwapError: a file cannot be read.
     """
     found = read_from_disk(file)
-    source = found.with_servers
+    source = found.server_source
     return RestoredServers(found.origin, () if source is None else listed_registrations(source, config))
 
 

@@ -79,12 +79,12 @@ ROUTES = {"shop.example.com": "shop", "shop.example.com/api": "api", "*": "web"}
 
 
 def test_routes_have_the_same_form_as_other_tables_in_every_source(tmp_path: Path) -> None:
-    words = [f"{place}={backend}" for place, backend in ROUTES.items()]
-    lines = "".join(f'"{place}" = "{backend}"\n' for place, backend in ROUTES.items())
+    pairs = [f"{route}={backend}" for route, backend in ROUTES.items()]
+    lines = "".join(f'"{route}" = "{backend}"\n' for route, backend in ROUTES.items())
     for config in (
         load(f"[lb.routes]\n{lines}", tmp_path),
-        load(environ={"GOSSIP_LB_ROUTES": ",".join(words)}),
-        load(routes=words),
+        load(environ={"GOSSIP_LB_ROUTES": ",".join(pairs)}),
+        load(routes=pairs),
     ):
         assert config.routes == ROUTES
 
@@ -170,7 +170,7 @@ def test_template_is_read(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "message"),
     [
         ("[lb]\nconfig_pat = 1", "unknown key 'config_pat' in [lb] (did you mean config_path?)"),
         ("[lb]\nconfig_path = 1", "lb.config_path: expected a string, got 1"),
@@ -185,10 +185,10 @@ def test_template_is_read(tmp_path: Path) -> None:
         ("[lb", "is not valid TOML"),
     ],
 )
-def test_error_in_a_file_is_one_line_that_names_file_and_key(tmp_path: Path, text: str, words: str) -> None:
+def test_error_in_a_file_is_one_line_that_names_file_and_key(tmp_path: Path, text: str, message: str) -> None:
     with pytest.raises(ConfigError) as caught:
         load(text, tmp_path)
-    assert words in str(caught.value)
+    assert message in str(caught.value)
     assert "\n" not in str(caught.value)
 
 
@@ -198,7 +198,7 @@ def test_missing_file_is_named(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("flags", "words"),
+    ("flags", "message"),
     [
         ({"master_socket": "m.sock"}, "master_socket 'm.sock': use an absolute path"),
         ({"master_socket": "/" + "m" * MAX_SOCKET_PATH}, "of at most 91 bytes"),
@@ -216,10 +216,10 @@ def test_missing_file_is_named(tmp_path: Path) -> None:
         ({"allowed_networks": ("10.0.0.1/8",)}, "allowed network '10.0.0.1/8'"),
     ],
 )
-def test_invalid_value_is_rejected(flags: dict[str, object], words: str) -> None:
+def test_invalid_value_is_rejected(flags: dict[str, object], message: str) -> None:
     with pytest.raises(ConfigError) as caught:
         load(**flags)
-    assert words in str(caught.value)
+    assert message in str(caught.value)
 
 
 def test_longest_socket_path_is_accepted() -> None:

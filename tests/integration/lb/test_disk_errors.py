@@ -70,8 +70,8 @@ async def test_haproxy_starts_on_a_full_disk_and_gets_servers_once_there_is_room
     full = fill(small.directory)
     prepare(lb_config(small, **FLAGS))
     assert "it cannot be replaced now" in caplog.text
-    patience = 3  # waits for the admin socket, which the unchanged file does not define
-    async with web_servers("a") as ports, balancing(small, **FLAGS, reload_timeout=patience) as scene:
+    reload_timeout = 3  # waits for the admin socket, which the unchanged file does not define
+    async with web_servers("a") as ports, balancing(small, **FLAGS, reload_timeout=reload_timeout) as scene:
         await eventually(partial(is_answered, small))
         full.unlink()
         await scene.join_server("a", ports["a"])

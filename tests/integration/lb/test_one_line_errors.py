@@ -68,8 +68,8 @@ def test_damaged_file_gives_a_one_line_error(
     target.write_bytes(MARKED)
     spoil(target)
     assert run([command, "--config-path", str(target)]) in (1, 2)
-    said, complaint = capfd.readouterr()
-    assert len(complaint.splitlines() or said.splitlines()) == 1 or command == "check"
+    stdout, stderr = capfd.readouterr()
+    assert len(stderr.splitlines() or stdout.splitlines()) == 1 or command == "check"
 
 
 @pytest.mark.parametrize("number", [errno.ENOSPC, errno.EACCES])

@@ -13,8 +13,8 @@ pytestmark = pytest.mark.trio
 
 async def test_listeners_are_found_and_closed_ports_are_not() -> None:
     async with web_servers("a") as ports:
-        places = [(HOST, ports["a"]), (HOST, free_port())]
-        assert await find_answering(places) == {places[0]}
+        addresses = [(HOST, ports["a"]), (HOST, free_port())]
+        assert await find_answering(addresses) == {addresses[0]}
 
 
 async def test_number_of_probes_for_listeners_is_limited() -> None:
@@ -43,9 +43,9 @@ async def test_closed_ports_refuse_and_listeners_do_not() -> None:
 
 async def test_unresponsive_address_does_not_count_as_refusing() -> None:
     with socket.create_server((HOST, 0), backlog=0) as full:
-        place = full.getsockname()
-        with socket.create_connection(place):  # the queue is full: the kernel drops further attempts
-            assert await find_refusing([place]) == frozenset()
+        address = full.getsockname()
+        with socket.create_connection(address):  # the queue is full: the kernel drops further attempts
+            assert await find_refusing([address]) == frozenset()
 
 
 async def test_number_of_probes_for_refusals_is_limited() -> None:

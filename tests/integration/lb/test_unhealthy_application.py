@@ -44,7 +44,7 @@ async def applications(answers: Mapping[str, str]) -> AsyncIterator[tuple[dict[s
         nursery.cancel_scope.cancel()
 
 
-def owners(site: Site, defaults: str = "", backend: str = "") -> ConfigRenderer:
+def user_managed(site: Site, defaults: str = "", backend: str = "") -> ConfigRenderer:
     """Return the renderer for a user-managed file that contains these lines."""
     text = (
         f"{DEFAULTS}{defaults}frontend www\n    bind {HOST}:{site.port}\n    default_backend web\n"
@@ -54,7 +54,7 @@ def owners(site: Site, defaults: str = "", backend: str = "") -> ConfigRenderer:
     return MarkedRenderer(text.encode(), ("web",), config)
 
 
-def ours(site: Site) -> ConfigRenderer:
+def built_in(site: Site) -> ConfigRenderer:
     """Return the renderer of the built-in template with the line in `defaults_lines`."""
     return Renderer(
         RenderConfig(
@@ -79,12 +79,12 @@ async def status(site: Site, method: str) -> str:
 @pytest.mark.parametrize(
     "make",
     [
-        partial(owners, defaults=f"    {RETRY}\n"),
-        partial(owners, backend=f"    {RETRY}\n"),
-        partial(owners, backend="    retry-on all-retryable-errors\n"),
-        ours,
+        partial(user_managed, defaults=f"    {RETRY}\n"),
+        partial(user_managed, backend=f"    {RETRY}\n"),
+        partial(user_managed, backend="    retry-on all-retryable-errors\n"),
+        built_in,
     ],
-    ids=["the owner's defaults", "the owner's backend", "all errors", "defaults_lines"],
+    ids=["user-managed defaults", "user-managed backend", "all errors", "defaults_lines"],
 )
 async def test_a_get_is_sent_to_another_server_and_a_post_is_not(site: Site, make) -> None:
     renderer = make(site)

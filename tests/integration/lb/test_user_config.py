@@ -336,7 +336,7 @@ def command(site: Site, *more: str) -> list[str]:
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "flags", "words"),
+    ("old", "new", "flags", "message"),
     [
         ("balance", "balnce", ["--backend", "nodes", "--start-haproxy"], "unknown keyword 'balnce'"),
         ("", "", ["--backend", "nope"], "there is no backend 'nope': the file has nodes"),
@@ -346,11 +346,11 @@ def command(site: Site, *more: str) -> list[str]:
     ],
 )
 def test_unusable_setup_exits_with_code_2_and_changes_nothing(
-    site: Site, capsys: pytest.CaptureFixture[str], old: str, new: str, flags: list[str], words: str
+    site: Site, capsys: pytest.CaptureFixture[str], old: str, new: str, flags: list[str], message: str
 ) -> None:
     text = write(site, lambda text: text.replace(old, new))
     assert gossip_lb(command(site, *(str(site.config) if flag == "FILE" else flag for flag in flags))) == 2
-    assert words in capsys.readouterr().err
+    assert message in capsys.readouterr().err
     assert site.config.read_bytes() == text
 
 
@@ -428,7 +428,7 @@ def test_generated_file_stays_fully_generated(site: Site) -> None:
     write(site)
     assert shares_file(config, read_from_disk(file))
     assert not shares_file(lb_config(site, **FLAGS, take_over=True), read_from_disk(file))
-    assert not shares_file(lb_config(site, listen=()), read_from_disk(file)), "nobody named a backend"
+    assert not shares_file(lb_config(site, listen=()), read_from_disk(file)), "no backend was named"
     assert shares_file(lb_config(site, backends=("web",)), read_from_disk(file)), (
         "the default's name, but given"
     )

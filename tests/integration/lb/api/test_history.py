@@ -14,12 +14,12 @@ def reasons(folder) -> list[str]:
 
 def test_each_change_survives_a_restart_with_its_reason_and_its_file(tmp_path):
     first = History(tmp_path / "h")
-    first.note(b"one", "web-1 arrived", again=True)
-    first.note(b"one", "checked", again=False)
+    first.record(b"one", "web-1 arrived", again=True)
+    first.record(b"one", "checked", again=False)
     later = History(tmp_path / "h")
-    later.note(b"one", "start", again=False)
-    later.note(b"two", "web-\udcff\n failed", again=True)
-    later.note(b"two", "restored: hand edit", again=True)
+    later.record(b"one", "start", again=False)
+    later.record(b"two", "web-\udcff\n failed", again=True)
+    later.record(b"two", "restored: hand edit", again=True)
     entries = History(tmp_path / "h").entries()
     assert [(entry.id, entry.reason) for entry in entries] == [
         (1, "web-1 arrived"),
@@ -32,10 +32,10 @@ def test_each_change_survives_a_restart_with_its_reason_and_its_file(tmp_path):
 
 @pytest.mark.parametrize("damage", [b'{"id": 3, "at', b"\xff\x00", b"[" * 100_000, b'{"id": "x"}', b"\n\n"])
 def test_damaged_line_does_not_affect_other_entries(tmp_path, damage):
-    History(tmp_path).note(b"one", "first", again=True)
+    History(tmp_path).record(b"one", "first", again=True)
     with (tmp_path / history.LOG_NAME).open("ab") as log:
         log.write(damage)
-    History(tmp_path).note(b"two", "second", again=True)
+    History(tmp_path).record(b"two", "second", again=True)
     assert reasons(tmp_path) == ["first", "second"]
 
 
@@ -43,14 +43,14 @@ def test_crash_leftovers_are_deleted_and_unrelated_files_are_kept(tmp_path):
     for name in ("new.x1.tmp", "notes.txt"):
         (tmp_path / name).touch()
     kept = History(tmp_path)
-    kept.note(b"one", "first", again=True)
+    kept.record(b"one", "first", again=True)
     (entry,) = kept.entries()
     assert {path.name for path in tmp_path.iterdir()} == {"notes.txt", history.LOG_NAME, entry.digest}
 
 
 def test_modified_stored_file_is_not_returned(tmp_path):
     kept = History(tmp_path)
-    kept.note(b"one", "first", again=True)
+    kept.record(b"one", "first", again=True)
     (entry,) = kept.entries()
     (tmp_path / entry.digest).write_bytes(b"forged")
     assert kept.content(entry) is None
@@ -61,13 +61,13 @@ def test_oldest_entries_and_files_are_dropped_at_the_limits(tmp_path, monkeypatc
     monkeypatch.setattr(history, "MAX_FILES", 3)
     kept = History(tmp_path)
     for number in range(8):
-        kept.note(b"%d" % number, f"{number}", again=True)
+        kept.record(b"%d" % number, f"{number}", again=True)
     assert reasons(tmp_path) == [str(number) for number in range(8)]
-    kept.note(b"8", "8", again=True)
+    kept.record(b"8", "8", again=True)
     entries = kept.entries()
     assert [entry.reason for entry in entries] == ["5", "6", "7", "8"]
     assert [kept.content(entry) for entry in entries] == [None, b"6", b"7", b"8"]
-    kept.note(b"9", "9", again=True)
+    kept.record(b"9", "9", again=True)
     assert [entry.id for entry in kept.entries()] == [6, 7, 8, 9, 10]
 
 
@@ -75,12 +75,12 @@ def test_size_limit_drops_old_files_but_keeps_the_newest(tmp_path, monkeypatch):
     monkeypatch.setattr(history, "MAX_FILES_BYTES", 10)
     kept = History(tmp_path)
     for content in (b"12345", b"67890", b"12345678901"):
-        kept.note(content, "", again=True)
+        kept.record(content, "", again=True)
         sizes = [len(kept.content(entry) or b"") for entry in kept.entries()]
         assert sizes == {b"12345": [5], b"67890": [5, 5]}.get(content, [0, 0, 11])
 
 
 def test_long_reason_is_truncated(tmp_path):
-    History(tmp_path).note(b"", "x" * (history.MAX_REASON + 1), again=True)
+    History(tmp_path).record(b"", "x" * (history.MAX_REASON + 1), again=True)
     reason = json.loads((tmp_path / history.LOG_NAME).read_bytes())["reason"]
     assert reason == "x" * (history.MAX_REASON - 3) + "..."

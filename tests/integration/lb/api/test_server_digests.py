@@ -15,12 +15,12 @@ def one_that_runs(digest: bytes, now: float = 0.0) -> ServerDigests:
     return digests
 
 
-OURS = b"""
+GENERATED = b"""
 backend web
     server web-1 10.0.0.1:80 id 1 weight 100 check
     server web-2 10.0.0.2:80 id 2 weight 100 check
 """
-PERSONS = b"""
+USER_MANAGED = b"""
 backend nodes
     balance first
     server b 10.0.0.2:80
@@ -31,9 +31,13 @@ backend other
 
 
 def test_digest_ignores_server_names_order_and_options():
-    assert servers_digest(OURS, ["web"]) == servers_digest(PERSONS, ["nodes"])
-    for changed in (OURS.replace(b"0.1:80", b"0.1:81"), OURS.replace(b"100 check", b"50"), b"backend web\n"):
-        assert servers_digest(changed, ["web"]) != servers_digest(OURS, ["web"])
+    assert servers_digest(GENERATED, ["web"]) == servers_digest(USER_MANAGED, ["nodes"])
+    for changed in (
+        GENERATED.replace(b"0.1:80", b"0.1:81"),
+        GENERATED.replace(b"100 check", b"50"),
+        b"backend web\n",
+    ):
+        assert servers_digest(changed, ["web"]) != servers_digest(GENERATED, ["web"])
 
 
 def test_moving_a_server_to_another_backend_changes_the_digest():

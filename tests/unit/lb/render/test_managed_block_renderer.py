@@ -52,14 +52,14 @@ lines_of_people = st.sampled_from(
 def test_user_lines_are_preserved_and_rendering_is_idempotent(
     above: list[str], below: list[str], members: str
 ) -> None:
-    owners = "".join(f"{line}\n" for line in (*above, "backend nodes", *below)).encode("latin-1")
+    user_config = "".join(f"{line}\n" for line in (*above, "backend nodes", *below)).encode("latin-1")
     try:
-        renderer = MarkedRenderer(owners, ("nodes",), RenderConfig())
+        renderer = MarkedRenderer(user_config, ("nodes",), RenderConfig())
     except ConfigError as error:
         assert "begins inside an .if block" in str(error)  # noqa: PT017
         return
     content = renderer.render(plan(*members)).content
-    assert without_marked(content) == owners
+    assert without_marked(content) == user_config
     assert renderer.inspect(content, plan(*members)) == ()
     again = MarkedRenderer(content, ("nodes",), RenderConfig())
     assert again.render(plan(*members)).content == content
@@ -123,17 +123,17 @@ def test_servers_use_the_default_weight_unless_members_have_weights() -> None:
 def test_existing_server_line_is_used_for_a_member_at_its_address() -> None:
     own = ORDINARY.replace("\n# the end", "    server mine 10.0.0.1:3000\n\n# the end")
     assert [line.split()[0] for line in servers(own, "web-1", "web-2")] == ["mine", "web-2"]
-    claim = Registration("nodes", "web-1", "10.0.0.1", 3000, 100)
-    config = PlanConfig(backends=("nodes",), static_servers={claim.place: "mine"})
-    assert [server.name for server in make_plan([claim], config).plan.servers] == ["mine"]
+    registration = Registration("nodes", "web-1", "10.0.0.1", 3000, 100)
+    config = PlanConfig(backends=("nodes",), static_servers={registration.endpoint: "mine"})
+    assert [server.name for server in make_plan([registration], config).plan.servers] == ["mine"]
 
 
 def test_each_backend_has_its_own_managed_block() -> None:
     text = f"{ORDINARY}backend api\n"
     renderer = MarkedRenderer(text.encode(), ("nodes", "api"), RenderConfig())
     config = PlanConfig(backends=("nodes", "api"))
-    claims = [Registration("api", "a", "10.0.0.1", 1, 1), Registration("nodes", "n", "10.0.0.2", 1, 1)]
-    nodes, api = renderer.render(make_plan(claims, config).plan).content.decode().split("backend api")
+    registrations = [Registration("api", "a", "10.0.0.1", 1, 1), Registration("nodes", "n", "10.0.0.2", 1, 1)]
+    nodes, api = renderer.render(make_plan(registrations, config).plan).content.decode().split("backend api")
     assert "server n " in nodes
     assert "server a " in api
 
@@ -156,7 +156,7 @@ def test_only_a_fully_generated_file_is_marked_as_generated() -> None:
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "words"),
+    ("old", "new", "message"),
     [
         ("\nbackend nodes", "\nbackend api", "there is no backend 'nodes': the file has api"),
         ("\nbackend nodes", "\nresolvers dns", "the file has none"),
@@ -173,8 +173,8 @@ def test_only_a_fully_generated_file_is_marked_as_generated() -> None:
         ("maxconn 2000", f"setenv LB_DIGEST {'0' * 64}", "remove it"),
     ],
 )
-def test_file_that_cannot_take_servers_is_rejected_with_advice(old: str, new: str, words: str) -> None:
-    with pytest.raises(ConfigError, match=words):
+def test_file_that_cannot_take_servers_is_rejected_with_advice(old: str, new: str, message: str) -> None:
+    with pytest.raises(ConfigError, match=message):
         rendered(ORDINARY.replace(old, new, 1))
 
 

@@ -9,12 +9,12 @@ from lb.haproxy.render.renderer import MAX_CARRIED_LINES, MAX_LINE, Frontend, Re
 from lb.policy.plan import PlanConfig, Registration, make_plan
 
 CONFIG = PlanConfig(backends=("web", "api"))
-CLAIMS = [
+REGISTRATIONS = [
     Registration("web", "web-1", "10.0.0.1", 80, 100),
     Registration("web", "wéb;2", "fd00::1", 8080, 0),
     Registration("api", "api-1", "10.0.0.1", 81, 256),
 ]
-PLAN = make_plan(CLAIMS, CONFIG).plan
+PLAN = make_plan(REGISTRATIONS, CONFIG).plan
 HEAD = "setenv LB_DIGEST {{ digest }}\n"
 
 
@@ -36,7 +36,7 @@ def test_each_server_is_one_line_with_name_address_id_and_weight():
 
 
 def test_the_same_plan_gives_the_same_bytes():
-    shuffled = make_plan(reversed(CLAIMS), CONFIG).plan
+    shuffled = make_plan(reversed(REGISTRATIONS), CONFIG).plan
     assert render() == render(plan=shuffled)
 
 
@@ -59,10 +59,10 @@ def test_truncated_file_does_not_match_its_digest():
 
 
 def test_the_backends_digest_is_the_plans_and_does_not_depend_on_the_template():
-    ours, theirs = render(), render(HEAD)
-    assert ours.backends_digest == theirs.backends_digest == PLAN.digest
-    assert f"# backends {PLAN.digest}".encode() in ours.content
-    assert ours.digest != theirs.digest
+    built_in, custom = render(), render(HEAD)
+    assert built_in.backends_digest == custom.backends_digest == PLAN.digest
+    assert f"# backends {PLAN.digest}".encode() in built_in.content
+    assert built_in.digest != custom.digest
 
 
 @pytest.mark.parametrize(

@@ -68,7 +68,7 @@ def parse(table):
 
 def file_for(table):
     """Return haproxy.cfg for `table`, with servers in each backend."""
-    config = load_lb_config({"routes": [f"{place}={backend}" for place, backend in table.items()]}, None, {})
+    config = load_lb_config({"routes": [f"{route}={backend}" for route, backend in table.items()]}, None, {})
     return rehearse(Renderer(config.render), config.plan(), str(config.sockets.admin))
 
 
@@ -111,7 +111,7 @@ def test_any_text_is_rejected_with_advice_or_round_trips_and_stays_one_word(valu
     assert "write " in message
 
 
-PLACE = st.from_regex(
+ROUTE_PATTERN = st.from_regex(
     r"[a-z0-9_]([a-z0-9._-]{0,9}[a-z0-9])?(/[A-Za-z0-9_.~:@+%-]{1,5}){0,2}/?", fullmatch=True
 )
 
@@ -119,16 +119,18 @@ PLACE = st.from_regex(
 @pytest.mark.haproxy
 @settings(max_examples=20, deadline=None)
 @given(
-    table=st.dictionaries(st.one_of(PLACE, TEXT), st.sampled_from(["web", "api"]), min_size=1, max_size=30)
+    table=st.dictionaries(
+        st.one_of(ROUTE_PATTERN, TEXT), st.sampled_from(["web", "api"]), min_size=1, max_size=30
+    )
 )
 def test_haproxy_accepts_every_route_that_passes_validation(tmp_path_factory, table):
     accepted = {}
-    for place, backend in table.items():
+    for route, backend in table.items():
         try:
-            parse(accepted | {place: backend})
+            parse(accepted | {route: backend})
         except ConfigError:
             continue
-        accepted[place] = backend
+        accepted[route] = backend
     config = RenderConfig(stats_bind=None, admin_socket="/tmp/a.sock")
     if accepted:
         config = with_routes(config, parse(accepted))
@@ -220,7 +222,7 @@ async def test_each_request_gets_to_the_backend_of_its_host_and_longest_path(
 ) -> None:
     table = {**SITE, "bücher.example": "web", "*/status": "api"} | ({"*": fallback} if fallback else {})
     file = site.directory / "lb.toml"
-    lines = [f'"{place}" = "{backend}"\n' for place, backend in table.items()]
+    lines = [f'"{route}" = "{backend}"\n' for route, backend in table.items()]
     file.write_text(f'[lb]\nbackend_tag = "for"\n[lb.routes]\n{"".join(lines)}')
     flags = {"listen": (f"{HOST}:{site.port}",), "stats_bind": "", "admin_socket": str(site.sockets.admin)}
     config = load_lb_config({**flags, "state_file": str(site.sockets.state_file)}, Path(file), {})
@@ -234,8 +236,8 @@ async def test_each_request_gets_to_the_backend_of_its_host_and_longest_path(
         )
         async with site.running(content):
             found = {
-                place: await answer(site, *place)
-                for place in (
+                route: await answer(site, *route)
+                for route in (
                     *(
                         ("shop.example.com", path)
                         for path in ("/", "/api", "/api/", "/api/v2?x", "/apis", "/API")

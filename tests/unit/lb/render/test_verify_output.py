@@ -4,12 +4,12 @@ from lb.haproxy.render.renderer import RenderConfig, Renderer
 from lb.haproxy.render.verify_output import MAX_FILE_BYTES, MAX_FINDINGS, inspect
 from lb.policy.plan import PlanConfig, Registration, make_plan
 
-CLAIMS = [
+REGISTRATIONS = [
     Registration("web", "web-1", "10.0.0.1", 80, 100),
     Registration("web", "web-2", "fd00::2", 80, 0),
     Registration("api", "api-1", "10.0.0.1", 81, 256),
 ]
-PLAN = make_plan(CLAIMS, PlanConfig(backends=("web", "api"))).plan
+PLAN = make_plan(REGISTRATIONS, PlanConfig(backends=("web", "api"))).plan
 RENDERER = Renderer(RenderConfig())
 CONTENT = RENDERER.render(PLAN).content
 REFERENCE = RENDERER.render(PLAN.emptied()).content
