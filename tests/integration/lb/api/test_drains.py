@@ -31,7 +31,7 @@ def test_drain_with_a_future_timestamp_can_be_undone(kept):
 
 def test_drains_survive_a_restart_with_non_utf8_names(kept, tmp_path):
     kept.merge([kept.say("web-\udcff", is_on=True)])
-    kept.save(kept.words)
+    kept.save(kept.records)
     later = DrainStore(ConfigFile(tmp_path / "haproxy.cfg", Validator()))
     later.load()
     assert later.members == kept.members
