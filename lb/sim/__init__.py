@@ -1,1 +1,6 @@
-"""Load balancers in the simulated cluster, driven by the same policy as the real one."""
+"""Load balancers for the simulated cluster. They run the same policy as the real load balancer.
+
+A *site* is a simulated cluster with load balancers, application servers and clients. `fleet` attaches these
+to a `gossip.sim` cluster, and `generator` creates random scenarios. `availability`, `routing` and
+`change_invariants` check the outcome.
+"""

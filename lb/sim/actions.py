@@ -1,6 +1,7 @@
-"""What people do to a site, as acts of a scenario: orders to its containers, balancers and members.
+"""Runs the operator commands of a scenario, such as restarting a server or reloading HAProxy.
 
-`docs/design/simulator.md` lists them. An order is a script that waits for time, or for an agent to stop.
+`docs/design/simulator.md` lists the commands. Each command is a generator (a `Script`), which yields whenever
+it must wait for some time or for an agent to stop.
 """
 
 from __future__ import annotations
@@ -13,8 +14,8 @@ from gossip.agent.leave_drain import BUDGET, LEAVE_TIME, TRIES
 from gossip.serf.effects import LeaveAnnounced, MemberFailed, MemberLeaving, MemberLeft
 from gossip.serf.members import MemberStatus
 from gossip.sim.cluster import NO_HOST
+from lb.sim.balancer import Leave
 from lb.sim.containers import start_container, stop_container
-from lb.sim.leave import Leave
 from lb.sim.roles import POOL, UNLABELLED, is_balancer
 
 if TYPE_CHECKING:
@@ -27,39 +28,39 @@ if TYPE_CHECKING:
     from lb.sim.servers import Servers
 
 Script = Iterator[float | str]
-"""Its steps wait for some seconds, or until the agent of a host has stopped."""
-PATIENCE = 10.0
-"""Seconds until an agent that does not stop is killed, as Docker does."""
-ASKED_AFTER = 0.15
-"""Seconds until a balancer has a leaver's question: gossip spreads it."""
-OVERLAP = 3.0
+"""A running command. It yields a number of seconds to wait, or the name of a host whose agent must stop."""
+KILL_TIMEOUT = 10.0
+"""Seconds after which an agent that has not stopped is killed, as Docker does."""
+QUERY_DELAY = 0.15
+"""Seconds that gossip takes to deliver a leaving agent's drain query to a load balancer."""
+PORT_OVERLAP = 3.0
 """Seconds for which a server that changes its port listens on both."""
 
 
 class SiteActions:
-    """Carries out the orders."""
+    """Runs operator commands, and simulates the agent's side of a graceful leave."""
 
     def __init__(
         self, cluster: Cluster, servers: Servers, balancers: Mapping[str, SimulatedBalancer]
     ) -> None:
-        self.drained: dict[str, int] = {}  # members that a person has drained, and since when
+        self.drained: dict[str, int] = {}  # member -> when an operator drained it
         self._cluster = cluster
         self._servers = servers
         self._balancers = balancers
         self._leaves: dict[str, Leave] = {}
         self._waiting: dict[str, list[Script]] = {}
-        self._verbs: dict[str, Callable[..., Script]] = {
+        self._commands: dict[str, Callable[..., Script]] = {
             "restart": self._restart,
             "restart-agent": self._restart_agent,
             "kill": self._kill,
             "kill-agent": self._kill_agent,
             "kill-server": self._kill_server,
-            "deploy": partial(self._each, self._restart),
-            "upgrade": partial(self._each, self._restart_agent),
+            "deploy": partial(self._for_each_host, self._restart),
+            "upgrade": partial(self._for_each_host, self._restart_agent),
             "replace": self._replace,
-            "port": self._port,
-            "switch": self._switch,
-            "reuse": self._reuse,
+            "port": self._change_port,
+            "switch": self._switch_application,
+            "reuse": self._reuse_address,
             "start-container": self._start_container,
             "stop-container": self._stop_container,
             "drain": self._drain,
@@ -68,14 +69,14 @@ class SiteActions:
             "restart-haproxy": self._restart_haproxy,
         }
 
-    def obey(self, what: str) -> None:
-        """Carry out an order, if this line that observers are told is one."""
-        who, verb, *words = what.split()
-        if who == NO_HOST and verb in self._verbs:
-            self._go_on(self._verbs[verb](*words))
+    def handle_event(self, what: str) -> None:
+        """Run the scenario event `what` if it is an operator command. Ignore any other event."""
+        actor, verb, *arguments = what.split()
+        if actor == NO_HOST and verb in self._commands:
+            self._resume(self._commands[verb](*arguments))
 
-    def told(self, host: Host, effects: Sequence[Effect]) -> None:
-        """Process what a host that leaves hears."""
+    def observe(self, host: Host, effects: Sequence[Effect]) -> None:
+        """Advance the graceful leave of `host`, if there is one, with the effects of its agent."""
         leave = self._leaves.get(host.name)
         if leave is None or leave.life != host.life:
             return
@@ -84,73 +85,73 @@ class SiteActions:
                 leave.is_announced = True
                 self._finish_if_over(leave)
             elif isinstance(effect, MemberLeaving | MemberLeft | MemberFailed):
-                self._release(leave, effect.member.name)
+                self._stop_waiting_for(leave, effect.member.name)
 
     def stopped(self, host: Host) -> None:
-        """The agent of `host` has stopped: whoever waited for that goes on."""
+        """Resume the scripts that were waiting for the agent of `host` to stop."""
         self._leaves.pop(host.name, None)
         for script in self._waiting.pop(host.name, ()):
-            self._cluster.schedule.at(self._cluster.now, partial(self._go_on, script))
+            self._cluster.schedule.at(self._cluster.now, partial(self._resume, script))
 
     # --- scripts
 
-    def _go_on(self, script: Script) -> None:
+    def _resume(self, script: Script) -> None:
         wait = next(script, None)
         if isinstance(wait, str) and self._host(wait).node is not None:
             self._waiting.setdefault(wait, []).append(script)
         elif wait is not None:
             seconds = wait if isinstance(wait, float) else 0.0
-            self._cluster.schedule.at(self._cluster.now + seconds, partial(self._go_on, script))
+            self._cluster.schedule.at(self._cluster.now + seconds, partial(self._resume, script))
 
     def _host(self, name: str) -> Host:
         return self._cluster.hosts[name]
 
-    def _restart(self, name: str, down: str, warm: str) -> Script:
+    def _restart(self, name: str, downtime: str, startup_time: str) -> Script:
         self._leave(name)
         yield name
-        yield float(down)
-        self._start(name, warm)
+        yield float(downtime)
+        self._start(name, startup_time)
 
-    def _restart_agent(self, name: str, down: str) -> Script:
-        self._servers.alone.add(name)
-        yield from self._restart(name, down, "0")
+    def _restart_agent(self, name: str, downtime: str) -> Script:
+        self._servers.agent_only.add(name)
+        yield from self._restart(name, downtime, "0")
 
-    def _kill(self, name: str, down: str, warm: str) -> Script:
-        self._servers.need(self._host(name))
+    def _kill(self, name: str, downtime: str, startup_time: str) -> Script:
+        self._servers.cancel_release(self._host(name))
         self._cluster.crash(self._host(name))
-        yield float(down)
-        self._start(name, warm)
+        yield float(downtime)
+        self._start(name, startup_time)
 
-    def _kill_agent(self, name: str, down: str) -> Script:
-        self._servers.alone.add(name)
-        yield from self._kill(name, down, "0")
+    def _kill_agent(self, name: str, downtime: str) -> Script:
+        self._servers.agent_only.add(name)
+        yield from self._kill(name, downtime, "0")
 
-    def _kill_server(self, name: str, down: str) -> Script:
+    def _kill_server(self, name: str, downtime: str) -> Script:
         host = self._host(name)
-        self._servers.need(host)
+        self._servers.cancel_release(host)
         self._servers.stop(host)
-        yield float(down)
+        yield float(downtime)
         if host.node is not None:
             self._servers.listen(host)
 
-    def _each(self, what: Callable[..., Script], backend: str, *words: str) -> Script:
+    def _for_each_host(self, what: Callable[..., Script], backend: str, *arguments: str) -> Script:
         names = [name for name, host in self._cluster.hosts.items() if host.tags.get(POOL) == backend]
         for name in names:
-            yield from what(name, *words)
+            yield from what(name, *arguments)
 
-    def _replace(self, name: str, down: str, warm: str, other: str = "") -> Script:
+    def _replace(self, name: str, downtime: str, startup_time: str, other: str = "") -> Script:
         self._leave(name)
         yield name
-        yield float(down)
+        yield float(downtime)
         old = self._host(name)
         before = self._host(other) if other else None
         if before is not None and (before.node is not None or self._servers.runs(before)):
-            before = None  # its address is in use
+            before = None  # the other host's address is still in use
         if old.node is None:
-            self._servers.late[name] = float(warm)
+            self._servers.startup_delays[name] = float(startup_time)
             self._cluster.move(old, address=before.address if before else None)
 
-    def _port(self, name: str, port: str, late: str) -> Script:
+    def _change_port(self, name: str, port: str, late: str) -> Script:
         host = self._host(name)
         old, tags = host.tags["port"], {**host.tags, "port": port}
         if host.node is None or old == port:
@@ -159,31 +160,31 @@ class SiteActions:
         yield float(late)
         life = host.life
         self._servers.listen(host)
-        yield OVERLAP
+        yield PORT_OVERLAP
         if host.life == life:
             self._servers.stop(host, int(old))
 
-    def _switch(self, name: str, backend: str, down: str) -> Script:
+    def _switch_application(self, name: str, backend: str, downtime: str) -> Script:
         """Replace the application of a host with another one on the same port."""
         host = self._host(name)
         life = host.life
-        self._servers.need(host)
+        self._servers.cancel_release(host)
         self._servers.stop(host)
-        yield float(down)
+        yield float(downtime)
         if host.life == life and host.node is not None and host.node.status is MemberStatus.ALIVE:
             self._servers.stop(host)
             self._servers.set_tags(host, {**host.tags, POOL: backend})
             self._servers.listen(host)
 
-    def _reuse(self, name: str, down: str, lasts: str) -> Script:
+    def _reuse_address(self, name: str, downtime: str, duration: str) -> Script:
         """Stop a host's agent and server, and let an application without an agent use the address."""
         host = self._host(name)
         self._leave(name)
         yield name
-        yield float(down)
+        yield float(downtime)
         if host.node is None and self._cluster.driver.at[host.address] is host:
             self._servers.listen(host, service=UNLABELLED)
-        yield float(lasts)
+        yield float(duration)
         self._start(name, "0")
 
     def _start_container(self, name: str, port: str, service: str) -> Script:
@@ -196,15 +197,15 @@ class SiteActions:
 
     def _drain(self, name: str) -> Script:
         self.drained = self.drained | {name: int(self._cluster.now)}
-        yield from self._tell_all()
+        yield from self._publish_drains()
 
     def _undrain(self, name: str) -> Script:
         self.drained = {member: at for member, at in self.drained.items() if member != name}
-        yield from self._tell_all()
+        yield from self._publish_drains()
 
-    def _tell_all(self) -> Script:
+    def _publish_drains(self) -> Script:
         for balancer in self._balancers.values():
-            balancer.obey(self.drained)
+            balancer.set_drained(self.drained)
         yield from ()
 
     def _reload(self, name: str) -> Script:
@@ -217,51 +218,53 @@ class SiteActions:
 
     # --- agents
 
-    def _start(self, name: str, warm: str) -> None:
+    def _start(self, name: str, startup_time: str) -> None:
         host = self._host(name)
         if host.node is None:
-            self._servers.late[name] = float(warm)
+            self._servers.startup_delays[name] = float(startup_time)
             if self._cluster.driver.at[host.address] is host:
                 self._cluster.restart(host)
             else:  # another container has its address now
                 self._cluster.move(host)
 
     def _leave(self, name: str) -> None:
-        """Have the agent leave, as `gossip.agent.agent.Agent.leave_when_asked` does."""
+        """Start a graceful leave of the agent, as the real agent does on SIGTERM."""
         host, now = self._host(name), self._cluster.now
         if host.node is None or name in self._leaves:
             return
-        living = [each.name for each in host.node.members() if each.status is MemberStatus.ALIVE]
-        leave = Leave(host, {each for each in living if each in self._balancers and each != name})
+        alive = [each.name for each in host.node.members() if each.status is MemberStatus.ALIVE]
+        leave = Leave(host, {each for each in alive if each in self._balancers and each != name})
         self._leaves[name] = leave
         schedule = self._cluster.schedule
-        schedule.at(now + BUDGET - LEAVE_TIME, partial(self._time_is_up, leave))
-        schedule.at(now + PATIENCE, partial(self._kill_late, leave))
-        for pause in TRIES:
-            schedule.at(now + pause + ASKED_AFTER, partial(self._ask, leave, now + BUDGET - LEAVE_TIME))
+        schedule.at(now + BUDGET - LEAVE_TIME, partial(self._time_out, leave))
+        schedule.at(now + KILL_TIMEOUT, partial(self._kill_if_running, leave))
+        for delay in TRIES:
+            schedule.at(
+                now + delay + QUERY_DELAY, partial(self._send_drain_query, leave, now + BUDGET - LEAVE_TIME)
+            )
         self._cluster.leave(host, drain=0.0 if is_balancer(dict(host.tags)) else BUDGET)
 
-    def _ask(self, leave: Leave, deadline: float) -> None:
-        for name in sorted(leave.owing):
-            if self._is_heard(leave, name):
-                self._balancers[name].say_when_drained(leave, deadline)
+    def _send_drain_query(self, leave: Leave, deadline: float) -> None:
+        for name in sorted(leave.pending):
+            if self._is_reachable(leave, name):
+                self._balancers[name].handle_drain_query(leave, deadline)
 
-    def answer(self, leave: Leave, balancer: str) -> None:
-        """Process the answer of a balancer, if it arrives."""
-        if self._is_heard(leave, balancer):
-            self._release(leave, balancer)
+    def deliver_response(self, leave: Leave, balancer: str) -> None:
+        """Deliver the response of `balancer` to the leaving agent, unless the network prevents it."""
+        if self._is_reachable(leave, balancer):
+            self._stop_waiting_for(leave, balancer)
 
-    def _is_heard(self, leave: Leave, balancer: str) -> bool:
+    def _is_reachable(self, leave: Leave, balancer: str) -> bool:
         network, name = self._cluster.network, leave.host.name
         return network.is_reachable(name, balancer) and network.is_reachable(balancer, name)
 
-    def _release(self, leave: Leave, balancer: str) -> None:
-        if balancer in leave.owing:
-            leave.owing.discard(balancer)
+    def _stop_waiting_for(self, leave: Leave, balancer: str) -> None:
+        if balancer in leave.pending:
+            leave.pending.discard(balancer)
             self._finish_if_over(leave)
 
-    def _time_is_up(self, leave: Leave) -> None:
-        leave.owing.clear()
+    def _time_out(self, leave: Leave) -> None:
+        leave.pending.clear()
         leave.is_announced = True
         self._finish_if_over(leave)
 
@@ -275,6 +278,6 @@ class SiteActions:
         if leave.host.life == leave.life:
             self._cluster.command(leave.host, lambda node, now: node.finish_leave(now), "has drained")
 
-    def _kill_late(self, leave: Leave) -> None:
+    def _kill_if_running(self, leave: Leave) -> None:
         if leave.host.life == leave.life:
             self._cluster.crash(leave.host)

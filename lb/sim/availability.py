@@ -1,10 +1,16 @@
-"""The promise, as a rule: no request fails while a server that could answer it is up.
+"""The availability invariant: no request fails while a server that could answer it is up.
 
-A server could answer from `ARRIVAL` after it began to, as long as it runs, HAProxy reaches it and the
-balancer knows of it: its member is alive, or it is in the file or the last one, whoever wants it out. Where a
-server dies without a word, those that were not in service have `REACTION` to take over. One that the balancer
-lets go as drained is no such surprise: another one has to serve before, and no request may be left there,
-unless somebody else reloaded HAProxy a moment ago.
+A server *could answer* if all of these are true:
+
+- It has been accepting connections for at least `ARRIVAL_TIME`.
+- It is still running, and HAProxy can reach it.
+- The load balancer knows about it: its member is alive, or it is configured, or it is the backend's last
+  server. Being drained does not matter.
+
+When a server dies without warning, the servers that were out of rotation get `FAILOVER_TIME` to take over. A
+server that the load balancer has released as drained gets no such allowance. Another server must be serving
+before the release, and no request may remain on the released server, unless HAProxy was reloaded externally a
+moment earlier.
 """
 
 from __future__ import annotations
@@ -19,104 +25,114 @@ from lb.sim.haproxy import CUT_OFF, STOPPED
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from lb.sim.haproxy import Request
-    from lb.sim.web import Place, Web
+    from lb.sim.haproxy import SimulatedRequest
+    from lb.sim.servers import ServerProcess, SocketAddress
 
 AVAILABILITY = "no request fails while a server that could answer it is up"
-ARRIVAL = 2.0
-REACTION = 4.0
+ARRIVAL_TIME = 2.0
+FAILOVER_TIME = 4.0
 
 
 class Expectation(Enum):
-    """What the balancer should make of a server that answers."""
+    """How the load balancer is expected to treat a server that accepts connections."""
 
-    WANTED = "its member is alive, and nobody wants it out"
-    UNWANTED = "in the file all the same"
-    UNKNOWN = "neither"
+    WANTED = "its member is alive and advertises it, and it is not drained"
+    UNWANTED = "it is not wanted in rotation, but the load balancer knows about it"
+    UNKNOWN = "the load balancer cannot know about it"
 
 
-class Able:
-    """A server that could answer, from a time on."""
+class AvailableServer:
+    """A server that could answer requests from the time `since`."""
 
-    __slots__ = ("since", "standing", "web")
+    __slots__ = ("expectation", "process", "since")
 
-    def __init__(self, web: Web, since: float, standing: Expectation) -> None:
-        self.web = web
+    def __init__(self, process: ServerProcess, since: float, expectation: Expectation) -> None:
+        self.process = process
         self.since = since
-        self.standing = standing
+        self.expectation = expectation
 
     def serves(self, now: float) -> bool:
-        """Return whether it should have requests now, also as one of many."""
-        return self.standing is Expectation.WANTED and self.since <= now
+        """Return whether the server should be in rotation now, even if it is not the last server."""
+        return self.expectation is Expectation.WANTED and self.since <= now
 
-    def delay(self, standing: Expectation, now: float) -> None:
-        """Put off when it could answer, if the balancer loses sight of it or finds it again."""
-        if self.standing is Expectation.UNKNOWN and standing is not Expectation.UNKNOWN:
-            waits_for = self.since if self.since < inf else now
-            self.since = max(waits_for, now + ARRIVAL)  # out of the file it served nobody
-        elif standing is Expectation.UNKNOWN and self.since > now:
-            self.since = inf  # never in service, and nobody is there who could bring it in
+    def delay(self, expectation: Expectation, now: float) -> None:
+        """Postpone `since` when the load balancer loses track of the server or finds it again."""
+        if self.expectation is Expectation.UNKNOWN and expectation is not Expectation.UNKNOWN:
+            earliest = self.since if self.since < inf else now
+            self.since = max(earliest, now + ARRIVAL_TIME)  # it had no traffic while it was not configured
+        elif expectation is Expectation.UNKNOWN and self.since > now:
+            self.since = inf  # it never was in rotation, and no load balancer can add it now
 
 
 class AvailabilityCheck:
-    """The servers of one backend, as the host of one HAProxy could know them."""
+    """Checks the availability invariant for one backend of one load balancer."""
 
-    def __init__(self, balancer: str, find: Callable[[], Mapping[Place, tuple[Web, Expectation]]]) -> None:
-        """`find` returns the servers that answer now."""
+    def __init__(
+        self, balancer: str, find: Callable[[], Mapping[SocketAddress, tuple[ServerProcess, Expectation]]]
+    ) -> None:
+        """`find` returns the servers of the backend that currently accept connections."""
         self._balancer = balancer
         self._find = find
-        self._able: dict[Place, Able] = {}
-        self.has_begun = False  # whether there ever was a server
-        self._died_at = -inf  # when a server last went without a word
+        self._available: dict[SocketAddress, AvailableServer] = {}
+        self.has_begun = False  # whether the backend has ever had a server
+        self._died_at = -inf  # when a server last died without warning
 
-    def look(self, now: float) -> None:
-        """Note who came and went; call it at least some times a second."""
-        before, self._able = self._able, {}
+    def update(self, now: float) -> None:
+        """Record which servers have appeared and disappeared. Call this several times a second."""
+        before, self._available = self._available, {}
         found = self._find()
         self.has_begun |= bool(found)
         is_served = any(
-            each.serves(now) and found.get(place) == (each.web, Expectation.WANTED)
-            for place, each in before.items()
+            each.serves(now) and found.get(address) == (each.process, Expectation.WANTED)
+            for address, each in before.items()
         )
-        for place, (web, standing) in found.items():
-            known = before.get(place)
-            if known is not None and known.web is web:
-                known.delay(standing, now)
-                if standing is not Expectation.UNKNOWN or not is_served:  # the last one counts, whoever it is
-                    self._able[place] = known
-            elif standing is not Expectation.UNKNOWN:
-                self._able[place] = Able(web, now + ARRIVAL, standing)
-        gone = [each for place, each in before.items() if place not in self._able]
-        was_drained = any(each.web.released.get(self._balancer) == DRAINED for each in gone)
-        answering = [web for web, _ in found.values()]
+        for address, (process, expectation) in found.items():
+            known = before.get(address)
+            if known is not None and known.process is process:
+                known.delay(expectation, now)
+                # The last server counts even if the load balancer cannot know about it.
+                if expectation is not Expectation.UNKNOWN or not is_served:
+                    self._available[address] = known
+            elif expectation is not Expectation.UNKNOWN:
+                self._available[address] = AvailableServer(process, now + ARRIVAL_TIME, expectation)
+        gone = [each for address, each in before.items() if address not in self._available]
+        was_drained = any(each.process.released.get(self._balancer) == DRAINED for each in gone)
+        answering = [process for process, _ in found.values()]
         has_died = any(
-            self._balancer not in each.web.released or (each.web.is_running and each.web not in answering)
+            self._balancer not in each.process.released
+            or (each.process.is_running and each.process not in answering)
             for each in gone
         )
-        # If the leaves of all servers ran out of time together, the balancer cannot know which one survives.
+        # If all servers' leaves timed out together, the load balancer cannot know which one survives.
         has_died |= bool(gone) and all(
-            e.web.released.get(self._balancer) == LAST for e in self._able.values()
+            e.process.released.get(self._balancer) == LAST for e in self._available.values()
         )
         self._died_at = now if has_died else self._died_at
-        for place, each in self._able.items():
+        for address, each in self._available.items():
             if has_died and not each.serves(now):
-                each.since = max(each.since, now + REACTION)
-            each.standing = found[place][1]
-            if was_drained and now >= self._died_at + REACTION and each.standing is Expectation.WANTED:
+                each.since = max(each.since, now + FAILOVER_TIME)
+            each.expectation = found[address][1]
+            if (
+                was_drained
+                and now >= self._died_at + FAILOVER_TIME
+                and each.expectation is Expectation.WANTED
+            ):
                 each.since = min(each.since, now)
 
-    def is_broken_by(self, request: Request, reason: str, now: float) -> bool:
+    def is_broken_by(self, request: SimulatedRequest, reason: str, now: float) -> bool:
         """Return whether `request`, which failed for `reason`, could have been answered."""
-        self.look(now)
+        self.update(now)
         if reason == STOPPED or (reason == CUT_OFF and not self._was_avoidable(request)):
             return False
-        is_calm = request.since >= self._died_at + REACTION
+        is_failover_over = request.since >= self._died_at + FAILOVER_TIME
         return any(
-            each.since <= request.since and (is_calm or each.standing is Expectation.WANTED)
-            for each in self._able.values()
+            each.since <= request.since and (is_failover_over or each.expectation is Expectation.WANTED)
+            for each in self._available.values()
         )
 
-    def _was_avoidable(self, request: Request) -> bool:
+    def _was_avoidable(self, request: SimulatedRequest) -> bool:
         """Return whether a request that ended with its server should not have been there."""
-        web = request.web
-        return web is not None and web.released.get(self._balancer) == DRAINED and not request.is_stray
+        process = request.process
+        return (
+            process is not None and process.released.get(self._balancer) == DRAINED and not request.is_stray
+        )

@@ -1,10 +1,12 @@
-"""The load balancer on one simulated host: the real decisions, on virtual time.
+"""The load balancer on one simulated host. It runs the real policy on virtual time.
 
-Every host that starts with the tag ``role=lb`` has a balancer: the `Reconciler` of `lb.policy.reconciler`,
-fed with the effects of the host's own core and woken by the simulator's clock. Its file outlasts its process,
-as on a disk. Its HAProxy (`lb.sim.haproxy`) has clients. Without orders for the site (`lb.sim.actions`), it
-only observes: the cluster behaves the same without it. `lb.sim.change_invariants` judges each step,
-`lb.sim.availability` each request.
+Every host that starts with the tag ``role=lb`` has a load balancer. Its `Reconciler` receives the effects of
+the host's own gossip node and is woken by the simulator's clock. Its server list survives a restart, as
+haproxy.cfg does. It controls a simulated HAProxy (`lb.sim.haproxy`), to which clients send requests.
+
+Unless the scenario has operator commands (`lb.sim.actions`), a load balancer only observes: the cluster
+behaves the same with and without it. `lb.sim.change_invariants` checks each configuration change, and
+`lb.sim.availability` and `lb.sim.routing` check each request.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ from gossip.drain.protocol import CUT, NOT_MINE
 from gossip.serf.members import MemberStatus
 from gossip.sim.driver import TIME_TOLERANCE
 from gossip.sim.host import PauseMode
-from lb.drain.drain_query import LOOK_INTERVAL as IDLE_LOOK_INTERVAL
+from lb.drain.drain_query import LOOK_INTERVAL as IDLE_DRAIN_POLL_INTERVAL
 from lb.drain.drain_query import MARGIN, Departures
 from lb.policy.health import Health
 from lb.policy.plan import MemberFact, PlanConfig, Registration, read_registrations
@@ -28,12 +30,11 @@ from lb.policy.server_set import ServerSet, SettleConfig
 from lb.sim.availability import AvailabilityCheck, Expectation
 from lb.sim.change_invariants import check_step
 from lb.sim.clients import Clients
-from lb.sim.haproxy import HAProxy
-from lb.sim.history import ChangeHistory, MemberProcess
+from lb.sim.haproxy import SimulatedHAProxy
+from lb.sim.history import MemberProcess, SwapHistory
 from lb.sim.roles import CONTAINER_POOLS, POOL, POOLS, is_container_host
 from lb.sim.routing import RoutingCheck
-from lb.sim.servers import Servers
-from lb.sim.web import Web
+from lb.sim.servers import ServerProcess, Servers
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -45,120 +46,138 @@ if TYPE_CHECKING:
     from lb.policy.health import HealthByServer
     from lb.policy.plan import MappedName, Plan, Rejection, Server, ServerKey
     from lb.policy.reconciler import PlanStep
-    from lb.sim.haproxy import Request
-    from lb.sim.leave import Leave
-    from lb.sim.web import Place
+    from lb.sim.haproxy import SimulatedRequest
+    from lb.sim.servers import SocketAddress
 
 PLAN = PlanConfig(backends=(*POOLS, *CONTAINER_POOLS), backend_tag=POOL)
 SETTLE = SettleConfig()
-FROZEN_RECHECK = 0.25
-"""Seconds between two checks whether a frozen balancer runs again."""
+FROZEN_POLL_INTERVAL = 0.25
+"""Seconds between checks of whether a frozen host is running again."""
 WATCH_INTERVAL = 1.0
-"""Seconds until a balancer drains the servers of a worker that others started (`lb.haproxy.sync.applier`)."""
-LOOK_INTERVAL = 0.05
-"""Seconds between two looks at the requests of a server that leaves (`lb.drain.drain_query`)."""
+"""Seconds until drains are applied to a worker that was started externally (see `lb.haproxy.sync`)."""
+DRAIN_POLL_INTERVAL = 0.05
+"""Seconds between polls of a leaving server's requests in flight (see `lb.drain.drain_query`)."""
+
+
+class Leave:
+    """The state of one agent's graceful leave. It models `gossip.agent.leave_drain`."""
+
+    def __init__(self, host: Host, pending: set[str]) -> None:
+        self.host = host
+        self.life = host.life
+        self.pending = pending  # the load balancers that have not responded yet
+        self.is_announced = False
+
+    @property
+    def is_over(self) -> bool:
+        """Whether the drain is over, so that the agent may finish its leave."""
+        return self.is_announced and not self.pending
 
 
 class SimulatedBalancer:
-    """The balancer on one host, through all its lives."""
+    """The load balancer on one host. The object survives restarts of the simulated process."""
 
     def __init__(
         self,
         cluster: Cluster,
         servers: Servers,
-        answer: Callable[[Leave, str], None],
+        deliver_response: Callable[[Leave, str], None],
         host: Host,
         settle: SettleConfig,
         log: deque[str],
     ) -> None:
-        self.history = ChangeHistory()
+        self.history = SwapHistory()
         self.reconciler: Reconciler | None = None  # None while its process is down
-        self.drained: Mapping[str, int] = {}  # a person's word
+        self.drained: Mapping[str, int] = {}  # member -> when an operator drained it
         self._cluster = cluster
         self._servers = servers
-        self._answer = answer
+        self._deliver_response = deliver_response
         self._config = settle
         self._log = log
-        self._file: tuple[Registration, ...] = ()
+        self._configured: tuple[Registration, ...] = ()
         self._host = host
         self._clock = -inf  # the host's monotonic time, as last passed to the reconciler
-        self._wake_at = inf  # the world's time
+        self._wake_at = inf  # in simulation time
         self._departures = Departures()
         self._leavers: dict[str, Leaver] = {}
-        self._told: tuple[Plan | None, frozenset[ServerKey]] = (None, frozenset())  # what HAProxy was told
+        # The plan and the drains that were last sent to HAProxy.
+        self._applied: tuple[Plan | None, frozenset[ServerKey]] = (None, frozenset())
         seed = f"{cluster.seed}/{host.name}"
         schedule = cluster.schedule
-        self.haproxy = HAProxy(schedule, Random(f"haproxy/{seed}"), partial(servers.connect, host))
-        self.haproxy.on_worker = self._watch
-        promises = {pool: AvailabilityCheck(host.name, partial(self._able, pool)) for pool in PLAN.backends}
+        self.haproxy = SimulatedHAProxy(schedule, Random(f"haproxy/{seed}"), partial(servers.connect, host))
+        self.haproxy.on_worker = self._on_new_worker
+        checks = {
+            pool: AvailabilityCheck(host.name, partial(self._available_servers, pool))
+            for pool in PLAN.backends
+        }
         self._routing = RoutingCheck(PLAN)
-        self.clients = Clients(seed, schedule, self.haproxy.send, promises, self._is_misrouted, log)
+        self.clients = Clients(seed, schedule, self.haproxy.send, checks, self._is_misrouted, log)
         self.clients.start()
 
     def start(self, host: Host) -> None:
-        """Begin a life beside the agent that has just started on `host`."""
+        """Start the load balancer process together with the agent that has just started on `host`."""
         assert host.node is not None, "a balancer without an agent"
         self._host = host
         self._clock = -inf
         self.reconciler = Reconciler(ServerSet(self._config), PLAN, _ignore)
         self.reconciler.drained = self.drained
         now = self._local_time(host)
-        self.reconciler.start_from(self._file, now)
+        self.reconciler.start_from(self._configured, now)
         self._departures = Departures(self.reconciler.plan.servers, self._cluster.now)
         self.reconciler.begin(host.node, now)
-        self._told = (None, frozenset())
+        self._applied = (None, frozenset())
         self._routing.interrupt(self._cluster.now)
         self._wake_at = inf
-        self.look()
+        self.wake_soon()
 
     def stop(self) -> None:
-        """Stop with the agent; the file stays, and HAProxy."""
+        """Stop the load balancer process. HAProxy keeps running, and the server list is kept."""
         self._leavers.clear()
         self.reconciler = None
 
-    def obey(self, drained: Mapping[str, int]) -> None:
-        """Drain these members because a person says so, from now on and in all lives."""
+    def set_drained(self, drained: Mapping[str, int]) -> None:
+        """Set the members that an operator has drained. The setting survives restarts."""
         self.drained = drained
         if self.reconciler is not None:
             self.reconciler.drained = drained
-            self.look()
+            self.wake_soon()
 
-    def say_when_drained(self, leave: Leave, deadline: float) -> None:
-        """Answer a member that leaves, as `lb.drain.drain_query` does; it may ask several times."""
+    def handle_drain_query(self, leave: Leave, deadline: float) -> None:
+        """Start handling a drain query, as `lb.drain.drain_query` does. Repeated queries are ignored."""
         name = leave.host.name
         if self.reconciler is not None and name not in self._leavers:
             now = self._cluster.now
             servers = self.reconciler.plan.servers
             self._leavers[name] = leaver = self._departures.admit(name, servers, deadline - MARGIN, now)
-            self._look_at(leaver, leave, self._host.life)
+            self._poll_drain(leaver, leave, self._host.life)
 
-    def look(self) -> None:
-        """Check whether anything is due, once the current event is over."""
+    def wake_soon(self) -> None:
+        """Schedule a decision for right after the current event."""
         if self.reconciler is not None:
             self._arm(self._cluster.now)
 
     def observe(self, host: Host, effects: Sequence[Effect]) -> None:
-        """Process the agent's effects; the consequences follow after the agent's own work."""
+        """Process the agent's effects. Any decision follows after the agent has finished its own work."""
         assert self.reconciler is not None, "effects of an agent that is down"
         self._routing.observe(effects, self._cluster.now)
         if self.reconciler.observe(effects, self._local_time(host)):
-            self.look()
+            self.wake_soon()
 
-    def _look_at(self, leaver: Leaver, leave: Leave, life: int) -> None:
+    def _poll_drain(self, leaver: Leaver, leave: Leave, life: int) -> None:
         host, now = self._host, self._cluster.now
         if host.life != life or self.reconciler is None:
             return
         if host.stall is PauseMode.NONE:
-            look = self.haproxy.look()
-            if look is not None and leaver.servers:
-                leaver.judge(look)
+            statistics = self.haproxy.statistics()
+            if statistics is not None and leaver.servers:
+                leaver.judge(statistics)
             if leaver.answer == NOT_MINE or leaver.is_certain(now):
-                self._tell(self.reconciler, leaver, leave)
+                self._respond(self.reconciler, leaver, leave)
                 return
-        pause = IDLE_LOOK_INTERVAL if leaver.idle_looks else LOOK_INTERVAL
-        self._cluster.schedule.at(now + pause, partial(self._look_at, leaver, leave, life))
+        delay = IDLE_DRAIN_POLL_INTERVAL if leaver.idle_looks else DRAIN_POLL_INTERVAL
+        self._cluster.schedule.at(now + delay, partial(self._poll_drain, leaver, leave, life))
 
-    def _tell(self, lb: Reconciler, leaver: Leaver, leave: Leave) -> None:
+    def _respond(self, lb: Reconciler, leaver: Leaver, leave: Leave) -> None:
         now, name = self._cluster.now, self._host.name
         del self._leavers[leaver.name]
         self._departures.note(leaver, lb, now)
@@ -166,7 +185,7 @@ class SimulatedBalancer:
             self._log.append(f"{now:9.3f}  {name} tells {leaver.name}: {leaver.answer.decode()}")
         if not leaver.answer.startswith(CUT):
             self._servers.release(leave.host, name, leaver.answer)
-        self._answer(leave, name)
+        self._deliver_response(leave, name)
 
     def _arm(self, at: float) -> None:
         if at < self._wake_at:
@@ -179,8 +198,8 @@ class SimulatedBalancer:
             return
         self._wake_at = inf
         if host.stall is PauseMode.ALL:
-            self._routing.interrupt(self._cluster.now + FROZEN_RECHECK)
-            self._arm(self._cluster.now + FROZEN_RECHECK)
+            self._routing.interrupt(self._cluster.now + FROZEN_POLL_INTERVAL)
+            self._arm(self._cluster.now + FROZEN_POLL_INTERVAL)
             return
         now = self._local_time(host)
         if 0.0 < lb.next_deadline() - now < TIME_TOLERANCE:
@@ -194,29 +213,29 @@ class SimulatedBalancer:
         return self._clock
 
     def _decide(self, lb: Reconciler, healths: HealthByServer, host: Host, now: float) -> None:
-        there = [(c.host, c.port) for c in lb.moves if self._accepts(c)]
-        step = lb.handle_timeout(healths, now, there)
+        answering = [(move.host, move.port) for move in lb.moves if self._accepts(move)]
+        step = lb.handle_timeout(healths, now, answering)
         if step is not None:
-            self._log.append(f"{self._cluster.now:9.3f}  {host.name} {_in_words(step)}")
-            check_step(step, self._answers, self._is_up, self._cluster.now, self._log)
-            self.history.record(step, self._process, self._cluster.now)
-            self._file = tuple(_claim(server) for server in step.after.servers)
-        self._carry_out(lb)
+            self._log.append(f"{self._cluster.now:9.3f}  {host.name} {_describe(step)}")
+            check_step(step, self._responds, self._is_up, self._cluster.now, self._log)
+            self.history.record(step, self._member_process, self._cluster.now)
+            self._configured = tuple(_registration_of(server) for server in step.after.servers)
+        self._apply(lb)
         if step is not None:
-            self.clients.look()
+            self.clients.update_availability()
 
-    def _carry_out(self, lb: Reconciler) -> None:
-        """Tell HAProxy what differs, as `lb.controller` does."""
-        plan, drained = self._told
+    def _apply(self, lb: Reconciler) -> None:
+        """Send the changed plan and drains to HAProxy, as `lb.controller` does."""
+        plan, drained = self._applied
         if lb.draining.keys() != drained or plan is None:
             self.haproxy.drain(lb.draining.keys())
         if lb.plan != plan:
             self.haproxy.change(lb.plan)
             self.haproxy.drain(lb.draining.keys())
-        self._told = (lb.plan, frozenset(lb.draining))
+        self._applied = (lb.plan, frozenset(lb.draining))
 
-    def _watch(self) -> None:
-        """HAProxy has a new worker: it knows of no drain."""
+    def _on_new_worker(self) -> None:
+        """Schedule the drains to be applied again, because a new HAProxy worker starts without any."""
         self._routing.interrupt(self._cluster.now)
         self._cluster.schedule.at(self._cluster.now + WATCH_INTERVAL, self._drain_again)
 
@@ -224,80 +243,87 @@ class SimulatedBalancer:
         if self.reconciler is not None and self._host.stall is PauseMode.NONE:
             self.haproxy.drain(self.reconciler.draining.keys())
 
-    # --- the truth
+    # --- the real state of the simulation, for checking invariants
 
-    def _answers(self, server: Server) -> bool:
-        web = self._servers.connect(self._host, (server.host, server.port))
-        return isinstance(web, Web) and web.backend == server.backend
+    def _responds(self, server: Server) -> bool:
+        process = self._servers.connect(self._host, (server.host, server.port))
+        return isinstance(process, ServerProcess) and process.backend == server.backend
 
-    def _accepts(self, claim: Registration) -> bool:
-        return isinstance(self._servers.connect(self._host, (claim.host, claim.port)), Web)
+    def _accepts(self, registration: Registration) -> bool:
+        return isinstance(
+            self._servers.connect(self._host, (registration.host, registration.port)), ServerProcess
+        )
 
-    def _is_misrouted(self, request: Request) -> bool:
+    def _is_misrouted(self, request: SimulatedRequest) -> bool:
         node = self._host.node
         assert request.sent_to is not None, "a response to a request that was sent nowhere"
-        assert request.web is not None, "a response from no process"
+        assert request.process is not None, "a response from no process"
         if node is None or self._host.stall is not PauseMode.NONE:
             return False
-        return self._routing.is_broken(request.sent_to, request.web, node.members(), request.since)
+        return self._routing.is_broken(request.sent_to, request.process, node.members(), request.since)
 
     def _is_up(self, server: Server) -> bool:
-        """Tell what HAProxy says."""
+        """Return whether HAProxy reports `server` as UP."""
         return self.haproxy.healths([server]).get(server.key, Health.UNKNOWN).is_up
 
-    def _able(self, pool: str) -> dict[Place, tuple[Web, Expectation]]:
-        """Return the servers of `pool` that answer, and what to make of them."""
+    def _available_servers(self, pool: str) -> dict[SocketAddress, tuple[ServerProcess, Expectation]]:
+        """Return the servers of `pool` that accept connections, and how each should be treated."""
         return {
-            place: (web, self._standing(place, web))
-            for place, web in self._servers.of(pool)
-            if self._servers.connect(self._host, place) is web and not self._is_withdrawn(place, web)
+            address: (process, self._expectation(address, process))
+            for address, process in self._servers.of(pool)
+            if self._servers.connect(self._host, address) is process
+            and not self._is_withdrawn(address, process)
         }
 
-    def _is_withdrawn(self, place: Place, web: Web) -> bool:
-        """Return whether `web` is a container that its agent has withdrawn, as far as this host knows."""
-        member = self._host.node.member(web.owner) if self._host.node is not None else None
+    def _is_withdrawn(self, address: SocketAddress, process: ServerProcess) -> bool:
+        """Return whether `process` is a container that its agent has withdrawn, as far as this host knows."""
+        member = self._host.node.member(process.owner) if self._host.node is not None else None
         if member is None or not is_container_host(member.tags):
             return False
-        return (web.backend, *place) not in _advertised(member.address.host, tuple(member.tags.items()))
+        return (process.backend, *address) not in _advertised(member.address.host, tuple(member.tags.items()))
 
-    def _standing(self, place: Place, web: Web) -> Expectation:
+    def _expectation(self, address: SocketAddress, process: ServerProcess) -> Expectation:
         host = self._host
         member = (
-            host.node.member(web.owner) if host.node is not None and host.stall is PauseMode.NONE else None
+            host.node.member(process.owner)
+            if host.node is not None and host.stall is PauseMode.NONE
+            else None
         )
         if member is not None and member.status is MemberStatus.ALIVE:
             advertised = _advertised(member.address.host, tuple(member.tags.items()))
-            if (web.backend, *place) in advertised:
-                return Expectation.UNWANTED if web.owner in self.drained else Expectation.WANTED
-        return Expectation.UNWANTED if self.haproxy.lists(web.backend, place) else Expectation.UNKNOWN
+            if (process.backend, *address) in advertised:
+                return Expectation.UNWANTED if process.owner in self.drained else Expectation.WANTED
+        return (
+            Expectation.UNWANTED if self.haproxy.has_server(process.backend, address) else Expectation.UNKNOWN
+        )
 
-    def _process(self, member: str) -> MemberProcess:
+    def _member_process(self, member: str) -> MemberProcess:
         host = self._cluster.hosts.get(member)
         if host is None or host.node is None:
             return MemberProcess(host.life if host is not None else 0, MemberStatus.NONE, None)
         fact = MemberFact(member, host.node.status, host.address.host, host.node.tags)
-        claims = read_registrations(fact, PLAN)[0] if fact.status is MemberStatus.ALIVE else []
-        return MemberProcess(host.life, fact.status, next(iter(claims), None))
+        registrations = read_registrations(fact, PLAN)[0] if fact.status is MemberStatus.ALIVE else []
+        return MemberProcess(host.life, fact.status, next(iter(registrations), None))
 
 
-@lru_cache(maxsize=1024)  # the clients ask for every server before every request
+@lru_cache(maxsize=1024)  # called for every server before every request
 def _advertised(host: str, tags: tuple[tuple[str, str], ...]) -> frozenset[tuple[str, str, int]]:
     """Return the backend, host and port of each server that a member with these tags advertises."""
-    claims, _ = read_registrations(MemberFact("", MemberStatus.ALIVE, host, dict(tags)), PLAN)
-    return frozenset(claim.endpoint for claim in claims)
+    registrations, _ = read_registrations(MemberFact("", MemberStatus.ALIVE, host, dict(tags)), PLAN)
+    return frozenset(registration.endpoint for registration in registrations)
 
 
-def _in_words(step: PlanStep) -> str:
+def _describe(step: PlanStep) -> str:
     changes = [f"{each.member} {each.reason}" for each in step.decision.changes]
-    draining = [f"{key[0]} ({why.value})" for key, why in step.decision.draining.items()]
-    return f"changes: {', '.join(changes) or 'nothing'}; drains: {', '.join(draining) or 'nobody'}"
+    draining = [f"{key[0]} ({reason.value})" for key, reason in step.decision.draining.items()]
+    return f"changes: {', '.join(changes) or 'nothing'}; drains: {', '.join(draining) or 'none'}"
 
 
-def _claim(server: Server) -> Registration:
+def _registration_of(server: Server) -> Registration:
     return Registration(
         server.backend, server.member, server.host, server.port, server.weight, server.instance
     )
 
 
-def _ignore(_oddity: Rejection | MappedName) -> None:
-    """Ignore it: a simulated balancer has no log."""
+def _ignore(_problem: Rejection | MappedName) -> None:
+    """Discard a rejection or rename. A simulated load balancer does not log them."""

@@ -1,7 +1,7 @@
-"""Rules that no swap may break, judged by the servers that really answer at the time of the swap.
+"""Invariants for every configuration change, checked against the servers that really respond at that time.
 
-Two rules. A server that answers is never removed for a failure or an absence, which only gossip reports. And
-a backend with a server that answers still has one after the swap.
+1. A server that responds is never removed only because gossip reports its member as failed or absent.
+2. A backend that has a responding server before a change still has one afterwards.
 """
 
 from collections.abc import Callable, Iterable
@@ -11,44 +11,46 @@ from lb.policy.decision import Reason
 from lb.policy.plan import Server
 from lb.policy.reconciler import PlanStep
 
-TWO_WITNESSES = "no server that answers is removed on gossip's word alone"
-LAST_SERVER = "no swap takes the last server that answers out of a backend"
+NOT_GOSSIP_ALONE = "a responding server is never removed because of gossip alone"
+LAST_SERVER = "a change never removes the last responding server of a backend"
 
 
 def check_step(
     step: PlanStep,
-    answers: Callable[[Server], bool],
+    responds: Callable[[Server], bool],
     is_up: Callable[[Server], bool],
     at: float,
     history: Iterable[str] = (),
 ) -> None:
-    """Check a step at the world's time `at`.
+    """Check that `step` violates neither invariant.
 
     Args:
-        step: what changed.
-        answers: the truth about a server.
-        is_up: the balancer's word on it, which lags behind.
-        at: seconds.
-        history: lines that explain a broken rule.
+        step: the change to check.
+        responds: returns whether a server really responds.
+        is_up: returns whether HAProxy reports a server UP, which lags behind reality.
+        at: the simulation time in seconds.
+        history: log lines to include in the error.
 
     Raises:
-        RuleBrokenError: the step breaks one of the rules.
+        InvariantViolationError: the step violates an invariant.
     """
     after = {server.key for server in step.after.servers}
     reasons = {change.key: change.reason for change in step.decision.changes}
     for server in step.before.servers:
         reason = reasons.get(server.key)
         is_removed = server.key not in after and reason in (Reason.FAILED, Reason.ABSENT)
-        if is_removed and answers(server) and is_up(server):
-            raise InvariantViolationError(TWO_WITNESSES, _explained(f"{server.member} {reason}", history), at)
+        if is_removed and responds(server) and is_up(server):
+            raise InvariantViolationError(
+                NOT_GOSSIP_ALONE, _with_history(f"{server.member} {reason}", history), at
+            )
     for before, now in zip(step.before.backends, step.after.backends, strict=True):
-        # A container that its agent has withdrawn must go, even if its successor answers at the address.
+        # A withdrawn container must be removed, even if its successor responds at the address.
         ours = (s for s in before.servers if not (s.instance and reasons.get(s.key) is Reason.WITHDRAWN))
-        if before == now or not any(answers(server) and is_up(server) for server in ours):
+        if before == now or not any(responds(server) and is_up(server) for server in ours):
             continue
-        if not any(answers(server) or is_up(server) for server in now.servers):
-            raise InvariantViolationError(LAST_SERVER, _explained(before.name, history), at)
+        if not any(responds(server) or is_up(server) for server in now.servers):
+            raise InvariantViolationError(LAST_SERVER, _with_history(before.name, history), at)
 
 
-def _explained(detail: str, history: Iterable[str]) -> str:
+def _with_history(detail: str, history: Iterable[str]) -> str:
     return "\n".join((detail, *history))

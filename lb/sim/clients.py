@@ -1,4 +1,4 @@
-"""Clients of one HAProxy: a steady stream of requests to each backend, some of them long."""
+"""The clients of one simulated HAProxy. They send a steady stream of requests to each backend."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from gossip.sim.errors import InvariantViolationError
 from lb.sim.availability import AVAILABILITY
-from lb.sim.haproxy import WRONG, Request
+from lb.sim.haproxy import WRONG, SimulatedRequest
 from lb.sim.routing import RIGHT_SERVICE
 
 if TYPE_CHECKING:
@@ -17,23 +17,24 @@ if TYPE_CHECKING:
     from gossip.sim.schedule import Schedule
     from lb.sim.availability import AvailabilityCheck
 
-PAUSE = 0.1
+REQUEST_INTERVAL = 0.1
 """Seconds between two requests to a backend, on average."""
-LONG, LONGEST = 0.05, 3.0
-"""How many requests take long, and how many seconds at most."""
-REPEATABLE = 0.6
+SLOW_SHARE, MAX_DURATION = 0.05, 3.0
+"""The fraction of requests that are slow, and the maximum duration of a slow request in seconds."""
+IDEMPOTENT_SHARE = 0.6
+"""The fraction of requests that are idempotent, so that HAProxy may retry them."""
 
 
 class Clients:
-    """They begin with `start`, and never end."""
+    """Sends requests from `start` until the simulation ends, and checks each outcome."""
 
     def __init__(
         self,
         seed: str,
         schedule: Schedule,
-        send: Callable[[Request], None],
-        promises: Mapping[str, AvailabilityCheck],
-        is_misrouted: Callable[[Request], bool],
+        send: Callable[[SimulatedRequest], None],
+        checks: Mapping[str, AvailabilityCheck],
+        is_misrouted: Callable[[SimulatedRequest], bool],
         history: Iterable[str],
     ) -> None:
         """Check the availability invariant for each backend, and the routing invariant.
@@ -46,49 +47,54 @@ class Clients:
         self._rng = Random(f"clients/{seed}")
         self._schedule = schedule
         self._send = send
-        self._promises = promises
+        self._checks = checks
         self._history = history
 
     def start(self) -> None:
-        """Begin to send requests."""
-        for backend in self._promises:
-            self._schedule.at(self._schedule.now, partial(self._next, backend))
+        """Start sending requests."""
+        for backend in self._checks:
+            self._schedule.at(self._schedule.now, partial(self._send_next, backend))
 
-    def look(self) -> None:
-        """Note which servers could answer now: the balancer is about to change them."""
-        for promise in self._promises.values():
-            promise.look(self._schedule.now)
+    def update_availability(self) -> None:
+        """Record which servers could answer now. Call this whenever the set of servers may change."""
+        for check in self._checks.values():
+            check.update(self._schedule.now)
 
-    def _next(self, backend: str) -> None:
-        promise, now = self._promises[backend], self._schedule.now
-        promise.look(now)
-        if promise.has_begun:
+    def _send_next(self, backend: str) -> None:
+        check, now = self._checks[backend], self._schedule.now
+        check.update(now)
+        if check.has_begun:
             self._send(self._request(backend, now))
-        pause = self._rng.expovariate(1.0 / PAUSE)
-        self._schedule.at(now + pause, partial(self._next, backend))
+        delay = self._rng.expovariate(1.0 / REQUEST_INTERVAL)
+        self._schedule.at(now + delay, partial(self._send_next, backend))
 
-    def _request(self, backend: str, now: float) -> Request:
+    def _request(self, backend: str, now: float) -> SimulatedRequest:
         rng = self._rng
-        takes = LONGEST * rng.random() if rng.random() < LONG else 0.002 + 0.02 * rng.random()
+        duration = MAX_DURATION * rng.random() if rng.random() < SLOW_SHARE else 0.002 + 0.02 * rng.random()
         self.sent += 1
-        return Request(
-            self.sent, backend, now, takes, is_repeatable=rng.random() < REPEATABLE, on_end=self._ended
+        return SimulatedRequest(
+            self.sent,
+            backend,
+            now,
+            duration,
+            is_idempotent=rng.random() < IDEMPOTENT_SHARE,
+            on_end=self._ended,
         )
 
-    def _ended(self, request: Request, reason: str) -> None:
+    def _ended(self, request: SimulatedRequest, reason: str) -> None:
         if not reason:
             return
         now = self._schedule.now
         if reason == WRONG:
             self.wrong += 1
-            rule = RIGHT_SERVICE if self._is_misrouted(request) else None
+            invariant = RIGHT_SERVICE if self._is_misrouted(request) else None
         else:
             self.failed += 1
-            rule = (
-                AVAILABILITY if self._promises[request.backend].is_broken_by(request, reason, now) else None
+            invariant = (
+                AVAILABILITY if self._checks[request.backend].is_broken_by(request, reason, now) else None
             )
-        if rule is not None:
-            kind = "GET" if request.is_repeatable else "POST"
-            server = request.web.owner if request.web is not None else "nobody"
-            detail = f"{kind} to {request.backend} of {request.since:.3f} s, last at {server}: {reason}"
-            raise InvariantViolationError(rule, "\n".join((detail, *self._history)), now)
+        if invariant is not None:
+            kind = "GET" if request.is_idempotent else "POST"
+            server = request.process.owner if request.process is not None else "nobody"
+            detail = f"{kind} to {request.backend} at {request.since:.3f} s, last sent to {server}: {reason}"
+            raise InvariantViolationError(invariant, "\n".join((detail, *self._history)), now)

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 def start_container(servers: Servers, host: Host, port: int, service: str) -> None:
-    """Start a container of `service` on `port`, in place of the container that has the port."""
+    """Start a container of `service` on `port`, replacing any container that has the port."""
     servers.stop(host, port)
     servers.listen(host, port, service)
     _advertise(servers, host)
@@ -33,8 +33,8 @@ def stop_container(servers: Servers, host: Host, port: int) -> None:
 def _advertise(servers: Servers, host: Host) -> None:
     """Make the tags of `host` list its labelled containers, as ``gossip agent --docker`` does."""
     ports: dict[str, list[str]] = defaultdict(list)
-    for port, web in sorted(servers.ports_of(host).items()):
-        if web.backend != UNLABELLED:
-            ports[SERVICE + web.backend].append(f":{port}")
+    for port, process in sorted(servers.ports_of(host).items()):
+        if process.backend != UNLABELLED:
+            ports[SERVICE + process.backend].append(f":{port}")
     tags = {tag: value for tag, value in host.tags.items() if not tag.startswith(SERVICE)}
     servers.set_tags(host, tags | {tag: " ".join(values) for tag, values in ports.items()})

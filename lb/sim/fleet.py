@@ -1,4 +1,4 @@
-"""All load balancers of a simulated cluster (`lb.sim.balancer`), their site, and its observers."""
+"""Attaches load balancers, application servers and operator commands to a simulated cluster."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from gossip.sim.observer import Counting
 from gossip.sim.plugins import Riders
 from lb.policy.server_set import SettleConfig
 from lb.sim.actions import SiteActions
+from lb.sim.balancer import SETTLE, SimulatedBalancer
 from lb.sim.generator import generate
 from lb.sim.roles import cast, is_balancer
 from lb.sim.servers import Servers
@@ -20,14 +21,12 @@ if TYPE_CHECKING:
     from gossip.sim.cluster import Cluster
     from gossip.sim.host import Host
 
-from lb.sim.balancer import SETTLE, SimulatedBalancer
-
 MAX_LINES = 60
-"""Lines of the history that explain a broken promise."""
+"""How many recent log lines are included in the report of an invariant violation."""
 
 
 class Balancers(Counting):
-    """All balancers of a cluster, by the names of their hosts."""
+    """The cluster observer that runs all load balancers. `by_host` has them by host name."""
 
     def __init__(self, cluster: Cluster, settle: SettleConfig = SETTLE) -> None:
         self.by_host: dict[str, SimulatedBalancer] = {}
@@ -35,41 +34,48 @@ class Balancers(Counting):
         self._config = settle
         self._log: deque[str] = deque(maxlen=MAX_LINES)
         self._servers = Servers(cluster)
-        self._site = SiteActions(cluster, self._servers, self.by_host)
+        self._actions = SiteActions(cluster, self._servers, self.by_host)
 
     def started(self, host: Host, now: float) -> None:
-        """See `Observer`; a host that was a balancer once is one in each life."""
+        """Start the host's server and load balancer. A load balancer host keeps its role across restarts."""
         self._servers.started(host)
         if host.name not in self.by_host and is_balancer(dict(host.tags)):
-            args = (self._cluster, self._servers, self._site.answer, host, self._config, self._log)
+            args = (
+                self._cluster,
+                self._servers,
+                self._actions.deliver_response,
+                host,
+                self._config,
+                self._log,
+            )
             self.by_host[host.name] = SimulatedBalancer(*args)
         if host.name in self.by_host:
             self.by_host[host.name].start(host)
 
     def stopped(self, host: Host, now: float) -> None:
-        """See `Observer`."""
+        """Stop the host's server and load balancer, and resume the commands that waited for that."""
         self._servers.stopped(host)
-        self._site.stopped(host)
+        self._actions.stopped(host)
         if host.name in self.by_host:
             self.by_host[host.name].stop()
 
     def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
-        """See `Observer`."""
-        self._site.told(host, effects)
+        """Pass the effects of the host's agent to its graceful leave and to its load balancer."""
+        self._actions.observe(host, effects)
         balancer = self.by_host.get(host.name)
         if balancer is not None:
             balancer.observe(host, effects)
 
     def happened(self, what: str, now: float) -> None:
-        """See `Observer`; a host's clock may have jumped over a deadline."""
+        """Handle a scenario event, and wake all load balancers: a clock may have jumped past a deadline."""
         self._log.append(f"{now:9.3f}  {what}")
-        self._site.obey(what)
+        self._actions.handle_event(what)
         for balancer in self.by_host.values():
-            balancer.clients.look()
-            balancer.look()
+            balancer.clients.update_availability()
+            balancer.wake_soon()
 
     def counts(self) -> dict[str, int]:
-        """Return the figures that `lb.sim.history` defines, for all balancers together."""
+        """Return the totals of all load balancers. `lb.sim.history` defines the counts of swaps."""
         histories = [balancer.history for balancer in self.by_host.values()]
         return {
             "swaps": sum(len(history.swaps) for history in histories),

@@ -1,4 +1,4 @@
-"""Draws a small site and its story from a seed: deploys, orders and faults, at once or after a pause."""
+"""Generates a random scenario from a seed: a small site with deploys, operator commands and faults."""
 
 from __future__ import annotations
 
@@ -16,29 +16,29 @@ from lb.sim.roles import BACKEND, BALANCER, CONTAINER_HOST, CONTAINER_POOLS, POO
 if TYPE_CHECKING:
     from gossip.sim.actions import AnyAction
 
-LAST = 60.0
-"""Seconds until the last step at the latest."""
-END = 20.0
-"""Seconds after the last step in which its consequences are watched."""
-BEGIN = 8.0
-"""Seconds until the site is complete, and its story begins."""
-MOST_SERVERS = 3
-"""Of one backend."""
-MOST_STEPS = 10
-PAUSES = (0.0, 0.5, 3.0, 10.0)
-"""The longest pauses before the next step."""
+LAST_STEP_AT = 60.0
+"""The latest time for a step, in seconds."""
+OBSERVATION_TIME = 20.0
+"""Seconds for which the scenario continues after the last step, so that its consequences show."""
+FIRST_STEP_AT = 8.0
+"""Seconds that the site gets to start up before the first step."""
+MAX_SERVERS = 3
+"""The maximum number of servers per backend."""
+MAX_STEPS = 10
+MAX_DELAYS = (0.0, 0.5, 3.0, 10.0)
+"""Upper bounds for a random delay, in seconds. Each delay uses one of them, chosen at random."""
 PORTS = ("8000", "8001")
 REUSE_SHARE = 0.5
-"""The share of sites in which addresses and ports change hands."""
+"""The fraction of scenarios in which another service takes over an address or a port."""
 CONTAINER_PORTS = ("32768", "32769", "32770")
 
 
-def generate(seed: int, most_nodes: int) -> Scenario:
-    """Return the site of `seed`, with at most `most_nodes` hosts."""
-    check_size(most_nodes)
-    scenario = _Story(seed, most_nodes).scenario()
+def generate(seed: int, max_nodes: int) -> Scenario:
+    """Return the scenario for `seed`, with at most `max_nodes` hosts."""
+    check_size(max_nodes)
+    scenario = _ScenarioBuilder(seed, max_nodes).scenario()
     rng = Random(f"reuse/{seed}")
-    if scenario.nodes < most_nodes and rng.random() < REUSE_SHARE:
+    if scenario.nodes < max_nodes and rng.random() < REUSE_SHARE:
         return _with_reuse(scenario, rng)
     return scenario
 
@@ -47,20 +47,20 @@ def _with_reuse(scenario: Scenario, rng: Random) -> Scenario:
     """Return `scenario` with a container host, and with actions that give an address to another service."""
     container_host = f"n{scenario.nodes}"
     servers = [name for name, tags in scenario.tags.items() if POOL in tags]
-    last = scenario.duration - END
+    last = scenario.duration - OBSERVATION_TIME
     acts = [*scenario.acts, *_recreate(container_host, 1.0, rng)]
     for _ in range(rng.randint(1, 3)):
-        at, down = round(rng.uniform(BEGIN, last), 2), _seconds(rng)
-        orders = {
-            "switch": f"switch {rng.choice(servers)} {rng.choice(POOLS)} {down}",
-            "reuse": f"reuse {rng.choice(servers)} {down} {_seconds(rng)}",
-            "agent": f"{rng.choice(('restart-agent', 'kill-agent'))} {container_host} {down}",
+        at, downtime = round(rng.uniform(FIRST_STEP_AT, last), 2), _random_delay(rng)
+        commands = {
+            "switch": f"switch {rng.choice(servers)} {rng.choice(POOLS)} {downtime}",
+            "reuse": f"reuse {rng.choice(servers)} {downtime} {_random_delay(rng)}",
+            "agent": f"{rng.choice(('restart-agent', 'kill-agent'))} {container_host} {downtime}",
         }
-        kind = rng.choice(("recreate", "recreate", *orders))
+        kind = rng.choice(("recreate", "recreate", *commands))
         acts += (
             _recreate(container_host, at, rng)
             if kind == "recreate"
-            else [OperatorCommand(at=at, what=orders[kind])]
+            else [OperatorCommand(at=at, what=commands[kind])]
         )
     return replace(
         scenario,
@@ -73,35 +73,35 @@ def _with_reuse(scenario: Scenario, rng: Random) -> Scenario:
 def _recreate(host: str, at: float, rng: Random) -> list[OperatorCommand]:
     """Return the actions of ``compose down; compose up``: any service may get any port afterwards."""
     services = rng.choices((*CONTAINER_POOLS, UNLABELLED), k=len(CONTAINER_PORTS))
-    up_at = round(at + _seconds(rng), 2)
+    up_at = round(at + _random_delay(rng), 2)
     return [OperatorCommand(at=at, what=f"stop-container {host} {port}") for port in CONTAINER_PORTS] + [
         OperatorCommand(at=up_at, what=f"start-container {host} {port} {service}")
         for port, service in zip(CONTAINER_PORTS, services, strict=True)
     ]
 
 
-def _seconds(rng: Random) -> float:
-    return round(rng.choice(PAUSES) * rng.random(), 2)
+def _random_delay(rng: Random) -> float:
+    return round(rng.choice(MAX_DELAYS) * rng.random(), 2)
 
 
-class _Story:
-    def __init__(self, seed: int, most_nodes: int) -> None:
+class _ScenarioBuilder:
+    def __init__(self, seed: int, max_nodes: int) -> None:
         self._seed = seed
         self._rng = rng = Random(f"site/{seed}")
         roles = [BALANCER] * rng.choice((1, 1, 2))
         for pool in POOLS:
-            roles += [BACKEND | {POOL: pool}] * rng.randint(1, MOST_SERVERS)
-        self._roles = dict(zip((f"n{i}" for i in range(max(3, most_nodes))), roles, strict=False))
+            roles += [BACKEND | {POOL: pool}] * rng.randint(1, MAX_SERVERS)
+        self._roles = dict(zip((f"n{i}" for i in range(max(3, max_nodes))), roles, strict=False))
         self._servers = [name for name, role in self._roles.items() if role is not BALANCER]
         self._balancers = [name for name, role in self._roles.items() if role is BALANCER]
 
     def scenario(self) -> Scenario:
         rng = self._rng
         acts: list[AnyAction] = []
-        at = BEGIN
-        for _ in range(rng.randint(1, MOST_STEPS)):
-            at += rng.choice(PAUSES) * rng.random()
-            if at > LAST:
+        at = FIRST_STEP_AT
+        for _ in range(rng.randint(1, MAX_STEPS)):
+            at += rng.choice(MAX_DELAYS) * rng.random()
+            if at > LAST_STEP_AT:
                 break
             acts += self._step(round(at, 2))
         return Scenario(
@@ -114,7 +114,7 @@ class _Story:
             retry_interval=5.0,
             profile=rng.choice(("lan", "local")),
             network=Conditions(loss=rng.choice((0.0, 0.0, 0.02, 0.1))),
-            duration=max(act.at for act in acts) + END,
+            duration=max(act.at for act in acts) + OBSERVATION_TIME,
             acts=tuple(sorted(acts, key=lambda act: act.at)),
         )
 
@@ -126,40 +126,44 @@ class _Story:
             "balancer": 2, "fault": 3,
         }  # fmt: skip
         verb = rng.choices(list(kinds), list(kinds.values()))[0]
-        host, down, warm = rng.choice(self._servers), _seconds(rng), _seconds(rng)
+        host, downtime, startup_time = rng.choice(self._servers), _random_delay(rng), _random_delay(rng)
         balancer = rng.choice(self._balancers)
         match verb:
             case "fault":
                 return [self._fault(at)]
             case "balancer":
-                return [OperatorCommand(at=at, what=f"{rng.choice(('restart', 'kill'))} {balancer} {down} 0")]
+                return [
+                    OperatorCommand(at=at, what=f"{rng.choice(('restart', 'kill'))} {balancer} {downtime} 0")
+                ]
             case "deploy":
-                words = f"{rng.choice(POOLS)} {down} {warm}"
+                arguments = f"{rng.choice(POOLS)} {downtime} {startup_time}"
             case "upgrade":
-                words = f"{rng.choice(POOLS)} {down}"
+                arguments = f"{rng.choice(POOLS)} {downtime}"
             case "restart" | "kill":
-                words = f"{host} {down} {warm}"
+                arguments = f"{host} {downtime} {startup_time}"
             case "replace":
-                words = f"{host} {down} {warm}" + rng.choice(("", f" {rng.choice(self._servers)}"))
+                arguments = f"{host} {downtime} {startup_time}" + rng.choice(
+                    ("", f" {rng.choice(self._servers)}")
+                )
             case "port":
-                words = f"{host} {rng.choice(PORTS)} {warm}"
+                arguments = f"{host} {rng.choice(PORTS)} {startup_time}"
             case "reload" | "restart-haproxy":
-                words = balancer
+                arguments = balancer
             case "drain":
-                later = round(at + _seconds(rng) * 5, 2)
+                later = round(at + _random_delay(rng) * 5, 2)
                 return [
                     OperatorCommand(at=at, what=f"drain {host}"),
                     OperatorCommand(at=later, what=f"undrain {host}"),
                 ]
             case _:
-                words = f"{host} {down}"
-        return [OperatorCommand(at=at, what=f"{verb} {words}")]
+                arguments = f"{host} {downtime}"
+        return [OperatorCommand(at=at, what=f"{verb} {arguments}")]
 
     def _fault(self, at: float) -> AnyAction:
         rng = self._rng
         host, lasts = (
             rng.choice([*self._servers, *self._balancers]),
-            0.1 + _seconds(rng) * rng.choice((1, 4)),
+            0.1 + _random_delay(rng) * rng.choice((1, 4)),
         )
         kind = rng.choice(("freeze", "partition", "gossip", "loss"))
         if kind == "freeze":

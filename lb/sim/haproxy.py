@@ -1,8 +1,11 @@
-"""HAProxy on virtual time: as much of it as a request notices, with measured times.
+"""A model of HAProxy on virtual time. It covers only what affects requests, with measured timings.
 
-Workers have servers, which commands add, move, drain and remove; checks and failed connections mark them. A
-reload starts a new worker from the file, which knows neither drains nor checks; the old one finishes its
-requests and checks nothing any more. A restart ends all requests. The figures are those of our template.
+Each worker has its own servers. Runtime API commands add, move, drain and remove them. Health checks and
+failed connections mark them UP or DOWN.
+
+A reload starts a new worker from the configuration, without any drains or health check results. The old
+worker finishes its requests and stops its health checks. A restart aborts all requests. The constants match
+the default template.
 """
 
 from __future__ import annotations
@@ -14,7 +17,7 @@ from lb.drain.drain_query import Look
 from lb.haproxy.api.statistics import ServerStatistics
 from lb.haproxy.config.parser import ServerName
 from lb.policy.health import Health
-from lb.sim.web import ConnectFailure, Web
+from lb.sim.servers import ConnectFailure, ServerProcess
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping
@@ -22,7 +25,7 @@ if TYPE_CHECKING:
 
     from gossip.sim.schedule import Schedule
     from lb.policy.plan import Plan, Server, ServerKey
-    from lb.sim.web import Place
+    from lb.sim.servers import SocketAddress
 
 INTER, FASTINTER, FALL, RISE = 0.5, 0.1, 2, 2
 CHECK_TIMEOUT = 0.3
@@ -30,33 +33,34 @@ CONNECT_TIMEOUT = 0.5
 ERROR_LIMIT = 3
 RETRIES = 3
 TURNAROUND = 1.0
-"""Seconds until the same server is tried again; another one is tried at once."""
-GIVE_UP = 2.5
-"""Seconds after which keepalive probes end a connection to a host that is silent."""
-COMMAND = 0.005
-CHANGE = 0.05
-"""Seconds until other servers are in force, by commands."""
+"""Seconds before a retry on the same server. A retry on another server is immediate."""
+KEEPALIVE_TIMEOUT = 2.5
+"""Seconds after which keepalive probes close a connection to an unresponsive host."""
+DRAIN_DELAY = 0.005
+"""Seconds until a drain takes effect."""
+CHANGE_DELAY = 0.05
+"""Seconds until a new server list takes effect through the Runtime API."""
 STOPPED, CUT_OFF, WRONG = "HAProxy was stopped", "502: cut off", "answered by a server of another backend"
-AWAY = 0.3
-"""Seconds without HAProxy at a restart."""
+RESTART_TIME = 0.3
+"""Seconds for which HAProxy is unavailable during a restart."""
 
 
-class Request:
-    """A request on its way; `on_end` gets why it failed, "" if it was answered."""
+class SimulatedRequest:
+    """A request in flight. `on_end` is called with the reason for its failure, or with "" on success."""
 
     __slots__ = (
         "backend",
-        "is_repeatable",
+        "duration",
+        "is_idempotent",
         "is_stray",
         "number",
         "on_end",
+        "process",
         "retries",
         "sent_to",
         "server",
         "since",
-        "takes",
         "tries",
-        "web",
     )
 
     def __init__(
@@ -64,38 +68,38 @@ class Request:
         number: int,
         backend: str,
         since: float,
-        takes: float,
+        duration: float,
         *,
-        is_repeatable: bool,
-        on_end: Callable[[Request, str], None],
+        is_idempotent: bool,
+        on_end: Callable[[SimulatedRequest, str], None],
     ) -> None:
         self.number = number
         self.backend = backend
         self.since = since
-        self.takes = takes  # seconds that a server works on it
-        self.is_repeatable = is_repeatable
+        self.duration = duration  # seconds that a server needs to respond
+        self.is_idempotent = is_idempotent
         self.on_end = on_end
         self.retries = RETRIES
         self.tries = 0
-        self.server: Listed | None = None  # the one that has it, or had it last
-        self.web: Web | None = None  # its process
-        self.sent_to: Server | None = None  # the line of that server when HAProxy connected to it
-        self.is_stray = False  # sent by a worker that did not know yet who leaves
+        self.server: WorkerServer | None = None  # the server of the latest attempt
+        self.process: ServerProcess | None = None  # the process that last accepted the request
+        self.sent_to: Server | None = None  # that server's line at the time of the connection
+        self.is_stray = False  # sent by a new worker to which the drains had not been applied yet
 
 
-class Listed:
-    """One server of a worker."""
+class WorkerServer:
+    """One server of a worker, with its health check state."""
 
     __slots__ = (
-        "answers",
         "errors",
         "health",
+        "in_flight",
         "is_drained",
-        "is_fresh",
+        "is_unchecked",
         "is_up",
         "line",
         "name",
-        "open",
+        "responses",
         "streak",
     )
 
@@ -103,261 +107,294 @@ class Listed:
         self.name = ServerName(server.backend, server.name)
         self.line = server
         self.is_up = is_up
-        self.is_fresh = is_up  # up without a check: it falls at the first failure
+        self.is_unchecked = is_up  # UP but not yet checked, so the first failed check marks it DOWN
         self.is_drained = False
         self.health = Health.UNKNOWN if is_up else Health.DOWN
-        self.streak = 0  # checks in a row that contradict `is_up`
-        self.errors = 0  # failed connections in a row
-        self.open = 0
-        self.answers = 0
+        self.streak = 0  # consecutive checks that contradict `is_up`
+        self.errors = 0  # consecutive failed connections
+        self.in_flight = 0
+        self.responses = 0
 
     @property
-    def place(self) -> Place:
+    def address(self) -> SocketAddress:
         """The host and the port of the server."""
         return self.line.host, self.line.port
 
     @property
     def gets_requests(self) -> bool:
-        """Whether new requests may go there."""
+        """Whether the server is in rotation."""
         return self.is_up and not self.is_drained
 
-    def judge(self, refusal: ConnectFailure | None) -> None:
-        """Process the result of a check."""
-        contradicts = self.is_up is (refusal is not None)
+    def record_check(self, failure: ConnectFailure | None) -> None:
+        """Record the result of a health check. `failure` is None if the check passed."""
+        contradicts = self.is_up is (failure is not None)
         self.streak = self.streak + 1 if contradicts else 0
-        if contradicts and (self.is_fresh or self.streak >= (FALL if self.is_up else RISE)):
+        if contradicts and (self.is_unchecked or self.streak >= (FALL if self.is_up else RISE)):
             self.is_up = not self.is_up
             self.streak = self.errors = 0
-        self.is_fresh = False
-        self._tell(refusal)
+        self.is_unchecked = False
+        self._update_health(failure)
 
-    def fail(self, refusal: ConnectFailure) -> None:
-        """Count a failed connection."""
+    def record_connect_failure(self, failure: ConnectFailure) -> None:
+        """Record a failed connection. `ERROR_LIMIT` consecutive failures mark the server DOWN."""
         self.errors += 1
         if self.errors >= ERROR_LIMIT and self.is_up:
             self.is_up, self.streak, self.errors = False, 0, 0
-            self._tell(refusal)
+            self._update_health(failure)
 
-    def _tell(self, refusal: ConnectFailure | None) -> None:
+    def _update_health(self, failure: ConnectFailure | None) -> None:
         if self.is_up:
             self.health = Health.UP
-        elif refusal is not None:
-            self.health = Health.REFUSED if refusal is ConnectFailure.REFUSED else Health.DOWN
+        elif failure is not None:
+            self.health = Health.REFUSED if failure is ConnectFailure.REFUSED else Health.DOWN
 
     @property
-    def verdict(self) -> Health:
-        """Its health in the words of `lb.haproxy.api.statistics`."""
+    def reported_health(self) -> Health:
+        """The server's health, as `lb.haproxy.api.statistics` would report it."""
         if not self.is_drained:
             return self.health
         return {Health.UP: Health.DRAINED, Health.UNKNOWN: Health.IDLE}.get(self.health, self.health)
 
     def row(self) -> ServerStatistics:
-        """Return its line of ``show stat``."""
+        """Return the server's row in ``show stat``."""
         status = "DOWN" if not self.is_up else "DRAIN" if self.is_drained else "UP"
-        return ServerStatistics(status, self.open, answers=self.answers)
+        return ServerStatistics(status, self.in_flight, answers=self.responses)
 
 
-class Worker:
-    """One process of HAProxy."""
+class SimulatedWorker:
+    """One HAProxy worker process."""
 
-    def __init__(self, servers: Mapping[ServerKey, Listed]) -> None:
+    def __init__(self, servers: Mapping[ServerKey, WorkerServer]) -> None:
         self.servers = dict(servers)
-        self.removed: list[Listed] = []  # until their last requests have ended
-        self.requests: dict[int, Request] = {}
-        self.is_informed = False  # about drains; one that others started has to wait for that
+        self.removed: list[WorkerServer] = []  # removed servers, kept until their last requests have finished
+        self.requests: dict[int, SimulatedRequest] = {}
+        self.has_drains = False  # whether drains have been applied to this worker yet
 
     def table(self) -> dict[ServerName, ServerStatistics]:
-        """Return what it answers to ``show stat``."""
-        self.removed = [server for server in self.removed if server.open]
+        """Return the worker's response to ``show stat``."""
+        self.removed = [server for server in self.removed if server.in_flight]
         return {server.name: server.row() for server in (*self.removed, *self.servers.values())}
 
 
-class HAProxy:
-    """One HAProxy. `connect` returns the process that accepts a connection, or why none does."""
+class SimulatedHAProxy:
+    """One HAProxy with its workers. `connect` returns the process at an address, or the connection error."""
 
     def __init__(
-        self, schedule: Schedule, rng: Random, connect: Callable[[Place], Web | ConnectFailure]
+        self,
+        schedule: Schedule,
+        rng: Random,
+        connect: Callable[[SocketAddress], ServerProcess | ConnectFailure],
     ) -> None:
-        self.on_worker: Callable[[], None] = lambda: None  # a new worker runs
+        self.on_worker: Callable[[], None] = lambda: None  # called when a new worker starts
         self._schedule = schedule
         self._rng = rng
         self._connect = connect
-        self._file: tuple[Server, ...] = ()
-        self._worker: Worker | None = Worker({})
-        self._old: list[Worker] = []
+        self._configured: tuple[Server, ...] = ()
+        self._worker: SimulatedWorker | None = SimulatedWorker({})
+        self._old: list[SimulatedWorker] = []
 
-    # --- what the balancer says and asks
+    # --- the interface for the load balancer
 
     def change(self, plan: Plan) -> None:
-        """Have the servers of `plan`, in the file and by commands."""
-        self._file = plan.servers
-        self._schedule.at(self._schedule.now + CHANGE, partial(self._change, self._file))
+        """Write the servers of `plan` to the configuration, and apply them through the Runtime API."""
+        self._configured = plan.servers
+        self._schedule.at(self._schedule.now + CHANGE_DELAY, partial(self._change, self._configured))
 
     def drain(self, keys: Collection[ServerKey]) -> None:
-        """Send no new requests to these servers, nor to those that the file no longer has."""
-        self._schedule.at(self._schedule.now + COMMAND, partial(self._drain, frozenset(keys)))
+        """Drain the servers `keys` and all servers that are no longer configured. Undrain all others."""
+        self._schedule.at(self._schedule.now + DRAIN_DELAY, partial(self._drain, frozenset(keys)))
 
     def healths(self, servers: Collection[Server]) -> dict[ServerKey, Health]:
-        """Return the verdicts on `servers`."""
+        """Return the health of those `servers` that the current worker has at the same address."""
         found = self._worker.servers if self._worker is not None else {}
         return {
-            s.key: found[s.key].verdict
+            s.key: found[s.key].reported_health
             for s in servers
-            if s.key in found and found[s.key].place == (s.host, s.port)
+            if s.key in found and found[s.key].address == (s.host, s.port)
         }
 
-    def look(self) -> Look | None:
-        """Return the statistics of all workers, None while there is no HAProxy."""
+    def statistics(self) -> Look | None:
+        """Return the statistics of all workers, or None while HAProxy is not running."""
         if self._worker is None:
             return None
         self._old = [worker for worker in self._old if worker.requests]
         return Look(1, self._worker.table(), tuple(worker.table() for worker in self._old))
 
-    def lists(self, backend: str, place: Place) -> bool:
-        """Return whether the file has a server at `place`."""
-        return any((s.backend, s.host, s.port) == (backend, *place) for s in self._file)
+    def has_server(self, backend: str, address: SocketAddress) -> bool:
+        """Return whether `backend` has a configured server at `address`."""
+        return any((s.backend, s.host, s.port) == (backend, *address) for s in self._configured)
 
     def _change(self, wanted: tuple[Server, ...]) -> None:
         worker = self._worker
-        if worker is None or wanted is not self._file:
-            return  # it will read the file, or a newer one is on its way
+        if worker is None or wanted is not self._configured:
+            return  # the next worker will read the configuration, or a newer change is pending
         servers = {server.key: server for server in wanted}
         for key in worker.servers.keys() - servers.keys():
             worker.removed.append(worker.servers.pop(key))
-        serving = {listed.name.backend for listed in worker.servers.values() if listed.gets_requests}
+        serving = {
+            worker_server.name.backend
+            for worker_server in worker.servers.values()
+            if worker_server.gets_requests
+        }
         for key, server in servers.items():
             if key in worker.servers:
                 worker.servers[key].line = server
             else:
-                worker.servers[key] = listed = Listed(server, is_up=server.backend not in serving)
-                self._check(worker, key, listed)
+                worker.servers[key] = worker_server = WorkerServer(
+                    server, is_up=server.backend not in serving
+                )
+                self._check(worker, key, worker_server)
 
     def _drain(self, keys: frozenset[ServerKey]) -> None:
         if self._worker is None:
             return
-        self._worker.is_informed = True
-        present = {server.key for server in self._file}
-        for key, listed in self._worker.servers.items():
-            listed.is_drained = key in keys or key not in present
+        self._worker.has_drains = True
+        present = {server.key for server in self._configured}
+        for key, worker_server in self._worker.servers.items():
+            worker_server.is_drained = key in keys or key not in present
 
-    # --- what others do to it
+    # --- external operations
 
     def reload(self) -> None:
-        """Start a new worker from the file."""
+        """Start a new worker from the configuration."""
         if self._worker is not None:
             self._old.append(self._worker)
             self._start()
 
     def restart(self) -> None:
-        """Stop it, and start it again a moment later."""
+        """Stop HAProxy, aborting all requests, and start it again after `RESTART_TIME`."""
         workers = [*self._old, self._worker] if self._worker is not None else []
         self._old, self._worker = [], None
         for worker in workers:
             for request in list(worker.requests.values()):
                 self._end(request, worker, STOPPED)
         if workers:
-            self._schedule.at(self._schedule.now + AWAY, self._start)
+            self._schedule.at(self._schedule.now + RESTART_TIME, self._start)
 
     def _start(self) -> None:
-        self._worker = worker = Worker({server.key: Listed(server, is_up=True) for server in self._file})
-        for key, listed in worker.servers.items():
+        self._worker = worker = SimulatedWorker(
+            {server.key: WorkerServer(server, is_up=True) for server in self._configured}
+        )
+        for key, worker_server in worker.servers.items():
             first = self._schedule.now + INTER * self._rng.random()
-            self._schedule.at(first, partial(self._check, worker, key, listed))
+            self._schedule.at(first, partial(self._check, worker, key, worker_server))
         self.on_worker()
 
     # --- checks
 
-    def _check(self, worker: Worker, key: ServerKey, listed: Listed) -> None:
-        if worker is self._worker and worker.servers.get(key) is listed:
-            found = self._connect(listed.place)
+    def _check(self, worker: SimulatedWorker, key: ServerKey, worker_server: WorkerServer) -> None:
+        if worker is self._worker and worker.servers.get(key) is worker_server:
+            found = self._connect(worker_server.address)
             now = self._schedule.now
             wait = CHECK_TIMEOUT if found is ConnectFailure.SILENT else 0.0
-            self._schedule.at(now + wait, partial(self._checked, worker, key, listed, found))
+            self._schedule.at(now + wait, partial(self._checked, worker, key, worker_server, found))
 
-    def _checked(self, worker: Worker, key: ServerKey, listed: Listed, found: Web | ConnectFailure) -> None:
-        listed.judge(found if isinstance(found, ConnectFailure) else None)
-        pause = FASTINTER if listed.streak else INTER
-        self._schedule.at(self._schedule.now + pause, partial(self._check, worker, key, listed))
+    def _checked(
+        self,
+        worker: SimulatedWorker,
+        key: ServerKey,
+        worker_server: WorkerServer,
+        found: ServerProcess | ConnectFailure,
+    ) -> None:
+        worker_server.record_check(found if isinstance(found, ConnectFailure) else None)
+        delay = FASTINTER if worker_server.streak else INTER
+        self._schedule.at(self._schedule.now + delay, partial(self._check, worker, key, worker_server))
 
     # --- requests
 
-    def send(self, request: Request) -> None:
-        """Have `request` answered."""
+    def send(self, request: SimulatedRequest) -> None:
+        """Accept `request` from a client."""
         if self._worker is None:
             request.on_end(request, STOPPED)
             return
         self._worker.requests[request.number] = request
-        self._pass_on(request, self._worker)
+        self._dispatch(request, self._worker)
 
-    def _pass_on(self, request: Request, worker: Worker) -> None:
+    def _dispatch(self, request: SimulatedRequest, worker: SimulatedWorker) -> None:
         """Choose a server and connect to it."""
         if request.number not in worker.requests:
             return
-        able = [s for s in worker.servers.values() if s.name.backend == request.backend and s.gets_requests]
-        others = [server for server in able if server is not request.server]
-        if not able:
+        in_rotation = [
+            s for s in worker.servers.values() if s.name.backend == request.backend and s.gets_requests
+        ]
+        others = [server for server in in_rotation if server is not request.server]
+        if not in_rotation:
             self._end(request, worker, "503: no server")
         elif not others:
-            request.server = None  # the same one again, after a while
-            self._schedule.at(self._schedule.now + TURNAROUND, partial(self._pass_on, request, worker))
+            request.server = None  # retry the same server after a delay
+            self._schedule.at(self._schedule.now + TURNAROUND, partial(self._dispatch, request, worker))
         else:
             request.server = self._rng.choice(others)
             self._connect_to(request.server, request, worker)
 
-    def _connect_to(self, server: Listed, request: Request, worker: Worker) -> None:
-        server.open += 1
+    def _connect_to(self, server: WorkerServer, request: SimulatedRequest, worker: SimulatedWorker) -> None:
+        server.in_flight += 1
         request.tries += 1
-        place, now = server.place, self._schedule.now
-        web = self._connect(place)
-        if isinstance(web, Web):
-            server.errors, request.web = 0, web
+        address, now = server.address, self._schedule.now
+        process = self._connect(address)
+        if isinstance(process, ServerProcess):
+            server.errors, request.process = 0, process
             request.sent_to = server.line
-            request.is_stray = not worker.is_informed
-            web.on_death[request] = partial(self._lost, request, worker, server, request.tries)
-            finish = partial(self._finish, request, worker, server, web, place, request.tries)
-            self._schedule.at(now + request.takes, finish)
+            request.is_stray = not worker.has_drains
+            process.on_death[request] = partial(self._lost, request, worker, server, request.tries)
+            finish = partial(self._finish, request, worker, server, process, address, request.tries)
+            self._schedule.at(now + request.duration, finish)
         else:
-            wait = CONNECT_TIMEOUT if web is ConnectFailure.SILENT else 0.0
-            self._schedule.at(now + wait, partial(self._refused, request, worker, server, web))
+            wait = CONNECT_TIMEOUT if process is ConnectFailure.SILENT else 0.0
+            self._schedule.at(now + wait, partial(self._refused, request, worker, server, process))
 
-    def _refused(self, request: Request, worker: Worker, server: Listed, refusal: ConnectFailure) -> None:
-        server.open -= 1
-        server.fail(refusal)
+    def _refused(
+        self,
+        request: SimulatedRequest,
+        worker: SimulatedWorker,
+        server: WorkerServer,
+        failure: ConnectFailure,
+    ) -> None:
+        server.in_flight -= 1
+        server.record_connect_failure(failure)
         self._retry(request, worker, "503: no connection")
 
     def _finish(
-        self, request: Request, worker: Worker, server: Listed, web: Web, place: Place, attempt: int
+        self,
+        request: SimulatedRequest,
+        worker: SimulatedWorker,
+        server: WorkerServer,
+        process: ServerProcess,
+        address: SocketAddress,
+        attempt: int,
     ) -> None:
-        """The server has worked on the request for long enough."""
-        if request.tries != attempt or not web.is_running:
+        """Deliver the response, now that the server has had the time to produce it."""
+        if request.tries != attempt or not process.is_running:
             return
-        if self._connect(place) is ConnectFailure.SILENT:
+        if self._connect(address) is ConnectFailure.SILENT:
             lost = partial(self._lost, request, worker, server, attempt)
-            self._schedule.at(self._schedule.now + GIVE_UP, lost)
+            self._schedule.at(self._schedule.now + KEEPALIVE_TIMEOUT, lost)
             return
-        del web.on_death[request]
-        server.open -= 1
-        server.answers += 1
-        self._end(request, worker, "" if web.backend == request.backend else WRONG)
+        del process.on_death[request]
+        server.in_flight -= 1
+        server.responses += 1
+        self._end(request, worker, "" if process.backend == request.backend else WRONG)
 
-    def _lost(self, request: Request, worker: Worker, server: Listed, attempt: int) -> None:
-        """The connection has ended without an answer."""
+    def _lost(
+        self, request: SimulatedRequest, worker: SimulatedWorker, server: WorkerServer, attempt: int
+    ) -> None:
+        """Retry or fail a request whose connection was closed without a response."""
         if request.tries != attempt:
             return
-        server.open -= 1
-        if request.is_repeatable:
+        server.in_flight -= 1
+        if request.is_idempotent:
             self._retry(request, worker, "502: no answer")
         else:
             self._end(request, worker, CUT_OFF)
 
-    def _retry(self, request: Request, worker: Worker, reason: str) -> None:
+    def _retry(self, request: SimulatedRequest, worker: SimulatedWorker, reason: str) -> None:
         request.retries -= 1
         if request.retries < 0:
             self._end(request, worker, reason)
         else:
-            self._pass_on(request, worker)
+            self._dispatch(request, worker)
 
-    def _end(self, request: Request, worker: Worker, reason: str) -> None:
+    def _end(self, request: SimulatedRequest, worker: SimulatedWorker, reason: str) -> None:
         if worker.requests.pop(request.number, None) is not None:
             request.tries = -1
             request.on_end(request, reason)

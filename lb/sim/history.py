@@ -1,15 +1,20 @@
-"""The history of one simulated HAProxy file: its swaps, and those that turned out to be for nothing.
+"""Records the configuration changes of one simulated load balancer, and finds the unnecessary ones.
 
-A *swap* is a step that changes the servers in the file; a step that only drains is not one. (The real
-balancer may combine several steps into one reload, if they come within `min_reload_interval`.)
+A *swap* is a step that changes the configured servers. A step that only drains servers is not a swap. The
+real load balancer may combine several swaps into one reload if they fall within `min_reload_interval`.
 
-A swap is *undone* if it removed the line of a member that really was a server, or gave one to a member that
-was not, and a later swap restores the earlier line, while the member's process has not changed between the
-two: the same life, with the same status of its own and the same claim. So a server was removed and put back
-although its process never stopped, or the file was restored although nothing had changed. Whether messages
-were lost meanwhile does not matter: a member that was cut off and came back was removed for nothing.
+A swap counts as *undone* if all of these are true:
 
-A backend is *emptied by failures alone* if a swap removes its last servers, all of them failed or absent.
+- It removed a member that really was a server, or added a member that was not.
+- A later swap restores the earlier line.
+- The member's process did not change between the two swaps: it was not restarted, and it has the same status
+  and registration.
+
+A typical case is a server that is removed and added again although its process never stopped. Lost messages
+are no excuse: a member that was cut off and came back was removed unnecessarily.
+
+A backend is *emptied by failures alone* if a swap removes its last servers, and all of them were failed or
+absent.
 """
 
 from collections.abc import Callable, Iterator
@@ -29,16 +34,16 @@ Line = tuple[str, str, int, int]
 class MemberProcess(Struct, frozen=True):
     """The true state of a member's process at one time, independent of what others believe."""
 
-    life: int  # how many times it was started
-    status: MemberStatus  # its own status; NONE if it is not running
-    claim: Registration | None  # what it asks for; None if it is not a server
+    life: int  # how many times the process has been started
+    status: MemberStatus  # the status according to the process itself; NONE if it is not running
+    registration: Registration | None  # the server that it advertises, or None
 
 
 class Swap(Struct, frozen=True):
-    """One change of the file."""
+    """One change of the configured servers."""
 
-    at: float  # the world's time, seconds
-    size: int  # servers in the file afterwards
+    at: float  # simulation time in seconds
+    size: int  # the number of configured servers afterwards
     changes: tuple[Change, ...]
 
 
@@ -50,13 +55,13 @@ class _Edit(Struct, frozen=True):
     process: MemberProcess
 
     def is_undone_by(self, later: "_Edit", after: Line | None) -> bool:
-        """Tell whether `later`, which leaves the line `after`, shows that this edit was for nothing."""
-        was_wrong = (self.before is not None) is (self.process.claim is not None)
+        """Return whether the edit `later`, which results in the line `after`, undoes this edit."""
+        was_wrong = (self.before is not None) is (self.process.registration is not None)
         return was_wrong and self.before == after and self.process == later.process
 
 
-class ChangeHistory:
-    """All swaps of one file, through all lives of its balancer."""
+class SwapHistory:
+    """All swaps of one load balancer, across its restarts."""
 
     def __init__(self) -> None:
         self.swaps: list[Swap] = []
@@ -65,7 +70,7 @@ class ChangeHistory:
         self._edits: dict[ServerKey, list[_Edit]] = {}
 
     def record(self, step: PlanStep, process_of: Callable[[str], MemberProcess], at: float) -> None:
-        """Record a step; `process_of` returns the true state of a member now."""
+        """Record `step` if it is a swap. `process_of` returns the current true state of a member."""
         if step.before.digest == step.after.digest:
             return
         self.emptied += sum(1 for _ in _emptied_by_failures(step))

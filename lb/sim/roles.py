@@ -1,7 +1,7 @@
-"""Assigns roles in a scenario that does not know load balancers: one balancer, and some backends.
+"""Assigns roles in a scenario that has no load balancer: one host balances, and some hosts are servers.
 
-They are drawn from the scenario's seed with a separate generator. A scenario that already has a balancer is
-left unchanged.
+The roles are derived from the scenario's seed with a separate random generator. A scenario that already has a
+load balancer is left unchanged.
 """
 
 from collections.abc import Mapping
@@ -15,40 +15,40 @@ from gossip.sim.scenario import Scenario
 BALANCER = {"role": "lb"}
 BACKEND = {"role": "backend", "port": "8000"}
 POOL, POOLS = "pool", ("web", "api")
-"""The tag that names a server's backend, and the backends; without the tag, it is the first."""
+"""The tag that names a server's backend, and the backends. A server without the tag is in the first one."""
 CONTAINER_POOLS = ("shop", "admin")
 """Backends whose servers are containers (see `lb.sim.containers`)."""
 UNLABELLED = "unlabelled"
 """The service of an application that no agent advertises."""
 OUTLIVES = {"outlives": "agent"}
-"""The tag of a host whose server keeps answering when its agent is gone, like one beside a sidecar."""
+"""The tag of a host whose server keeps running when its agent stops, as with a sidecar agent."""
 CONTAINER_HOST = {"role": "containers"} | OUTLIVES
 """The tags of a host whose agent advertises containers."""
-MANY_OUTLIVE = 0.3
-"""Probability that the server of a backend does so."""
-MOST_BACKENDS = 8
-KEEPS_ROLE = 0.5
-"""Probability that a backend that announces new tags remains one; the others withdraw."""
+OUTLIVE_PROBABILITY = 0.3
+"""The probability that a server gets the `OUTLIVES` tag."""
+MAX_SERVER_HOSTS = 8
+KEEP_ROLE_PROBABILITY = 0.5
+"""The probability that a server keeps its role when the scenario sets new tags. Otherwise it is withdrawn."""
 
 
 def cast(scenario: Scenario) -> Scenario:
-    """Return the scenario with tags that make hosts balancers and backends."""
+    """Return `scenario` with tags that make one host a load balancer and some hosts servers."""
     if any(is_balancer(tags) for tags in scenario.starting_tags().values()) or scenario.nodes < 2:
         return scenario
     rng = Random(f"cast/{scenario.seed}")
     names = list(scenario.names)
     balancer = names.pop(rng.randrange(len(names)))
-    backends = rng.sample(names, rng.randint(1, min(MOST_BACKENDS, len(names))))
+    backends = rng.sample(names, rng.randint(1, min(MAX_SERVER_HOSTS, len(names))))
     roles = {balancer: BALANCER} | {
-        name: BACKEND | (OUTLIVES if rng.random() < MANY_OUTLIVE else {}) for name in sorted(backends)
+        name: BACKEND | (OUTLIVES if rng.random() < OUTLIVE_PROBABILITY else {}) for name in sorted(backends)
     }
-    acts = tuple(_in_role(act, roles, rng) for act in scenario.acts)
+    acts = tuple(_maybe_keep_role(action, roles, rng) for action in scenario.acts)
     tags = scenario.tags | {name: scenario.tags.get(name, {}) | role for name, role in roles.items()}
     return replace(scenario, tags=tags, acts=acts)
 
 
 def is_balancer(tags: dict[str, str]) -> bool:
-    """Tell whether a host that starts with `tags` has a balancer beside its agent."""
+    """Return whether a host that starts with `tags` runs a load balancer."""
     return tags.get("role") == BALANCER["role"]
 
 
@@ -58,11 +58,11 @@ def is_container_host(tags: Mapping[str, str]) -> bool:
 
 
 def outlives(tags: Mapping[str, str]) -> bool:
-    """Tell whether the server of a host with `tags` keeps answering when its agent is gone."""
+    """Return whether the server of a host with `tags` keeps running when its agent stops."""
     return tags.get("outlives") == OUTLIVES["outlives"]
 
 
-def _in_role(act: AnyAction, roles: dict[str, dict[str, str]], rng: Random) -> AnyAction:
-    if isinstance(act, SetTags) and act.node in roles and rng.random() < KEEPS_ROLE:
-        return replace(act, tags=act.tags | roles[act.node])
-    return act
+def _maybe_keep_role(action: AnyAction, roles: dict[str, dict[str, str]], rng: Random) -> AnyAction:
+    if isinstance(action, SetTags) and action.node in roles and rng.random() < KEEP_ROLE_PROBABILITY:
+        return replace(action, tags=action.tags | roles[action.node])
+    return action

@@ -1,7 +1,7 @@
 """The routing invariant: a request is only ever answered by the service that it was routed to.
 
-An address can change hands between two health checks, and no load balancer can act on news that has not
-arrived. So a response from the wrong service breaks the invariant once the load balancer has had the evidence
+An address can be reused between two health checks, and a load balancer cannot act on information that has not
+arrived. So a response from the wrong service violates the invariant once the load balancer has had evidence
 for `REACTION_TIME`. Each of these facts is evidence:
 
 - The agent that advertised a container at the address is alive and has withdrawn the container.
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from gossip.serf.effects import Effect
     from gossip.serf.members import SerfMember
     from lb.policy.plan import PlanConfig, Server
-    from lb.sim.web import Web
+    from lb.sim.servers import ServerProcess
 
 RIGHT_SERVICE = "a request is only ever answered by the service that it was routed to"
 REACTION_TIME = 0.75
@@ -55,26 +55,28 @@ class RoutingCheck:
         """Record that the load balancer cannot act: it is stopped or hung, or HAProxy is being replaced."""
         self._interrupted_at = now
 
-    def is_broken(self, server: Server, web: Web, members: Iterable[SerfMember], sent_at: float) -> bool:
+    def is_broken(
+        self, server: Server, process: ServerProcess, members: Iterable[SerfMember], sent_at: float
+    ) -> bool:
         """Return whether the load balancer should have kept a request away from the wrong application.
 
         Args:
             server: the HAProxy server that the request was sent to.
-            web: the application that answered at the address of `server`.
+            process: the application that answered at the address of `server`.
             members: the member list of the load balancer's agent.
             sent_at: when HAProxy accepted the request. An old worker retries with the servers that it had.
         """
-        known_since = min(self._evidence(server, web, list(members)), default=inf)
+        known_since = min(self._evidence(server, process, list(members)), default=inf)
         return sent_at >= max(known_since, self._interrupted_at) + REACTION_TIME
 
-    def _evidence(self, server: Server, web: Web, members: list[SerfMember]) -> Iterator[float]:
+    def _evidence(self, server: Server, process: ServerProcess, members: list[SerfMember]) -> Iterator[float]:
         """Yield the time at which each piece of evidence against `server` arrived."""
         advertisers = [
-            (member.name, claim.backend)
+            (member.name, registration.backend)
             for member in members
             if member.status is MemberStatus.ALIVE
-            for claim in read_registrations(fact_of(member), self._config)[0]
-            if (claim.host, claim.port) == (server.host, server.port)
+            for registration in read_registrations(fact_of(member), self._config)[0]
+            if (registration.host, registration.port) == (server.host, server.port)
         ]
         if any(backend == server.backend for _, backend in advertisers):
             return
@@ -84,6 +86,6 @@ class RoutingCheck:
         status = next((member.status for member in members if member.name == server.member), None)
         if status is MemberStatus.ALIVE and server.instance:
             yield owner_changed_at
-        watched_since = max(owner_changed_at, self._interrupted_at, web.vacant_since)
-        if status is MemberStatus.LEFT and web.since >= watched_since + VACANCY_TIME:
-            yield web.since - REACTION_TIME
+        watched_since = max(owner_changed_at, self._interrupted_at, process.vacant_since)
+        if status is MemberStatus.LEFT and process.since >= watched_since + VACANCY_TIME:
+            yield process.since - REACTION_TIME

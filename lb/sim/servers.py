@@ -1,11 +1,12 @@
-"""The web servers of a simulated cluster: where they listen, and who reaches them.
+"""The application servers of a simulated cluster: where they listen, and which hosts can reach them.
 
-A server starts and ends with the agent of its machine, unless `lb.sim.actions` or the tag ``outlives`` says
-otherwise.
+A server starts and stops with the agent of its host, unless an operator command (`lb.sim.actions`) or the tag
+``outlives`` separates them.
 """
 
 from __future__ import annotations
 
+from enum import Enum
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING
@@ -15,37 +16,69 @@ from gossip.sim.host import PauseMode
 from gossip.sim.network import TCP
 from gossip.wire.address import Address
 from lb.sim.roles import BACKEND, POOL, POOLS, UNLABELLED, is_container_host, outlives
-from lb.sim.web import ConnectFailure, Web
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Callable, Hashable, Iterator, Mapping
 
     from gossip.sim.cluster import Cluster
     from gossip.sim.host import Host
-    from lb.sim.web import Place
+
+SocketAddress = tuple[str, int]
+"""Host and port."""
+
+
+class ConnectFailure(Enum):
+    """Why a connection attempt failed."""
+
+    REFUSED = "refused"  # no process listens on the port
+    SILENT = "no answer"  # the host is frozen, powered off or unreachable
+
+
+class ServerProcess:
+    """One listening server process. A restarted server is a new object."""
+
+    __slots__ = ("backend", "is_running", "on_death", "owner", "released", "since", "vacant_since")
+
+    def __init__(self, owner: str, backend: str, since: float, vacant_since: float = -inf) -> None:
+        self.owner = owner  # the name of the member on whose host it runs
+        self.backend = backend  # the backend whose application it runs
+        # load balancer -> the response with which it released the server
+        self.released: dict[str, bytes] = {}
+        self.since = since
+        self.vacant_since = vacant_since  # when the previous process at this address stopped
+        self.is_running = True
+        self.on_death: dict[Hashable, Callable[[], None]] = {}  # a callback for each request in flight
+
+    def stop(self) -> None:
+        """Stop the process and abort its requests in flight."""
+        self.is_running = False
+        for abort in list(self.on_death.values()):
+            abort()
+        self.on_death.clear()
 
 
 class Servers:
-    """All processes that listen, by place."""
+    """All listening server processes, by address."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self._webs: dict[Place, Web] = {}
-        self._vacated_at: dict[Place, float] = {}
-        self.late: dict[str, float] = {}  # hosts whose next server listens so long after its agent starts
-        self._known: set[str] = set()  # hosts that started with the role of a server
-        self.alone: set[str] = set()  # hosts whose agent stops without its server
+        self._processes: dict[SocketAddress, ServerProcess] = {}
+        self._vacated_at: dict[SocketAddress, float] = {}
+        # host -> seconds from its agent's next start until its server listens
+        self.startup_delays: dict[str, float] = {}
+        self._server_hosts: set[str] = set()  # hosts that had the server role when they started
+        self.agent_only: set[str] = set()  # hosts whose server keeps running when the agent next stops
 
     def started(self, host: Host) -> None:
-        """The agent of `host` starts."""
-        self.alone.discard(host.name)
-        self.need(host)
+        """Schedule the start of the server of `host`, whose agent has just started."""
+        self.agent_only.discard(host.name)
+        self.cancel_release(host)
         if host.tags.get("role") == BACKEND["role"]:
-            self._known.add(host.name)
-            for port, web in self.ports_of(host).items():
-                if web.backend == UNLABELLED:  # it gives way to the host's own server
+            self._server_hosts.add(host.name)
+            for port, process in self.ports_of(host).items():
+                if process.backend == UNLABELLED:  # free the port for the host's own server
                     self.stop(host, port)
-            at = self._cluster.now + self.late.pop(host.name, 0.0)
+            at = self._cluster.now + self.startup_delays.pop(host.name, 0.0)
             self._cluster.schedule.at(at, partial(self._begin, host, host.life))
 
     def _begin(self, host: Host, life: int) -> None:
@@ -53,16 +86,18 @@ class Servers:
             self.listen(host)
 
     def stopped(self, host: Host) -> None:
-        """Its agent stops."""
-        if host.name not in self.alone and not outlives(host.tags):
+        """Stop the server of `host`, whose agent has just stopped, unless the server outlives the agent."""
+        if host.name not in self.agent_only and not outlives(host.tags):
             self.stop(host)
 
     def listen(self, host: Host, port: int | None = None, service: str | None = None) -> None:
         """Start a server on `host`, unless the port is in use. The host's tags give the defaults."""
-        place = (host.address.host, port or int(host.tags.get("port", BACKEND["port"])))
-        if place not in self._webs:
+        address = (host.address.host, port or int(host.tags.get("port", BACKEND["port"])))
+        if address not in self._processes:
             service = service or host.tags.get(POOL, POOLS[0])
-            self._webs[place] = Web(host.name, service, self._cluster.now, self._vacated_at.get(place, -inf))
+            self._processes[address] = ServerProcess(
+                host.name, service, self._cluster.now, self._vacated_at.get(address, -inf)
+            )
 
     def set_tags(self, host: Host, tags: Mapping[str, str]) -> None:
         """Give `host` other tags. A running agent advertises them now, a stopped agent when it starts."""
@@ -70,38 +105,44 @@ class Servers:
             self._cluster.command(host, lambda node, now: node.set_tags(tags, now), f"announces tags {tags}")
         host.tags = tags
 
-    def ports_of(self, host: Host) -> dict[int, Web]:
+    def ports_of(self, host: Host) -> dict[int, ServerProcess]:
         """Return the processes that listen on `host`, by port."""
-        return {place[1]: web for place, web in self._webs.items() if place[0] == host.address.host}
+        return {
+            address[1]: process
+            for address, process in self._processes.items()
+            if address[0] == host.address.host
+        }
 
     def stop(self, host: Host, port: int | None = None) -> None:
-        """Stop the server of `host`: on one port, or all."""
-        for place in [place for place in self._webs if place[0] == host.address.host]:
-            if port in (None, place[1]):
-                self._vacated_at[place] = self._cluster.now
-                self._webs.pop(place).stop()
+        """Stop the process on `port` of `host`, or all of the host's processes if `port` is None."""
+        for address in [address for address in self._processes if address[0] == host.address.host]:
+            if port in (None, address[1]):
+                self._vacated_at[address] = self._cluster.now
+                self._processes.pop(address).stop()
 
     def release(self, host: Host, balancer: str, answer: bytes) -> None:
-        """Note that a balancer lets the server of `host` stop."""
-        for web in self.ports_of(host).values():
-            web.released[balancer] = answer
+        """Record that `balancer` has allowed the servers of `host` to stop, with the response `answer`."""
+        for process in self.ports_of(host).values():
+            process.released[balancer] = answer
 
-    def need(self, host: Host) -> None:
-        """Note that no balancer expects the server of `host` to stop."""
-        for web in self.ports_of(host).values():
-            web.released.clear()
+    def cancel_release(self, host: Host) -> None:
+        """Forget all releases of the servers of `host`, so that no load balancer expects them to stop."""
+        for process in self.ports_of(host).values():
+            process.released.clear()
 
     def runs(self, host: Host) -> bool:
         """Return whether any process listens on `host`."""
         return bool(self.ports_of(host))
 
-    def of(self, backend: str) -> Iterator[tuple[Place, Web]]:
-        """Yield the processes that serve `backend`, wherever they are."""
-        return ((place, web) for place, web in self._webs.items() if web.backend == backend)
+    def of(self, backend: str) -> Iterator[tuple[SocketAddress, ServerProcess]]:
+        """Yield the address and the process of each server of `backend`."""
+        return (
+            (address, process) for address, process in self._processes.items() if process.backend == backend
+        )
 
-    def connect(self, source: Host, place: Place) -> Web | ConnectFailure:
-        """Return the process that accepts a connection from `source`, or what meets it instead."""
-        machine = self._cluster.driver.at.get(Address(place[0], source.address.port))
+    def connect(self, source: Host, address: SocketAddress) -> ServerProcess | ConnectFailure:
+        """Return the process that accepts a connection from `source` to `address`, or the error."""
+        machine = self._cluster.driver.at.get(Address(address[0], source.address.port))
         if machine is None or machine.is_off or machine.stall is PauseMode.ALL:
             return ConnectFailure.SILENT
         network = self._cluster.network
@@ -112,8 +153,8 @@ class Servers:
             return ConnectFailure.SILENT
         if (
             machine.node is not None
-            and machine.name not in self._known
+            and machine.name not in self._server_hosts
             and not is_container_host(machine.tags)
         ):
-            self.listen(machine, place[1])  # it got the role later
-        return self._webs.get(place, ConnectFailure.REFUSED)
+            self.listen(machine, address[1])  # the host got the server role after it had started
+        return self._processes.get(address, ConnectFailure.REFUSED)

@@ -1,4 +1,4 @@
-"""What one finds in the log about servers, waits and odd members."""
+"""The log lines about server changes, waits and rejected members."""
 
 from dataclasses import dataclass
 
@@ -22,7 +22,7 @@ def line(caplog: pytest.LogCaptureFixture) -> tuple[str, str, dict[str, object]]
     return record.levelname, record.getMessage(), vars(record)
 
 
-def test_member_that_is_no_server_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
+def test_rejected_member_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     events = DecisionLog()
     for _ in range(3):
         events.complain(Rejection("a", "port tag is not a port"))
@@ -40,9 +40,7 @@ def test_replaced_name_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
 
 
 @pytest.mark.parametrize(("excess", "logged"), [(0, 0), (1, 1)])
-def test_remembered_complaints_are_bounded(
-    caplog: pytest.LogCaptureFixture, excess: int, logged: int
-) -> None:
+def test_remembered_problems_are_bounded(caplog: pytest.LogCaptureFixture, excess: int, logged: int) -> None:
     events = DecisionLog()
     events.complain(Rejection("first", "x"))
     for number in range(MAX_REMEMBERED_PROBLEMS - 1 + excess):
@@ -63,7 +61,7 @@ def step(before: list[str], after: list[str], account: ChangeDetails) -> PlanSte
 
 @dataclass
 class Case:
-    """A change and its line."""
+    """A server change, and the log line that is expected for it."""
 
     before: list[str]
     after: list[str]
@@ -125,7 +123,7 @@ CASES = {
 
 
 @pytest.mark.parametrize("case", CASES.values(), ids=CASES)
-def test_a_change_of_a_server_is_one_line_with_its_why_and_who(
+def test_server_change_is_one_line_with_the_reason_and_the_reporters(
     case: Case, caplog: pytest.LogCaptureFixture
 ) -> None:
     DecisionLog().tell_changes(step(case.before, case.after, case.account))
@@ -134,14 +132,14 @@ def test_a_change_of_a_server_is_one_line_with_its_why_and_who(
     assert {key: fields[key] for key in case.fields} == case.fields
 
 
-def test_a_member_that_never_had_a_line_is_not_told(caplog: pytest.LogCaptureFixture) -> None:
+def test_member_that_never_had_a_server_is_not_logged(caplog: pytest.LogCaptureFixture) -> None:
     DecisionLog().tell_changes(
         step([], [], ChangeDetails(Change("w1", Reason.ARRIVED, "", "web"), (), 0.0, Health.UNKNOWN))
     )
     assert caplog.records == []
 
 
-def test_an_unclean_name_is_shown_beside_its_servers(caplog: pytest.LogCaptureFixture) -> None:
+def test_unsafe_member_name_is_logged_next_to_the_server_name(caplog: pytest.LogCaptureFixture) -> None:
     plan = make_plan([Registration("web", "w;1", "10.0.0.1", 80, 100)], PlanConfig()).plan
     account = ChangeDetails(Change("w;1", Reason.ARRIVED, "", "web"), ("w;1",), 0.0, Health.UNKNOWN)
     empty = make_plan((), PlanConfig()).plan
@@ -149,7 +147,9 @@ def test_an_unclean_name_is_shown_beside_its_servers(caplog: pytest.LogCaptureFi
     assert line(caplog)[2]["member"] == "w;1"
 
 
-def test_a_wait_says_what_for_which_servers_are_kept_and_what_to_do(caplog: pytest.LogCaptureFixture) -> None:
+def test_wait_is_logged_with_its_cause_the_kept_servers_and_the_remedy(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     DecisionLog().tell_state(PolicyState(PolicyPhase.HELD, "disputed"), "observing", 2.0, ["web-1", "web-2"])
     level, text, fields = line(caplog)
     assert (level, text) == ("WARNING", "state changed")
@@ -159,7 +159,7 @@ def test_a_wait_says_what_for_which_servers_are_kept_and_what_to_do(caplog: pyte
     assert "restart the agents" in str(fields["do"])
 
 
-def test_a_state_that_waits_for_nothing_is_short(caplog: pytest.LogCaptureFixture) -> None:
+def test_state_without_a_wait_has_no_extra_fields(caplog: pytest.LogCaptureFixture) -> None:
     DecisionLog().tell_state(PolicyState(PolicyPhase.OBSERVE), "settling", 0.5, [])
     level, _, fields = line(caplog)
     assert level == "INFO"
@@ -173,7 +173,7 @@ def test_a_line_names_some_servers_and_counts_the_rest(caplog: pytest.LogCapture
     assert str(line(caplog)[2]["kept"]).endswith("w9 and 2 more")
 
 
-def test_a_member_that_changes_its_backend_is_removed_there_and_added_here(
+def test_backend_change_is_logged_as_a_removal_and_an_addition(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     config = PlanConfig(backends=("api", "web"))
@@ -193,11 +193,11 @@ def test_a_member_that_changes_its_backend_is_removed_there_and_added_here(
     ]
 
 
-def test_every_wait_of_the_policy_has_its_words() -> None:
+def test_every_wait_reason_has_a_log_message() -> None:
     assert set(_WAITS) == set(WaitReason)
 
 
-def test_a_full_backend_is_an_error_when_it_begins_and_news_when_it_ends(
+def test_full_backend_is_logged_as_an_error_and_its_recovery_as_info(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     events = DecisionLog()

@@ -1,4 +1,4 @@
-"""A shell for `lb.policy.server_set` without time: it looks at every deadline and keeps all decisions."""
+"""Runs a `ServerSet` on a fake clock, polling it at every deadline and recording all decisions."""
 
 from gossip.serf.members import MemberStatus
 from lb.policy.decision import Note
@@ -14,10 +14,10 @@ ALIVE, LEAVING, LEFT, FAILED = (
     MemberStatus.LEFT,
     MemberStatus.FAILED,
 )
-Q = 0.5  # how long a server that is gone waits for others
+DEBOUNCE = 0.5  # the debounce time: how long a removal waits for further removals
 
 
-def claim(member, port=None, *, weight=100, backend="web"):
+def registration(member, port=None, *, weight=100, backend="web"):
     return Registration(
         backend, member, "10.0.0.1", int(member.rpartition("-")[2]) if port is None else port, weight
     )
@@ -28,63 +28,63 @@ def changes(decision):
 
 
 class Balancer:
-    """A load balancer whose HAProxy, cluster and clock the test sets."""
+    """A `ServerSet` whose health checks, cluster state and clock are controlled by the test."""
 
     def __init__(self, *servers, start=1000.0, **config):
         self.now = start
         self.set = ServerSet(SettleConfig(**config))
         self.decisions = []  # (time, decision)
-        self.statuses = {}  # what gossip said last
-        self.up = None  # members whose servers answer; None: of those that gossip calls alive or leaving
-        self.dark = set()  # members whose hosts answer nothing at all; the others refuse connections
-        self.healths = {}  # HAProxy's word, where it differs from all that
-        self.answering = set()  # hosts and ports that take connections though they are in no file yet
-        self.drained = {}  # by a person: member -> when
-        self.mute = set()  # members whose servers have requests and answer none
+        self.statuses = {}  # the latest status of each member
+        self.up = None  # members whose servers respond; None: all alive and leaving members
+        self.unreachable = set()  # members whose hosts are unreachable; other dead servers refuse connections
+        self.healths = {}  # member -> health, overriding `up` and `unreachable`
+        self.answering = set()  # addresses that accept connections but are not configured yet
+        self.drained = {}  # member -> when an operator drained it
+        self.unresponsive = set()  # members whose servers have requests and respond to none
         self.suspects = set()
         self.others, self.lost = 3, 0
-        self.successors = {}  # members that are gone -> the one whose agent has their address now
-        self.silent_since = None
+        self.successors = {}  # departed member -> the member whose agent now has its address
+        self.isolated_since = None
         for server in servers:
-            self.see(server, ALIVE)
+            self.observe(server, ALIVE)
         self.advance(5.0)
         self.decisions.clear()
 
     @property
-    def view(self):
+    def inputs(self):
         return PolicyInputs(
             suspects=frozenset(self.suspects),
             probe_interval=1.0,
-            last_heard=self.now if self.silent_since is None else self.silent_since,
+            last_heard=self.now if self.isolated_since is None else self.isolated_since,
             others_alive=self.others,
             others_lost=self.lost,
-            successors={(member, "10.0.0.1"): heir for member, heir in self.successors.items()},
-            healths={line.key: self.word_on(line.member) for line in self.set.lines},
+            successors={(member, "10.0.0.1"): successor for member, successor in self.successors.items()},
+            healths={line.key: self.health_of(line.member) for line in self.set.lines},
             answering=frozenset(self.answering),
             drained=self.drained,
-            silent=frozenset(line.key for line in self.set.lines if line.member in self.mute),
+            silent=frozenset(line.key for line in self.set.lines if line.member in self.unresponsive),
         )
 
-    def word_on(self, member):
+    def health_of(self, member):
         if member in self.healths:
             return self.healths[member]
         if self.answers(member):
             return Health.UP
-        return Health.DOWN if member in self.dark else Health.REFUSED
+        return Health.DOWN if member in self.unreachable else Health.REFUSED
 
     def answers(self, member):
         if self.up is None:
             return self.statuses.get(member) in (ALIVE, LEAVING)
         return member in self.up
 
-    def see(self, member, status, *asked):
-        asked = asked or (claim(member),)
+    def observe(self, member, status, *registrations):
+        registrations = registrations or (registration(member),)
         self.statuses[member] = status
-        self.set.observe([MemberObservation(member, status, tuple(filter(None, asked)))], self.now)
+        self.set.observe([MemberObservation(member, status, tuple(filter(None, registrations)))], self.now)
         self.poll()
 
     def poll(self):
-        decision = self.set.handle_timeout(self.view, self.now)
+        decision = self.set.handle_timeout(self.inputs, self.now)
         if decision is not None:
             self.decisions.append((self.now, decision))
         assert self.set.next_deadline() > self.now
@@ -97,20 +97,20 @@ class Balancer:
         self.now = end
 
     def drain(self, *members):
-        """Do as a person who wants no new requests there, until told otherwise."""
+        """Drain `members` as an operator would."""
         self.drained |= dict.fromkeys(members, int(self.now))
         self.poll()
 
     def release(self, member, seconds=600.0):
         """Tell a member that its server may stop."""
-        self.set.note_release([claim(member).key], self.now + seconds)
+        self.set.note_release([registration(member).key], self.now + seconds)
         self.poll()
 
-    def fall_silent(self):
-        self.silent_since = self.now
+    def isolate(self):
+        self.isolated_since = self.now
 
-    def hear(self):
-        self.silent_since = None
+    def reconnect(self):
+        self.isolated_since = None
 
     @property
     def servers(self):
@@ -126,21 +126,21 @@ class Balancer:
 
     @property
     def changed(self):
-        """Who was changed together, in order."""
+        """The members of each configuration change, in order."""
         return [[change.member for change in decision.changes] for _, decision in self.swaps]
 
     @property
     def state(self):
-        return str(self.set.state(self.view, self.now))
+        return str(self.set.state(self.inputs, self.now))
 
     @property
     def notes(self):
-        return tuple(Note(n.member, n.topic, n.detail) for n in self.set.notes(self.view, self.now))
+        return tuple(Note(n.member, n.topic, n.detail) for n in self.set.notes(self.inputs, self.now))
 
 
 def seeded(*members, **config):
-    """Return a balancer that has just started with an old file."""
+    """Return a load balancer that has just restored the servers of `members` from its previous run."""
     lb = Balancer(**config)
-    lb.set.seed([claim(member) for member in members], lb.now)
+    lb.set.seed([registration(member) for member in members], lb.now)
     lb.poll()
     return lb

@@ -1,4 +1,4 @@
-"""Addresses that change hands: one server for each, and never somebody else's pages."""
+"""Address reuse: each address has one server, and requests never reach the wrong application."""
 
 import math
 
@@ -9,18 +9,18 @@ from lb.policy.decision import Change, Note, Reason, Topic
 from lb.policy.health import Health
 from lb.policy.server_set import POLL_INTERVAL
 from lb.policy.tracked_server import MemberObservation
-from tests.unit.lb.policy.harness import ALIVE, FAILED, LEAVING, LEFT, Balancer, claim
+from tests.unit.lb.policy.harness import ALIVE, FAILED, LEAVING, LEFT, Balancer, registration
 
-# --- a member that is gone, and another at its address
+# --- another member at the address of a departed member
 
 
 @pytest.mark.parametrize("status", [FAILED, LEFT, LEAVING])
-def test_a_newcomer_at_the_address_of_the_gone_takes_its_place_in_one_change(status):
+def test_new_server_replaces_a_departed_server_at_the_same_address_in_one_change(status):
     lb = Balancer("web-1", "web-2")
-    lb.see("web-1", status)
-    lb.see("web-3", ALIVE, claim("web-3", 1))
+    lb.observe("web-1", status)
+    lb.observe("web-3", ALIVE, registration("web-3", 1))
     ((_, decision),) = lb.swaps
-    assert decision.members == (claim("web-2"), claim("web-3", 1))
+    assert decision.members == (registration("web-2"), registration("web-3", 1))
     assert set(decision.changes) == {
         Change("web-1", Reason.REPLACED, "web-3", "web"),
         Change("web-3", Reason.ARRIVED, "", "web"),
@@ -28,21 +28,21 @@ def test_a_newcomer_at_the_address_of_the_gone_takes_its_place_in_one_change(sta
 
 
 @pytest.mark.parametrize("status", [FAILED, LEFT])
-def test_a_newcomer_replaces_even_the_last_server(status):
+def test_new_server_at_the_same_address_replaces_even_the_last_server(status):
     lb = Balancer("web-1")
     lb.up = {"web-1"}
-    lb.see("web-1", status)
+    lb.observe("web-1", status)
     lb.advance(60.0)
-    lb.see("web-2", ALIVE, claim("web-2", 1))
+    lb.observe("web-2", ALIVE, registration("web-2", 1))
     assert (lb.servers, lb.state) == (["web-2"], "observing")
 
 
-def test_when_a_newcomer_replaces_the_last_server_another_one_that_left_serves_until_it_is_up():
+def test_fallback_server_stays_in_rotation_until_the_replacement_is_up():
     lb = Balancer("web-1", "web-2")
     lb.up = {"web-1", "web-2"}
     lb.set.observe([MemberObservation("web-1", LEFT), MemberObservation("web-2", LEFT)], lb.now)
     lb.poll()
-    lb.see("web-3", ALIVE, claim("web-3", 1))
+    lb.observe("web-3", ALIVE, registration("web-3", 1))
     lb.advance(3.0)
     assert lb.servers == ["web-2", "web-3"]
     lb.up.add("web-3")
@@ -50,40 +50,42 @@ def test_when_a_newcomer_replaces_the_last_server_another_one_that_left_serves_u
     assert lb.servers == ["web-3"]
 
 
-@pytest.mark.parametrize("asked", [None, claim("web-9", backend="api"), claim("web-9", port=81)])
+@pytest.mark.parametrize(
+    "asked", [None, registration("web-9", backend="api"), registration("web-9", port=81)]
+)
 @pytest.mark.parametrize("others", [(), ("web-2",)])
-def test_the_server_of_a_failed_member_goes_when_somebody_else_is_there(asked, others):
+def test_failed_server_is_removed_when_another_member_has_its_address(asked, others):
     lb = Balancer("web-1", *others)
-    lb.up = {"web-1", *others, "web-9"}  # the newcomer answers on the same port
-    lb.see("web-1", FAILED)
+    lb.up = {"web-1", *others, "web-9"}  # the new server responds on the same port
+    lb.observe("web-1", FAILED)
     lb.advance(10)
-    assert "web-1" in lb.servers  # as long as it may be its agent alone that has failed
+    assert "web-1" in lb.servers  # kept for as long as only its agent may have failed
     lb.successors = {"web-1": "web-9"}
-    lb.see("web-9", ALIVE, asked)
+    lb.observe("web-9", ALIVE, asked)
     assert "web-1" not in lb.servers
     change = next(c for _, decision in lb.swaps for c in decision.changes if c.member == "web-1")
     assert (change.reason, change.successor) == (Reason.REPLACED, "web-9")
 
 
-def test_a_service_elsewhere_lives_on_when_somebody_else_has_the_address_of_its_agent():
-    elsewhere = replace(claim("web-1"), host="10.0.0.9")
+def test_service_on_another_host_is_kept_when_its_agents_address_is_taken_over():
+    elsewhere = replace(registration("web-1"), host="10.0.0.9")
     lb = Balancer()
     lb.up = {"web-1"}
-    lb.see("web-1", ALIVE, elsewhere)
+    lb.observe("web-1", ALIVE, elsewhere)
     lb.successors = {"web-1": "db-1"}
     lb.suspects = {"web-1"}
     lb.advance(2.0)
     assert lb.servers == ["web-1"]
     lb.suspects = set()
-    lb.see("web-1", FAILED)
+    lb.observe("web-1", FAILED)
     lb.advance(10.0)
     assert lb.servers == ["web-1"]
 
 
-def test_the_last_server_goes_when_somebody_else_has_its_address():
+def test_last_server_is_removed_when_another_member_has_its_address():
     lb = Balancer("web-1")
     lb.up = {"web-1"}
-    lb.see("web-1", LEFT)
+    lb.observe("web-1", LEFT)
     lb.advance(10.0)
     assert lb.servers == ["web-1"]
     lb.successors = {"web-1": "db-1"}
@@ -91,12 +93,12 @@ def test_the_last_server_goes_when_somebody_else_has_its_address():
     assert lb.servers == []
 
 
-def test_a_member_that_returns_before_anybody_else_came_keeps_its_server():
+def test_member_that_returns_before_its_address_is_taken_keeps_its_server():
     lb = Balancer("web-1", "web-2")
     lb.up = {"web-1", "web-2"}
-    lb.see("web-1", FAILED)
+    lb.observe("web-1", FAILED)
     lb.successors = {"web-1": "web-9"}
-    lb.see("web-1", ALIVE)
+    lb.observe("web-1", ALIVE)
     lb.advance(5)
     assert lb.servers == ["web-1", "web-2"]
     assert lb.swaps == []
@@ -106,14 +108,14 @@ def test_a_member_that_returns_before_anybody_else_came_keeps_its_server():
 
 
 def container(member, port, backend="web"):
-    return replace(claim(member, port, backend=backend), instance=str(port))
+    return replace(registration(member, port, backend=backend), instance=str(port))
 
 
 def test_a_withdrawn_container_is_drained_and_removed_although_it_is_the_last_server():
     lb = Balancer()
-    lb.see("host", ALIVE, container("host", 1))
+    lb.observe("host", ALIVE, container("host", 1))
     lb.advance(5.0)
-    lb.see("host", ALIVE, None)
+    lb.observe("host", ALIVE, None)
     assert lb.draining == set(lb.servers)
     lb.advance(1.0)
     assert lb.servers == []
@@ -123,10 +125,10 @@ def test_a_withdrawn_container_is_drained_and_removed_although_it_is_the_last_se
 def test_a_withdrawn_container_does_not_serve_again_when_its_agent_stops(status):
     lb = Balancer()
     lb.up = {"host"}
-    lb.see("host", ALIVE, container("host", 1))
+    lb.observe("host", ALIVE, container("host", 1))
     lb.advance(5.0)
-    lb.see("host", ALIVE, None)
-    lb.see("host", status, None)
+    lb.observe("host", ALIVE, None)
+    lb.observe("host", status, None)
     assert lb.draining == set(lb.servers)
     lb.advance(1.0)
     assert lb.servers == []
@@ -135,7 +137,7 @@ def test_a_withdrawn_container_does_not_serve_again_when_its_agent_stops(status)
 def test_a_container_that_is_advertised_again_serves_again():
     lb = Balancer()
     for advertised in (container("host", 1), None, container("host", 1)):
-        lb.see("host", ALIVE, advertised)
+        lb.observe("host", ALIVE, advertised)
     lb.advance(5.0)
     assert (lb.servers, lb.draining) == (["host"], set())
 
@@ -154,17 +156,17 @@ def test_the_last_server_is_removed_when_its_port_is_advertised_for_a_service_wi
 def test_the_last_server_is_removed_when_another_backend_has_its_address(status, is_first):
     lb = Balancer("web-1")
     lb.up = {"web-1", "api-1"}
-    news = [("web-1", status), ("api-1", ALIVE, claim("api-1", backend="api"))]
+    news = [("web-1", status), ("api-1", ALIVE, registration("api-1", backend="api"))]
     for each in reversed(news) if is_first else news:
-        lb.see(*each)
+        lb.observe(*each)
         lb.advance(1.0)
     assert lb.servers == ["api-1"]
 
 
 def test_a_process_that_serves_two_backends_keeps_both_servers_while_one_service_is_drained():
-    both = (claim("web-1", backend="api"), claim("web-1"))
+    both = (registration("web-1", backend="api"), registration("web-1"))
     lb = Balancer()
-    lb.see("web-1", ALIVE, *both)
+    lb.observe("web-1", ALIVE, *both)
     lb.set.observe([MemberObservation("web-1", ALIVE, both, drained_backends=frozenset({"web"}))], lb.now)
     lb.advance(5.0)
     assert lb.set.lines == both
@@ -172,118 +174,118 @@ def test_a_process_that_serves_two_backends_keeps_both_servers_while_one_service
 
 def test_a_server_moves_at_once_when_another_backend_takes_its_old_port():
     lb = Balancer("web-1")
-    moved = (claim("web-1", backend="api"), claim("web-1", 9))
-    lb.see("web-1", ALIVE, *moved)
+    moved = (registration("web-1", backend="api"), registration("web-1", 9))
+    lb.observe("web-1", ALIVE, *moved)
     assert lb.set.lines == moved
 
 
 def test_the_last_server_of_a_member_that_left_does_not_return_after_its_process_has_stopped():
     lb = Balancer("web-1")
-    lb.see("web-1", LEFT)
+    lb.observe("web-1", LEFT)
     lb.advance(1.0)
     lb.up = {"web-1"}  # another application listens at the address now
     lb.advance(1.0)
     assert lb.servers == []
 
 
-# --- two alive members that announce one address
+# --- two live members that advertise the same address
 
 
-def test_two_alive_claimants_are_disputed_until_one_is_gone():
+def test_address_of_two_live_members_is_disputed_until_one_of_them_is_gone():
     lb = Balancer("web-1", "web-2")
-    lb.see("web-3", ALIVE, claim("web-3", 1))
+    lb.observe("web-3", ALIVE, registration("web-3", 1))
     lb.advance(10.0)
     assert lb.servers == ["web-1", "web-2"]
     assert lb.notes == (Note("web-3", Topic.DISPUTED, "web-1"),)
     assert (lb.state, lb.set.next_deadline()) == ("observing", math.inf)
-    lb.see("web-1", FAILED)
+    lb.observe("web-1", FAILED)
     assert lb.servers == ["web-2", "web-3"]
 
 
-def test_a_replaced_member_that_returns_does_not_get_its_place_back():
+def test_replaced_member_that_returns_does_not_get_its_address_back():
     lb = Balancer("web-1", "web-2")
-    lb.see("web-1", FAILED)
-    lb.see("web-3", ALIVE, claim("web-3", 1))
-    lb.see("web-1", ALIVE)
+    lb.observe("web-1", FAILED)
+    lb.observe("web-3", ALIVE, registration("web-3", 1))
+    lb.observe("web-1", ALIVE)
     lb.advance(60.0)
     assert lb.servers == ["web-2", "web-3"]
     assert lb.notes == (Note("web-1", Topic.DISPUTED, "web-3"),)
 
 
-def test_a_place_in_another_backend_is_another_place():
+def test_same_address_in_another_backend_is_not_a_conflict():
     lb = Balancer("web-1")
-    lb.see("api-1", ALIVE, claim("api-1", backend="api"))
+    lb.observe("api-1", ALIVE, registration("api-1", backend="api"))
     assert lb.servers == ["api-1", "web-1"]
 
 
 # --- moves
 
 
-def test_a_server_that_haproxy_calls_up_does_not_move_to_a_place_where_nobody_answers():
+def test_healthy_server_does_not_move_to_an_address_that_refuses_connections():
     lb = Balancer("web-1", "web-2")
     for member, port in (("web-1", 8), ("web-2", 9)):
-        lb.see(member, ALIVE, claim(member, port))
+        lb.observe(member, ALIVE, registration(member, port))
     lb.advance(120.0)
     assert (lb.state, lb.swaps) == ("waiting(moving)", [])
-    assert lb.set.moves == (claim("web-1", 8), claim("web-2", 9))
+    assert lb.set.moves == (registration("web-1", 8), registration("web-2", 9))
     assert lb.set.kept == ("web-1", "web-2")
-    assert lb.set.needs_health(lb.view)
+    assert lb.set.needs_health(lb.inputs)
     assert lb.notes == (Note("web-1", Topic.MOVING, "10.0.0.1 8"), Note("web-2", Topic.MOVING, "10.0.0.1 9"))
     for member in ("web-1", "web-2"):
-        lb.see(member, ALIVE)
+        lb.observe(member, ALIVE)
     assert (lb.state, lb.notes) == ("observing", ())
 
 
 @pytest.mark.parametrize("word", [Health.UP, Health.UNKNOWN, Health.UNCHECKED])
-def test_a_server_moves_when_somebody_answers_at_the_new_place(word):
+def test_server_moves_when_its_new_address_accepts_connections(word):
     lb = Balancer("web-1")
     lb.healths = {"web-1": word}
-    lb.see("web-1", ALIVE, claim("web-1", 9))
+    lb.observe("web-1", ALIVE, registration("web-1", 9))
     lb.advance(10.0)
     assert lb.swaps == []
     lb.answering = {("10.0.0.1", 9)}
     lb.advance(1.0)
-    assert lb.set.lines == (claim("web-1", 9),)
+    assert lb.set.lines == (registration("web-1", 9),)
 
 
-def test_a_server_moves_at_once_when_haproxy_calls_it_down_at_the_old_place():
+def test_server_moves_at_once_when_it_is_down_at_its_old_address():
     lb = Balancer("web-1", "web-2")
     lb.up = {"web-2"}
-    lb.see("web-1", ALIVE, claim("web-1", 9))
-    assert lb.set.lines == (claim("web-1", 9), claim("web-2"))
+    lb.observe("web-1", ALIVE, registration("web-1", 9))
+    assert lb.set.lines == (registration("web-1", 9), registration("web-2"))
 
 
-def test_two_servers_can_exchange_their_places_in_one_change():
+def test_two_servers_can_exchange_their_addresses_in_one_change():
     lb = Balancer("web-1", "web-2")
-    lb.see("web-1", ALIVE, claim("web-1", 2))
+    lb.observe("web-1", ALIVE, registration("web-1", 2))
     lb.answering = {("10.0.0.1", 1), ("10.0.0.1", 2)}
-    lb.see("web-2", ALIVE, claim("web-2", 1))
+    lb.observe("web-2", ALIVE, registration("web-2", 1))
     lb.advance(1.0)
-    assert lb.set.lines == (claim("web-1", 2), claim("web-2", 1))
+    assert lb.set.lines == (registration("web-1", 2), registration("web-2", 1))
     assert lb.changed == [["web-1", "web-2"]]
 
 
-def test_who_cannot_move_stays_where_it_is():
+def test_server_that_cannot_move_keeps_its_old_address():
     lb = Balancer("web-1", "web-2")
     lb.answering = {("10.0.0.1", 2)}
-    lb.see("web-1", ALIVE, claim("web-1", 2))
+    lb.observe("web-1", ALIVE, registration("web-1", 2))
     lb.advance(5.0)
     assert (lb.swaps, lb.notes[0]) == ([], Note("web-1", Topic.DISPUTED, "web-2"))
 
 
-def test_who_cannot_move_has_no_place_if_somebody_else_has_moved_there():
+def test_server_that_cannot_move_is_removed_if_its_old_address_was_taken():
     lb = Balancer("web-1", "web-2", "web-3")
-    lb.see("web-3", ALIVE, claim("web-3", 1))
+    lb.observe("web-3", ALIVE, registration("web-3", 1))
     lb.advance(0.1)
-    lb.see("web-1", ALIVE, claim("web-1", 2))
+    lb.observe("web-1", ALIVE, registration("web-1", 2))
     lb.answering = {("10.0.0.1", 1), ("10.0.0.1", 2)}
     lb.advance(2.0)
-    assert lb.set.lines == (claim("web-2"), claim("web-3", 1))
+    assert lb.set.lines == (registration("web-2"), registration("web-3", 1))
     assert Change("web-1", Reason.REPLACED, "", "web") in lb.swaps[0][1].changes
     assert lb.notes == (Note("web-1", Topic.DISPUTED, "web-2"),)
 
 
-def test_a_suspect_whose_address_another_agent_has_is_gone_before_gossip_says_so():
+def test_suspects_server_is_removed_early_when_another_agent_has_its_address():
     lb = Balancer("web-1", "web-2")
     lb.suspects, lb.successors = {"web-1"}, {"web-1": "db-1"}
     lb.poll()

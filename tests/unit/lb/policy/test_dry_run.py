@@ -1,4 +1,4 @@
-"""The forecast is what the balancer then does, and changes nothing."""
+"""A dry run predicts what the load balancer will do, and changes nothing."""
 
 from copy import deepcopy
 
@@ -9,13 +9,13 @@ from lb.policy.dry_run import SLACK, forecast
 from tests.unit.lb.policy.harness import ALIVE, FAILED, LEAVING, Balancer
 
 
-def test_a_failure_is_foreseen_with_its_time_and_nothing_has_changed():
+def test_dry_run_predicts_a_removal_and_its_time_without_changing_anything():
     lb = Balancer("web-1", "web-2")
-    lb.dark = {"web-2"}  # so it stays for half a minute
-    lb.see("web-2", FAILED)
+    lb.unreachable = {"web-2"}  # an unreachable server is kept for 30 seconds
+    lb.observe("web-2", FAILED)
     lb.advance(0.1)
     before = lb.now
-    coming = forecast(deepcopy(lb.set), lb.view, lb.now)
+    coming = forecast(deepcopy(lb.set), lb.inputs, lb.now)
     assert coming is not None
     assert not lb.decisions
     lb.advance(60.0)
@@ -25,33 +25,33 @@ def test_a_failure_is_foreseen_with_its_time_and_nothing_has_changed():
     assert coming.seconds == pytest.approx(at - before, rel=SLACK)
 
 
-def test_an_arrival_is_foreseen():
+def test_dry_run_predicts_an_addition():
     lb = Balancer("web-1")
-    lb.see("web-2", ALIVE)  # enters at once: nothing else has happened for long
-    lb.see("web-3", ALIVE)
-    coming = forecast(deepcopy(lb.set), lb.view, lb.now)
+    lb.observe("web-2", ALIVE)  # added at once, because the last change was long ago
+    lb.observe("web-3", ALIVE)
+    coming = forecast(deepcopy(lb.set), lb.inputs, lb.now)
     assert coming is not None
     assert [change.member for change in coming.decision.changes] == ["web-3"]
 
 
-def test_a_disputed_server_is_not_foreseen_to_go():
+def test_dry_run_does_not_predict_the_removal_of_a_disputed_server():
     lb = Balancer("web-1", "web-2")
     lb.up = {"web-1", "web-2"}
-    lb.see("web-2", FAILED)
+    lb.observe("web-2", FAILED)
     lb.advance(0.1)
-    assert forecast(deepcopy(lb.set), lb.view, lb.now) is None
+    assert forecast(deepcopy(lb.set), lb.inputs, lb.now) is None
 
 
-def test_a_forecast_ends_after_so_many_looks(monkeypatch):
+def test_dry_run_stops_after_the_maximum_number_of_steps(monkeypatch):
     monkeypatch.setattr(forecast_module, "MAX_STEPS", 1)
     lb = Balancer("web-1", "web-2")
-    lb.see("web-2", FAILED)
+    lb.observe("web-2", FAILED)
     lb.advance(0.1)
-    assert forecast(deepcopy(lb.set), lb.view, lb.now) is None
+    assert forecast(deepcopy(lb.set), lb.inputs, lb.now) is None
 
 
-def test_a_wait_that_only_others_can_end_has_no_forecast():
+def test_dry_run_predicts_nothing_for_a_wait_that_does_not_end_by_itself():
     lb = Balancer("web-1")
     lb.up = {"web-1"}
-    lb.see("web-1", LEAVING)
-    assert forecast(deepcopy(lb.set), lb.view, lb.now) is None
+    lb.observe("web-1", LEAVING)
+    assert forecast(deepcopy(lb.set), lb.inputs, lb.now) is None

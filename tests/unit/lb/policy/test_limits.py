@@ -1,4 +1,4 @@
-"""Numbers of the policy that other tests only name, so that none changes unseen."""
+"""Pins the policy's constants. Other tests use them by name and would not notice a change."""
 
 import pytest
 
@@ -19,5 +19,5 @@ from lb.policy.health import Health
         (rules.STOP_TIME, 2.0),
     ],
 )
-def test_a_limit_is_the_number_that_was_chosen(limit, number):
+def test_constant_has_its_chosen_value(limit, number):
     assert limit == number

@@ -1,4 +1,4 @@
-"""What gossip says becomes sightings; what is odd is passed on."""
+"""Gossip's events become observations, and invalid members are reported."""
 
 import pytest
 
@@ -38,41 +38,41 @@ def nobody(_name: str) -> bool:
     return False
 
 
-def reading() -> MemberReader:
+def member_reader() -> MemberReader:
     return MemberReader(PlanConfig(), pytest.fail)
 
 
 CLAIM = Registration("web", "a", "10.0.0.1", 80, 100)
 
 
-def test_backend_is_seen_with_its_claim() -> None:
-    assert reading().observe(member()) == MemberObservation("a", MemberStatus.ALIVE, (CLAIM,))
+def test_server_member_is_observed_with_its_registration() -> None:
+    assert member_reader().observe(member()) == MemberObservation("a", MemberStatus.ALIVE, (CLAIM,))
 
 
 @pytest.mark.parametrize("tags", [{"out:role": "backend", "port": "80"}, {"out.web": "80"}])
-def test_a_server_that_its_member_has_taken_out_keeps_its_claim(tags: dict[str, str]) -> None:
-    seen = reading().observe(member(**tags))
+def test_server_drained_by_its_member_keeps_its_registration(tags: dict[str, str]) -> None:
+    seen = member_reader().observe(member(**tags))
     assert (seen.status, seen.registrations, seen.drained_backends) == (MemberStatus.ALIVE, (CLAIM,), {"web"})
     assert seen.status_of("web", seen.status) is MemberStatus.LEAVING
     assert seen.status_of("web", MemberStatus.FAILED) is MemberStatus.LEFT
 
 
-def test_all_members_are_seen() -> None:
-    seen = reading().observe_all([member("a"), member("b", role="lb")])
+def test_all_members_are_observed() -> None:
+    seen = member_reader().observe_all([member("a"), member("b", role="lb")])
     assert [observation.registrations for observation in seen] == [(CLAIM,), ()]
 
 
-def test_unacceptable_member_is_seen_without_claim_and_complained_about() -> None:
-    complaints: list[Rejection] = []
-    membership = MemberReader(PlanConfig(), complaints.append)
-    assert membership.observe(member(role="backend", port="0")).registrations == ()
-    assert complaints == [Rejection("a", "port tag is not a port")]
+def test_invalid_member_is_reported_and_observed_without_a_registration() -> None:
+    rejections: list[Rejection] = []
+    reader = MemberReader(PlanConfig(), rejections.append)
+    assert reader.observe(member(role="backend", port="0")).registrations == ()
+    assert rejections == [Rejection("a", "port tag is not a port")]
 
 
-def test_events_about_members_become_sightings() -> None:
+def test_member_events_become_observations() -> None:
     gone = member("b", MemberStatus.FAILED)
     effects = [MemberJoined(member()), MemberFailed(gone), MemberReaped(gone)]
-    sightings, is_relevant = reading().read(effects, nobody)
+    sightings, is_relevant = member_reader().read(effects, nobody)
     assert is_relevant
     assert [(s.member, s.status) for s in sightings] == [
         ("a", MemberStatus.ALIVE),
@@ -84,24 +84,26 @@ def test_events_about_members_become_sightings() -> None:
 @pytest.mark.parametrize(
     ("witnesses", "said_by"), [("def", "bcdef"), ("defg", "bcdef"), ("cbd", "bcd")], ids=["5", "6", "twice"]
 )
-def test_a_failure_is_said_by_its_first_five_witnesses(witnesses: str, said_by: str) -> None:
+def test_failure_records_its_first_five_reporters(witnesses: str, said_by: str) -> None:
     evidence = Evidence(reporter="b", accuser="c", witnesses=tuple(witnesses))
-    (observation,), _ = reading().read([MemberFailed(member("a", MemberStatus.FAILED), evidence)], nobody)
+    (observation,), _ = member_reader().read(
+        [MemberFailed(member("a", MemberStatus.FAILED), evidence)], nobody
+    )
     assert observation.said_by == tuple(said_by)
 
 
-def test_suspicion_is_a_reason_to_look_again_but_no_sighting() -> None:
+def test_suspicion_calls_for_a_decision_but_is_not_an_observation() -> None:
     for effect in (MemberSuspected(member(), "b"), SuspicionRefuted(member())):
-        assert reading().read([effect], nobody) == ([], True)
+        assert member_reader().read([effect], nobody) == ([], True)
 
 
-def test_names_that_a_peer_knows_to_have_left_count_only_if_they_are_no_members() -> None:
+def test_names_that_a_peer_reports_as_left_count_only_if_they_are_not_members() -> None:
     effect = PushPullReceived((), ("a", "b"), initiated=True)
-    sightings, is_relevant = reading().read([effect], lambda name: name == "a")
+    sightings, is_relevant = member_reader().read([effect], lambda name: name == "a")
     assert is_relevant
     assert sightings == [MemberObservation("b", MemberStatus.LEFT)]
 
 
-def test_everything_else_is_of_no_interest() -> None:
+def test_other_effects_are_ignored() -> None:
     event = UserEventReceived(UserEvent(ltime=1, name="x", payload=b"", coalesce=False))
-    assert reading().read([event], nobody) == ([], False)
+    assert member_reader().read([event], nobody) == ([], False)

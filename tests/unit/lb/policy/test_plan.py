@@ -30,62 +30,62 @@ def fact(name, host="10.0.0.1", status=MemberStatus.ALIVE, **tags):
     return MemberFact(name, status, host, {"role": "backend", "port": "80", **tags})
 
 
-def read_claim(fact, config):
-    """Return what becomes of a member that has at most one server."""
-    claims, refused = read_registrations(fact, config)
-    [only] = [*claims, *refused] or [None]
+def read_single(fact, config):
+    """Return the registration or rejection of a member that has at most one server."""
+    registrations, rejections = read_registrations(fact, config)
+    [only] = [*registrations, *rejections] or [None]
     return only
 
 
-def claims(*names, backend="web"):
+def registrations(*names, backend="web"):
     return [
         Registration(backend, name, f"10.0.{i // 250}.{i % 250 + 1}", 80, 100) for i, name in enumerate(names)
     ]
 
 
 def plan_of(*names, config=CONFIG):
-    return make_plan(claims(*names), config)
+    return make_plan(registrations(*names), config)
 
 
-def test_a_member_with_the_role_claims_a_place():
-    assert read_claim(fact("web-1", app="api", weight="7"), CONFIG) == Registration(
+def test_member_with_the_role_registers_a_server():
+    assert read_single(fact("web-1", app="api", weight="7"), CONFIG) == Registration(
         "api", "web-1", "10.0.0.1", 80, 7
     )
 
 
 def test_backend_and_weight_have_defaults():
-    assert read_claim(fact("web-1"), CONFIG) == Registration("web", "web-1", "10.0.0.1", 80, 100)
+    assert read_single(fact("web-1"), CONFIG) == Registration("web", "web-1", "10.0.0.1", 80, 100)
 
 
 def test_tags_that_the_configuration_does_not_name_are_ignored():
-    claim = read_claim(fact("web-1", app="x\ny", weight="no"), PlanConfig())
-    assert claim == Registration("web", "web-1", "10.0.0.1", 80, 100)
+    registration = read_single(fact("web-1", app="x\ny", weight="no"), PlanConfig())
+    assert registration == Registration("web", "web-1", "10.0.0.1", 80, 100)
 
 
 @pytest.mark.parametrize("tags", [{"role": "lb"}, {"role": ""}, {"role": "backend "}])
-def test_a_member_of_another_role_claims_nothing(tags):
-    assert read_claim(fact("web-1", **tags), CONFIG) is None
+def test_member_of_another_role_registers_nothing(tags):
+    assert read_single(fact("web-1", **tags), CONFIG) is None
 
 
-def test_role_and_port_tags_can_be_named_otherwise():
+def test_role_and_port_tags_can_be_renamed():
     config = PlanConfig(role_tag="r", role="app", port_tag="http")
     tags = {"r": "app", "http": "8080"}
-    assert read_claim(MemberFact("a", MemberStatus.ALIVE, "10.0.0.1", tags), config).port == 8080
+    assert read_single(MemberFact("a", MemberStatus.ALIVE, "10.0.0.1", tags), config).port == 8080
 
 
 def test_members_without_a_port_tag_have_the_default_port():
     config = PlanConfig(default_port=3000)
     assert (
-        read_claim(MemberFact("a", MemberStatus.ALIVE, "10.0.0.1", {"role": "backend"}), config).port == 3000
+        read_single(MemberFact("a", MemberStatus.ALIVE, "10.0.0.1", {"role": "backend"}), config).port == 3000
     )
-    assert read_claim(fact("a", port="80"), config).port == 80
-    assert read_claim(fact("a", port=""), config) == Rejection("a", "port tag is not a port")
+    assert read_single(fact("a", port="80"), config).port == 80
+    assert read_single(fact("a", port=""), config) == Rejection("a", "port tag is not a port")
 
 
-def test_a_server_that_a_person_wrote_has_his_name_for_it():
-    claim = Registration("web", "web-1", "10.0.0.1", 80, 100)
-    config = PlanConfig(static_servers={claim.endpoint: "mine"}, reserved_names=frozenset({"mine"}))
-    [server] = make_plan([claim], config).plan.servers
+def test_server_that_the_operator_configured_keeps_its_name():
+    registration = Registration("web", "web-1", "10.0.0.1", 80, 100)
+    config = PlanConfig(static_servers={registration.endpoint: "mine"}, reserved_names=frozenset({"mine"}))
+    [server] = make_plan([registration], config).plan.servers
     assert (server.name, server.member) == ("mine", "web-1")
 
 
@@ -104,8 +104,8 @@ def test_a_server_that_a_person_wrote_has_his_name_for_it():
         (fact("a", weight="257"), "weight tag is not in 0..256"),
     ],
 )
-def test_a_claim_is_refused_as_a_whole_with_a_reason(given_, reason):
-    assert read_claim(given_, CONFIG) == Rejection("a", reason)
+def test_invalid_registration_is_rejected_with_a_reason(given_, reason):
+    assert read_single(given_, CONFIG) == Rejection("a", reason)
 
 
 def service(tags, host="10.0.0.1"):
@@ -122,13 +122,13 @@ def test_a_member_has_a_server_for_each_of_its_services():
     assert (api.name, web.name) == ("a:10.0.0.9:8002", "a")
 
 
-def test_a_service_that_is_out_and_has_no_container_is_no_mistake():
+def test_drained_service_without_a_container_is_not_rejected():
     fact = MemberFact("a", MemberStatus.ALIVE, "10.0.0.1", {"out.web": "", "out.api": "8002"})
-    claims, rejections = read_registrations(as_if_undrained(fact), CONFIG)
-    assert ([claim.backend for claim in claims], rejections) == (["api"], [])
+    registrations, rejections = read_registrations(as_if_undrained(fact), CONFIG)
+    assert ([registration.backend for registration in registrations], rejections) == (["api"], [])
 
 
-def test_a_service_may_have_several_servers_on_its_host_and_beside_it():
+def test_a_service_may_have_several_servers_on_its_own_host_and_on_others():
     fact = service({"web": "8001 8002 :8003 10.0.0.9:8001 [fd00::9]:80 8002"})
     servers = plan_members([fact], CONFIG).plan.servers
     assert {server.name: server.address for server in servers} == {
@@ -141,13 +141,13 @@ def test_a_service_may_have_several_servers_on_its_host_and_beside_it():
     assert len({server.id for server in servers}) == 5
 
 
-def test_a_service_that_is_out_for_a_while_is_in_the_plan() -> None:
+def test_drained_service_is_in_the_plan() -> None:
     out = MemberFact("a", MemberStatus.ALIVE, "10.0.0.1", {"out.web": "8001", "svc.api": "8002"})
     assert [server.port for server in plan_members([out], CONFIG).plan.servers] == [8002, 8001]
-    assert [claim.port for claim in read_registrations(out, CONFIG)[0]] == [8002]
+    assert [registration.port for registration in read_registrations(out, CONFIG)[0]] == [8002]
 
 
-def test_a_server_of_a_member_cannot_be_had_by_another_one_with_its_name():
+def test_member_cannot_take_the_server_name_of_another_members_instance():
     names = [MemberFact(name, MemberStatus.ALIVE, host, {"svc.web": text}) for name, host, text in (
         ("a", "10.0.0.1", ":8001"), ("a:8001", "10.0.0.2", "8001"))]  # fmt: skip
     found = {server.address: server.name for server in plan_members(names, CONFIG).plan.servers}
@@ -160,12 +160,12 @@ def test_a_server_of_a_member_cannot_be_had_by_another_one_with_its_name():
     [("[fd00::9]:80", ("fd00::9", 80)), ("80", ("10.0.0.1", 80)), ("10.0.0.2:1", ("10.0.0.2", 1))],
 )
 def test_a_service_has_the_address_of_its_agent_or_its_own(text, place):
-    [claim] = read_registrations(service({"web": text}), CONFIG)[0]
-    assert (claim.host, claim.port) == place
+    [registration] = read_registrations(service({"web": text}), CONFIG)[0]
+    assert (registration.host, registration.port) == place
 
 
 @pytest.mark.parametrize(
-    ("name", "text", "refused"),
+    ("name", "text", "rejections"),
     [
         ("db", "80", "service db: this balancer has no such backend"),
         ("x\nlisten evil", "80", "service ?: this balancer has no such backend"),
@@ -177,17 +177,17 @@ def test_a_service_has_the_address_of_its_agent_or_its_own(text, place):
         ("web", "fd00::9", "service web: port tag is not a port"),
     ],
 )
-def test_a_service_that_cannot_be_had_leaves_the_others(name, text, refused):
-    claims, [rejection] = read_registrations(service({"api": "1", name: text}), CONFIG)
-    assert [claim.backend for claim in claims] == ["api"]
-    assert str(rejection) == refused
+def test_rejected_service_does_not_affect_the_other_services(name, text, rejections):
+    registrations, [rejection] = read_registrations(service({"api": "1", name: text}), CONFIG)
+    assert [registration.backend for registration in registrations] == ["api"]
+    assert str(rejection) == rejections
 
 
-def test_the_tag_of_a_service_comes_before_the_single_server_of_the_same_backend():
+def test_the_tag_of_a_service_overrides_the_single_server_of_the_same_backend():
     both = fact("a", **{"svc.web": "81"})
-    assert [claim.port for claim in read_registrations(both, CONFIG)[0]] == [81]
+    assert [registration.port for registration in read_registrations(both, CONFIG)[0]] == [81]
     other = fact("a", **{"svc.api": "81"})
-    assert sorted(claim.port for claim in read_registrations(other, CONFIG)[0]) == [80, 81]
+    assert sorted(registration.port for registration in read_registrations(other, CONFIG)[0]) == [80, 81]
 
 
 def test_every_configured_backend_is_in_the_plan_in_bytewise_order():
@@ -214,7 +214,7 @@ def test_a_hundred_permutations_of_200_members_give_one_digest():
 
 @given(st.lists(st.text(alphabet=st.characters(), max_size=70), unique=True, max_size=30), st.randoms())
 def test_any_names_in_any_order_give_one_plan_of_clean_distinct_names_and_ids(names, rng):
-    given_ = claims(*names)
+    given_ = registrations(*names)
     planned = make_plan(given_, CONFIG)
     rng.shuffle(given_)
     assert make_plan(given_, CONFIG) == planned
@@ -230,7 +230,7 @@ def test_a_clean_name_is_kept_and_any_other_is_reported_as_mapped():
     assert {server.name for server in planned.plan.servers} == {"web-1", replaced_name("web 2")}
 
 
-def test_a_clean_name_that_looks_like_a_replaced_one_keeps_itself_and_the_other_gets_a_longer_hash():
+def test_a_clean_name_that_looks_like_a_replaced_one_is_kept_and_the_other_gets_a_longer_hash():
     look_alike = replaced_name("web 1")
     planned = plan_of("web 1", look_alike)
     assert {server.member: server.name for server in planned.plan.servers} == {
@@ -291,13 +291,13 @@ def test_a_backend_is_full_at_its_limit_and_rejects_one_above():
     assert [server.name for server in planned.plan.servers] == ["a", "b", "c"]
 
 
-def test_a_backend_has_room_for_a_thousand_servers_unless_told_otherwise():
+def test_a_backend_has_room_for_a_thousand_servers_by_default():
     names = [f"web-{i:04}" for i in range(1001)]
     assert plan_of(*names[:1000], config=PlanConfig()).rejections == ()
     assert [r.member for r in plan_of(*names, config=PlanConfig()).rejections] == ["web-1000"]
 
 
-def test_two_claims_for_one_address_give_one_server_line():
+def test_two_registrations_for_one_address_give_one_server_line():
     pair = [Registration("web", name, "10.0.0.1", 80, 1) for name in ("b", "a")]
     planned = make_plan(pair, CONFIG)
     assert [server.name for server in planned.plan.servers] == ["a"]
@@ -311,11 +311,11 @@ def test_one_address_may_serve_two_backends():
 
 def test_planning_a_server_twice_is_the_callers_bug():
     with pytest.raises(LocalProtocolError, match="a server was planned twice"):
-        make_plan([*claims("a"), *claims("a")], CONFIG)
+        make_plan([*registrations("a"), *registrations("a")], CONFIG)
 
 
 def test_a_member_that_changes_its_backend_may_be_in_both_for_a_while():
-    plan = make_plan([*claims("a"), *claims("a", backend="api")], CONFIG).plan
+    plan = make_plan([*registrations("a"), *registrations("a", backend="api")], CONFIG).plan
     assert [server.key for server in plan.servers] == [("a", "api", ""), ("a", "web", "")]
 
 
@@ -324,7 +324,7 @@ def test_alive_and_leaving_members_are_planned_failed_and_left_ones_are_not():
     assert [s.name for s in plan_members(facts, CONFIG).plan.servers] == ["ALIVE", "LEAVING"]
 
 
-def test_members_that_are_no_backends_leave_no_trace():
+def test_members_that_are_not_servers_do_not_affect_the_plan():
     planned = plan_members([fact("lb-1", role="lb"), fact("x", port="-1")], CONFIG)
     assert planned.plan.servers == ()
     assert planned.rejections == (Rejection("x", "port tag is not a port"),)
@@ -335,7 +335,7 @@ def test_rejections_are_in_order_of_the_members_whatever_the_order_of_the_facts(
     assert [rejection.member for rejection in plan_members(facts, CONFIG).rejections] == ["a", "b", "c"]
 
 
-def test_the_digest_tells_plans_apart_that_differ_in_one_field():
+def test_the_digest_distinguishes_plans_that_differ_in_one_field():
     base = Registration("web", "a", "10.0.0.1", 80, 1)
     others = [
         Registration("api", "a", "10.0.0.1", 80, 1),
@@ -344,7 +344,7 @@ def test_the_digest_tells_plans_apart_that_differ_in_one_field():
         Registration("web", "a", "10.0.0.1", 81, 1),
         Registration("web", "a", "10.0.0.1", 80, 2),
     ]
-    assert len({make_plan([claim], CONFIG).plan.digest for claim in (base, *others)}) == 6
+    assert len({make_plan([registration], CONFIG).plan.digest for registration in (base, *others)}) == 6
 
 
 def test_an_emptied_plan_keeps_its_backends():
@@ -385,16 +385,16 @@ def test_the_largest_number_of_backends_is_accepted():
 
 
 @pytest.mark.parametrize("weight", [0, 256])
-def test_the_ends_of_the_range_are_default_weights(weight):
-    assert read_claim(fact("web-1"), PlanConfig(default_weight=weight)).weight == weight
+def test_lowest_and_highest_default_weights_are_accepted(weight):
+    assert read_single(fact("web-1"), PlanConfig(default_weight=weight)).weight == weight
 
 
-def test_a_listener_of_the_load_balancer_is_no_server():
+def test_a_listener_of_the_load_balancer_is_rejected():
     config = PlanConfig(own_listeners=frozenset({("0.0.0.0", 80)}), own_hosts=frozenset({"10.0.0.1"}))
-    assert read_claim(fact("loop"), config) == Rejection(
+    assert read_single(fact("loop"), config) == Rejection(
         "loop", "address is a listener of this load balancer"
     )
-    assert isinstance(read_claim(fact("web", "10.0.0.2"), config), Registration)
+    assert isinstance(read_single(fact("web", "10.0.0.2"), config), Registration)
 
 
 def test_a_reason_changes_neither_servers_nor_digest():

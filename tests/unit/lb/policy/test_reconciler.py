@@ -1,4 +1,4 @@
-"""The decisions of one balancer: effects of a node in, plans out."""
+"""The reconciler takes a node's effects and returns plans."""
 
 import random
 
@@ -35,7 +35,7 @@ WEB_1 = CLAIM.key
 
 
 def node(**tags):
-    """A node that knows nobody else."""
+    """Return a node that knows no other member."""
     me = LocalMember("lb-1", bytes((10, 0, 0, 1)), 7946, tags)
     return SerfNode(SerfConfig(swim=SwimConfig.lan()), me, rng=random.Random(1), now=0.0)
 
@@ -53,7 +53,7 @@ def members(plan):
     return [server.member for server in plan.servers]
 
 
-def test_arrival_becomes_a_step_from_the_plan_before_to_the_plan_with_it():
+def test_arrival_returns_a_step_with_the_plans_before_and_after():
     lb = reconciler()
     lb.begin(node(), 0.0)
     assert lb.observe([MemberJoined(member())], 5.0)
@@ -63,7 +63,7 @@ def test_arrival_becomes_a_step_from_the_plan_before_to_the_plan_with_it():
     assert [change.member for change in step.decision.changes] == ["web-1"]
 
 
-def test_a_name_that_two_agents_claim_does_not_leave_by_a_leave_broadcast():
+def test_leave_broadcast_is_distrusted_during_a_name_conflict():
     lb = reconciler()
     lb.begin(node(), 0.0)
     lb.observe([MemberJoined(member()), MemberJoined(member("web-2", role="backend", port="81"))], 5.0)
@@ -90,45 +90,45 @@ def test_a_member_is_released_only_in_the_backends_that_it_asked_about():
     assert lb.draining.keys() == {("host-1", "web", ""), ("host-2", "api", "")}
 
 
-def test_a_server_moves_when_its_new_place_answers():
+def test_server_moves_when_its_new_address_accepts_connections():
     lb = reconciler()
     lb.begin(node(), 0.0)
     lb.observe([MemberJoined(member())], 5.0)
     lb.handle_timeout({}, 5.0)
     lb.observe([MemberUpdated(member(role="backend", port="81"))], 10.0)
     assert lb.handle_timeout({WEB_1: Health.UP}, 10.0) is None
-    assert [(claim.host, claim.port) for claim in lb.moves] == [("10.0.0.9", 81)]
+    assert [(registration.host, registration.port) for registration in lb.moves] == [("10.0.0.9", 81)]
     assert lb.notes == (Note("web-1", Topic.MOVING, "10.0.0.9 81", "web"),)
     step = lb.handle_timeout({WEB_1: Health.UP}, 11.0, [("10.0.0.9", 81)])
     assert [server.port for server in step.after.servers] == [81]
     assert (lb.moves, lb.kept, dict(lb.full)) == ((), (), {})
 
 
-def test_nothing_new_is_no_step():
+def test_no_step_is_returned_when_nothing_changed():
     lb = reconciler()
     lb.begin(node(), 0.0)
     assert lb.handle_timeout({}, 5.0) is None
 
 
-def test_what_does_not_concern_servers_is_no_reason_to_look():
+def test_effects_unrelated_to_servers_call_for_no_decision():
     event = UserEventReceived(UserEvent(ltime=1, name="x", payload=b"", coalesce=False))
     assert not reconciler().observe([event], 0.0)
 
 
-def test_members_that_the_node_knows_already_are_taken_in_at_the_beginning():
+def test_members_that_the_node_already_knows_are_added_at_the_start():
     lb = reconciler()
     lb.begin(node(**BACKEND), 5.0)
     assert members(lb.handle_timeout({}, 5.0).after) == ["lb-1"]
 
 
-def test_members_that_ask_to_be_servers_and_are_none_are_named_with_the_reason():
+def test_rejected_members_are_listed_with_the_reason():
     lb = reconciler(lambda _: None)
     assert lb.refused() == {}
     lb.begin(node(role="backend"), 0.0)
     assert lb.refused() == {"lb-1": "no port tag (see --default-port)"}
 
 
-def test_an_event_that_was_missed_is_healed_by_the_next_look_at_all_members():
+def test_missed_event_is_made_up_for_by_the_next_resync():
     lb, follows = reconciler(), node()
     lb.begin(follows, 0.0)
     follows.set_tags(BACKEND, 1.0)
@@ -138,18 +138,18 @@ def test_an_event_that_was_missed_is_healed_by_the_next_look_at_all_members():
     assert lb.next_deadline() == 60.0
 
 
-def test_it_begins_with_the_plan_of_the_old_file():
+def test_initial_plan_has_the_restored_servers():
     lb = reconciler()
     lb.start_from([CLAIM], 0.0)
     assert members(lb.plan) == ["web-1"]
 
 
-def test_other_rules_change_the_plan_at_once_and_all_members_are_looked_at_again():
+def test_reconfigure_changes_the_plan_at_once_and_rereads_all_members():
     lb = reconciler()
     lb.begin(node(**BACKEND), 5.0)
     lb.handle_timeout({}, 5.0)
-    claim = Registration("web", "lb-1", lb.plan.servers[0].host, lb.plan.servers[0].port, 100)
-    rules = PlanConfig(static_servers={claim.endpoint: "mine"}, allow_loopback=True)
+    registration = Registration("web", "lb-1", lb.plan.servers[0].host, lb.plan.servers[0].port, 100)
+    rules = PlanConfig(static_servers={registration.endpoint: "mine"}, allow_loopback=True)
     assert [server.name for server in lb.replanned(rules).servers] == ["mine"]
     assert [server.name for server in lb.plan.servers] == ["lb-1"]
     lb.reconfigure(rules)
@@ -157,7 +157,7 @@ def test_other_rules_change_the_plan_at_once_and_all_members_are_looked_at_again
     assert lb.next_deadline() < 5.0
 
 
-def test_oddities_are_passed_on():
+def test_rejections_and_renames_are_reported():
     complaints = []
     lb = reconciler(complaints.append)
     lb.begin(node(), 0.0)
@@ -167,7 +167,7 @@ def test_oddities_are_passed_on():
     assert [type(about) for about in complaints[1:]] == [MappedName]
 
 
-def test_haproxys_word_is_needed_exactly_while_a_server_may_be_on_its_way_out():
+def test_health_is_needed_only_while_a_server_may_be_drained_or_removed():
     lb = reconciler()
     lb.begin(node(), 0.0)
     lb.observe([MemberJoined(member())], 5.0)
@@ -183,7 +183,7 @@ def test_haproxys_word_is_needed_exactly_while_a_server_may_be_on_its_way_out():
     assert not lb.needs_health(7.0)
 
 
-def test_servers_for_which_there_is_no_room_are_complained_about():
+def test_servers_over_capacity_are_reported():
     complaints = []
     lb = Reconciler(ServerSet(SettleConfig()), PlanConfig(max_servers_per_backend=1), complaints.append)
     lb.start_from([CLAIM, Registration("web", "web-2", "10.0.0.8", 80, 100)], 0.0)
@@ -191,7 +191,7 @@ def test_servers_for_which_there_is_no_room_are_complained_about():
     assert complaints == [Rejection("web-2", "backend is full (1 servers)")]
 
 
-def test_names_that_a_peer_knows_to_have_left_take_a_server_out_unless_they_are_members():
+def test_names_that_a_peer_reports_as_left_remove_a_server_unless_they_are_members():
     lb = reconciler()
     lb.start_from([CLAIM, Registration("web", "lb-1", "10.0.0.1", 80, 100)], 0.0)
     lb.begin(node(**BACKEND), 0.0)
@@ -199,7 +199,7 @@ def test_names_that_a_peer_knows_to_have_left_take_a_server_out_unless_they_are_
     assert members(lb.handle_timeout({}, 3.0).after) == ["lb-1"]
 
 
-def test_a_person_drains_a_server_and_one_that_answers_no_request_is_avoided():
+def test_operator_drained_and_unresponsive_servers_are_drained():
     lb = reconciler()
     lb.begin(node(), 0.0)
     lb.observe([MemberJoined(member()), MemberJoined(member("web-2", role="backend", port="81"))], 5.0)
@@ -212,12 +212,12 @@ def test_a_person_drains_a_server_and_one_that_answers_no_request_is_avoided():
     assert lb.draining == {WEB_1: DrainReason.SILENT}
 
 
-def test_before_the_node_runs_it_has_no_members():
+def test_reconciler_has_no_members_before_the_node_runs():
     lb = reconciler()
     assert lb.observe([PushPullReceived((), ("web-1",), initiated=True)], 0.0)
 
 
-def test_a_rehearsal_tells_the_next_step_and_takes_none():
+def test_dry_run_predicts_the_next_step_without_taking_it():
     lb = reconciler()
     assert not lb.has_begun
     lb.begin(node(), 0.0)
@@ -230,14 +230,14 @@ def test_a_rehearsal_tells_the_next_step_and_takes_none():
     assert members(lb.plan) == ["web-1"]
 
 
-def test_a_plan_can_be_made_of_any_lines():
+def test_plan_can_be_made_from_any_registrations():
     lb = reconciler()
     assert members(lb.plan_for([CLAIM])) == ["web-1"]
     assert (members(lb.plan), lb.reserved_names) == ([], frozenset())
 
 
 def crashed(*names, at=10.0):
-    """A node that holds these members for failed, and a reconciler in whose file they are."""
+    """Return a node that considers these members failed, and a reconciler that has their servers."""
     rig = Rig(members=("n1", "n2", "n3", "db-1"))
     lb = reconciler(lambda _: None)
     lb.begin(rig.node, rig.now)
@@ -252,7 +252,7 @@ def crashed(*names, at=10.0):
     return rig, lb
 
 
-def test_who_lost_most_of_the_cluster_removes_nobody_for_five_minutes():
+def test_balancer_that_lost_most_of_the_cluster_removes_no_server_for_five_minutes():
     rig, lb = crashed("n1", "n2", "n3")
     refused = {(name, "web", ""): Health.REFUSED for name in ("n1", "n2")} | {("n3", "web", ""): Health.UP}
     for now in (rig.now + 1.0, rig.now + 200.0):
@@ -268,7 +268,8 @@ def test_who_lost_most_of_the_cluster_removes_nobody_for_five_minutes():
 def test_a_successor_is_alive_at_the_same_address_and_port():
     rig, lb = crashed("n1", "n2", "n3")
     rig.hear(alive("web-9", addr=host("n1")))
-    rig.hear(alive("web-8", addr=host("n2"), port=PORT + 1))  # behind the ports of one host
+    # the members share one host and differ in their ports
+    rig.hear(alive("web-8", addr=host("n2"), port=PORT + 1))
     rig.hear(alive("web-7", addr=host("n3")))
     rig.suspect("web-7")
     answering = {(name, "web", ""): Health.UP for name in ("n1", "n2", "n3")}
@@ -276,7 +277,7 @@ def test_a_successor_is_alive_at_the_same_address_and_port():
     assert [(change.member, change.successor) for change in step.decision.changes] == [("n1", "web-9")]
 
 
-def test_the_services_of_a_member_are_those_that_it_announces_for_this_balancer():
+def test_services_of_a_member_are_those_that_it_advertises_for_this_balancer():
     rig, lb = Rig(members=("a",)), reconciler()
     assert lb.services_of("a") is None
     lb.begin(rig.node, rig.now)

@@ -11,7 +11,7 @@ from lb.policy.health import Health
 from lb.policy.plan import PlanConfig, make_plan
 from lb.policy.rules import CONFIRMATION_TIME, FIRST_CHECK_TIME, STOP_TIME
 from lb.policy.server_set import SLOW_POLL_INTERVAL, SettleConfig
-from tests.unit.lb.policy.harness import ALIVE, FAILED, LEAVING, LEFT, Balancer, claim
+from tests.unit.lb.policy.harness import ALIVE, FAILED, LEAVING, LEFT, Balancer, registration
 
 QUIET = SettleConfig().quiet
 BY_FAILURE = (Reason.FAILED, Reason.ABSENT)
@@ -44,34 +44,35 @@ STEPS = st.one_of(
 STORIES = st.lists(STEPS, min_size=8, max_size=40)
 
 
-class Watched(Balancer):
-    """A balancer that judges each of its looks by a second, simpler account of the world."""
+class CheckedBalancer(Balancer):
+    """A load balancer that checks each decision against a second, simpler model."""
 
     def __init__(self, seeded=()):
         self.asked = dict.fromkeys(seeded, True)
-        self.agreed = {}  # missing servers -> HAProxy's words since nobody has contradicted, and since when
+        # missing server -> its health results since the failure was confirmed, and since when
+        self.agreed = {}
         self.listed_at = {}
         self.left_at = {}
         super().__init__()
         if seeded:
             self.statuses |= dict.fromkeys(seeded, MemberStatus.NONE)
-            self.set.seed([claim(member) for member in seeded], self.now)
+            self.set.seed([registration(member) for member in seeded], self.now)
             self.poll()
 
     def tell(self, member, status, asked):
         if self.statuses.get(member) is FAILED and status is LEAVING:
-            return  # gossip does not say that
+            return  # gossip never reports this transition
         is_gone = status is LEFT or (status is ALIVE and asked is None)
         self.left_at[member] = self.now if is_gone else -inf
         if status is ALIVE:
             self.asked[member] = asked is not None
             self.successors = {m: heir for m, heir in self.successors.items() if m != member}
-        self.see(member, status, asked)
+        self.observe(member, status, asked)
 
     def do(self, step):
         match step:
             case ("see", member, status, port):
-                self.tell(member, status, claim(member, port + 1))
+                self.tell(member, status, registration(member, port + 1))
             case ("withdraw", member):
                 self.tell(member, ALIVE, None)
             case ("suspect", members):
@@ -83,9 +84,9 @@ class Watched(Balancer):
             case ("answer", ports):
                 self.answering = {("10.0.0.1", port + 1) for port in ports}
             case ("dark", members):
-                self.dark = members
+                self.unreachable = members
             case ("mute", members):
-                self.mute = members
+                self.unresponsive = members
             case ("drain", members):
                 self.drained = dict.fromkeys(members, int(self.now))
             case ("lose", members):
@@ -116,23 +117,23 @@ class Watched(Balancer):
             for change in decision.changes:
                 self.check_change(change, before, after)
 
-    def verdict(self, member):
-        """HAProxy's word; a server that answers no request is DOWN though its checks pass."""
-        word = self.word_on(member)
-        return Health.DOWN if member in self.mute and word is not Health.REFUSED else word
+    def effective_health(self, member):
+        """Return the member's health. An unresponsive server is DOWN even if its health check passes."""
+        word = self.health_of(member)
+        return Health.DOWN if member in self.unresponsive and word is not Health.REFUSED else word
 
     def hear_haproxy(self, servers):
         is_cut_off = self.lost > self.others + 1 or not self.others
         for member in MEMBERS:
             is_missing = self.statuses.get(member) in (FAILED, MemberStatus.NONE) and member in servers
-            if not is_missing or is_cut_off or self.verdict(member) in (Health.UP, Health.UNKNOWN):
+            if not is_missing or is_cut_off or self.effective_health(member) in (Health.UP, Health.UNKNOWN):
                 self.agreed.pop(member, None)
             else:
                 self.agreed.setdefault(member, self.now)
 
     def serves(self, member):
-        """Whether requests are answered there, as far as anybody can know."""
-        word = self.verdict(member)
+        """Return whether the member's server responds to requests, as far as is known."""
+        word = self.effective_health(member)
         if word in (Health.UP, *DOWN):
             return word is Health.UP
         is_heard = self.statuses[member] in (ALIVE, LEAVING, LEFT) and member not in self.suspects
@@ -142,14 +143,16 @@ class Watched(Balancer):
         return is_heard and is_checked
 
     def check_last(self, before, after):
-        """The invariant above all: where somebody answers, somebody who answers gets the requests."""
+        """Check the main invariant: if any server responds, a responding server is in rotation."""
         heirs = {line.endpoint for member, line in after.items() if before.get(member) != line}
-        # One that has just left is about to stop: it is no better than one that HAProxy has not checked yet.
-        has_unchecked = any(self.verdict(each) is Health.UNKNOWN for each in after.keys() - self.draining)
+        # A server that has just left is about to stop, so it is no better than an unchecked server.
+        has_unchecked = any(
+            self.effective_health(each) is Health.UNKNOWN for each in after.keys() - self.draining
+        )
         able = [
             member
             for member, line in before.items()
-            if self.verdict(member) is Health.UP
+            if self.effective_health(member) is Health.UP
             if not (self.statuses[member] is not ALIVE and member in self.successors)
             if line.endpoint not in heirs
             if not (has_unchecked and self.now < self.left_at.get(member, -inf) + STOP_TIME)
@@ -161,7 +164,7 @@ class Watched(Balancer):
         for member in self.draining:
             assert member in after
             is_wanted = self.statuses[member] in (ALIVE, FAILED, MemberStatus.NONE) and self.asked[member]
-            assert not is_wanted or member in self.drained or member in self.mute
+            assert not is_wanted or member in self.drained or member in self.unresponsive
 
     def check_change(self, change, before, after):
         member, status = change.member, self.statuses[change.member]
@@ -169,7 +172,7 @@ class Watched(Balancer):
             case Reason.ARRIVED | Reason.CHANGED:
                 assert status is ALIVE
                 line, old = after[member], before.get(member, after[member])
-                is_safe = self.verdict(member) in DOWN or (line.host, line.port) in self.answering
+                is_safe = self.effective_health(member) in DOWN or (line.host, line.port) in self.answering
                 assert line.endpoint == old.endpoint or is_safe, "no move to where nobody answers"
             case Reason.LEFT:
                 assert status is LEFT
@@ -181,24 +184,27 @@ class Watched(Balancer):
                 assert is_taken or (member in self.successors and status is not ALIVE)
             case _:
                 assert status in (FAILED, MemberStatus.NONE)
-                assert self.now >= self.agreed[member] + CONFIRMATION_TIME[self.verdict(member)] - EPSILON
+                assert (
+                    self.now
+                    >= self.agreed[member] + CONFIRMATION_TIME[self.effective_health(member)] - EPSILON
+                )
                 assert any(self.serves(each) for each in after), "the last servers stay"
 
     def calm_down(self):
         self.others = 3
-        self.suspects, self.mute, self.dark = set(), set(), set()
+        self.suspects, self.unresponsive, self.unreachable = set(), set(), set()
         self.up, self.healths, self.drained, self.lost, self.successors = None, {}, {}, 0, {}
         self.answering = {("10.0.0.1", port) for port in range(10)}
         self.advance(5.0)
-        self.now += max(CONFIRMATION_TIME.values())  # a late look is a look
+        self.now += max(CONFIRMATION_TIME.values())  # a late poll must give a valid decision too
         self.poll()
         self.advance(5.0)
 
 
 def play(steps, seeded=()):
-    lb = Watched(seeded)
+    lb = CheckedBalancer(seeded)
     for i, member in enumerate(MEMBERS[:5] if not seeded else ()):
-        lb.tell(member, ALIVE, claim(member, i + 1))
+        lb.tell(member, ALIVE, registration(member, i + 1))
     lb.advance(3.0)
     for step in steps:
         lb.do(step)
@@ -207,12 +213,12 @@ def play(steps, seeded=()):
 
 
 @given(STORIES, st.sampled_from([(), tuple(MEMBERS[1:4])]))
-def test_every_decision_keeps_the_rules(steps, seeded):
+def test_every_decision_follows_the_rules(steps, seeded):
     play(steps, seeded)
 
 
 @given(STORIES, st.sampled_from([(), tuple(MEMBERS[1:4])]))
-def test_when_the_trouble_is_over_all_alive_members_are_in_and_no_other_but_the_last_ones(steps, seeded):
+def test_after_the_faults_only_live_members_and_last_servers_are_configured(steps, seeded):
     lb = play(steps, seeded)
     lb.calm_down()
     alive = {m for m, status in lb.statuses.items() if status is ALIVE and lb.asked[m]}
@@ -220,25 +226,26 @@ def test_when_the_trouble_is_over_all_alive_members_are_in_and_no_other_but_the_
     disputed = {note.member for note in lb.notes if note.topic is Topic.DISPUTED}
     held = {note.member for note in lb.notes if note.topic is Topic.HELD}
     leaving = {m for m in servers if lb.statuses[m] is LEAVING}
-    waiting = lb.draining if held else set()  # they answer, and may be needed when the last one has gone
+    waiting = lb.draining if held else set()  # they respond, so they may be needed when the last server stops
     assert alive - disputed <= servers <= alive | held | leaving | waiting
     assert not held or not (servers & alive)
     assert not lb.draining & alive
 
 
 @given(STORIES)
-def test_who_left_is_out_after_a_second_whatever_else_is_wrong(steps):
+def test_server_that_left_is_removed_within_a_second_despite_other_faults(steps):
     lb = play(steps)
     lb.advance(2 * QUIET + SLOW_POLL_INTERVAL)
     gone = [m for m in lb.servers if lb.statuses[m] is LEFT or (lb.statuses[m] is ALIVE and not lb.asked[m])]
     assert len(set(gone) - lb.draining) <= 1, "only the last one serves on"
-    recent = {m for m in gone if m in lb.draining}  # one that is short of servers waits for them to be back
-    assert not any(lb.word_on(member) in DOWN for member in set(gone) - recent)
+    # a backend that is short of servers waits for them to return
+    recent = {m for m in gone if m in lb.draining}
+    assert not any(lb.health_of(member) in DOWN for member in set(gone) - recent)
 
 
 @given(STORIES)
-def test_nobody_is_removed_by_failure_while_cut_off(steps):
-    lb = Watched(tuple(MEMBERS[1:]))
+def test_no_failure_removes_a_server_while_the_balancer_is_cut_off(steps):
+    lb = CheckedBalancer(tuple(MEMBERS[1:]))
     lb.others = 0
     lb.decisions.clear()
     for step in steps:
@@ -254,15 +261,16 @@ STORY = st.lists(st.sampled_from([ALIVE, FAILED, ALIVE, LEFT]), min_size=1, max_
 
 
 @given(st.lists(STORY, min_size=1, max_size=5), st.randoms(), st.randoms())
-def test_two_balancers_that_hear_the_same_in_any_order_write_the_same(stories, first, second):
+def test_two_balancers_reach_the_same_configuration_whatever_the_order_of_events(histories, first, second):
     plans = []
     for rng in (first, second):
-        lb = Watched()
-        lb.tell("web-99", ALIVE, claim("web-99"))  # somebody is always there: nobody is the last
-        todo = {f"web-{i}": list(story) for i, story in enumerate(stories, 1)}
+        lb = CheckedBalancer()
+        # this server always runs, so no other server is ever the last
+        lb.tell("web-99", ALIVE, registration("web-99"))
+        todo = {f"web-{i}": list(history) for i, history in enumerate(histories, 1)}
         while todo:
             member = rng.choice(sorted(todo))
-            lb.tell(member, todo[member].pop(0), claim(member))
+            lb.tell(member, todo[member].pop(0), registration(member))
             if not todo[member]:
                 del todo[member]
             lb.advance(rng.choice([0.0, 0.1, 0.9, 3.0]))

@@ -30,7 +30,7 @@ def test_an_ordinary_name_is_clean(name):
 @pytest.mark.parametrize(
     "name", ["", "x" * 64, "-a", ".a", "_a", "a b", "a\n", "a\x00", "ä", "²", "a;b", "${A}"]
 )
-def test_any_other_name_is_not(name):
+def test_any_other_name_is_unsafe(name):
     assert not is_clean(name)
 
 
@@ -46,7 +46,7 @@ def test_a_replaced_name_keeps_its_readable_part_and_ends_in_its_hash():
     assert len(replaced_name("x" * 300, 32)) == MAX_NAME == 63
 
 
-def test_names_that_clean_alike_are_replaced_differently():
+def test_names_with_the_same_stem_get_different_replacements():
     assert len({replaced_name(f"web{bad}1") for bad in "\n\t ;#$\"'\\{}/%,:é\udcff\ud800"}) == 18
 
 
@@ -73,7 +73,7 @@ def test_a_plain_port_is_read(text, port):
 @pytest.mark.parametrize(
     "text", ["", "0", "65536", "-1", "+1", "080", " 80", "80\n", "8_0", "٨", "80;", "1e3"]
 )
-def test_any_other_port_is_refused(text):
+def test_any_other_port_is_rejected(text):
     assert parse_port(text) is None
 
 
@@ -127,11 +127,11 @@ def test_a_private_address_is_printed_canonically(text, canonical):
         ("2001:4860::1", "address is not in an allowed network"),
     ],
 )
-def test_any_other_address_is_refused_with_a_reason(text, reason):
+def test_any_other_address_is_rejected_with_a_reason(text, reason):
     assert parse_host(text, PRIVATE_NETWORKS, allow_loopback=False) == ("", reason)
 
 
-def test_an_address_that_no_host_can_have_is_refused_even_in_an_allowed_network():
+def test_an_address_that_no_host_can_have_is_rejected_even_in_an_allowed_network():
     everything = parse_networks(("0.0.0.0/0", "::/0"))
     assert parse_host("0.0.0.0", everything, allow_loopback=True)[0] == ""
     assert parse_host("8.8.8.8", everything, allow_loopback=False) == ("8.8.8.8", "")
@@ -139,7 +139,7 @@ def test_an_address_that_no_host_can_have_is_refused_even_in_an_allowed_network(
 
 
 @pytest.mark.parametrize("text", ["100.100.100.200", "168.63.129.16", "fd20:ce::254"])
-def test_metadata_services_are_refused_in_any_network(text):
+def test_metadata_services_are_rejected_in_any_network(text):
     everything = parse_networks(("0.0.0.0/0", "::/0"))
     assert parse_host(text, everything, allow_loopback=True)[0] == ""
 
@@ -156,18 +156,18 @@ def test_metadata_services_are_refused_in_any_network(text):
         ("10.0.0.5", 7373, False),
     ],
 )
-def test_our_own_listeners_are_known_at_every_address_of_ours(host, port, expected):
+def test_own_listeners_are_recognised_at_every_local_address(host, port, expected):
     listeners = {("0.0.0.0", 80), ("10.0.0.9", 7373)}
     assert is_own_listener(host, port, listeners, {"10.0.0.5", "fd00::5"}) is expected
 
 
 @pytest.mark.parametrize("text", ["127.0.0.1", "127.9.9.9", "::1"])
-def test_loopback_is_a_place_only_when_allowed(text):
+def test_loopback_is_accepted_only_when_allowed(text):
     assert parse_host(text, (), allow_loopback=True) == (text, "")
 
 
 @given(st.one_of(st.text(max_size=60), st.ip_addresses().map(str)))
-def test_what_is_accepted_is_an_address_and_reads_back_as_itself(text):
+def test_accepted_host_is_an_address_and_parses_to_itself(text):
     host, refusal = parse_host(text, PRIVATE_NETWORKS, allow_loopback=False)
     assert bool(host) != bool(refusal)
     if host:
@@ -179,7 +179,7 @@ def test_networks_are_read_from_cidr_notation():
 
 
 @pytest.mark.parametrize("text", ["10.0.0.1/8", "ten", "10.0.0.0/33"])
-def test_a_broken_network_is_named_with_its_remedy(text):
+def test_invalid_network_error_gives_the_value_and_the_remedy(text):
     with pytest.raises(ConfigError, match=r"allowed network '.*': .* \(write it like 10\.0\.0\.0/8\)"):
         parse_networks((text,))
 
@@ -195,5 +195,5 @@ def test_a_broken_network_is_named_with_its_remedy(text):
         (":1", False),
     ],
 )
-def test_a_servers_name_may_have_its_place_behind_it(name, is_safe):
+def test_server_name_may_end_in_an_instance_address(name, is_safe):
     assert is_server_name(name) is is_safe

@@ -1,4 +1,4 @@
-"""What passes between the parts of the policy, and what is kept of it, are values."""
+"""The structs that the policy passes around and stores are immutable."""
 
 import inspect
 import pkgutil
@@ -23,16 +23,16 @@ VALUES = sorted(
 )
 
 
-def test_the_values_are_found():
+def test_policy_structs_are_discovered():
     assert {"Registration", "PlanConfig", "PolicyInputs", "Decision"} <= {kind.__name__ for kind in VALUES}
 
 
 @pytest.mark.parametrize("kind", VALUES, ids=lambda kind: kind.__name__)
-def test_values_are_frozen(kind):
+def test_policy_structs_are_frozen(kind):
     assert kind.__struct_config__.frozen
 
 
 @pytest.mark.parametrize("kind", [PlanConfig, SettleConfig, PolicyInputs])
-def test_values_of_many_numbers_are_made_by_name(kind):
+def test_structs_with_many_numbers_take_only_keyword_arguments(kind):
     with pytest.raises(TypeError, match="positional"):
         kind(1)

@@ -1,4 +1,4 @@
-"""Balancers in simulated clusters: they decide as they do in life, and change nothing."""
+"""Simulated load balancers decide as real ones do, and do not affect the cluster."""
 
 import pytest
 from msgspec.structs import replace
@@ -15,7 +15,7 @@ from lb.sim.roles import BACKEND, BALANCER, OUTLIVES, cast
 
 
 def scenario(*acts, duration=60.0, nodes=5, backends=("n1..n4",), **rest):
-    """The balancer is n0; nodes know each other."""
+    """Return a scenario in which n0 is the load balancer and all nodes know each other."""
     tags = {"n0": BALANCER} | dict.fromkeys(backends, BACKEND)
     return Scenario(nodes=nodes, start="agreed", duration=duration, tags=tags, acts=acts, **rest)
 
@@ -45,7 +45,7 @@ def test_a_run_is_the_same_with_and_without_balancers(seed):
     assert outcome == ScenarioRun(played).run()
 
 
-def test_everybody_enters_in_one_swap():
+def test_all_servers_are_added_in_one_swap():
     balancers, _ = ride(scenario(duration=10.0))
     assert [swap.size for swap in swaps(balancers)] == [4]
 
@@ -75,13 +75,13 @@ def test_a_server_cut_off_for_twenty_seconds_stays():
     assert [swap.size for swap in swaps(balancers)] == [4]
 
 
-def test_a_server_cut_off_for_a_minute_and_back_is_a_swap_undone():
+def test_server_cut_off_for_a_minute_counts_as_an_undone_swap_when_it_returns():
     balancers, _ = ride(scenario(Partition(at=20.0, one=("n3",), lasts=60.0), duration=120.0))
     assert [swap.size for swap in swaps(balancers)] == [4, 3, 4]
     assert balancers.counts()["later undone"] == 1
 
 
-def test_a_server_that_restarts_is_no_swap_undone():
+def test_server_restart_does_not_count_as_an_undone_swap():
     balancers, _ = ride(scenario(Crash(at=20.0, node="n3"), Restart(at=40.0, node="n3")))
     assert [swap.size for swap in swaps(balancers)] == [4, 3, 4]
     assert balancers.counts()["later undone"] == 0
@@ -92,12 +92,12 @@ def test_withdrawing_is_a_swap():
     assert servers(balancers) == ["n1", "n2", "n4"]
 
 
-def test_the_file_outlives_its_balancer():
+def test_server_list_survives_a_balancer_restart():
     balancers, _ = ride(scenario(Crash(at=20.0, node="n0"), Restart(at=25.0, node="n0"), seeds=2))
     assert [swap.size for swap in swaps(balancers)] == [4]
 
 
-def test_a_balancer_that_is_down_sees_what_failed_meanwhile_when_it_is_back():
+def test_restarted_balancer_notices_failures_from_its_downtime():
     acts = (Crash(at=20.0, node="n0"), Crash(at=21.0, node="n4"), Restart(at=40.0, node="n0"))
     balancers, _ = ride(scenario(*acts, seeds=2, duration=90.0))
     assert servers(balancers) == ["n1", "n2", "n3"]
@@ -113,13 +113,13 @@ def test_a_frozen_balancer_decides_nothing_until_it_runs_again():
     assert servers(balancers) == ["n1", "n2", "n3"]
 
 
-def test_a_clock_that_leaps_over_a_deadline_wakes_the_balancer():
+def test_clock_jump_past_a_deadline_wakes_the_balancer():
     acts = (Crash(at=20.0, node="n4"), Jump(at=24.0, node="n0", seconds=60.0))
     balancers, _ = ride(scenario(*acts))
     assert servers(balancers) == ["n1", "n2", "n3"]
 
 
-def test_the_last_servers_stay_until_another_answers():
+def test_last_servers_are_kept_until_another_server_responds():
     acts = (
         Crash(at=20.0, node="n1"),
         Crash(at=20.0, node="n2"),
@@ -131,12 +131,12 @@ def test_the_last_servers_stay_until_another_answers():
     assert balancers.counts()["backends emptied by failures alone"] == 0
 
 
-def test_a_hold_goes_on_while_the_other_server_does_not_answer():
+def test_hold_continues_while_the_other_server_does_not_respond():
     acts = (
         Crash(at=20.0, node="n1"),
         Crash(at=20.0, node="n2"),
         SetTags(at=50.0, node="n3", tags=BACKEND),
-        # Its datagrams arrive, but nobody reaches its server.
+        # The member's datagrams arrive, but its server is unreachable.
         Link(
             at=49.0, lasts=5.0, sources=("n3",), both_ways=True, conditions=Conditions(loss=1.0, only="tcp")
         ),
@@ -156,7 +156,7 @@ def test_two_balancers_end_with_the_same_plan():
     assert [server.member for server in one.servers] == ["n2", "n4"]
 
 
-def test_it_is_the_object_that_production_holds():
+def test_simulator_uses_the_production_reconciler():
     balancers, _ = ride(scenario(duration=5.0))
     assert type(balancers.by_host["n0"].reconciler) is Reconciler
 
@@ -165,7 +165,7 @@ def alone(*backends):
     return {"n0": BALANCER} | dict.fromkeys(backends, BACKEND | OUTLIVES)
 
 
-def test_agents_that_die_beside_healthy_servers_change_nothing():
+def test_agent_crashes_change_nothing_while_the_servers_are_healthy():
     acts = tuple(Crash(at=20.0, node=f"n{i}") for i in (1, 2, 3))
     balancers, _ = ride(replace(scenario(*acts, duration=120.0), tags=alone("n1..n4")))
     assert [swap.size for swap in swaps(balancers)] == [4]
@@ -182,7 +182,7 @@ def test_a_dispute_in_a_cluster_ends_when_the_agents_are_back():
     assert str(balancers.by_host["n0"].reconciler.state) == "observing"
 
 
-def test_a_balancer_that_is_back_among_strangers_keeps_the_servers_of_its_file():
+def test_balancer_that_restarts_among_unknown_members_keeps_its_restored_servers():
     acts = (
         *(Crash(at=20.0, node=f"n{i}") for i in (0, 1, 2, 3)),
         Restart(at=30.0, node="n0"),
@@ -192,6 +192,6 @@ def test_a_balancer_that_is_back_among_strangers_keeps_the_servers_of_its_file()
     assert servers(balancers) == ["n1", "n2", "n3", "n4"]
 
 
-def test_the_last_server_that_answers_stays_though_its_agent_left():
+def test_last_responding_server_is_kept_although_its_agent_left():
     balancers, _ = ride(replace(scenario(LeaveCluster(at=20.0, node="n1"), duration=90.0), tags=alone("n1")))
     assert servers(balancers) == ["n1"]

@@ -1,4 +1,4 @@
-"""``gossip-lb sim`` as a person uses it."""
+"""The ``gossip-lb sim`` command line."""
 
 import re
 
@@ -31,7 +31,7 @@ def test_a_run_reports_swaps(scenario, capsys):
     assert "swaps 3, later undone 1, backends emptied by failures alone 0, " in capsys.readouterr().out
 
 
-def test_the_swarm_reports_swaps_per_run_and_in_sum(capsys):
+def test_swarm_reports_swaps_per_run_and_in_total(capsys):
     assert gossip_lb(["sim", "swarm", "--seeds", "0..4", "--most-nodes", "6"]) == DONE
     out = capsys.readouterr().out
     per_run = [int(number) for number in re.findall(r"^seed \d+: swaps (\d+)", out, re.MULTILINE)]
@@ -40,7 +40,7 @@ def test_the_swarm_reports_swaps_per_run_and_in_sum(capsys):
     assert "5 seeds: every rule held, every core agreed" in out
 
 
-def test_jobs_share_the_seeds_and_change_nothing(capsys):
+def test_parallel_jobs_give_the_same_results(capsys):
     outputs = []
     for jobs in ("1", "2"):
         gossip_lb(["sim", "swarm", "--seeds", "0..5", "--most-nodes", "5", "--digests", "--jobs", jobs])
@@ -68,7 +68,7 @@ def test_the_run_has_the_same_trace_without_balancers(scenario, capsys):
     assert len(with_balancers) == len(without) + 1
 
 
-def test_a_broken_rule_is_a_failure(scenario, capsys):
+def test_invariant_violation_fails_the_run(scenario, capsys):
     assert gossip_lb(["sim", "run", scenario(NEVER_HEALED)]) == FAILED
     captured = capsys.readouterr()
     assert "swaps " in captured.out
@@ -83,13 +83,13 @@ def test_a_broken_rule_is_a_failure(scenario, capsys):
         (["replay", "3", "--about", "n99"], "there is no node 'n99'"),
     ],
 )
-def test_misuse_is_told_in_one_line(args, complaint, capsys):
+def test_usage_error_is_one_line(args, complaint, capsys):
     assert gossip_lb(["sim", *args]) == MISUSED
     error = capsys.readouterr().err
     assert complaint in error
     assert error.count("\n") == 1
 
 
-def test_gossip_sim_counts_nothing(capsys):
+def test_gossip_sim_reports_no_balancer_counts(capsys):
     gossip(["sim", "swarm", "--seeds", "0..1", "--most-nodes", "4"])
     assert capsys.readouterr().out == "2 seeds: every rule held, every core agreed\n"

@@ -1,4 +1,4 @@
-"""What the file does under faults of the whole cluster: real cores and the real policy on virtual time."""
+"""How the server list changes under cluster faults, with real gossip nodes and the real policy."""
 
 import pytest
 
@@ -12,11 +12,11 @@ from lb.sim.fleet import Balancers
 from lb.sim.roles import BACKEND, BALANCER
 
 AT = 20.0
-"""Seconds after the start: everybody is in the file."""
+"""Seconds after the start by which all servers are configured."""
 
 
 class States(Observer):
-    """The balancer's state in each second."""
+    """The load balancer's state, sampled once a second."""
 
     def __init__(self, balancers):
         self.at = {}
@@ -32,7 +32,7 @@ class States(Observer):
 
 
 class Site:
-    """A balancer n0, `webs` servers after it, and `others` that are none."""
+    """A cluster with the load balancer n0, then `webs` servers, then `others` members without a server."""
 
     def __init__(self, webs, *acts, others=0, lasts=120.0, **rest):
         tags = {"n0": BALANCER} | {f"n{i}": BACKEND for i in range(1, webs + 1)}
@@ -53,7 +53,7 @@ class Site:
 
     @property
     def swaps(self):
-        """The changes since the fault: seconds after it, and how many servers were left."""
+        """Each change after the fault: the seconds since the fault, and the number of servers left."""
         return [(swap.at - AT, swap.size) for swap in self.history.swaps if swap.at >= AT]
 
 
@@ -61,7 +61,7 @@ def names(first, last):
     return tuple(f"n{i}" for i in range(first, last + 1))
 
 
-def test_a_killed_server_is_out_within_eight_seconds_in_one_change():
+def test_killed_server_is_removed_within_eight_seconds_in_one_change():
     for seed in range(5):
         ((at, size),) = Site(3, Crash(at=AT, node="n3"), seed=seed).swaps
         assert (at <= 8.0, size) == (True, 2)
@@ -120,7 +120,7 @@ def test_a_restarted_balancer_still_treats_a_failed_server_as_failed():
     assert [size for _, size in site.swaps] == [3]
 
 
-def test_four_killed_of_ten_are_out_within_twelve_seconds_in_fewer_changes():
+def test_four_killed_servers_of_ten_are_removed_within_twelve_seconds_in_fewer_changes():
     site = Site(10, *(Crash(at=AT, node=name) for name in names(1, 4)))
     at, size = site.swaps[-1]
     assert (at <= 12.0, size) == (True, 6)
@@ -128,7 +128,7 @@ def test_four_killed_of_ten_are_out_within_twelve_seconds_in_fewer_changes():
 
 
 @pytest.mark.parametrize("webs_there", [0, 3])
-def test_a_balancer_on_the_smaller_side_removes_nobody(webs_there):
+def test_balancer_in_the_minority_removes_no_server(webs_there):
     there = ("n0", *names(1, webs_there), "n11", "n12")
     site = Site(10, Partition(at=AT, one=there, lasts=240.0), others=4, lasts=400.0)
     assert site.swaps == []
@@ -136,7 +136,7 @@ def test_a_balancer_on_the_smaller_side_removes_nobody(webs_there):
     assert site.states.at[AT + 399.0] == "observing"
 
 
-def test_servers_that_hear_nothing_for_twenty_seconds_of_forty_stay():
+def test_servers_that_receive_nothing_for_twenty_seconds_out_of_forty_are_kept():
     lost = Conditions(loss=1.0)
     acts = [Link(at=AT + 40.0 * i, lasts=20.0, targets=names(1, 3), conditions=lost) for i in range(3)]
     assert Site(10, *acts).swaps == []
@@ -147,7 +147,7 @@ def test_servers_that_lose_most_packets_stay():
     assert Site(10, lossy).swaps == []
 
 
-def test_two_balancers_hold_the_same():
+def test_two_balancers_have_the_same_servers():
     acts = tuple(Crash(at=AT, node=name) for name in names(1, 4))
     tags = {"n0": BALANCER, "n11": BALANCER} | dict.fromkeys(names(1, 10), BACKEND)
     trial = ScenarioRun(Scenario(nodes=12, start="agreed", duration=AT + 120.0, tags=tags, acts=acts))

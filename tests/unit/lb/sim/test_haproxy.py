@@ -1,11 +1,11 @@
-"""The simulated HAProxy speaks of its servers as the real one does."""
+"""The simulated HAProxy reports server health as the real HAProxy does."""
 
 import pytest
 
 from lb.policy.health import Health
 from lb.policy.plan import PlanConfig, Registration, make_plan
-from lb.sim.haproxy import Listed
-from lb.sim.web import ConnectFailure
+from lb.sim.haproxy import WorkerServer
+from lb.sim.servers import ConnectFailure
 
 [SERVER] = make_plan([Registration("web", "web-1", "10.0.0.1", 80, 100)], PlanConfig()).plan.servers
 
@@ -18,10 +18,10 @@ from lb.sim.web import ConnectFailure
         ([ConnectFailure.REFUSED], Health.REFUSED, Health.REFUSED),
     ],
 )
-def test_a_drained_server_is_not_called_up(checks, ready, drained):
-    server = Listed(SERVER, is_up=True)
+def test_drained_server_is_not_reported_as_plain_up(checks, ready, drained):
+    server = WorkerServer(SERVER, is_up=True)
     for refusal in checks:
-        server.judge(refusal)
-    assert server.verdict is ready
+        server.record_check(refusal)
+    assert server.reported_health is ready
     server.is_drained = True
-    assert server.verdict is drained
+    assert server.reported_health is drained

@@ -1,10 +1,10 @@
-"""What counts as a swap, as a swap undone, and as a backend emptied by failures."""
+"""What counts as a swap, as an undone swap, and as a backend emptied by failures."""
 
 from gossip.serf.members import MemberStatus
 from lb.policy.decision import Change, Decision, Reason
 from lb.policy.plan import PlanConfig, Registration, make_plan
 from lb.policy.reconciler import PlanStep
-from lb.sim.history import ChangeHistory, MemberProcess
+from lb.sim.history import MemberProcess, SwapHistory
 
 CONFIG = PlanConfig(backends=("api", "web"))
 CLAIM = Registration("web", "w2", "10.0.0.1", 8002, 100)
@@ -13,15 +13,15 @@ DOWN = MemberProcess(1, MemberStatus.NONE, None)
 
 
 class File:
-    """A file that goes from one set of servers to the next."""
+    """A configuration that changes from one set of servers to the next."""
 
     def __init__(self):
-        self.history = ChangeHistory()
+        self.history = SwapHistory()
         self.plan = make_plan((), CONFIG).plan
         self.processes = {}
 
     def swap(self, *members, backend="web", **reasons):
-        """Go to a file with `members`; who goes out has failed, unless `reasons` say more."""
+        """Change the servers to `members`. A removed member has failed, unless `reasons` says otherwise."""
         claims = [Registration(backend, m, "10.0.0.1", 8000 + int(m[1:]), 100) for m in members]
         after = make_plan(claims, CONFIG).plan
         out = [server for server in self.plan.servers if server.member not in members]
@@ -46,14 +46,14 @@ def test_each_change_of_servers_is_a_swap():
     assert [swap.size for swap in file.history.swaps] == [1, 2]
 
 
-def test_a_step_that_changes_no_server_is_none():
+def test_step_that_changes_no_server_is_not_a_swap():
     file = File()
     file.swap("w1")
     file.swap("w1")
     assert file.counted == (1, [], 0)
 
 
-def test_who_is_put_back_though_its_process_never_stopped_was_taken_out_for_nothing():
+def test_removal_is_undone_if_the_server_returns_without_having_stopped():
     file = File()
     file.swap("w1", "w2")
     file.swap("w1")
@@ -61,7 +61,7 @@ def test_who_is_put_back_though_its_process_never_stopped_was_taken_out_for_noth
     assert file.counted == (3, [1], 0)
 
 
-def test_who_stopped_and_came_back_is_no_swap_undone():
+def test_removal_is_not_undone_if_the_server_was_restarted():
     file = File()
     file.swap("w1", "w2")
     file.processes["w2"] = DOWN
@@ -71,7 +71,7 @@ def test_who_stopped_and_came_back_is_no_swap_undone():
     assert file.counted == (3, [], 0)
 
 
-def test_taken_out_only_after_it_had_come_back_is_undone():
+def test_removal_after_the_server_had_already_returned_is_undone():
     file = File()
     file.swap("w1", "w2")
     file.processes["w2"] = MemberProcess(2, MemberStatus.ALIVE, CLAIM)
@@ -80,7 +80,7 @@ def test_taken_out_only_after_it_had_come_back_is_undone():
     assert file.counted == (3, [1], 0)
 
 
-def test_who_withdrew_and_asked_again_is_no_swap_undone():
+def test_removal_is_not_undone_if_the_server_was_withdrawn_and_advertised_again():
     file = File()
     file.swap("w1", "w2")
     file.processes["w2"] = MemberProcess(1, MemberStatus.ALIVE, None)
@@ -90,7 +90,7 @@ def test_who_withdrew_and_asked_again_is_no_swap_undone():
     assert file.counted == (3, [], 0)
 
 
-def test_a_dead_server_put_in_and_out_again_is_undone():
+def test_adding_a_dead_server_is_undone_by_its_removal():
     file = File()
     file.processes["w2"] = DOWN
     file.swap("w1")
@@ -137,7 +137,7 @@ def test_a_backend_whose_last_servers_left_is_not_emptied_by_failures():
     assert file.history.emptied == 0
 
 
-def test_a_server_that_changes_its_backend_empties_the_old_one_by_no_failure():
+def test_backend_change_does_not_count_as_emptying_by_failures():
     file = File()
     file.swap("w1")
     file.swap("w1", backend="api")

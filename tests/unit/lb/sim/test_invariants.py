@@ -1,4 +1,4 @@
-"""No request fails while a server that could answer it is up: on drawn sites, and what the rule catches."""
+"""The availability and routing invariants hold on generated sites, and they detect a broken policy."""
 
 import pytest
 
@@ -11,14 +11,14 @@ from lb.sim.availability import AVAILABILITY, AvailabilityCheck, Expectation
 from lb.sim.change_invariants import LAST_SERVER
 from lb.sim.fleet import Balancers
 from lb.sim.generator import generate
-from lb.sim.haproxy import Request
+from lb.sim.haproxy import SimulatedRequest
 from lb.sim.roles import BACKEND, BALANCER, CONTAINER_HOST, POOL
 from lb.sim.routing import RIGHT_SERVICE
-from lb.sim.web import Web
+from lb.sim.servers import ServerProcess
 
 SEEDS = range(9)
 FOUND = (17, 26, 122, 160, 203, 282, 365, 754, 835, 970, 1128, 1398, 1679)
-"""Seeds that once broke the promise, or do so without one of the rules."""
+"""Seeds that once violated an invariant, or that do so when one of the policy's rules is disabled."""
 
 
 def play(scenario):
@@ -29,13 +29,13 @@ def play(scenario):
 
 
 @pytest.mark.parametrize("seed", [*SEEDS, *FOUND])
-def test_no_request_fails_on_a_drawn_site(seed):
+def test_no_request_fails_on_a_generated_site(seed):
     failure, balancers = play(generate(seed, 64))
     assert failure is None, failure.detail
     assert balancers.counts()["requests"] > 200
 
 
-def test_the_promise_is_broken_where_the_last_server_may_go(monkeypatch):
+def test_availability_invariant_fails_if_the_last_server_may_be_drained(monkeypatch):
     def drain_all(servers, view, _min_backends, _now):
         stops = {server.key: drain_reason(server, view) for server in servers}
         return {key: reason for key, reason in stops.items() if reason is not None}, frozenset()
@@ -47,7 +47,7 @@ def test_the_promise_is_broken_where_the_last_server_may_go(monkeypatch):
 
 
 @pytest.mark.parametrize("died_at", [14.2, 2.0], ids=["just now", "and is silent since"])
-def test_no_other_backend_answers_where_a_container_gets_the_address_of_one_that_died(died_at):
+def test_no_other_backend_responds_when_a_container_reuses_a_dead_containers_address(died_at):
     orders = {12.0: "replace n4 0 0 n1", died_at: "kill n1 30 0"}
     silence = [Partition(at=died_at, one=("n1",), lasts=25.0)] if died_at < 12.0 else []
     pools = {"n1": "web", "n2": "web", "n3": "web", "n4": "api"}
@@ -93,49 +93,50 @@ def test_the_routing_invariant_fails_if_the_last_server_is_kept_at_a_reused_addr
     assert failure.rule == RIGHT_SERVICE
 
 
-def test_who_returns_to_the_file_has_time_to_take_over_from_one_that_is_killed():
-    old, new = Web("n1", "web", 0.0), Web("n2", "web", 9.0)
+def test_readded_server_gets_time_to_take_over_from_a_killed_server():
+    old, new = ServerProcess("n1", "web", 0.0), ServerProcess("n2", "web", 9.0)
     found = {("10.0.0.1", 80): (old, Expectation.WANTED)}
     promise = AvailabilityCheck("n0", lambda: found)
-    promise.look(0.0)
+    promise.update(0.0)
     found |= {("10.0.0.2", 80): (new, Expectation.WANTED)}
-    promise.look(9.0)
+    promise.update(9.0)
     found |= {("10.0.0.1", 80): (old, Expectation.UNKNOWN)}  # its agent restarts
-    promise.look(10.0)
+    promise.update(10.0)
     found |= {("10.0.0.1", 80): (old, Expectation.WANTED)}
-    promise.look(10.5)
+    promise.update(10.5)
     del found["10.0.0.2", 80]
-    request = Request(1, "web", 10.6, 0.0, is_repeatable=True, on_end=lambda *_: None)
+    request = SimulatedRequest(1, "web", 10.6, 0.0, is_idempotent=True, on_end=lambda *_: None)
     assert not promise.is_broken_by(request, "503: no server", 10.6)
     request.since = 15.0
     assert promise.is_broken_by(request, "503: no server", 15.0)
 
 
-def test_a_drawn_site_survives_its_text():
+def test_generated_site_survives_a_round_trip_through_text():
     for seed in range(50):
         scenario = generate(seed, 64)
         assert read_scenario(scenario.text()) == scenario
 
 
-def test_a_site_has_no_more_hosts_than_are_allowed():
+def test_site_has_at_most_the_allowed_number_of_hosts():
     assert max(generate(seed, 4).nodes for seed in range(50)) == 4
 
 
-def test_who_arrives_while_the_balancer_stops_is_not_expected_to_serve_until_it_is_back():
-    old, new = Web("n1", "web", 0.0), Web("n2", "web", 9.0)
+def test_server_that_arrives_while_the_balancer_is_down_is_not_expected_to_serve_yet():
+    old, new = ServerProcess("n1", "web", 0.0), ServerProcess("n2", "web", 9.0)
     found = {("10.0.0.1", 80): (old, Expectation.WANTED)}
     promise = AvailabilityCheck("n0", lambda: found)
-    promise.look(0.0)
+    promise.update(0.0)
     found |= {("10.0.0.2", 80): (new, Expectation.WANTED)}
-    promise.look(9.0)
+    promise.update(9.0)
     del found["10.0.0.1", 80]
-    promise.look(9.5)
-    found |= {("10.0.0.2", 80): (new, Expectation.UNKNOWN)}  # the balancer stops, and never brought it in
-    promise.look(10.0)
-    request = Request(1, "web", 20.0, 0.0, is_repeatable=True, on_end=lambda *_: None)
+    promise.update(9.5)
+    # the load balancer stops before it has added the server
+    found |= {("10.0.0.2", 80): (new, Expectation.UNKNOWN)}
+    promise.update(10.0)
+    request = SimulatedRequest(1, "web", 20.0, 0.0, is_idempotent=True, on_end=lambda *_: None)
     assert not promise.is_broken_by(request, "503: no server", 20.0)
     found |= {("10.0.0.2", 80): (new, Expectation.WANTED)}
-    promise.look(30.0)
+    promise.update(30.0)
     request.since = 33.0
     assert promise.is_broken_by(request, "503: no server", 33.0)
 
@@ -145,7 +146,7 @@ def test_who_arrives_while_the_balancer_stops_is_not_expected_to_serve_until_it_
     [(("n2",), 15.0, ("n1",)), (("n2", "n3", "n4", "n5", "n6"), 50.0, ("n1",)), (("n2",), 50.0, ())],
     ids=["for a short time", "most of the cluster", "the last server"],
 )
-def test_a_server_whose_agent_stays_away_serves_again_after_an_outage_of_the_network(cut_off, lasts, others):
+def test_server_without_an_agent_serves_again_after_a_network_outage(cut_off, lasts, others):
     healed = 8.0 + lasts
     acts = [OperatorCommand(at=8.0, what=f"kill-agent {name} 600") for name in cut_off]
     acts += [Partition(at=8.0, one=cut_off, lasts=lasts)]

@@ -1,4 +1,4 @@
-"""Which hosts of a scenario play balancer and backends."""
+"""Which hosts of a scenario become load balancers and servers."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from gossip.sim.actions import Crash, SetTags
 from gossip.sim.scenario import Scenario, read_scenario
 from gossip.sim.swarm import swarm
-from lb.sim.roles import BACKEND, MOST_BACKENDS, cast, is_balancer, outlives
+from lb.sim.roles import BACKEND, MAX_SERVER_HOSTS, cast, is_balancer, outlives
 
 SEEDS = st.integers(min_value=0, max_value=2**32)
 
@@ -16,21 +16,21 @@ def roles(scenario):
 
 
 @given(SEEDS)
-def test_one_host_balances_and_a_few_serve(seed):
+def test_one_host_is_a_balancer_and_some_hosts_are_servers(seed):
     played = roles(cast(swarm(seed)))
     assert played.count("lb") == 1
-    assert 1 <= played.count("backend") <= MOST_BACKENDS
+    assert 1 <= played.count("backend") <= MAX_SERVER_HOSTS
 
 
 @given(SEEDS)
-def test_the_same_seed_gives_the_same_roles_and_they_survive_their_text(seed):
+def test_same_seed_gives_the_same_roles_and_they_survive_a_round_trip_through_text(seed):
     scenario = cast(swarm(seed))
     assert scenario == cast(swarm(seed))
     assert read_scenario(scenario.text()) == scenario
 
 
 @given(SEEDS)
-def test_nothing_but_tags_changes(seed):
+def test_only_tags_are_changed(seed):
     drawn = swarm(seed)
     played = cast(drawn)
     assert [(act.at, type(act)) for act in played.acts] == [(act.at, type(act)) for act in drawn.acts]
@@ -42,18 +42,18 @@ def test_a_scenario_with_a_balancer_is_left_alone():
     assert cast(scenario) is scenario
 
 
-def test_a_lone_host_has_nobody_to_balance():
+def test_single_host_gets_no_role():
     scenario = Scenario(nodes=1)
     assert cast(scenario) is scenario
 
 
-def test_tags_of_a_scenario_are_kept_beside_the_roles():
+def test_existing_tags_are_kept_when_roles_are_added():
     scenario = cast(Scenario(nodes=2, tags={"*": {"zone": "a"}, "n0": {"rack": "1"}}))
     assert all(tags["zone"] == "a" for tags in scenario.starting_tags().values())
     assert scenario.tags["n0"]["rack"] == "1"
 
 
-def test_backends_that_announce_other_tags_stay_backends_or_withdraw():
+def test_servers_that_set_new_tags_keep_their_role_or_withdraw():
     act = SetTags(at=1.0, node="n1", tags={"version": "2"})
     seen = set()
     for seed in range(40):

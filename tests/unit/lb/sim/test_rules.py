@@ -1,4 +1,4 @@
-"""The rules of a swap: what they catch, and that the balancer keeps them."""
+"""Which configuration changes violate the invariants of `lb.sim.change_invariants`."""
 
 import pytest
 
@@ -6,7 +6,7 @@ from gossip.sim.errors import InvariantViolationError
 from lb.policy.decision import Change, Decision, Reason
 from lb.policy.plan import PlanConfig, Registration, make_plan
 from lb.policy.reconciler import PlanStep
-from lb.sim.change_invariants import LAST_SERVER, TWO_WITNESSES, check_step
+from lb.sim.change_invariants import LAST_SERVER, NOT_GOSSIP_ALONE, check_step
 
 
 def step(before, after, reason):
@@ -28,22 +28,22 @@ def check(before, after, reason, *answering):
 
 
 @pytest.mark.parametrize("reason", [Reason.FAILED, Reason.ABSENT])
-def test_a_server_that_answers_is_not_removed_on_gossips_word(reason):
-    with pytest.raises(InvariantViolationError, match=TWO_WITNESSES):
+def test_removing_a_responding_server_because_of_gossip_is_a_violation(reason):
+    with pytest.raises(InvariantViolationError, match=NOT_GOSSIP_ALONE):
         check(["w1", "w2"], ["w2"], reason, "w1", "w2")
     check(["w1", "w2"], ["w2"], reason, "w2")
 
 
-def test_a_server_that_answers_may_leave():
+def test_responding_server_may_leave():
     check(["w1", "w2"], ["w2"], Reason.LEFT, "w1", "w2")
 
 
-def test_the_last_server_that_answers_stays_whatever_is_said():
+def test_removing_the_last_responding_server_is_a_violation_for_any_reason():
     with pytest.raises(InvariantViolationError, match=LAST_SERVER):
         check(["w1", "w2"], ["w2"], Reason.LEFT, "w1")
     check(["w1"], [], Reason.LEFT)
 
 
-def test_arrivals_break_no_rule():
+def test_arrivals_violate_no_invariant():
     check([], ["w1"], Reason.ARRIVED)
     check(["w1"], ["w1", "w2"], Reason.ARRIVED, "w1")
