@@ -1,8 +1,8 @@
-"""Where HAProxy listens: the addresses of its configuration, in every form that it knows. Pure.
+"""Finds the addresses that HAProxy listens on, by parsing its configuration. No I/O.
 
-The forms are those of HAProxy's configuration manual: ``bind``, environment variables, address formats. What
-can only be known on the machine stays open: a host name has no address here, and a variable that nobody
-set no meaning.
+All address forms in HAProxy's configuration manual are supported: see its sections on ``bind``, environment
+variables and address formats. Values that depend on the host are not guessed. Host names are not resolved,
+and an address that uses an unknown environment variable is skipped.
 """
 
 import re
@@ -23,13 +23,13 @@ _LOCAL_NAMES = {"localhost": "127.0.0.1"}
 
 
 class Listener(Struct, frozen=True, order=True):
-    """An address on which HAProxy listens; `host` is "" if only a look-up of its name can tell it."""
+    """An address that HAProxy listens on. `host` is "" for a host name that would have to be resolved."""
 
     host: str
     port: int
 
     def __str__(self) -> str:
-        """Return ``host:port``, an IPv6 host in brackets."""
+        """Return ``host:port``, with an IPv6 host in brackets."""
         return host_port(self.host, self.port)
 
 
@@ -37,21 +37,21 @@ Variables = Mapping[str, str]
 
 
 def listeners(content: bytes, variables: Variables | None = None) -> dict[Listener, tuple[str, ...]]:
-    """Return the TCP addresses on which `content` listens, each with the options of its line.
+    """Return the TCP addresses that `content` listens on, each with the options of its line.
 
-    `variables` are those of HAProxy's environment, None if they are unknown. An address that needs another
-    one is left out, unless the file itself sets it.
+    `variables` is HAProxy's environment, or None if it is unknown. An address is skipped if it uses a
+    variable that is set neither in `variables` nor by the configuration itself.
     """
     return {
-        listener: line.words[at + 1 :]
-        for line, at, known in _lines(content, variables)
-        for address in addresses(line.words[at], known)
+        listener: line.words[address_index + 1 :]
+        for line, address_index, known in _listening_lines(content, variables)
+        for address in addresses(line.words[address_index], known)
         for listener in parse_listener(address)
     }
 
 
 def peers(content: bytes, variables: Variables | None = None) -> frozenset[Listener]:
-    """Return the addresses in ``peers`` sections: one is our own, and there is a HAProxy behind each."""
+    """Return the addresses in ``peers`` sections. Each belongs to an HAProxy: the local one or a peer."""
     found: set[Listener] = set()
     for section in sections(content):
         for line in section.lines if section.keyword == "peers" else ():
@@ -62,9 +62,9 @@ def peers(content: bytes, variables: Variables | None = None) -> frozenset[Liste
 
 
 def parse_listener(text: str) -> Iterator[Listener]:
-    """Yield the listeners of one address, one for each port; none for what is no TCP address."""
+    """Yield one listener for each port of the address `text`. Yield nothing if it is not a TCP address."""
     prefix = _PREFIX.match(text)
-    assert prefix is not None, "it also matches nothing"
+    assert prefix is not None, "the pattern also matches the empty string"
     kind, protocol, version = prefix.groups()
     host, colon, ports = text[prefix.end() :].rpartition(":")
     found = _PORTS.fullmatch(ports)
@@ -72,12 +72,12 @@ def parse_listener(text: str) -> Iterator[Listener]:
     if not is_tcp or not colon or found is None:
         return
     first, last = int(found[1]), int(found[2] or found[1])
-    host = _canonical(host.removeprefix("[").removesuffix("]"), version)
+    host = _canonical_host(host.removeprefix("[").removesuffix("]"), version)
     for port in range(max(first, 1), min(last, MAX_PORT) + 1 if last <= MAX_PORT else 0):
         yield Listener(host, port)
 
 
-def _canonical(host: str, version: str | None) -> str:
+def _canonical_host(host: str, version: str | None) -> str:
     if host in ("", "*"):
         return WILDCARDS[version == "6"]
     try:
@@ -88,26 +88,29 @@ def _canonical(host: str, version: str | None) -> str:
     return str(mapped or address)
 
 
-def _lines(content: bytes, variables: Variables | None) -> Iterator[tuple[Line, int, Variables | None]]:
-    """Yield each line that listens, the index of its address, and the variables that hold there."""
+def _listening_lines(
+    content: bytes, variables: Variables | None
+) -> Iterator[tuple[Line, int, Variables | None]]:
+    """Yield each line that opens a listener, the index of its address token, and the variables in effect."""
     known = variables
     for section in sections(content):
         for line in section.lines:
             if section.keyword == "global":
-                known = _after(line, known)
-            at = _index_of_address(section, line)
-            if at and len(line.words) > at:
-                yield line, at, known
+                known = _variables_after(line, known)
+            address_index = _index_of_address(section, line)
+            if address_index and len(line.words) > address_index:
+                yield line, address_index, known
 
 
 def _index_of_address(section: Section, line: Line) -> int:
+    """Return the index of the address token in `line`, or 0 if the line does not open a listener."""
     if line.words[0] == "bind":
         return 1
     return 2 if section.keyword == "global" and line.words[:2] == ("stats", "socket") else 0
 
 
-def _after(line: Line, variables: Variables | None) -> Variables | None:
-    """Return the variables that hold below a line of ``global``."""
+def _variables_after(line: Line, variables: Variables | None) -> Variables | None:
+    """Return the variables in effect after `line` of the ``global`` section."""
     words = tuple(map(unquoted, line.words))
     if words[0] in ("setenv", "presetenv") and len(words) > 2:
         is_kept = words[0] == "presetenv" and words[1] in (variables or {})
@@ -116,14 +119,17 @@ def _after(line: Line, variables: Variables | None) -> Variables | None:
 
 
 def addresses(word: str, variables: Variables | None) -> list[str]:
-    """Return the addresses in a word, without quotes and variables; none if a variable is unknown."""
+    """Return the addresses in the token `word`, with quotes removed and variables expanded.
+
+    Return an empty list if the token uses an unknown variable.
+    """
     missing = False
 
-    def value(found: re.Match[str]) -> str:
+    def expand(found: re.Match[str]) -> str:
         nonlocal missing
         known = (variables or {}).get(found[1] or found[3], found[2])
         missing = missing or known is None
         return known or ""
 
-    text = _VARIABLE.sub(value, unquoted(word))
+    text = _VARIABLE.sub(expand, unquoted(word))
     return [] if missing else text.split(" ")[0].split(",")

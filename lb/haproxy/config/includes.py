@@ -1,6 +1,7 @@
-"""The files that HAProxy reads together with the one that gets servers (``-f`` repeated, or a directory).
+"""Reads the other configuration files that HAProxy loads together with the managed haproxy.cfg.
 
-They are one configuration: ``defaults`` of a file also hold for the proxies of the files below it.
+HAProxy loads several files if ``-f`` is repeated or names a directory. The files form one configuration: a
+``defaults`` section in one file also applies to the proxies in later files.
 """
 
 from collections.abc import Mapping, Sequence
@@ -15,43 +16,43 @@ MAX_COMPANION_BYTES = 4 * 1024 * 1024
 
 
 class Companion(Struct, frozen=True):
-    """Another file of the same HAProxy."""
+    """Another configuration file that the same HAProxy loads."""
 
     path: Path
     content: bytes
 
 
 class FileSet(Struct, frozen=True):
-    """The other files, in HAProxy's order: those `above` the file that gets servers, and those `below`."""
+    """The other configuration files in load order: `above` load before the managed file, `below` after."""
 
     above: tuple[Companion, ...] = ()
     below: tuple[Companion, ...] = ()
     is_known: bool = True
-    """Whether these are all: while no HAProxy runs, nobody can tell."""
+    """Whether the list of files is known to be complete. It may be unknown while HAProxy is not running."""
     variables: Mapping[str, str] | None = None
-    """The environment of HAProxy, None if it is unknown."""
+    """HAProxy's environment, or None if it is unknown."""
 
     @property
     def others(self) -> tuple[Companion, ...]:
-        """All of them."""
+        """All the other files, in load order."""
         return (*self.above, *self.below)
 
 
 def read_file_set(
     files: Sequence[Path], target: Path, variables: Mapping[str, str] | None, *, is_alone: bool
 ) -> FileSet:
-    """Read what HAProxy reads besides `target`: `files` are all that the running one reads, () if unknown.
+    """Read the configuration files that HAProxy loads in addition to `target`.
 
-    `variables` are those of its environment; `is_alone` tells whether a HAProxy that does not run yet will
-    read only `target`.
+    `files` lists all files that the running HAProxy loads, and is empty if they are unknown. `variables` is
+    HAProxy's environment. `is_alone` says whether an HAProxy that is not running yet will load only `target`.
 
     Raises:
-        ConfigError: one of them cannot be read.
+        ConfigError: one of the files cannot be read.
     """
     if target not in files:
         return FileSet(is_known=bool(files) or is_alone, variables=variables)
-    at = files.index(target)
-    above, below = (tuple(map(_read, part)) for part in (files[:at], files[at + 1 :]))
+    position = files.index(target)
+    above, below = (tuple(map(_read, part)) for part in (files[:position], files[position + 1 :]))
     return FileSet(above, below, variables=variables)
 
 
@@ -59,4 +60,6 @@ def _read(path: Path) -> Companion:
     try:
         return Companion(path, read_bounded(path, "the file", MAX_COMPANION_BYTES))
     except ConfigError as error:
-        raise ConfigError(f"haproxy also reads {path}, whose settings may count here: {error}") from error
+        raise ConfigError(
+            f"haproxy also reads {path}, whose settings may affect the managed backends: {error}"
+        ) from error

@@ -1,7 +1,8 @@
-"""Marked lines: the part of a person's haproxy.cfg that this program writes. Pure.
+"""Finds, inserts and removes the managed blocks in a user-managed haproxy.cfg. No I/O.
 
-Each part stands between two comments. All other lines are their owner's, byte for byte: whoever takes the
-marked lines out has the file as it was.
+A managed block is a group of lines that gossip-lb writes, enclosed by the marker comments `BEGIN` and `END`.
+The markers count as part of the block. All other lines are user lines and are preserved byte for byte, so
+removing the managed blocks restores the original file.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -9,153 +10,162 @@ from io import BytesIO
 from itertools import accumulate
 
 from gossip.errors import ConfigError
-from lb.haproxy.config.parser import BLANKS, DIGEST_LINES, SECTIONS, WITH_SERVERS, split_words, unquoted
+from lb.haproxy.config.parser import DIGEST_LINES, SECTIONS, WHITESPACE, WITH_SERVERS, split_words, unquoted
 
 BEGIN = "# gossip-lb: begin"
 END = "# gossip-lb: end"
 NOTE = "(replaced as members change)"
 STATE_KEYWORDS = ("load-server-state-from-file", "server-state-file-name")
-"""They name a file that only this program keeps up to date."""
+"""Keywords that refer to the server state file, which only gossip-lb keeps up to date."""
 
 
 def has_marks(content: bytes) -> bool:
-    """Return whether `content` has a marked part."""
-    return any(_is(BEGIN, line) for line in BytesIO(content))
+    """Return whether `content` contains a managed block."""
+    return any(_is_marker(BEGIN, line) for line in BytesIO(content))
 
 
 def without_marked(content: bytes) -> bytes:
-    """Return the owner's lines.
+    """Return `content` with all managed blocks removed.
 
     Raises:
-        ConfigError: a part has no end or no beginning, so nobody can tell whose the lines around it are.
+        ConfigError: a begin or end marker is missing, so managed lines cannot be told from user lines.
     """
-    return b"".join(line for line, is_ours in _attributed(content) if not is_ours)
+    return b"".join(line for line, is_managed in _classify_lines(content) if not is_managed)
 
 
 def with_gaps(content: bytes) -> bytes:
-    """Return the owner's lines at their places, with an empty line for each marked one.
+    """Return `content` with each managed line replaced by an empty line, which preserves line numbers.
 
     Raises:
-        ConfigError: as `without_marked`.
+        ConfigError: a begin or end marker is missing.
     """
-    return b"".join(b"\n" if is_ours else line for line, is_ours in _attributed(content))
+    return b"".join(b"\n" if is_managed else line for line, is_managed in _classify_lines(content))
 
 
 def owned_above(content: bytes) -> tuple[int, ...]:
-    """Return for each line how many lines of the owner are above it; the last value counts all.
+    """Return the number of user lines above each line, followed by the total number of user lines.
 
     Raises:
-        ConfigError: as `without_marked`.
+        ConfigError: a begin or end marker is missing.
     """
-    return tuple(accumulate((not is_ours for _, is_ours in _attributed(content)), initial=0))
+    return tuple(accumulate((not is_managed for _, is_managed in _classify_lines(content)), initial=0))
 
 
 def marked_lines(content: bytes) -> frozenset[int]:
-    """Return the numbers (from 1) of the marked lines, marks included.
+    """Return the line numbers (starting at 1) of all managed lines, including the markers.
 
     Raises:
-        ConfigError: as `without_marked`.
+        ConfigError: a begin or end marker is missing.
     """
-    return frozenset(number for number, (_, is_ours) in enumerate(_attributed(content), 1) if is_ours)
+    return frozenset(
+        number for number, (_, is_managed) in enumerate(_classify_lines(content), 1) if is_managed
+    )
 
 
 def only_marked(content: bytes) -> bytes:
-    """Return the marked lines, without comments, below the headers of their sections.
+    """Return only the section headers and the managed lines of `content`, without comment lines.
 
-    A ``listen`` section counts as a backend.
+    A ``listen`` header is written as ``backend``.
 
     Raises:
-        ConfigError: as `without_marked`.
+        ConfigError: a begin or end marker is missing.
     """
     kept: list[str] = []
-    for line, is_ours in _attributed(content):
+    for line, is_managed in _classify_lines(content):
         words = _words(line)
         if words and words[0] in SECTIONS:
             kept.append(
                 " ".join(("backend" if words[0] in WITH_SERVERS else words[0], *map(unquoted, words[1:2])))
             )
-        elif words and is_ours:
+        elif words and is_managed:
             kept.append(line.decode("utf-8", "replace").rstrip("\n"))
     return "".join(f"{line}\n" for line in kept).encode()
 
 
 def with_marked(base: bytes, parts: Mapping[int, Sequence[str]]) -> bytes:
-    """Return `base` with more lines: each key is the number of owner's lines above its value.
+    """Return `base` with the blocks in `parts` inserted. Each key is the number of lines above its block.
 
     Raises:
-        ConfigError: the last line of `base` is not complete, which HAProxy refuses as well.
+        ConfigError: the last line of `base` has no line break. HAProxy rejects such a file too.
     """
     if base and not base.endswith(b"\n"):
-        raise ConfigError("the last line has no line break, as if the file were cut: add one")
-    owned = list(BytesIO(base))
+        raise ConfigError("the last line has no line break, so the file may be truncated: add a line break")
+    user_lines = list(BytesIO(base))
     merged: list[bytes] = []
-    for number in range(len(owned) + 1):
+    for number in range(len(user_lines) + 1):
         merged += [f"{line}\n".encode() for line in parts.get(number, ())]
-        merged += owned[number : number + 1]
+        merged += user_lines[number : number + 1]
     return b"".join(merged)
 
 
 def marked(lines: Sequence[str], indent: str) -> tuple[str, ...]:
-    """Return `lines` as a marked part, none if there are none."""
+    """Return `lines`, indented and enclosed in markers. Return an empty tuple if `lines` is empty."""
     return tuple(f"{indent}{line}" for line in (f"{BEGIN} {NOTE}", *lines, END)) if lines else ()
 
 
 def find_line(number: int, content: bytes, present: bytes) -> int | str:
-    """Return where line `number` of `content` is in the `present` file, as its owner sees it.
+    """Translate line `number` of the candidate `content` to a line number in `present`, the file on disk.
 
-    A marked line, which he may not have yet, is returned as text. If his lines differ, the number stays.
+    Error messages use the result, so that the operator can find the line. A managed line may not be on disk
+    yet, so its text is returned instead of a number. If the user lines of the two files differ, `number` is
+    returned unchanged.
     """
     try:
         if not has_marks(content) or without_marked(content) != without_marked(present):
             return number
-        rows, there = list(_attributed(content)), list(_attributed(present))
+        rows, present_rows = list(_classify_lines(content)), list(_classify_lines(present))
     except ConfigError:
         return number
     if not 1 <= number <= len(rows):
         return number
-    line, is_ours = rows[number - 1]
-    if is_ours:
-        return line.decode("utf-8", "replace").strip(f"{BLANKS}\n")
-    at = sum(not ours for _, ours in rows[:number])
-    return [index for index, (_, ours) in enumerate(there, 1) if not ours][at - 1]
+    line, is_managed = rows[number - 1]
+    if is_managed:
+        return line.decode("utf-8", "replace").strip(f"{WHITESPACE}\n")
+    user_line_count = sum(not managed for _, managed in rows[:number])
+    return [index for index, (_, managed) in enumerate(present_rows, 1) if not managed][user_line_count - 1]
 
 
 def unmarked(content: bytes) -> bytes:
-    """Return a file that works without this program: the marked lines become the owner's.
+    """Return a configuration that works without gossip-lb, in which managed lines become user lines.
+
+    The markers, the digest and the state file settings are removed.
 
     Raises:
-        ConfigError: as `without_marked`.
+        ConfigError: a begin or end marker is missing.
     """
     return b"".join(
-        line for line, is_ours in _attributed(content) if not is_ours or not _is_only_for_us(line)
+        line for line, is_managed in _classify_lines(content) if not is_managed or not _needs_gossip_lb(line)
     )
 
 
-def _is_only_for_us(line: bytes) -> bool:
+def _needs_gossip_lb(line: bytes) -> bool:
+    """Return whether a managed line is of no use without gossip-lb."""
     words = _words(line)
     is_digest = words[:2] in DIGEST_LINES
     return not words or words[0] in STATE_KEYWORDS or is_digest
 
 
-def _attributed(content: bytes) -> Iterator[tuple[bytes, bool]]:
-    """Yield each line, and whether it is ours; marks are."""
-    began = 0
+def _classify_lines(content: bytes) -> Iterator[tuple[bytes, bool]]:
+    """Yield each line together with whether it belongs to a managed block."""
+    begin_line = 0
     for number, line in enumerate(BytesIO(content), 1):
-        if _is(BEGIN, line):
-            if began:
+        if _is_marker(BEGIN, line):
+            if begin_line:
                 break
-            began = number
-        yield line, bool(began)
-        if _is(END, line):
-            if not began:
+            begin_line = number
+        yield line, bool(begin_line)
+        if _is_marker(END, line):
+            if not begin_line:
                 raise ConfigError(f"line {number}: '{END}' has no beginning: remove it")
-            began = 0
-    if began:
-        raise ConfigError(f"line {began}: '{BEGIN}' has no end: write '{END}' below the lines of gossip-lb")
+            begin_line = 0
+    if begin_line:
+        raise ConfigError(
+            f"line {begin_line}: '{BEGIN}' has no end: write '{END}' below the lines of gossip-lb"
+        )
 
 
-def _is(mark: str, line: bytes) -> bool:
-    return line.strip(BLANKS.encode()).startswith(mark.encode())
+def _is_marker(marker: str, line: bytes) -> bool:
+    return line.strip(WHITESPACE.encode()).startswith(marker.encode())
 
 
 def _words(line: bytes) -> tuple[str, ...]:

@@ -1,8 +1,13 @@
-"""Parses the text of haproxy.cfg: sections, servers, weights and our own digest. Pure.
+"""Parses the text of haproxy.cfg: sections, servers, weights and gossip-lb's digest. No I/O.
 
-The one parser of the format (HAProxy's configuration manual, section 2.1): a section begins with a keyword,
-every line is split into words at blanks that are neither quoted nor escaped, and ``#`` begins a comment.
-Parsing never fails: HAProxy decides what is valid, and bytes that are not UTF-8 become U+FFFD.
+This is the project's only parser for the format, which section 2.1 of HAProxy's configuration manual defines.
+A section starts with a keyword. Each line is split into words at whitespace that is neither quoted nor
+escaped, and ``#`` starts a comment. Parsing never fails, because HAProxy decides what is valid. Bytes that
+are not UTF-8 become U+FFFD.
+
+The digest is the SHA-256 of the whole file, computed with the digest fields set to `BLANK_DIGEST`. A
+``setenv`` line stores it in the file. That line shows whether the file was edited after gossip-lb wrote it,
+and lets a running worker report which file it loaded.
 """
 
 import re
@@ -17,16 +22,19 @@ from gossip.host_port import parse_port
 
 BLANK_DIGEST = "0" * 64
 DIGEST_VARIABLE = "LB_DIGEST"
-"""Has the digest of a file that is wholly ours."""
+"""The environment variable that holds the digest of a fully generated haproxy.cfg."""
 MARKS_VARIABLE = "GOSSIP_LB_MARKS"
-"""Has the digest of a file in which only marked lines are ours. Versions that know no marks replace a file
-without a copy if its `DIGEST_VARIABLE` is right."""
+"""The environment variable that holds the digest of a user-managed haproxy.cfg.
+
+It must differ from `DIGEST_VARIABLE`. Releases without managed blocks overwrite a file without making a
+backup if its `DIGEST_VARIABLE` is correct.
+"""
 DIGEST_LINES = (("setenv", DIGEST_VARIABLE), ("setenv", MARKS_VARIABLE))
-"""The first words of the line with the digest."""
+"""The first two words of a line that sets the digest."""
 NOT_UTF_8 = "\ufffd"
-"""Stands for bytes that are not UTF-8."""
+"""The character that replaces bytes that are not valid UTF-8."""
 DEFAULT_WEIGHT = 100
-"""The weight of our server lines that give none."""
+"""The weight of a generated ``server`` line that has no ``weight`` option."""
 SECTIONS = frozenset(
     (
         *("global", "defaults", "frontend", "backend", "listen", "peers", "resolvers", "userlist", "mailers"),
@@ -34,30 +42,32 @@ SECTIONS = frozenset(
         *("log-profile", "acme", "healthcheck"),
     )
 )
-"""Those of HAProxy 2.6 to 3.3. `sections` also finds later ones, in a file that indents its lines."""
+"""The section keywords of HAProxy 2.6 to 3.3. `sections` recognizes newer keywords by indentation."""
 WITH_SERVERS = ("backend", "listen")
-MAX_TEMPLATED = 10_000
-"""Servers of one ``server-template`` line that are told apart from others."""
+"""The keywords of the sections that define backend servers."""
+MAX_TEMPLATE_SERVERS = 10_000
+"""The maximum number of servers that one ``server-template`` line is expanded to."""
 
 _HEADER = re.compile(r"[a-z][a-z-]*( [A-Za-z_][A-Za-z0-9_.:-]*)?")
-_LINE = re.compile(
+_DIRECTIVE = re.compile(
     r"acl|balance|bind|chroot|cookie|daemon|default_backend|email-alert|error(file|files|loc)|filter|group|"
     r"http-(check|request|response|reuse)|log|lua-.*|mode|monitor-.*|no|option|quiet|resetenv|server|setenv|"
     r"ssl-.*|stats|tcp-(check|request|response)|timeout|unsetenv|use_backend|user"
 )
-"""First words of lines that look like the header of an unknown section if somebody forgot to indent them."""
+"""Matches common directives, so that an unindented directive is not taken for an unknown section header."""
 
 _SETENV = rb"^[ \t]*setenv[ \t]+%s[ \t]+\"?"
-_REST = rb"(?=\"?[ \t]*(?:#.*)?\r?$)"
-"""What may follow a digest: a person's comment makes it no other line."""
+_AFTER_DIGEST = rb"(?=\"?[ \t]*(?:#.*)?\r?$)"
+"""Matches what may follow the digest on its line. The line is still recognized if a user adds a comment."""
 _DIGEST_FIELD = re.compile(
-    rb"(" + _SETENV % rb"(?:LB_DIGEST|GOSSIP_LB_MARKS)" + rb"|^# digest )[0-9a-f]{64}" + _REST, re.MULTILINE
+    rb"(" + _SETENV % rb"(?:LB_DIGEST|GOSSIP_LB_MARKS)" + rb"|^# digest )[0-9a-f]{64}" + _AFTER_DIGEST,
+    re.MULTILINE,
 )
 _BLANK_FIELD = re.compile(_DIGEST_FIELD.pattern.replace(b"[0-9a-f]{64}", BLANK_DIGEST.encode()), re.MULTILINE)
-_LB_DIGEST = re.compile(_SETENV % rb"LB_DIGEST" + rb"([0-9a-f]{64})" + _REST, re.MULTILINE)
-_MARKS_DIGEST = re.compile(_SETENV % rb"GOSSIP_LB_MARKS" + rb"([0-9a-f]{64})" + _REST, re.MULTILINE)
-BLANKS = " \t\r\v\f"
-"""What separates words; Python takes more characters for blanks."""
+_LB_DIGEST = re.compile(_SETENV % rb"LB_DIGEST" + rb"([0-9a-f]{64})" + _AFTER_DIGEST, re.MULTILINE)
+_MARKS_DIGEST = re.compile(_SETENV % rb"GOSSIP_LB_MARKS" + rb"([0-9a-f]{64})" + _AFTER_DIGEST, re.MULTILINE)
+WHITESPACE = " \t\r\v\f"
+"""The characters that HAProxy treats as whitespace. Python's definition includes more characters."""
 _WORD = re.compile(r"""(?:\\.|'[^']*'|"(?:\\.|[^"\\])*"|[^\s#\\'"])+|#.*|\S""", re.ASCII)
 _QUOTING = re.compile(r"""'([^']*)'|\\(.)|["']""")
 _FAMILY = re.compile(r"^(?:ipv[46]|tcp[46]?)@")
@@ -66,12 +76,12 @@ _FLAG = re.compile(
     r"force-.*|no-.*|non-stick|renegotiate|send-proxy(-v2(-ssl(-cn)?)?)?|sni-auto|ssl|ssl-reuse|stick|"
     r"strict-maxconn|tfo|tls-tickets"
 )
-"""Options of a server that have no value."""
+"""Matches the server options that take no value."""
 _RANGE = re.compile(r"(?:([0-9]{1,6})-)?([0-9]{1,6})")
 
 
 class ServerName(Struct, frozen=True, order=True):
-    """The name of a server in commands."""
+    """A server's backend and name, which identify the server in Runtime API commands."""
 
     backend: str
     server: str
@@ -82,7 +92,7 @@ class ServerName(Struct, frozen=True, order=True):
 
 
 class ServerAddress(Struct, frozen=True, order=True):
-    """A server and its address; `host` is None if it is not an IP address (HAProxy resolves it)."""
+    """A server's name and address. `host` is None if HAProxy has to resolve the address."""
 
     name: ServerName
     host: str | None
@@ -90,9 +100,9 @@ class ServerAddress(Struct, frozen=True, order=True):
 
 
 class Line(Struct, frozen=True):
-    """A line that is not empty: its number from 1, its text and its words without a comment.
+    """A non-empty line: its number (starting at 1), its text, and its words without the comment.
 
-    `file` is "" for the file that the reader means anyway.
+    `file` is "" for a line of the main configuration file.
     """
 
     number: int
@@ -102,12 +112,12 @@ class Line(Struct, frozen=True):
 
     @property
     def place(self) -> str:
-        """Where it stands, for a person."""
+        """The line's location, formatted for messages."""
         return f"line {self.number} of {self.file}" if self.file else f"line {self.number}"
 
 
 class Section(Struct, frozen=True):
-    """A section: its first line and the lines below; the lines above the first section have no keyword."""
+    """A section's header and lines. Lines above the first header form a section with an empty `keyword`."""
 
     keyword: str
     name: str
@@ -120,7 +130,7 @@ class Section(Struct, frozen=True):
 
 
 def split_words(line: str) -> tuple[str, ...]:
-    """Return the words of a line, including quotes and escapes; a comment ends it."""
+    """Split a line into words, keeping quotes and escapes and dropping any comment."""
     words: list[str] = []
     for found in _WORD.finditer(line):
         if found[0].startswith("#"):
@@ -130,11 +140,11 @@ def split_words(line: str) -> tuple[str, ...]:
 
 
 def unquoted(word: str) -> str:
-    """Return a word without quotes and escapes, as HAProxy uses it; variables stay."""
+    """Remove quotes and escapes from a word, as HAProxy does. Variables are not expanded."""
     return _QUOTING.sub(lambda found: found[1] or found[2] or "", word)
 
 
-@lru_cache(maxsize=2)  # a change reads the running file and the next one several times
+@lru_cache(maxsize=2)  # each update parses the current and the next configuration several times
 def sections(content: bytes, file: str = "") -> tuple[Section, ...]:
     """Return the sections of a file, in order."""
     return tuple(_sections(content, file))
@@ -159,36 +169,38 @@ def _sections(content: bytes, file: str) -> Iterator[Section]:
 
 
 def _unknown_headers(texts: list[str]) -> frozenset[int]:
-    """Return the numbers of lines that begin a section with a keyword that we do not know.
+    """Return the numbers of the lines that start a section whose keyword is not in `SECTIONS`.
 
-    Such a line is not indented, although the lines before and after it are.
+    Such a header is recognized as an unindented line between two indented lines.
     """
-    full = [
+    content_lines = [
         (number, text)
         for number, text in enumerate(texts, 1)
-        if text.strip(BLANKS) and text.lstrip(BLANKS)[0] != "#"
+        if text.strip(WHITESPACE) and text.lstrip(WHITESPACE)[0] != "#"
     ]
     found: set[int] = set()
-    for (_, before), (number, text), (_, after) in zip(full, full[1:], full[2:], strict=False):
-        is_alone = before[0] in BLANKS and text[0] not in BLANKS and after[0] in BLANKS
+    for (_, before), (number, text), (_, after) in zip(
+        content_lines, content_lines[1:], content_lines[2:], strict=False
+    ):
+        is_outdented = before[0] in WHITESPACE and text[0] not in WHITESPACE and after[0] in WHITESPACE
         words = split_words(text)
-        if is_alone and not _LINE.fullmatch(words[0]) and _HEADER.fullmatch(" ".join(words[:2])):
+        if is_outdented and not _DIRECTIVE.fullmatch(words[0]) and _HEADER.fullmatch(" ".join(words[:2])):
             found.add(number)
     return frozenset(found)
 
 
 def configured_servers(content: bytes) -> tuple[ServerAddress, ...]:
     """Return the servers of all backends in a configuration that HAProxy accepts."""
-    places = [
+    servers = [
         ServerAddress(ServerName(section.name, words[1]), *_split_address(words[2]))
         for section, words in _server_lines(content)
     ]
-    places += _templated_servers(content)
-    return tuple(sorted(places, key=lambda place: (place.name, place.host or "", place.port)))
+    servers += _templated_servers(content)
+    return tuple(sorted(servers, key=lambda server: (server.name, server.host or "", server.port)))
 
 
 def weights(content: bytes) -> dict[ServerName, int]:
-    """Return the weight in each server's line, `DEFAULT_WEIGHT` if none can be read."""
+    """Return the weight in each ``server`` line, or `DEFAULT_WEIGHT` if it is missing or not a number."""
     found: dict[ServerName, int] = {}
     for section, words in _server_lines(content):
         text = server_options(words[3:]).get("weight", "")
@@ -198,53 +210,54 @@ def weights(content: bytes) -> dict[ServerName, int]:
 
 
 def server_options(words: Sequence[str]) -> dict[str, str]:
-    """Return the options of a server with their values, "" for one without; the last one of a name counts.
+    """Return a server's options and their values. An option that takes no value maps to "".
 
-    A value may have the name of an option, as in ``cookie weight`` or ``on-error fastinter``.
+    If an option is repeated, the last value wins. A value can look like an option name, as in ``cookie
+    weight`` or ``on-error fastinter``.
     """
     rest = iter(words)
     return {word: "" if _FLAG.fullmatch(word) else next(rest, "") for word in rest}
 
 
 def set_digest(blank: bytes) -> tuple[bytes, str]:
-    """Return a file with its digest in place of `BLANK_DIGEST`, and that digest."""
+    """Replace `BLANK_DIGEST` in `blank` with the file's digest. Return the new content and the digest."""
     digest = file_digest(blank)
     return _BLANK_FIELD.sub(rb"\g<1>" + digest.encode(), blank), digest
 
 
 def renew_digest(content: bytes) -> bytes:
-    """Return a file that was changed with the digest that it has now."""
+    """Return `content` with its digest fields updated to match the rest of the file."""
     return set_digest(_DIGEST_FIELD.sub(rb"\g<1>" + BLANK_DIGEST.encode(), content))[0]
 
 
 def file_digest(content: bytes) -> str:
-    """Return the SHA-256 (hex) of a file with its digest fields blanked, also of one read from a disk."""
+    """Compute the digest of `content` in hex. The current value of its digest fields is ignored."""
     return sha256(_DIGEST_FIELD.sub(rb"\g<1>" + BLANK_DIGEST.encode(), content)).hexdigest()
 
 
 def embedded_digest(content: bytes) -> str | None:
-    """Return the digest that a file states, or None; in a file as we left it, it equals `file_digest`."""
+    """Return the digest written in `content`, or None. In an unedited file, it equals `file_digest`."""
     found = _MARKS_DIGEST.search(content) or _LB_DIGEST.search(content)
     return found[1].decode() if found else None
 
 
 def digest_variable(content: bytes) -> str:
-    """Return the variable in which a worker with this file has its digest."""
+    """Return the name of the environment variable that holds the digest of `content`."""
     return MARKS_VARIABLE if _MARKS_DIGEST.search(content) else DIGEST_VARIABLE
 
 
 def count_digests(content: bytes) -> int:
-    """Return how many lines of a file set its digest: one, in a file that can be verified."""
+    """Return how many lines set `DIGEST_VARIABLE`. A generated file needs exactly one to be verifiable."""
     return len(_LB_DIGEST.findall(content))
 
 
 def is_ours(content: bytes) -> bool:
-    """Return whether this program wrote all of `content` and it has not been changed since."""
+    """Return whether gossip-lb generated all of `content` and the file has not been edited since."""
     return count_digests(content) > 0 and embedded_digest(content) == file_digest(content)
 
 
 def canonical_host(text: str) -> str | None:
-    """Return an IP address in its canonical form, None if `text` is not one."""
+    """Return the canonical form of an IP address, or None if `text` is not an IP address."""
     try:
         return str(ip_address(text))
     except ValueError:
@@ -252,7 +265,7 @@ def canonical_host(text: str) -> str | None:
 
 
 def _server_lines(content: bytes, keyword: str = "server") -> Iterator[tuple[Section, tuple[str, ...]]]:
-    """Yield the words of all lines with `keyword`, a name and something after it; others make no server."""
+    """Yield the section and words of each `keyword` line. Lines with fewer than three words are skipped."""
     for section in sections(content):
         if section.keyword in WITH_SERVERS:
             for line in section.lines:
@@ -261,17 +274,20 @@ def _server_lines(content: bytes, keyword: str = "server") -> Iterator[tuple[Sec
 
 
 def _templated_servers(content: bytes) -> Iterator[ServerAddress]:
-    """Yield what ``server-template PREFIX NUMBER`` (or ``FIRST-LAST``) makes; HAProxy finds the addresses."""
+    """Yield the servers that ``server-template PREFIX NUMBER`` (or ``FIRST-LAST``) creates.
+
+    Their `host` is None, because HAProxy resolves their addresses.
+    """
     for section, words in _server_lines(content, "server-template"):
         if (found := _RANGE.fullmatch(words[2])) is not None:
             first, last = (int(found[1] or 1), int(found[2]))
             _, port = _split_address(unquoted("".join(words[3:4])))
-            for number in range(first, min(last, first + MAX_TEMPLATED - 1) + 1):
+            for number in range(first, min(last, first + MAX_TEMPLATE_SERVERS - 1) + 1):
                 yield ServerAddress(ServerName(section.name, f"{words[1]}{number}"), None, port)
 
 
 def _split_address(text: str) -> tuple[str | None, int]:
-    host, _, text_of_port = _FAMILY.sub("", text).rpartition(":")
-    port = parse_port(text_of_port)
-    # Without a plain number, as in `10.0.0.1:+1000`, HAProxy decides where the server is.
+    host, _, port_text = _FAMILY.sub("", text).rpartition(":")
+    port = parse_port(port_text)
+    # If the port is not a plain number, as in `10.0.0.1:+1000`, only HAProxy knows the address.
     return (canonical_host(host.strip("[]")), port) if port else (None, 0)

@@ -1,1 +1,1 @@
-"""Has requests that wait on a hung host retried on another server."""
+"""Makes HAProxy retry requests on another server when they are stuck on a hung host."""

@@ -1,7 +1,8 @@
-"""Does anything live behind an address? A refusal counts, and so does an answer of any kind.
+"""Probes whether a server is responsive. Any response counts, and so does a refused connection.
 
-A frozen server accepts connections, because its kernel does it; so it is asked something. What it is asked
-hardly matters: an HTTP server answers, one that expects TLS or another protocol complains or closes.
+A successful TCP connect proves nothing, because the kernel accepts connections for a frozen process. The
+probe therefore sends a request. Its content hardly matters: an HTTP server responds, and a server that
+expects TLS or another protocol sends an error or closes the connection.
 """
 
 import errno
@@ -10,43 +11,43 @@ from collections.abc import Iterable
 
 import trio
 
-PATIENCE = 0.25
-"""Seconds for connection and answer together."""
-MAX_AT_ONCE = 64
-QUESTION = b"OPTIONS * HTTP/1.0\r\nUser-Agent: gossip-lb\r\n\r\n"
-_NOBODY = (errno.EHOSTUNREACH, errno.EHOSTDOWN, errno.ETIMEDOUT)
-"""Said by our own kernel, or by a router, of a host that does not answer."""
+PROBE_TIMEOUT = 0.25
+"""Seconds allowed for connecting and receiving the first byte, in total."""
+MAX_CONCURRENT_PROBES = 64
+PROBE_REQUEST = b"OPTIONS * HTTP/1.0\r\nUser-Agent: gossip-lb\r\n\r\n"
+_HOST_UNREACHABLE = (errno.EHOSTUNREACH, errno.EHOSTDOWN, errno.ETIMEDOUT)
+"""The errors that the local kernel or a router reports for a host that does not respond."""
 
-Place = tuple[str, int]
-"""Host and port."""
+Endpoint = tuple[str, int]
+"""A host and a port."""
 
 
-async def find_lifeless(places: Iterable[Place]) -> frozenset[Place]:
-    """Return the places where nothing answers in time."""
-    lifeless: set[Place] = set()
-    limit = trio.CapacityLimiter(MAX_AT_ONCE)
+async def find_unresponsive(endpoints: Iterable[Endpoint]) -> frozenset[Endpoint]:
+    """Probe `endpoints` concurrently, and return the endpoints that do not respond in time."""
+    unresponsive: set[Endpoint] = set()
+    limit = trio.CapacityLimiter(MAX_CONCURRENT_PROBES)
 
-    async def ask(place: Place) -> None:
+    async def probe(endpoint: Endpoint) -> None:
         async with limit:
-            if not await _lives(*place):
-                lifeless.add(place)
+            if not await _is_responsive(*endpoint):
+                unresponsive.add(endpoint)
 
     async with trio.open_nursery() as nursery:
-        for place in set(places):
-            nursery.start_soon(ask, place)
-    return frozenset(lifeless)
+        for endpoint in set(endpoints):
+            nursery.start_soon(probe, endpoint)
+    return frozenset(unresponsive)
 
 
-async def _lives(host: str, port: int) -> bool:
-    """Tell whether there is a sign of life; an error that may be ours counts as one, to be careful."""
+async def _is_responsive(host: str, port: int) -> bool:
+    """Return whether the endpoint responds. To be safe, an error that may be local counts as a response."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    with trio.move_on_after(PATIENCE):
+    with trio.move_on_after(PROBE_TIMEOUT):
         try:
             with trio.socket.socket(family) as connection:
                 await connection.connect((host, port))
-                await connection.send(QUESTION)
+                await connection.send(PROBE_REQUEST)
                 await connection.recv(1)
         except OSError as error:
-            return error.errno not in _NOBODY
+            return error.errno not in _HOST_UNREACHABLE
         return True
     return False

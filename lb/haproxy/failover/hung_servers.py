@@ -1,9 +1,24 @@
-"""Brings requests that wait on a dead host to another server.
+"""Detects hung hosts, and makes HAProxy retry their requests on other servers.
 
-A host that is frozen or cut off refuses nothing, so HAProxy waits until `timeout server`. No single witness
-may end that: a server can be slow, and an agent can die alone. Three things must come together: HAProxy
-counts requests there and no answers; gossip, asked to probe the member at once, misses it; and the server
-does not react to us either. Where this agent hears nobody, the fault may be its own, and nothing is cut.
+A host that is frozen or cut off from the network does not refuse or reset connections, so HAProxy would wait
+until ``timeout server`` expires. No single signal justifies aborting these requests: a server can be merely
+slow, and an agent can crash while its server stays healthy. A server is declared hung only when three
+independent signals agree:
+
+1. HAProxy's statistics show that the server is *stalled*: it has requests in flight and sends no responses,
+   or it is DOWN (`lb.haproxy.failover.stall_detector`).
+2. Gossip, which is told to probe the server's member immediately, reports the member as suspect or failed.
+3. The server does not respond to a direct probe (`lb.haproxy.failover.http_probe`), or HAProxy's own health
+   check has timed out.
+
+Two safeguards apply. If the local agent has not heard from any member recently, this host may be the one that
+is cut off, so no server is declared hung. A server is also not declared hung if its backend has no other
+working server.
+
+A hung server is drained first, so that retries cannot go back to it. Its connections are then closed in
+batches, and HAProxy retries the requests. Connections are closed through the kernel if possible
+(`lb.haproxy.failover.sock_destroy`), and with ``shutdown session`` otherwise. The server is probed every
+`RECOVERY_PROBE_INTERVAL` seconds, and returns to rotation when it responds.
 """
 
 import logging
@@ -26,48 +41,53 @@ from lb.haproxy.api.master import POLL_INTERVAL
 from lb.haproxy.api.statistics import ServerStatistics
 from lb.haproxy.balancer import HAProxyBalancer
 from lb.haproxy.config.parser import ServerName
-from lb.haproxy.failover.http_probe import find_lifeless
+from lb.haproxy.failover.http_probe import find_unresponsive
 from lb.haproxy.failover.sock_destroy import (
     ForbiddenError,
     TcpConnection,
+    can_close_connections,
     close_connections,
     find_connections,
-    may_close,
 )
-from lb.haproxy.failover.stall_detector import Silence
+from lb.haproxy.failover.stall_detector import StallDetector
 from lb.haproxy.process.inspection import has_our_network
 from lb.policy.plan import Server, ServerKey
 
 log = logging.getLogger("lb")
 
-LOOK_INTERVAL = 0.2
-"""Seconds between two looks at HAProxy's statistics."""
+STATS_INTERVAL = 0.2
+"""Seconds between two polls of HAProxy's statistics."""
 IDLE_INTERVAL = 0.5
-"""The same while there are no requests."""
-LOOK_PER_SERVER = 0.0005
-"""The same for each server, where they are many: a thousand take some 20 ms to look at."""
+"""Seconds between two polls of HAProxy's statistics while there are no requests."""
+INTERVAL_PER_SERVER = 0.0005
+"""The minimum poll interval in seconds, per server. Polling 1,000 servers takes about 20 ms."""
 PROBE_BACKOFF = Backoff(1.0, 60.0)
-"""Seconds until gossip is asked again about a server that stays silent while its member lives, as one does
-that has only websockets; doubled each time."""
-RETURN_INTERVAL = 1.0
-"""Seconds between two questions to a lost server: does it live again?"""
-DRAIN_PATIENCE = 1.0
-"""Seconds until a drain must have reached HAProxy, which takes some milliseconds."""
-TCP_GIVES_UP = 2.5
-"""Seconds after which the kernel has closed the connections on which a vanished host had a request."""
-HEARD_WITHIN = 1.5
-"""Probe intervals since a member was heard, after which this agent may be the one that is cut off."""
+"""The delays between repeated probes of a server that stays stalled but is not hung.
 
-PORTIONS, MIN_PORTION, PORTION_INTERVAL = 5, 10, 0.02
-"""Requests go to other servers in so many portions of at least this size, seconds apart: small servers have
-room for five or ten new connections, and three in a row that find none would mark them DOWN."""
+A healthy server that has only WebSocket connections looks stalled indefinitely.
+"""
+RECOVERY_PROBE_INTERVAL = 1.0
+"""Seconds between two probes that check whether a hung server has recovered."""
+DRAIN_TIMEOUT = 1.0
+"""Seconds to wait for a drain to take effect in HAProxy. It normally takes a few milliseconds."""
+KERNEL_TCP_TIMEOUT = 2.5
+"""Seconds after which the kernel has closed the connections with a request to a vanished host."""
+ISOLATION_PROBE_INTERVALS = 1.5
+"""The local agent may be cut off if it has heard from no member for this many probe intervals."""
 
-Each = TypeVar("Each")
+BATCHES, MIN_BATCH_SIZE, BATCH_INTERVAL = 5, 10, 0.02
+"""Connections are closed in `BATCHES` batches of at least `MIN_BATCH_SIZE`, `BATCH_INTERVAL` seconds apart.
+
+A small server can queue only five or ten new connections. Retrying all requests at once could overflow that
+queue, and three failed connections in a row would mark the server DOWN.
+"""
+
+Item = TypeVar("Item")
 Statistics = Mapping[ServerName, ServerStatistics]
 
 
-class _Pace:
-    """When to repeat a question whose answer is likely to be the same."""
+class _ProbeSchedule:
+    """Schedules a repeated probe with exponential backoff, because its result is unlikely to change."""
 
     __slots__ = ("_attempts", "due")
 
@@ -75,149 +95,170 @@ class _Pace:
         self.due = 0.0
         self._attempts = 0
 
-    def asked(self, now: float) -> None:
+    def record_attempt(self, now: float) -> None:
         self._attempts += 1
         self.due = now + PROBE_BACKOFF.delay(self._attempts)
 
 
-class _Doubt:
-    """What was asked about a silent server: gossip, and the server itself."""
+class _StallProbes:
+    """The schedules of the two probes for a stalled server: the gossip probe and the direct probe."""
 
     __slots__ = ("gossip", "server")
 
     def __init__(self) -> None:
-        self.gossip = _Pace()
-        self.server = _Pace()
+        self.gossip = _ProbeSchedule()
+        self.server = _ProbeSchedule()
 
 
 class HungServerFailover:
-    """Watches the servers of `balancer` in `haproxy`; keep `run` running."""
+    """Fails over the requests of hung servers for as long as `run` is running."""
 
-    __slots__ = ("_avoid", "_balancer", "_doubts", "_haproxy", "_lost", "_return_at", "_silence", "obstacle")
+    __slots__ = (
+        "_avoid",
+        "_balancer",
+        "_haproxy",
+        "_hung",
+        "_next_recovery_probe",
+        "_probes",
+        "_stall_detector",
+        "obstacle",
+    )
 
     def __init__(
         self, balancer: HAProxyBalancer, haproxy: HAProxy, avoid: Callable[[frozenset[ServerKey]], None]
     ) -> None:
-        """Watch the servers of `balancer`; `avoid` is told which of them are lost although checks pass."""
+        """Monitor the servers of `balancer` in `haproxy`.
+
+        `avoid` is called with the hung servers that must be drained because their health checks still pass.
+        """
         self._balancer = balancer
         self._avoid = avoid
         self._haproxy = haproxy
-        self._silence = Silence()
-        self._doubts: dict[ServerName, _Doubt] = {}
-        self._lost: dict[ServerName, float] = {}  # given up by all witnesses, and silent since when
-        self._return_at = 0.0  # when to look whether they live again
-        self.obstacle: str | None = None  # see `find_obstacle`; None until HAProxy has answered
+        self._stall_detector = StallDetector()
+        self._probes: dict[ServerName, _StallProbes] = {}
+        self._hung: dict[ServerName, float] = {}  # each hung server, with the start time of its stall
+        self._next_recovery_probe = 0.0  # when to probe the hung servers next
+        self.obstacle: str | None = None  # see `find_obstacle`; None until HAProxy has responded
 
     async def run(self, agent: Agent) -> None:
-        """Watch until cancelled."""
+        """Poll HAProxy's statistics and handle hung servers until cancelled."""
         while True:
-            began = trio.current_time()
-            found: Statistics = {}
+            started = trio.current_time()
+            stats: Statistics = {}
             with suppress(HAProxyError):  # `lb.haproxy.process.outage_monitor` reports it
                 if self.obstacle is None:
-                    await self._look_for_obstacle()
-                found = await self._haproxy.runtime.statistics()
-                await self._judge(agent, found)
-            interval = IDLE_INTERVAL if self._silence.is_idle else LOOK_INTERVAL
-            rows = max(len(found), len(self._balancer.servers))  # the table also has the user's own servers
-            await trio.sleep_until(began + max(interval, LOOK_PER_SERVER * rows))
+                    await self._check_prerequisites()
+                stats = await self._haproxy.runtime.statistics()
+                await self._process_sample(agent, stats)
+            interval = IDLE_INTERVAL if self._stall_detector.is_idle else STATS_INTERVAL
+            rows = max(len(stats), len(self._balancer.servers))  # the table also has the user's own servers
+            await trio.sleep_until(started + max(interval, INTERVAL_PER_SERVER * rows))
 
-    async def _look_for_obstacle(self) -> None:
+    async def _check_prerequisites(self) -> None:
         self.obstacle = await find_obstacle(self._haproxy)
         if self.obstacle:
             log.warning("requests at a frozen host may fail", extra={"reason": self.obstacle})
 
-    async def _judge(self, agent: Agent, found: Statistics) -> None:
+    async def _process_sample(self, agent: Agent, stats: Statistics) -> None:
+        """Process one sample: update the set of hung servers, drain them and abort their requests."""
         now = trio.current_time()
         servers = self._balancer.servers
-        silent = {name: since for name, since in self._silence.look(found, now).items() if name in servers}
-        self._ask_gossip(agent, {name: servers[name] for name in silent}, now)
-        self._lost = {name: since for name, since in self._lost.items() if name in servers}
-        if self._lost and now >= self._return_at:
-            self._return_at = now + RETURN_INTERVAL
-            await self._welcome({name: servers[name] for name in self._lost}, found)
+        stalled = {
+            name: since for name, since in self._stall_detector.update(stats, now).items() if name in servers
+        }
+        self._probe_members(agent, {name: servers[name] for name in stalled}, now)
+        self._hung = {name: since for name, since in self._hung.items() if name in servers}
+        if self._hung and now >= self._next_recovery_probe:
+            self._next_recovery_probe = now + RECOVERY_PROBE_INTERVAL
+            await self._release_recovered({name: servers[name] for name in self._hung}, stats)
         replaceable = [
             name
-            for name in silent.keys() - self._lost
-            if _has_substitute(name, found, {*silent, *self._lost})
+            for name in stalled.keys() - self._hung
+            if _has_substitute(name, stats, {*stalled, *self._hung})
         ]
         node = agent.driver.node
-        missed = {
+        suspected = {
             name: servers[name]
             for name in replaceable
-            if now >= self._doubts[name].server.due
-            and _is_missed(node, servers[name].member, silent[name], now)
+            if now >= self._probes[name].server.due
+            and _is_suspected(node, servers[name].member, stalled[name], now)
         }
-        lifeless = await _find_lifeless(missed, found)
-        for name in missed:
-            if name in lifeless:
-                self._give_up(name, found[name].sessions, silent[name], now)
+        unresponsive = await _find_unresponsive(suspected, stats)
+        for name in suspected:
+            if name in unresponsive:
+                self._declare_hung(name, stats[name].sessions, stalled[name], now)
             else:
-                self._doubts[name].server.asked(now)
-        self._avoid_lost(found)
-        await self._free({name: servers[name] for name in self._lost}, now)
+                self._probes[name].server.record_attempt(now)
+        self._drain_hung(stats)
+        await self._abort_requests({name: servers[name] for name in self._hung}, now)
 
-    def _ask_gossip(self, agent: Agent, silent: Mapping[ServerName, Server], now: float) -> None:
-        """Let the members of `silent` servers be probed at once."""
-        self._doubts = {name: doubt for name, doubt in self._doubts.items() if name in silent}
-        for name, server in silent.items():
-            pace = self._doubts.setdefault(name, _Doubt()).gossip
-            if now >= pace.due and agent.check_member(server.member):
-                pace.asked(now)
+    def _probe_members(self, agent: Agent, stalled: Mapping[ServerName, Server], now: float) -> None:
+        """Have the agent probe the members of the `stalled` servers now, subject to backoff."""
+        self._probes = {name: probes for name, probes in self._probes.items() if name in stalled}
+        for name, server in stalled.items():
+            schedule = self._probes.setdefault(name, _StallProbes()).gossip
+            if now >= schedule.due and agent.check_member(server.member):
+                schedule.record_attempt(now)
 
-    def _give_up(self, name: ServerName, requests: int, since: float, now: float) -> None:
-        self._lost[name] = since
-        self._return_at = now + RETURN_INTERVAL
+    def _declare_hung(self, name: ServerName, requests: int, since: float, now: float) -> None:
+        self._hung[name] = since
+        self._next_recovery_probe = now + RECOVERY_PROBE_INTERVAL
         extra = {"event": "lb.silent", "server": str(name), "requests": requests, "for": Seconds(now - since)}
         log.warning("server and agent are silent: others get the requests", extra=extra)
 
-    async def _welcome(self, lost: Mapping[ServerName, Server], found: Statistics) -> None:
-        """Use the servers again that live."""
-        for name in lost.keys() - await _find_lifeless(lost, found):
-            del self._lost[name]
+    async def _release_recovered(self, hung: Mapping[ServerName, Server], stats: Statistics) -> None:
+        """Probe the `hung` servers, and stop treating a server as hung if it responds."""
+        for name in hung.keys() - await _find_unresponsive(hung, stats):
+            del self._hung[name]
             log.warning("silent server answers again", extra={"event": "lb.silent", "server": str(name)})
 
-    def _avoid_lost(self, found: Statistics) -> None:
-        """Drain lost servers whose checks pass; one that is DOWN gets no requests, and returns by itself."""
-        servers = self._balancer.servers
-        lost = [name for name in self._lost if name in found and not found[name].is_down]
-        self._avoid(frozenset(servers[name].key for name in lost if name in servers))
+    def _drain_hung(self, stats: Statistics) -> None:
+        """Drain the hung servers whose health checks still pass.
 
-    async def _free(self, lost: Mapping[ServerName, Server], now: float) -> None:
-        """Take the requests away from `lost` servers, as soon as HAProxy would not send them there again."""
-        if not lost:
+        A server that is DOWN needs no drain. It receives no requests, and its health check brings it back.
+        """
+        servers = self._balancer.servers
+        hung = [name for name in self._hung if name in stats and not stats[name].is_down]
+        self._avoid(frozenset(servers[name].key for name in hung if name in servers))
+
+    async def _abort_requests(self, hung: Mapping[ServerName, Server], now: float) -> None:
+        """Abort the requests on the `hung` servers, once HAProxy would not retry on these servers."""
+        if not hung:
             return
-        found = await self._haproxy.runtime.statistics()
-        while any(name in found and found[name].is_up for name in lost):
-            if trio.current_time() >= now + DRAIN_PATIENCE:
-                return  # the log says why they are not drained
+        stats = await self._haproxy.runtime.statistics()
+        while any(name in stats and stats[name].is_up for name in hung):
+            if trio.current_time() >= now + DRAIN_TIMEOUT:
+                return  # the reason why the drain has not taken effect is logged elsewhere
             await trio.sleep(POLL_INTERVAL)
-            found = await self._haproxy.runtime.statistics()
-        waiting = {name: lost[name] for name in lost if name in found and found[name].sessions}
-        places = [(server.host, server.port) for server in waiting.values()]
+            stats = await self._haproxy.runtime.statistics()
+        waiting = {name: hung[name] for name in hung if name in stats and stats[name].sessions}
+        endpoints = [(server.host, server.port) for server in waiting.values()]
         if not self.obstacle:
             with suppress(ForbiddenError):
-                await _end_in_portions(partial(trio.to_thread.run_sync, find_connections, places), _close)
+                await _end_in_batches(partial(trio.to_thread.run_sync, find_connections, endpoints), _close)
                 return
         runtime = self._haproxy.runtime
         if not await runtime.repeats_cut_requests():
-            # What waits on a host that vanished is saved when the kernel gives up.
-            waiting = {name: waiting[name] for name in waiting if now >= self._lost[name] + TCP_GIVES_UP}
-        await _end_in_portions(partial(runtime.sessions, waiting), runtime.cut)
+            # This version fails a request on `shutdown session`. Wait for the kernel to time out the
+            # connections to a vanished host first, because HAProxy retries those requests.
+            waiting = {
+                name: waiting[name] for name in waiting if now >= self._hung[name] + KERNEL_TCP_TIMEOUT
+            }
+        await _end_in_batches(partial(runtime.sessions, waiting), runtime.cut)
         await self._haproxy.cut_in_old_workers(waiting)
 
 
 async def find_obstacle(haproxy: HAProxy) -> str:
-    """Return why connections of the running HAProxy cannot be closed from here, "" if they can.
+    """Return why this process cannot close HAProxy's connections, or "" if it can.
 
-    A missing right does not matter where a command has the same effect.
+    CAP_NET_ADMIN is not needed with an HAProxy version that retries requests after ``shutdown session``.
 
     Raises:
-        HAProxyError: the worker does not answer.
+        HAProxyError: the worker does not respond.
     """
     if not await trio.to_thread.run_sync(has_our_network, haproxy.master.path):
         return "haproxy is in another network namespace (run gossip-lb in the same one)"
-    if may_close() or await haproxy.runtime.repeats_cut_requests():
+    if can_close_connections() or await haproxy.runtime.repeats_cut_requests():
         return ""
     return "gossip-lb may not close connections (give it CAP_NET_ADMIN)"
 
@@ -226,38 +267,48 @@ async def _close(connections: list[TcpConnection]) -> None:
     await trio.to_thread.run_sync(close_connections, connections)
 
 
-async def _end_in_portions(
-    find: Callable[[], Awaitable[list[Each]]], end: Callable[[list[Each]], Awaitable[None]]
+async def _end_in_batches(
+    find: Callable[[], Awaitable[list[Item]]], end: Callable[[list[Item]], Awaitable[None]]
 ) -> None:
-    """End all that `find` returns, by and by: other servers get it all, beside their own requests."""
+    """Call `end` in batches on the items that `find` returns.
+
+    Batching spreads out the retries, which the other servers receive on top of their own traffic.
+    """
     size = 0
-    for _ in range(PORTIONS + 1):
-        left = await find()
-        size = size or max(MIN_PORTION, ceil(len(left) / PORTIONS))
-        if left:
-            await end(left[:size])
-        if len(left) <= size:
+    for _ in range(BATCHES + 1):
+        remaining = await find()
+        size = size or max(MIN_BATCH_SIZE, ceil(len(remaining) / BATCHES))
+        if remaining:
+            await end(remaining[:size])
+        if len(remaining) <= size:
             return
-        await trio.sleep(PORTION_INTERVAL)
+        await trio.sleep(BATCH_INTERVAL)
 
 
-def _is_missed(node: SerfNode, member: str, since: float, now: float) -> bool:
-    """Tell whether gossip misses `member`, and hears others since its server is silent."""
+def _is_suspected(node: SerfNode, member: str, since: float, now: float) -> bool:
+    """Return whether `member` is suspect or failed while the local agent still hears other members.
+
+    The agent must have heard from a member recently, and after the server stalled at `since`.
+    """
     known = node.member(member)
-    is_missed = node.is_suspect(member) or (known is not None and known.status is MemberStatus.FAILED)
-    earliest = max(since + LOOK_INTERVAL, now - HEARD_WITHIN * node.config.swim.probe_interval)
-    return is_missed and node.last_heard > earliest
+    is_suspected = node.is_suspect(member) or (known is not None and known.status is MemberStatus.FAILED)
+    earliest = max(since + STATS_INTERVAL, now - ISOLATION_PROBE_INTERVALS * node.config.swim.probe_interval)
+    return is_suspected and node.last_heard > earliest
 
 
-async def _find_lifeless(servers: Mapping[ServerName, Server], found: Statistics) -> frozenset[ServerName]:
-    """Return those of `servers` that do not react at all, by a check of HAProxy or to a question of ours."""
-    certain = {name for name in servers if name in found and found[name].is_unreachable}
-    places = {name: (server.host, server.port) for name, server in servers.items() if name not in certain}
-    lifeless = await find_lifeless(places.values())
-    return frozenset(certain | {name for name, place in places.items() if place in lifeless})
+async def _find_unresponsive(
+    servers: Mapping[ServerName, Server], stats: Statistics
+) -> frozenset[ServerName]:
+    """Return the `servers` whose HAProxy health check timed out or that ignore a direct probe."""
+    timed_out = {name for name in servers if name in stats and stats[name].is_unreachable}
+    endpoints = {
+        name: (server.host, server.port) for name, server in servers.items() if name not in timed_out
+    }
+    unresponsive = await find_unresponsive(endpoints.values())
+    return frozenset(timed_out | {name for name, endpoint in endpoints.items() if endpoint in unresponsive})
 
 
-def _has_substitute(name: ServerName, found: Statistics, silent: Iterable[ServerName]) -> bool:
-    """Tell whether another server of the same backend could answer."""
-    others = {other for other in found if other.backend == name.backend} - {name, *silent}
-    return any(found[other].is_up for other in others)
+def _has_substitute(name: ServerName, stats: Statistics, stalled: Iterable[ServerName]) -> bool:
+    """Return whether the server's backend has another server that is UP and not `stalled`."""
+    others = {other for other in stats if other.backend == name.backend} - {name, *stalled}
+    return any(stats[other].is_up for other in others)

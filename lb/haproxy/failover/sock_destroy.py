@@ -1,7 +1,8 @@
-"""Closes this machine's connections to a server, as the kernel does when it gives up (sock_diag(7)).
+"""Closes local TCP connections to a server through the kernel's sock_diag(7) interface, like ``ss -K``.
 
-HAProxy takes it for an error of the server, so every version sends requests without an answer to another one.
-It takes the right to administer the network (CAP_NET_ADMIN), and a kernel with CONFIG_INET_DIAG_DESTROY.
+To HAProxy, this looks like a connection that the kernel has given up on. Every HAProxy version treats that as
+a server error and retries the unanswered requests on another server. Closing connections requires
+CAP_NET_ADMIN and a kernel built with CONFIG_INET_DIAG_DESTROY.
 """
 
 import os
@@ -25,100 +26,101 @@ _REQUEST, _ACK, _DUMP = 0x01, 0x04, 0x300
 _ERROR, _DONE = 2, 3  # NLMSG_ERROR, NLMSG_DONE
 _IN_USE = 1 << 1 | 1 << 2 | 1 << 8  # TCP_ESTABLISHED, TCP_SYN_SENT, TCP_CLOSE_WAIT
 _HEADER = struct.Struct("=IHHII")
-_QUESTION = struct.Struct(
+_DIAG_REQUEST = struct.Struct(
     "=BBBBI"
-)  # family, protocol, extensions, padding, states; a socket's identity follows
+)  # family, protocol, extensions, padding, states; the socket id follows
 _IDENTITY = struct.Struct("!HH16s16s12s")  # ports, addresses, interface and cookie
-_IDENTITY_AT = _HEADER.size + 4  # in an answer: after family, state, timer and retransmissions
+_IDENTITY_OFFSET = _HEADER.size + 4  # in a response, after family, state, timer and retransmissions
 _TIMEOUT = 1.0
 _MAX_BYTES = 65536
 
 
 class ForbiddenError(GossipError):
-    """The kernel does not let us close connections."""
+    """The kernel does not allow this process to list or close connections."""
 
 
 class TcpConnection(Struct, frozen=True):
-    """One TCP connection, by the kernel's identity for it, which is never used again."""
+    """One TCP connection. `identity` is the kernel's socket id, which is never reused."""
 
     family: int
     identity: bytes
 
 
-def find_connections(places: Iterable[tuple[str, int]]) -> list[TcpConnection]:
-    """Return the TCP connections from here to each host and port.
+def find_connections(endpoints: Iterable[tuple[str, int]]) -> list[TcpConnection]:
+    """Return the TCP connections from this network namespace to each (host, port) in `endpoints`.
 
     Raises:
-        ForbiddenError: the kernel does not tell.
+        ForbiddenError: the kernel rejected the query.
     """
     found: list[TcpConnection] = []
-    with _kernel("cannot find connections") as kernel:
-        for host, port in places:
+    with _netlink_socket("cannot find connections") as netlink:
+        for host, port in endpoints:
             family = socket.AF_INET6 if ":" in host else socket.AF_INET
             address = socket.inet_pton(family, host)
             found += [
                 TcpConnection(family, identity)
-                for identity in _find(kernel, family, port)
+                for identity in _find(netlink, family, port)
                 if _IDENTITY.unpack(identity)[3].startswith(address)
             ]
     return found
 
 
 def close_connections(connections: Iterable[TcpConnection]) -> None:
-    """Close them; some may be gone already.
+    """Close `connections`. Connections that are already closed are ignored.
 
     Raises:
-        ForbiddenError: the kernel refuses.
+        ForbiddenError: the kernel rejected the request.
     """
-    with _kernel("cannot close connections") as kernel:
+    with _netlink_socket("cannot close connections") as netlink:
         for connection in connections:
-            _ask(kernel, _DESTROY, _ACK, connection.family, connection.identity)
-            _check(kernel.recv(_MAX_BYTES))
+            _send_request(netlink, _DESTROY, _ACK, connection.family, connection.identity)
+            _raise_on_error(netlink.recv(_MAX_BYTES))
 
 
-def may_close() -> bool:
-    """Return whether this process has the right to close connections."""
+def can_close_connections() -> bool:
+    """Return whether this process has CAP_NET_ADMIN. Return True if its capabilities cannot be read."""
     try:
         status = STATUS.read_text("ascii", "replace")
     except OSError:
         return True
-    held = re.search(r"^CapEff:\s*([0-9a-f]+)$", status, re.MULTILINE)
-    return held is None or bool(int(held[1], 16) >> _NET_ADMIN & 1)
+    capabilities = re.search(r"^CapEff:\s*([0-9a-f]+)$", status, re.MULTILINE)
+    return capabilities is None or bool(int(capabilities[1], 16) >> _NET_ADMIN & 1)
 
 
 @contextmanager
-def _kernel(what: str) -> Iterator[socket.socket]:
+def _netlink_socket(failure: str) -> Iterator[socket.socket]:
+    """Yield a sock_diag netlink socket. An OSError becomes a `ForbiddenError` that starts with `failure`."""
     try:
-        with closing(socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _SOCK_DIAG)) as kernel:
-            kernel.settimeout(_TIMEOUT)
-            yield kernel
+        with closing(socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _SOCK_DIAG)) as netlink:
+            netlink.settimeout(_TIMEOUT)
+            yield netlink
     except OSError as error:
-        raise ForbiddenError(f"{what}: {error.strerror or error}") from error
+        raise ForbiddenError(f"{failure}: {error.strerror or error}") from error
 
 
-def _find(kernel: socket.socket, family: int, port: int) -> Iterator[bytes]:
-    """Yield the identities of the connections to `port` of any host."""
-    _ask(kernel, _FIND, _DUMP, family, _IDENTITY.pack(0, port, b"", b"", b""))
+def _find(netlink: socket.socket, family: int, port: int) -> Iterator[bytes]:
+    """Yield the socket ids of the connections to `port` on any host."""
+    _send_request(netlink, _FIND, _DUMP, family, _IDENTITY.pack(0, port, b"", b"", b""))
     while True:
-        answer = kernel.recv(_MAX_BYTES)
-        while len(answer) >= _HEADER.size:
-            length, kind, *_ = _HEADER.unpack_from(answer)
+        response = netlink.recv(_MAX_BYTES)
+        while len(response) >= _HEADER.size:
+            length, kind, *_ = _HEADER.unpack_from(response)
             if kind == _DONE:
                 return
             if kind == _ERROR:
-                _check(answer)
+                _raise_on_error(response)
                 return
-            yield answer[_IDENTITY_AT : _IDENTITY_AT + _IDENTITY.size]
-            answer = answer[(length + 3) & ~3 :]
+            yield response[_IDENTITY_OFFSET : _IDENTITY_OFFSET + _IDENTITY.size]
+            response = response[(length + 3) & ~3 :]
 
 
-def _ask(kernel: socket.socket, kind: int, flags: int, family: int, identity: bytes) -> None:
-    question = _QUESTION.pack(family, socket.IPPROTO_TCP, 0, 0, _IN_USE) + identity
-    kernel.send(_HEADER.pack(_HEADER.size + len(question), kind, _REQUEST | flags, 0, 0) + question)
+def _send_request(netlink: socket.socket, kind: int, flags: int, family: int, identity: bytes) -> None:
+    request = _DIAG_REQUEST.pack(family, socket.IPPROTO_TCP, 0, 0, _IN_USE) + identity
+    netlink.send(_HEADER.pack(_HEADER.size + len(request), kind, _REQUEST | flags, 0, 0) + request)
 
 
-def _check(answer: bytes) -> None:
-    """Raise the error in an answer, if it is one."""
-    code = -struct.unpack_from("=i", answer, _HEADER.size)[0]
+def _raise_on_error(response: bytes) -> None:
+    """Raise OSError if the netlink acknowledgement reports an error other than "no such connection"."""
+    code = -struct.unpack_from("=i", response, _HEADER.size)[0]
     if code not in (0, ENOENT):
         raise OSError(code, os.strerror(code))

@@ -1,7 +1,8 @@
-"""Servers that have requests and answer none, by HAProxy's own count. Pure.
+"""Detects stalled servers, which have requests in flight but send no responses. No I/O.
 
-A check that only opens a connection passes for a long time on a frozen server: its kernel goes on accepting
-connections until their queue is full, and HAProxy sends requests into them.
+Detection uses HAProxy's session and response counters, because a TCP health check keeps passing for a long
+time on a frozen server. The server's kernel accepts connections until the accept queue is full, and HAProxy
+keeps sending requests over these connections.
 """
 
 from collections.abc import Mapping
@@ -11,41 +12,49 @@ from msgspec import Struct
 from lb.haproxy.api.statistics import ServerStatistics
 from lb.haproxy.config.parser import ServerName
 
-PATIENCE = 0.3
-"""Seconds without an answer from which on a server counts as silent. That alone costs it nothing."""
+STALL_THRESHOLD = 0.3
+"""Seconds without a response after which a server counts as stalled. A stall alone triggers only probes."""
 
 
-class _Quiet(Struct, frozen=True):
+class _Progress(Struct, frozen=True):
+    """A server's response counter, and the time since which the server has made no progress."""
+
     since: float
-    answers: int | None
-    is_asked: bool  # whether an answer can be expected
+    responses: int | None
+    is_waiting: bool  # whether the server owes a response
 
 
-class Silence:
-    """Compares each look at the statistics with the one before."""
+class StallDetector:
+    """Finds stalled servers by comparing each sample of the statistics with the previous sample."""
 
-    __slots__ = ("_quiet", "is_idle")
+    __slots__ = ("_progress", "is_idle")
 
     def __init__(self) -> None:
-        self.is_idle = True  # whether no server had a request at the last look, or since the one before
-        self._quiet: Mapping[ServerName, _Quiet] = {}
+        self.is_idle = True  # whether no server had a request at the last sample or since the sample before
+        self._progress: Mapping[ServerName, _Progress] = {}
 
-    def look(self, found: Mapping[ServerName, ServerStatistics], now: float) -> dict[ServerName, float]:
-        """Return the servers that are silent at `now`, and since when; one that is DOWN always is."""
-        self.is_idle = not any(row.sessions for row in found.values()) and all(
-            name in self._quiet and self._quiet[name].answers == row.answers for name, row in found.items()
+    def update(self, stats: Mapping[ServerName, ServerStatistics], now: float) -> dict[ServerName, float]:
+        """Record a sample, and return each stalled server with the start time of its stall.
+
+        A server that is DOWN always counts as stalled.
+        """
+        self.is_idle = not any(row.sessions for row in stats.values()) and all(
+            name in self._progress and self._progress[name].responses == row.answers
+            for name, row in stats.items()
         )
-        self._quiet = {name: _compare(self._quiet.get(name), row, now) for name, row in found.items()}
+        self._progress = {
+            name: _update_progress(self._progress.get(name), row, now) for name, row in stats.items()
+        }
         return {
-            name: quiet.since
-            for name, quiet in self._quiet.items()
-            if found[name].is_down or (quiet.is_asked and now >= quiet.since + PATIENCE)
+            name: progress.since
+            for name, progress in self._progress.items()
+            if stats[name].is_down or (progress.is_waiting and now >= progress.since + STALL_THRESHOLD)
         }
 
 
-def _compare(before: _Quiet | None, row: ServerStatistics, now: float) -> _Quiet:
-    # In TCP mode nobody counts answers: only a check can tell.
-    is_asked = row.is_down or (row.sessions > 0 and row.answers is not None)
-    if is_asked and before is not None and before.is_asked and before.answers == row.answers:
+def _update_progress(before: _Progress | None, row: ServerStatistics, now: float) -> _Progress:
+    # HAProxy does not count responses in TCP mode, so only a failed health check reveals a stall.
+    is_waiting = row.is_down or (row.sessions > 0 and row.answers is not None)
+    if is_waiting and before is not None and before.is_waiting and before.responses == row.answers:
         return before
-    return _Quiet(now, row.answers, is_asked)
+    return _Progress(now, row.answers, is_waiting)

@@ -1,23 +1,29 @@
-"""Has HAProxy enough file descriptors for its `maxconn`? `haproxy -c` does not look; a start would fail."""
+"""Checks that HAProxy's file descriptor limit is high enough for its ``maxconn``.
+
+``haproxy -c`` does not check the limit, but HAProxy fails to start if the limit is too low.
+"""
 
 from pathlib import Path
 
 from lb.haproxy.config.parser import sections
 
 PER_CONNECTION = 2
-"""One towards the client, one towards the server; HAProxy's own few are left out."""
+"""One descriptor for the client side and one for the server side. HAProxy's own few are ignored."""
 _MAY_RAISE_LIMITS = 1 << 24  # CAP_SYS_RESOURCE
 
 
 def find_missing_descriptors(content: bytes, process: int | str = "self") -> str:
-    """Return why a HAProxy like `process` cannot start with `content`, "" if it can or that is unknown."""
-    words = {
+    """Return why an HAProxy with the limits of `process` cannot start with `content`.
+
+    Return "" if the limit is high enough or cannot be determined.
+    """
+    global_settings = {
         line.words[0]: line.words[1:] for s in sections(content) if s.keyword == "global" for line in s.lines
     }
-    maxconn = (words.get("maxconn") or ("",))[0]
-    if not maxconn.isdecimal() or len(maxconn) > 18 or words.get("no") == ("strict-limits",):
+    maxconn = (global_settings.get("maxconn") or ("",))[0]
+    if not maxconn.isdecimal() or len(maxconn) > 18 or global_settings.get("no") == ("strict-limits",):
         return ""
-    needed, limit = PER_CONNECTION * int(maxconn), _limit(process)
+    needed, limit = PER_CONNECTION * int(maxconn), _max_descriptors(process)
     if limit is None or needed <= limit:
         return ""
     return (
@@ -26,7 +32,8 @@ def find_missing_descriptors(content: bytes, process: int | str = "self") -> str
     )
 
 
-def _limit(process: int | str) -> int | None:
+def _max_descriptors(process: int | str) -> int | None:
+    """Return the highest descriptor limit that `process` can set for itself, or None if it is unknown."""
     try:
         status = Path(f"/proc/{process}/status").read_text("utf-8", "replace")
         limits = Path(f"/proc/{process}/limits").read_text("utf-8", "replace")

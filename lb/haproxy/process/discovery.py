@@ -1,8 +1,8 @@
-"""The HAProxy that is already running: its process, its files, and whether we started it.
+"""Identifies a running HAProxy master: its process, its configuration files, and who started it.
 
-A process is identified by its id together with its start time, because ids are reused. The record of the
-HAProxy that was started outlasts the process that started it: the next life may restart and stop the recorded
-process, and no other.
+Process ids are reused, so a process is identified by its pid together with its start time. When gossip-lb
+starts HAProxy, it records both in a file that survives a restart of gossip-lb. The next run of gossip-lb may
+restart and stop the recorded process, but no other HAProxy.
 """
 
 import os
@@ -18,18 +18,29 @@ from lb.state_files import DamagedError, load
 
 RECORD_NAME = ".lb.haproxy"
 MAX_RECORD_BYTES = 1024
-JUDGING = ("-W", "-Ws", "-dr", "-dW")
-"""Master-worker mode, which a ``program`` needs; names may fail to resolve; warnings are errors."""
-JUDGING_WITH_VALUE = ("-C", "-L", "-m", "-n", "-N")
-"""The directory for relative paths, the name among peers, and limits."""
+VALIDATION_FLAGS = ("-W", "-Ws", "-dr", "-dW")
+"""The command-line flags that affect whether a configuration is valid.
+
+``-W`` and ``-Ws`` select master-worker mode, which a ``program`` section requires. ``-dr`` tolerates host
+names that do not resolve. ``-dW`` turns warnings into errors.
+"""
+VALIDATION_OPTIONS = ("-C", "-L", "-m", "-n", "-N")
+"""The options that take a value and affect whether a configuration is valid.
+
+They set the directory for relative paths, the local peer name, and the memory and connection limits.
+"""
 _START_TIME = 19
-"""Index after the program's name: field 22 of proc(5)'s stat, in clock ticks since the boot."""
+"""The index of the start time in ``/proc/PID/stat``, counted from the field after the program name.
+
+This is field 22 in proc(5). Its unit is clock ticks since boot.
+"""
 
 
-class Incumbent(Struct, frozen=True):
-    """A HAProxy master; `files` are its ``-f`` arguments as absolute paths.
+class RunningMaster(Struct, frozen=True):
+    """A running HAProxy master. `files` are the absolute paths of the configuration files that it loads.
 
-    `options` are those with which it judges a file: one is valid only with the same.
+    `options` are its command-line options that affect validation. ``haproxy -c`` needs the same options to
+    reach the same result.
     """
 
     pid: int
@@ -38,58 +49,58 @@ class Incumbent(Struct, frozen=True):
     options: tuple[str, ...] = ()
 
 
-def identify(pid: int, coming: Path | None = None) -> Incumbent | None:
-    """Return the HAProxy with process id `pid`, None if there is none, or it cannot be inspected.
+def identify(pid: int, planned_file: Path | None = None) -> RunningMaster | None:
+    """Inspect the HAProxy process `pid`. Return None if it does not exist or cannot be inspected.
 
-    Its files include `coming`, which does not exist yet, if it reads the directory of that file.
+    `planned_file` is a file that may not exist yet. It is included in `files` if HAProxy loads its directory.
     """
     try:
         start_time = _start_time(pid)
-        words = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
+        arguments = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
         directory = Path(f"/proc/{pid}/cwd").readlink()
     except OSError:
         return None
     if start_time is None:
         return None
-    command = [os.fsdecode(word) for word in words]
-    paths, options = read_command(command)
-    files = tuple(file.resolve() for path in paths for file in _files_in(directory / path, coming))
-    return Incumbent(pid, start_time, files, options)
+    command = [os.fsdecode(argument) for argument in arguments]
+    paths, options = parse_command_line(command)
+    files = tuple(file.resolve() for path in paths for file in _files_in(directory / path, planned_file))
+    return RunningMaster(pid, start_time, files, options)
 
 
-def read_command(command: Sequence[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return the files that HAProxy reads with this command line, and the options with which it judges them.
+def parse_command_line(command: Sequence[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the configuration paths and the validation options in an HAProxy command line.
 
-    The files are each ``-f``, and all words after ``--``.
+    The paths are the values of ``-f`` and all arguments after ``--``.
     """
     files: list[str] = []
     options: list[str] = []
-    words = iter(command[1:])
-    for word in words:
-        if word == "--":
-            files += filter(None, words)
-        elif word == "-f":
-            files.append(next(words, ""))
-        elif word in JUDGING:
-            options.append(word)
-        elif word in JUDGING_WITH_VALUE:
-            options += [word, next(words, "")]
+    arguments = iter(command[1:])
+    for argument in arguments:
+        if argument == "--":
+            files += filter(None, arguments)
+        elif argument == "-f":
+            files.append(next(arguments, ""))
+        elif argument in VALIDATION_FLAGS:
+            options.append(argument)
+        elif argument in VALIDATION_OPTIONS:
+            options += [argument, next(arguments, "")]
     return tuple(files), tuple(options)
 
 
-def _files_in(path: Path, coming: Path | None) -> list[Path]:
-    """Return what HAProxy reads for ``-f PATH``: of a directory, the files ``*.cfg`` that are not hidden."""
+def _files_in(path: Path, planned_file: Path | None) -> list[Path]:
+    """Return the files that ``-f PATH`` loads. For a directory, these are its non-hidden ``*.cfg`` files."""
     if not path.is_dir():
         return [path]
     files = {file for file in path.glob("*.cfg") if file.is_file()}
-    if coming is not None and coming.suffix == ".cfg" and coming.parent == path.resolve():
-        files.add(path / coming.name)
-    # by the bytes of the name, whatever the locale
+    if planned_file is not None and planned_file.suffix == ".cfg" and planned_file.parent == path.resolve():
+        files.add(path / planned_file.name)
+    # HAProxy sorts by the bytes of the name, regardless of the locale.
     return sorted((file for file in files if not file.name.startswith(".")), key=os.fsencode)
 
 
 class Record:
-    """The file that records the HAProxy that was started."""
+    """The file that records which HAProxy process gossip-lb has started."""
 
     __slots__ = ("path",)
 
@@ -97,42 +108,47 @@ class Record:
         self.path = path
 
     def write(self, pid: int) -> None:
-        """Record process `pid` as started by us.
+        """Record that gossip-lb started process `pid`.
 
         Raises:
-            OSError: the file cannot be written, or the process is gone.
+            OSError: the file cannot be written, or the process has exited.
         """
         start_time = _start_time(pid)
         if start_time is None:
             raise ProcessLookupError(f"process {pid} is gone")
-        line = msgspec.json.encode(_Line(pid, start_time, _boot_id()))
-        replace_file(self.path, line, prefix=".lb.haproxy.")
+        recorded = msgspec.json.encode(_RecordedProcess(pid, start_time, _boot_id()))
+        replace_file(self.path, recorded, prefix=".lb.haproxy.")
 
-    def find(self) -> Incumbent | None:
+    def find(self) -> RunningMaster | None:
         """Return the recorded HAProxy if it is still running."""
         try:
-            line = load(self.path, _Line, MAX_RECORD_BYTES)
+            recorded = load(self.path, _RecordedProcess, MAX_RECORD_BYTES)
         except DamagedError:
-            return None  # the HAProxy behind the socket is used, but never stopped
-        found = None if line is None else identify(line.pid)
-        if line is None or found is None or found.start_time != line.start_time or line.boot_id != _boot_id():
+            return None  # a running HAProxy is then still adopted through its socket, but never stopped
+        found = None if recorded is None else identify(recorded.pid)
+        if (
+            recorded is None
+            or found is None
+            or found.start_time != recorded.start_time
+            or recorded.boot_id != _boot_id()
+        ):
             return None
         return found
 
     def forget(self) -> None:
-        """Remove the record; an error does no harm, because a process that is gone is never found again."""
+        """Delete the record. Errors are ignored, because a stale record never matches a running process."""
         with suppress(OSError):
             self.path.unlink(missing_ok=True)
 
 
-class _Line(Struct, frozen=True):
+class _RecordedProcess(Struct, frozen=True):
     pid: int
     start_time: int
     boot_id: str
 
 
 def _start_time(pid: int) -> int | None:
-    """Return when `pid` started, None if it has exited and waits to be reaped."""
+    """Return the start time of `pid`, or None if the process has exited and is waiting to be reaped."""
     fields = Path(f"/proc/{pid}/stat").read_text("utf-8", "replace").rpartition(")")[2].split()
     return None if fields[0] in "ZX" else int(fields[_START_TIME])
 

@@ -1,8 +1,10 @@
-"""Stops a HAProxy as soon as its last request is answered.
+"""Stops HAProxy as soon as its last request has finished.
 
-By itself, a worker that is told to stop also waits until its clients have closed their idle connections, for
-seconds in which its port is closed. Only the standard library is imported: the stop of a container runs this
-module by itself.
+After a soft stop (SIGUSR1), a worker also waits for clients to close their idle keep-alive connections. That
+can take seconds, during which the listening port is already closed. This module polls the workers and sends
+SIGTERM once no request is in flight.
+
+Only the standard library is imported, because the container's stop script runs this module on its own.
 """
 
 import os
@@ -16,70 +18,79 @@ from pathlib import Path
 from lb.haproxy.api.blocking_socket import send_command
 
 POLL_INTERVAL = 0.01
-ANSWER_TIMEOUT = 0.5
-SILENCE = 1.0
-"""Seconds that the master may be away: it is, for a moment, after a start or a reload."""
-QUIET_LOOKS = 2
-"""How often there must be no request to be seen: the last connection may have been accepted just now."""
-TUNNEL_PATIENCE = 1.0
-"""Seconds for connections without requests of HTTP, such as WebSockets: most never end by themselves."""
+RESPONSE_TIMEOUT = 0.5
+MASTER_TIMEOUT = 1.0
+"""Seconds that the master may be unreachable. It is briefly unreachable after a start or a reload."""
+IDLE_POLLS = 2
+"""The number of consecutive polls that must find no request.
+
+One poll is not enough, because a connection that was just accepted may not have sent its request yet.
+"""
+TUNNEL_TIMEOUT = 1.0
+"""Seconds to wait for tunnels such as WebSockets. Most tunnels never end by themselves."""
 _WORKER = re.compile(r"^(\d+)\s+worker\s", re.MULTILINE)
 _REQUEST = re.compile(r"^0x[0-9a-f]+: proto=(?!.* fe=GLOBAL ).*$", re.MULTILINE)
-"""A stream in ``show sess``; those of ``GLOBAL`` are commands like ours, and idle connections have none."""
+"""Matches a client stream in ``show sess``. Idle connections have no stream.
+
+Streams of the ``GLOBAL`` frontend are CLI sessions, including this module's own.
+"""
 _STOPPING = re.compile(r"^Stopping: 1", re.MULTILINE)
 _TUNNEL = re.compile(r" rq\[[^]]*,an=00h,.* rp\[[^]]*,an=00h,")
-"""HAProxy analyses neither direction."""
-_ask = partial(send_command, timeout=ANSWER_TIMEOUT)
+"""Matches a stream that has no analysers in either direction, which means that it is a tunnel."""
+_send = partial(send_command, timeout=RESPONSE_TIMEOUT)
 
 
 def wait_for_worker(master: Path) -> None:
-    """Wait until no reload has just begun: HAProxy would miss the signal that tells it to stop. Blocks."""
-    deadline = time.monotonic() + SILENCE
+    """Block until the master lists a worker, because HAProxy misses a stop signal early in a reload."""
+    deadline = time.monotonic() + MASTER_TIMEOUT
     while time.monotonic() < deadline:
         with suppress(OSError):
-            if _WORKER.search(_ask(master, "show proc")):
+            if _WORKER.search(_send(master, "show proc")):
                 return
         time.sleep(POLL_INTERVAL)
 
 
-def end_when_answered(master: Path, pid: int, patience: float) -> None:
-    """End the HAProxy `pid`, which is told to stop, when no request is left; after `patience`, give up.
+def end_when_answered(master: Path, pid: int, timeout: float) -> None:
+    """Block until the soft-stopping HAProxy `pid` has no requests left, then send it SIGTERM.
 
-    `master` is its command socket. Blocks. If it does not answer, HAProxy ends when it thinks fit.
+    `master` is the path of the master socket. If `timeout` seconds pass or the master stops responding,
+    return without sending the signal. HAProxy then finishes its soft stop by itself.
     """
-    began = answered = time.monotonic()
-    quiet = 0
-    while quiet < QUIET_LOOKS:
+    started = last_response = time.monotonic()
+    idle_polls = 0
+    while idle_polls < IDLE_POLLS:
         now = time.monotonic()
-        if now > min(began + patience, answered + SILENCE):
+        if now > min(started + timeout, last_response + MASTER_TIMEOUT):
             return
         with suppress(OSError):
-            quiet = 0 if _is_busy(master, with_tunnels=now < began + TUNNEL_PATIENCE) else quiet + 1
-            answered = now
+            idle_polls = (
+                0 if _is_busy(master, with_tunnels=now < started + TUNNEL_TIMEOUT) else idle_polls + 1
+            )
+            last_response = now
         time.sleep(POLL_INTERVAL)
     with suppress(OSError):
         os.kill(pid, signal.SIGTERM)
 
 
 def _is_busy(master: Path, *, with_tunnels: bool) -> bool:
-    """Return whether a worker, current or old, has a request, or still accepts them."""
-    workers = _WORKER.findall(_ask(master, "show proc"))
-    if not all(_STOPPING.search(_ask(master, f"@!{worker} show info")) for worker in workers):
+    """Return whether any worker, current or old, has a request in flight or still accepts connections."""
+    workers = _WORKER.findall(_send(master, "show proc"))
+    if not all(_STOPPING.search(_send(master, f"@!{worker} show info")) for worker in workers):
         return True
-    tables = [_ask(master, f"@!{worker} show sess") for worker in workers]
+    tables = [_send(master, f"@!{worker} show sess") for worker in workers]
     streams = (line for table in tables for line in _REQUEST.findall(table))
     return any(with_tunnels or not _TUNNEL.search(stream) for stream in streams)
 
 
-def main(master: str, pid: str, patience: str, *command: str) -> None:
-    """Run `command`, which tells HAProxy to stop, and end HAProxy when its last request is answered.
+def main(master: str, pid: str, timeout: str, *command: str) -> None:
+    """Run `command`, which soft-stops HAProxy, and terminate HAProxy once its last request has finished.
 
-    `pid` is -1 if there is no HAProxy. Nobody else may tell it: a second SIGUSR1 within milliseconds kills a
-    worker of HAProxy 2.6 together with its requests.
+    `pid` is -1 if HAProxy is not running. Only `command` may send the stop signal: in HAProxy 2.6, a second
+    SIGUSR1 within milliseconds kills the worker and its requests.
     """
     process = int(pid)
     if process > 0:
         wait_for_worker(Path(master))
-    os.spawnvp(os.P_NOWAIT, command[0], command)  # noqa: S606 - the image's own
+    os.spawnvp(os.P_NOWAIT, command[0], command)  # noqa: S606 - the command comes from the image
     if process > 0:
-        end_when_answered(Path(master), process, float(patience))
+        end_when_answered(Path(master), process, float(timeout))

@@ -1,7 +1,7 @@
-"""The user and the directory of HAProxy: its default user, and the working directory of its master.
+"""Inspects the running HAProxy master: its user, directory, environment, files and network namespace.
 
-Only a root master can change its user; any other would refuse the file. Our own child runs as we do; a
-running master is identified through its socket, whose credentials the kernel remembers (SO_PEERCRED).
+The master's pid and user come from the peer credentials of its socket (SO_PEERCRED). Most other facts come
+from ``/proc``.
 """
 
 import grp
@@ -14,16 +14,19 @@ from pathlib import Path
 from typing import NamedTuple
 
 from lb.haproxy.api.blocking_socket import CREDENTIALS, connected, send_command
-from lb.haproxy.process.discovery import Incumbent, identify
+from lb.haproxy.process.discovery import RunningMaster, identify
 
 NAME = "haproxy"
-"""User and group in Debian's package and in the official image."""
+"""The name of HAProxy's program, user and group in the Debian package and in the official image."""
 SOCKETS = Path("/proc/self/net/unix")
-_PATIENCE = 1.0
+_SOCKET_TIMEOUT = 1.0
 _VARIABLE = re.compile(r"^(?!HAPROXY_|NOTIFY_SOCKET)([A-Za-z_][A-Za-z0-9_]*)=(.*)$", re.MULTILINE)
-"""Without those by which masters and workers talk; a configuration can use the former all the same."""
-_last_seen: dict[Path, Incumbent] = {}
-"""The master that was last seen behind each socket: nobody answers while it re-executes itself."""
+"""Matches a line of ``show env``, except for the variables that master and workers use internally.
+
+A configuration can still use the ``HAPROXY_*`` variables, because HAProxy sets them itself.
+"""
+_last_seen: dict[Path, RunningMaster] = {}
+"""The master last seen on each socket. It is used while the master re-executes and is unreachable."""
 
 
 class _Peer(NamedTuple):
@@ -32,9 +35,11 @@ class _Peer(NamedTuple):
 
 
 def unprivileged(master_socket: Path, *, is_started_by_us: bool) -> tuple[str, str] | None:
-    """Return user and group for HAProxy's workers; None if there are none, or HAProxy cannot change to them.
+    """Return the user and group that HAProxy's workers should switch to.
 
-    If `master_socket` does not answer, HAProxy is assumed to run as the same user as this process.
+    Return None if they do not exist or if the master does not run as root. Only root can switch users, and
+    any other master would reject the configuration. If gossip-lb starts HAProxy or `master_socket` does not
+    respond, HAProxy is assumed to run as the same user as this process.
     """
     peer = None if is_started_by_us else _peer(master_socket)
     if (os.geteuid() if peer is None else peer.uid) != 0:
@@ -48,9 +53,10 @@ def unprivileged(master_socket: Path, *, is_started_by_us: bool) -> tuple[str, s
 
 
 def working_directory(master_socket: Path) -> Path:
-    """Return the directory in which the running master resolves relative references; ours if it is unknown.
+    """Return the running master's working directory, against which it resolves relative paths.
 
-    A HAProxy that we start inherits ours.
+    If that directory is unknown, return the directory of this process, which a newly started HAProxy
+    inherits.
     """
     peer = _peer(master_socket)
     here = Path.cwd()
@@ -66,37 +72,43 @@ def working_directory(master_socket: Path) -> Path:
 
 
 def environment(master_socket: Path) -> dict[str, str] | None:
-    """Return the variables of the running worker, which a configuration may use; None if they are unknown.
+    """Return the running worker's environment, which a configuration can refer to, or None if unknown.
 
-    The search path is ours: the program that checks a configuration is found as before.
+    ``PATH`` is taken from this process, so that the validation command is still found in the same place.
     """
     try:
-        found = _VARIABLE.findall(send_command(master_socket, "@1 show env", _PATIENCE))
+        found = _VARIABLE.findall(send_command(master_socket, "@1 show env", _SOCKET_TIMEOUT))
     except OSError:
         return None
     return dict(found) | {"PATH": os.environ.get("PATH", os.defpath)} if found else None
 
 
-def files_read_by(master_socket: Path, coming: Path | None = None) -> tuple[Path, ...]:
-    """Return the files (``-f``) of the running master in its order; none if they are unknown.
+def files_read_by(master_socket: Path, planned_file: Path | None = None) -> tuple[Path, ...]:
+    """Return the running master's configuration files in load order, or an empty tuple if unknown.
 
-    The file `coming` counts as one of them before it exists, if it will be.
+    `planned_file` is included even before it exists, if the master would load it.
     """
-    found = running(master_socket, coming)
+    found = running_master(master_socket, planned_file)
     return () if found is None else found.files
 
 
 def options_of(master_socket: Path) -> tuple[str, ...]:
-    """Return the options with which the running master judges a file; those of ours if they are unknown."""
-    found = running(master_socket)
+    """Return the running master's options that affect validation.
+
+    If they are unknown, return the options that gossip-lb itself starts HAProxy with.
+    """
+    found = running_master(master_socket)
     return ("-W",) if found is None else found.options
 
 
-def running(master_socket: Path, coming: Path | None = None) -> Incumbent | None:
-    """Return the HAProxy behind `master_socket`, the last one that was there if it does not answer."""
+def running_master(master_socket: Path, planned_file: Path | None = None) -> RunningMaster | None:
+    """Return the master that listens on `master_socket`, or None if it cannot be identified.
+
+    If the socket does not respond, return the master that was last seen on it, provided that it still runs.
+    """
     peer, last = _peer(master_socket), _last_seen.get(master_socket)
     pid = peer.pid if peer is not None else last.pid if last is not None else None
-    found = None if pid is None else identify(pid, coming)
+    found = None if pid is None else identify(pid, planned_file)
     if found is None or (peer is None and last is not None and found.start_time != last.start_time):
         return None
     _last_seen[master_socket] = found
@@ -104,29 +116,35 @@ def running(master_socket: Path, coming: Path | None = None) -> Incumbent | None
 
 
 def has_our_network(master_socket: Path) -> bool:
-    """Return whether the running master has our network, so that we can try addresses for it, or may have."""
+    """Return whether the running master is in the network namespace of this process.
+
+    Only then does a test bind in this process show what HAProxy can bind. Return True if the namespace is
+    unknown.
+    """
     peer = _peer(master_socket)
     if peer is None:
         return True
     with suppress(OSError):
-        return _network("self") == _network(str(peer.pid))
-    # It is in another container. The kernel lists the sockets of our network alone.
+        return _network_namespace("self") == _network_namespace(str(peer.pid))
+    # The master is probably in another container. The kernel lists only the Unix sockets of this process's
+    # network namespace, so check whether the master socket is among them.
     try:
         listeners = SOCKETS.read_text("utf-8", "surrogateescape")
     except OSError:
         return True
     name = re.escape(os.path.realpath(master_socket).rpartition("/")[2])
-    # HAProxy renames a socket after it listens. Directories differ between containers.
+    # HAProxy binds a temporary name and then renames the socket. Compare only the file name, because the
+    # directory differs between containers.
     return re.search(rf"/{name}(\.\d+\.tmp)?$", listeners, re.MULTILINE) is not None
 
 
-def _network(process: str) -> Path:
+def _network_namespace(process: str) -> Path:
     return Path("/proc", process, "ns", "net").readlink()
 
 
 def _peer(path: Path) -> _Peer | None:
     try:
-        with connected(path, _PATIENCE) as probe:
+        with connected(path, _SOCKET_TIMEOUT) as probe:
             credentials = probe.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, CREDENTIALS.size)
     except OSError:
         return None

@@ -1,9 +1,12 @@
-"""One HAProxy master as a process that outlasts us: start, find, watch and signal it.
+"""Starts, attaches to, waits for and signals one HAProxy master process, which can outlive gossip-lb.
 
-A process is identified by a pid file descriptor, which never comes to refer to another process. HAProxy's
-standard output and error are a non-blocking pipe that HAProxy itself also holds open for reading. If the pipe
-is not read, lines that do not fit are lost and HAProxy keeps running. The next gossip-lb that adopts the
-process reads the same pipe. `lb.haproxy.process.supervisor` decides when to start, adopt and restart.
+The process is tracked through a pidfd, which unlike a pid can never come to refer to another process.
+
+HAProxy's stdout and stderr go to a non-blocking pipe that HAProxy itself also holds open for reading. If
+gossip-lb is not reading the pipe, HAProxy drops the lines that do not fit and keeps running. The next
+gossip-lb that adopts the process reads the same pipe.
+
+`lb.haproxy.process.supervisor` decides when to start, adopt and restart the process.
 """
 
 import fcntl
@@ -18,68 +21,71 @@ from pathlib import Path
 import trio
 
 from lb.haproxy.api.command_socket import HAProxyError
-from lb.haproxy.process.discovery import Incumbent
+from lb.haproxy.process.discovery import RunningMaster
 from lb.haproxy.process.pidfd import P_PIDFD, open_pidfd, signal_pidfd
 
 MAX_LINE_BYTES = 4096
-"""A longer line of HAProxy's log is cut into pieces of this size."""
+"""Longer lines of HAProxy's log are split into pieces of this size."""
 LOG_PIPE_BYTES = 256 * 1024
-"""Capacity of the log pipe; the kernel may grant less, but at least 64 KiB."""
+"""The requested capacity of the log pipe. The kernel may grant less, but at least 64 KiB."""
 VERSION_TIMEOUT = 5.0
 _CHUNK = 65536
-_spawning = trio.CapacityLimiter(1)
-"""A separate limiter: name look-ups that hang in the default one must not delay a restart."""
+_spawn_limiter = trio.CapacityLimiter(1)
+"""A dedicated thread limiter, so that DNS lookups that hang in Trio's default one cannot delay a restart."""
 
 
 def haproxy_command(binary: str, config: Path, master_socket: Path) -> tuple[str, ...]:
     """Return the command line that starts HAProxy in master-worker mode and in the foreground.
 
-    ``-db`` overrides ``daemon`` in the file: we could not watch a master that forks away.
+    ``-db`` overrides ``daemon`` in haproxy.cfg, because a master that daemonizes cannot be supervised.
     """
     return (binary, "-W", "-db", "-S", f"{master_socket},mode,600", "-f", str(config))
 
 
 def version_of(binary: str) -> tuple[int, int]:
-    """Return the version of a HAProxy that may not be running, (0, 0) if it does not tell."""
+    """Return the version that ``binary -v`` reports, or (0, 0) if that fails. HAProxy need not be running."""
     try:
-        done = subprocess.run(  # noqa: S603 - the administrator's own program
+        result = subprocess.run(  # noqa: S603 - the administrator's own program
             (binary, "-v"), capture_output=True, timeout=VERSION_TIMEOUT, check=False
         )
     except (OSError, subprocess.TimeoutExpired):
         return (0, 0)
-    found = re.search(rb"version (\d+)\.(\d+)", done.stdout)
+    found = re.search(rb"version (\d+)\.(\d+)", result.stdout)
     return (0, 0) if found is None else (int(found[1]), int(found[2]))
 
 
 class Process:
-    """A running master. `is_ours` is true if this or an earlier gossip-lb started it."""
+    """A running master. `is_ours` is true if this or a previous run of gossip-lb started it."""
 
-    __slots__ = ("_handle", "_log", "_pending", "is_ours", "pid")
+    __slots__ = ("_log", "_pending", "_pidfd", "is_ours", "pid")
 
-    def __init__(self, pid: int, handle: int, log: int | None, *, is_ours: bool) -> None:
-        """Take ownership of the pid file descriptor `handle` and of `log`, the read end of the log pipe."""
+    def __init__(self, pid: int, pidfd: int, log: int | None, *, is_ours: bool) -> None:
+        """Take ownership of `pidfd` and of `log`, which is the read end of the log pipe."""
         self.pid = pid
         self.is_ours = is_ours
-        self._handle = handle
+        self._pidfd = pidfd
         self._log = log
         self._pending = bytearray()  # an incomplete line of the log
 
     @property
     def has_log(self) -> bool:
-        """Whether its log can be read."""
+        """Whether the master's log can be read."""
         return self._log is not None
 
     def send_signal(self, number: signal.Signals) -> None:
-        """Send a signal; does nothing if the process has exited."""
+        """Send a signal to the master. Do nothing if it has already exited."""
         with suppress(ProcessLookupError):
-            signal_pidfd(self._handle, number)
+            signal_pidfd(self._pidfd, number)
 
     async def wait(self) -> int | None:
-        """Wait for the exit; return the status (negative: a signal), or None if it is not our child."""
-        await trio.lowlevel.wait_readable(self._handle)
+        """Wait for the master to exit, and return its exit status or the negated signal number.
+
+        Return None if the master is not a child of this process.
+        """
+        await trio.lowlevel.wait_readable(self._pidfd)
         try:
-            result = os.waitid(  # noqa: ASYNC222 - it has exited: this does not wait
-                P_PIDFD, self._handle, os.WEXITED | os.WNOHANG
+            result = os.waitid(  # noqa: ASYNC222 - the process has exited, so this does not block
+                P_PIDFD, self._pidfd, os.WEXITED | os.WNOHANG
             )
         except ChildProcessError:
             return None
@@ -88,7 +94,7 @@ class Process:
         return result.si_status if result.si_code == os.CLD_EXITED else -result.si_status
 
     def end_group(self) -> None:
-        """Kill the remaining workers: one that outlives its master would keep the ports."""
+        """Kill any remaining workers, because a worker that outlives its master keeps the ports bound."""
         if self.is_ours:  # started in its own session, so the group has no other processes
             with suppress(ProcessLookupError):
                 os.killpg(self.pid, signal.SIGKILL)
@@ -101,7 +107,7 @@ class Process:
             await trio.lowlevel.wait_readable(self._log)
             with suppress(BlockingIOError):
                 chunk = os.read(self._log, _CHUNK)
-                for line in _cut(self._pending, chunk):
+                for line in _split_lines(self._pending, chunk):
                     yield line
                 if not chunk:
                     return
@@ -110,25 +116,25 @@ class Process:
         """Yield the lines left in the pipe after the exit, without waiting."""
         with suppress(BlockingIOError):
             while self._log is not None and (chunk := os.read(self._log, _CHUNK)):
-                yield from _cut(self._pending, chunk)
-        yield from _cut(self._pending, b"\n")
+                yield from _split_lines(self._pending, chunk)
+        yield from _split_lines(self._pending, b"\n")
 
     def close(self) -> None:
-        """Close our descriptors; the process keeps running."""
-        for descriptor in (self._handle, self._log):
+        """Close the pidfd and the log pipe. The master keeps running."""
+        for descriptor in (self._pidfd, self._log):
             if descriptor is not None:
                 os.close(descriptor)
         self._log = None
 
 
 async def start(command: Sequence[str]) -> Process:
-    """Start HAProxy in our working directory and in a session of its own.
+    """Start HAProxy in the current working directory and in a new session.
 
     Raises:
-        HAProxyError: it cannot be executed, or there are no descriptors or processes left.
+        HAProxyError: the program cannot be executed, or a descriptor or process limit has been reached.
     """
     try:
-        return await trio.to_thread.run_sync(_spawn, list(command), limiter=_spawning)
+        return await trio.to_thread.run_sync(_spawn, list(command), limiter=_spawn_limiter)
     except OSError as error:
         raise HAProxyError(
             f"cannot start {command[0]}: {error.strerror} (see --haproxy-binary)"
@@ -137,59 +143,59 @@ async def start(command: Sequence[str]) -> Process:
         ) from error
 
 
-def find(incumbent: Incumbent, *, is_ours: bool) -> Process | None:
-    """Return the running HAProxy `incumbent`, None if it has exited meanwhile.
+def attach(master: RunningMaster, *, is_ours: bool) -> Process | None:
+    """Attach to the running `master`. Return None if it has exited in the meantime.
 
     Raises:
-        HAProxyError: there are no descriptors left.
+        HAProxyError: no file descriptors are left.
     """
     try:
-        handle = open_pidfd(incumbent.pid)
+        pidfd = open_pidfd(master.pid)
     except ProcessLookupError:
         return None
     except OSError as error:
-        raise HAProxyError(f"cannot watch haproxy process {incumbent.pid}: {error.strerror}") from error
-    return Process(incumbent.pid, handle, _log_of(incumbent.pid) if is_ours else None, is_ours=is_ours)
+        raise HAProxyError(f"cannot watch haproxy process {master.pid}: {error.strerror}") from error
+    return Process(master.pid, pidfd, _open_log_pipe(master.pid) if is_ours else None, is_ours=is_ours)
 
 
 def _spawn(command: list[str]) -> Process:
-    log, writing = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
+    log, write_end = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
     try:
         with suppress(OSError):
             fcntl.fcntl(log, fcntl.F_SETPIPE_SZ, LOG_PIPE_BYTES)
-        # A separate file description, also open for reading: HAProxy gets no SIGPIPE when we are gone.
-        both = os.open(f"/proc/self/fd/{writing}", os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
+        # Reopen the pipe for reading and writing, so that HAProxy gets no SIGPIPE after gossip-lb exits.
+        read_write = os.open(f"/proc/self/fd/{write_end}", os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
     except BaseException:
         os.close(log)
         raise
     finally:
-        os.close(writing)
+        os.close(write_end)
     try:
         child = subprocess.Popen(  # noqa: S603 - the administrator's own command
             command,
             stdin=subprocess.DEVNULL,
-            stdout=both,
-            stderr=both,
+            stdout=read_write,
+            stderr=read_write,
             start_new_session=True,
         )
     except BaseException:
         os.close(log)
         raise
     finally:
-        os.close(both)
+        os.close(read_write)
     try:
-        handle = open_pidfd(child.pid)
+        pidfd = open_pidfd(child.pid)
     except BaseException:
         child.kill()
         child.wait()
         os.close(log)
         raise
-    child.returncode = 0  # we wait through the pid file descriptor: keep Popen from waiting or warning
-    return Process(child.pid, handle, log, is_ours=True)
+    child.returncode = 0  # the child is reaped through the pidfd, so Popen must not wait for it or warn
+    return Process(child.pid, pidfd, log, is_ours=True)
 
 
-def _log_of(pid: int) -> int | None:
-    """Open the log pipe of a HAProxy that we started; None if there is no pipe or we may not read it."""
+def _open_log_pipe(pid: int) -> int | None:
+    """Open the log pipe of an HAProxy that gossip-lb started. Return None if there is no readable pipe."""
     path = Path(f"/proc/{pid}/fd/2")
     try:
         if not path.is_fifo():
@@ -199,8 +205,8 @@ def _log_of(pid: int) -> int | None:
         return None
 
 
-def _cut(pending: bytearray, chunk: bytes) -> Iterator[str]:
-    """Add `chunk` to `pending` and yield the complete lines, in pieces of `MAX_LINE_BYTES`."""
+def _split_lines(pending: bytearray, chunk: bytes) -> Iterator[str]:
+    """Append `chunk` to `pending` and yield the complete lines, split at `MAX_LINE_BYTES`."""
     *lines, rest = bytes(pending + chunk).split(b"\n")
     pending[:] = rest
     if len(rest) > MAX_LINE_BYTES:

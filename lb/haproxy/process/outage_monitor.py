@@ -1,8 +1,9 @@
-"""Watches HAProxy's socket: an outage is logged within a second, counted, and logged when it ends.
+"""Detects HAProxy outages within a second, counts them, and logs their start and end.
 
-The worker's admin socket decides: a running worker listens there without a gap, even during a reload. The
-master's socket would not do: it is away briefly in each reload. It is asked only if there is no admin socket:
-a worker may serve a file that has none, before a take-over is complete.
+The monitor polls the worker's admin socket, which stays available even during a reload. The master socket is
+not suitable, because it is briefly unreachable during every reload. The master is queried only if the admin
+socket does not exist: until a take-over is complete, a worker may be serving a configuration that has no
+admin socket.
 """
 
 import errno
@@ -19,81 +20,84 @@ from lb.haproxy.api.runtime import RuntimeApi
 
 log = logging.getLogger("lb.haproxy.outage")
 
-LOOK_INTERVAL = 0.25
+CHECK_INTERVAL = 0.25
 """Seconds between two checks."""
 CONFIRM_DELAY = 0.05
-"""Seconds until the second check, which confirms an outage."""
+"""Seconds between a failed check and the second check that confirms the outage."""
 START_GRACE = 10.0
-"""Seconds that HAProxy has to answer for the first time: it may be started after us, and wait for our
-file."""
-_OUR_OWN = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EACCES, errno.EPERM))
-"""Errors of a check that say nothing about HAProxy."""
+"""Seconds that HAProxy has to respond for the first time.
+
+HAProxy may be started after gossip-lb, and may be waiting for gossip-lb to write haproxy.cfg.
+"""
+_LOCAL_ERRORS = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EACCES, errno.EPERM))
+"""Errors that are caused by this process's limits or permissions, and say nothing about HAProxy."""
 
 
 class OutageMonitor:
-    """Checks `runtime` again and again; `on_return` is called when HAProxy answers again."""
+    """Polls `runtime` to detect outages, and calls `on_return` when an outage ends."""
 
     __slots__ = ("_grace_ends", "_master", "_on_return", "_runtime", "_since", "count")
 
     def __init__(self, runtime: RuntimeApi, master: Master, on_return: Callable[[], None]) -> None:
         self.count = 0
-        """Outages so far, the present one included."""
+        """The number of outages so far, including the current outage."""
         self._runtime = runtime
         self._master = master
-        self._grace_ends: float | None = None  # None before the start, -inf once HAProxy has answered
+        self._grace_ends: float | None = None  # None before the start, -inf once HAProxy has responded
         self._on_return = on_return
         self._since: float | None = None
 
     @property
     def since(self) -> float | None:
-        """When the current outage was noticed (Trio's time), None if there is none."""
+        """When the current outage was detected (on Trio's clock), or None if there is no outage."""
         return self._since
 
     def note_exit(self) -> None:
-        """Record an exit seen elsewhere: HAProxy may be restarted before the next check."""
+        """Record an outage because HAProxy has exited. Polling alone could miss a quick restart."""
         if self._since is None:
-            self._note("its process has exited")
+            self._record_result("its process has exited")
 
     async def run(self) -> None:
-        """Watch until cancelled."""
+        """Poll HAProxy until cancelled."""
         if self._grace_ends is None:
             self._grace_ends = trio.current_time() + START_GRACE
         while True:
-            problem = await self._look()
-            if problem and self._since is None:
+            failure = await self._check()
+            if failure and self._since is None:
                 await trio.sleep(CONFIRM_DELAY)
-                problem = await self._look()
-            if problem is not None:
-                self._note(problem)
-            await trio.sleep(LOOK_INTERVAL)
+                failure = await self._check()
+            if failure is not None:
+                self._record_result(failure)
+            await trio.sleep(CHECK_INTERVAL)
 
-    async def _look(self) -> str | None:
-        """Return why HAProxy does not answer, "" if it does, None if the check was impossible."""
+    async def _check(self) -> str | None:
+        """Return why HAProxy does not respond, "" if it responds, or None if the check is inconclusive."""
         try:
             await self._runtime.digest()
         except UnreachableError as error:
-            is_ours = isinstance(error.__cause__, OSError) and error.__cause__.errno in _OUR_OWN
+            is_local = isinstance(error.__cause__, OSError) and error.__cause__.errno in _LOCAL_ERRORS
             is_early = self._grace_ends is not None and trio.current_time() < self._grace_ends
             is_served = isinstance(error, AbsentError) and await self._has_worker()
-            return None if is_ours or is_early or is_served else str(error)
+            return None if is_local or is_early or is_served else str(error)
         self._grace_ends = -math.inf
         return ""
 
     async def _has_worker(self) -> bool:
-        """Return whether the master has a worker, which must then serve without an admin socket."""
+        """Return whether the master has a worker, which would be serving without an admin socket."""
         try:
             return (await self._master.processes()).worker is not None
         except HAProxyError:
             return False
 
-    def _note(self, problem: str) -> None:
+    def _record_result(self, failure: str) -> None:
+        """Start an outage if `failure` is set, or end the current outage if `failure` is ""."""
         now = trio.current_time()
-        if problem and self._since is None:
+        if failure and self._since is None:
             self._since = now
             self.count += 1
-            extra = {"event": "lb.outage", "reason": problem, "outages": self.count}
+            extra = {"event": "lb.outage", "reason": failure, "outages": self.count}
             log.error("outage: haproxy does not answer", extra=extra)
-        elif not problem and self._since is not None:
+        elif not failure and self._since is not None:
             duration = Seconds(now - self._since)
             self._since = None
             extra = {"event": "lb.outage_over", "duration": duration, "outages": self.count}

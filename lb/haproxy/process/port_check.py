@@ -1,8 +1,10 @@
-"""Checks whether HAProxy can listen on the addresses in a configuration, before HAProxy tries.
+"""Checks that HAProxy can bind the addresses in a configuration, before HAProxy is reloaded.
 
-`haproxy -c` accepts a port that is in use and an address that is not ours; the reload then pauses the old
-listeners for two seconds while it tries, which is an outage. Only *new* addresses are tried: existing ones
-belong to HAProxy itself. Each is tried with those options of its line that decide whether it can be bound.
+``haproxy -c`` accepts a port that is in use and an address that does not belong to this host. The reload then
+pauses the old listeners for two seconds while HAProxy tries to bind, which is an outage.
+
+Only *new* addresses are tested, because HAProxy itself holds the existing addresses. Each test bind applies
+the options of the ``bind`` line that affect whether binding succeeds.
 """
 
 import errno
@@ -15,45 +17,47 @@ from lb.haproxy.config.bind import Listener, Variables, listeners
 from lb.policy.validation import WILDCARDS
 
 _FATAL = {errno.EADDRINUSE, errno.EADDRNOTAVAIL}
-"""Whether a port below 1024 is permitted depends on HAProxy's user, not on ours."""
+"""The errors that HAProxy would get too. Permission errors are ignored: HAProxy may run as another user."""
 _IP_FREEBIND = 15
-"""For ``transparent``, which binds addresses of other machines, too; this option needs no rights."""
+"""Emulates ``transparent``, which allows non-local addresses. This socket option needs no privileges."""
 
 
 def find_unbindable(before: bytes | None, after: bytes, variables: Variables | None = None) -> str:
-    """Return the new listener of `after` that cannot be bound, "" if all can; binds them for a moment.
+    """Describe the first new listener in `after` that cannot be bound. Return "" if all can be bound.
 
-    `variables` are those of HAProxy's environment, if they are known.
+    Each new address is bound briefly. `variables` is HAProxy's environment, or None if it is unknown.
     """
-    held, wanted = listeners(before or b"", variables), listeners(after, variables)
-    for listener in sorted(wanted.keys() - held.keys()):
+    existing, wanted = listeners(before or b"", variables), listeners(after, variables)
+    for listener in sorted(wanted.keys() - existing.keys()):
         options = wanted[listener]
         if not listener.host or "namespace" in options:
-            continue  # only HAProxy can tell
-        # HAProxy may add 10.0.0.1:80 to its own *:80. To us, if we are another user, the port is in use.
-        is_shared = any(_overlap(listener, other) for other in held)
-        if problem := _try(Listener(listener.host, 0) if is_shared else listener, options):
-            return f"cannot listen on {listener}: {problem}"
+            continue  # a host name or another network namespace cannot be tested from this process
+        # HAProxy can bind 10.0.0.1:80 while it holds *:80, but a process of another user cannot. In that
+        # case, test only the host address.
+        is_shared = any(_overlap(listener, other) for other in existing)
+        if reason := _test_bind(Listener(listener.host, 0) if is_shared else listener, options):
+            return f"cannot listen on {listener}: {reason}"
     return ""
 
 
-def _overlap(one: Listener, other: Listener) -> bool:
-    return one.port == other.port and not {one.host, other.host}.isdisjoint(WILDCARDS)
+def _overlap(first: Listener, other: Listener) -> bool:
+    return first.port == other.port and not {first.host, other.host}.isdisjoint(WILDCARDS)
 
 
-def _try(listener: Listener, options: tuple[str, ...]) -> str:
+def _test_bind(listener: Listener, options: tuple[str, ...]) -> str:
+    """Bind `listener` briefly. Return the reason if HAProxy would fail to bind it too, and "" otherwise."""
     family = socket.AF_INET6 if ":" in listener.host else socket.AF_INET
     try:
         probe = socket.socket(family, socket.SOCK_STREAM)
     except OSError as error:
         return os_reason(error)
     with probe:
-        # As in HAProxy: an address that it holds under another name (`*:80`) is no obstacle.
+        # Set the same options as HAProxy, so that an overlapping listener of HAProxy (`*:80`) is no conflict.
         for option in (socket.SO_REUSEADDR, socket.SO_REUSEPORT):
             with suppress(OSError):
                 probe.setsockopt(socket.SOL_SOCKET, option, 1)
         try:
-            if not _prepare(probe, options):
+            if not _apply_options(probe, options):
                 return ""
             probe.bind((listener.host, listener.port))
         except OSError as error:
@@ -61,8 +65,8 @@ def _try(listener: Listener, options: tuple[str, ...]) -> str:
     return ""
 
 
-def _prepare(probe: socket.socket, options: tuple[str, ...]) -> bool:
-    """Set what the owner's line asks for; return False if we may not: then an attempt proves nothing."""
+def _apply_options(probe: socket.socket, options: tuple[str, ...]) -> bool:
+    """Apply the bind `options` to `probe`. Return False if that fails, because a test would prove nothing."""
     if "transparent" in options:
         probe.setsockopt(socket.IPPROTO_IP, _IP_FREEBIND, 1)
     if probe.family == socket.AF_INET6 and not {"v4v6", "v6only"}.isdisjoint(options):

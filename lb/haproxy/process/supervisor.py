@@ -1,7 +1,18 @@
-"""Keeps one HAProxy running: starts or adopts it, and restarts it, after growing delays, when it exits.
+"""Keeps one HAProxy running: starts or adopts it, and restarts it with exponential backoff when it exits.
 
-HAProxy outlasts its supervisor. Only `Supervisor.stop` stops it, and only if it was started here or by an
-earlier gossip-lb; a supervisor that is cancelled or killed leaves it serving for the next one to adopt.
+The supervisor looks for a running HAProxy before it starts a new one:
+
+1. If the process record names a live process, a previous run of gossip-lb started that process. The
+   supervisor adopts it and may stop it later.
+2. Otherwise, if a master responds on the master socket, that HAProxy was started externally. The supervisor
+   adopts it but never stops it. If it exits, its own service manager has `EXTERNAL_RESTART_GRACE` seconds to
+   restart it.
+3. Otherwise, the supervisor starts HAProxy and records the process.
+
+A running HAProxy that loads other files, or that cannot be inspected, is a conflict and is not adopted.
+
+HAProxy outlives its supervisor. Only `Supervisor.stop` stops it. If the supervisor is cancelled or killed,
+HAProxy keeps serving until the next supervisor adopts it.
 """
 
 import logging
@@ -18,7 +29,7 @@ from gossip.settings.duration import Seconds
 from lb.haproxy.api.command_socket import AbsentError, HAProxyError, UnreachableError
 from lb.haproxy.api.master import Master
 from lb.haproxy.process import master_process
-from lb.haproxy.process.discovery import Incumbent, Record, identify
+from lb.haproxy.process.discovery import Record, RunningMaster, identify
 from lb.haproxy.process.master_process import Process
 
 log = logging.getLogger("lb.haproxy.supervisor")
@@ -27,33 +38,33 @@ haproxy_log = logging.getLogger("haproxy")
 RESTART_DELAY = 0.5
 MAX_RESTART_DELAY = 30.0
 STABLE_AFTER = 60.0
-"""Seconds after which a running HAProxy counts as stable; its restart delay is then reset."""
+"""Seconds of uptime after which HAProxy counts as stable and the restart backoff is reset."""
 DEFAULT_STOP_TIMEOUT = 5.0
-LAST_RESORT_TIMEOUT = 2.0
-STRANGER_GRACE = 10.0
-"""Seconds that a HAProxy which we did not start has to come back, before we start one."""
-FIRST_LOOK = 3.0
-"""Seconds that a master may be away when we start: a predecessor may have died in the middle of a reload."""
-_OF_A_START = re.compile(r"\) : (config : |parsing \[|\[haproxy\.main\(\)\]|Binding \[|Starting )")
+KILL_TIMEOUT = 2.0
+EXTERNAL_RESTART_GRACE = 10.0
+"""Seconds to wait for an externally started HAProxy to be restarted, before starting a new one."""
+STARTUP_MASTER_TIMEOUT = 3.0
+"""Seconds to wait for the master at startup. The previous run may have died in the middle of a reload."""
+_STARTUP_ALERT = re.compile(r"\) : (config : |parsing \[|\[haproxy\.main\(\)\]|Binding \[|Starting )")
 _ROUTINE = re.compile(r" : (Proxy .* stopped|Former worker .* exited with code 0)")
 
 
-class StrangerError(HAProxyError):
-    """Another HAProxy has our sockets: a person must decide which one is right."""
+class ConflictingHAProxyError(HAProxyError):
+    """Another HAProxy is using the configured sockets. The operator must resolve the conflict."""
 
 
 class Supervisor:
-    """Runs `command`, which reads `config`, for as long as `run` runs.
+    """Keeps `command`, which loads `config`, running for as long as `run` is running.
 
-    `record` is the record of the HAProxy that was started; `stop_timeout` is in seconds, for requests in
-    flight; `prepare` is called before each start.
+    `record` stores which HAProxy process gossip-lb started. `stop_timeout` is the number of seconds that
+    requests in flight have to finish when HAProxy is stopped. `prepare` is called before each start.
     """
 
     __slots__ = (
         "_alerting",
         "_command",
         "_config",
-        "_has_looked",
+        "_has_searched",
         "_master",
         "_prepare",
         "_process",
@@ -81,8 +92,8 @@ class Supervisor:
         self._stop_timeout = stop_timeout
         self._prepare = prepare
         self._process: Process | None = None
-        self._has_looked = False
-        self.last_alert = ""  # the first of the master's newest alerts: later ones are summaries
+        self._has_searched = False
+        self.last_alert = ""  # the first alert of the master's latest burst; the later alerts are summaries
         self._alerting = False
         self.is_adopted = False
         self.on_exit: Callable[[], object] = bool  # called when the watched process is gone
@@ -90,88 +101,89 @@ class Supervisor:
 
     @property
     def pid(self) -> int | None:
-        """The master being watched, None if there is none right now."""
+        """The pid of the supervised master, or None if no master is currently running."""
         return None if self._process is None else self._process.pid
 
     async def check(self) -> None:
-        """Check whether `run` could begin, without changing anything.
+        """Check that `run` could start or adopt HAProxy, without changing anything.
 
         Raises:
-            StrangerError: another HAProxy has our sockets.
-            HAProxyError: the program does not exist.
+            ConflictingHAProxyError: another HAProxy is using the configured sockets.
+            HAProxyError: the HAProxy program does not exist.
         """
         try:
-            found = await self._find()
-        except StrangerError:
+            process = await self._find()
+        except ConflictingHAProxyError:
             raise
         except HAProxyError:
-            return  # it may be temporary: `run` tries again
-        if found is not None:
-            found.close()
+            return  # the error may be temporary, and `run` will retry
+        if process is not None:
+            process.close()
         elif shutil.which(self._command[0]) is None:
             raise HAProxyError(f"cannot start {self._command[0]}: no such program (see --haproxy-binary)")
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Keep HAProxy running until cancelled; it then continues to serve.
+        """Keep HAProxy running until cancelled. HAProxy keeps serving after the cancellation.
 
-        Reports through `task_status` after the first attempt, whether or not there is a process.
+        `task_status.started` is called after the first attempt to start or adopt HAProxy, even if it failed.
         """
         backoff, failures = Backoff(RESTART_DELAY, MAX_RESTART_DELAY), 0
         while True:
             failures += 1
-            began = trio.current_time()
+            started_at = trio.current_time()
             try:
                 watched = await self._find_or_start()
             except HAProxyError as error:
                 reason = {"reason": str(error), "delay": Seconds(backoff.delay(failures))}
-                log.error("cannot start haproxy: retrying", extra=reason)  # noqa: TRY400 - no bug
+                log.error("cannot start haproxy: retrying", extra=reason)  # noqa: TRY400 - no traceback
                 task_status.started()
             else:
                 task_status.started()
                 status = await self._watch(watched)
-                if trio.current_time() - began >= STABLE_AFTER:
+                if trio.current_time() - started_at >= STABLE_AFTER:
                     failures = 1
-                await self._mourn(watched, status, backoff.delay(failures))
+                await self._handle_exit(watched, status, backoff.delay(failures))
             task_status = trio.TASK_STATUS_IGNORED
             await trio.sleep(backoff.delay(failures))
 
     async def stop(self) -> int | None:
-        """End HAProxy if it is ours; return the process that was ended, None if there was none.
+        """Stop HAProxy if gossip-lb started it. Return its pid, or None if nothing was stopped.
 
-        Requests in flight may finish first: SIGUSR1, SIGTERM, SIGKILL, each with its own time limit.
+        SIGUSR1 is sent first, so that requests in flight can finish. SIGTERM and then SIGKILL follow if
+        HAProxy has not exited within the timeout of the previous signal.
         """
-        found = self._process
-        if found is None and (recorded := self._record.find()) is not None:
-            found = master_process.find(recorded, is_ours=True)
-        if found is None or not found.is_ours:
+        process = self._process
+        if process is None and (recorded := self._record.find()) is not None:
+            process = master_process.attach(recorded, is_ours=True)
+        if process is None or not process.is_ours:
             return None
-        for number, patience in (
+        for number, timeout in (
             (signal.SIGUSR1, self._stop_timeout),
-            (signal.SIGTERM, LAST_RESORT_TIMEOUT),
-            (signal.SIGKILL, LAST_RESORT_TIMEOUT),
+            (signal.SIGTERM, KILL_TIMEOUT),
+            (signal.SIGKILL, KILL_TIMEOUT),
         ):
-            found.send_signal(number)
-            with trio.move_on_after(patience):
-                await found.wait()
+            process.send_signal(number)
+            with trio.move_on_after(timeout):
+                await process.wait()
                 break
-        found.end_group()
-        self._let_go(found)
+        process.end_group()
+        self._release(process)
         self._record.forget()
-        return found.pid
+        return process.pid
 
     async def _find_or_start(self) -> Process:
         if self._process is None:
-            found = await self._find()
-            self.is_adopted = found is not None
-            if found is None:
-                found = await self._start()
+            process = await self._find()
+            self.is_adopted = process is not None
+            if process is None:
+                process = await self._start()
             else:
                 log.info(
-                    "adopted the running haproxy", extra={"pid": found.pid, "started_here": found.is_ours}
+                    "adopted the running haproxy", extra={"pid": process.pid, "started_here": process.is_ours}
                 )
-                if found.is_ours and not found.has_log:
-                    log.warning("cannot read the log of the adopted haproxy", extra={"pid": found.pid})
-            self._process = found
+                if process.is_ours and not process.has_log:
+                    log.warning("cannot read the log of the adopted haproxy", extra={"pid": process.pid})
+            self._process = process
         return self._process
 
     async def _start(self) -> Process:
@@ -188,50 +200,50 @@ class Supervisor:
         return started
 
     async def _find(self) -> Process | None:
-        """Return the running HAProxy to adopt, None if there is none.
+        """Return the running HAProxy to adopt, or None if no HAProxy is running.
 
         Raises:
-            StrangerError: there is one that must not be adopted.
-            HAProxyError: it cannot be determined whether there is one.
+            ConflictingHAProxyError: an HAProxy is running but must not be adopted.
+            HAProxyError: it is not possible to determine whether HAProxy is running.
         """
         if (recorded := self._record.find()) is not None:
-            # It is alive, whether or not it answers right now: a second one would share its ports.
+            # Adopt the process even if it does not respond, because a second HAProxy would share its ports.
             self._check_files(recorded)
-            return master_process.find(recorded, is_ours=True)
-        patience, self._has_looked = self._patience(), True
+            return master_process.attach(recorded, is_ours=True)
+        timeout, self._has_searched = self._master_timeout(), True
         try:
-            await self._master.wait_answer(trio.current_time() + patience)
+            await self._master.wait_answer(trio.current_time() + timeout)
             peer = await self._master.peer()
-            answered = (await self._master.processes()).master
+            reported_pid = (await self._master.processes()).master
         except AbsentError:
             return None
         except UnreachableError as error:
             raise HAProxyError(f"cannot tell whether haproxy is already running: {error}") from error
-        found = identify(peer) if peer == answered else None
-        if found is None:
-            raise StrangerError(
+        process = identify(peer) if peer == reported_pid else None
+        if process is None:
+            raise ConflictingHAProxyError(
                 f"the haproxy that answers on {self._master.path} belongs to another container or user: "
-                "attach to it (without --start-haproxy), or give this one different sockets"
+                "attach to it (without --start-haproxy), or give gossip-lb different sockets"
             )
-        self._check_files(found)
-        return master_process.find(found, is_ours=False)
+        self._check_files(process)
+        return master_process.attach(process, is_ours=False)
 
-    def _patience(self) -> float:
-        """Return how long a master may be away: only at our start, and only if there may be one."""
-        is_unknown = not self._has_looked and not self._record.path.exists()
-        return FIRST_LOOK if is_unknown and self._master.path.exists() else 0.0
+    def _master_timeout(self) -> float:
+        """Return how long to wait for the master: only on the first search, and only if one may exist."""
+        is_unknown = not self._has_searched and not self._record.path.exists()
+        return STARTUP_MASTER_TIMEOUT if is_unknown and self._master.path.exists() else 0.0
 
-    def _check_files(self, found: Incumbent) -> None:
+    def _check_files(self, process: RunningMaster) -> None:
         config = self._config.resolve()
-        if found.files != (config,):
-            reads = ", ".join(map(str, found.files)) or "no file"
-            raise StrangerError(
-                f"haproxy process {found.pid} on {self._master.path} reads {reads}, not {config}: stop it, "
-                "or give this one different sockets (--master-socket, --admin-socket)"
+        if process.files != (config,):
+            reads = ", ".join(map(str, process.files)) or "no file"
+            raise ConflictingHAProxyError(
+                f"haproxy process {process.pid} on {self._master.path} reads {reads}, not {config}: stop it, "
+                "or give gossip-lb different sockets (--master-socket, --admin-socket)"
             )
 
     async def _watch(self, watched: Process) -> int | None:
-        """Relay its log until it exits; return its status."""
+        """Relay the master's log until the master exits, and return its exit status."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._relay_log, watched)
             status = await watched.wait()
@@ -239,22 +251,22 @@ class Supervisor:
             nursery.cancel_scope.cancel()
         for line in watched.last_lines():
             self._log_line(line, watched.pid)
-        self._let_go(watched)
+        self._release(watched)
         return status
 
-    async def _mourn(self, dead: Process, status: int | None, delay: float) -> None:
-        """Log that it exited; if we did not start it, leave it to its own supervisor for a while."""
+    async def _handle_exit(self, exited: Process, status: int | None, delay: float) -> None:
+        """Log the exit. If HAProxy was started externally, wait for its service manager to restart it."""
         self.on_exit()
-        if dead.is_ours:
+        if exited.is_ours:
             self._record.forget()
             extra = {"status": status, "delay": Seconds(delay), "reason": self.last_alert}
             log.error("haproxy exited: restarting it", extra=extra)
             return
         log.error(
             "foreign haproxy exited: waiting for it to come back",
-            extra={"pid": dead.pid, "patience": Seconds(STRANGER_GRACE)},
+            extra={"pid": exited.pid, "patience": Seconds(EXTERNAL_RESTART_GRACE)},
         )
-        deadline = trio.current_time() + STRANGER_GRACE
+        deadline = trio.current_time() + EXTERNAL_RESTART_GRACE
         while trio.current_time() < deadline:
             try:
                 await self._master.peer()
@@ -265,7 +277,7 @@ class Supervisor:
             else:
                 return
 
-    def _let_go(self, ended: Process) -> None:
+    def _release(self, ended: Process) -> None:
         ended.close()
         self._process = None
 
@@ -276,16 +288,20 @@ class Supervisor:
     def _log_line(self, line: str, master: int) -> None:
         is_alert = line.startswith("[ALERT]")
         haproxy_log.log(_level(line), "%s", line)
-        # The master's alerts say why something does not start or load, and so do those of a new worker, which
-        # reads the file itself from 3.1 on. All others are about traffic.
-        if f"({master})" in line or (is_alert and _OF_A_START.search(line)):
+        # The master's alerts explain why a start or reload failed. From HAProxy 3.1 on, a new worker parses
+        # the configuration itself, so its startup alerts count too. All other alerts are about traffic.
+        if f"({master})" in line or (is_alert and _STARTUP_ALERT.search(line)):
             if is_alert and not self._alerting:
                 self.last_alert = line.partition(" : ")[2]
             self._alerting = is_alert
 
 
 def _level(line: str) -> int:
-    """Return the log level: alerts are warnings, as one server may cause them; reload messages are debug."""
+    """Return the log level for a line of HAProxy's log.
+
+    Alerts are only warnings, because a single failed server can cause an alert. Routine reload messages are
+    logged at debug level.
+    """
     if line.startswith("[ALERT]"):
         return logging.WARNING
     return logging.DEBUG if line.startswith("[NOTICE]") or _ROUTINE.search(line) else logging.INFO

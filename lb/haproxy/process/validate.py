@@ -1,7 +1,7 @@
-"""Asks HAProxy whether a candidate is a valid configuration (`haproxy -c -f FILE`).
+"""Validates a candidate configuration by running ``haproxy -c -f FILE`` or a custom command.
 
-The command may hang, print without end or print raw bytes: its time and its output are limited, and every
-process that it starts is gone when the answer is given.
+The command may hang, print endless output or print bytes that are not text. Its run time and its output are
+therefore limited, and every process that it starts is killed before the result is returned.
 """
 
 import os
@@ -20,7 +20,7 @@ FILE_PLACEHOLDER = "{file}"
 DEFAULT_COMMAND = ("haproxy", "-c", "-f", FILE_PLACEHOLDER)
 DEFAULT_TIMEOUT = 10.0
 MAX_OUTPUT_BYTES = 64 * 1024
-"""Bytes of the output that are kept; the rest is read and discarded."""
+"""The number of output bytes that are kept. The rest is read and discarded."""
 MAX_REASON_LENGTH = 400
 MAX_WARNINGS = 10
 _CHUNK = 65536
@@ -30,10 +30,13 @@ _PREFIX = re.compile(r"^\[(ALERT|WARNING|NOTICE)\]\s*(\(\d+\)\s*:\s*)?(config : 
 class Validator:
     """Runs the validation command.
 
-    `command` must contain ``{file}``; `timeout` in seconds, above 0. `directory` is where it runs: HAProxy's
-    own directory, because the file may have references relative to it. Default: the current directory.
-    `environment` returns the variables that the file may use, None for ours; `files` all files that HAProxy
-    reads, in its order: they are valid only together. `options` follow ``-c``: those of the running HAProxy.
+    - `command` must contain ``{file}``.
+    - `timeout` is in seconds and must be greater than 0.
+    - `directory` returns the directory to run in. It should be HAProxy's working directory, because the
+      configuration may contain relative paths. The default is the current directory.
+    - `environment` returns the variables that the configuration may use, or None to inherit the environment.
+    - `files` returns all files that HAProxy loads, in load order. They have to be validated together.
+    - `options` returns the running HAProxy's options, which are inserted after ``-c``.
     """
 
     __slots__ = ("_directory", "_environment", "_files", "_options", "command", "timeout", "warnings")
@@ -53,12 +56,12 @@ class Validator:
         self._environment = environment
         self._files = files
         self._options = options
-        self.warnings: tuple[str, ...] = ()  # of the last candidate that was accepted
+        self.warnings: tuple[str, ...] = ()  # the warnings for the last accepted candidate
 
     def check(self, candidate: Path, *, shown_as: Path) -> str | None:
-        """Return None if the command accepts `candidate`, otherwise the reason, in one line.
+        """Return None if the command accepts `candidate`. Otherwise return the reason as one line.
 
-        The text has the real file's name (`shown_as`) in place of the candidate's.
+        The reason refers to the real file, `shown_as`, instead of the temporary `candidate`.
         """
         command = self._command_for(candidate, shown_as)
         try:
@@ -82,22 +85,22 @@ class Validator:
         try:
             in_time = self._watch(process, output)
         except OSError as error:
-            _end(process)
+            _kill_group(process)
             return f"cannot watch the validation command {command[0]}: {error.strerror}"
         except BaseException:
-            _end(process)
+            _kill_group(process)
             raise
-        if not _end(process):
+        if not _kill_group(process):
             return (
                 f"{command[0]} did not finish validating {shown_as} within {self.timeout:g} s and cannot be "
-                "stopped: it runs as another user (use a command that runs as this one)"
+                "stopped: it runs as another user (use a command that runs as the same user as gossip-lb)"
             )
         if not in_time:
             return f"{command[0]} did not finish validating {shown_as} within {self.timeout:g} s"
         if process.returncode == 0:
             self.warnings = _warnings(bytes(output), candidate, shown_as)
             return None
-        reason = _reason(bytes(output), candidate, shown_as)
+        reason = _first_error(bytes(output), candidate, shown_as)
         return reason or f"{command[0]} refused {shown_as} with status {process.returncode}"
 
     def _command_for(self, candidate: Path, target: Path) -> list[str]:
@@ -115,7 +118,7 @@ class Validator:
         return command
 
     def _watch(self, process: subprocess.Popen[bytes], output: bytearray) -> bool:
-        """Collect the start of the output until the process exits; tell whether it did so in time."""
+        """Collect the start of the output until the process exits. Return False if the timeout expires."""
         assert process.stdout is not None
         deadline = monotonic() + self.timeout
         os.set_blocking(process.stdout.fileno(), False)
@@ -124,8 +127,8 @@ class Validator:
             with selectors.DefaultSelector() as selector:
                 selector.register(process.stdout, selectors.EVENT_READ)
                 selector.register(exited, selectors.EVENT_READ)
-                while (left := deadline - monotonic()) > 0:
-                    ready = [key.fd for key, _ in selector.select(left)]
+                while (remaining := deadline - monotonic()) > 0:
+                    ready = [key.fd for key, _ in selector.select(remaining)]
                     if process.stdout.fileno() in ready and not _collect(process.stdout.fileno(), output):
                         selector.unregister(process.stdout)
                     elif exited in ready:
@@ -135,13 +138,13 @@ class Validator:
             os.close(exited)
 
 
-def _end(process: subprocess.Popen[bytes]) -> bool:
-    """End every process of the command; return False if it continues because we may not stop it."""
+def _kill_group(process: subprocess.Popen[bytes]) -> bool:
+    """Kill the command's process group. Return False if the command keeps running for lack of permission."""
     assert process.stdout is not None
     process.stdout.close()
     try:
-        # Before the leader is reaped, so that its group cannot belong to another process yet; also after
-        # success: a wrapper script may have left children behind.
+        # Kill the group before reaping its leader, so that the group id cannot have been reused. Do so even
+        # after success, because a wrapper script may have left children behind.
         os.killpg(process.pid, signal.SIGKILL)
     except PermissionError:  # the whole group runs as another user, as with `sudo`
         return process.poll() is not None
@@ -150,32 +153,33 @@ def _end(process: subprocess.Popen[bytes]) -> bool:
 
 
 def _collect(fd: int, output: bytearray) -> bool:
-    """Read once and keep the part that fits; return False at the end of the output."""
+    """Read one chunk, and keep as much as fits in `MAX_OUTPUT_BYTES`. Return False at end of file."""
     chunk = os.read(fd, _CHUNK)
     output += chunk[: MAX_OUTPUT_BYTES - len(output)]
     return bool(chunk)
 
 
-def _reason(output: bytes, candidate: Path, shown_as: Path) -> str:
-    """Return HAProxy's first error, with the real file's name; raw bytes become U+FFFD."""
+def _first_error(output: bytes, candidate: Path, shown_as: Path) -> str:
+    """Return HAProxy's first error, with the real file's name. Invalid UTF-8 becomes U+FFFD."""
     lines = _lines(output, candidate, shown_as)
     alerts = [line for line in lines if line.startswith("[ALERT]")]
-    words = [line for line in lines if not line.startswith(("[", "|"))]  # "no error but will not start"
-    return _shown((alerts or words or lines or [""])[0])
+    # Some errors have no prefix, such as "no error but will not start".
+    unprefixed = [line for line in lines if not line.startswith(("[", "|"))]
+    return _for_display((alerts or unprefixed or lines or [""])[0])
 
 
 def _warnings(output: bytes, candidate: Path, shown_as: Path) -> tuple[str, ...]:
     warnings = [line for line in _lines(output, candidate, shown_as) if line.startswith("[WARNING]")]
-    return tuple(map(_shown, warnings[:MAX_WARNINGS]))
+    return tuple(map(_for_display, warnings[:MAX_WARNINGS]))
 
 
 def _lines(output: bytes, candidate: Path, shown_as: Path) -> list[str]:
-    text = _named(output.decode("utf-8", "replace"), candidate, shown_as)
+    text = _with_real_path(output.decode("utf-8", "replace"), candidate, shown_as)
     return [line.strip() for line in text.splitlines() if line.strip()]
 
 
-def _named(text: str, candidate: Path, shown_as: Path) -> str:
-    """Return `text` with the real file's name, and its lines by the numbers that they have there."""
+def _with_real_path(text: str, candidate: Path, shown_as: Path) -> str:
+    """Replace the candidate's path and line numbers in `text` with those of the real file."""
     found = re.compile(re.escape(str(candidate)) + r"(?::([0-9]{1,9}))?")
     if not found.search(text):
         return text
@@ -187,11 +191,14 @@ def _named(text: str, candidate: Path, shown_as: Path) -> str:
     def name(match: re.Match[str]) -> str:
         if match[1] is None:
             return str(shown_as)
-        place = find_line(int(match[1]), content, present)
-        return f"{shown_as}:{place}" if isinstance(place, int) else f"{shown_as}, marked line '{place}'"
+        location = find_line(int(match[1]), content, present)
+        return (
+            f"{shown_as}:{location}" if isinstance(location, int) else f"{shown_as}, marked line '{location}'"
+        )
 
     return found.sub(name, text)
 
 
-def _shown(line: str) -> str:
+def _for_display(line: str) -> str:
+    """Return `line` for display: without HAProxy's prefix, printable, and limited in length."""
     return "".join(c if c.isprintable() else "?" for c in _PREFIX.sub("", line))[:MAX_REASON_LENGTH]

@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from lb.haproxy.process.discovery import Record, identify, read_command
+from lb.haproxy.process.discovery import Record, identify, parse_command_line
 
 
 @pytest.mark.parametrize(
@@ -22,7 +22,7 @@ from lb.haproxy.process.discovery import Record, identify, read_command
     ],
 )
 def test_files_of_a_command_line(words: str, files: tuple[str, ...]) -> None:
-    assert read_command(words.split())[0] == files
+    assert parse_command_line(words.split())[0] == files
 
 
 def test_record_finds_the_process_that_was_recorded_and_no_other(tmp_path: Path) -> None:

@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from lb.haproxy.failover.http_probe import MAX_AT_ONCE, find_lifeless
+from lb.haproxy.failover.http_probe import MAX_CONCURRENT_PROBES, find_unresponsive
 from tests.support.real_haproxy import HOST, free_port, web_servers
 
 pytestmark = pytest.mark.trio
@@ -14,12 +14,12 @@ async def test_an_answer_and_a_refusal_are_signs_of_life_and_an_accepted_connect
     async with web_servers("a") as ports:
         with socket.create_server((HOST, 0)) as frozen:
             place = frozen.getsockname()
-            assert await find_lifeless([(HOST, ports["a"]), (HOST, free_port()), place]) == {place}
+            assert await find_unresponsive([(HOST, ports["a"]), (HOST, free_port()), place]) == {place}
 
 
 async def test_more_servers_than_are_asked_at_once_are_asked_one_after_the_other() -> None:
-    listeners = [socket.create_server((HOST, 0)) for _ in range(MAX_AT_ONCE + 1)]
+    listeners = [socket.create_server((HOST, 0)) for _ in range(MAX_CONCURRENT_PROBES + 1)]
     places = {listener.getsockname() for listener in listeners}
-    assert await find_lifeless(places) == places
+    assert await find_unresponsive(places) == places
     for listener in listeners:
         listener.close()

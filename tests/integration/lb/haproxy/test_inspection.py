@@ -88,6 +88,6 @@ async def test_the_worker_tells_its_variables_at_once(site: Site) -> None:
     async with site.running(content):
         start = trio.current_time()
         found = await trio.to_thread.run_sync(environment, site.sockets.master)
-        assert trio.current_time() < start + inspection._PATIENCE
+        assert trio.current_time() < start + inspection._SOCKET_TIMEOUT
         assert found is not None
         assert found["LB_DIGEST"] == embedded_digest(content)

@@ -12,7 +12,7 @@ from trio.testing import MockClock
 from lb.haproxy.api.command_socket import CommandSocket
 from lb.haproxy.api.master import Master
 from lb.haproxy.api.runtime import RuntimeApi
-from lb.haproxy.process.outage_monitor import CONFIRM_DELAY, LOOK_INTERVAL, START_GRACE, OutageMonitor
+from lb.haproxy.process.outage_monitor import CHECK_INTERVAL, CONFIRM_DELAY, START_GRACE, OutageMonitor
 from tests.support.real_haproxy import Site, eventually, is_alive
 
 pytestmark = pytest.mark.trio
@@ -68,7 +68,7 @@ async def test_outage_is_noticed_within_a_second_counted_and_timed(
             await trio.sleep(14)
             assert worker.watch.count == number
             assert worker.watch.since is not None
-            assert worker.watch.since - began <= LOOK_INTERVAL + CONFIRM_DELAY < 1
+            assert worker.watch.since - began <= CHECK_INTERVAL + CONFIRM_DELAY < 1
             await worker.serve_for(5)
             assert worker.returns == number
         nursery.cancel_scope.cancel()

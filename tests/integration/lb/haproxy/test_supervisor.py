@@ -17,7 +17,7 @@ from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
 from lb.haproxy.api.master import Master
 from lb.haproxy.process.discovery import RECORD_NAME, Record
 from lb.haproxy.process.master_process import MAX_LINE_BYTES, haproxy_command
-from lb.haproxy.process.supervisor import StrangerError, Supervisor
+from lb.haproxy.process.supervisor import ConflictingHAProxyError, Supervisor
 from tests.support.real_haproxy import Site, eventually, is_alive
 
 pytestmark = pytest.mark.trio
@@ -159,7 +159,7 @@ async def test_haproxy_of_somebody_else_is_used_and_neither_stopped_nor_doubled(
 async def test_haproxy_of_somebody_else_that_does_not_come_back_is_replaced(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("lb.haproxy.process.supervisor.STRANGER_GRACE", 0.0)
+    monkeypatch.setattr("lb.haproxy.process.supervisor.EXTERNAL_RESTART_GRACE", 0.0)
     site = Site(tmp_path)
     supervisor = site.supervisor()
     async with started_elsewhere(site) as process, supervised(supervisor):
@@ -176,12 +176,12 @@ async def test_haproxy_that_reads_another_file_is_refused_with_what_to_do(tmp_pa
     other = tmp_path / "other.cfg"
     other.write_bytes(site.content({}))
     async with started_elsewhere(site, other) as process:
-        with pytest.raises(StrangerError) as caught:
+        with pytest.raises(ConflictingHAProxyError) as caught:
             await site.supervisor().check()
         assert process.poll() is None
     assert str(caught.value) == (
         f"haproxy process {process.pid} on {site.sockets.master} reads {other}, not {site.config}: stop it, "
-        "or give this one different sockets (--master-socket, --admin-socket)"
+        "or give gossip-lb different sockets (--master-socket, --admin-socket)"
     )
 
 
@@ -194,7 +194,9 @@ async def test_haproxy_in_another_process_namespace_is_refused(tmp_path: Path) -
     command = haproxy_command("haproxy", site.config, site.sockets.master)
     with ended("unshare", "-p", "-f", "--kill-child", *command):
         await eventually(site.haproxy.processes)
-        with pytest.raises(StrangerError, match=r"belongs to another container or user: attach to it"):
+        with pytest.raises(
+            ConflictingHAProxyError, match=r"belongs to another container or user: attach to it"
+        ):
             await site.supervisor().check()
 
 
