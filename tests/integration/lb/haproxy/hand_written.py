@@ -1,4 +1,4 @@
-"""A haproxy.cfg with chosen server options, and a client that tells which server answered."""
+"""Builds a haproxy.cfg with given server options, and a client that reports which server responded."""
 
 from collections.abc import Mapping, Sequence
 from http import HTTPStatus
@@ -40,7 +40,7 @@ class Client:
         self._connection = HTTPConnection(HOST, site.port, timeout=20)
 
     async def get(self, *, keep_alive: bool = False) -> str | None:
-        """Return the name of the server that answers a request, None if no server does."""
+        """Send a request and return the name of the server that responded, or None if no server did."""
         return await trio.to_thread.run_sync(self._get, keep_alive)
 
     def _get(self, keep_alive: bool) -> str | None:

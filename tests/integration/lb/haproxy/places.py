@@ -1,8 +1,8 @@
-"""Places of servers, in a word."""
+"""A shorthand for building a `ServerAddress` in tests."""
 
 from lb.haproxy.config.parser import ServerAddress, ServerName
 
 
 def place(name: str, host: str | None, port: int, backend: str = "web") -> ServerAddress:
-    """Return where the server `name` is."""
+    """Return the `ServerAddress` of the server `name`."""
     return ServerAddress(ServerName(backend, name), host, port)

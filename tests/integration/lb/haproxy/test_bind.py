@@ -1,4 +1,4 @@
-"""Where HAProxy listens, in every form that it knows; HAProxy itself is the judge."""
+"""Parsing of listener addresses in every form, compared with what a real HAProxy binds."""
 
 import os
 import subprocess
@@ -15,7 +15,7 @@ from tests.support.real_haproxy import HOST, free_port
 OTHER = HOST.replace("127.4.", "127.5.")
 ENVIRONMENT = {"SITE": HOST, "LIST": f"{HOST}:PORT tfo name x"}
 FORMS = {
-    # how it is written: the hosts on which HAProxy listens
+    # Maps each address form to the hosts that HAProxy listens on.
     ":PORT": {"0.0.0.0"},
     "*:PORT": {"0.0.0.0"},
     "HOST:PORT": {HOST},
@@ -47,17 +47,17 @@ FORMS = {
 }
 
 
-def filled(text: str, port: int, folder: Path) -> str:
+def with_placeholders_filled(text: str, port: int, folder: Path) -> str:
     for word, value in (("PORT", port), ("HOST", HOST), ("OTHER", OTHER), ("PATH", folder / "s")):
         text = text.replace(word, str(value))
     return text
 
 
 def listening(pid: int) -> set[tuple[str, int]]:
-    """Return where a process listens, from the kernel."""
+    """Return the addresses that a process listens on, according to the kernel."""
     links = []
     for entry in Path(f"/proc/{pid}/fd").iterdir():
-        with suppress(FileNotFoundError):  # closed meanwhile: it has only begun
+        with suppress(FileNotFoundError):  # a process that is still starting may close a descriptor
             links.append(str(entry.readlink()))
     found = set()
     for table in ("tcp", "tcp6"):
@@ -72,12 +72,15 @@ def listening(pid: int) -> set[tuple[str, int]]:
 
 
 @pytest.mark.haproxy
-def test_listeners_are_where_haproxy_listens_in_each_form(tmp_path: Path) -> None:
+def test_listeners_match_what_haproxy_binds_for_each_address_form(tmp_path: Path) -> None:
     free: set[int] = set()
     while len(free) < len(FORMS):
         free.add(free_port("0.0.0.0"))
     ports = dict(zip(FORMS, free, strict=True))
-    binds = [f"    bind {filled(form, port, tmp_path / str(port))}" for form, port in ports.items()]
+    binds = [
+        f"    bind {with_placeholders_filled(form, port, tmp_path / str(port))}"
+        for form, port in ports.items()
+    ]
     text = "\n".join(
         (f"global\n    setenv SET {OTHER}\nfrontend f\n    mode http\n    timeout client 1s", *binds, "")
     )
@@ -85,7 +88,8 @@ def test_listeners_are_where_haproxy_listens_in_each_form(tmp_path: Path) -> Non
         (tmp_path / str(port)).mkdir()
     (tmp_path / "cfg").write_text(text)
     environment = {
-        name: filled(value, ports['"${LIST[*]}"'], tmp_path) for name, value in ENVIRONMENT.items()
+        name: with_placeholders_filled(value, ports['"${LIST[*]}"'], tmp_path)
+        for name, value in ENVIRONMENT.items()
     }
     expected = {(host, ports[form]) for form, hosts in FORMS.items() for host in hosts}
     command = ["haproxy", "-db", "-f", str(tmp_path / "cfg")]
@@ -121,24 +125,24 @@ def hosts(text: str, **variables: str) -> set[str]:
         ("", set()),
     ],
 )
-def test_other_forms(bind: str, found: set[str]) -> None:
+def test_other_address_forms(bind: str, found: set[str]) -> None:
     assert hosts(f"frontend f\n    bind {bind}\n") == found
 
 
-def test_a_socket_for_commands_that_is_open_to_the_network_is_a_listener() -> None:
+def test_tcp_stats_socket_is_a_listener() -> None:
     assert hosts("global\n stats socket ipv4@10.0.0.1:9999 level admin\n stats socket /run/x\n") == {
         "10.0.0.1:9999"
     }
 
 
-def test_a_variable_of_the_file_counts_below_its_line() -> None:
+def test_setenv_applies_only_to_later_lines() -> None:
     text = "global\n {} PORT 81\nfrontend f\n bind :$PORT\n"
     assert hosts(text.format("setenv"), PORT="80") == {"0.0.0.0:81"}
     assert hosts(text.format("presetenv"), PORT="80") == {"0.0.0.0:80"}
     assert hosts(text.format("presetenv")) == {"0.0.0.0:81"}
 
 
-def test_peers_are_haproxies() -> None:
+def test_peer_addresses_are_found() -> None:
     lines = (
         "peers p",
         "peer a 10.0.0.1:1024",

@@ -1,4 +1,4 @@
-"""A real HAProxy takes configurations: it is seen to, or it is said why not."""
+"""Reloads of a real HAProxy are either confirmed or fail with a reason."""
 
 from functools import partial
 
@@ -15,7 +15,7 @@ from lb.haproxy.config.parser import ServerName
 from tests.support.real_haproxy import HOST, Site, eventually, free_port, web_servers
 
 pytestmark = pytest.mark.haproxy
-DEAD = 1  # ports at which nobody listens
+DEAD = 1  # no process listens on this port
 
 
 def web(server: str) -> ServerName:
@@ -23,7 +23,7 @@ def web(server: str) -> ServerName:
 
 
 @pytest.mark.trio
-async def test_take_reloads_into_a_new_worker_with_the_new_digest_and_servers(site: Site) -> None:
+async def test_reload_starts_a_worker_with_the_new_digest_and_servers(site: Site) -> None:
     old, new = site.content({"a": DEAD}), site.content({"a": DEAD, "b": DEAD + 1})
     async with site.running(old):
         before = await site.haproxy.processes()
@@ -41,7 +41,7 @@ async def test_take_reloads_into_a_new_worker_with_the_new_digest_and_servers(si
 
 
 @pytest.mark.trio
-async def test_worker_that_runs_the_content_already_is_left_alone(site: Site) -> None:
+async def test_reload_is_skipped_if_the_worker_already_runs_the_config(site: Site) -> None:
     content = site.content({"a": DEAD})
     async with site.running(content):
         before = await site.haproxy.processes()
@@ -50,7 +50,7 @@ async def test_worker_that_runs_the_content_already_is_left_alone(site: Site) ->
 
 
 @pytest.mark.trio
-async def test_reload_with_a_broken_file_is_noticed_and_the_old_worker_stays(site: Site) -> None:
+async def test_invalid_file_fails_the_reload_and_the_old_worker_keeps_running(site: Site) -> None:
     old = site.content({"a": DEAD})
     async with site.running(old) as supervisor:
         new = site.content({"b": DEAD})
@@ -62,7 +62,7 @@ async def test_reload_with_a_broken_file_is_noticed_and_the_old_worker_stays(sit
 
 
 @pytest.mark.trio
-async def test_file_that_was_not_the_one_meant_is_noticed(site: Site) -> None:
+async def test_reload_that_loads_a_different_file_is_an_error(site: Site) -> None:
     old, meant = site.content({"a": DEAD}), site.content({"b": DEAD + 1})
     async with site.running(old):
         impatient = HAProxy(site.sockets, reload_timeout=2.0)
@@ -71,7 +71,7 @@ async def test_file_that_was_not_the_one_meant_is_noticed(site: Site) -> None:
 
 
 @pytest.mark.trio
-async def test_servers_changed_by_hand_are_noticed(site: Site) -> None:
+async def test_manual_server_changes_are_detected(site: Site) -> None:
     content = site.content({"a": DEAD, "b": DEAD + 1})
     async with site.running(content):
         await site.haproxy.runtime.set_states([web("b")], AdminState.MAINT)
@@ -80,7 +80,7 @@ async def test_servers_changed_by_hand_are_noticed(site: Site) -> None:
 
 
 @pytest.mark.trio
-async def test_absent_haproxy_is_reported_with_a_remedy(site: Site) -> None:
+async def test_missing_haproxy_is_reported_with_a_hint(site: Site) -> None:
     assert await site.haproxy.processes() is None
     assert await site.haproxy.digest() is None
     with pytest.raises(UnreachableError, match=r"no such socket \(is haproxy running"):
@@ -89,7 +89,7 @@ async def test_absent_haproxy_is_reported_with_a_remedy(site: Site) -> None:
 
 
 @pytest.mark.trio
-async def test_state_file_that_cannot_be_written_stops_the_reload(site: Site) -> None:
+async def test_unwritable_state_file_prevents_the_reload(site: Site) -> None:
     async with site.running(site.content({})):
         site.sockets.state_file.unlink()
         site.sockets.state_file.mkdir()
@@ -99,7 +99,7 @@ async def test_state_file_that_cannot_be_written_stops_the_reload(site: Site) ->
 
 
 @pytest.mark.trio
-async def test_moved_server_gets_its_new_port_and_a_dead_one_stays_down(site: Site) -> None:
+async def test_reload_applies_a_new_port_and_keeps_a_dead_server_down(site: Site) -> None:
     other = free_port()
     async with web_servers("a", "c") as ports, site.running(site.content({"a": DEAD, "b": DEAD + 1})):
 
@@ -119,7 +119,7 @@ async def test_moved_server_gets_its_new_port_and_a_dead_one_stays_down(site: Si
 
 
 @pytest.mark.trio
-async def test_drained_servers_get_no_requests_and_stay_drained_over_a_reload(site: Site) -> None:
+async def test_drained_servers_get_no_requests_and_stay_drained_after_a_reload(site: Site) -> None:
     async with web_servers("a", "b") as ports, site.running(site.content(ports)):
         load = Load(Target(HOST, site.port))
         await site.haproxy.runtime.set_states([web("a")], AdminState.DRAIN)
@@ -133,7 +133,7 @@ async def test_drained_servers_get_no_requests_and_stay_drained_over_a_reload(si
 
 
 @pytest.mark.trio
-async def test_maintenance_of_servers_without_a_fixed_address_outlasts_a_reload(site: Site) -> None:
+async def test_maintenance_of_servers_without_a_fixed_address_survives_a_reload(site: Site) -> None:
     own = {"named": "localhost:9", "socket": "/run/none.sock", "bare": HOST, "t1": ""}
     lines = [f"    server {name} {at} weight 100\n" for name, at in own.items() if at]
     lines.append("    server-template t 2 localhost:9 weight 100\n    server a ")
@@ -146,7 +146,7 @@ async def test_maintenance_of_servers_without_a_fixed_address_outlasts_a_reload(
 
 
 @pytest.mark.trio
-async def test_unknown_server_is_an_error_that_names_the_state(site: Site) -> None:
+async def test_error_for_an_unknown_server_names_the_requested_state(site: Site) -> None:
     async with site.running(site.content({"a": DEAD})):
         with pytest.raises(HAProxyError, match="refused to set servers to drain: No such server"):
             await site.haproxy.runtime.set_states([web("zz"), web("a")], AdminState.DRAIN)
@@ -154,7 +154,7 @@ async def test_unknown_server_is_an_error_that_names_the_state(site: Site) -> No
 
 
 @pytest.mark.trio
-async def test_five_reloads_under_load_lose_no_request(site: Site) -> None:
+async def test_five_reloads_under_load_drop_no_requests(site: Site) -> None:
     async with web_servers("a", "b") as ports, site.running(site.content(ports)):
         load = Load(Target(HOST, site.port))
         async with trio.open_nursery() as nursery:
@@ -173,6 +173,6 @@ async def test_five_reloads_under_load_lose_no_request(site: Site) -> None:
         assert load.tally.sent == load.tally.answered >= 500
 
 
-def test_forget_state_leaves_an_empty_state_file(site: Site) -> None:
+def test_state_file_can_be_emptied(site: Site) -> None:
     site.haproxy.forget_state()
     assert site.sockets.state_file.read_bytes() == EMPTY_STATE

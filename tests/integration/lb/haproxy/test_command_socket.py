@@ -1,4 +1,4 @@
-"""One question, one answer, bounded in time and size."""
+"""The socket, master CLI and Runtime API clients against a fake HAProxy, including time and size limits."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
@@ -24,20 +24,20 @@ pytestmark = pytest.mark.trio
 
 
 @asynccontextmanager
-async def answering(path: Path, *answers: bytes | None) -> AsyncIterator[list[bytes]]:
-    """Play an HAProxy that gives `answers` one after the other; None hangs. Yields the questions."""
-    questions: list[bytes] = []
-    queue = list(answers)
+async def fake_haproxy(path: Path, *responses: bytes | None) -> AsyncIterator[list[bytes]]:
+    """Run a fake HAProxy that sends `responses` in order, hanging on None. Yield the commands it receives."""
+    received: list[bytes] = []
+    queue = list(responses)
     listener = trio.socket.socket(trio.socket.AF_UNIX, trio.socket.SOCK_STREAM)
     await listener.bind(str(path))
     listener.listen()
 
-    async def answer(connection: trio.socket.SocketType) -> None:
+    async def response(connection: trio.socket.SocketType) -> None:
         with connection:
-            question = b""
+            request = b""
             while chunk := await connection.recv(65536):
-                question += chunk
-            questions.append(question)
+                request += chunk
+            received.append(request)
             reply = queue.pop(0) if queue else b""
             if reply is None:
                 await trio.sleep_forever()
@@ -47,29 +47,29 @@ async def answering(path: Path, *answers: bytes | None) -> AsyncIterator[list[by
     async def serve() -> None:
         while True:
             connection, _ = await listener.accept()
-            nursery.start_soon(answer, connection)
+            nursery.start_soon(response, connection)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(serve)
-        yield questions
+        yield received
         nursery.cancel_scope.cancel()
     listener.close()
 
 
-async def test_question_ends_in_one_line_break_and_the_answer_comes_whole(tmp_path: Path) -> None:
-    async with answering(tmp_path / "s", b"x" * 100_000) as questions:
+async def test_command_ends_with_one_newline_and_the_whole_response_is_returned(tmp_path: Path) -> None:
+    async with fake_haproxy(tmp_path / "s", b"x" * 100_000) as received:
         assert await CommandSocket(tmp_path / "s").ask("show proc") == "x" * 100_000
-    assert questions == [b"show proc\n"]
+    assert received == [b"show proc\n"]
 
 
-async def test_command_with_a_line_break_never_leaves(tmp_path: Path) -> None:
+async def test_command_with_a_line_break_is_not_sent(tmp_path: Path) -> None:
     with pytest.raises(LocalProtocolError, match="too long or contains a line break"):
         await CommandSocket(tmp_path / "s").ask("show proc\nreload")
 
 
 @pytest.mark.parametrize("excess", [0, 1])
-async def test_command_is_bounded(tmp_path: Path, excess: int) -> None:
-    async with answering(tmp_path / "s", b"ok"):
+async def test_command_length_is_limited(tmp_path: Path, excess: int) -> None:
+    async with fake_haproxy(tmp_path / "s", b"ok"):
         command = "x" * (MAX_COMMAND_BYTES + excess)
         if excess:
             with pytest.raises(LocalProtocolError):
@@ -79,8 +79,8 @@ async def test_command_is_bounded(tmp_path: Path, excess: int) -> None:
 
 
 @pytest.mark.parametrize("excess", [0, 1])
-async def test_answer_is_bounded(tmp_path: Path, excess: int) -> None:
-    async with answering(tmp_path / "s", b"x" * (MAX_RESPONSE_BYTES + excess)):
+async def test_response_size_is_limited(tmp_path: Path, excess: int) -> None:
+    async with fake_haproxy(tmp_path / "s", b"x" * (MAX_RESPONSE_BYTES + excess)):
         socket = CommandSocket(tmp_path / "s", timeout=30)
         if excess:
             with pytest.raises(UnreachableError, match="answers more than"):
@@ -89,11 +89,11 @@ async def test_answer_is_bounded(tmp_path: Path, excess: int) -> None:
             assert len(await socket.ask("show")) == MAX_RESPONSE_BYTES
 
 
-async def test_oversized_reply_is_logged_once_with_its_limit(tmp_path: Path, monkeypatch, caplog) -> None:
+async def test_oversized_response_is_logged_once_with_the_limit(tmp_path: Path, monkeypatch, caplog) -> None:
     monkeypatch.setattr("lb.haproxy.api.command_socket.MAX_RESPONSE_BYTES", 9)
     monkeypatch.setattr("lb.haproxy.api.blocking_socket.MAX_RESPONSE_BYTES", 9)
     socket = CommandSocket(tmp_path / "s", timeout=30)
-    async with answering(tmp_path / "s", *[b"x" * 10] * 3):
+    async with fake_haproxy(tmp_path / "s", *[b"x" * 10] * 3):
         for _ in range(2):
             with pytest.raises(UnreachableError, match="limit of 9 bytes"):
                 await socket.ask("show stat")
@@ -103,20 +103,20 @@ async def test_oversized_reply_is_logged_once_with_its_limit(tmp_path: Path, mon
 
 
 @pytest.mark.parametrize("reply", [b"", b"# pxname,svname,status,scur\nweb,a,UP,0\n"])
-async def test_table_that_is_cut_off_is_an_error(tmp_path: Path, reply: bytes) -> None:
-    async with answering(tmp_path / "s", reply):
+async def test_truncated_table_is_an_error(tmp_path: Path, reply: bytes) -> None:
+    async with fake_haproxy(tmp_path / "s", reply):
         with pytest.raises(UnreachableError, match="before the end of 'show stat"):
             await RuntimeApi(CommandSocket(tmp_path / "s", timeout=30)).statistics()
 
 
-async def test_silent_haproxy_is_given_up(tmp_path: Path) -> None:
-    async with answering(tmp_path / "s", None):
+async def test_unresponsive_haproxy_times_out(tmp_path: Path) -> None:
+    async with fake_haproxy(tmp_path / "s", None):
         with pytest.raises(UnreachableError, match=r"did not answer within 0.05 s"):
             await CommandSocket(tmp_path / "s", timeout=0.05).ask("show proc")
 
 
-async def test_bytes_that_are_not_text_do_not_matter(tmp_path: Path) -> None:
-    async with answering(tmp_path / "s", b"\xff!"):
+async def test_invalid_utf8_in_a_response_is_tolerated(tmp_path: Path) -> None:
+    async with fake_haproxy(tmp_path / "s", b"\xff!"):
         assert await CommandSocket(tmp_path / "s").ask("show") == "\ufffd!"
 
 
@@ -127,13 +127,13 @@ async def test_bytes_that_are_not_text_do_not_matter(tmp_path: Path) -> None:
         (lambda path: path.touch(), "connection refused"),
     ],
 )
-async def test_absent_haproxy_is_explained(tmp_path: Path, prepare, words: str) -> None:
+async def test_missing_socket_error_has_a_hint(tmp_path: Path, prepare, words: str) -> None:
     prepare(tmp_path / "s")
     with pytest.raises(UnreachableError, match=words):
         await CommandSocket(tmp_path / "s").ask("show proc")
 
 
-async def test_forbidden_socket_is_explained(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_permission_error_has_a_hint(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def refuse(_path: str) -> None:
         raise PermissionError(13, "Permission denied")
 
@@ -158,7 +158,7 @@ def processes(
     return "\n".join((*lines, "# programs", "", "")).encode()
 
 
-async def test_processes_are_read() -> None:
+async def test_process_list_is_parsed() -> None:
     found = parse_processes(processes(reloads=3, failed=2, worker=11, old=(7, 8)).decode())
     assert (found.master, found.reloads, found.failed, found.worker, found.old_workers) == (
         10,
@@ -170,33 +170,33 @@ async def test_processes_are_read() -> None:
     assert parse_processes(processes(worker=None).decode()).worker is None
 
 
-async def test_processes_of_older_haproxy_have_no_count_of_failures() -> None:
+async def test_failed_reload_count_defaults_to_zero_for_older_haproxy() -> None:
     assert parse_processes("10 master 4 0d00h00m01s 2.4.0\n# workers\n").failed == 0
 
 
-async def test_after_a_failed_reload_the_serving_worker_is_listed_as_old() -> None:
-    answer = """#<PID>          <type>          <reloads>       <uptime>        <version>
+async def test_serving_worker_is_found_when_listed_as_old_after_a_failed_reload() -> None:
+    response = """#<PID>          <type>          <reloads>       <uptime>        <version>
 18398           master          3 [failed: 2]   0d00h00m03s     3.2.26-1
 # workers
 # old workers
 18391           worker          5               0d00h00m09s     3.2.26-1
 18402           worker          2               0d00h00m03s     3.2.26-1
 """
-    found = parse_processes(answer)
+    found = parse_processes(response)
     assert (found.failed, found.worker, found.old_workers) == (2, 18402, (18391,))
 
 
 @pytest.mark.parametrize("place", ["master", "worker"])
-async def test_numbers_that_are_no_process_ids_are_no_processes(place: str) -> None:
-    answer = processes().decode().replace("10   " if place == "master" else "11   ", "1" * 5000 + "   ")
+async def test_numbers_that_are_not_pids_are_not_parsed_as_processes(place: str) -> None:
+    response = processes().decode().replace("10   " if place == "master" else "11   ", "1" * 5000 + "   ")
     if place == "master":
         with pytest.raises(HAProxyError, match="lists no master"):
-            parse_processes(answer)
+            parse_processes(response)
     else:
-        assert parse_processes(answer).worker is None
+        assert parse_processes(response).worker is None
 
 
-async def test_answer_without_a_master_is_an_error() -> None:
+async def test_process_list_without_a_master_is_an_error() -> None:
     with pytest.raises(HAProxyError, match="lists no master: 'Unknown command'"):
         parse_processes("Unknown command")
 
@@ -206,16 +206,16 @@ def soon(seconds: float = 10.0) -> float:
 
 
 async def test_reload_waits_for_a_new_worker(tmp_path: Path) -> None:
-    answers = [processes(), b"", processes(), processes(reloads=1, worker=None)]
-    answers += [processes(reloads=1), processes(reloads=1, worker=12)]
-    async with answering(tmp_path / "s", *answers) as questions:
+    responses = [processes(), b"", processes(), processes(reloads=1, worker=None)]
+    responses += [processes(reloads=1), processes(reloads=1, worker=12)]
+    async with fake_haproxy(tmp_path / "s", *responses) as received:
         done = await Master(CommandSocket(tmp_path / "s")).reload(soon())
     assert done.worker == 12
-    assert questions[1] == b"reload\n"
+    assert received[1] == b"reload\n"
 
 
 @pytest.mark.parametrize(
-    ("answers", "words"),
+    ("responses", "words"),
     [
         ([processes(), b"", processes(reloads=1, failed=1)], "could not start a worker"),
         ([processes(), b"", processes().replace(b"10  ", b"99  ")], "was restarted during the reload"),
@@ -223,8 +223,8 @@ async def test_reload_waits_for_a_new_worker(tmp_path: Path) -> None:
         ([processes(), b"Success=0\n"], "no reason given"),
     ],
 )
-async def test_reload_that_fails_says_how(tmp_path: Path, answers: list[bytes], words: str) -> None:
-    async with answering(tmp_path / "s", *answers):
+async def test_failed_reload_reports_the_reason(tmp_path: Path, responses: list[bytes], words: str) -> None:
+    async with fake_haproxy(tmp_path / "s", *responses):
         with pytest.raises(ReloadError, match=words):
             await Master(CommandSocket(tmp_path / "s")).reload(soon())
 
@@ -232,57 +232,59 @@ async def test_reload_that_fails_says_how(tmp_path: Path, answers: list[bytes], 
 BUSY = b"Success=0\n--\nAnother reload is still in progress.\n\n"
 
 
-async def test_reload_beside_another_one_is_requested_again(tmp_path: Path) -> None:
-    answers = [processes(), BUSY, BUSY, b"Success=1\n--\n", processes(reloads=2, worker=13)]
-    async with answering(tmp_path / "s", *answers) as questions:
+async def test_reload_is_repeated_while_another_reload_is_in_progress(tmp_path: Path) -> None:
+    responses = [processes(), BUSY, BUSY, b"Success=1\n--\n", processes(reloads=2, worker=13)]
+    async with fake_haproxy(tmp_path / "s", *responses) as received:
         assert (await Master(CommandSocket(tmp_path / "s")).reload(soon())).worker == 13
-    assert questions.count(b"reload\n") == 3
+    assert received.count(b"reload\n") == 3
 
 
-async def test_master_that_stays_busy_says_nothing_about_the_file(tmp_path: Path) -> None:
-    async with answering(tmp_path / "s", processes(), *[BUSY] * 20):
+async def test_permanently_busy_master_is_not_reported_as_a_rejected_config(tmp_path: Path) -> None:
+    async with fake_haproxy(tmp_path / "s", processes(), *[BUSY] * 20):
         with pytest.raises(UnreachableError, match="busy with another reload"):
             await Master(CommandSocket(tmp_path / "s")).reload(soon(0.3))
 
 
-async def test_reload_that_never_counts_ends_at_the_deadline(tmp_path: Path) -> None:
-    async with answering(tmp_path / "s", *[processes()] * 100):
+async def test_reload_times_out_if_the_reload_counter_never_increases(tmp_path: Path) -> None:
+    async with fake_haproxy(tmp_path / "s", *[processes()] * 100):
         with pytest.raises(ReloadError, match="did not start a new worker in time"):
             await Master(CommandSocket(tmp_path / "s")).reload(soon(0.2))
 
 
-async def test_reload_outlives_a_master_that_is_away_for_a_moment(tmp_path: Path) -> None:
-    answers = [processes(), None, processes(reloads=1, worker=12)]
-    async with answering(tmp_path / "s", *answers):
+async def test_reload_tolerates_a_briefly_unreachable_master(tmp_path: Path) -> None:
+    responses = [processes(), None, processes(reloads=1, worker=12)]
+    async with fake_haproxy(tmp_path / "s", *responses):
         done = await Master(CommandSocket(tmp_path / "s", timeout=0.1)).reload(soon())
     assert done.reloads == 1
 
 
 async def test_states_are_set_in_batches(tmp_path: Path) -> None:
     names = [ServerName("web", f"s{number}") for number in range(MAX_BATCH + 1)]
-    async with answering(tmp_path / "s", b"\n", b"\n") as questions:
+    async with fake_haproxy(tmp_path / "s", b"\n", b"\n") as received:
         await RuntimeApi(CommandSocket(tmp_path / "s")).set_states(names, AdminState.DRAIN)
-    assert [question.count(b";") + 1 for question in questions] == [MAX_BATCH, 1]
-    assert questions[1] == b"set server web/s100 state drain\n"
+    assert [request.count(b";") + 1 for request in received] == [MAX_BATCH, 1]
+    assert received[1] == b"set server web/s100 state drain\n"
 
 
-async def test_a_batch_of_long_names_fits_into_the_buffer_of_haproxy(tmp_path: Path) -> None:
+async def test_batch_of_long_names_fits_in_haproxys_buffer(tmp_path: Path) -> None:
     names = [ServerName("b" * 63, f"{number:063}") for number in range(MAX_BATCH + 1)]
-    async with answering(tmp_path / "s") as questions:
+    async with fake_haproxy(tmp_path / "s") as received:
         await RuntimeApi(CommandSocket(tmp_path / "s")).set_states(names, AdminState.MAINT)
-    assert max(map(len, questions)) <= MAX_BATCH_BYTES + 1
-    assert b";".join(questions).count(b"set server") == len(names)
+    assert max(map(len, received)) <= MAX_BATCH_BYTES + 1
+    assert b";".join(received).count(b"set server") == len(names)
 
 
 @pytest.mark.parametrize("name", ["a;shutdown frontend fe", "a\nb", "", "a b", "-a", "x" * 64])
-async def test_hostile_name_never_becomes_part_of_a_command(tmp_path: Path, name: str) -> None:
+async def test_unsafe_name_never_becomes_part_of_a_command(tmp_path: Path, name: str) -> None:
     runtime = RuntimeApi(CommandSocket(tmp_path / "s"))
     for server in (ServerName("web", name), ServerName(name, "a")):
         with pytest.raises(LocalProtocolError, match="not safe to use in a command"):
             await runtime.set_states([server], AdminState.DRAIN)
 
 
-@pytest.mark.parametrize(("answer", "digest"), [(b"LB_DIGEST=ab\n\n", "ab"), (b"Variable not found\n", None)])
-async def test_digest_is_read_from_the_environment(tmp_path: Path, answer: bytes, digest: str | None) -> None:
-    async with answering(tmp_path / "s", answer):
+@pytest.mark.parametrize(("response", "digest"), [(b"LB_DIGEST=ab\n\n", "ab"), (b"Variable not found\n", None)])
+async def test_digest_is_read_from_the_environment(
+    tmp_path: Path, response: bytes, digest: str | None
+) -> None:
+    async with fake_haproxy(tmp_path / "s", response):
         assert await RuntimeApi(CommandSocket(tmp_path / "s")).digest() == digest

@@ -1,4 +1,4 @@
-"""`maxconn` and the limit of open files."""
+"""The check of ``maxconn`` against the file descriptor limit."""
 
 import subprocess
 import sys
@@ -23,7 +23,7 @@ def config(*lines: str) -> bytes:
 
 @pytest.fixture
 def process():
-    """Hand out a process with 1,024 descriptors that may not raise its limit."""
+    """Provide a process that has a limit of 1,024 descriptors and cannot raise it."""
     command = [sys.executable, "-c", LIMITED]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as running:
         running.stdout.readline()
@@ -31,7 +31,7 @@ def process():
         running.stdin.close()
 
 
-def test_a_maxconn_beyond_the_limit_is_explained(process: int) -> None:
+def test_maxconn_above_the_descriptor_limit_is_explained(process: int) -> None:
     problem = find_missing_descriptors(config("maxconn 20000"), process)
     assert problem.startswith("maxconn 20000 needs 40000 file descriptors, and its limit is 1024 (raise it")
 
@@ -43,9 +43,9 @@ def test_a_maxconn_beyond_the_limit_is_explained(process: int) -> None:
         ("maxconn 20000", "no strict-limits"),
     ],
 )
-def test_what_haproxy_decides_is_left_to_it(process: int, lines: tuple[str, ...]) -> None:
+def test_other_maxconn_settings_are_left_to_haproxy(process: int, lines: tuple[str, ...]) -> None:
     assert find_missing_descriptors(config(*lines), process) == ""
 
 
-def test_a_process_that_is_gone_is_unknown() -> None:
+def test_check_passes_if_the_process_has_exited() -> None:
     assert find_missing_descriptors(config("maxconn 20000"), 2**22 + 1) == ""

@@ -1,4 +1,4 @@
-"""A HAProxy is known by its process id and start time; its command line tells which files it reads."""
+"""Identifying HAProxy by pid and start time, and reading its configuration files from its command line."""
 
 import os
 import subprocess
@@ -21,11 +21,11 @@ from lb.haproxy.process.discovery import Record, identify, parse_command_line
         ("haproxy -f", ("",)),
     ],
 )
-def test_files_of_a_command_line(words: str, files: tuple[str, ...]) -> None:
+def test_config_files_are_read_from_the_command_line(words: str, files: tuple[str, ...]) -> None:
     assert parse_command_line(words.split())[0] == files
 
 
-def test_record_finds_the_process_that_was_recorded_and_no_other(tmp_path: Path) -> None:
+def test_record_matches_only_the_recorded_process(tmp_path: Path) -> None:
     record = Record(tmp_path / "record")
     assert record.find() is None
     record.write(os.getpid())
@@ -44,7 +44,7 @@ def test_record_finds_the_process_that_was_recorded_and_no_other(tmp_path: Path)
     assert list(tmp_path.iterdir()) == []
 
 
-def test_record_replaces_a_link_instead_of_following_it(tmp_path: Path) -> None:
+def test_record_replaces_a_symlink_instead_of_following_it(tmp_path: Path) -> None:
     (tmp_path / "victim").write_text("precious")
     record = Record(tmp_path / "record")
     record.path.symlink_to(tmp_path / "victim")
@@ -53,7 +53,7 @@ def test_record_replaces_a_link_instead_of_following_it(tmp_path: Path) -> None:
     assert record.find() is not None
 
 
-def test_process_that_is_gone_cannot_be_identified_or_recorded(tmp_path: Path) -> None:
+def test_exited_process_cannot_be_identified_or_recorded(tmp_path: Path) -> None:
     gone = os.posix_spawn("/bin/true", ["true"], {})
     os.waitid(os.P_PID, gone, os.WEXITED | os.WNOWAIT)  # a zombie
     assert identify(gone) is None
@@ -67,7 +67,7 @@ def test_process_that_is_gone_cannot_be_identified_or_recorded(tmp_path: Path) -
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_directory_stands_for_its_configuration_files(tmp_path: Path) -> None:
+def test_directory_expands_to_its_configuration_files(tmp_path: Path) -> None:
     for name in ("b.cfg", "a.cfg", ".hidden.cfg", "a.cfg.bak-1"):
         (tmp_path / name).touch()
     command = [sys.executable, "-c", "print(flush=True); input()", "-f", str(tmp_path)]

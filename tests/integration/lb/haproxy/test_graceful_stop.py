@@ -1,4 +1,4 @@
-"""A HAProxy that stops answers its last request, and does not wait for clients without one."""
+"""A graceful stop finishes the last request and does not wait for idle connections."""
 
 import os
 import socket
@@ -20,7 +20,7 @@ from tests.support.real_haproxy import HOST, Site, eventually, free_port, web_se
 pytestmark = pytest.mark.trio
 
 KEEP_ALIVE = 10.0
-"""Seconds that our template lets a client keep a connection without a request."""
+"""Seconds for which the default template keeps an idle client connection open."""
 
 
 @asynccontextmanager
@@ -41,7 +41,7 @@ def listens(port: int) -> bool:
 
 @asynccontextmanager
 async def serving(site: Site, ports: dict[str, int]) -> AsyncIterator[trio.Process]:
-    """Run HAProxy before the web servers at `ports`, without a supervisor."""
+    """Run HAProxy, without a supervisor, in front of the web servers at `ports`."""
     site.config.write_bytes(site.content(ports))
     site.haproxy.forget_state()
     async with running(haproxy_command("haproxy", site.config, site.sockets.master)) as haproxy:
@@ -50,23 +50,23 @@ async def serving(site: Site, ports: dict[str, int]) -> AsyncIterator[trio.Proce
 
 
 def stop(master: Path, pid: int) -> None:
-    """Stop HAProxy as a container does, in which its supervisor sends the signal."""
+    """Stop HAProxy the way the container does, where the process supervisor sends the signal."""
     main(str(master), str(pid), "60", "kill", "-USR1", str(pid))
 
 
-async def first_answer(client: ClientConnection) -> None:
+async def first_response(client: ClientConnection) -> None:
     assert (await client.get(closes=False))[0] == 200
 
 
 @pytest.mark.haproxy
-async def test_last_request_is_answered_and_idle_connections_are_not_waited_for(tmp_path: Path) -> None:
+async def test_stop_finishes_the_last_request_without_waiting_for_idle_connections(tmp_path: Path) -> None:
     site = Site(tmp_path)
     idle, busy = (ClientConnection(Target(HOST, site.port)) for _ in range(2))
     async with web_servers("slow", delay=1.0) as ports, serving(site, ports) as haproxy:
-        await first_answer(idle)
+        await first_response(idle)
         began = trio.current_time()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(first_answer, busy)
+            nursery.start_soon(first_response, busy)
             await trio.sleep(0.3)
             await trio.to_thread.run_sync(stop, site.sockets.master, haproxy.pid)
         assert await haproxy.wait() == 0
@@ -76,14 +76,14 @@ async def test_last_request_is_answered_and_idle_connections_are_not_waited_for(
 
 
 @pytest.mark.haproxy
-async def test_a_stop_in_the_middle_of_a_reload_is_as_clean(tmp_path: Path) -> None:
+async def test_stop_during_a_reload_is_also_graceful(tmp_path: Path) -> None:
     site = Site(tmp_path)
     async with web_servers("slow", delay=1.0) as ports, serving(site, ports) as haproxy:
         client = ClientConnection(Target(HOST, site.port))
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(first_answer, client)
+            nursery.start_soon(first_response, client)
             await trio.sleep(0.1)
-            with suppress(UnreachableError):  # it re-executes itself
+            with suppress(UnreachableError):  # the master is re-executing itself
                 await site.haproxy.master.ask("reload")
             await trio.to_thread.run_sync(stop, site.sockets.master, haproxy.pid)
         with trio.fail_after(20):
@@ -95,7 +95,7 @@ UPGRADE = b"HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: 
 
 
 async def upgrade(stream: trio.SocketStream) -> None:
-    """Change the protocol, and say nothing more."""
+    """Switch protocols, then keep the connection open without sending anything."""
     await stream.receive_some()
     await stream.send_all(UPGRADE)
     await trio.sleep_forever()
@@ -103,7 +103,7 @@ async def upgrade(stream: trio.SocketStream) -> None:
 
 @pytest.mark.haproxy
 @pytest.mark.parametrize("mode", ["http", "tcp"])
-async def test_tunnel_that_would_never_end_does_not_keep_the_port_closed(tmp_path: Path, mode: str) -> None:
+async def test_endless_tunnel_does_not_hold_up_the_stop(tmp_path: Path, mode: str) -> None:
     config, master, port = tmp_path / "haproxy.cfg", tmp_path / "m", free_port()
     async with trio.open_nursery() as nursery:
         listeners = await nursery.start(partial(trio.serve_tcp, upgrade, 0, host=HOST))
@@ -127,7 +127,7 @@ async def test_tunnel_that_would_never_end_does_not_keep_the_port_closed(tmp_pat
         nursery.cancel_scope.cancel()
 
 
-async def test_without_a_haproxy_nobody_gets_a_signal(
+async def test_no_signal_is_sent_if_haproxy_is_not_running(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     told, signalled = tmp_path / "told", list[int]()

@@ -1,4 +1,4 @@
-"""As whom and where HAProxy runs."""
+"""Inspection of HAProxy's user, network namespace, working directory and environment."""
 
 import os
 import socket
@@ -20,11 +20,13 @@ AS_ROOT = pytest.mark.skipif(os.geteuid() != 0, reason="only root can change its
 
 @AS_ROOT
 @pytest.mark.haproxy
-def test_haproxy_that_root_starts_runs_as_the_user_of_the_package(tmp_path: Path) -> None:
+def test_haproxy_started_by_root_switches_to_the_haproxy_user(tmp_path: Path) -> None:
     assert unprivileged(tmp_path / "m.sock", is_started_by_us=True) == ("haproxy", "haproxy")
 
 
-def test_without_such_a_user_nothing_is_changed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_user_is_not_switched_if_the_haproxy_user_does_not_exist(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(inspection, "NAME", "no-such-user")
     assert unprivileged(tmp_path / "m.sock", is_started_by_us=True) is None
 
@@ -36,7 +38,7 @@ def test_running_master_that_is_not_root_keeps_its_user(tmp_path: Path) -> None:
         listener.bind(str(path))
         os.seteuid(65534)
         try:
-            listener.listen()  # the kernel remembers who did this
+            listener.listen()  # SO_PEERCRED reports the user who called listen()
         finally:
             os.seteuid(0)
         assert unprivileged(path, is_started_by_us=False) is None
@@ -45,7 +47,9 @@ def test_running_master_that_is_not_root_keeps_its_user(tmp_path: Path) -> None:
 
 @AS_ROOT
 @pytest.mark.parametrize(("command", "is_ours"), [([], True), (["unshare", "-n"], False)])
-def test_a_master_in_another_network_is_told_apart(tmp_path: Path, command: list[str], is_ours: bool) -> None:
+def test_master_in_another_network_namespace_is_detected(
+    tmp_path: Path, command: list[str], is_ours: bool
+) -> None:
     path = tmp_path / "m.sock"
     assert has_our_network(path)
     listen = f"import socket; s = socket.socket(1); s.bind({str(path)!r}); s.listen(); s.accept(); s.accept()"
@@ -61,7 +65,7 @@ def test_a_master_in_another_network_is_told_apart(tmp_path: Path, command: list
 
 
 @pytest.mark.haproxy
-def test_running_master_tells_its_directory_and_a_stranger_does_not(tmp_path: Path) -> None:
+def test_working_directory_is_read_only_from_a_haproxy_process(tmp_path: Path) -> None:
     site = Site(tmp_path)
     site.config.write_bytes(site.content({}))
     site.haproxy.forget_state()
@@ -83,7 +87,7 @@ def test_running_master_tells_its_directory_and_a_stranger_does_not(tmp_path: Pa
 
 @pytest.mark.haproxy
 @pytest.mark.trio
-async def test_the_worker_tells_its_variables_at_once(site: Site) -> None:
+async def test_worker_environment_is_read_without_delay(site: Site) -> None:
     content = site.content({})
     async with site.running(content):
         start = trio.current_time()

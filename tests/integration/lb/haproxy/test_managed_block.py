@@ -1,4 +1,4 @@
-"""Marked lines go into a person's file and out again; his own lines never change."""
+"""Managed blocks are inserted into and removed from a user-managed file without changing the user's lines."""
 
 import pytest
 from hypothesis import given
@@ -25,14 +25,16 @@ parts = st.dictionaries(st.integers(0, 12), st.lists(st.sampled_from(["server a 
 
 
 @given(owned_lines, parts)
-def test_marked_lines_go_in_and_out_without_a_trace(lines: list[bytes], added: dict[int, list[str]]) -> None:
+def test_inserting_and_removing_blocks_restores_the_original_file(
+    lines: list[bytes], added: dict[int, list[str]]
+) -> None:
     base = b"".join(line + b"\n" for line in lines)
     merged = with_marked(base, {at: marked(texts, "  ") for at, texts in added.items()})
     assert without_marked(merged) == base
     assert has_marks(merged) == any(texts for at, texts in added.items() if at <= len(lines))
 
 
-def test_a_file_that_is_cut_is_refused_as_haproxy_does() -> None:
+def test_truncated_file_is_rejected() -> None:
     with pytest.raises(ConfigError, match="no line break"):
         with_marked(b"backend web", {})
 
@@ -45,7 +47,7 @@ def test_a_file_that_is_cut_is_refused_as_haproxy_does() -> None:
         (f"a\n  {END}\n", "line 2: .* has no beginning"),
     ],
 )
-def test_half_a_part_is_refused_because_the_lines_around_it_may_be_the_owners(text: str, words: str) -> None:
+def test_block_with_a_missing_marker_is_rejected(text: str, words: str) -> None:
     with pytest.raises(ConfigError, match=words):
         without_marked(text.encode())
 
@@ -67,14 +69,14 @@ backend b
 
 
 @pytest.mark.parametrize("indent", ["\t", "\x0b ", "\x1e", "\x85", "\u2003"])
-def test_marks_are_found_below_any_indentation_of_the_owner(indent: str) -> None:
+def test_markers_are_found_at_any_indentation(indent: str) -> None:
     text = f"backend nodes\n{indent}balance first\n"
     content = MarkedRenderer(text.encode(), ("nodes",), RenderConfig()).render(plan("a")).content
     assert without_marked(content) == text.encode()
     assert not has_marks(unmarked(content))
 
 
-def test_marked_lines_can_be_read_alone_below_their_headers() -> None:
+def test_managed_lines_are_extracted_with_their_section_headers() -> None:
     assert only_marked(FILE).decode().split("\n")[-5:] == [
         "backend b",
         "    load-server-state-from-file local",
@@ -84,7 +86,7 @@ def test_marked_lines_can_be_read_alone_below_their_headers() -> None:
     ]
 
 
-def test_a_file_that_is_left_to_its_owner_keeps_the_servers() -> None:
+def test_unmarked_file_keeps_its_servers() -> None:
     assert unmarked(FILE).decode() == (
         "global\n    maxconn 10\n    stats socket /run/a.sock level admin\n"
         "backend b\n    balance first\n    server a 10.0.0.1:80 check\n"

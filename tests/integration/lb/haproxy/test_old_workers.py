@@ -29,7 +29,7 @@ BACKUP = ServerStatistics("UP", 0, is_backup=True)
         ((UP, BACKUP), (DOWN, BACKUP), {NO_SERVER}),
     ],
 )
-def test_old_worker_is_steered_to_a_server_in_use(old, current, targets):
+def test_old_worker_is_routed_to_a_server_in_rotation(old, current, targets):
     names = [ServerName("web", name) for name in "abc"]
     tables = [dict(zip(names, rows, strict=False)) for rows in (old, current)]
     commands = {command for worker in range(6) for command in reroute_commands(tables[0], tables[1], worker)}

@@ -1,4 +1,4 @@
-"""Looks at a socket that comes and goes, on virtual time: what is an outage and what is not."""
+"""Outage detection against a socket that appears and disappears, on a virtual clock."""
 
 import logging
 import resource
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.trio
 
 
 class Worker:
-    """Answers on a socket while it is `open`."""
+    """A fake worker that responds on a socket while `open` is set."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -32,7 +32,7 @@ class Worker:
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         bound = socket.socket(socket.AF_UNIX)
-        bound.bind(str(self.path))  # Trio would do it in a thread, and virtual time would pass meanwhile
+        bound.bind(str(self.path))  # Trio would bind in a thread, which lets virtual time pass
         bound.listen()
         with trio.socket.from_stdlib_socket(bound) as listener:
             task_status.started()
@@ -50,7 +50,7 @@ class Worker:
         self.path.unlink()
 
 
-async def test_outage_is_noticed_within_a_second_counted_and_timed(
+async def test_outage_is_detected_within_a_second_and_counted_and_timed(
     tmp_path: Path, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     worker = Worker(tmp_path / "a.sock")
@@ -77,7 +77,7 @@ async def test_outage_is_noticed_within_a_second_counted_and_timed(
     assert [r.duration for r in caplog.records if hasattr(r, "duration")] == [pytest.approx(14, abs=1)] * 2
 
 
-async def test_haproxy_that_starts_after_us_is_no_outage_unless_it_never_comes(
+async def test_late_haproxy_start_is_an_outage_only_after_the_grace_period(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
     late, absent = Worker(tmp_path / "late"), Worker(tmp_path / "absent")
@@ -86,14 +86,14 @@ async def test_haproxy_that_starts_after_us_is_no_outage_unless_it_never_comes(
         nursery.start_soon(absent.watch.run)
         await trio.sleep(START_GRACE - 1)
         await late.serve_for(1)
-        assert late.watch.count == 0  # it went at the end of this second, which shows at the next look
+        assert late.watch.count == 0  # the socket has only just closed; the next check will detect that
         await trio.sleep(1)
         assert (late.watch.count, absent.watch.count) == (1, 1)
         nursery.cancel_scope.cancel()
 
 
 @pytest.mark.haproxy
-async def test_a_worker_without_our_admin_socket_is_no_outage(site: Site) -> None:
+async def test_worker_without_an_admin_socket_is_not_an_outage(site: Site) -> None:
     content = site.content({})
     async with site.running(content):
         lines = [line for line in content.splitlines(keepends=True) if b"stats socket" not in line]
@@ -104,10 +104,10 @@ async def test_a_worker_without_our_admin_socket_is_no_outage(site: Site) -> Non
         site.sockets.admin.unlink(missing_ok=True)
         watch = OutageMonitor(site.haproxy.runtime, site.haproxy.master, bool)
         watch._grace_ends = 0.0
-        assert await watch._look() is None
+        assert await watch._check() is None
 
 
-async def test_descriptors_that_are_used_up_are_no_outage(tmp_path: Path, autojump_clock: MockClock) -> None:
+async def test_running_out_of_descriptors_is_not_an_outage(tmp_path: Path, autojump_clock: MockClock) -> None:
     worker = Worker(tmp_path / "a.sock")
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     async with trio.open_nursery() as nursery:

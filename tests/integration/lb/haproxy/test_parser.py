@@ -1,4 +1,4 @@
-"""haproxy.cfg read back: what stands in which section."""
+"""Parsing of haproxy.cfg: words, sections, servers, weights and the digest."""
 
 import pytest
 
@@ -37,7 +37,7 @@ userlist u
 """
 
 
-def test_servers_of_a_configuration_are_read_per_backend() -> None:
+def test_servers_are_parsed_per_backend() -> None:
     huge = CONFIG.replace(b":80\nuserlist", b":" + b"9" * 5000 + b"\nuserlist")
     assert place("e", None, 0, "both") in configured_servers(huge)
     assert configured_servers(CONFIG) == (
@@ -63,11 +63,11 @@ def test_servers_of_a_configuration_are_read_per_backend() -> None:
         ("", ()),
     ],
 )
-def test_words_end_at_blanks_and_comments_but_not_within_quotes(line: str, words: tuple[str, ...]) -> None:
+def test_words_end_at_whitespace_and_comments_except_inside_quotes(line: str, words: tuple[str, ...]) -> None:
     assert split_words(line) == words
 
 
-def test_sections_have_their_lines_and_numbers() -> None:
+def test_sections_keep_their_lines_and_line_numbers() -> None:
     text = b"# head\nstray\nglobal\n  daemon # why\n\n  log x\ndefaults\nbackend  a from b\n server s h:1\n"
     found = [(str(s), [(line.number, line.words[0]) for line in s.lines]) for s in sections(text)]
     assert found == [
@@ -78,7 +78,7 @@ def test_sections_have_their_lines_and_numbers() -> None:
     ]
 
 
-def test_weights_are_read_from_the_lines() -> None:
+def test_weights_are_read_from_server_lines() -> None:
     lines = (
         *("a 10.0.0.1:1 weight 7 check", "b 10.0.0.1:2", "c 10.0.0.1:3 weight", "d 10.0.0.1:4 weight x"),
         *(
@@ -95,7 +95,7 @@ def test_weights_are_read_from_the_lines() -> None:
 BLANK = f"# digest {BLANK_DIGEST}\nglobal\n    setenv LB_DIGEST {BLANK_DIGEST}\n".encode()
 
 
-def test_file_of_ours_has_the_digest_that_it_says() -> None:
+def test_embedded_digest_of_a_generated_file_matches_its_content() -> None:
     content, digest = set_digest(BLANK)
     assert embedded_digest(content) == digest
     assert content.count(digest.encode()) == 2
@@ -105,7 +105,7 @@ def test_file_of_ours_has_the_digest_that_it_says() -> None:
 
 
 @pytest.mark.parametrize("behind", [" ", "\t# ours", "# ours", "\r"])
-def test_a_blank_or_a_comment_behind_the_digest_is_no_other_line(behind: str) -> None:
+def test_digest_line_may_end_with_whitespace_or_a_comment(behind: str) -> None:
     text = BLANK.decode().replace("LB_DIGEST ", "LB_DIGEST  ").removesuffix("\n") + f"{behind}\n"
     content, digest = set_digest(text.encode())
     assert embedded_digest(content) == digest
@@ -116,12 +116,12 @@ def test_a_blank_or_a_comment_behind_the_digest_is_no_other_line(behind: str) ->
     assert not is_ours(edited)
 
 
-def test_only_haproxys_blanks_separate_words() -> None:
+def test_only_haproxys_whitespace_characters_separate_words() -> None:
     assert split_words("\x1e a\xa0b\x0bc") == ("\x1e", "a\xa0b", "c")
 
 
 @pytest.mark.parametrize("content", [b"", b"global\n", b"global\n    setenv LB_DIGEST none\n"])
-def test_foreign_file_has_no_digest(content: bytes) -> None:
+def test_external_file_has_no_digest(content: bytes) -> None:
     assert embedded_digest(content) is None
     assert not is_ours(content)
     assert count_digests(content) == 0
@@ -149,7 +149,7 @@ option x
 """
 
 
-def test_sections_of_later_versions_are_found_by_their_indentation() -> None:
+def test_unknown_sections_are_recognized_by_indentation() -> None:
     found = {str(section): [line.words[0] for line in section.lines] for section in sections(NEW.encode())}
     assert found == {
         "global": ["maxconn"],
@@ -160,6 +160,6 @@ def test_sections_of_later_versions_are_found_by_their_indentation() -> None:
     }
 
 
-def test_two_servers_of_one_name_can_be_read() -> None:
+def test_duplicate_server_names_are_parsed() -> None:
     content = b"backend web\n server a localhost:80\n server a 10.0.0.1:80\n server a 10.0.0.1:" + b"9" * 5000
     assert [place.host for place in configured_servers(content)] == [None, None, "10.0.0.1"]

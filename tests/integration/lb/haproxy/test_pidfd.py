@@ -1,4 +1,4 @@
-"""Pid file descriptors with the functions of Python, and without them."""
+"""The pidfd wrappers, with and without Python's own pidfd functions."""
 
 import os
 import signal
@@ -10,7 +10,7 @@ from lb.haproxy.process.pidfd import P_PIDFD, open_pidfd, signal_pidfd
 
 
 @pytest.mark.parametrize("has_functions", [True, False])
-def test_a_process_is_signalled_and_awaited_by_its_descriptor(has_functions, monkeypatch):
+def test_process_is_signalled_and_awaited_through_its_pidfd(has_functions, monkeypatch):
     if not has_functions:
         monkeypatch.delattr(os, "pidfd_open", raising=False)
         monkeypatch.delattr(signal, "pidfd_send_signal", raising=False)

@@ -1,4 +1,4 @@
-"""Where a configuration listens, and whether that is possible."""
+"""The check that HAProxy can bind the new listeners of a configuration."""
 
 import errno
 import socket
@@ -18,11 +18,11 @@ def config(*binds: str) -> bytes:
     ).encode()
 
 
-def test_free_address_is_no_problem() -> None:
+def test_free_address_passes() -> None:
     assert find_unbindable(None, config(f"{HOST}:0")) == ""
 
 
-def test_taken_address_is_a_problem_only_if_it_is_new() -> None:
+def test_address_in_use_fails_only_if_it_is_new() -> None:
     with socket.socket() as taken:
         taken.bind((HOST, 0))
         taken.listen()
@@ -31,7 +31,7 @@ def test_taken_address_is_a_problem_only_if_it_is_new() -> None:
         assert find_unbindable(config(where), config(where)) == ""
 
 
-def test_address_that_haproxy_shares_is_no_problem() -> None:
+def test_address_shared_with_haproxy_passes() -> None:
     with socket.socket() as held:
         held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
         held.bind((HOST, 0))
@@ -42,11 +42,12 @@ def test_address_that_haproxy_shares_is_no_problem() -> None:
 @pytest.mark.parametrize(
     ("held", "wanted"), [("*:{}", "HOST:{}"), (":{}", "HOST:{}"), ("HOST:{}", "*:{}"), ("*:{}", "[::]:{}")]
 )
-def test_an_address_within_one_that_haproxy_has_is_no_problem_for_another_user(
-    held: str, wanted: str
-) -> None:
-    held, wanted = held.replace("HOST", HOST), wanted.replace("HOST", HOST)  # each process has its own
-    with socket.socket() as taken:  # without SO_REUSEPORT, as it looks to another user
+def test_address_overlapping_a_haproxy_listener_passes_for_another_user(held: str, wanted: str) -> None:
+    held, wanted = (
+        held.replace("HOST", HOST),
+        wanted.replace("HOST", HOST),
+    )  # each test process has its own HOST
+    with socket.socket() as taken:  # no SO_REUSEPORT, which is how another user sees HAProxy's socket
         taken.bind((HOST if held.startswith(HOST) else "0.0.0.0", 0))
         taken.listen()
         port = taken.getsockname()[1]
@@ -56,7 +57,7 @@ def test_an_address_within_one_that_haproxy_has_is_no_problem_for_another_user(
         assert "cannot assign" in find_unbindable(config(f"*:{port}"), config(elsewhere))
 
 
-def test_a_port_that_does_not_exist_is_left_to_haproxy() -> None:
+def test_invalid_port_is_left_to_haproxy() -> None:
     assert find_unbindable(None, config(f"{HOST}:99999")) == ""
 
 
@@ -64,7 +65,7 @@ READINESS = ROOT / "images/haproxy/s6/app/data/check"
 
 
 @pytest.mark.parametrize("bind", ["HOST", "HOST:1,HOST", "", "*", "[::1]", "[::]"])
-def test_readiness_asks_where_haproxy_listens(tmp_path: Path, bind: str) -> None:
+def test_readiness_check_uses_the_address_that_haproxy_listens_on(tmp_path: Path, bind: str) -> None:
     bind = bind.replace("HOST", HOST)
     host = {"": "127.0.0.1", "*": "127.0.0.1", "[::1]": "::1", "[::]": "::1"}.get(bind, HOST)
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
@@ -78,17 +79,17 @@ def test_readiness_asks_where_haproxy_listens(tmp_path: Path, bind: str) -> None
     assert subprocess.run(ready, check=False).returncode != 0
 
 
-def test_foreign_address_is_a_problem() -> None:
+def test_non_local_address_fails() -> None:
     words = "cannot listen on 203.0.113.7:80: cannot assign requested address"
     assert find_unbindable(None, config("203.0.113.7:80")) == words
 
 
 @pytest.mark.parametrize("options", ["transparent", "ssl crt x transparent", "namespace blue"])
-def test_an_address_that_haproxy_can_bind_anyway_is_no_problem(options: str) -> None:
+def test_address_that_haproxy_can_bind_anyway_passes(options: str) -> None:
     assert find_unbindable(None, config(f"203.0.113.7:80 {options}")) == ""
 
 
-def test_an_interface_decides_about_a_port_in_use() -> None:
+def test_interface_option_determines_whether_a_port_is_in_use() -> None:
     with socket.socket() as taken:
         taken.bind((HOST, 0))
         taken.listen()
@@ -97,12 +98,12 @@ def test_an_interface_decides_about_a_port_in_use() -> None:
     assert find_unbindable(None, config(f"{where} interface nosuch")) == ""
 
 
-def test_a_variable_has_haproxys_value() -> None:
+def test_variables_are_expanded_from_haproxys_environment() -> None:
     assert find_unbindable(None, config("${SITE}:80")) == ""
     assert "203.0.113.7:80" in find_unbindable(None, config("${SITE}:80"), {"SITE": "203.0.113.7"})
 
 
-def test_port_that_only_root_may_have_is_left_to_haproxy(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_privileged_port_is_left_to_haproxy(monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_: object) -> None:
         raise PermissionError(errno.EACCES, "Permission denied")
 
@@ -110,7 +111,7 @@ def test_port_that_only_root_may_have_is_left_to_haproxy(monkeypatch: pytest.Mon
     assert find_unbindable(None, config("127.0.0.1:80")) == ""
 
 
-def test_family_that_this_machine_lacks_is_a_problem(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unsupported_address_family_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_: object) -> None:
         raise OSError(errno.EAFNOSUPPORT, "Address family not supported by protocol")
 

@@ -1,4 +1,4 @@
-"""Reading what HAProxy says about servers."""
+"""Parsing of ``show servers state``, and comparison with the configured servers."""
 
 import pytest
 
@@ -28,7 +28,7 @@ def table(*rows: str) -> str:
     return "\n".join(("1", COLUMNS, *rows)) + "\n\n"
 
 
-def test_rows_tell_place_and_administrative_state() -> None:
+def test_rows_contain_the_address_and_admin_state() -> None:
     rows = parse_servers(table(row("a", "10.0.0.1", 80), row("b", "::1", 81, admin=8), row("c", "-", 0, 1)))
     assert [r.place for r in rows] == [place("a", "10.0.0.1", 80), place("b", "::1", 81), place("c", None, 0)]
     assert [r.is_drained for r in rows] == [False, True, False]
@@ -36,13 +36,13 @@ def test_rows_tell_place_and_administrative_state() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "Permission denied\n", "2\n# x\n", f"1\n{COLUMNS[2:]}\n"])
-def test_answer_that_is_no_table_is_an_error(text: str) -> None:
+def test_response_that_is_not_a_table_is_an_error(text: str) -> None:
     with pytest.raises(HAProxyError, match="is not a table"):
         parse_servers(text)
 
 
 @pytest.mark.parametrize("line", ["3 web 7", row("a", "10.0.0.1", 80).replace(" 80 ", " x ")])
-def test_broken_line_is_an_error(line: str) -> None:
+def test_malformed_row_is_an_error(line: str) -> None:
     with pytest.raises(HAProxyError, match="has an invalid line"):
         parse_servers(table(line))
 
@@ -51,7 +51,7 @@ def test_empty_table_has_no_rows() -> None:
     assert parse_servers(table()) == ()
 
 
-def test_difference_names_what_is_missing_surplus_and_elsewhere() -> None:
+def test_difference_lists_missing_extra_and_moved_servers() -> None:
     rows = parse_servers(
         table(row("x", "10.0.0.1", 80), row("moved", "10.0.0.2", 80), row("n", "10.0.0.7", 9))
     )
@@ -62,7 +62,7 @@ def test_difference_names_what_is_missing_surplus_and_elsewhere() -> None:
     assert difference([row.place for row in rows], rows) == ""
 
 
-def test_difference_stays_short() -> None:
+def test_difference_message_is_limited_in_length() -> None:
     expected = [place(f"s{number}", "10.0.0.1", number) for number in range(100)]
     assert difference(expected, []) == "missing: web/s0, web/s1, web/s10, web/s11, web/s12"
 
@@ -80,6 +80,6 @@ def test_difference_stays_short() -> None:
     ],
     ids=["failed", "tracked", "passed", "being checked", "warming up", "not checked yet", "no check"],
 )
-def test_health_is_what_the_checks_say(operation, result, bits, health):
+def test_health_follows_the_check_results(operation, result, bits, health):
     place = ServerAddress(ServerName("web", "a"), "10.0.0.1", 80)
     assert ServerRow(place, operation, 0, "", result, bits).health is health

@@ -1,4 +1,4 @@
-"""Connections to a server are closed from this side; the kernel lets only some do that."""
+"""Closing local connections to a server through the kernel, which requires CAP_NET_ADMIN."""
 
 import os
 import socket
@@ -23,9 +23,7 @@ def is_permitted() -> bool:
 
 @pytest.mark.skipif(not is_permitted(), reason="needs CAP_NET_ADMIN and a kernel that closes connections")
 @pytest.mark.parametrize(("host", "family"), HOSTS)
-def test_connections_to_one_server_end_with_an_error_and_others_stay(
-    host: str, family: socket.AddressFamily
-) -> None:
+def test_only_connections_to_the_given_server_are_aborted(host: str, family: socket.AddressFamily) -> None:
     with (
         socket.create_server((host, 0), family=family) as one,
         socket.create_server((host, 0), family=family) as two,
@@ -45,11 +43,11 @@ def test_connections_to_one_server_end_with_an_error_and_others_stay(
             with pytest.raises(TimeoutError):
                 other.recv(1)
             assert find_connections([place]) == []
-            close_connections(found)  # they are gone, which is no error
+            close_connections(found)  # closing them a second time is not an error
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs a right that it can give up")
-def test_without_the_right_the_refusal_is_named() -> None:
+def test_missing_capability_is_reported() -> None:
     program = """
 import os, socket
 from lb.haproxy.failover.sock_destroy import ForbiddenError, close_connections, find_connections

@@ -1,4 +1,4 @@
-"""After a reload, the owner's newest word counts; what only the old worker knew is kept."""
+"""After a reload, the new configuration takes precedence, and the old worker's runtime state is kept."""
 
 from functools import partial
 from typing import NamedTuple
@@ -17,32 +17,33 @@ DEAD = f"{HOST}:1"
 TRACKING = f"server s {DEAD} track t"
 
 
-class Seen(NamedTuple):
-    """What a worker says about a server."""
+class ObservedServer(NamedTuple):
+    """A server's state as reported by the worker."""
 
     is_up: bool
     admin: AdminState
     weight: int
-    options: tuple[str, ...]  # TLS, and the port of its check
+    options: tuple[str, ...]  # the TLS setting and the check port
 
 
-async def seen(site: Site) -> Seen:
+async def observe(site: Site) -> ObservedServer:
     [row] = [row for row in await site.haproxy.runtime.servers() if row.place.name == S]
     state = AdminState.MAINT if row.is_in_maintenance else row.by_command
     words = row.line.split()
-    return Seen(row.operation != 0, state, int(words[7]), tuple(words[20:22]))
+    return ObservedServer(row.operation != 0, state, int(words[7]), tuple(words[20:22]))
 
 
 async def is_down(site: Site) -> bool:
-    return not (await seen(site)).is_up
+    return not (await observe(site)).is_up
 
 
 async def after_reload(
     site: Site, old: str, new: str, *commands: str, must_fail: bool = False, before: str = "", then=None
-) -> Seen:
-    """Reload from the lines `old` of a backend to `new`, after `commands`, and maybe once the server is down.
+) -> ObservedServer:
+    """Reload from the backend lines `old` to `new`, and return the server's state afterwards.
 
-    If commands have brought the worker to another file since its start, that is `before`.
+    `commands` are sent before the reload. With `must_fail`, the reload waits until the server is DOWN. If
+    runtime updates have applied another configuration since the worker started, pass its lines as `before`.
     """
 
     def file(lines: str) -> bytes:
@@ -55,11 +56,11 @@ async def after_reload(
         if must_fail:
             await eventually(partial(is_down, site))
         site.config.write_bytes(file(new))
-        # The first checks of the new worker come later than this look.
+        # The new worker's first health checks run only after the state has been read.
         await site.haproxy.take(file(new), file(before or old), must_reload=True)
         if then is not None:
             await eventually(then)
-        return await seen(site)
+        return await observe(site)
 
 
 @pytest.mark.parametrize(
@@ -78,7 +79,7 @@ async def test_server_whose_check_was_removed_is_no_longer_down(site: Site, old:
 
 
 @pytest.mark.trio
-async def test_server_is_checked_once_its_owner_says_so(site: Site) -> None:
+async def test_server_is_checked_once_the_config_adds_a_check(site: Site) -> None:
     found = await after_reload(
         site, f"server s {DEAD}", f"server s {DEAD} check", then=partial(is_down, site)
     )
@@ -86,31 +87,31 @@ async def test_server_is_checked_once_its_owner_says_so(site: Site) -> None:
 
 
 @pytest.mark.trio
-async def test_server_that_arrives_drained_is_checked(site: Site) -> None:
+async def test_server_added_as_drained_is_checked(site: Site) -> None:
     content = site.content({"s": 1})
     async with site.running(site.content({})):
         site.config.write_bytes(content)
         await site.haproxy.take(content, None, {S: AdminState.DRAIN})
-        assert (await seen(site)).admin is AdminState.DRAIN
+        assert (await observe(site)).admin is AdminState.DRAIN
         await eventually(partial(is_down, site))
 
 
 @pytest.mark.parametrize("check", ["", " check inter 60s"])
 @pytest.mark.trio
-async def test_disabled_server_serves_once_its_owner_says_so(site: Site, check: str) -> None:
+async def test_disabled_server_serves_once_the_config_enables_it(site: Site, check: str) -> None:
     found = await after_reload(site, f"server s {DEAD}{check} disabled", f"server s {DEAD}{check}")
     assert found[:2] == (True, AdminState.READY)
 
 
 @pytest.mark.trio
-async def test_server_is_disabled_once_its_owner_says_so(site: Site) -> None:
+async def test_server_is_disabled_once_the_config_disables_it(site: Site) -> None:
     found = await after_reload(site, f"server s {DEAD}", f"server s {DEAD} disabled")
     assert found.admin is AdminState.MAINT
 
 
 @pytest.mark.parametrize("state", [AdminState.DRAIN, AdminState.MAINT])
 @pytest.mark.trio
-async def test_state_by_command_outlasts_an_edit_of_the_server(site: Site, state: AdminState) -> None:
+async def test_runtime_admin_state_survives_an_edit_of_the_server_line(site: Site, state: AdminState) -> None:
     said = f"set server web/s state {state}"
     found = await after_reload(site, f"server s {DEAD} weight 3", f"server s {DEAD} weight 0 maxconn 9", said)
     assert found.admin is state
@@ -122,7 +123,7 @@ async def test_state_by_command_outlasts_an_edit_of_the_server(site: Site, state
     ids=["a person's", "the file has changed", "from zero", "to zero"],
 )
 @pytest.mark.trio
-async def test_weight_by_command_lasts_until_the_file_has_another(
+async def test_runtime_weight_lasts_until_the_configured_weight_changes(
     site: Site, weights: str, command: int, kept: int
 ) -> None:
     old, new = (f"server s {DEAD} weight {weight}" for weight in weights.split())
@@ -130,14 +131,14 @@ async def test_weight_by_command_lasts_until_the_file_has_another(
 
 
 @pytest.mark.trio
-async def test_weight_that_came_from_the_file_by_command_ends_with_it(site: Site) -> None:
+async def test_configured_weight_applied_at_runtime_is_dropped_with_its_config(site: Site) -> None:
     first, second = (f"server s {DEAD} weight {weight}" for weight in (3, 7))
     found = await after_reload(site, first, first, "set server web/s weight 7", before=second)
     assert found.weight == 3
 
 
 @pytest.mark.trio
-async def test_tls_and_the_port_of_checks_are_those_of_the_new_file(site: Site) -> None:
+async def test_tls_and_check_port_come_from_the_new_config(site: Site) -> None:
     old, new = f"server s {DEAD} check port 8", f"server s {DEAD} check port 9 ssl verify none"
     assert (await after_reload(site, old, new, "set server web/s state drain")).options == ("1", "9")
 

@@ -1,4 +1,4 @@
-"""What HAProxy's words for a server say about its health."""
+"""Mapping of HAProxy's server status and check status to the server's health."""
 
 import pytest
 
@@ -22,10 +22,10 @@ from lb.policy.health import Health
         ("DOWN", "L4TOUT", "", Health.DOWN),
     ],
 )
-def test_a_status_with_its_last_check_is_a_verdict(status, check, error, health):
+def test_health_is_derived_from_status_and_last_check(status, check, error, health):
     assert ServerStatistics(status, 0, check=check, error=error).health is health
 
 
 @pytest.mark.parametrize(("status", "check"), [("UP", "L4OK"), ("UP", "INI"), ("no check", "")])
-def test_a_server_of_weight_0_does_not_serve(status, check):
+def test_server_with_weight_0_does_not_serve(status, check):
     assert ServerStatistics(status, 0, check=check, weight=0).health.is_drained

@@ -1,4 +1,4 @@
-"""HAProxy is started, watched and adopted; it outlives its supervisor and is stopped on request only."""
+"""The supervisor starts, restarts and adopts HAProxy. HAProxy outlives it and stops only on request."""
 
 import logging
 import os
@@ -23,19 +23,19 @@ from tests.support.real_haproxy import Site, eventually, is_alive
 pytestmark = pytest.mark.trio
 
 
-def supervising(tmp_path: Path, command: Sequence[str], stop_timeout: float = 5.0) -> Supervisor:
+def make_supervisor(tmp_path: Path, command: Sequence[str], stop_timeout: float = 5.0) -> Supervisor:
     master = Master(CommandSocket(tmp_path / "nobody"))
     return Supervisor(command, tmp_path / "cfg", master, Record(tmp_path / RECORD_NAME), stop_timeout)
 
 
 def script(tmp_path: Path, text: str) -> tuple[str, ...]:
-    """Return a command that looks as if it read the configuration."""
+    """Return a command line for a script that appears to load the configuration file."""
     return ("sh", "-c", text, "sh", "-f", str(tmp_path / "cfg"))
 
 
 @asynccontextmanager
 async def supervised(supervisor: Supervisor) -> AsyncIterator[Supervisor]:
-    """Run `supervisor` for the block; what it runs goes on afterwards."""
+    """Run `supervisor` for the duration of the block. The supervised process keeps running afterwards."""
     async with trio.open_nursery() as nursery:
         await nursery.start(supervisor.run)
         try:
@@ -46,7 +46,7 @@ async def supervised(supervisor: Supervisor) -> AsyncIterator[Supervisor]:
 
 @contextmanager
 def ended(*command: str) -> Iterator[subprocess.Popen[bytes]]:
-    """Run a command for the block, and kill it."""
+    """Run a command for the duration of the block, then kill it."""
     process = subprocess.Popen(command, stderr=subprocess.DEVNULL)
     try:
         yield process
@@ -56,8 +56,8 @@ def ended(*command: str) -> Iterator[subprocess.Popen[bytes]]:
 
 
 @asynccontextmanager
-async def started_elsewhere(site: Site, config: Path | None = None) -> AsyncIterator[subprocess.Popen[bytes]]:
-    """Run a HAProxy that no gossip-lb has started."""
+async def external_haproxy(site: Site, config: Path | None = None) -> AsyncIterator[subprocess.Popen[bytes]]:
+    """Run an HAProxy that gossip-lb did not start."""
     site.config.write_bytes(site.content({}))
     site.haproxy.forget_state()
     command = haproxy_command("haproxy", config or site.config, site.sockets.master)
@@ -67,7 +67,7 @@ async def started_elsewhere(site: Site, config: Path | None = None) -> AsyncIter
 
 
 @pytest.mark.haproxy
-async def test_haproxy_and_its_worker_are_gone_after_the_stop(tmp_path: Path) -> None:
+async def test_stop_ends_the_master_and_its_worker(tmp_path: Path) -> None:
     site = Site(tmp_path)
     async with site.running(site.content({})):
         found = await site.haproxy.master.processes()
@@ -79,7 +79,7 @@ async def test_haproxy_and_its_worker_are_gone_after_the_stop(tmp_path: Path) ->
 
 
 @pytest.mark.haproxy
-async def test_killed_haproxy_is_started_again(tmp_path: Path) -> None:
+async def test_killed_haproxy_is_restarted(tmp_path: Path) -> None:
     site = Site(tmp_path)
     content = site.content({})
     async with site.running(content) as supervisor:
@@ -117,7 +117,7 @@ async def test_haproxy_outlives_its_supervisor_and_the_next_one_adopts_restarts_
 
 
 @pytest.mark.haproxy
-async def test_supervisor_that_runs_again_goes_on_with_the_haproxy_that_it_has(tmp_path: Path) -> None:
+async def test_restarted_supervisor_keeps_its_current_haproxy(tmp_path: Path) -> None:
     site = Site(tmp_path)
     site.config.write_bytes(site.content({}))
     site.haproxy.forget_state()
@@ -131,7 +131,7 @@ async def test_supervisor_that_runs_again_goes_on_with_the_haproxy_that_it_has(t
 
 
 @pytest.mark.haproxy
-async def test_daemon_in_the_file_does_not_send_haproxy_into_the_background(tmp_path: Path) -> None:
+async def test_daemon_keyword_does_not_send_haproxy_into_the_background(tmp_path: Path) -> None:
     site = Site(tmp_path)
     async with site.running(site.content({}).replace(b"\nglobal\n", b"\nglobal\n    daemon\n")) as supervisor:
         assert (await site.haproxy.master.processes()).master == supervisor.pid
@@ -139,11 +139,11 @@ async def test_daemon_in_the_file_does_not_send_haproxy_into_the_background(tmp_
 
 
 @pytest.mark.haproxy
-async def test_haproxy_of_somebody_else_is_used_and_neither_stopped_nor_doubled(
+async def test_external_haproxy_is_adopted_and_neither_stopped_nor_duplicated(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     site = Site(tmp_path)
-    async with started_elsewhere(site) as process:
+    async with external_haproxy(site) as process:
         supervisor = site.supervisor()
         async with supervised(supervisor):
             assert (supervisor.is_adopted, supervisor.pid) == (True, process.pid)
@@ -156,13 +156,13 @@ async def test_haproxy_of_somebody_else_is_used_and_neither_stopped_nor_doubled(
 
 
 @pytest.mark.haproxy
-async def test_haproxy_of_somebody_else_that_does_not_come_back_is_replaced(
+async def test_external_haproxy_that_is_not_restarted_is_replaced(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("lb.haproxy.process.supervisor.EXTERNAL_RESTART_GRACE", 0.0)
     site = Site(tmp_path)
     supervisor = site.supervisor()
-    async with started_elsewhere(site) as process, supervised(supervisor):
+    async with external_haproxy(site) as process, supervised(supervisor):
         process.kill()
         process.wait()
         await eventually(lambda: supervisor.starts == 1)
@@ -171,11 +171,11 @@ async def test_haproxy_of_somebody_else_that_does_not_come_back_is_replaced(
 
 
 @pytest.mark.haproxy
-async def test_haproxy_that_reads_another_file_is_refused_with_what_to_do(tmp_path: Path) -> None:
+async def test_haproxy_that_loads_another_file_is_rejected_with_a_hint(tmp_path: Path) -> None:
     site = Site(tmp_path)
     other = tmp_path / "other.cfg"
     other.write_bytes(site.content({}))
-    async with started_elsewhere(site, other) as process:
+    async with external_haproxy(site, other) as process:
         with pytest.raises(ConflictingHAProxyError) as caught:
             await site.supervisor().check()
         assert process.poll() is None
@@ -187,7 +187,7 @@ async def test_haproxy_that_reads_another_file_is_refused_with_what_to_do(tmp_pa
 
 @pytest.mark.haproxy
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root, for a process namespace")
-async def test_haproxy_in_another_process_namespace_is_refused(tmp_path: Path) -> None:
+async def test_haproxy_in_another_pid_namespace_is_rejected(tmp_path: Path) -> None:
     site = Site(tmp_path)
     site.config.write_bytes(site.content({}))
     site.haproxy.forget_state()
@@ -201,7 +201,7 @@ async def test_haproxy_in_another_process_namespace_is_refused(tmp_path: Path) -
 
 
 @pytest.mark.haproxy
-async def test_recorded_haproxy_that_hangs_is_adopted_instead_of_doubled(tmp_path: Path) -> None:
+async def test_hung_recorded_haproxy_is_adopted_instead_of_duplicated(tmp_path: Path) -> None:
     site = Site(tmp_path)
     async with site.running(site.content({})) as first:
         assert first.pid is not None
@@ -213,14 +213,14 @@ async def test_recorded_haproxy_that_hangs_is_adopted_instead_of_doubled(tmp_pat
             os.kill(first.pid, signal.SIGCONT)
 
 
-async def test_program_that_does_not_exist_is_found_out_by_the_check(tmp_path: Path) -> None:
+async def test_check_detects_a_missing_program(tmp_path: Path) -> None:
     with pytest.raises(HAProxyError, match=r"cannot start /no/such/haproxy: no such program"):
-        await supervising(tmp_path, ("/no/such/haproxy",)).check()
-    await supervising(tmp_path, ("true",)).check()
+        await make_supervisor(tmp_path, ("/no/such/haproxy",)).check()
+    await make_supervisor(tmp_path, ("true",)).check()
 
 
 class Errors(logging.Handler):
-    """Collects error lines; `enough` is set at the `wanted`-th."""
+    """Collects error log records, and sets `enough` once `wanted` records have arrived."""
 
     def __init__(self, wanted: int) -> None:
         super().__init__(logging.ERROR)
@@ -234,12 +234,12 @@ class Errors(logging.Handler):
             self.enough.set()
 
     async def of(self, supervisor: Supervisor) -> list[logging.LogRecord]:
-        """Run `supervisor` until there are enough."""
+        """Run `supervisor` until it has logged the wanted number of errors."""
         log = logging.getLogger("lb.haproxy.supervisor")
         log.addHandler(self)
         try:
             async with supervised(supervisor):
-                await self.enough.wait()  # no timer of our own: virtual time only passes between the starts
+                await self.enough.wait()  # no timeout, so that virtual time passes only between restarts
         finally:
             log.removeHandler(self)
         await supervisor.stop()
@@ -248,16 +248,16 @@ class Errors(logging.Handler):
 
 async def test_restarts_back_off(tmp_path: Path, autojump_clock: MockClock) -> None:
     say = 'echo "[ALERT] ($$) : first"; echo "[ALERT] ($$) : second"; exit 3'
-    exits = await Errors(8).of(supervising(tmp_path, script(tmp_path, say)))
+    exits = await Errors(8).of(make_supervisor(tmp_path, script(tmp_path, say)))
     assert [record.delay for record in exits[:8]] == [0.5, 1, 2, 4, 8, 16, 30, 30]
     assert {(record.status, record.reason) for record in exits[:8]} == {(3, "first")}
 
 
-async def test_program_that_cannot_be_executed_is_tried_again_until_it_can(
+async def test_start_is_retried_until_the_program_is_executable(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
     program = tmp_path / "haproxy"
-    supervisor = supervising(tmp_path, (str(program), "-f", str(tmp_path / "cfg")))
+    supervisor = make_supervisor(tmp_path, (str(program), "-f", str(tmp_path / "cfg")))
     failures = await Errors(3).of(supervisor)
     assert [record.delay for record in failures[:3]] == [0.5, 1, 2]
     assert failures[0].reason.startswith(f"cannot start {program}: No such file or directory")
@@ -266,7 +266,7 @@ async def test_program_that_cannot_be_executed_is_tried_again_until_it_can(
     assert [record.status for record in await Errors(1).of(supervisor)][:1] == [4]
 
 
-async def test_descriptors_that_are_used_up_are_waited_for(
+async def test_start_is_retried_when_descriptors_run_out(
     tmp_path: Path, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def none_left(_pid: int) -> int:
@@ -274,13 +274,13 @@ async def test_descriptors_that_are_used_up_are_waited_for(
 
     with monkeypatch.context() as patched:
         patched.setattr("lb.haproxy.process.master_process.open_pidfd", none_left)
-        supervisor = supervising(tmp_path, script(tmp_path, "exec sleep 60"))
+        supervisor = make_supervisor(tmp_path, script(tmp_path, "exec sleep 60"))
         failures = await Errors(3).of(supervisor)
     assert {record.reason for record in failures[:3]} == {"cannot start sh: Too many open files"}
     assert supervisor.pid is None
 
 
-async def test_log_is_relayed_line_by_line_and_long_lines_are_cut(
+async def test_log_is_relayed_line_by_line_and_long_lines_are_split(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO")
@@ -292,14 +292,14 @@ async def test_log_is_relayed_line_by_line_and_long_lines_are_cut(
         lines[:] = [record.message for record in caplog.records if record.name == "haproxy"]
         return len(lines) >= 4
 
-    supervisor = supervising(tmp_path, script(tmp_path, text))
+    supervisor = make_supervisor(tmp_path, script(tmp_path, text))
     async with supervised(supervisor):
         await eventually(relayed)
     await supervisor.stop()
     assert lines == ["hello", "world", "x" * MAX_LINE_BYTES, "x"]
 
 
-async def test_log_that_nobody_reads_never_holds_haproxy_up(tmp_path: Path) -> None:
+async def test_unread_log_never_blocks_haproxy(tmp_path: Path) -> None:
     done = tmp_path / "done"
     text = f"""
 import os, time
@@ -312,26 +312,24 @@ open({str(done)!r}, "w").close()
 time.sleep(60)
 """
     command = (sys.executable, "-c", text, "-f", str(tmp_path / "cfg"))
-    supervisor = supervising(tmp_path, command, stop_timeout=0.05)
+    supervisor = make_supervisor(tmp_path, command, stop_timeout=0.05)
     async with supervised(supervisor):
         pass
     await eventually(done.exists)
     await supervisor.stop()
 
 
-async def test_haproxy_that_ignores_every_gentle_signal_is_killed(tmp_path: Path) -> None:
+async def test_haproxy_that_ignores_sigusr1_and_sigterm_is_killed(tmp_path: Path) -> None:
     pid_file = tmp_path / "pid"
     text = f"trap '' USR1 TERM; sleep 60 & echo $! > {pid_file}; while :; do sleep 1; done"
-    supervisor = supervising(tmp_path, script(tmp_path, text), stop_timeout=0.05)
+    supervisor = make_supervisor(tmp_path, script(tmp_path, text), stop_timeout=0.05)
     async with supervised(supervisor):
         await eventually(lambda: pid_file.exists() and pid_file.read_text())
     await supervisor.stop()
     await eventually(lambda: not is_alive(int(pid_file.read_text())))
 
 
-async def test_record_that_cannot_be_written_is_a_warning(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_unwritable_record_causes_a_warning(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     master = Master(CommandSocket(tmp_path / "nobody"))
     supervisor = Supervisor(
         script(tmp_path, "exec sleep 60"), tmp_path / "cfg", master, Record(tmp_path / "no" / "such")

@@ -25,7 +25,9 @@ STEPS = (
 
 
 @pytest.mark.parametrize("options", [(), ("option allbackups",)], ids=["first backup", "all backups"])
-async def test_serving_servers_are_those_that_answer(site: Site, options: Sequence[str]) -> None:
+async def test_serving_servers_are_the_servers_that_receive_requests(
+    site: Site, options: Sequence[str]
+) -> None:
     admin = CommandSocket(site.sockets.admin, 5.0)
     async with web_servers(*SERVERS) as ports, site.running(configuration(site, ports, SERVERS, options)):
         for step in STEPS:

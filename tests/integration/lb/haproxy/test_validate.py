@@ -1,4 +1,4 @@
-"""The validation command: its verdict, its bounds, its leftovers."""
+"""The validation command: its result, its time and output limits, and the cleanup of its processes."""
 
 import os
 import shutil
@@ -58,9 +58,7 @@ def test_haproxy_accepts_a_valid_file(candidate: Path) -> None:
         (b"", "will not start (no listener)"),
     ],
 )
-def test_haproxy_says_in_one_line_why_a_file_is_invalid(
-    candidate: Path, content: bytes, complaint: str
-) -> None:
+def test_invalid_file_is_explained_in_one_line(candidate: Path, content: bytes, complaint: str) -> None:
     candidate.write_bytes(content)
     reason = Validator().check(candidate, shown_as=TARGET)
     assert reason
@@ -70,7 +68,7 @@ def test_haproxy_says_in_one_line_why_a_file_is_invalid(
 
 
 @pytest.mark.haproxy
-def test_relative_reference_is_looked_up_where_haproxy_runs(candidate: Path) -> None:
+def test_relative_paths_are_resolved_in_haproxys_directory(candidate: Path) -> None:
     (candidate.parent / "503.http").write_text("HTTP/1.0 503 x\r\n\r\n")
     candidate.write_bytes(VALID.replace(b"mode http\n", b"mode http\n    errorfile 503 503.http\n"))
     assert Validator(directory=lambda: candidate.parent).check(candidate, shown_as=TARGET) is None
@@ -79,7 +77,7 @@ def test_relative_reference_is_looked_up_where_haproxy_runs(candidate: Path) -> 
     assert "503.http" in reason
 
 
-def test_directory_that_is_gone_is_named(candidate: Path) -> None:
+def test_missing_directory_is_named_in_the_error(candidate: Path) -> None:
     gone = candidate.parent / "gone"
     reason = Validator(("true", "{file}"), directory=lambda: gone).check(candidate, shown_as=TARGET)
     assert reason is not None
@@ -112,7 +110,7 @@ print(validator.check(Path(sys.argv[1]), shown_as=Path("/x.cfg")))
         ),
     ],
 )
-def test_command_that_runs_as_another_user_is_judged_or_named(command: str, verdict: str) -> None:
+def test_command_running_as_another_user_gives_a_result_or_a_clear_error(command: str, verdict: str) -> None:
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
         directory.chmod(0o755)
@@ -135,20 +133,20 @@ def test_command_that_runs_as_another_user_is_judged_or_named(command: str, verd
     assert verdict in done.stdout.replace(name + "/", ""), done.stderr
 
 
-def test_command_that_hangs_is_cut_off(candidate: Path) -> None:
+def test_hanging_command_is_killed(candidate: Path) -> None:
     start = monotonic()
     reason = shell("sleep 60 & sleep 60", timeout=0.2).check(candidate, shown_as=TARGET)
     assert reason == "sh did not finish validating /somewhere/haproxy.cfg within 0.2 s"
     assert monotonic() - start < 20
 
 
-def test_command_that_closes_its_output_and_hangs_is_cut_off(candidate: Path) -> None:
+def test_command_that_closes_its_output_and_hangs_is_killed(candidate: Path) -> None:
     reason = shell("exec >&- 2>&-; sleep 60", timeout=0.2).check(candidate, shown_as=TARGET)
     assert reason is not None
     assert "within 0.2 s" in reason
 
 
-def test_children_of_the_command_do_not_outlive_the_verdict(candidate: Path) -> None:
+def test_child_processes_are_killed_before_the_result_is_returned(candidate: Path) -> None:
     pid_file = candidate.parent / "pid"
     assert shell(f"sleep 60 & echo $! > {pid_file}").check(candidate, shown_as=TARGET) is None
     pid = int(pid_file.read_text())
@@ -165,7 +163,7 @@ def _runs(pid: int) -> bool:
     return state != "Z"
 
 
-def test_endless_output_is_bounded_in_time_and_memory(candidate: Path) -> None:
+def test_endless_output_is_limited_in_time_and_memory(candidate: Path) -> None:
     reason = shell("exec yes", timeout=0.3).check(candidate, shown_as=TARGET)
     assert reason is not None
     assert "within 0.3 s" in reason
@@ -173,7 +171,7 @@ def test_endless_output_is_bounded_in_time_and_memory(candidate: Path) -> None:
 
 @pytest.mark.parametrize("excess", [0, 1])
 def test_output_is_kept_up_to_its_limit(candidate: Path, excess: int) -> None:
-    # The alert that HAProxy ends with is the reason only while it lies within what is kept.
+    # A final alert is reported as the reason only if it is within the part of the output that is kept.
     alert = "[ALERT] end"
     filler = MAX_OUTPUT_BYTES - len(alert) - 1 + excess
     script = f"head -c {filler} /dev/zero | tr '\\0' x; echo; printf '%s' '{alert}'; exit 1"
@@ -181,7 +179,7 @@ def test_output_is_kept_up_to_its_limit(candidate: Path, excess: int) -> None:
     assert reason == ("end" if excess == 0 else "en")
 
 
-def test_reason_is_cut_and_made_printable(candidate: Path) -> None:
+def test_reason_is_truncated_and_made_printable(candidate: Path) -> None:
     reason = shell("printf '[ALERT] (12) : \\033[31m'; head -c 1000 /dev/zero | tr '\\0' x; exit 1").check(
         candidate, shown_as=TARGET
     )
@@ -190,7 +188,7 @@ def test_reason_is_cut_and_made_printable(candidate: Path) -> None:
     assert len(reason) == MAX_REASON_LENGTH
 
 
-def test_missing_command_is_named(candidate: Path) -> None:
+def test_missing_command_is_named_in_the_error(candidate: Path) -> None:
     reason = Validator(("/no/such/haproxy", "{file}")).check(candidate, shown_as=TARGET)
     assert reason == (
         "cannot run the validation command /no/such/haproxy: No such file or directory "
@@ -198,7 +196,7 @@ def test_missing_command_is_named(candidate: Path) -> None:
     )
 
 
-def test_silent_refusal_names_the_status(candidate: Path) -> None:
+def test_failure_without_output_reports_the_exit_status(candidate: Path) -> None:
     assert shell("exit 3").check(candidate, shown_as=TARGET) == f"sh refused {TARGET} with status 3"
 
 

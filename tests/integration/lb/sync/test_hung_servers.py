@@ -1,4 +1,4 @@
-"""Requests at a server that answers nothing: who gets another one, and who has to wait."""
+"""Requests stuck on an unresponsive server: when they fail over to another server, and when they stay."""
 
 import socket
 from collections.abc import AsyncIterator
@@ -21,53 +21,53 @@ SILENT = ServerName("web", "silent")
 
 
 @asynccontextmanager
-async def balanced_beside(site: Site, port: int) -> AsyncIterator[tuple[Balanced, Load]]:
-    """Balance two servers that answer and one at `port` that does not, under requests."""
+async def with_unresponsive_server(site: Site, port: int) -> AsyncIterator[tuple[Balanced, Load]]:
+    """Send load to two healthy servers and to one unresponsive server at `port`."""
     load = Load(Target(HOST, site.port))
     async with web_servers("a", "b") as ports, balancing(site) as scene, trio.open_nursery() as nursery:
         for name, at in (ports | {"silent": port}).items():
             await scene.join_server(name, at)
         await scene.runs("a", "b", "silent")
         nursery.start_soon(partial(load.run_open_loop, 20.0, 1.0, Random(1)))
-        await eventually(partial(waiting, scene))
+        await eventually(partial(waiting_requests, scene))
         yield scene, load
         nursery.cancel_scope.cancel()
 
 
-async def waiting(scene: Balanced) -> int:
-    """Return how many requests wait at the silent server."""
+async def waiting_requests(scene: Balanced) -> int:
+    """Return the number of requests that are waiting on the unresponsive server."""
     return (await scene.haproxy.runtime.statistics())[SILENT].sessions
 
 
 async def assert_requests_stay(scene: Balanced, *, more: bool = True) -> None:
-    before = await waiting(scene)
+    before = await waiting_requests(scene)
     await trio.sleep(3.0)
     assert before > 0
-    assert await waiting(scene) >= before + more
+    assert await waiting_requests(scene) >= before + more
 
 
-async def test_others_answer_once_gossip_misses_the_host_as_well_until_it_lives_again(
+async def test_requests_fail_over_from_a_hung_host_until_it_recovers(
     site: Site, caplog: pytest.LogCaptureFixture
 ) -> None:
-    def told() -> list[str]:
+    def logged() -> list[str]:
         return [r.getMessage() for r in caplog.records if getattr(r, "event", "") == "lb.silent"]
 
-    with socket.create_server((HOST, 0)) as frozen:  # its kernel accepts connections, and nobody reads
-        async with balanced_beside(site, frozen.getsockname()[1]) as (scene, load):
+    with socket.create_server((HOST, 0)) as frozen:  # the kernel accepts connections that are never read
+        async with with_unresponsive_server(site, frozen.getsockname()[1]) as (scene, load):
             scene.crash("silent")
-            await eventually(told, 60)
+            await eventually(logged, 60)
             load.stop()
             await eventually(lambda: load.tally.sent == load.tally.answered + load.tally.failed)
             assert load.tally.failures == {}
             status = (await scene.haproxy.runtime.statistics())[SILENT].status
             assert status.startswith("DRAIN")
-            frozen.close()  # its kernel refuses from now on, which is a sign of life
-            await eventually(lambda: len(told()) == 2)
-            assert told()[1] == "silent server answers again"
+            frozen.close()  # connections are now refused, which counts as a response
+            await eventually(lambda: len(logged()) == 2)
+            assert logged()[1] == "silent server answers again"
 
 
 @pytest.mark.parametrize("is_down", [False, True], ids=["UP", "DOWN"])
-async def test_the_only_server_keeps_its_requests(site: Site, is_down: bool) -> None:
+async def test_only_server_keeps_its_requests(site: Site, is_down: bool) -> None:
     async with balancing(site) as scene, trio.open_nursery() as nursery:
         with socket.create_server((HOST, 0)) as frozen:
             await scene.join("witness")
@@ -75,7 +75,7 @@ async def test_the_only_server_keeps_its_requests(site: Site, is_down: bool) -> 
             await scene.runs("silent")
             load = Load(Target(HOST, site.port))
             nursery.start_soon(partial(load.run_open_loop, 20.0, 1.0, Random(1)))
-            await eventually(partial(waiting, scene))
+            await eventually(partial(waiting_requests, scene))
             if is_down:
                 await command(site, f"disable health {SILENT};set server {SILENT} health down")
             scene.crash("silent")
@@ -84,23 +84,23 @@ async def test_the_only_server_keeps_its_requests(site: Site, is_down: bool) -> 
             nursery.cancel_scope.cancel()
 
 
-async def test_a_server_whose_agent_lives_keeps_its_requests(site: Site) -> None:
+async def test_server_with_a_live_agent_keeps_its_requests(site: Site) -> None:
     with socket.create_server((HOST, 0)) as slow:
-        async with balanced_beside(site, slow.getsockname()[1]) as (scene, _):
+        async with with_unresponsive_server(site, slow.getsockname()[1]) as (scene, _):
             await assert_requests_stay(scene)
 
 
-async def test_a_server_whose_agent_alone_died_keeps_its_requests(site: Site) -> None:
-    async def answer_to_us_alone(stream: trio.SocketStream) -> None:
+async def test_responsive_server_with_a_dead_agent_keeps_its_requests(site: Site) -> None:
+    async def respond_only_to_probes(stream: trio.SocketStream) -> None:
         if (await stream.receive_some()).startswith(b"OPTIONS"):
             await stream.send_all(make_answer(b"", "silent", closes=True))
         else:
             await trio.sleep_forever()
 
     async with trio.open_nursery() as nursery:
-        serve = partial(trio.serve_tcp, answer_to_us_alone, 0, host=HOST)
+        serve = partial(trio.serve_tcp, respond_only_to_probes, 0, host=HOST)
         (listener,) = await nursery.start(serve)
-        async with balanced_beside(site, listener.socket.getsockname()[1]) as (scene, _):
+        async with with_unresponsive_server(site, listener.socket.getsockname()[1]) as (scene, _):
             scene.crash("silent")
             await eventually(lambda: scene.agent.driver.node.is_suspect("silent"))
             await assert_requests_stay(scene)
