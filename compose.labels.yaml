@@ -1,4 +1,4 @@
-# One agent announces all containers with the label gossip.service; their images know nothing of it:
+# One agent advertises every container that has the label gossip.service. The images need no changes:
 #   docker compose -f compose.labels.yaml up --build --scale web=3        then http://127.0.0.1:8080
 x-member: &member
   restart: unless-stopped
@@ -18,7 +18,7 @@ services:
     image: ${IMAGE_PREFIX:-gossip}-agent
     command: [--docker, --node=engine, --no-leave-on-terminate, --retry-join=gossip, --retry-interval=1s]
     user: root # the owner of the engine's socket
-    # If a restarted engine replaces this socket, the agent exits, and its restart mounts the new socket.
+    # If Docker restarts and replaces this socket, the agent exits. Its restart mounts the new socket.
     volumes: ["/var/run/docker.sock:/var/run/docker.sock"]
     environment: {GOSSIP_ENCRYPT_FILE: /run/secrets/gossip_key}
 

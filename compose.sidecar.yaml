@@ -1,6 +1,7 @@
-# The agent in its own container, next to a web server whose image does not contain it:
+# The agent runs as a sidecar container, next to a web server whose image does not include the agent:
 #   docker compose -f compose.sidecar.yaml up --build
-# It shares the web server's network, so each web server needs a service and an agent; --scale does not apply.
+# The agent shares the web server's network namespace. Each web server therefore needs its own pair of
+# services, and --scale does not work.
 x-hardened: &hardened
   read_only: true
   tmpfs: [/run]
@@ -12,7 +13,7 @@ x-web: &web
   <<: *hardened
   build: {context: ., dockerfile: images/Dockerfile, target: web, network: "${BUILD_NETWORK:-default}"}
   image: ${IMAGE_PREFIX:-gossip}-web
-  # Any image without an agent; this one is an example.
+  # An example. Any image without an agent works here.
   entrypoint: [python3, /srv/app/app.py]
   healthcheck: {disable: true}
   networks:

@@ -1,4 +1,4 @@
-# Adds a second balancer on 127.0.0.1:8081 that follows the same members:
+# Adds a second load balancer for the same cluster on 127.0.0.1:8081:
 #   docker compose -f compose.yaml -f compose.two-haproxy.yaml up --build --scale web=5
 services:
   haproxy-2:

@@ -1,4 +1,4 @@
-# A site behind HAProxy that follows its web containers:
+# HAProxy in front of web containers, which are added and removed automatically:
 #   docker compose up --build --scale web=5        then http://127.0.0.1:8080
 # If no container registry is reachable, run images/bootstrap-base once first.
 x-hardened: &hardened
@@ -41,5 +41,6 @@ volumes:
 
 secrets:
   gossip_key:
-    # The default key is public and only for trying things out: docs/howto/containers.md says how to make your own.
+    # The default key is public, so use it only for trials. docs/howto/containers.md shows how to generate a
+    # key.
     file: ${GOSSIP_KEY_FILE:-./images/demo.key}

@@ -4,10 +4,11 @@
 ARG BASE=debian:bookworm-slim
 ARG PYTHON_BASE=python:3.11-slim-bookworm
 
-# /opt/gossip: libraries, programs and service directories, for any image with the same Python on its path. The programs
-# ask for that version, because an application may bring another python3.
-# /opt/gossip-haproxy is the same tree with HAProxy's service directories. The two are merged here because a COPY over an
-# existing file is lost on some storage drivers if size and modification time are equal.
+# /opt/gossip contains the libraries, programs and s6 service directories. It works in any image that has the
+# same Python version on its PATH. The programs name that version, because an application may install another
+# python3.
+# /opt/gossip-haproxy is the same tree with HAProxy's service directories. The trees are merged here because
+# some storage drivers lose a COPY over an existing file with the same size and modification time.
 FROM ${PYTHON_BASE} AS gossip
 COPY images/requirements.lock /tmp/
 RUN pip install --no-cache-dir --disable-pip-version-check --no-compile --only-binary :all: --require-hashes \
@@ -22,8 +23,8 @@ RUN cd /tmp/source \
  && python3 -X no_debug_ranges deploy/package/bytecode.py /opt/gossip/lib \
  && cp -a /opt/gossip /opt/gossip-haproxy && cp -R --remove-destination images/haproxy/s6 /opt/gossip-haproxy/
 
-# Python's own images come without a compiled standard library, which each agent would compile again as it starts: hence
-# the imports below.
+# The official Python images have no bytecode for the standard library, so every agent would compile it at
+# startup. The imports below compile it once.
 
 # An example of a web server with the agent in its image.
 FROM ${PYTHON_BASE} AS web
@@ -39,7 +40,7 @@ HEALTHCHECK --interval=2s --timeout=2s --start-period=10s --retries=3 CMD ["heal
 ENTRYPOINT ["init"]
 CMD ["python3", "/srv/app/app.py"]
 
-# HAProxy that follows the cluster.
+# HAProxy with gossip-lb.
 FROM ${BASE} AS haproxy
 RUN apt-get update && apt-get install -y --no-install-recommends haproxy python3 s6 \
  && rm -rf /var/lib/apt/lists/* && chmod 1777 /run && install -d -o 1000 -g 1000 /run/haproxy

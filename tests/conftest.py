@@ -1,4 +1,4 @@
-"""For the whole suite: Hypothesis profiles, the real peers, and fixtures that several directories use."""
+"""Suite-wide setup: Hypothesis profiles, paths of external programs, and shared fixtures."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ if TYPE_CHECKING:
     from tests.support.netns import Namespaces
 
 PEERS = Path(__file__).resolve().parents[1] / ".peers"
-"""Where ``make peers`` unpacks HAProxy, Serf and nginx. A program that is already on the PATH comes first."""
+"""Where ``make peers`` unpacks HAProxy, Serf and nginx. Programs already on the PATH take precedence."""
 os.environ["PATH"] += f":{PEERS}/usr/sbin:{PEERS}/usr/bin"
 
 settings.register_profile("dev", max_examples=50, deadline=None)
 settings.register_profile("quick", max_examples=10, deadline=None, derandomize=True)
 settings.register_profile(
     "ci",
-    max_examples=100,  # each time the same ones; `make soak` draws new ones
+    max_examples=100,  # the same examples in every run; `make soak` generates new ones
     deadline=None,
     derandomize=True,
     print_blob=True,
@@ -35,16 +35,20 @@ settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "ci" if os.environ.ge
 
 
 def pytest_configure() -> None:
-    """Let interrupts reach tests and their children in a run that was started in the background too.
+    """Let SIGINT and SIGHUP reach the tests' child processes even if pytest was started with them ignored.
 
-    A shell starts such a run with SIGINT ignored. Children inherit that, but not a handler.
+    A shell ignores SIGINT for a background job, and nohup ignores SIGHUP. A child process inherits an ignored
+    signal, whereas a handler is reset to the default action when the child executes a program.
     """
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+    if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
+        # This handler does nothing, so pytest itself still survives a hangup, as nohup promises.
+        signal.signal(signal.SIGHUP, lambda _number, _frame: None)
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Skip, loudly, what needs a program that is not here; leave `soak` to those who ask for it."""
+    """Skip tests whose external program is missing, and skip `soak` tests unless they were selected."""
     from tests.e2e.containers.engine import missing
 
     wants_soak = "soak" in (config.getoption("-m") or "")
@@ -61,10 +65,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def _put_longest_first(items: list[pytest.Item]) -> None:
-    """Begin with the files that may take longest, lest one process is left with them at the end.
+    """Run the slowest files first, so that no worker process is left with a slow file at the end.
 
-    How long that is, their time-outs say, then whether they wait for real programs, and then their number of
-    tests. With `--no-loadscope-reorder`, processes take files in this order.
+    Files are ranked by their longest timeout, then by whether they use HAProxy or Serf, then by their number
+    of tests. With `--no-loadscope-reorder`, the workers take the files in this order.
     """
     weights: dict[Path, tuple[float, bool, int]] = {}
     for item in items:
@@ -78,7 +82,7 @@ def _put_longest_first(items: list[pytest.Item]) -> None:
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Agents]:
-    """Hand out agents, ours and Serf's."""
+    """Provide a launcher for gossip and Serf agents."""
     from tests.support.agents import agents
 
     with agents(tmp_path) as started:
@@ -87,7 +91,7 @@ def cluster(tmp_path: Path) -> Iterator[Agents]:
 
 @pytest.fixture
 def net(tmp_path: Path) -> Iterator[Namespaces]:
-    """Hand out agents in network namespaces of their own."""
+    """Provide a launcher for agents in separate network namespaces."""
     from tests.support.netns import namespaces
 
     with namespaces(tmp_path) as made:
@@ -96,7 +100,7 @@ def net(tmp_path: Path) -> Iterator[Namespaces]:
 
 @pytest.fixture
 def scenario(tmp_path: Path) -> Callable[[str], str]:
-    """Write a scenario for the simulator to a file, and return its path."""
+    """Provide a function that writes a simulator scenario to a file and returns the path."""
 
     def write(text: str) -> str:
         path = tmp_path / "scenario.toml"

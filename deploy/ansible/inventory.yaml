@@ -1,4 +1,4 @@
-# The hosts of site.yaml; the role's defaults/main.yaml lists what else can be set.
+# The hosts for site.yaml. See the role's defaults/main.yaml for all variables.
 balancers:
   hosts:
     lb-1:

@@ -1,6 +1,6 @@
-# A new version on one host after the other, without a failed request:
+# Deploys a new version to one host at a time, without dropping requests:
 #   ansible-playbook -i INVENTORY deploy/ansible/rolling.yaml -e service=shop
-# The first host on which it does not work ends the play.
+# The play stops at the first host on which the deploy fails.
 - hosts: web
   serial: 1
   gather_facts: false

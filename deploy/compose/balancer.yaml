@@ -1,4 +1,5 @@
-# The load balancer of a site on several hosts, on port 8080. Requests go to the service `web`, or where ROUTES say:
+# The load balancer for a multi-host setup, on port 8080. Requests go to the service `web` unless ROUTES is
+# set:
 #   ROUTES='*=web,shop.example.com=shop' docker compose -f balancer.yaml up -d
 services:
   haproxy:

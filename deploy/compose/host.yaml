@@ -1,4 +1,4 @@
-# A host whose containers are servers of that site. Add yours, each with a published port and a label:
+# An application host for balancer.yaml. Add your containers, each with a published port and a label:
 #   echo SEED=10.0.0.1 >>.env; docker compose -f host.yaml up -d   # the balancer's address
 services:
   web:

@@ -5,7 +5,8 @@ metadata:
   name: gossip
   labels: {app.kubernetes.io/part-of: gossip}
 spec:
-  # Headless: the name resolves to all members, even before they are ready, so that they can act as seeds.
+  # A headless service. Its name resolves to all members, even before they are ready, so that any can be a
+  # seed.
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {gossip/member: "true"}

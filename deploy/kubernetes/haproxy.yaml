@@ -1,4 +1,4 @@
-# Two balancers that follow the members.
+# Two load balancers for the cluster.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -35,7 +35,8 @@ spec:
             periodSeconds: 2
           lifecycle:
             preStop:
-              # Endpoints are updated while the pod is being stopped: keep serving until no traffic is sent here.
+              # Kubernetes updates the endpoints while the pod stops. Keep serving until no more traffic
+              # arrives.
               exec: {command: [sleep, "5"]}
           resources:
             requests: {cpu: 200m, memory: 96Mi}

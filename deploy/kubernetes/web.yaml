@@ -1,5 +1,5 @@
-# A web server with the agent as a native sidecar: it starts before the web server and stops after it
-# (Kubernetes 1.29 or newer).
+# A web server with the agent as a native sidecar, which needs Kubernetes 1.29 or later. The agent starts
+# before the web server and stops after it.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -62,7 +62,8 @@ spec:
             periodSeconds: 2
           lifecycle:
             preStop:
-              # The agent leaves first and the balancers drain; then the web server gets SIGTERM.
+              # The agent leaves first, and the load balancers drain the pod. Only then does the web server
+              # get SIGTERM.
               exec: {command: [/opt/gossip/bin/gossip, leave, -rpc-addr, "unix:/run/gossip/rpc.sock"]}
           resources:
             requests: {cpu: 100m, memory: 64Mi}

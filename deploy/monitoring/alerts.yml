@@ -1,4 +1,5 @@
-# No metric has the name of a member, so that strangers cannot make series. The page of the agent names it.
+# Metrics have no member-name label, so that unknown peers cannot create time series. To find out which member
+# an alert is about, open the agent's dashboard.
 groups:
   - name: gossip
     rules:

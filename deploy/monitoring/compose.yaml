@@ -1,6 +1,6 @@
-# Prometheus and Grafana beside the site, from the root of the repository:
+# Adds Prometheus and Grafana to compose.yaml. Run this from the root of the repository:
 #   docker compose -f compose.yaml -f deploy/monitoring/compose.yaml up --build --scale web=5
-# Grafana is on http://127.0.0.1:3000, the page of the balancer on http://127.0.0.1:7374.
+# Grafana is at http://127.0.0.1:3000, and the load balancer's dashboard is at http://127.0.0.1:7374.
 services:
   web:
     environment: {GOSSIP_HTTP: "0.0.0.0:7374"}

@@ -1,4 +1,4 @@
-# Scrapes every agent with the setting `http`. The name `gossip` resolves to all of them.
+# Scrapes every agent that has the `http` setting. The DNS name `gossip` resolves to all agents.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

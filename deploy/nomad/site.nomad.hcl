@@ -6,8 +6,9 @@ variable "key" {
 }
 
 locals {
-  # Members are behind ports that Nomad chooses: a DNS name would not tell them. An allocation's service is registered
-  # before its tasks start, so the list is never empty, and whoever comes later finds those before.
+  # Nomad chooses the members' ports, so a DNS name is not enough to find the seeds. An allocation's service
+  # is registered before its tasks start. The list is therefore never empty, and each new member finds the
+  # earlier ones.
   seeds = <<EOT
 GOSSIP_RETRY_JOIN={{ range $i, $member := nomadService "gossip" }}{{ if $i }},{{ end }}{{ $member.Address }}:{{ $member.Port }}{{ end }}
 EOT

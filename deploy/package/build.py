@@ -1,7 +1,7 @@
-"""Builds the packages `gossip` and `gossip-lb` for Debian, and an archive with the files of both, in `dist/`.
+"""Build the Debian packages `gossip` and `gossip-lb`, and an archive with the files of both, in `dist/`.
 
-They bring their own interpreter, conda-forge's, which `make package` has put into `build/interpreter`, and
-the libraries of the images' lock file. Both run on every glibc since 2.28.
+The packages include conda-forge's Python interpreter, which `make package` puts into `build/interpreter`, and
+the libraries in images/requirements.lock. They run on glibc 2.28 or later.
 """
 
 import os
@@ -22,34 +22,34 @@ GOSSIP, BALANCER = STAGE / "gossip", STAGE / "gossip-lb"
 PREFIX = "usr/lib/gossip"
 
 PLATFORMS = ("--platform=manylinux_2_28_x86_64", "--platform=manylinux2014_x86_64")
-"""Otherwise pip takes the libraries that were built for this machine's glibc."""
+"""The platforms for pip, which would otherwise choose wheels for the build machine's glibc."""
 BALANCERS = ("lb", "jinja2*", "markupsafe*")
-"""Libraries that an agent does without."""
+"""Libraries that only gossip-lb needs."""
 UNUSED = ignore_patterns(
     *("__pycache__", "bin", "site-packages", "test", "tests", "_tests", "config-*", "*.a", "*.pyi"),
     *("distutils", "ensurepip", "idlelib", "lib2to3", "pydoc_data", "sqlite3", "tkinter", "turtle*", "venv"),
     *("__phello__", "cgi.py", "macholib"),
     *("*test*.so", "_crypt.*", "_curses*.so", "_sqlite3.*", "_tkinter.*", "nis.*", "readline.*", "xx*"),
 )
-"""What neither program can use of the interpreter and the libraries."""
+"""Parts of the interpreter and the libraries that neither program uses."""
 SHELLS = {
     "bash": "usr/share/bash-completion/completions/{}",
     "zsh": "usr/share/zsh/vendor-completions/_{}",
     "fish": "usr/share/fish/vendor_completions.d/{}.fish",
 }
-"""Where each shell looks for the completion of a command."""
+"""The path from which each shell loads a command's completion script."""
 
 
 def main() -> None:
-    """Build everything anew."""
-    # With it, dpkg-deb would change the times by which Python knows whether bytecode is current.
+    """Build the packages and the archive from scratch."""
+    # With this variable, dpkg-deb would change the modification times that Python uses to validate bytecode.
     os.environ.pop("SOURCE_DATE_EPOCH", None)
     shutil.rmtree(STAGE, ignore_errors=True)
     for package in (GOSSIP, BALANCER):
         shutil.copytree(HERE / package.name, package)
     libraries = install(GOSSIP / PREFIX)
     version = (libraries / "gossip" / "version.txt").read_text()
-    # Tracebacks name lines, but mark no place in them: an agent would keep the tables for it in its memory.
+    # Omit column positions from tracebacks, because their tables would increase every agent's memory use.
     compiler = (INTERPRETER / "bin/python3", "-Xno_debug_ranges", HERE / "bytecode.py")
     run(*compiler, libraries.parent, PYTHONDONTWRITEBYTECODE="")
     for package in (GOSSIP, BALANCER):
@@ -70,13 +70,13 @@ def main() -> None:
 
 
 def run(*command: str | Path, **variables: str) -> str:
-    """Run a command and return its output; its errors are shown."""
+    """Run a command and return its standard output. Its error output goes to the terminal."""
     env = os.environ | variables
     return subprocess.run(command, env=env, stdout=PIPE, text=True, check=True).stdout  # noqa: S603 - ours
 
 
 def install(prefix: Path) -> Path:
-    """Put the interpreter and all libraries below `prefix`; return the folder of the libraries."""
+    """Install the interpreter and all libraries under `prefix`. Return the library directory."""
     python, found = INTERPRETER / "bin/python3", STAGE / "libraries"
     options = ("-q", "--no-compile", "--root-user-action=ignore", f"--target={found}")
     pip = (python, "-m", "pip", "install", *options)
@@ -98,7 +98,7 @@ def install(prefix: Path) -> Path:
 
 
 def add_completion(package: Path) -> None:
-    """Let the shells complete the package's command."""
+    """Add shell completion for the package's command."""
     variable = f"_{package.name.upper().replace('-', '_')}_COMPLETE"
     for shell, place in SHELLS.items():
         command = (GOSSIP / PREFIX / "bin/python3", package / "usr/bin" / package.name)
@@ -106,7 +106,7 @@ def add_completion(package: Path) -> None:
 
 
 def add_licences(documents: Path) -> None:
-    """Add the licences of the interpreter's parts; each library has its own beside it."""
+    """Add the licences of the interpreter's components. The Python libraries include their own licences."""
     for licences in (ROOT / "build/micromamba/pkgs").rglob("*/info/licenses"):
         part = licences.parents[1].name.rsplit("-", 2)[0]
         if part != "pip":
@@ -137,7 +137,7 @@ def pack(package: Path, version: str) -> None:
 
 
 def write(path: Path, text: str) -> None:
-    """Write a file, and the folders above it."""
+    """Write a file, creating its parent directories."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(text)
 

@@ -1,7 +1,7 @@
-"""Compiles modules ahead, without the docstrings that nobody reads: an agent would keep them in its memory.
+"""Precompile modules without their docstrings, which would otherwise take up memory in every agent.
 
-``python3 bytecode.py FOLDER`` is for an interpreter of the same version, but not for the one in FOLDER: its
-own imports would leave bytecode with docstrings there. The source stays beside the bytecode.
+Run ``python3 bytecode.py FOLDER`` with an interpreter of the same version. Do not use the interpreter in
+FOLDER, because its own imports would write bytecode with docstrings there. The source files are kept.
 """
 
 import ast
@@ -12,11 +12,11 @@ from pathlib import Path
 from types import CodeType
 
 READ_BY_HELP = ("/gossip/cli/", "/lb/cli/")
-"""Parts of the paths of modules whose docstrings are the text of ``--help``."""
+"""Path fragments of the modules that keep their docstrings, because ``--help`` prints them."""
 
 
 class TerseLoader(SourceFileLoader):
-    """Reads a module and, as every import does, leaves its bytecode beside it."""
+    """A loader that writes bytecode without docstrings when it loads a module."""
 
     def source_to_code(self, data: bytes, path: str, **_: object) -> CodeType:  # type: ignore[override]
         """Compile a module without docstrings."""

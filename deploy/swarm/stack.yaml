@@ -12,8 +12,9 @@ x-agent: &agent
   secrets: [{source: gossip_key, uid: "1000", gid: "1000", mode: 0400}]
   environment:
     GOSSIP_ENCRYPT_FILE: /run/secrets/gossip_key
-  # The images' seed is the name `gossip`. It exists in this network only, whatever other networks a service is in, and
-  # an agent announces the address from which it reaches its seeds.
+  # The images use the DNS name `gossip` as their seed. That name exists only in this network. An agent
+  # advertises the address from which it reaches its seeds, so it chooses this network even if its service has
+  # others.
   networks: {gossip: {aliases: [gossip]}}
 
 services:
@@ -36,14 +37,15 @@ services:
       mode: global
       endpoint_mode: dnsrr
       placement: {constraints: [node.labels.balancer == true]}
-      # A node's port is closed while its balancer is replaced: have two such nodes behind your DNS name or address.
+      # A node's port is closed while its load balancer is replaced. Put two such nodes behind your DNS name
+      # or address.
       update_config: {order: stop-first, parallelism: 1, delay: 10s}
       restart_policy: {delay: 1s}
 
 networks:
   gossip:
     driver: overlay
-    # Between the nodes, ESP (IP protocol 50) must pass. If it does not, members on other nodes never appear.
+    # Allow ESP (IP protocol 50) between the nodes. Otherwise, members on other nodes never appear.
     driver_opts: {encrypted: "true"}
 
 volumes:

@@ -25,7 +25,7 @@ _VISITS = re.compile(r"\bvisits=(\d{1,9})\b")
 
 
 class Server(ThreadingHTTPServer):
-    """Counts what it has answered and what it is answering."""
+    """An HTTP server that counts completed requests and requests in flight."""
 
     request_queue_size = 128
     daemon_threads = True
@@ -37,12 +37,12 @@ class Server(ThreadingHTTPServer):
         self.changed = threading.Condition()
 
     def handle_error(self, request: object, client_address: object) -> None:
-        """A client that goes away, as a health check does, is no error."""
+        """Ignore clients that disconnect early, as health checks do."""
         if not isinstance(sys.exc_info()[1], ConnectionError):
             super().handle_error(request, client_address)
 
     def drain(self) -> None:
-        """Return when no request is in flight any more."""
+        """Wait until no requests are in flight."""
         with self.changed:
             self.changed.wait_for(lambda: not self.in_flight)
 
@@ -53,10 +53,12 @@ class Handler(BaseHTTPRequestHandler):
     server: Server
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
-    wbufsize = -1  # head and body in one piece: after a kill between them, HAProxy could ask nobody else
+    # Send the head and body in one write. If the server were killed between two writes, HAProxy could not
+    # retry.
+    wbufsize = -1
 
     def do_GET(self) -> None:
-        """Wait as long as the client wants, then answer."""
+        """Sleep for the requested delay, then respond."""
         server = self.server
         with server.changed:
             server.in_flight += 1
@@ -73,7 +75,7 @@ class Handler(BaseHTTPRequestHandler):
     do_POST = do_GET  # noqa: N815 - its name there
 
     def answer(self) -> None:
-        """Say who answers, and how often it has."""
+        """Respond with this container's identity and its request counts."""
         visits = _VISITS.search(self.headers.get("Cookie", ""))
         count = int(visits[1]) + 1 if visits else 1
         body = json.dumps(
@@ -97,7 +99,7 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.flush()
 
     def log_message(self, *_: object) -> None:
-        """The load balancer logs requests."""
+        """Log nothing, because the load balancer already logs requests."""
 
 
 def main() -> int:

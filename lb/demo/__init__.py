@@ -1,1 +1,1 @@
-"""The demonstration: a whole cluster of local processes, a load on it, and a scripted story."""
+"""`gossip-lb demo`: runs a cluster of local processes under load and counts the failed requests."""

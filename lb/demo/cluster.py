@@ -1,4 +1,4 @@
-"""The players: the load balancer with its HAProxy, web servers with their sidecars, a real Serf agent."""
+"""The demo's cluster: the load balancer, HAProxy, and the web servers with their agents."""
 
 import os
 import shutil
@@ -8,9 +8,9 @@ from contextlib import suppress
 
 import trio
 
-from lb.demo.log_reader import Witness
+from lb.demo.log_reader import LogReader
 from lb.demo.processes import ChildProcesses
-from lb.demo.sandbox import GOSSIP_PORT, HTTP_PORT, RPC_PORT, STATS_PORT, Premises
+from lb.demo.sandbox import GOSSIP_PORT, HTTP_PORT, RPC_PORT, STATS_PORT, Sandbox
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
 from lb.haproxy.api.master import Master
 
@@ -19,62 +19,92 @@ LISTEN_TIMEOUT = 15.0
 _POLL = 0.02
 
 
-class Cast:
-    """Starts, kills and stops the players by name (``web-3``)."""
+class DemoCluster:
+    """Starts, kills and stops the cluster's processes by host name, such as ``web-3``."""
 
-    def __init__(self, premises: Premises, witness: Witness) -> None:
-        self.premises = premises
-        self._witness = witness
+    def __init__(self, sandbox: Sandbox, log_reader: LogReader) -> None:
+        self.sandbox = sandbox
+        self._log_reader = log_reader
         self._processes = ChildProcesses()
 
     async def start_lb(self, nursery: trio.Nursery) -> None:
         """Start the load balancer, which starts HAProxy."""
-        where = self.premises
+        sandbox = self.sandbox
         process = await self._processes.start_with_pipe(
             LB,
             [
                 *(sys.executable, "-m", "lb", "run", "--start-haproxy", "--stop-haproxy-on-exit"),
                 *("--node", LB, "--profile", "lan"),
-                *("--bind", f"{where.lb_host}:{GOSSIP_PORT}", "--rpc-addr", f"{where.lb_host}:{RPC_PORT}"),
-                *("--config-path", str(where.config), "--listen", f"{where.lb_host}:{HTTP_PORT}"),
-                *("--stats-bind", f"{where.lb_host}:{STATS_PORT}"),
-                *("--master-socket", str(where.master_socket), "--admin-socket", str(where.admin_socket)),
+                *(
+                    "--bind",
+                    f"{sandbox.lb_host}:{GOSSIP_PORT}",
+                    "--rpc-addr",
+                    f"{sandbox.lb_host}:{RPC_PORT}",
+                ),
+                *("--config-path", str(sandbox.config), "--listen", f"{sandbox.lb_host}:{HTTP_PORT}"),
+                *("--stats-bind", f"{sandbox.lb_host}:{STATS_PORT}"),
+                *("--master-socket", str(sandbox.master_socket), "--admin-socket", str(sandbox.admin_socket)),
                 *("--min-reload-interval", "1s", "--log-format", "json"),
             ],
         )
         assert process.stderr is not None
-        nursery.start_soon(self._witness.watch, process.stderr, where.log(LB))
+        nursery.start_soon(self._log_reader.watch, process.stderr, sandbox.log(LB))
 
     async def start_web(self, number: int) -> None:
-        """Start a web server and, once it listens, its sidecar."""
+        """Start a web server, wait until it listens, and then start its agent."""
         await self._start_server(f"web-{number}", number)
         command = [sys.executable, "-m", "gossip", "agent", "--retry-interval", "1s"]
         await self._start_agent(f"web-{number}", number, command)
 
     async def start_serf(self, number: int) -> None:
-        """Start a web server with a real Serf agent as its sidecar."""
+        """Start a web server whose agent is HashiCorp's Serf."""
         await self._start_server(f"serf-{number}", number)
         await self._start_agent(f"serf-{number}", number, ["serf", "agent", "-retry-interval=1s"])
 
+    async def deploy(self, number: int) -> int:
+        """Restart a web server with `gossip deploy`, and return the exit code of that command.
+
+        The deploy's command stops the web server. This method then starts the new process, as a service
+        manager would.
+        """
+        name = f"web-{number}"
+        deploy, pid = f"{name}-deploy", self._processes.pid(name)
+        command = [
+            *(sys.executable, "-m", "gossip", "deploy"),
+            *("--rpc-addr", f"{self.sandbox.host(number)}:{RPC_PORT}"),
+            *("--", "sh", "-c", f"kill {pid}; while kill -0 {pid} 2>/dev/null; do sleep 0.05; done"),
+        ]
+        await self._processes.start(deploy, command, self.sandbox.log(deploy))
+
+        async def restart_after_exit() -> None:
+            await self._processes.wait(name)
+            await self._start_server(name, number)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(restart_after_exit)
+            exit_code = await self._processes.wait(deploy)
+            nursery.cancel_scope.cancel()
+        return exit_code
+
     def kill(self, name: str) -> None:
-        """SIGKILL a server and its sidecar, as if its machine had lost power."""
+        """Send SIGKILL to a web server and its agent, as if their host had lost power."""
         for process in (name, _agent(name)):
             self._processes.signal(process, signal.SIGKILL)
 
-    def ask_to_leave(self, name: str) -> None:
-        """SIGTERM the sidecar: it leaves the cluster gracefully, then ends."""
+    def stop_agent(self, name: str) -> None:
+        """Send SIGTERM to a host's agent, which then leaves the cluster gracefully and exits."""
         self._processes.signal(_agent(name), signal.SIGTERM)
 
     def has_left(self, name: str) -> bool:
-        """Whether the sidecar is gone."""
+        """Return whether the host's agent has exited."""
         return self._processes.has_ended(_agent(name))
 
     async def stop_server(self, name: str) -> bool:
-        """Stop the web server gracefully; return False if it had to be killed."""
+        """Stop a web server gracefully. Return False if it does not exit in time."""
         return await self._processes.stop(name)
 
-    async def clear_the_stage(self) -> None:
-        """Stop all players: the load balancer gracefully, as HAProxy is its child; the others at once."""
+    async def stop_all(self) -> None:
+        """Stop every process. The load balancer is stopped gracefully, so that it stops HAProxy."""
         master = await self._haproxy_master()
         if self._processes.is_known(LB) and not await self._processes.stop(LB) and master is not None:
             with suppress(ProcessLookupError):
@@ -82,31 +112,31 @@ class Cast:
         await self._processes.stop_all()
 
     async def _start_server(self, name: str, number: int) -> None:
-        host = self.premises.host(number)
+        host = self.sandbox.host(number)
         command = [sys.executable, "-m", "lb.demo.web", "--bind", f"{host}:{HTTP_PORT}", "--name", name]
-        await self._processes.start(name, command, self.premises.log(name))
-        with trio.fail_after(LISTEN_TIMEOUT):
-            await _wait_listening(host, HTTP_PORT)
+        await self._processes.start(name, command, self.sandbox.log(name))
 
     async def _start_agent(self, name: str, number: int, command: list[str]) -> None:
-        """Start a sidecar; both kinds of agent understand Serf's spelling of the flags."""
-        host = self.premises.host(number)
+        """Start an agent once its web server listens. Both gossip and Serf accept these flags."""
+        host = self.sandbox.host(number)
+        with trio.fail_after(LISTEN_TIMEOUT):
+            await _wait_listening(host, HTTP_PORT)
         flags = [
             *(f"-node={name}", f"-bind={host}:{GOSSIP_PORT}", f"-rpc-addr={host}:{RPC_PORT}"),
             *("-profile=lan", "-tag", "role=backend", "-tag", f"port={HTTP_PORT}"),
-            f"-retry-join={self.premises.lb_host}:{GOSSIP_PORT}",
+            f"-retry-join={self.sandbox.lb_host}:{GOSSIP_PORT}",
         ]
-        await self._processes.start(_agent(name), [*command, *flags], self.premises.log(_agent(name)))
+        await self._processes.start(_agent(name), [*command, *flags], self.sandbox.log(_agent(name)))
 
     async def _haproxy_master(self) -> int | None:
         try:
-            return (await Master(CommandSocket(self.premises.master_socket)).processes()).master
+            return (await Master(CommandSocket(self.sandbox.master_socket)).processes()).master
         except HAProxyError:
             return None
 
 
 def has_serf() -> bool:
-    """Whether a real Serf agent is installed."""
+    """Return whether HashiCorp's Serf is installed."""
     return shutil.which("serf") is not None
 
 

@@ -1,6 +1,6 @@
-"""The part of HTTP/1.1 that the demonstration needs: GET without a body, answers with a Content-Length.
+"""The subset of HTTP/1.1 that the demo needs: requests without a body, responses with a Content-Length.
 
-Pure, and strict: anything else is an error, because the purpose of the load generator is to notice errors.
+This module does no I/O. The parser rejects everything else, because the load generator must notice errors.
 """
 
 from msgspec import Struct
@@ -11,16 +11,16 @@ MAX_BODY_BYTES = 65536
 
 
 class HttpError(Exception):
-    """The other side does not speak the expected HTTP."""
+    """The peer sent something other than the expected subset of HTTP."""
 
 
-class Answer(Struct, frozen=True):
-    """The head of an answer."""
+class ResponseHead(Struct, frozen=True):
+    """The status and the relevant headers of a response."""
 
     status: int
     length: int
-    closes: bool  # the server closes the connection after this answer
-    server: str  # the server's name, "" if the balancer itself answered
+    closes: bool  # whether the server closes the connection after this response
+    server: str  # the server's name, or "" if HAProxy generated the response
 
 
 def make_request(host: str, method: str = "GET", path: str = "/", *, closes: bool) -> bytes:
@@ -30,7 +30,7 @@ def make_request(host: str, method: str = "GET", path: str = "/", *, closes: boo
 
 
 def make_answer(body: bytes, server: str, *, closes: bool) -> bytes:
-    """Return a complete answer with status 200."""
+    """Return a complete response with status 200."""
     connection = "Connection: close\r\n" if closes else ""
     head = (
         f"HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: {len(body)}\r\n"
@@ -39,19 +39,19 @@ def make_answer(body: bytes, server: str, *, closes: bool) -> bytes:
     return head.encode() + body
 
 
-def parse_answer(head: bytes) -> Answer:
-    """Read the head of an answer, without the empty line.
+def parse_response_head(head: bytes) -> ResponseHead:
+    """Parse the head of a response, given without the terminating empty line.
 
     Raises:
-        HttpError: it is not one, or has no usable Content-Length.
+        HttpError: the status line or the Content-Length is invalid.
     """
     first, *lines = head.decode("latin-1").split("\r\n")
-    words = first.split(" ", 2)
-    if len(words) < 2 or not words[0].startswith("HTTP/1.") or not words[1].isdecimal():
-        raise HttpError(f"not an answer: {first[:40]!r}")
+    fields = first.split(" ", 2)
+    if len(fields) < 2 or not fields[0].startswith("HTTP/1.") or not fields[1].isdecimal():
+        raise HttpError(f"not an HTTP response: {first[:40]!r}")
     headers = {key.lower(): value.strip() for key, _, value in (line.partition(":") for line in lines)}
     length = headers.get("content-length", "0")
     if not length.isdecimal() or int(length) > MAX_BODY_BYTES:
         raise HttpError(f"unusable content length {length[:40]!r}")
     closes = headers.get("connection", "").lower() == "close"
-    return Answer(int(words[1]), int(length), closes, headers.get("x-served-by", ""))
+    return ResponseHead(int(fields[1]), int(length), closes, headers.get("x-served-by", ""))

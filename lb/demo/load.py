@@ -1,7 +1,7 @@
-"""A load of requests without any tolerance: every request not answered with 200 counts as failed.
+"""A strict load generator: every request that does not get a 200 response counts as failed.
 
-It never retries, and never checks whether a kept-alive connection is still good before it uses it: this is
-how naive clients lose requests when a balancer closes connections.
+The generator never retries, and it reuses keep-alive connections without checking that they are still open.
+Naive clients behave the same command, and lose requests when a load balancer closes their connections.
 """
 
 from collections import Counter
@@ -12,11 +12,11 @@ import trio
 from msgspec import Struct
 
 from gossip.errors import os_reason
-from lb.demo.http import END_OF_HEAD, MAX_HEAD_BYTES, HttpError, make_request, parse_answer
+from lb.demo.http import END_OF_HEAD, MAX_HEAD_BYTES, HttpError, make_request, parse_response_head
 
 REQUEST_TIMEOUT = 10.0
 MAX_IN_FLIGHT = 500
-"""An open loop over a server that hangs would otherwise start endless tasks; any more count as failed."""
+"""Further requests count as failed. Without a limit, a hung server would cause unlimited tasks."""
 MAX_IDLE = 50
 _CHUNK = 16384
 
@@ -31,7 +31,7 @@ class Target(Struct, frozen=True):
 
 
 class Tally:
-    """The results of all requests so far. `slowest` in seconds, `failures` by reason."""
+    """The results of all requests so far. `slowest` is in seconds, and `failures` is keyed by reason."""
 
     def __init__(self) -> None:
         self.sent = 0
@@ -42,22 +42,22 @@ class Tally:
 
     @property
     def failed(self) -> int:
-        """How many requests got no answer with status 200."""
+        """The number of requests that did not get a 200 response."""
         return sum(self.failures.values())
 
 
 class ClientConnection:
-    """One connection to the balancer, opened by its first request."""
+    """A connection to the load balancer. The first request opens it."""
 
     def __init__(self, target: Target) -> None:
         self._target = target
         self._stream: trio.SocketStream | None = None
 
     async def get(self, *, closes: bool) -> tuple[int, str, bool]:
-        """Send one request; return status, server and whether the connection can be used again.
+        """Send one request. Return the status, the server's name and whether the connection is reusable.
 
         Raises:
-            OSError, trio.BrokenResourceError, HttpError: there was no complete answer.
+            OSError, trio.BrokenResourceError, HttpError: no complete response arrived.
         """
         if self._stream is None:
             self._stream = await trio.open_tcp_stream(self._target.host, self._target.port)
@@ -67,15 +67,15 @@ class ClientConnection:
         while END_OF_HEAD not in received:
             received += await self._receive(self._stream)
             if len(received) > MAX_HEAD_BYTES:
-                raise HttpError("endless head")
+                raise HttpError("response head too long")
         head, _, body = received.partition(END_OF_HEAD)
-        answer = parse_answer(head)
-        while len(body) < answer.length:
+        response = parse_response_head(head)
+        while len(body) < response.length:
             body += await self._receive(self._stream)
-        return answer.status, answer.server, not (closes or answer.closes)
+        return response.status, response.server, not (closes or response.closes)
 
     def close(self) -> None:
-        """Close the connection, if there is one."""
+        """Close the connection if it is open."""
         if self._stream is not None:
             self._stream.socket.close()
             self._stream = None
@@ -83,12 +83,12 @@ class ClientConnection:
     async def _receive(self, stream: trio.SocketStream) -> bytes:
         chunk = await stream.receive_some(_CHUNK)
         if not chunk:
-            raise HttpError("connection closed instead of an answer")
+            raise HttpError("connection closed before the response was complete")
         return bytes(chunk)
 
 
 class Load:
-    """Clients of one target with one tally. `stop` lets them finish the requests in progress."""
+    """Sends requests to one target and counts the results in `tally`."""
 
     def __init__(self, target: Target) -> None:
         self.tally = Tally()
@@ -98,11 +98,11 @@ class Load:
         self._in_flight = 0
 
     def stop(self) -> None:
-        """Send no further requests."""
+        """Stop sending new requests. Requests in progress are allowed to finish."""
         self._stopped.set()
 
     async def run_client(self, *, keep_alive: bool, think: Callable[[], float] | None = None) -> None:
-        """Be one client that sends its next request after the answer, and after `think()` seconds."""
+        """Run one closed-loop client: send a request, await the response, sleep `think()` seconds, repeat."""
         connection = ClientConnection(self._target)
         try:
             while not self._stopped.is_set():
@@ -115,9 +115,10 @@ class Load:
             connection.close()
 
     async def run_open_loop(self, rate: float, fresh_share: float, rng: Random) -> None:
-        """Send `rate` requests per second, however long the answers take.
+        """Send `rate` requests per second, regardless of how long the responses take.
 
-        A share of `fresh_share` of them use new connections, the others use kept-alive ones.
+        The fraction `fresh_share` of the requests opens a new connection. The rest reuse keep-alive
+        connections.
         """
         due = trio.current_time()
         try:
@@ -135,13 +136,14 @@ class Load:
             self._idle.clear()
 
     async def _stopped_before(self, due: float) -> bool:
-        """Wait until `due` (Trio's time) or `stop`; tell whether `stop` came first."""
+        """Wait until `due` on Trio's clock or until `stop` is called. Return whether the load was stopped."""
         with trio.move_on_at(due):
             await self._stopped.wait()
         return self._stopped.is_set()
 
     async def _one_request(self, fresh: bool) -> None:
-        # Connections take turns: one at the bottom of a stack would idle until the balancer closes it.
+        # Reuse connections in FIFO order. With a stack, the oldest connection would stay idle until the load
+        # balancer closes it.
         connection = self._idle.pop(0) if self._idle and not fresh else ClientConnection(self._target)
         reusable = False
         try:
@@ -180,4 +182,4 @@ def _reason(error: Exception) -> str:
         return os_reason(error)
     if isinstance(error, HttpError):
         return str(error)
-    return "no answer in time" if isinstance(error, trio.TooSlowError) else "connection broke"
+    return "timed out" if isinstance(error, trio.TooSlowError) else "connection lost"

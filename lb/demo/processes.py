@@ -1,4 +1,4 @@
-"""The processes of the demonstration: each in a session of its own, each with its log, none left behind."""
+"""Manages the demo's child processes. Each process has its own session and its own log file."""
 
 import os
 import signal
@@ -14,46 +14,50 @@ KILL_TIMEOUT = 5.0
 
 
 class ChildProcesses:
-    """Starts processes by name; `stop_all` ends those still running."""
+    """Starts and stops processes by name. Call `stop_all` at the end, so that no process is left."""
 
     def __init__(self) -> None:
         self._running: dict[str, trio.Process] = {}
 
     async def start(self, name: str, command: Sequence[str], log: Path) -> trio.Process:
-        """Start `command` with its output in `log`.
+        """Start `command` and redirect its output to the file `log`.
 
         Raises:
-            OSError: it cannot be executed.
+            OSError: the command cannot be executed.
         """
         with log.open("wb") as sink:
             return await self._start(name, command, sink.fileno(), sink.fileno())
 
     async def start_with_pipe(self, name: str, command: Sequence[str]) -> trio.Process:
-        """Start `command` with its standard error in a pipe that the caller must read.
+        """Start `command` with its standard error connected to a pipe, which the caller must read.
 
         Raises:
-            OSError: it cannot be executed.
+            OSError: the command cannot be executed.
         """
         return await self._start(name, command, subprocess.DEVNULL, subprocess.PIPE)
 
     def signal(self, name: str, number: signal.Signals) -> None:
-        """Send a signal to a process; does nothing if it is gone."""
+        """Send a signal to a process. Do nothing if the process has exited."""
         self._running[name].send_signal(number)
 
     async def wait(self, name: str) -> int:
-        """Wait until the process has ended, and return its status."""
+        """Wait until the process exits, and return its exit code."""
         return await self._running[name].wait()
 
+    def pid(self, name: str) -> int:
+        """Return the ID of the process."""
+        return self._running[name].pid
+
     def is_known(self, name: str) -> bool:
-        """Whether the process was started."""
+        """Return whether a process with this name was started."""
         return name in self._running
 
     def has_ended(self, name: str) -> bool:
-        """Whether the process ran and is gone."""
+        """Return whether the process has exited."""
         return self._running[name].poll() is not None
 
     async def stop(self, name: str) -> bool:
-        """Ask the process to stop, insist once, and wait; return False if it is still running."""
+        """Send SIGTERM, twice if necessary, and wait. Return False if the process is still running."""
         process = self._running[name]
         for _ in range(2):
             process.terminate()
@@ -77,7 +81,7 @@ class ChildProcesses:
             stdin=subprocess.DEVNULL,
             stdout=stdout,
             stderr=stderr,
-            # A Ctrl-C in the terminal is for the demonstration, which stops them in order.
+            # Ctrl-C in the terminal must reach only the demo, which stops its children in order.
             start_new_session=True,
         )
         self._running[name] = process

@@ -1,4 +1,4 @@
-"""Runs the demonstration: premises, players, load and screen, and the clean-up at the end."""
+"""Runs the demo: sets up the sandbox, runs the scenario under load, prints the results and cleans up."""
 
 import shutil
 import signal
@@ -11,20 +11,20 @@ from random import Random
 import click
 import trio
 
-from lb.demo.cluster import Cast
+from lb.demo.cluster import DemoCluster
 from lb.demo.load import Load, Target
-from lb.demo.log_reader import Witness
-from lb.demo.sandbox import HTTP_PORT, NoPremisesError, Premises, choose_block
-from lb.demo.scenario import ExpectationError, Story, ways_to_look
-from lb.demo.screen import Screen, summary
+from lb.demo.log_reader import LogReader
+from lb.demo.sandbox import HTTP_PORT, NoFreeAddressesError, Sandbox, choose_block
+from lb.demo.scenario import ExpectationError, Scenario, inspection_commands
+from lb.demo.screen import INTRODUCTION, NEXT_STEP, Screen, summary
 from lb.demo.timeline import Timeline, TimelineLine
 
-STORY_TIMEOUT = 75.0
-"""The demo always ends within 90 s, including the clean-up."""
+SCENARIO_TIMEOUT = 75.0
+"""Seconds that the scenario may take. With the cleanup, the demo always exits within 90 s."""
 FRESH_SHARE = 0.3
-"""Share of the requests that open a new connection."""
-LAST_ANSWERS_TIMEOUT = 12.0
-MAX_FOLDER = 50
+"""The fraction of requests that open a new connection."""
+LAST_RESPONSES_TIMEOUT = 12.0
+MAX_TMPDIR_LENGTH = 50
 FAILED, INTERRUPTED = 1, 130
 
 
@@ -35,103 +35,107 @@ def perform(*, keep: bool, rate: float, is_live: bool) -> int:
         return FAILED
     try:
         block = choose_block(Random())
-    except NoPremisesError as error:
+    except NoFreeAddressesError as error:
         click.echo(f"gossip-lb demo: {error}", err=True)
         return FAILED
+    click.echo(INTRODUCTION.format(rate=rate))
     with _make_folder() as folder:
-        stage = Stage(Premises(block, Path(folder)), is_live=is_live and find_spec("rich") is not None)
-        return trio.run(partial(stage.run, keep=keep, rate=rate))
+        demo_run = DemoRun(Sandbox(block, Path(folder)), is_live=is_live and find_spec("rich") is not None)
+        return trio.run(partial(demo_run.run, keep=keep, rate=rate))
 
 
 def _make_folder() -> "tempfile.TemporaryDirectory[str]":
-    """Return a directory whose name leaves room for those of sockets, whose length is limited."""
-    is_short = len(tempfile.gettempdir()) <= MAX_FOLDER
+    """Return a temporary directory with a short path, because Unix socket paths have a length limit."""
+    is_short = len(tempfile.gettempdir()) <= MAX_TMPDIR_LENGTH
     return tempfile.TemporaryDirectory(prefix="gossip-demo-", dir=None if is_short else "/tmp")  # noqa: S108
 
 
-class Stage:
-    """One performance."""
+class DemoRun:
+    """One run of the demo."""
 
-    def __init__(self, premises: Premises, *, is_live: bool) -> None:
+    def __init__(self, sandbox: Sandbox, *, is_live: bool) -> None:
         self._is_live = is_live
         self._interrupted = False
         self._is_over = False
         self._problems: list[str] = []
         self.timeline = Timeline(self._show)
-        self.witness = Witness(self.timeline)
-        self.cast = Cast(premises, self.witness)
-        self.load = Load(Target(premises.lb_host, HTTP_PORT))
-        self.story = Story(self.cast, self.load, self.witness, self.timeline)
+        self.log_reader = LogReader(self.timeline)
+        self.cluster = DemoCluster(sandbox, self.log_reader)
+        self.load = Load(Target(sandbox.lb_host, HTTP_PORT))
+        self.scenario = Scenario(self.cluster, self.load, self.log_reader, self.timeline)
 
     async def run(self, *, keep: bool, rate: float) -> int:
-        """Play, summarize, clean up; return the exit code."""
+        """Run the scenario, print the summary and clean up. Return the exit code."""
         scope = trio.CancelScope()
         async with trio.open_nursery() as watching:
-            # Until everything is cleaned up: a second Ctrl-C must not leave half of it behind.
-            await watching.start(self._obey_signals, scope)
+            # Handle signals until the cleanup is complete, so that a second Ctrl-C cannot abort it.
+            await watching.start(self._handle_signals, scope)
             try:
                 with scope:
-                    await self._perform(keep=keep, rate=rate)
+                    await self._run_and_report(keep=keep, rate=rate)
             finally:
                 with trio.CancelScope(shield=True):
-                    await self.cast.clear_the_stage()
+                    await self.cluster.stop_all()
                 watching.cancel_scope.cancel()
         if self._interrupted and not self._is_over:
             return INTERRUPTED
         return FAILED if self._problems else 0
 
-    async def _perform(self, *, keep: bool, rate: float) -> None:
+    async def _run_and_report(self, *, keep: bool, rate: float) -> None:
         async with trio.open_nursery() as nursery:
-            await self._play(nursery, rate)
+            await self._run_under_load(nursery, rate)
             self._is_over = True
-            self._sum_up()
+            self._print_summary()
             if keep:
-                await self._linger()
+                await self._keep_running()
+            elif not self._problems:
+                click.echo(NEXT_STEP)
             nursery.cancel_scope.cancel()
 
-    async def _play(self, nursery: trio.Nursery, rate: float) -> None:
-        loading = trio.Event()
+    async def _run_under_load(self, nursery: trio.Nursery, rate: float) -> None:
+        load_finished = trio.Event()
 
         async def generate_load() -> None:
+            self.timeline.record("client", f"sending {rate:g} requests per second from now on")
             try:
                 await self.load.run_open_loop(rate, FRESH_SHARE, Random())
             finally:
-                loading.set()
+                load_finished.set()
 
         async with trio.open_nursery() as showing:
             if self._is_live:
-                screen = Screen(self.story, self.witness, self.load.tally, self.timeline)
+                screen = Screen(self.scenario, self.log_reader, self.load.tally, self.timeline)
                 showing.start_soon(screen.run)
             try:
-                with trio.fail_after(STORY_TIMEOUT):
-                    await self.story.play(nursery, lambda: nursery.start_soon(generate_load))
+                with trio.fail_after(SCENARIO_TIMEOUT):
+                    await self.scenario.run(nursery, lambda: nursery.start_soon(generate_load))
             except ExpectationError as error:
                 self._problems.append(str(error))
             except trio.TooSlowError:
-                self._problems.append(f"the story ends within {STORY_TIMEOUT:.0f} s")
+                self._problems.append(f"the scenario did not finish within {SCENARIO_TIMEOUT:.0f} s")
             self.load.stop()
-            with trio.move_on_after(LAST_ANSWERS_TIMEOUT):
+            with trio.move_on_after(LAST_RESPONSES_TIMEOUT):
                 if self.load.tally.sent:
-                    await loading.wait()
+                    await load_finished.wait()
             showing.cancel_scope.cancel()
-        self._problems += self.story.judge()
+        self._problems += self.scenario.problems()
 
-    def _sum_up(self) -> None:
+    def _print_summary(self) -> None:
         click.echo("")
-        lines = summary(self.story.results, self.load.tally, len(self.witness.swaps), self._problems)
+        lines = summary(self.scenario.results, self.load.tally, len(self.log_reader.updates), self._problems)
         for line in lines:
             click.echo(line)
-        if self._problems and self.witness.last_words:
-            click.echo(f"last words of the load balancer: {self.witness.last_words}")
+        if self._problems and self.log_reader.last_output:
+            click.echo(f"last output of the load balancer: {self.log_reader.last_output}")
 
-    async def _linger(self) -> None:
+    async def _keep_running(self) -> None:
         click.echo("\nEverything is still running. Try:")
-        for way in ways_to_look(self.cast):
-            click.echo(f"  {way}")
+        for command in inspection_commands(self.cluster):
+            click.echo(f"  {command}")
         click.echo("Press Ctrl-C to stop.")
         await trio.sleep_forever()
 
-    async def _obey_signals(
+    async def _handle_signals(
         self, scope: trio.CancelScope, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
         with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:

@@ -1,4 +1,4 @@
-"""The resources of the demonstration: one block of loopback addresses, one temporary directory."""
+"""The demo's sandbox: a block of loopback addresses and a temporary directory."""
 
 import socket
 from contextlib import ExitStack
@@ -8,17 +8,17 @@ from random import Random
 GOSSIP_PORT, RPC_PORT, HTTP_PORT, STATS_PORT = 7946, 7373, 8080, 8404
 LB_NUMBER = 1
 FIRST_MEMBER = 10
-"""``web-1`` has the address that ends in 11."""
+"""Added to a member's number to get its address. The address of ``web-1`` ends in 11."""
 MEMBERS = 6
 MAX_TRIES = 50
 
 
-class NoPremisesError(Exception):
+class NoFreeAddressesError(Exception):
     """No free block of addresses was found."""
 
 
-class Premises:
-    """Addresses ``127.0.<block>.*`` and a directory for files, sockets and logs."""
+class Sandbox:
+    """The addresses ``127.0.<block>.*``, and a directory for files, sockets and logs."""
 
     def __init__(self, block: int, directory: Path) -> None:
         self.block = block
@@ -38,32 +38,32 @@ class Premises:
 
 
 def choose_block(rng: Random) -> int:
-    """Return the third number of a block of addresses in which all required ports are free.
+    """Return the third octet of a block of loopback addresses in which all required ports are free.
 
     Raises:
-        NoPremisesError: none of `MAX_TRIES` blocks is free, or this machine has no such addresses.
+        NoFreeAddressesError: none of `MAX_TRIES` blocks is free, or this machine cannot bind such addresses.
     """
     reason = ""
     for _ in range(MAX_TRIES):
         block = rng.randrange(1, 255)
         try:
-            _probe(Premises(block, Path()))
+            _probe(Sandbox(block, Path()))
         except OSError as error:
             reason = f"{error.strerror} (127.0.{block}.x)"
         else:
             return block
-    raise NoPremisesError(f"no block of loopback addresses is free: {reason}")
+    raise NoFreeAddressesError(f"no block of loopback addresses is free: {reason}")
 
 
-def _probe(premises: Premises) -> None:
-    """Bind every address once.
+def _probe(sandbox: Sandbox) -> None:
+    """Check that every address and port that the demo needs can be bound.
 
     Raises:
         OSError: an address is in use.
     """
-    wanted = [(premises.lb_host, port) for port in (GOSSIP_PORT, RPC_PORT, HTTP_PORT, STATS_PORT)]
+    wanted = [(sandbox.lb_host, port) for port in (GOSSIP_PORT, RPC_PORT, HTTP_PORT, STATS_PORT)]
     for number in range(1, MEMBERS + 1):
-        wanted += [(premises.host(number), port) for port in (GOSSIP_PORT, RPC_PORT, HTTP_PORT)]
+        wanted += [(sandbox.host(number), port) for port in (GOSSIP_PORT, RPC_PORT, HTTP_PORT)]
     with ExitStack() as stack:
         for host, port in wanted:
             tcp = stack.enter_context(socket.socket())

@@ -1,4 +1,4 @@
-"""The events of the demonstration: lines with the seconds since its start."""
+"""The demo's events, each with the time since the demo started."""
 
 import time
 from collections.abc import Callable
@@ -7,7 +7,7 @@ from msgspec import Struct
 
 
 class TimelineLine(Struct, frozen=True):
-    """One event. `at` in seconds since the start."""
+    """One event. `at` is in seconds since the demo started."""
 
     at: float
     actor: str
@@ -19,7 +19,7 @@ class TimelineLine(Struct, frozen=True):
 
 
 class Timeline:
-    """Collects lines and passes each to `show` at once."""
+    """Collects events and passes each new event to the callback `show`."""
 
     def __init__(self, show: Callable[[TimelineLine], object]) -> None:
         self.lines: list[TimelineLine] = []
@@ -28,11 +28,11 @@ class Timeline:
 
     @property
     def now(self) -> float:
-        """Seconds since the start."""
+        """Seconds since the demo started."""
         return time.monotonic() - self._start
 
-    def say(self, actor: str, text: str) -> None:
-        """Add a line."""
+    def record(self, actor: str, text: str) -> None:
+        """Record an event that happens now."""
         line = TimelineLine(self.now, actor, text)
         self.lines.append(line)
         self._show(line)

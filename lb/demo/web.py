@@ -1,7 +1,7 @@
-"""A small web server that answers with its name: the application of the demonstration.
+"""The demo's application: a small web server that responds with its own name.
 
-It keeps connections alive, like real servers. When told to stop, it accepts no new connections, finishes its
-current answers and closes idle connections. ``python -m lb.demo.web --bind 127.0.0.1:8001 --name web-1``.
+The server supports keep-alive. On SIGTERM it stops accepting connections, finishes the responses in progress
+and closes idle connections. Run it with ``python -m lb.demo.web --bind 127.0.0.1:8001 --name web-1``.
 """
 
 import signal
@@ -16,7 +16,7 @@ STOP_TIMEOUT = 2.0
 
 
 class WebServer:
-    """Answers every request with its name, `delay` seconds later."""
+    """Responds to every request with the server's name after `delay` seconds."""
 
     def __init__(self, name: str, delay: float = 0.0) -> None:
         self.served = 0
@@ -28,7 +28,9 @@ class WebServer:
     async def run(
         self, host: str, port: int, *, task_status: trio.TaskStatus[int] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        """Serve until `stop`, then finish the requests in progress; reports the port once it listens.
+        """Serve until `stop` is called, then finish the requests in progress.
+
+        The port is passed to `task_status.started` as soon as the server listens.
 
         Raises:
             OSError: the address cannot be bound.
@@ -43,7 +45,7 @@ class WebServer:
             handlers.cancel_scope.deadline = trio.current_time() + STOP_TIMEOUT
 
     def stop(self) -> None:
-        """Accept no new connections, and let `run` end."""
+        """Stop accepting connections and close idle ones, so that `run` returns."""
         self._stopping = True
         self._accepting.cancel()
         for scope in self._idle:
@@ -65,7 +67,7 @@ class WebServer:
                     if closes:
                         return
         except trio.BrokenResourceError:
-            pass  # the client went away, which is its right
+            pass  # a client may disconnect at any time
 
     async def _next_request(self, stream: trio.SocketStream, pending: bytes) -> tuple[bytes, bytes]:
         """Return the next request's head and the bytes after it; an empty head if the connection ends."""
@@ -78,7 +80,7 @@ class WebServer:
         return head, pending
 
     async def _receive(self, stream: trio.SocketStream) -> bytes:
-        """Wait for bytes; `stop` interrupts only this."""
+        """Wait for data from the client. This is the only wait that `stop` interrupts."""
         with trio.CancelScope() as idle:
             self._idle.add(idle)
             try:
@@ -100,11 +102,13 @@ async def serve_until_signal(name: str, host: str, port: int, delay: float) -> N
 
 
 @click.command()
-@click.option("--bind", required=True, metavar="HOST:PORT", help="Where to listen.")
-@click.option("--name", required=True, help="What to answer.")
-@click.option("--delay", default=0.0, type=click.FloatRange(0.0), help="Seconds before each answer.")
+@click.option("--bind", required=True, metavar="HOST:PORT", help="Address to listen on.")
+@click.option("--name", required=True, help="Name to respond with.")
+@click.option(
+    "--delay", default=0.0, type=click.FloatRange(0.0), help="Seconds to wait before each response."
+)
 def main(bind: str, name: str, delay: float) -> None:
-    """Run a small web server until it is told to stop."""
+    """Run a small web server until it receives SIGTERM or SIGINT."""
     host, _, port = bind.rpartition(":")
     if not port.isdecimal():
         raise click.UsageError(f"--bind {bind!r} is not HOST:PORT")
@@ -112,7 +116,7 @@ def main(bind: str, name: str, delay: float) -> None:
     try:
         trio.run(serve_until_signal, name, host, int(port), delay)
     except* OSError as group:
-        reason = group.exceptions[0]  # an exit raised inside would be wrapped in a group
+        reason = group.exceptions[0]  # raising SystemExit here would wrap it in an exception group
     if reason is not None:
         raise SystemExit(f"cannot listen on {bind}: {reason}")
 

@@ -3,7 +3,7 @@
 Run as a script, it writes `released/COMMIT/*.json` from the version that its environment has installed:
 
     git worktree add --detach ../released 81c6da5
-    script=$PWD/tests/compat/offered.py
+    script=$PWD/tests/compat/surface.py
     cd ../released && make .venv/ready && .venv/bin/python $script
 
 `test_released.py` compares these files with what the present version offers.
@@ -34,12 +34,10 @@ from msgspec import Struct
 import gossip
 
 INSTALLED = Path(gossip.__file__).parents[1]
-"""The checkout whose programs are examined: not always the one with this file."""
+"""The checkout whose programs are examined, which may differ from the checkout containing this file."""
 RELEASED = Path(__file__).parent / "released"
 
-PAGES = ("README.md", "docs/howto/*.md", "docs/design/sansio.md")
-"""Pages for people who use the programs or import from them; the others are for those who change them."""
-ALSO_NAMED = (
+PUBLIC_NAMES = (
     *("gossip.agent.config.AgentConfig", "gossip.agent.config_sources.load_config"),
     *("gossip.agent.service.Agent", "gossip.agent.service.Panel", "gossip.agent.service.run"),
     *(
@@ -62,10 +60,13 @@ ALSO_NAMED = (
     ),
     *("gossip.sim.observer", "gossip.sim.cluster.Cluster.command"),
     *("gossip.cli.simulator.command.sim_commands",),
+    *("gossip.recording.recording.decode_recording", "gossip.recording.replay.Replay"),
+    *("gossip.serf.config.SerfConfig", "gossip.serf.node.LocalMember", "gossip.serf.node.SerfNode"),
+    *("gossip.wire.packet.unseal",),
 )
-"""Names that docstrings offer to other programs, and what those on the pages take and return."""
+"""Public names in addition to `gossip.__all__` and `lb.__all__`. The next release pins every name here."""
 HANDED_OUT = ("Agent", "Explanation", "Diagnosis", "KeyReport")
-"""Classes of which other programs get instances and make none."""
+"""Classes that other programs receive but never construct, so their constructors are not pinned."""
 
 VARIABLE = re.compile(r"(GOSSIP|SERF|LB|NOTIFY|NO)_[A-Z_]*")
 
@@ -83,7 +84,7 @@ def commands() -> dict[str, object]:
 
 
 def every_command(path: str, command: click.Command) -> Iterator[tuple[str, click.Command]]:
-    """Yield `command` and all commands below it, each with its words."""
+    """Yield `command` and all of its subcommands, each with its full command path."""
     yield path, command
     if isinstance(command, click.Group):
         context = click.Context(command)
@@ -161,7 +162,7 @@ def _kind(kind: object) -> str:
 
 
 def _plain(value: object) -> object:
-    """Return a default as a value that is equal or not: text, if it has parts."""
+    """Return a default as a comparable value. Lists and tables become JSON text."""
     plain = msgspec.to_builtins(value, enc_hook=str)
     return json.dumps(plain) if isinstance(plain, dict | list | tuple) else plain
 
@@ -178,7 +179,7 @@ def _fields(kind: type[Struct]) -> dict[str, dict[str, object]]:
 
 @cache
 def _texts() -> dict[tuple[str, str], set[str]]:
-    """Return the texts in each module, by the module's name and the logger that it writes to."""
+    """Return the string literals of each module, keyed by the module's name and its logger's name."""
     found = {}
     for path in (*(INSTALLED / "gossip").rglob("*.py"), *(INSTALLED / "lb").rglob("*.py")):
         module = ast.parse(path.read_text())
@@ -189,7 +190,7 @@ def _texts() -> dict[tuple[str, str], set[str]]:
 
 
 def literals() -> set[str]:
-    """Return every text in the source of both programs."""
+    """Return every string literal in the source of both programs."""
     return set().union(*_texts().values())
 
 
@@ -210,7 +211,7 @@ def logs() -> dict[str, object]:
 
 
 def _logger(name: str, module: ast.Module) -> str:
-    """Return the value of the key `logger` in lines of this module; empty if it logs nothing."""
+    """Return the name of the module's logger, or "" if the module does not log."""
     for each in ast.walk(module):
         match each:
             case ast.Call(func=ast.Attribute(attr="getLogger"), args=[ast.Constant(value=str(word))]):
@@ -224,13 +225,13 @@ def _logger(name: str, module: ast.Module) -> str:
 
 
 class Asked(dict[str, object]):
-    """An empty body that remembers which keys its reader looked for."""
+    """An empty request body that records which keys are looked up."""
 
     def __init__(self) -> None:
         self.keys_asked: dict[str, object] = {}
 
     def get(self, key: str, default: object = None) -> object:  # type: ignore[override]
-        """Return nothing, as for a missing key."""
+        """Record the key and return the default."""
         self.keys_asked[key] = {}
         return default
 
@@ -253,7 +254,7 @@ def ipc() -> dict[str, object]:
 
 
 def scenarios() -> dict[str, object]:
-    """Return the keys of a scenario file, of each kind of act in it, and the protocol parameters."""
+    """Return the keys of a scenario file and of each action in it, and the protocol parameters."""
     from gossip.serf.config import SerfConfig
     from gossip.sim.scenario import Scenario
     from gossip.swim.config import SwimConfig
@@ -280,21 +281,15 @@ def _keys(about: Mapping[str, Mapping[str, Mapping[str, object]]]) -> dict[str, 
 
 
 def names() -> dict[str, object]:
-    """Return the names that pages and docstrings offer for import, each with the calls that it accepts."""
-    found = {*ALSO_NAMED, *_named_by_pages()}
+    """Return the public Python names, each with its signature."""
+    found = {*PUBLIC_NAMES, *_package_exports()}
     return {name: describe(resolve(name)) for each in sorted(found) for name in _contents(each)}
 
 
-def _named_by_pages() -> Iterator[str]:
+def _package_exports() -> Iterator[str]:
     for package in ("gossip", "lb"):  # docs/reference/python.md explains each
         offers = getattr(import_module(package), "__all__", ())
         yield from (f"{package}.{name}" for name in offers if name != "__version__")
-    for pattern in PAGES:
-        for path in sorted(INSTALLED.glob(pattern)):
-            text = path.read_text()
-            yield from re.findall(r"`((?:gossip|lb)(?:\.\w+)+)`", text)
-            for module, imported in re.findall(r"from ((?:gossip|lb)[\w.]*) import ([\w, ]+)", text):
-                yield from (f"{module}.{name}" for name in imported.split(", "))
 
 
 def _contents(name: str) -> Iterable[str]:
@@ -312,10 +307,10 @@ def _is_of(value: object, module: ModuleType) -> bool:
 
 
 def resolve(name: str) -> object:
-    """Return what the dotted `name` stands for.
+    """Return the object with the dotted name `name`.
 
     Raises:
-        ImportError, AttributeError: there is no such thing.
+        ImportError, AttributeError: the object does not exist.
     """
     module, _, last = name.rpartition(".")
     try:
@@ -347,11 +342,11 @@ def _set_by_constructor(kind: type) -> Iterator[str]:
 
 
 ENUM_CALL = "(value, names=..., *, module=..., qualname=..., type=..., start=..., boundary=...)"
-"""What Python 3.11 shows for every enumeration; later versions show something else."""
+"""The signature of every enum in Python 3.11. Later versions report a different signature."""
 
 
 def calls(thing: object) -> str:
-    """Return the parameters, with any default as `...`; empty for what cannot be called."""
+    """Return the parameter list with each default shown as `...`, or "" if `thing` is not callable."""
     if isinstance(thing, staticmethod | classmethod):
         thing = thing.__func__
     if not callable(thing) or isinstance(thing, GenericAlias):
@@ -397,7 +392,8 @@ FAILURES = (("explain", "nobody"), ("join", "127.0.0.1:1"), ("members", "-nonsen
 
 def answers() -> dict[str, object]:
     """Return the keys and types in everything that commands print as JSON, and their exit codes."""
-    from tests.support.agents import OURS, agents, eventually
+    from tests.support.agents import OURS, agents
+    from tests.support.waiting import eventually
 
     flags = ("-profile=local", "-encrypt=AAECAwQFBgcICQoLDA0ODw==", "-tag=role=web")
     with TemporaryDirectory() as folder, agents(Path(folder)) as cluster:
@@ -405,7 +401,7 @@ def answers() -> dict[str, object]:
         asked = cluster.start(
             OURS, "web-1", *flags, "-event-handler=query:uptime=echo 1d", "-record", control
         )
-        # With a third agent, who suspects and who confirms would be a matter of luck.
+        # With a third agent, it would be random which agent suspects the member and which confirms.
         other = cluster.start(OURS, "web-2", *flags)
         rpc = f"-rpc-addr={asked.rpc}"
         joined, _ = run_here("join", rpc, other.host)
@@ -415,7 +411,8 @@ def answers() -> dict[str, object]:
         done = {name: run_here(name, rpc, "-format=json", *words) for name, words in QUESTIONS.items()}
         done["sim replay-recording"] = run_here("sim", "replay-recording", "-format=json", recording)
         failed = {f"{name} {word}": run_here(name, rpc, word)[0] for name, word in FAILURES}
-    codes = {name: code for name, (code, _) in done.items() if name != "doctor"}  # it may find a delay here
+    # the doctor's exit code depends on this machine's latency
+    codes = {name: code for name, (code, _) in done.items() if name != "doctor"}
     return {
         "json": {name: shape(json.loads(text)) for name, (_, text) in done.items()},
         "exit codes": {"join": joined, "record dump": dumped} | codes | failed,
@@ -442,10 +439,14 @@ def output_of(program: Callable[[Sequence[str]], int], *words: str) -> tuple[int
         return program(words), output.getvalue()
 
 
+TRANSIENT_LISTS = ("notes",)
+"""Keys of lists that are empty or not depending on timing. `shape` records such a list as empty."""
+
+
 def shape(value: object) -> object:
-    """Return the keys and types of a JSON value; a list has the keys of all its elements."""
+    """Return the keys and types of a JSON value. For a list, merge the keys of all its elements."""
     if isinstance(value, dict):
-        return {key: shape(each) for key, each in value.items()}
+        return {key: shape(each[:0] if key in TRANSIENT_LISTS else each) for key, each in value.items()}
     if not isinstance(value, list):
         return {} if value is None else type(value).__name__
     together: dict[str, object] = {}
@@ -468,14 +469,14 @@ ORDERS = (
     "release",
     "rollback",
 )
-"""Commands of `gossip-lb` that print JSON, in an order that works."""
+"""The `gossip-lb` commands that print JSON, in an order in which all of them succeed."""
 PAGES_OF_BALANCER = ("/v1/lb", "/v1/members")
 
 
 def balancer() -> dict[str, object]:
-    """Return the keys and types in what `gossip-lb` and its pages tell, and the names of its metrics."""
-    from tests.support.agents import eventually
+    """Return the keys and types in the JSON output and HTTP API of `gossip-lb`, and its metric names."""
     from tests.support.lb_cluster import PATIENCE, balanced_site
+    from tests.support.waiting import eventually
 
     with TemporaryDirectory() as folder, balanced_site(Path(folder)) as site:
         file = f"--config-path={folder}/haproxy.cfg"

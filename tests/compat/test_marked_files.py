@@ -1,4 +1,4 @@
-"""A released version that knows no marks meets a person's haproxy.cfg with marked lines, after a rollback."""
+"""After a rollback, a release without managed blocks finds a user-managed haproxy.cfg with such a block."""
 
 import subprocess
 from pathlib import Path
@@ -7,7 +7,7 @@ from tests.compat.versions import program_of
 from tests.unit.lb.render.sample_configs import ORDINARY, rendered
 
 
-def test_the_released_version_does_not_take_a_marked_file_for_its_own(tmp_path: Path) -> None:
+def test_old_release_does_not_mistake_a_user_managed_config_for_a_generated_one(tmp_path: Path) -> None:
     config = tmp_path / "haproxy.cfg"
     config.write_text(rendered(ORDINARY, "web-1"))
     command = [*program_of("931629c", tmp_path, "lb"), "run", "--config-path", str(config)]

@@ -1,4 +1,4 @@
-"""Programs that were written against a released version run with today's, unchanged."""
+"""Programs written for a released version run unchanged with the current version."""
 
 import subprocess
 import sys
@@ -33,9 +33,9 @@ def test_the_core_runs_under_the_driver_of_another_program():
     assert output("own_driver.py") == ["[('a', 'ALIVE'), ('b', 'ALIVE')]"]
 
 
-def test_a_balancer_that_knows_only_up_and_down_follows_the_members():
+def test_custom_balancer_with_only_up_and_down_states_tracks_the_members():
     assert output("own_balancer.py", free_block()) == [
-        "serves web-1",  # and not nobody before that: the servers of its last run may work
+        "serves web-1",  # no empty list comes first, because the previous run's servers may still work
         "serves web-1 web-2",
         "serves web-1",  # the other one crashed
     ]

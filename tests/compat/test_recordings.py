@@ -1,4 +1,4 @@
-"""Recordings that earlier versions wrote open as a whole; only their exact replay may need those versions."""
+"""Recordings from earlier versions can be read completely. Only an exact replay may need the old version."""
 
 import json
 from contextlib import suppress
@@ -21,23 +21,23 @@ def file(request) -> Path:
 
 
 def truth(file: Path) -> dict[str, object]:
-    """Return what the version that wrote the file said about it."""
+    """Return the facts that the version which wrote the recording reported about it."""
     return json.loads(file.with_suffix(".json").read_text())
 
 
-def test_the_members_at_the_end_are_those_that_the_agent_had(file, capsys):
+def test_final_members_match_those_of_the_recorded_agent(file, capsys):
     assert run(["record", "members", "--format=json", str(file)]) == 0
     assert json.loads(capsys.readouterr().out)["members"] == truth(file)["members"]
 
 
-def test_at_the_start_the_agent_was_alone(file, capsys):
+def test_recording_starts_with_only_the_local_member(file, capsys):
     assert run(["record", "members", "--start", "--format=json", str(file)]) == 0
     (me,) = json.loads(capsys.readouterr().out)["members"]
     assert (me["name"], me["status"]) == ("web-1", "alive")
     assert "version" not in me["tags"]  # which it got later
 
 
-def test_every_input_is_there(file, capsys):
+def test_recording_contains_every_input(file, capsys):
     recording = decode_recording(file.read_bytes())
     steps = list(recording.steps())
     assert {"receive_packet", "handle_timeout", "merge_remote_state", "set_tags"} <= {
@@ -49,12 +49,12 @@ def test_every_input_is_there(file, capsys):
     assert "set_tags tags={" in capsys.readouterr().out
 
 
-def test_the_story_of_the_failed_member_is_told(file, capsys):
+def test_recording_explains_why_the_member_failed(file, capsys):
     (name,) = (row["name"] for row in truth(file)["members"] if row["status"] == "failed")
     assert run(["record", "explain", "--format=json", str(file), name]) == 0
     events = json.loads(capsys.readouterr().out)["events"]
     assert (events[0]["event"], events[-1]["event"]) == ("suspected", "failed")
-    if decode_recording(file.read_bytes()).format > 1:  # format 1 has only what others said
+    if decode_recording(file.read_bytes()).format > 1:  # format 1 records only the reports of other members
         live = truth(file)["explain"]["events"]
         assert [event["event"] for event in events] == [event["event"] for event in live]
         for field in ("said_by", "suspected_first_by", "confirmed_by", "timeout", "local_health"):
@@ -70,7 +70,7 @@ def test_an_exact_replay_reaches_the_recorded_state_or_names_the_version_that_do
 
 
 @given(st.data())
-def test_whatever_happens_to_a_file_it_is_read_or_refused(data):
+def test_corrupted_recording_is_either_read_or_rejected(data):
     content = bytearray(data.draw(st.sampled_from(FILES)).read_bytes())
     for _ in range(data.draw(st.integers(1, 3))):
         content[data.draw(st.integers(0, len(content) - 1))] = data.draw(st.integers(0, 255))

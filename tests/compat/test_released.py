@@ -1,7 +1,7 @@
-"""Everything that a released version offered is still there and means the same.
+"""Every interface of a released version still exists and has the same meaning.
 
-`released/COMMIT/*.json` says what it offered. Additions are free. Anything else needs an entry in
-`changes.toml`, which names the fault that the change corrects.
+`released/COMMIT/*.json` describes each release's interfaces. Additions are always allowed. Any other change
+needs an entry in `changes.toml` that names the bug which the change fixes.
 """
 
 import inspect
@@ -29,11 +29,11 @@ RELEASED = {
     ]
     for part in surface.PARTS
 }
-"""What each released version offered, by part; the first one has no answers of a balancer."""
+"""The interfaces of each release, by part. The first release has no `balancer` part."""
 
 
 def differences(then: object, now: object, path: str) -> Iterator[tuple[str, object]]:
-    """Yield what is no longer as it was, with its present value."""
+    """Yield the path and the current value of everything that has changed or was removed."""
     if isinstance(then, dict):
         for key, value in then.items():
             if isinstance(now, dict) and key in now:
@@ -44,7 +44,7 @@ def differences(then: object, now: object, path: str) -> Iterator[tuple[str, obj
         if not isinstance(now, list) or not all(item in now for item in then):
             yield path, now
     elif isinstance(then, str) and isinstance(now, str) and then.startswith("{") and now.startswith("{"):
-        yield from differences(json.loads(then), json.loads(now), path)  # a table: it may have got new keys
+        yield from differences(json.loads(then), json.loads(now), path)  # a table may have gained keys
     elif isinstance(then, str) and then.startswith("("):
         if not isinstance(now, str) or not accepts(now, then):
             yield path, now
@@ -53,7 +53,7 @@ def differences(then: object, now: object, path: str) -> Iterator[tuple[str, obj
 
 
 def accepts(now: str, then: str) -> bool:
-    """Whether a function with the parameters `now` takes each call that one with `then` took."""
+    """Return whether the signature `now` accepts every call that the signature `then` accepted."""
     present, earlier = (inspect.signature(eval(f"lambda {text[1:-1]}: 0")) for text in (now, then))
     for call in calls_of(earlier):
         try:
@@ -66,7 +66,7 @@ def accepts(now: str, then: str) -> bool:
 
 
 def calls_of(signature: inspect.Signature) -> Iterator[inspect.BoundArguments]:
-    """Yield the calls with all arguments in their places, all by name, and only the required ones."""
+    """Yield three calls: all arguments by position, all by keyword, and only the required arguments."""
     each = signature.parameters.values()
     places = [one.name for one in each if one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD)]
     only_named = {one.name: one.name for one in each if one.kind is one.KEYWORD_ONLY}
@@ -79,7 +79,7 @@ def calls_of(signature: inspect.Signature) -> Iterator[inspect.BoundArguments]:
 
 
 def present(part: Callable[[], dict[str, object]]) -> dict[str, object]:
-    """Return what is offered today; a name may be found elsewhere, as long as its import works."""
+    """Return the current interfaces. A Python name may have moved, provided that its import still works."""
     if part is not surface.names:
         return part()
     found = {}
@@ -92,7 +92,7 @@ def present(part: Callable[[], dict[str, object]]) -> dict[str, object]:
 
 
 @pytest.mark.parametrize("part", surface.PARTS, ids=lambda part: part.__name__)
-def test_nothing_that_was_released_has_gone_or_changed(part):
+def test_released_interfaces_are_unchanged(part):
     now = present(part)
     changed = dict(chain.from_iterable(differences(then, now, part.__name__) for then in RELEASED[part]))
     explained = {
@@ -101,7 +101,7 @@ def test_nothing_that_was_released_has_gone_or_changed(part):
     assert changed == explained
 
 
-def test_each_change_names_the_fault_that_it_corrects():
+def test_each_change_names_the_bug_that_it_fixes():
     assert all(entry["fault"] for entry in CHANGES.values())
 
 
@@ -131,7 +131,7 @@ def test_every_command_takes_its_flags_with_one_dash(top, start, capsys):
         assert capsys.readouterr().out.startswith("Usage: "), path
 
 
-def test_imports_and_calls_of_versions_before_the_released_one_work_again(capsys):
+def test_imports_and_calls_from_before_the_first_release_still_work(capsys):
     from gossip.agent.config import load_config
     from lb.cli import main
     from lb.render import default_template
@@ -142,7 +142,7 @@ def test_imports_and_calls_of_versions_before_the_released_one_work_again(capsys
     assert "Usage: gossip-lb check" in capsys.readouterr().out
 
 
-def test_every_key_that_the_reference_gives_a_message_is_written_by_the_source():
+def test_every_documented_log_key_occurs_in_the_source():
     texts = surface.literals()
     messages = [about for version in RELEASED[surface.logs] for about in version.values()]
     keys = {word for about in messages for key in about["keys"] for word in key.split("=")}

@@ -1,6 +1,6 @@
-"""What users stored with earlier versions opens, with all its content.
+"""Files stored by earlier versions can still be read without loss.
 
-Each file in `files/` was written by the programs of the commit in its name (files/README.md).
+Each file in `files/` was written by the commit in its name. See files/README.md.
 """
 
 import json
@@ -39,14 +39,14 @@ from lb.policy.plan import PlanConfig, Registration, make_plan
 
 FILES = Path(__file__).parent / "files"
 SITES = sorted(FILES.glob("lb-*"))
-"""The directories of haproxy.cfg; `marked-81c6da5` has a person's."""
+"""The directories that contain a haproxy.cfg. The file in `marked-81c6da5` is user-managed."""
 
 SERVERS = {f"web-{number}": f"10.0.0.{number}" for number in (1, 3, 4)}
 
 
 @pytest.fixture
 def site(request: pytest.FixtureRequest, tmp_path: Path) -> ConfigFile:
-    """The directory of one version, with the file that today's gossip-lb would take over."""
+    """Provide one version's directory, with the haproxy.cfg that the current gossip-lb would find."""
     shutil.copytree(FILES / request.param, tmp_path, dirs_exist_ok=True)
     return ConfigFile(tmp_path / "haproxy.cfg", Validator())
 
@@ -88,7 +88,7 @@ def test_a_tags_file_has_its_tags(version, more):
 # --- scenarios ------------------------------------------------------------------------------------------
 
 
-def test_a_scenario_has_all_its_settings_and_acts():
+def test_scenario_keeps_all_its_settings_and_actions():
     text = (FILES / "scenario-420f587.toml").read_text()
     stored = tomllib.loads(text)
     assert len({act["do"] for act in stored["acts"]}) == 15
@@ -102,7 +102,7 @@ def test_a_scenario_has_all_its_settings_and_acts():
         ("scenario-e9f26d7.toml", "buffered_messages", 32 * 256),
     ],
 )
-def test_a_protocol_parameter_that_was_renamed_still_counts(name, key, value):
+def test_old_name_of_a_protocol_parameter_still_works(name, key, value):
     assert getattr(read_scenario((FILES / name).read_text()).config(), key) == value
 
 
@@ -110,7 +110,7 @@ def test_a_protocol_parameter_that_was_renamed_still_counts(name, key, value):
 
 
 @of(*(path.name.removeprefix("lb-") for path in SITES))
-def test_a_configuration_is_known_as_ours_and_hands_over_its_servers(site):
+def test_generated_config_is_recognized_and_its_servers_are_restored(site):
     inherited = restore_servers(site, PlanConfig())
     assert inherited.origin is FileOrigin.OURS
     found = {claim.member: claim.host for claim in inherited.claims}
@@ -128,7 +128,7 @@ def test_the_last_known_good_configuration_replaces_a_damaged_one(site):
 
 
 @of("marked-81c6da5")
-def test_marked_lines_in_a_persons_file_are_known_and_hand_over_their_servers(site):
+def test_managed_block_is_recognized_and_its_servers_are_restored(site):
     inherited = restore_servers(site, PlanConfig())
     assert inherited.origin is FileOrigin.SHARED
     assert {claim.member: claim.host for claim in inherited.claims} == SERVERS
@@ -149,15 +149,15 @@ def test_marked_lines_in_a_persons_file_are_known_and_hand_over_their_servers(si
     "81c6da5",
     "marked-81c6da5",
 )
-def test_the_state_of_servers_has_each_of_them(site):
+def test_server_state_file_lists_every_server(site):
     table = (site.directory / ".lb.state").read_text()
     found = {row.place.name.server: row.place.host for row in parse_servers(table)}
-    assert len(found) == len(table.splitlines()) - 2  # its version, and the names of its columns
+    assert len(found) == len(table.splitlines()) - 2  # the format version and the column names
     assert found == {name: f"10.0.0.{name[-1]}" for name in found}
 
 
 @of("088efd9")
-def test_lines_that_a_take_over_carried_over_stay_in_force(site):
+def test_lines_preserved_by_take_over_are_kept(site):
     carried = read_carried(site.directory)
     assert json.loads(msgspec.json.encode(carried)) == json.loads(
         (site.directory / ".lb.carried").read_bytes()
@@ -171,7 +171,7 @@ def test_lines_that_a_take_over_carried_over_stay_in_force(site):
 def test_the_worker_and_its_drained_servers_are_remembered(site):
     path = site.directory / ".lb.worker"
     stored = json.loads(path.read_bytes())
-    stored.pop("lacking", None)  # servers that awaited a reload; none does any more
+    stored.pop("lacking", None)  # servers that were waiting for a reload; no longer used
     path.write_bytes(json.dumps({**stored, "lacking": [{"backend": "web", "server": "web-1"}]}).encode())
     record = read_record(site)
     if (site.directory / ".lb.manual").exists():
@@ -181,10 +181,10 @@ def test_the_worker_and_its_drained_servers_are_remembered(site):
 
 
 @of("843f2da", "2c220ef", "931629c", "cc6e4a4", "81c6da5", "432d58f", "marked-81c6da5")
-def test_a_haproxy_that_was_started_is_found_again(site):
+def test_haproxy_started_by_the_previous_run_is_found(site):
     record = Record(site.directory / ".lb.haproxy")
     stored = json.loads(record.path.read_bytes())
-    assert record.find() is None  # it ended long ago, on another machine
+    assert record.find() is None  # that process exited long ago, on another machine
     me = identify(os.getpid())
     boot = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
     alive = {"pid": me.pid, "start_time": me.start_time, "boot_id": boot}
@@ -194,14 +194,14 @@ def test_a_haproxy_that_was_started_is_found_again(site):
 
 
 @of("2c220ef", "931629c", "cc6e4a4", "81c6da5", "432d58f", "marked-81c6da5")
-def test_the_members_of_the_last_run_are_asked_again(site):
+def test_members_of_the_previous_run_are_contacted_again(site):
     path = site.directory / ".lb.members"
     assert list(read_view(path)) == json.loads(path.read_bytes())
     assert len(read_view(path)) == 3
 
 
 @of("cc6e4a4", "81c6da5", "432d58f")
-def test_what_a_person_told_the_balancer_still_counts(site):
+def test_stored_operator_commands_still_apply(site):
     pause, drains = Pause(site), DrainStore(site)
     pause.load()
     drains.load()
@@ -222,7 +222,7 @@ def test_the_history_has_each_change_with_its_file(site):
 
 
 @of("cc6e4a4", "81c6da5", "432d58f")
-def test_how_haproxy_was_started_is_known(site):
+def test_stored_haproxy_start_command_is_read(site):
     path = site.directory / START_NAME
     path.chmod(0o600)
     assert json.loads(msgspec.json.encode(read_start(path))) == json.loads(path.read_bytes())
@@ -235,7 +235,7 @@ PLAN = make_plan([Registration("web", "web-1", "10.0.0.1", 8080, 100)], PlanConf
 
 @pytest.mark.haproxy
 @pytest.mark.parametrize("version", ["088efd9", "931629c", "81c6da5", "432d58f"])
-def test_a_template_gives_a_file_with_every_server(version, tmp_path):
+def test_stored_template_renders_every_server(version, tmp_path):
     template = (FILES / f"template-{version}.j2").read_text()
     rendered = Renderer(RenderConfig(stats_bind="127.0.0.1:8404"), template).render(PLAN)
     assert b"\n    server web-1 10.0.0.1:8080 id 1148295930 weight 100 check" in rendered.content

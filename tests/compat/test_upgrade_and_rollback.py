@@ -1,4 +1,4 @@
-"""Released versions and today's run in one cluster, and take over each other's files and HAProxy."""
+"""Released versions and the current version share a cluster, and reuse each other's files and HAProxy."""
 
 import json
 import signal
@@ -12,9 +12,10 @@ import pytest
 
 from tests.compat.versions import GOSSIP, agree, hear_of_events, program_of, replace
 from tests.support import forked
-from tests.support.agents import OURS, Agent, agents, eventually, free_block
+from tests.support.agents import OURS, Agent, agents, free_block
 from tests.support.lb_cluster import BALANCER, PATIENCE, BalancedSite, balanced_site
 from tests.support.urls import urlopen
+from tests.support.waiting import eventually
 
 RELEASED = ("931629c", "81c6da5", "432d58f")
 OLD_KEY, NEW_KEY = "AAECAwQFBgcICQoLDA0ODw==", "QUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUE="
@@ -23,7 +24,7 @@ pytestmark = pytest.mark.timeout(180)
 
 
 def options(folder: Path, name: str) -> tuple[str, ...]:
-    """Return the flags of an agent that keeps all it knows in files."""
+    """Return the flags that make an agent persist all of its state."""
     ring = folder / f"{name}.keys"
     if not ring.exists():
         ring.write_text(f'["{OLD_KEY}"]')
@@ -78,7 +79,7 @@ backend web
 
 
 class Client(threading.Thread):
-    """Sends one request after the other, each with a connection of its own."""
+    """Sends requests sequentially, each on a new connection."""
 
     def __init__(self, url: str) -> None:
         super().__init__()
@@ -104,7 +105,7 @@ class Client(threading.Thread):
 
 
 def maintain(admin_socket: Path, server: str) -> None:
-    """Put a server into maintenance at HAProxy itself."""
+    """Put a server into maintenance directly through HAProxy's socket."""
     with socket.socket(socket.AF_UNIX) as admin:
         admin.connect(str(admin_socket))
         admin.sendall(f"set server web/{server} state maint\n".encode())
@@ -112,14 +113,14 @@ def maintain(admin_socket: Path, server: str) -> None:
 
 
 def take_over(site: BalancedSite, program: tuple[str, ...], **states: str) -> None:
-    """Let another version go on, until HAProxy runs its file with servers in these `states`."""
+    """Switch to another version, and wait until HAProxy runs its configuration with these `states`."""
     site.program = program
     site.restart_balancer()
     settle(site, **states)
 
 
 def settle(site: BalancedSite, **states: str) -> None:
-    """Wait until HAProxy runs the balancer's file with servers in these `states`."""
+    """Wait until HAProxy runs the load balancer's configuration and the servers have these `states`."""
     ask = [*site.program, "status", "--format=json", f"--config-path={site.folder / 'haproxy.cfg'}"]
     wanted = {name.replace("_", "-"): state for name, state in states.items()}
 
@@ -138,7 +139,7 @@ def settle(site: BalancedSite, **states: str) -> None:
 def test_a_balancer_is_upgraded_and_rolled_back_under_load(
     version: str, is_owners: bool, tmp_path: Path
 ) -> None:
-    """No request fails, and a server stays in maintenance, even if it is away at the change."""
+    """No request fails, and a server stays in maintenance even if it is absent during the switch."""
     folder, address = tmp_path / "site", f"{free_block()}.1:8080"
     folder.mkdir()
     (folder / "index.html").write_text("it works")

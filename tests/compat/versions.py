@@ -1,6 +1,6 @@
-"""Clusters in which one agent after the other changes its version, for tests.
+"""Helpers for clusters whose agents are upgraded or downgraded one at a time.
 
-The other version is a commit of this repository; its files are taken from the history.
+The other version is a commit of this repository. Its files are extracted from the git history.
 """
 
 import os
@@ -12,18 +12,19 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.agents import Agent, Agents, eventually
+from tests.support.agents import Agent, Agents
 from tests.support.paths import ROOT
+from tests.support.waiting import eventually
 
 NOT_YET = (3, 14)
 GOSSIP = 20.0
-"""Bound on a wait for something that gossip carries."""
+"""Seconds to wait for information to spread by gossip."""
 
 
 def program_of(commit: str, folder: Path, package: str = "gossip") -> tuple[str, ...]:
-    """Unpack the version `commit` into `folder`; return its command, or skip if there is no history.
+    """Extract `commit` into `folder` and return its command. Skip the test if there is no git history.
 
-    `package` is the program: ``gossip`` or ``lb``.
+    `package` selects the program: ``gossip`` or ``lb``.
     """
     if sys.version_info >= NOT_YET:
         pytest.skip(f"VERSION {commit} DOES NOT START ON PYTHON 3.14")
@@ -37,7 +38,8 @@ def program_of(commit: str, folder: Path, package: str = "gossip") -> tuple[str,
         pytest.skip(f"VERSION {commit} IS NOT IN THE HISTORY: {done.stderr.decode().strip()}")
     folder.mkdir(exist_ok=True)
     subprocess.run(["tar", "-x", "-C", str(folder)], input=done.stdout, check=True)
-    python = ("env", f"PYTHONPATH={folder}", sys.executable, "-P")  # -P: not the package of this directory
+    # -P keeps the current directory's package off the path
+    python = ("env", f"PYTHONPATH={folder}", sys.executable, "-P")
     where = subprocess.run(
         [*python, "-c", "import gossip; print(gossip.__file__)"], capture_output=True, text=True, check=True
     )
@@ -46,7 +48,7 @@ def program_of(commit: str, folder: Path, package: str = "gossip") -> tuple[str,
 
 
 def agree(everybody: Sequence[Agent]) -> bool:
-    """Whether every agent, old or new, holds all of them alive and with the same tags."""
+    """Return whether every agent, old or new, sees all agents as alive and with the same tags."""
     views = [agent.members() for agent in everybody]
     return (
         all(view == views[0] for view in views)
@@ -72,7 +74,7 @@ def replace(
 
 
 def hear_of_events(sender: Agent, everybody: Sequence[Agent], number: int) -> None:
-    """Let `sender` change its tags and send a query that every version answers."""
+    """Make `sender` change its tags and send a query that every version responds to."""
     assert sender.run("tags", "-set", f"step={number}").returncode == 0
     eventually(
         lambda: all(a.members()[sender.name].tags.get("step") == str(number) for a in everybody),

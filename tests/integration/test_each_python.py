@@ -1,7 +1,7 @@
-"""The agent and gossip-lb start on the oldest and on the newest Python that the package permits.
+"""The agent and gossip-lb start on the oldest and the newest supported Python version.
 
-The suite itself runs on one version. Other interpreters come from this machine, or from conda-forge, and get
-the locked dependencies; both stay in `.python/` for the next run.
+The suite itself runs on one version. The other interpreters come from this machine or from conda-forge. They
+and their locked dependencies are cached in `.python/`.
 """
 
 import os
@@ -14,21 +14,22 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.agents import agents, eventually, free_block
+from tests.support.agents import agents, free_block
 from tests.support.paths import ROOT
+from tests.support.waiting import eventually
 
 LOCK = ROOT / "images" / "requirements.lock"
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 OLDEST = PROJECT["requires-python"].removeprefix(">=")
 NEWEST = "3.15"
-"""Raise it with each release of Python."""
+"""Increase this with each Python release."""
 
-pytestmark = pytest.mark.timeout(600)  # a first run downloads
+pytestmark = pytest.mark.timeout(600)  # the first run downloads an interpreter
 
 
 @pytest.fixture(scope="module", params=(OLDEST, NEWEST))
 def programs(request: pytest.FixtureRequest) -> Path:
-    """The directory with `gossip` and `gossip-lb` on one version of Python."""
+    """Provide a directory with `gossip` and `gossip-lb` installed for one Python version."""
     version = request.param
     if version == f"{sys.version_info.major}.{sys.version_info.minor}":
         return Path(sys.executable).parent
@@ -55,7 +56,7 @@ def _interpreters(version: str) -> Iterator[str | Path]:
 
 
 def _run(*command: str | Path) -> bool:
-    """Return whether a command that this machine may lack succeeds."""
+    """Run a command that may not be installed, and return whether it succeeded."""
     return shutil.which(command[0]) is not None and subprocess.run(command, check=False).returncode == 0
 
 

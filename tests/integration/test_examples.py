@@ -1,4 +1,4 @@
-"""The examples run as they are."""
+"""The programs in examples/ run unmodified."""
 
 import os
 import signal
@@ -8,9 +8,10 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.support.agents import OURS, eventually, free_block
+from tests.support.agents import OURS, free_block
 from tests.support.paths import ROOT
 from tests.support.urls import urlopen
+from tests.support.waiting import eventually
 
 EXAMPLES = ROOT / "examples"
 UNPACKED = ROOT / ".peers" / "usr" / "sbin" / "nginx"
@@ -28,7 +29,10 @@ http {{
   server {{ listen {one}:8001; listen {two}:8001; location / {{ return 200 $server_addr; }} }}
 }}
 """
-"""A balancer and two web servers in one. Only an installed nginx has folders for its temporary files."""
+"""One nginx configuration for a load balancer and two web servers.
+
+It sets the temporary directories, because the default directories exist only if nginx is installed.
+"""
 
 
 @pytest.mark.parametrize("example", sorted(EXAMPLES.glob("*.py")), ids=lambda path: path.stem)
@@ -36,7 +40,7 @@ def test_an_example_fits_on_a_screen(example):
     assert len(example.read_text().splitlines()) <= MOST_LINES
 
 
-def test_two_programs_with_agents_see_each_other_come_and_go(tmp_path):
+def test_two_programs_with_embedded_agents_see_each_other_join_and_leave(tmp_path):
     block = free_block()
     program = [sys.executable, str(EXAMPLES / "agent_in_your_program.py")]
     log = tmp_path / "first.log"
@@ -65,7 +69,7 @@ def test_nginx_follows_the_cluster(tmp_path, cluster, monkeypatch):
     page = f"{block}.200:8080"
     config, upstreams = tmp_path / "nginx.conf", tmp_path / "upstreams.conf"
     config.write_text(NGINX.format(folder=tmp_path, page=page, one=one.host, two=two.host))
-    nginx = tmp_path / "nginx"  # as for a person, for whom it needs no flags
+    nginx = tmp_path / "nginx"  # on the PATH, so that the example needs no flags, as for a user
     nginx.write_text(f'#!/bin/sh\nexec {UNPACKED} -e stderr -p {tmp_path} -c {config} "$@"\n')
     nginx.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
@@ -79,7 +83,7 @@ def test_nginx_follows_the_cluster(tmp_path, cluster, monkeypatch):
             eventually(lambda: answers(page) == {two.host}, 20, "the other one to serve alone")
             follower.send_signal(signal.SIGTERM)
             assert follower.wait(20) == 0
-            assert answers(page) == {two.host}  # nginx goes on without the program
+            assert answers(page) == {two.host}  # nginx keeps running after the example exits
 
 
 @contextmanager
@@ -93,7 +97,7 @@ def ended(command):
 
 
 def answers(page):
-    """Return which servers answer a few requests."""
+    """Send a few requests, and return the servers that responded."""
     try:
         return {urlopen(f"http://{page}/", timeout=5).read().decode() for _ in range(8)}
     except OSError:

@@ -1,4 +1,4 @@
-"""`gossip --version` rises with every commit and names it, wherever the build was made."""
+"""`gossip --version` increases with every commit and identifies that commit, wherever it was built."""
 
 import subprocess
 import sys
@@ -28,7 +28,7 @@ def repository(tmp_path):
 
 
 @pytest.mark.parametrize("change", [(), ("pack-refs", "--all"), ("checkout", "-q", "--detach")])
-def test_the_commit_is_that_of_git(repository, change):
+def test_version_contains_the_git_commit(repository, change):
     if change:
         git(repository, *change)
     assert commit_of(repository / ".git") == git(repository, "rev-parse", "HEAD")
@@ -53,20 +53,20 @@ def test_every_commit_has_a_higher_version_for_pip_and_for_dpkg(repository):
         subprocess.run(["dpkg", "--compare-versions", older, "lt", newer], check=True)
 
 
-def test_a_shallow_clone_names_its_commit_and_claims_no_number(repository):
+def test_shallow_clone_reports_its_commit_without_a_build_number(repository):
     git(repository, "commit", "-q", "--allow-empty", "-m", "second")
     git(repository.parent, "clone", "-q", "--depth=1", repository.as_uri(), "shallow")
     commit = git(repository, "rev-parse", "HEAD")
     assert version_of(repository.parent / "shallow" / ".git") == f"0.1.0+g{commit[:7]}"
 
 
-def test_a_machine_without_git_names_the_commit_and_claims_no_number(repository, monkeypatch):
+def test_machine_without_git_reports_the_commit_without_a_build_number(repository, monkeypatch):
     commit = git(repository, "rev-parse", "HEAD")
     monkeypatch.setenv("PATH", str(repository))
     assert version_of(repository / ".git") == f"0.1.0+g{commit[:7]}"
 
 
-def test_without_a_repository_a_version_says_so(tmp_path):
+def test_version_without_a_repository_says_so(tmp_path):
     assert version_of(tmp_path / ".git") == "0.1.0+source"
 
 

@@ -1,18 +1,21 @@
-"""Tests that interrupt a program pass as well in a run that `make test &`, nohup or cron started."""
+"""Tests that send signals must also pass when the suite is started by `make test &`, nohup or cron."""
 
 import signal
 import subprocess
 import sys
 
-
-def test_child_is_ended_by_an_interrupt():
-    child = subprocess.Popen(["sleep", "60"])
-    child.send_signal(signal.SIGINT)
-    assert child.wait(30) == -signal.SIGINT
+import pytest
 
 
-def test_the_same_in_a_run_that_was_started_with_interrupts_ignored():
-    claim = f"{__file__}::{test_child_is_ended_by_an_interrupt.__name__}"
-    run = ("sh", "-c", 'trap "" INT; exec "$@"', "-", sys.executable, "-m", "pytest", "-q", claim)
-    done = subprocess.run(run, capture_output=True, text=True, timeout=100, check=False)
-    assert done.returncode == 0, done.stdout
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGHUP], ids=lambda number: number.name)
+def test_signal_terminates_a_child_process(number):
+    with subprocess.Popen(["sleep", "20"]) as child:
+        child.send_signal(number)
+        assert child.wait(30) == -number
+
+
+def test_signals_reach_child_processes_when_pytest_starts_with_them_ignored():
+    test = f"{__file__}::{test_signal_terminates_a_child_process.__name__}"
+    command = ("sh", "-c", 'trap "" INT HUP; exec "$@"', "-", sys.executable, "-m", "pytest", "-q", test)
+    result = subprocess.run(command, capture_output=True, text=True, timeout=100, check=False)
+    assert result.returncode == 0, result.stdout

@@ -36,7 +36,7 @@ def values_of(name: str, module: ast.Module) -> Iterator[ast.expr]:
 
 
 def strings(node: ast.AST, module: ast.Module) -> Iterator[str]:
-    """Yield the literals that an expression may be; a variable stands for what the module assigns to it."""
+    """Yield the possible string values of an expression, resolving variables through their assignments."""
     match node:
         case ast.Constant(value=str(text)):
             yield text
@@ -80,7 +80,7 @@ def logged() -> dict[str, set[str]]:
                     continue
             for message in strings(text, module):
                 messages.setdefault(message, set()).update(levels)
-    messages["log lines dropped: nobody read them"] = {"warn"}  # the log handler makes this line itself
+    messages["log lines dropped: nobody read them"] = {"warn"}  # the log handler generates this line itself
     return messages
 
 

@@ -1,4 +1,4 @@
-"""The README's commands are run as they stand: the terminal session must print what it shows."""
+"""The README's commands work as written, and print the output that the README shows."""
 
 import os
 import re
@@ -50,7 +50,7 @@ def test_the_session_in_the_readme_prints_what_it_shows() -> None:
 
 
 def test_a_clone_installs_and_runs_as_the_readme_says(tmp_path: Path) -> None:
-    """Nothing of the clone is needed afterwards."""
+    """The installation works without the clone afterwards."""
     clone, venv = tmp_path / "clone", tmp_path / "venv"
     others = (".*", "tests", "benchmarks", "docs", "images", "deploy", "build", "dist")
     shutil.copytree(ROOT, clone, ignore=shutil.ignore_patterns(*others))
@@ -83,12 +83,12 @@ def test_every_make_target_in_the_readme_exists() -> None:
 
 
 def sections(page: Path) -> set[str]:
-    """Return the names by which links reach the headings of a page, as GitHub forms them."""
+    """Return the anchors that GitHub generates for a page's headings."""
     headings = re.findall(r"^#+ (.+)$", page.read_text(), re.MULTILINE)
     return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
-def test_every_link_for_readers_leads_to_a_file_and_its_section() -> None:
+def test_every_documentation_link_points_to_an_existing_file_and_section() -> None:
     pages = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")]
     assert README in pages
     for page in pages:

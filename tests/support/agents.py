@@ -1,7 +1,7 @@
-"""Real agents as processes, ours and Serf's, each on a loopback address of its own.
+"""Runs real gossip and Serf agents as processes, each on its own loopback address.
 
-Verbs for tests: start, ask (through either command line), wait for a condition, stop by id. Everything is
-bounded; whatever was started is killed at the end.
+Tests can start agents, query them with either command-line client, and stop them. Every wait has a timeout,
+and every process that was started is killed when the test ends.
 """
 
 from __future__ import annotations
@@ -13,7 +13,6 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -24,6 +23,7 @@ from gossip.errors import GossipError
 from gossip.ipc.address import TcpAddress, host_text
 from gossip.ipc.client import Client
 from tests.support import forked
+from tests.support.waiting import eventually
 
 OURS = (sys.executable, "-m", "gossip")
 SERF = ("serf",)
@@ -33,7 +33,7 @@ START_TIMEOUT = 60.0
 
 @dataclass
 class Row:
-    """What a command line says of one member."""
+    """One member in the output of the `members` command."""
 
     address: str
     status: str
@@ -42,7 +42,7 @@ class Row:
 
 @dataclass
 class Agent:
-    """One running agent; `program` is the command that started it and its preferred client."""
+    """A running agent. `program` is the command that started it, which is also its default client."""
 
     name: str
     host: str
@@ -62,16 +62,17 @@ class Agent:
         return self.process.wait(seconds)
 
     def run(self, *words: str, client: tuple[str, ...] | None = None) -> subprocess.CompletedProcess[str]:
-        """Run a sub-command of either client against this agent."""
+        """Run a subcommand of `gossip` or `serf` against this agent."""
         command, *rest = words
         return forked.run(
             [*(client or self.program), command, f"-rpc-addr={self.rpc}", *rest], COMMAND_TIMEOUT
         )
 
     def members(self, client: tuple[str, ...] | None = None) -> dict[str, Row]:
-        """Return the member list, by name; empty while the agent does not answer.
+        """Return the members by name, or an empty dict if the agent does not respond.
 
-        Asked over the socket, or through the command line of `client`: a process takes 0.2 s, and tests poll.
+        This uses the RPC socket unless `client` is given, because starting a client takes 0.2 s and tests
+        poll.
         """
         if client is None:
             return self._asked()
@@ -97,7 +98,7 @@ class Agent:
 
 
 def free_block() -> str:
-    """Return the first three numbers of loopback addresses that nobody uses, not even a second test run."""
+    """Return the first three octets of a loopback block that no process, even of another test run, uses."""
     while True:
         block = f"127.{randrange(64, 128)}.{randrange(1, 255)}"
         with socket.socket() as probe:
@@ -122,9 +123,9 @@ class Agents:
         log_name: str = "",
         reply: Callable[[Agent], bool] = lambda agent: bool(agent.members()),
     ) -> Agent:
-        """Start an agent, at an address of its own unless `host` is given, and wait until its IPC answers.
+        """Start an agent and wait until it responds to RPC.
 
-        `reply` finds out whether it does.
+        The agent gets a new address unless `host` is given. `reply` checks whether the agent responds.
         """
         host = host or f"{self._block}.{len(self.all) + 1}"
         log = self._folder / f"{log_name or name}.log"
@@ -147,7 +148,7 @@ class Agents:
 
 @contextmanager
 def agents(folder: Path) -> Iterator[Agents]:
-    """Hand out `Agents` and kill them all at the end."""
+    """Yield an `Agents` object, and kill all of its agents afterwards."""
     started = Agents(folder)
     try:
         yield started
@@ -155,21 +156,6 @@ def agents(folder: Path) -> Iterator[Agents]:
         started.stop()
 
 
-def eventually(condition: Callable[[], bool], seconds: float, what: str | Callable[[], str]) -> float:
-    """Wait until `condition` holds; return how long it took, fail after `seconds`.
-
-    One that takes long to look at, as a command does, is looked at less often. `what` may be a function,
-    which then tells how things are at the end.
-    """
-    start = asked = time.monotonic()
-    while not condition():
-        if time.monotonic() - start >= seconds:
-            raise AssertionError(f"waited {seconds} s for {what if isinstance(what, str) else what()}")
-        time.sleep(max(0.05, time.monotonic() - asked))
-        asked = time.monotonic()
-    return time.monotonic() - start
-
-
 def has_serf() -> bool:
-    """Whether Debian's serf is here."""
+    """Return whether Serf is installed."""
     return shutil.which("serf") is not None

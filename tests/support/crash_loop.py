@@ -1,7 +1,8 @@
-"""A load balancer that is killed over and over while its cluster changes: what must still be true each time.
+"""Kills a load balancer repeatedly while its cluster changes, and checks the invariants after each kill.
 
-The balancer is a process; HAProxy outlives it. Peers run in the test's own process: one of them moves between
-two ports, and every move is a swap. A load runs through HAProxy all the time and forgives nothing.
+The load balancer runs as a process, and HAProxy keeps running when it is killed. The other members run inside
+the test process. One member alternates between two ports, and each move causes a configuration update. A
+client sends requests through HAProxy throughout, and no request may fail.
 """
 
 import os
@@ -23,7 +24,8 @@ from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync.worker_record import RECORD_NAME
 from tests.support.forked import Forked
 from tests.support.lb_cluster import BALANCER
-from tests.support.real_haproxy import HOST, Site, end_haproxy, eventually, free_port, web_servers
+from tests.support.real_haproxy import HOST, Site, end_haproxy, free_port, web_servers
+from tests.support.waiting import eventually_async
 
 EAGER = {
     "GOSSIP_LB_ARRIVE_CALM": "0.05s",
@@ -37,7 +39,7 @@ EAGER = {
 
 
 class Victim:
-    """The balancer's process, its successors, and the cluster around them."""
+    """The load balancer process that is killed and restarted, together with its cluster."""
 
     def __init__(self, site: Site) -> None:
         self.site = site
@@ -50,7 +52,7 @@ class Victim:
         self._log = site.directory / "lb.log"
 
     def start(self, *flags: str, master_socket: Path | None = None) -> None:
-        """Start the balancer; it adopts the HAProxy that its predecessor left."""
+        """Start the load balancer, which adopts the HAProxy process of the previous run."""
         site = self.site
         command = [
             *(*BALANCER, "run", "--config-path", str(site.config)),
@@ -63,31 +65,31 @@ class Victim:
         self.process = Forked(command, self._log, env={**os.environ, **EAGER})
 
     async def kill(self) -> None:
-        """SIGKILL, now."""
+        """Send SIGKILL to the load balancer."""
         assert self.process is not None
         self.process.kill()
         await trio.to_thread.run_sync(self.process.wait)
         self.kills += 1
 
     async def wait_dead(self) -> None:
-        """Wait until somebody else has killed it."""
+        """Wait until another task or process has killed the load balancer."""
         assert self.process is not None
-        await eventually(lambda: self.process.poll() is not None, 60)
+        await eventually_async(lambda: self.process.poll() is not None, 60)
         self.kills += 1
 
     def swaps(self) -> int:
-        """Return how many take-overs all balancers have logged."""
+        """Return the number of configuration updates that all runs have logged."""
         return self._log.read_bytes().count(b"event=lb.swap")
 
     def move(self) -> None:
-        """Let the moving server announce its other port: the next swap."""
+        """Make the moving server advertise its other port, which triggers a configuration update."""
         now = int(self.mover.driver.node.tags["port"])
         other = next(port for name, port in self.ports.items() if name in ("m1", "m2") and port != now)
         tags = {"role": "backend", "port": str(other)}
         self.mover.driver.apply(lambda node, at: node.set_tags(tags, at))
 
     async def assert_intact(self) -> None:
-        """Assert that the file is whole and valid, and that HAProxy serves."""
+        """Assert that haproxy.cfg is complete and valid, and that HAProxy serves requests."""
         content = self.site.config.read_bytes()
         assert is_ours(content), content.decode("utf-8", "replace")
         copy = self.site.directory / "copy.cfg"
@@ -97,11 +99,11 @@ class Victim:
         )
         assert verdict is None
         answered = self.load.tally.answered
-        await eventually(lambda: self.load.tally.answered > answered)
+        await eventually_async(lambda: self.load.tally.answered > answered)
         assert self.load.tally.failures == {}, self.load.tally.failures
 
     async def assert_recovered(self) -> None:
-        """Assert that file, worker and cluster agree again."""
+        """Assert that haproxy.cfg, HAProxy's worker and the cluster membership match again."""
         wanted = int(self.mover.driver.node.tags["port"])
 
         async def agrees() -> bool:
@@ -111,16 +113,17 @@ class Victim:
                 return False
             if await self.site.haproxy.find_problem(content):
                 return False
-            # The balancer knows its worker: a successor that did not would begin with a reload.
+            # Wait until the load balancer has recorded its worker. Otherwise the next run would begin with a
+            # reload.
             record = self.site.directory / RECORD_NAME
             return record.exists() and content_digest(content).encode() in record.read_bytes()
 
-        await eventually(agrees, 60)
+        await eventually_async(agrees, 60)
 
     async def stop_haproxy(self) -> None:
-        """End the HAProxy that was left behind, also one that is in the middle of a reload."""
+        """Stop the HAProxy that the load balancer left running, even in the middle of a reload."""
         with trio.move_on_after(3):
-            await eventually(self.site.haproxy.processes)
+            await eventually_async(self.site.haproxy.processes)
             found = await self.site.haproxy.processes()
             if found is not None:
                 end_haproxy(found)
@@ -128,7 +131,7 @@ class Victim:
 
 @asynccontextmanager
 async def victim(site: Site) -> AsyncIterator[Victim]:
-    """Run the cluster, HAProxy (with a balancer that is killed at once) and the load."""
+    """Run the cluster, HAProxy and the load. The load balancer that starts HAProxy is killed at once."""
     scene = Victim(site)
     async with web_servers("stay", "m1", "m2") as scene.ports, trio.open_nursery() as nursery:
         run_peer = partial(service.run, handle_signals=False)
@@ -144,7 +147,7 @@ async def victim(site: Site) -> AsyncIterator[Victim]:
                 nursery.start_soon(client)
             yield scene
             scene.load.stop()
-            await eventually(lambda: scene.load.tally.sent == scene.load.tally.answered)
+            await eventually_async(lambda: scene.load.tally.sent == scene.load.tally.answered)
         finally:
             with trio.CancelScope(shield=True):
                 if scene.process is not None and scene.process.poll() is None:
@@ -165,7 +168,7 @@ def _peer(name: str, port: int, join: str = "") -> AgentConfig:
 
 
 async def kill_at_random(scene: Victim, kills: int, rng: Random) -> None:
-    """Kill balancers at random instants of their lives, most of them in the middle of a change."""
+    """Restart the load balancer and kill it at random times, mostly during a configuration update."""
     while scene.kills < kills:
         await scene.kill()
         await scene.assert_intact()
@@ -179,7 +182,7 @@ async def kill_at_random(scene: Victim, kills: int, rng: Random) -> None:
 
 
 class MasterProxy:
-    """Stands between a balancer and HAProxy's master: kills the balancer at a command, before or after it."""
+    """A proxy for HAProxy's master socket that kills the load balancer before or after a given command."""
 
     def __init__(self, site: Site, path: Path) -> None:
         self.path = path
@@ -213,7 +216,7 @@ class MasterProxy:
                     async for chunk in server:
                         await client.send_all(chunk)
         except (OSError, trio.BrokenResourceError):
-            pass  # a master that is away: the balancer sees it just so
+            pass  # the master is unavailable; the load balancer sees the same failure
 
     def _kill(self) -> None:
         assert self.target is not None

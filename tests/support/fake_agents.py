@@ -1,9 +1,9 @@
-"""A large cluster for one real agent, on a small machine: members that only answer, all in one process.
+"""Simulates a large cluster around one real agent, using fake members in a single process.
 
-    python -m tests.support.fake_agents NUMBER BLOCK AGENT
+Usage: ``python -m tests.support.fake_agents NUMBER BLOCK AGENT``
 
-They are called m-1, m-2 and so on, at addresses from BLOCK.0.2 on, and announce themselves to the agent at
-AGENT. They answer pings, and the question for the status of a member: whoever is a puppet is alive.
+The members are named m-1, m-2 and so on, and their addresses start at BLOCK.0.2. They announce themselves to
+the agent at AGENT. They respond to pings and to status queries, and report every fake member as alive.
 """
 
 import select
@@ -27,11 +27,11 @@ from gossip.wire.serf_messages import Query, QueryResponse
 PORT = 7946
 HERE = encode_coordinate(Coordinate((0.0,) * 8, 1.5, 0.0, 1e-5))
 ANNOUNCEMENTS = 8
-"""Members in one datagram."""
+"""The number of members announced per datagram."""
 
 
 class Puppets:
-    """All sockets, by the name of the member."""
+    """The sockets of all fake members, by member name."""
 
     def __init__(self, number: int, block: str) -> None:
         self._envelope = Envelope(compress=False, keyring=None)
@@ -82,7 +82,7 @@ class Puppets:
                 self._tell(message)
 
     def _tell(self, query: Query) -> None:
-        """Answer for all, as if the query had been gossiped."""
+        """Respond on behalf of every fake member, as if the query had reached them by gossip."""
         name = query.payload.decode()
         to = unpack_address(query.addr, query.port)
         about = next((alive for alive in self.sockets.values() if alive.node == name), None)

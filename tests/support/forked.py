@@ -1,8 +1,8 @@
-"""Our programs as processes, forked from one that has imported them.
+"""Starts `gossip` and `gossip-lb` quickly, by forking a process that has already imported them.
 
-Imports take a third of a second of the processor, all that an agent does in a test rarely a tenth. From its
-command line on, the program is the same. Tests of how a program starts, or of what its process holds, start
-it as people do.
+The imports take about 0.3 s of CPU time, whereas an agent's work in a test rarely takes 0.1 s. From argument
+parsing onwards, a forked program behaves like a normally started one. Tests of startup or of a process's
+resources must start the program normally.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ _processes.set_forkserver_preload(["tests.support.preload"])
 
 
 def is_ours(command: Sequence[str]) -> bool:
-    """Whether a command starts one of our programs, of this version, or Python's web server."""
+    """Return whether a command runs this checkout's `gossip` or `gossip-lb`, or Python's web server."""
     return tuple(command[:2]) == (sys.executable, "-m") and command[2] in PROGRAMS
 
 
 class Forked:
-    """A running program, with the verbs of `subprocess.Popen`."""
+    """A forked program, with the same methods as `subprocess.Popen`."""
 
     def __init__(
         self,
@@ -44,12 +44,12 @@ class Forked:
         env: Mapping[str, str] | None = None,
         prepare: Callable[[], object] = int,
     ) -> None:
-        """Start `command`, which appends to files; its process first calls `prepare`."""
+        """Start `command` with its output appended to files. The new process calls `prepare` first."""
         assert is_ours(command), command
         self.args = command
         files = (output, errors or output)
         for file in files:
-            file.open("ab").close()  # it is there at once, as if a shell had started the program
+            file.open("ab").close()  # exists immediately, as if a shell had started the program
         given = (command[2:], dict(env or os.environ), files, prepare)
         self._process = _processes.Process(target=_become, args=given, daemon=True)
         self._process.start()
@@ -87,9 +87,9 @@ Process = subprocess.Popen[bytes] | Forked
 
 
 def start(command: Sequence[str], output: Path, namespace: str = "") -> Process:
-    """Start a command, forked if it is ours; a file gets all that it writes.
+    """Start a command with all of its output in a file. The command is forked if `is_ours` allows that.
 
-    `namespace` is a network that `ip netns` has made.
+    `namespace` is the name of a network namespace created by `ip netns`.
     """
     with output.open("wb") as sink:
         if is_ours(command):
@@ -99,7 +99,7 @@ def start(command: Sequence[str], output: Path, namespace: str = "") -> Process:
 
 
 def run(command: Sequence[str], seconds: float, namespace: str = "") -> subprocess.CompletedProcess[str]:
-    """Run a command to its end, forked if it is ours."""
+    """Run a command to completion. The command is forked if `is_ours` allows that."""
     if not is_ours(command):
         command = [*_entering(namespace), *command]
         return subprocess.run(command, capture_output=True, text=True, timeout=seconds, check=False)
@@ -113,7 +113,7 @@ def ask(
     env: Mapping[str, str] | None = None,
     prepare: Callable[[], object] = int,
 ) -> subprocess.CompletedProcess[str]:
-    """Run a command of ours to its end; see `Forked`."""
+    """Fork a command and wait until it exits. See `Forked`."""
     with TemporaryDirectory() as folder:
         output, errors = Path(folder, "output"), Path(folder, "errors")
         process = Forked(command, output, errors, env=env, prepare=prepare)
@@ -129,7 +129,7 @@ def _entering(namespace: str) -> tuple[str, ...]:
 
 
 def enter(namespace: str, hostname: str = "", folder: Path | None = None) -> None:
-    """Move this process to a network, as `ip netns exec` does, and give it a hostname of its own."""
+    """Move this process into a network namespace, like `ip netns exec`, and set its hostname."""
     if namespace:
         with Path("/run/netns", namespace).open() as place:
             assert ctypes.CDLL(None).setns(place.fileno(), CLONE_NEWNET) == 0, namespace
@@ -142,7 +142,7 @@ def enter(namespace: str, hostname: str = "", folder: Path | None = None) -> Non
 
 @atexit.register
 def _end_all() -> None:
-    """End what a failed test has left: the interpreter would wait for it."""
+    """Stop the processes that a failed test left running. Python would otherwise wait for them at exit."""
     for process in active_children():
         process.kill()
 
@@ -153,7 +153,7 @@ def _become(
     outputs: tuple[Path, Path],
     prepare: Callable[[], object],
 ) -> None:
-    """Be the program that `words` start."""
+    """Run the program of the command line `words` in this process."""
     for number, path in enumerate(outputs, start=1):
         file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
         os.dup2(file, number)

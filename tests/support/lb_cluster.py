@@ -1,4 +1,4 @@
-"""A whole site as processes: a balancer with its HAProxy, web servers with agents, all on loopback."""
+"""Runs a load balancer, HAProxy, and web servers with their agents as processes on loopback addresses."""
 
 from __future__ import annotations
 
@@ -11,9 +11,10 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from tests.support.agents import OURS, eventually, free_block
+from tests.support.agents import OURS, free_block
 from tests.support.forked import Process, start
 from tests.support.urls import urlopen
+from tests.support.waiting import eventually
 
 BALANCER = (sys.executable, "-m", "lb")
 PORT = 8000
@@ -21,7 +22,7 @@ PATIENCE = 60.0
 
 
 class BalancedSite:
-    """The processes of one test; the balancer has the page."""
+    """The processes of one test. The load balancer serves the dashboard and the HTTP API."""
 
     def __init__(self, folder: Path, program: tuple[str, ...], more: dict[str, str | None]) -> None:
         self.folder = folder
@@ -51,17 +52,17 @@ class BalancedSite:
             eventually(lambda: self._answers("/readyz"), PATIENCE, f"the balancer: {self._log('lb-1')}")
 
     def restart_balancer(self) -> None:
-        """End the balancer's program at once, and start it again; its HAProxy serves meanwhile."""
+        """Kill gossip-lb and start it again. HAProxy keeps serving in the meantime."""
         self.kill_balancer()
         self._start_balancer()
 
     def kill_balancer(self) -> None:
-        """End the balancer's program at once."""
+        """Kill gossip-lb."""
         self.agents["lb-1"].kill()
         self.agents["lb-1"].wait()
 
     def add_balancer(self) -> Path:
-        """Start a second balancer, ``lb-2``, and return its configuration file."""
+        """Start a second load balancer, ``lb-2``, and return the path of its haproxy.cfg."""
         (self.folder / "lb-2").mkdir(exist_ok=True)
         self._start_balancer("lb-2", 200)
         return self.folder / "lb-2" / "haproxy.cfg"
@@ -87,13 +88,13 @@ class BalancedSite:
         self.agents[name] = self._run([*OURS, "agent", *flags, *tagged], f"agent-{len(self.agents)}")
 
     def kill(self, name: str, *, server_too: bool = True) -> None:
-        """End an agent without a word, and its web server."""
+        """Kill an agent and its web server, without a graceful leave."""
         for process in (self.agents[name], *([self.servers[name]] if server_too else [])):
             process.kill()
             process.wait()
 
     def ask(self, path: str) -> Any:
-        """Return what the balancer's API says."""
+        """Return the JSON response of the load balancer's HTTP API for a path."""
         with urlopen(self.page + path, timeout=10) as answer:
             return json.load(answer)
 
@@ -133,7 +134,10 @@ class BalancedSite:
 def balanced_site(
     folder: Path, program: tuple[str, ...] = BALANCER, flags: dict[str, str | None] | None = None
 ) -> Iterator[BalancedSite]:
-    """Hand out a site, whose balancer may have other `flags`, None for none; end all of it afterwards."""
+    """Yield a running `BalancedSite`, and stop its processes afterwards.
+
+    `flags` overrides the load balancer's flags. Pass None for no flags.
+    """
     site = BalancedSite(folder, program, flags or {})
     try:
         yield site

@@ -1,6 +1,7 @@
-"""Agents in network namespaces of their own, with real faults between them: needs root, `ip` and `iptables`.
+"""Runs agents in separate network namespaces, so that tests can inject real network faults.
 
-One namespace is the switch; each agent has another, with one address. Everything is deleted at the end.
+This needs root, `ip` and `iptables`. One namespace acts as the switch. Each agent has its own namespace with
+one address. All namespaces are deleted when the test ends.
 """
 
 from __future__ import annotations
@@ -16,14 +17,15 @@ from pathlib import Path
 from random import randrange
 
 from tests.support import forked
-from tests.support.agents import OURS, Agent, Row, eventually
+from tests.support.agents import OURS, Agent, Row
+from tests.support.waiting import eventually
 
 SETUP_TIMEOUT = 20.0
 
 
 @cache
 def why_not() -> str:
-    """Return why namespaces cannot be used here, empty if they can."""
+    """Return why this machine cannot use network namespaces, or "" if it can."""
     if os.geteuid() != 0:
         return "network namespaces need root"
     missing = [tool for tool in ("ip", "iptables") if shutil.which(tool) is None]
@@ -53,13 +55,13 @@ def why_not() -> str:
 
 
 def run(*words: str) -> None:
-    """Run a command of the system; what it complains about is in the error."""
+    """Run a system command. If it fails, the exception includes its error output."""
     done = subprocess.run(words, capture_output=True, text=True, timeout=SETUP_TIMEOUT, check=False)
     assert done.returncode == 0, f"{' '.join(words)}: {done.stderr}"
 
 
 class HiddenAgent(Agent):
-    """An agent behind its namespace; our agents are asked over a Unix socket, Serf's from inside."""
+    """An agent in a namespace. gossip is queried over a Unix socket, Serf from inside the namespace."""
 
     namespace = ""
 
@@ -76,7 +78,7 @@ class HiddenAgent(Agent):
         return super()._asked() if self.program == OURS else self.members(client=self.program)
 
     def forbid(self, *rule: str) -> None:
-        """Drop what arrives here and matches an iptables rule."""
+        """Drop incoming packets that match an iptables rule."""
         run("ip", "netns", "exec", self.namespace, "iptables", "-A", "INPUT", *rule, "-j", "DROP")
 
 
@@ -100,7 +102,7 @@ class Namespaces:
         return full
 
     def place(self) -> tuple[str, str]:
-        """Return a new namespace and its address."""
+        """Create a namespace, and return its name and address."""
         number = len(self._names)
         space, host = self._add(f"n{number}"), f"10.99.0.{number}"
         run("ip", "-n", space, "link", "add", "eth0", "type", "veth", "peer", "name", f"p{number}",
@@ -112,7 +114,7 @@ class Namespaces:
         return space, host
 
     def join_switch(self) -> None:
-        """Connect the namespace of the caller, which must be a new one, with the address 10.99.0.250."""
+        """Connect the caller's namespace, which must be new, to the switch with the address 10.99.0.250."""
         run("ip", "link", "add", "eth0", "type", "veth", "peer", "name", "p0", "netns", self._switch)
         run("ip", "-n", self._switch, "link", "set", "p0", "master", "br0", "up")
         run("ip", "addr", "add", "10.99.0.250/24", "dev", "eth0")
@@ -129,9 +131,10 @@ class Namespaces:
         after: HiddenAgent | None = None,
         network: Sequence[str] = (),
     ) -> HiddenAgent:
-        """Start an agent in a namespace of its own, or in that of an agent that has stopped.
+        """Start an agent in a new namespace, or in the namespace of a stopped agent.
 
-        `starter` replaces the command that starts our agent; `network` has commands of `ip` that come before.
+        `starter` replaces the command that starts gossip. `network` lists `ip` commands to run before the
+        start.
         """
         space, host = (after.namespace, after.host) if after else self.place()
         for command in network:
@@ -157,7 +160,7 @@ class Namespaces:
 
 @contextmanager
 def namespaces(folder: Path) -> Iterator[Namespaces]:
-    """Hand out `Namespaces`; kill the agents and delete everything at the end."""
+    """Yield a `Namespaces` object. Afterwards, kill its agents and delete its namespaces."""
     made = Namespaces(folder)
     try:
         yield made
@@ -176,4 +179,4 @@ QUICK_ANTI_ENTROPY = (
     "from gossip.cli.main import main\n"
     "sys.exit(main())\n",
 )
-"""Starts our agent with a push/pull every 0.2 s in the profile `local`."""
+"""A command that starts gossip with a push/pull interval of 0.2 s in the `local` profile."""

@@ -18,4 +18,4 @@ for name in (
 ):
     import_module(name)
 gc.collect()
-gc.freeze()  # otherwise collections in the programs would write to the pages that they share
+gc.freeze()  # otherwise garbage collection in the forked programs would write to shared memory pages

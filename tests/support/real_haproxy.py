@@ -1,4 +1,4 @@
-"""Verbs for tests with a real HAProxy: files from the real renderer, web servers, a supervised HAProxy."""
+"""Helpers for tests against a real HAProxy: rendered configurations, web servers and a supervisor."""
 
 import os
 import signal
@@ -19,8 +19,9 @@ from lb.haproxy.process.master_process import haproxy_command
 from lb.haproxy.process.supervisor import Supervisor
 from lb.haproxy.render.renderer import Frontend, RenderConfig, Renderer
 from lb.policy.plan import MemberFact, PlanConfig, plan_members
+from tests.support.waiting import eventually_async
 
-# Each test process gets its own addresses, so that two runs on one machine do not meet.
+# Each test process uses its own address, so that two test runs on one machine do not conflict.
 HOST = f"127.4.{os.getpid() % 250}.{os.getpid() // 250 % 250 + 1}"
 
 
@@ -31,7 +32,7 @@ def free_port(host: str = HOST) -> int:
 
 
 class Site:
-    """A directory with everything that one HAProxy needs, and files for it."""
+    """The directory, sockets and renderer for one HAProxy instance."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -49,7 +50,7 @@ class Site:
         self.haproxy = HAProxy(self.sockets, runtime_timeout=5.0, reload_timeout=20.0)
 
     def content(self, servers: dict[str, int]) -> bytes:
-        """Return the file for servers at ports of `HOST`."""
+        """Return a haproxy.cfg for servers that listen on the given ports of `HOST`."""
         facts = [
             MemberFact(name, MemberStatus.ALIVE, HOST, {"role": "backend", "port": str(port)})
             for name, port in servers.items()
@@ -57,7 +58,7 @@ class Site:
         return self.render(facts)
 
     def render(self, facts: Sequence[MemberFact]) -> bytes:
-        """Return the file for these members."""
+        """Return a haproxy.cfg for these members."""
         return self.renderer.render(plan_members(facts, self._plan).plan).content
 
     def supervisor(self, command: Sequence[str] | None = None, stop_timeout: float = 1.0) -> Supervisor:
@@ -67,14 +68,15 @@ class Site:
 
     @asynccontextmanager
     async def running(self, content: bytes) -> AsyncIterator[Supervisor]:
-        """Run HAProxy with `content`, until the end of the block."""
+        """Run HAProxy with the configuration `content` until the block exits."""
         self.config.write_bytes(content)
         self.haproxy.forget_state()
         supervisor = self.supervisor()
         async with trio.open_nursery() as nursery:
             await nursery.start(supervisor.run)
             await self.haproxy.confirm(content, trio.current_time() + 20)
-            await eventually(self.haproxy.processes)  # the master's socket comes after the worker's
+            # the master socket opens after the worker's socket
+            await eventually_async(self.haproxy.processes)
             try:
                 yield supervisor
             finally:
@@ -85,7 +87,7 @@ class Site:
 
 @asynccontextmanager
 async def web_servers(*names: str, delay: float = 0.0) -> AsyncIterator[dict[str, int]]:
-    """Run web servers on free ports of `HOST`; yields their ports by name."""
+    """Run web servers on free ports of `HOST`, and yield their ports by name."""
     async with trio.open_nursery() as nursery:
         ports: dict[str, int] = {}
         servers = [WebServer(name, delay) for name in names]
@@ -95,20 +97,11 @@ async def web_servers(*names: str, delay: float = 0.0) -> AsyncIterator[dict[str
         nursery.cancel_scope.cancel()
 
 
-async def eventually(condition, seconds: float = 20.0) -> None:
-    """Wait until `condition()` (plain or async) is true; the bound is only for broken code."""
-    with trio.fail_after(seconds):
-        while True:
-            outcome = condition()
-            if hasattr(outcome, "__await__"):
-                outcome = await outcome
-            if outcome:
-                return
-            await trio.sleep(0.01)
+eventually = eventually_async  # transitional
 
 
 def is_alive(pid: int) -> bool:
-    """Whether a process runs; one that waits to be reaped does not."""
+    """Return whether a process is running. A zombie does not count as running."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
     except FileNotFoundError:
@@ -116,7 +109,7 @@ def is_alive(pid: int) -> bool:
 
 
 def end_haproxy(found: Processes) -> None:
-    """End all processes of a HAProxy at once. (A master that re-executes itself would overhear SIGTERM.)"""
+    """Kill all processes of one HAProxy. A master that is re-executing itself would miss a SIGTERM."""
     for pid in (found.master, found.worker, *found.old_workers):
         with suppress(ProcessLookupError):
             if pid is not None:

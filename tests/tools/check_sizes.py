@@ -1,6 +1,6 @@
-"""Check the size ceilings of the style guide: modules of 650 lines, functions of 50.
+"""Check the size limits: at most 650 lines per module and 50 lines per function.
 
-Run as a script; prints what is too long and exits 1, or one line and 0.
+Run this file as a script. It lists everything that is too long and exits with 1, or exits with 0.
 """
 
 import ast
@@ -15,7 +15,7 @@ MAX_FUNCTION_LINES = 50
 
 
 def breaches(path: Path) -> Iterator[str]:
-    """Yield a line for everything in the module at `path` that is too long."""
+    """Yield a message for the module at `path`, and for each of its functions, that is too long."""
     text = path.read_text()
     lines = text.count("\n")
     name = path.relative_to(ROOT)

@@ -1,6 +1,6 @@
-"""Plugin of pytest for `own_coverage.py`: coverage follows what tests run, and neither pytest nor `rounds`.
+"""A pytest plugin for `own_coverage.py` that traces only imports and the bodies of tests.
 
-Code runs three times as long while coverage follows it.
+Code is three times slower while it is traced, so pytest itself and tests marked `rounds` are not traced.
 """
 
 import sys
@@ -11,13 +11,13 @@ _follow = sys.gettrace()
 
 
 def pytest_collection_finish():
-    """All modules are imported, which counts."""
+    """Stop tracing after collection. The imports during collection count as covered."""
     sys.settrace(None)
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_pyfunc_call(pyfuncitem):
-    """Follow one test, unless it only repeats what others cover."""
+    """Trace one test, unless it is marked `rounds` because other tests cover the same lines."""
     if not pyfuncitem.get_closest_marker("rounds"):
         sys.settrace(_follow)
     try:
@@ -27,5 +27,5 @@ def pytest_pyfunc_call(pyfuncitem):
 
 
 def pytest_unconfigure():
-    """Leave everything to coverage again, which complains of any other end."""
+    """Resume tracing, because coverage warns if tracing is off when the process exits."""
     sys.settrace(_follow)

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Usage: other_haproxy.sh SUITE VERSION FOLDER
-# Puts HAProxy of another Debian suite into FOLDER, as FOLDER/haproxy, with the libraries of that suite beside it.
-# Nothing is installed: apt works with lists and a cache of its own.
+# Unpacks HAProxy from another Debian suite to FOLDER/haproxy, together with that suite's libraries.
+# Nothing is installed, because apt uses temporary package lists and a temporary cache.
 set -eu
 suite=$1 version=$2 folder=$3
 if [ "$(cat "$folder/version" 2>/dev/null)" = "$version" ]; then touch "$folder/haproxy"; exit 0; fi
@@ -13,7 +13,7 @@ mkdir -p "$work/lists/partial" "$work/archives/partial" "$work/root"
 : > "$work/status"
 keyring=/usr/share/keyrings/debian-archive-keyring.gpg
 echo "deb [signed-by=$keyring] http://deb.debian.org/debian $suite main" > "$work/sources.list"
-# experimental has only what sid lacks
+# experimental contains only the packages that differ from sid, so add sid as well.
 [ "$suite" != experimental ] || sed -i 'p;s/experimental/sid/' "$work/sources.list"
 printf 'Package: haproxy\nPin: release a=%s\nPin-Priority: 1001\n' "$suite" > "$work/preferences"
 cat > "$work/apt.conf" <<EOF
@@ -29,7 +29,7 @@ APT::Sandbox::User "";
 EOF
 export APT_CONFIG="$work/apt.conf"
 apt-get update -qq
-# A suite keeps one version: when a newer one replaces ours, the same branch still serves the tests.
+# A suite keeps only one version. If the pinned version is gone, use the newer one from the same branch.
 apt-cache show "haproxy=$version" >/dev/null 2>&1 || {
   branch=$(echo "$version" | cut -d. -f1,2)
   echo "$0: $suite no longer has haproxy $version: taking its $branch" >&2

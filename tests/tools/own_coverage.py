@@ -1,7 +1,8 @@
-"""Measure that the pure parts are covered by their own tests, branch by branch (after websockets' maxi_cov).
+"""Check that each package without I/O has full branch coverage from its own tests.
 
-Each area runs under coverage with its own test folder alone: lines that only somebody else's tests reach do
-not count. Run as a script with the areas' folders; exits 1 when a test fails or an area has a gap.
+The idea comes from websockets' maxi_cov. Each package is measured with only its own test directory, so lines
+that only other tests reach do not count. Run this file as a script with the package directories as arguments.
+It exits with 1 if a test fails or a branch is not covered.
 """
 
 import subprocess
@@ -13,11 +14,11 @@ from tempfile import TemporaryDirectory
 ROOT = Path(__file__).resolve().parents[2]
 
 EXCLUDED_LINES = (
-    "if TYPE_CHECKING:",  # names for annotations: never run
+    "if TYPE_CHECKING:",  # imports for annotations never run
     r"^\s*\.\.\.$",  # bodies of protocol methods
     "assert_never",  # a branch that mypy proves to be dead
 )
-"""The only exclusions; none of them is a line that can run."""
+"""The only lines excluded from coverage. None of them can be executed."""
 
 
 def run(*command: str) -> int:
@@ -26,7 +27,7 @@ def run(*command: str) -> int:
 
 
 def is_covered(area: str, config: Path, data: Path) -> bool:
-    """Run the area's own tests and report what they leave out."""
+    """Run a package's own tests, and report the lines and branches that they miss."""
     tests = f"tests/unit/{area.removeprefix('gossip/').replace('haproxy/', '')}"
     coverage = (sys.executable, "-m", "coverage")
     options = (f"--rcfile={config}", f"--data-file={data}")

@@ -1,4 +1,4 @@
-"""Write docs/reference/settings.md from the declarations of the settings; with --check only compare."""
+"""Generate docs/reference/settings.md from the setting declarations. With --check, only compare."""
 
 import sys
 from collections.abc import Iterable, Iterator

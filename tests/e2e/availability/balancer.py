@@ -16,7 +16,7 @@ import trio
 from tests.e2e.availability.clients import HTTP, HTTPS, LINES, RPC
 from tests.e2e.availability.oracle import Record, Span
 from tests.e2e.availability.processes import START_TIMEOUT, STOP_TIMEOUT, Place, end, start, start_and_wait
-from tests.support.real_haproxy import eventually
+from tests.support.waiting import eventually_async
 
 CONFIG = """\
 global
@@ -155,7 +155,7 @@ class Balancer:
                 self._haproxy = await start([*self.place.prefix, *command], self._folder / "haproxy.log")
             return bool(await self.ask("show info"))
 
-        await eventually(runs, START_TIMEOUT)
+        await eventually_async(runs, START_TIMEOUT)
 
     async def _stop_haproxy(self, number: signal.Signals) -> None:
         """End the master; one that starts itself anew in a reload overhears the first signal."""

@@ -20,7 +20,7 @@ from tests.e2e.availability.balancer import Balancer
 from tests.e2e.availability.oracle import Record, Span
 from tests.e2e.availability.processes import START_TIMEOUT, Place, end, start_and_wait
 from tests.support.agents import OURS, free_block
-from tests.support.real_haproxy import eventually
+from tests.support.waiting import eventually_async
 
 PORTS = ("8000", "8001")
 """A web server listens at both; its agent announces one."""
@@ -103,7 +103,7 @@ class Site:
         async def is_settled() -> bool:
             return all([self.hosts.keys() <= await each.serving() for each in self.balancers])
 
-        await eventually(is_settled, START_TIMEOUT)
+        await eventually_async(is_settled, START_TIMEOUT)
 
     def _seeds(self) -> list[str]:
         """Return the addresses that everybody joins: the balancers', and one server's."""

@@ -10,8 +10,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.containers.build import PREFIX, build_site
-from tests.e2e.containers.engine import ROOT, Images, Site, Standalone, island, run, wait_until
+from tests.e2e.containers.engine import ROOT, Images, Site, Standalone, island, run
 from tests.e2e.containers.site import is_served_by, names
+from tests.support.waiting import eventually
 
 _counter = itertools.count()
 NEWER = "0.1.99999+gnewer"
@@ -46,7 +47,7 @@ def shared_site(new_site: Callable[..., Site]) -> Iterator[Site]:
 def site(shared_site: Site) -> Site:
     """The shared site, with everything running that an earlier test stopped."""
     shared_site.start_stopped()
-    wait_until(lambda: is_served_by(shared_site, names(shared_site)), "both web containers serve", 60)
+    eventually(lambda: is_served_by(shared_site, names(shared_site)), 60, "both web containers serve")
     return shared_site
 
 

@@ -10,23 +10,23 @@ import socket
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import cache
 from typing import Any
 
 from tests.support.paths import ROOT
+from tests.support.waiting import NotReadyError, eventually
 
 BASES = ("debian:bookworm-slim", "python:3.11-slim-bookworm")
 PROJECT_LABEL = "com.docker.compose.project"
 COMMAND_TIMEOUT = 60.0
 BUILD_TIMEOUT = 600.0
-POLL = 0.1
 
 Address = tuple[str, int]
 """Host and port."""
 
 
-class EngineError(Exception):
+class EngineError(NotReadyError):
     """A command of the engine failed; the text holds what it said."""
 
 
@@ -75,19 +75,9 @@ def missing() -> str:
     return ""
 
 
-def wait_until(claim: Callable[[], object], what: str, seconds: float = 60.0) -> float:
-    """Wait until `claim()` is true; return after how many seconds. Raise AssertionError after `seconds`.
-
-    A claim that cannot be looked at yet, because what answers is not up, is not true yet.
-    """
-    began = time.monotonic()
-    while True:
-        with suppress(EngineError):
-            if claim():
-                return time.monotonic() - began
-        waited = time.monotonic() - began
-        assert waited < seconds, f"not within {seconds:g} s: {what}"
-        time.sleep(POLL)
+def wait_until(condition: Callable[[], object], what: str, seconds: float = 60.0) -> float:
+    """Call `eventually` with the fixed polling interval that the container benchmarks need."""
+    return eventually(condition, seconds, what, interval=0.1)
 
 
 def free_port() -> int:

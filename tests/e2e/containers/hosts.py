@@ -6,15 +6,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.e2e.containers.engine import (
-    COMMAND_TIMEOUT,
-    PROJECT_LABEL,
-    Container,
-    docker,
-    island,
-    run,
-    wait_until,
-)
+from tests.e2e.containers.engine import COMMAND_TIMEOUT, PROJECT_LABEL, Container, docker, island, run
+from tests.support.waiting import eventually
 
 SYSTEMD = (
     *(
@@ -56,7 +49,7 @@ class Host(Container):
     def reboot(self) -> None:
         """Shut the host down, start it, and wait until it takes commands."""
         docker("restart", "-t", "60", self.id, timeout=120)
-        wait_until(lambda: is_up(self), "the host is up")
+        eventually(lambda: is_up(self), what="the host is up")
 
     def log(self, unit: str) -> str:
         """Return what a unit has logged."""
@@ -109,7 +102,7 @@ class Hosts:
         )
         host = Host(identity)
         self.all.append(host)
-        wait_until(lambda: is_up(host), f"{name} is up")
+        eventually(lambda: is_up(host), what=f"{name} is up")
         return host
 
     def off_and_on(self, hosts: Sequence[Host]) -> None:
@@ -117,7 +110,7 @@ class Hosts:
         docker("stop", "-t", "60", *(host.id for host in hosts), timeout=120)
         docker("start", *(host.id for host in hosts))
         for host in hosts:
-            wait_until(lambda host=host: is_up(host), "the host is up")
+            eventually(lambda host=host: is_up(host), what="the host is up")
 
 
 def is_up(host: Host) -> bool:

@@ -10,8 +10,9 @@ from pathlib import Path
 import trio
 
 from lb.demo.load import Load, Tally, Target
-from tests.e2e.containers.engine import Address, Images, Standalone, docker, wait_until
+from tests.e2e.containers.engine import Address, Images, Standalone, docker
 from tests.e2e.containers.sender import send
+from tests.support.waiting import eventually
 
 SENDER = Path(__file__).with_name("sender.py")
 
@@ -52,7 +53,7 @@ def requests_within(
     sender = Standalone(network, f"{images.prefix}-web", network)
     command = ("/sender.py", *map(str, address), str(rate), *others)
     with sender.start(*command, options=options) as container:
-        wait_until(lambda: "sending" in container.logs, "requests are sent")
+        eventually(lambda: "sending" in container.logs, what="requests are sent")
         try:
             yield tally
         finally:

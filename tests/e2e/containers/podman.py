@@ -15,7 +15,8 @@ from typing import Any
 
 import yaml
 
-from tests.e2e.containers.engine import ROOT, run, wait_until
+from tests.e2e.containers.engine import ROOT, run
+from tests.support.waiting import eventually
 
 MANIFESTS = ROOT / "deploy" / "kubernetes"
 NETWORK = "gossip"
@@ -113,7 +114,7 @@ class Podman:
         command = [*self._command, "system", "service", "--time=0", f"unix://{path}"]
         with subprocess.Popen(command, env=os.environ | self._env) as process:
             try:
-                wait_until(path.exists, "Podman listens")
+                eventually(path.exists, what="Podman listens")
                 yield path
             finally:
                 process.kill()

@@ -10,7 +10,8 @@ from contextlib import contextmanager, suppress
 from ipaddress import ip_interface
 from pathlib import Path
 
-from tests.e2e.containers.engine import EngineError, compose_command, docker, run, wait_until
+from tests.e2e.containers.engine import EngineError, compose_command, docker, run
+from tests.support.waiting import eventually
 
 HOST_NUMBER = 250
 """Far from those that the first engine gives to containers."""
@@ -37,14 +38,14 @@ class Engine:
         """Start it, and wait until it answers."""
         with (self._folder / "log").open("ab") as log:
             self._process = subprocess.Popen(self._command, stdout=log, stderr=log)
-        wait_until(lambda: self.docker("version"), "the second engine answers")
+        eventually(lambda: self.docker("version"), what="the second engine answers")
 
     def keep_containers(self, keeps: bool) -> None:
         """Let containers outlive it from now on, or end with it."""
         (self._folder / "daemon.json").write_text(json.dumps({"live-restore": keeps}))
         self._process.send_signal(signal.SIGHUP)
         shown = ("info", "-f", "{{.LiveRestoreEnabled}}")
-        wait_until(lambda: self.docker(*shown) == str(keeps).lower(), "the engine has read its settings")
+        eventually(lambda: self.docker(*shown) == str(keeps).lower(), what="the engine has read its settings")
 
     def stop(self) -> None:
         """End it, as at an upgrade; its containers end as well, unless it was told that they outlive it."""

@@ -9,7 +9,8 @@ from typing import Any
 
 import yaml
 
-from tests.e2e.containers.engine import ROOT, Container, EngineError, Images, docker, island, run, wait_until
+from tests.e2e.containers.engine import ROOT, Container, EngineError, Images, docker, island, run
+from tests.support.waiting import eventually
 
 STACK = ROOT / "deploy" / "swarm" / "stack.yaml"
 GATEWAYS = "docker_gwbridge"
@@ -30,12 +31,14 @@ def swarm(name: str) -> Iterator[str]:
         docker("swarm", "init", "--advertise-addr", address, "--listen-addr", f"{address}:2377")
         try:
             # The stack does not need it, and it would keep the gateways' network from being removed.
-            wait_until(lambda: run(["sh", "-c", "echo y | docker network rm ingress"]), "there is no ingress")
+            eventually(
+                lambda: run(["sh", "-c", "echo y | docker network rm ingress"]), what="there is no ingress"
+            )
             yield address
         finally:
             docker("swarm", "leave", "--force")
             if not had_gateways:
-                wait_until(have_gateways_gone, "the swarm's gateway network is gone")
+                eventually(have_gateways_gone, what="the swarm's gateway network is gone")
 
 
 def has_gateways() -> bool:
@@ -95,10 +98,12 @@ class Stack:
 
     def remove(self) -> None:
         """Remove it and wait until its containers are gone."""
-        wait_until(self._is_taken_down, "the stack is gone")
-        wait_until(lambda: not self.containers("web") + self.containers("haproxy"), "its containers are gone")
+        eventually(self._is_taken_down, what="the stack is gone")
+        eventually(
+            lambda: not self.containers("web") + self.containers("haproxy"), what="its containers are gone"
+        )
         volume = f"{self.name}_haproxy"
-        wait_until(lambda: docker("volume", "rm", "-f", volume), "its volume is gone")
+        eventually(lambda: docker("volume", "rm", "-f", volume), what="its volume is gone")
 
     def _is_taken_down(self) -> bool:
         """Ask for its removal, which the engine refuses while an ending task still uses a network."""

@@ -11,9 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.containers.engine import BASES, Images, Site, wait_until
+from tests.e2e.containers.engine import BASES, Images, Site
 from tests.support.agents import OURS, agents
 from tests.support.lb_cluster import balanced_site
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.haproxy, pytest.mark.timeout(900)]
 log = logging.getLogger(__name__)
@@ -98,8 +99,8 @@ def test_no_request_reaches_the_wrong_service_across_compose_down_and_up(
 
         def start_project() -> str:
             project.up()
-            wait_until(
-                lambda: all(responder(host, name) == name for name in SERVICES), "all services respond"
+            eventually(
+                lambda: all(responder(host, name) == name for name in SERVICES), what="all services respond"
             )
             return project.container(SERVICES[0]).address
 

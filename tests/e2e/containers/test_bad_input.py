@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.containers.engine import Site, Standalone, wait_until
+from tests.e2e.containers.engine import Site, Standalone
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(600)]
 
@@ -27,7 +28,7 @@ def test_mistake_ends_the_container_with_one_clear_line(
 ) -> None:
     options = [part for key, value in variables.items() for part in ("-e", f"{key}={value}")]
     with starter(target).start(options=options) as container:
-        wait_until(lambda: not container.is_running, "the container ends", 60)
+        eventually(lambda: not container.is_running, 60, "the container ends")
         assert container.exit_code == code
         assert line in container.logs
         assert "Traceback" not in container.logs
@@ -43,14 +44,14 @@ def test_configuration_file_that_is_mounted_by_itself_is_refused(
     mounts = ("-v", f"{tmp_path}:/etc/haproxy", "-v", f"{file}:/etc/haproxy/haproxy.cfg")
     variable = ("-e", "GOSSIP_LB_CONFIG_PATH=/etc/haproxy/haproxy.cfg")
     with starter("haproxy").start(options=(*mounts, *variable)) as container:
-        wait_until(lambda: not container.is_running, "the container ends", 60)
+        eventually(lambda: not container.is_running, 60, "the container ends")
         assert container.exit_code == 2
         assert "mount the directory /etc/haproxy instead of the file" in container.logs
 
 
 def test_root_without_a_writable_run_is_refused(standalone: Standalone) -> None:
     with standalone.start(options=("--tmpfs", "/run:ro")) as container:
-        wait_until(lambda: not container.is_running, "the container ends", 60)
+        eventually(lambda: not container.is_running, 60, "the container ends")
         assert container.exit_code == 2
         assert "cannot write to /run: mount a tmpfs there" in container.logs
 
@@ -67,8 +68,9 @@ def test_agents_with_different_keys_say_so_and_stay_apart(
         stranger = Standalone(site.name, web.inspect()["Config"]["Image"], site.network)
         options = ("-v", f"{key}:/key:ro", "-e", "GOSSIP_ENCRYPT_FILE=/key")
         with stranger.start(options=options) as container:
-            wait_until(
-                lambda: "no installed key could decrypt the payload" in container.logs, "the reason is logged"
+            eventually(
+                lambda: "no installed key could decrypt the payload" in container.logs,
+                what="the reason is logged",
             )
             assert list(container.members()) == [container.id]
             assert container.id not in web.members()

@@ -11,9 +11,10 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.containers.build import build_host
-from tests.e2e.containers.engine import ROOT, Images, Site, docker, wait_until
+from tests.e2e.containers.engine import ROOT, Images, Site, docker
 from tests.e2e.containers.hosts import Host, Hosts, hosts, play
 from tests.e2e.containers.load import requests_within
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(1800)]
 
@@ -86,7 +87,7 @@ def balancer(datacentre: Hosts, servers: list[Host], images: Images) -> Host:
         "GOSSIP_RETRY_INTERVAL": "1s",
     }
     host.install("gossip-lb", "lb", settings, images.key.read_text().strip())
-    wait_until(lambda: host.sh("cat /etc/haproxy/haproxy.cfg").count("server host-") == 4, "all serve")
+    eventually(lambda: host.sh("cat /etc/haproxy/haproxy.cfg").count("server host-") == 4, what="all serve")
     return host
 
 

@@ -17,10 +17,11 @@ from typing import NamedTuple
 import pytest
 
 from lb.demo.load import Tally
-from tests.e2e.containers.engine import Container, Images, Site, Standalone, island, wait_until
+from tests.e2e.containers.engine import Container, Images, Site, Standalone, island
 from tests.e2e.containers.load import requests_within
 from tests.e2e.containers.relay import Relay
 from tests.e2e.containers.second_engine import Engine, lacks, second_engine
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(1800)]
 
@@ -222,7 +223,9 @@ TROUBLES = {
 def wait_for_requests(balancer: Balancer, host: Host, containers: Sequence[str]) -> None:
     """Wait until each of them gets requests."""
     began = time.monotonic()
-    wait_until(lambda: all(balancer.sent(host.port(one), began) for one in containers), "all get requests")
+    eventually(
+        lambda: all(balancer.sent(host.port(one), began) for one in containers), what="all get requests"
+    )
 
 
 @pytest.mark.parametrize("name", TROUBLES)
@@ -234,9 +237,9 @@ def test_a_container_in_trouble_gets_no_requests_until_it_is_well(
         wait_for_requests(balancer, host, applications)
         port, began = host.port(victim), time.monotonic()
         trouble.begin(host, victim)
-        wait_until(lambda: trouble.state in host.states(victim), f"its engine calls it {trouble.state}")
+        eventually(lambda: trouble.state in host.states(victim), what=f"its engine calls it {trouble.state}")
         known = time.monotonic()
-        wait_until(lambda: time.monotonic() > known + LASTING, "it has lasted long enough")
+        eventually(lambda: time.monotonic() > known + LASTING, what="it has lasted long enough")
         sent = balancer.sent(port, began)
         trouble.end(host, victim)
         wait_for_requests(balancer, host, applications)
@@ -258,11 +261,11 @@ def test_without_the_engines_socket_all_go_on_and_a_killed_container_costs_no_re
         wait_for_requests(balancer, host, applications)
         cut = time.monotonic()
         relay.cut()
-        wait_until(lambda: time.monotonic() > cut + AWAY / 2, "half of the time is over")
+        eventually(lambda: time.monotonic() > cut + AWAY / 2, what="half of the time is over")
         wait_for_requests(balancer, host, applications)
         port, began = host.port(victim), time.monotonic()
         host.engine.docker("kill", victim)
-        wait_until(lambda: time.monotonic() > cut + AWAY, "the socket has been away for long enough")
+        eventually(lambda: time.monotonic() > cut + AWAY, what="the socket has been away for long enough")
         wait_for_requests(balancer, host, others)
         sent = balancer.sent(port, began)
         host.engine.docker("start", victim)

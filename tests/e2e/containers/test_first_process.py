@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.containers.engine import ROOT, Standalone, docker, wait_until
+from tests.e2e.containers.engine import ROOT, Standalone, docker
 from tests.e2e.containers.test_supervision import is_ready
+from tests.support.waiting import eventually
 
 NO_PORT = ("-e", "GOSSIP_TAGS=", "-e", "PORT=")
 """Such an application is ready as soon as it runs."""
@@ -31,7 +32,7 @@ pytestmark = [pytest.mark.docker, pytest.mark.timeout(600)]
 
 def test_application_that_keeps_dying_ends_the_container_with_its_exit_code(standalone: Standalone) -> None:
     with standalone.start("sh", "-c", "exit 7") as container:
-        wait_until(lambda: not container.is_running, "the container ends", 60)
+        eventually(lambda: not container.is_running, 60, "the container ends")
         assert container.exit_code == 7
         assert container.logs.count("the application exited: restarting it") == 5
         assert "the application exited six times in a minute: stopping the container" in container.logs
@@ -41,7 +42,7 @@ def test_application_that_ignores_sigterm_is_killed_within_the_grace_time(standa
     with standalone.start(
         "sh", "-c", "trap '' TERM; while :; do sleep 1; done", options=NO_PORT
     ) as container:
-        wait_until(lambda: is_ready(container, "agent"), "the agent is ready", 60)
+        eventually(lambda: is_ready(container, "agent"), 60, "the agent is ready")
         container.stop(grace=60)
         assert container.exit_code == 137
         assert "stopped" in container.logs
@@ -50,15 +51,15 @@ def test_application_that_ignores_sigterm_is_killed_within_the_grace_time(standa
 def test_arguments_reach_the_application_as_they_are(standalone: Standalone) -> None:
     script = "printf '<%s>' \"$@\"; echo; exec sleep 60"
     with standalone.start("sh", "-c", script, "-", "it's", 'a "b"  c', "$HOME", "") as container:
-        wait_until(lambda: "<" in container.logs, "the application runs")
+        eventually(lambda: "<" in container.logs, what="the application runs")
         assert """<it's><a "b"  c><$HOME><>""" in container.logs
 
 
 def test_agent_that_was_told_to_leave_stays_away_while_the_application_serves(standalone: Standalone) -> None:
     with standalone.start() as container:
-        wait_until(lambda: is_ready(container, "agent"), "the agent is ready")
+        eventually(lambda: is_ready(container, "agent"), what="the agent is ready")
         container.execute("gossip", "leave")
-        wait_until(lambda: "is not restarted" in container.logs, "the agent has left")
+        eventually(lambda: "is not restarted" in container.logs, what="the agent has left")
         assert is_ready(container, "app")
         assert container.stop() < 10
         assert container.exit_code == 0
@@ -70,14 +71,14 @@ def test_agent_that_was_told_to_leave_stays_away_while_the_application_serves(st
 )
 def test_signal_to_the_container_reaches_the_agent(standalone: Standalone, number: str, effect: str) -> None:
     with standalone.start() as container:
-        wait_until(lambda: is_ready(container, "agent"), "the agent is ready")
+        eventually(lambda: is_ready(container, "agent"), what="the agent is ready")
         docker("kill", "-s", number, container.id)
-        wait_until(lambda: effect in container.logs, f"the agent obeys SIG{number}", 20)
+        eventually(lambda: effect in container.logs, 20, f"the agent obeys SIG{number}")
 
 
 def test_log_lines_of_a_stop_carry_times(standalone: Standalone) -> None:
     with standalone.start() as container:
-        wait_until(lambda: is_ready(container, "agent"), "the agent is ready")
+        eventually(lambda: is_ready(container, "agent"), what="the agent is ready")
         container.stop()
         assert re.search(
             r"^ts=\d{4}-\d\d-\d\dT\S+Z level=info logger=init msg=\"stopped\" exit_code=0$",
@@ -101,8 +102,10 @@ def test_stopped_balancer_finishes_a_slow_request(starter: Callable[[str], Stand
         starter("web").start(options=("-e", "GOSSIP_RETRY_JOIN=slow-lb")) as web,
         ThreadPoolExecutor(1) as pool,
     ):
-        wait_until(lambda: web.execute("python3", "-c", GET, "0") == "200", "the site serves", 60)
+        eventually(lambda: web.execute("python3", "-c", GET, "0") == "200", 60, "the site serves")
         status = pool.submit(web.execute, "python3", "-c", GET, "4")
-        wait_until(lambda: balancer.execute("sh", "-c", REQUESTS_AT_SERVERS) == "1", "the request has begun")
+        eventually(
+            lambda: balancer.execute("sh", "-c", REQUESTS_AT_SERVERS) == "1", what="the request has begun"
+        )
         balancer.stop()
         assert status.result() == "200"

@@ -5,10 +5,11 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.e2e.containers.engine import Site, docker, wait_until
+from tests.e2e.containers.engine import Site, docker
 from tests.e2e.containers.load import requests
 from tests.e2e.containers.site import is_served_by, names
 from tests.e2e.containers.test_soak import RATE, report
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
 LONGEST = 3.0
@@ -17,14 +18,16 @@ LONGEST = 3.0
 def test_pause_of_one_of_five_fails_no_request(new_site: Callable[..., Site]) -> None:
     with new_site() as site:
         site.up(web=5)
-        wait_until(lambda: is_served_by(site, names(site)), "all five serve", 90)
+        eventually(lambda: is_served_by(site, names(site)), 90, "all five serve")
         victim = site.containers("web")[0]
         with requests(site.address(), RATE) as tally:
             time.sleep(2)
             docker("pause", victim.id)
             time.sleep(15)
             docker("unpause", victim.id)
-            serves = wait_until(lambda: is_served_by(site, names(site)), "all five serve again", 60)
+            serves = eventually(
+                lambda: is_served_by(site, names(site)), 60, "all five serve again", interval=0.1
+            )
         report("pause of one of five", tally, serves=serves)
         assert tally.failed == 0, tally.failures
         assert tally.slowest <= LONGEST

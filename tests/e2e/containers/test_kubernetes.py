@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.containers.engine import Images, Site, wait_until
+from tests.e2e.containers.engine import Images, Site
 from tests.e2e.containers.podman import Podman, podman, pods
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
 
@@ -37,8 +38,8 @@ def test_pods_serve_and_leave_before_they_stop(player: Podman, images: Images) -
     secret = {"kind": "Secret", "metadata": {"name": "gossip-key"}, "data": {"key": images.key.read_text()}}
     player.play({"apiVersion": "v1", **secret})
     player.play(*pods("web", 2, images.prefix), *pods("haproxy", 1, images.prefix))
-    wait_until(lambda: player("exec", "web-0-web", "python3", "-c", GET) == "200", "the site serves")
-    wait_until(lambda: player("exec", "haproxy-0-haproxy", "healthcheck") == "", "the balancer is ready")
+    eventually(lambda: player("exec", "web-0-web", "python3", "-c", GET) == "200", what="the site serves")
+    eventually(lambda: player("exec", "haproxy-0-haproxy", "healthcheck") == "", what="the balancer is ready")
     player("exec", "web-1-web", "/opt/gossip/bin/gossip", "leave", "-rpc-addr", RPC)
     members = player("exec", "haproxy-0-haproxy", "gossip", "members")
     assert [row.split()[2] for row in members.splitlines() if row.startswith("web-1 ")] == ["left"]

@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.containers.engine import PROJECT_LABEL, Container, Images, Standalone, docker, wait_until
+from tests.e2e.containers.engine import PROJECT_LABEL, Container, Images, Standalone, docker
 from tests.e2e.containers.relay import Relay
 from tests.support.agents import OURS, Agent, agents
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(300)]
 
@@ -55,35 +56,37 @@ def announces(agent: Agent, *containers: Container) -> bool:
     return tags == {"dc": "eu", "svc.db": "5432"} | ({"svc.web": expected} if containers else {})
 
 
-def wait_for(agent: Agent, *containers: Container) -> float:
+def wait_for_registrations(agent: Agent, *containers: Container) -> float:
     names = ", ".join(one.id for one in containers) or "none"
-    return wait_until(partial(announces, agent, *containers), f"these are announced: {names}", 20)
+    return eventually(
+        partial(announces, agent, *containers), 20, f"these are announced: {names}", interval=0.1
+    )
 
 
 def test_containers_are_announced_when_ready_and_withdrawn_before_they_exit(
     agent: Agent, start: Start
 ) -> None:
     with start() as one, start() as two:
-        wait_for(agent, one, two)
+        wait_for_registrations(agent, one, two)
         docker("pause", one.id)
-        wait_for(agent, two)
+        wait_for_registrations(agent, two)
         docker("unpause", one.id)
-        wait_for(agent, one, two)
+        wait_for_registrations(agent, one, two)
         docker("kill", "-s", "TERM", two.id)
-        wait_for(agent, one)
+        wait_for_registrations(agent, one)
         assert two.is_running
         with start() as three:
-            wait_for(agent, one, three)
-    wait_for(agent)
+            wait_for_registrations(agent, one, three)
+    wait_for_registrations(agent)
 
 
 def test_a_health_check_decides_if_there_is_one(agent: Agent, start: Start) -> None:
     with start() as one, start(*CHECKED) as two:
-        wait_for(agent, one)
+        wait_for_registrations(agent, one)
         two.execute("touch", "/run/up")
-        wait_for(agent, one, two)
+        wait_for_registrations(agent, one, two)
         two.execute("rm", "/run/up")
-        wait_for(agent, one)
+        wait_for_registrations(agent, one)
 
 
 @pytest.mark.soak
@@ -91,19 +94,19 @@ def test_checks_that_fail_from_an_unpause_on_withdraw_a_container(agent: Agent, 
     # A pause sets the status to unhealthy without an event, so the failing checks do not cause one either.
     with start(*CHECKED, "--health-interval", "2s") as one:
         one.execute("touch", "/run/up")
-        wait_for(agent, one)
+        wait_for_registrations(agent, one)
         one.execute("rm", "/run/up")
         docker("pause", one.id)
-        wait_for(agent)
+        wait_for_registrations(agent)
         docker("unpause", one.id)
-        wait_until(lambda: "health check is failing" in agent.log.read_text(), "the agent notices", 20)
+        eventually(lambda: "health check is failing" in agent.log.read_text(), 20, "the agent notices")
         assert announces(agent)
 
 
 def test_one_off_and_waiting_containers_are_logged_and_not_announced(agent: Agent, start: Start) -> None:
     one_off = (*PLAIN, "--no-healthcheck", "--label", "com.docker.compose.oneoff=True")
     with start(*one_off), start(*CHECKED, "--health-interval", "5m"), start() as regular:
-        wait_for(agent, regular)
+        wait_for_registrations(agent, regular)
         assert "one-off containers of 'compose run'" in agent.log.read_text()
         assert "health check, which runs every 300 s" in agent.log.read_text()
 
@@ -118,9 +121,9 @@ def test_a_shared_network_is_found_by_its_compose_name_until_its_owner_exits(
         with Standalone(lonely, image, network).start("300", options=("--entrypoint", "sleep")) as owner:
             options = (*PLAIN, "--no-healthcheck", "--label", "gossip.network=front")
             with Standalone(lonely, image, f"container:{owner.id}").start(*SERVER, options=options) as web:
-                wait_for(agent, owner)
+                wait_for_registrations(agent, owner)
                 docker("kill", owner.id)
-                wait_for(agent)
+                wait_for_registrations(agent)
                 assert web.is_running
     finally:
         docker("network", "rm", network)
@@ -129,7 +132,7 @@ def test_a_shared_network_is_found_by_its_compose_name_until_its_owner_exits(
 def test_a_mistake_in_a_label_is_named_and_harms_no_other_container(agent: Agent, start: Start) -> None:
     wrong = (*PLAIN, "--label", "gossip.service=web:80:80", "--no-healthcheck")
     with start(*wrong) as bad, start() as good:
-        wait_for(agent, good)
+        wait_for_registrations(agent, good)
         name = bad.inspect()["Name"].removeprefix("/")
         (line,) = [line for line in agent.log.read_text().splitlines() if "labels do not fit" in line]
         assert f"container={name} reason=\"service 'web': 80:80 is a port mapping" in line
@@ -140,25 +143,26 @@ def test_servers_stay_while_docker_is_unreachable_and_are_resynced_afterwards(
 ) -> None:
     with start() as one:
         with start() as two:
-            wait_for(agent, one, two)
+            wait_for_registrations(agent, one, two)
             relay.cut()
-            wait_until(
-                lambda: "cannot follow the container engine" in agent.log.read_text(), "the agent notices"
+            eventually(
+                lambda: "cannot follow the container engine" in agent.log.read_text(),
+                what="the agent notices",
             )
         with start() as three:
             assert agent.members()["host"].tags["svc.web"].count(":") == 2
             relay.mend()
-            wait_for(agent, one, three)
+            wait_for_registrations(agent, one, three)
 
 
 def test_other_changes_of_tags_leave_containers_alone(agent: Agent, start: Start) -> None:
     with start() as one:
-        wait_for(agent, one)
+        wait_for_registrations(agent, one)
         assert agent.run("tags", "-set", "dc=us").returncode == 0
         assert agent.members()["host"].tags == {"dc": "us", "svc.db": "5432", "svc.web": address(one)}
         agent.signal(signal.SIGHUP)
-        wait_for(agent, one)
-    wait_for(agent)
+        wait_for_registrations(agent, one)
+    wait_for_registrations(agent)
 
 
 def test_a_drained_service_stays_drained_while_all_its_containers_are_replaced(
@@ -166,14 +170,14 @@ def test_a_drained_service_stays_drained_while_all_its_containers_are_replaced(
 ) -> None:
     def wait_for_tag(name: str, value: str) -> None:
         expected = {"dc": "eu", "svc.db": "5432", name: value}
-        wait_until(lambda: agent.members()["host"].tags == expected, f"{name}={value}", 20)
+        eventually(lambda: agent.members()["host"].tags == expected, 20, f"{name}={value}")
 
     with start() as old:
-        wait_for(agent, old)
+        wait_for_registrations(agent, old)
         assert agent.run("drain", "--service=web").returncode == 0
         wait_for_tag("out.web", address(old))
     wait_for_tag("out.web", "")
     with start() as new:
         wait_for_tag("out.web", address(new))
         assert agent.run("undrain", "--service=web").returncode == 0
-        wait_for(agent, new)
+        wait_for_registrations(agent, new)

@@ -6,9 +6,10 @@ import time
 import pytest
 
 from benchmarks.containers.contender import build
-from tests.e2e.containers.engine import Images, Site, docker, wait_until
+from tests.e2e.containers.engine import Images, Site, docker
 from tests.e2e.containers.load import requests
 from tests.e2e.containers.site import is_served_by, names
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(1800)]
 
@@ -22,12 +23,12 @@ def replace_all(site: Site, image: str) -> None:
     for old in site.containers("web"):
         count = len(names(site)) + 1
         site.compose("up", "-d", "--no-recreate", "--scale", f"web={count}")
-        wait_until(
-            lambda count=count: len(names(site)) == count and is_served_by(site, names(site)), "all serve", 90
+        eventually(
+            lambda count=count: len(names(site)) == count and is_served_by(site, names(site)), 90, "all serve"
         )
         old.stop()
         docker("rm", old.id)
-    wait_until(lambda: is_served_by(site, names(site)), "only new ones serve", 60)
+    eventually(lambda: is_served_by(site, names(site)), 60, "only new ones serve")
 
 
 def test_from_serf_to_ours_and_back_fails_no_request(images: Images) -> None:
@@ -35,7 +36,7 @@ def test_from_serf_to_ours_and_back_fails_no_request(images: Images) -> None:
     with ours.site(f"{images.prefix}-migration", images) as site:
         site.environment["WEB_IMAGE"] = serf.web
         site.up(web=3)
-        wait_until(lambda: is_served_by(site, names(site)), "web containers with Serf serve", 90)
+        eventually(lambda: is_served_by(site, names(site)), 90, "web containers with Serf serve")
         with requests(site.address(), RATE) as tally:
             time.sleep(1)
             replace_all(site, ours.web)

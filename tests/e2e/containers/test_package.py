@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.containers.build import PREFIX, build_bare_host
-from tests.e2e.containers.engine import wait_until
 from tests.e2e.containers.hosts import Host, hosts
 from tests.e2e.containers.load import requests
 from tests.support.readme import blocks_of
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(900)]
 
@@ -69,7 +69,7 @@ def test_a_site_is_installed_upgraded_taken_back_and_removed_without_a_failed_re
     subprocess.run(make_key, shell=True, cwd=packages, check=True)
     type_at(balancer, on_balancer)
     type_at(web, on_web)
-    wait_until(lambda: "web-1" in balancer.sh(status), "the web server is in use")
+    eventually(lambda: "web-1" in balancer.sh(status), what="the web server is in use")
     type_at(web, deploy)
 
     haproxy = balancer.pid("haproxy")
@@ -77,18 +77,18 @@ def test_a_site_is_installed_upgraded_taken_back_and_removed_without_a_failed_re
         for folder in (f"{FOLDER}/newer", FOLDER):
             for host in (balancer, web):
                 move_to(host, folder)
-            wait_until(lambda: are_members(balancer, web), "both are back")
+            eventually(lambda: are_members(balancer, web), what="both are back")
         key = balancer.sh("gossip keygen")
         for host in (balancer, web):
             host.sh(f"(umask 077; echo {key} >/etc/gossip/gossip.key); systemctl restart 'gossip-*'")
-        wait_until(lambda: are_members(balancer, web), "both are back, with another key")
+        eventually(lambda: are_members(balancer, web), what="both are back, with another key")
         balancer.sh("apt-get remove -qq -y gossip-lb gossip", INSTALL_TIMEOUT)
         web.sh("apt-get purge -qq -y gossip", INSTALL_TIMEOUT)
         balancer.sh("apt-get purge -qq -y gossip-lb gossip", INSTALL_TIMEOUT)
         # The file that is left needs nothing that is gone.
         balancer.sh(f"haproxy -c -q -f /etc/haproxy/haproxy.cfg; kill -USR2 {haproxy}")
         seen = tally.answered
-        wait_until(lambda: tally.answered > seen + RATE, "it serves after a reload")
+        eventually(lambda: tally.answered > seen + RATE, what="it serves after a reload")
     assert tally.failed == 0, tally.failures
     assert tally.answered > RATE
     assert balancer.pid("haproxy") == haproxy

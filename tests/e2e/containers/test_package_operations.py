@@ -9,10 +9,11 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.containers.build import PREFIX, build_bare_host
-from tests.e2e.containers.engine import ROOT, wait_until
+from tests.e2e.containers.engine import ROOT
 from tests.e2e.containers.hosts import Host, hosts
 from tests.e2e.containers.test_package import FOLDER, INSTALL_TIMEOUT, are_members, move_to, type_at
 from tests.support.readme import blocks_of
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
 
@@ -64,7 +65,7 @@ def restart(site: Site) -> None:
     balancer, web = site
     balancer.sh("systemctl restart gossip-lb")
     web.sh("systemctl restart gossip-agent")
-    wait_until(lambda: are_members(*site), "both hosts are members")
+    eventually(lambda: are_members(*site), what="both hosts are members")
 
 
 def keys_of(host: Host) -> dict[str, str]:
@@ -82,7 +83,7 @@ def test_rotated_key_survives_restarts_and_a_key_replaced_by_hand_wins(site: Sit
     assert new != old
     for host in site:  # one at a time, so that a host that fell back to the old key would be locked out
         host.reboot()
-        wait_until(lambda: are_members(*site), "the rebooted host has rejoined")
+        eventually(lambda: are_members(*site), what="the rebooted host has rejoined")
         assert keys_of(host) == {new: "2/2"}
     for key in (balancer.sh("gossip keygen"), old):
         replace_key(site, key)
@@ -151,12 +152,16 @@ def test_reload_applies_an_edit_or_asks_for_a_restart(site: Site) -> None:
     balancer, web = site
     web.sh(f"printf 'GOSSIP_TAGS=\"role=backend,port=81\"\\nGOSSIP_PROFILE=wan\\n' >>{SETTINGS}")
     web.sh(f"gossip keygen >{KEY_FILE}; systemctl reload gossip-agent")
-    wait_until(lambda: "port=81" in balancer.sh("gossip members"), "the new tag is announced")
-    wait_until(lambda: 'restart to apply" keys=profile,encrypt_file' in web.log("gossip-agent"), "a warning")
+    eventually(lambda: "port=81" in balancer.sh("gossip members"), what="the new tag is announced")
+    eventually(
+        lambda: 'restart to apply" keys=profile,encrypt_file' in web.log("gossip-agent"), what="a warning"
+    )
     web.sh(f"sed -i /GOSSIP_TAGS/d {SETTINGS}; systemctl reload gossip-agent")
-    wait_until(lambda: "port=" not in balancer.sh("gossip members"), "the removed tags are withdrawn")
+    eventually(lambda: "port=" not in balancer.sh("gossip members"), what="the removed tags are withdrawn")
     balancer.sh("echo GOSSIP_LB_LISTEN=:81 >>/etc/gossip/lb.env; systemctl reload gossip-lb")
-    wait_until(lambda: ":81" in balancer.sh("grep bind /etc/haproxy/haproxy.cfg"), "HAProxy has the new port")
+    eventually(
+        lambda: ":81" in balancer.sh("grep bind /etc/haproxy/haproxy.cfg"), what="HAProxy has the new port"
+    )
 
 
 def test_reinstallation_resumes_services_unless_the_policy_forbids_it(site: Site) -> None:
@@ -192,7 +197,7 @@ def test_upgrade_from_a_release_and_back_keeps_edited_settings_without_a_questio
         for host in released_site:
             move_to(host, folder)  # without a terminal, dpkg fails at a question
             assert host.sh("gossip --version").splitlines()[0] in host.sh(f"ls {folder}/*.deb")
-        wait_until(lambda: are_members(*released_site), "both hosts are back")
+        eventually(lambda: are_members(*released_site), what="both hosts are back")
         assert [host.sh(show) for host in released_site] == before
         assert keys_of(released_site[1]) == {key: "2/2"}
         log.info("installed from %s: %s", folder, released_site[1].sh("gossip --version").splitlines()[0])

@@ -17,8 +17,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.containers.engine import EngineError, run, wait_until
+from tests.e2e.containers.engine import EngineError, run
 from tests.e2e.containers.podman import Podman, find_podman, podman
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -47,14 +48,14 @@ class Host:
         labelled = (f"--name={name}", f"--label=gossip.service={name}:8000", "--volume=/usr:/usr:ro")
         self.podman("run", "-d", *labelled, *options, "--rootfs", str(self.root), *SERVER)
 
-    def wait_for(self, service: str, addresses: str | None) -> None:
+    def wait_for_service_tag(self, service: str, addresses: str | None) -> None:
         """Wait until the service has these addresses; None stands for no tag."""
 
         def is_announced() -> bool:
             (member,) = json.loads(run([GOSSIP, "members", "--format=json", self.rpc]))["members"]
             return bool(member["tags"].get(f"svc.{service}") == addresses)
 
-        wait_until(is_announced, f"svc.{service}={addresses}", 20)
+        eventually(is_announced, 20, f"svc.{service}={addresses}")
 
 
 @pytest.fixture(scope="module")
@@ -87,24 +88,24 @@ def test_health_checks_and_pauses_decide_whether_a_container_is_announced(host: 
     host.podman("network", "create", "--internal", "--disable-dns", "front")  # DNS would need aardvark-dns
     host.start("checked", "--network=front", "--publish=8001:8000", *health)
     check()
-    host.wait_for("checked", ":8001")
+    host.wait_for_service_tag("checked", ":8001")
     host.podman("pause", "checked")
-    host.wait_for("checked", None)
+    host.wait_for_service_tag("checked", None)
     host.podman("unpause", "checked")
-    host.wait_for("checked", ":8001")
+    host.wait_for_service_tag("checked", ":8001")
     (host.root / "sick").touch()
     check()
-    host.wait_for("checked", None)
+    host.wait_for_service_tag("checked", None)
 
 
 def test_a_container_is_withdrawn_while_it_is_still_stopping(host: Host) -> None:
     host.start("plain", "--network=host")
-    host.wait_for("plain", ":8000")
+    host.wait_for_service_tag("plain", ":8000")
     pid = int(host.podman("inspect", "--format={{.State.Pid}}", "plain"))
     with ThreadPoolExecutor() as pool:
         stop = pool.submit(host.podman, "stop", "--time=30", "plain")
         try:
-            host.wait_for("plain", None)
+            host.wait_for_service_tag("plain", None)
             assert not stop.done()
         finally:
             os.kill(pid, signal.SIGKILL)

@@ -7,9 +7,10 @@ from statistics import median
 
 import pytest
 
-from tests.e2e.containers.engine import Address, Container, Site, docker, wait_until
+from tests.e2e.containers.engine import Address, Container, Site, docker
 from tests.e2e.containers.outage import asking, idle_clients
 from tests.e2e.containers.site import is_served_by, names
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
 
@@ -25,7 +26,7 @@ def restart(balancer: Container, address: Address) -> float:
         time.sleep(1)
         docker("restart", balancer.id)
         restarted = time.monotonic()
-        wait_until(lambda: outage.answered_at > restarted, "an answer")
+        eventually(lambda: outage.answered_at > restarted, what="an answer")
     log.info("%s: %.2f s, %d of %d failed", balancer, outage.longest, outage.failed, outage.sent)
     return outage.longest
 
@@ -35,7 +36,7 @@ def site(new_site: Callable[..., Site]) -> Iterator[Site]:
     """A balancer that also asks the engine's DNS, and one of ours."""
     with new_site("compose.yaml", "tests/e2e/containers/dns.yaml") as made:
         made.up(web=2)
-        wait_until(lambda: is_served_by(made, names(made)), "both web containers serve")
+        eventually(lambda: is_served_by(made, names(made)), what="both web containers serve")
         yield made
 
 
@@ -44,7 +45,7 @@ def test_restarted_balancer_serves_again_within_a_second_or_as_soon_as_haproxy_w
     for _ in range(ROUNDS):
         for service, measured in gaps.items():
             address = site.address(service)
-            wait_until(lambda at=address: is_served_by(site, names(site), at), f"{service} serves")
+            eventually(lambda at=address: is_served_by(site, names(site), at), what=f"{service} serves")
             measured.append(restart(site.container(service), address))
     medians = {service: round(median(measured), 2) for service, measured in gaps.items()}
     log.info("medians of %d restarts: %s", ROUNDS, medians)
@@ -54,14 +55,16 @@ def test_restarted_balancer_serves_again_within_a_second_or_as_soon_as_haproxy_w
 
 def test_balancer_with_a_broken_file_starts_with_the_last_good_one(site: Site) -> None:
     balancer = site.container("haproxy")
-    wait_until(lambda: balancer.execute("cmp", CONFIG, GOOD) == "", "the last good file is there")
+    eventually(lambda: balancer.execute("cmp", CONFIG, GOOD) == "", what="the last good file is there")
     balancer.execute("sh", "-c", f"echo nonsense >>{CONFIG}")
     balancer.kill()
     docker("start", balancer.id)
-    wait_until(lambda: is_served_by(site, names(site)), "the site is back")
+    eventually(lambda: is_served_by(site, names(site)), what="the site is back")
     assert "haproxy refuses its file: starting it with the last good one" in balancer.logs
-    wait_until(lambda: balancer.execute("sh", "-c", f"ls {CONFIG}.edited-*"), "gossip-lb has seen the edit")
-    wait_until(lambda: balancer.execute("cmp", CONFIG, GOOD) == "", "the file is repaired")
+    eventually(
+        lambda: balancer.execute("sh", "-c", f"ls {CONFIG}.edited-*"), what="gossip-lb has seen the edit"
+    )
+    eventually(lambda: balancer.execute("cmp", CONFIG, GOOD) == "", what="the file is repaired")
     assert "nonsense" in balancer.execute("sh", "-c", f"cat {CONFIG}.edited-*")
 
 
@@ -70,7 +73,7 @@ def test_balancer_whose_file_names_a_server_that_is_gone_fails_no_request(site: 
     balancer.stop()
     gone.kill()
     docker("start", balancer.id)
-    wait_until(lambda: is_served_by(site, names(site)), "the site is back")
+    eventually(lambda: is_served_by(site, names(site)), what="the site is back")
     with asking(site.address()) as outage:  # perhaps another one than before
         time.sleep(SETTLE)
     assert outage.sent > 0

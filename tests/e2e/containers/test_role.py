@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.containers.build import PREFIX, build_bare_host
-from tests.e2e.containers.engine import Images, run, wait_until
+from tests.e2e.containers.engine import Images, run
 from tests.e2e.containers.hosts import Host, hosts, play
 from tests.e2e.containers.load import requests
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(900)]
 
@@ -70,7 +71,7 @@ def site(packages: Path, files: tuple[str, str], tmp_path_factory) -> Iterator[l
 def test_the_play_makes_a_site_and_changes_nothing_the_second_time(
     site: list[Host], files: tuple[str, str], tmp_path: Path
 ) -> None:
-    wait_until(lambda: site[0].sh("gossip-lb status").count(" UP ") == 2, "both web servers are in use")
+    eventually(lambda: site[0].sh("gossip-lb status").count(" UP ") == 2, what="both web servers are in use")
     with requests((site[0].address, 80), RATE) as tally:
         assert play_site(site, tmp_path, *files) == [0, 0, 0]
     assert tally.failed == 0, tally.failures
@@ -84,7 +85,7 @@ def test_the_play_brings_a_new_version_from_a_repository_without_a_failed_reques
     haproxy = site[0].pid("haproxy")
     with requests((site[0].address, 80), RATE) as tally:
         assert play_site(site, tmp_path) == [1, 1, 1]
-        wait_until(lambda: list(site[0].statuses().values()) == ["alive"] * 3, "all are back")
+        eventually(lambda: list(site[0].statuses().values()) == ["alive"] * 3, what="all are back")
     assert tally.failed == 0, tally.failures
     assert tally.answered > RATE
     assert site[0].pid("haproxy") == haproxy

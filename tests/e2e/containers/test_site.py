@@ -7,9 +7,10 @@ from base64 import b64encode
 import pytest
 
 from gossip.version import RELEASE, SHOWN_DIGITS, WITHOUT_REPOSITORY, commit_of
-from tests.e2e.containers.engine import ROOT, Site, wait_until
+from tests.e2e.containers.engine import ROOT, Site
 from tests.e2e.containers.load import requests
 from tests.e2e.containers.site import get, is_served_by, names
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(600)]
 
@@ -71,7 +72,7 @@ def test_an_agent_keeps_no_docstrings_and_its_commands_have_their_help(site: Sit
 
 def test_containers_are_healthy(site: Site) -> None:
     everything = [site.container("haproxy"), *site.containers("web")]
-    wait_until(lambda: {one.health for one in everything} == {"healthy"}, "all are healthy")
+    eventually(lambda: {one.health for one in everything} == {"healthy"}, what="all are healthy")
 
 
 def test_stopped_container_leaves_and_no_request_fails(site: Site) -> None:
@@ -94,7 +95,7 @@ def test_killed_container_fails_and_no_get_fails(site: Site) -> None:
     with requests(site.address(), RATE) as tally:
         time.sleep(0.5)
         victim.kill()
-        wait_until(lambda: balancer.members()[victim.id] == "failed", "the killed container is failed")
+        eventually(lambda: balancer.members()[victim.id] == "failed", what="the killed container is failed")
     assert victim.exit_code == 137
     assert tally.failed == 0, tally.failures
 
@@ -103,7 +104,7 @@ def test_update_replaces_web_containers_one_by_one_and_no_request_fails(site: Si
     before, balancer = names(site), site.container("haproxy")
     with requests(site.address(), RATE) as tally:
         site.update("web")
-        wait_until(lambda: is_served_by(site, names(site)), "only the new ones serve")
+        eventually(lambda: is_served_by(site, names(site)), what="only the new ones serve")
     assert len(names(site)) == len(before)
     assert not names(site) & before
     assert site.container("haproxy").id == balancer.id

@@ -7,9 +7,10 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from lb.demo.load import Tally
-from tests.e2e.containers.engine import Images, Site, Standalone, docker, wait_until
+from tests.e2e.containers.engine import Images, Site, Standalone, docker
 from tests.e2e.containers.load import requests, requests_within
 from tests.e2e.containers.site import get, is_served_by, names
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
 
@@ -26,7 +27,7 @@ def scale(site: Site, count: int) -> float:
     """Change the number of web containers; return after how long exactly these serve."""
     began = time.monotonic()
     site.up(web=count)
-    wait_until(lambda: len(names(site)) == count and settled(site), f"{count} web containers serve", 60)
+    eventually(lambda: len(names(site)) == count and settled(site), 60, f"{count} web containers serve")
     return time.monotonic() - began
 
 
@@ -50,7 +51,7 @@ def report(what: str, tally: Tally, **figures: object) -> None:
 def busy_site(new_site: Callable[..., Site]) -> Iterator[Site]:
     with new_site() as site:
         site.up(web=2)
-        wait_until(lambda: settled(site), "the site serves", 60)
+        eventually(lambda: settled(site), 60, "the site serves")
         yield site
 
 
@@ -73,7 +74,7 @@ def test_stop_of_five_at_once_fails_no_request(busy_site: Site) -> None:
         began = time.monotonic()
         docker("stop", *(victim.id for victim in victims))
         stopped = time.monotonic() - began
-        wait_until(lambda: settled(busy_site), "the other three serve")
+        eventually(lambda: settled(busy_site), what="the other three serve")
         time.sleep(2)
     report("docker stop of five", tally, stopped=stopped)
     assert [victim.exit_code for victim in victims] == [0] * 5
@@ -99,7 +100,7 @@ def test_rolling_update_fails_no_request(busy_site: Site, images: Images) -> Non
             began = time.monotonic()
             busy_site.update("web")
             took = time.monotonic() - began
-            wait_until(lambda: settled(busy_site), "only new containers serve", 60)
+            eventually(lambda: settled(busy_site), 60, "only new containers serve")
             time.sleep(2)
         versions = {get(busy_site.address())["version"] for _ in range(20)}
     finally:
@@ -118,9 +119,11 @@ def test_kill_of_two_fails_no_get(busy_site: Site) -> None:
         time.sleep(2)
         began = time.monotonic()
         docker("kill", "-s", "KILL", *(victim.id for victim in victims))
-        wait_until(lambda: settled(busy_site), "the other three serve")
+        eventually(lambda: settled(busy_site), what="the other three serve")
         right = time.monotonic() - began
-        wait_until(lambda: [balancer.members()[v.id] for v in victims] == ["failed"] * 2, "both are failed")
+        eventually(
+            lambda: [balancer.members()[v.id] for v in victims] == ["failed"] * 2, what="both are failed"
+        )
         failed = time.monotonic() - began
         time.sleep(2)
     report("kill -9 of two", tally, right=right, seen_failed=failed)
@@ -138,7 +141,7 @@ def test_restarted_balancer_comes_back_by_itself(busy_site: Site, images: Images
         stopped = time.monotonic()
         docker("start", balancer.id)
         started = time.monotonic()
-    wait_until(lambda: settled(busy_site), "the site is back", 60)
+    eventually(lambda: settled(busy_site), 60, "the site is back")
     back = time.monotonic()
     report("balancer restarted", tally, down=back - began, stop=stopped - began, cold_start=back - started)
     assert balancer.members() == before
@@ -151,10 +154,12 @@ def test_paused_container_is_failed_and_comes_back(busy_site: Site) -> None:
     with requests(busy_site.address(), RATE) as tally:
         time.sleep(2)
         docker("pause", victim.id)
-        seen = wait_until(lambda: balancer.members()[victim.id] == "failed", "the paused one is failed")
+        seen = eventually(
+            lambda: balancer.members()[victim.id] == "failed", what="the paused one is failed", interval=0.1
+        )
         docker("unpause", victim.id)
-        back = wait_until(lambda: balancer.members()[victim.id] == "alive", "it is back", 60)
-        serves = wait_until(lambda: settled(busy_site), "all serve", 60)
+        back = eventually(lambda: balancer.members()[victim.id] == "alive", 60, "it is back", interval=0.1)
+        serves = eventually(lambda: settled(busy_site), 60, "all serve", interval=0.1)
         time.sleep(1)
     report("pause", tally, seen_failed=seen, back=back, serves=back + serves)
 
@@ -166,10 +171,12 @@ def test_disconnected_container_fails_and_heals(busy_site: Site) -> None:
     with requests(busy_site.address(), RATE) as tally:
         time.sleep(2)
         docker("network", "disconnect", network, victim.id)
-        seen = wait_until(lambda: balancer.members()[victim.id] == "failed", "the lost one is failed")
+        seen = eventually(
+            lambda: balancer.members()[victim.id] == "failed", what="the lost one is failed", interval=0.1
+        )
         docker("network", "connect", "--alias", "gossip", network, victim.id)
-        back = wait_until(lambda: balancer.members()[victim.id] == "alive", "it is back", 60)
-        serves = wait_until(lambda: settled(busy_site), "all serve", 60)
+        back = eventually(lambda: balancer.members()[victim.id] == "alive", 60, "it is back", interval=0.1)
+        serves = eventually(lambda: settled(busy_site), 60, "all serve", interval=0.1)
         time.sleep(1)
     report("network disconnect", tally, seen_failed=seen, back=back, serves=back + serves)
     assert back < 30
@@ -182,12 +189,14 @@ def test_container_that_returns_with_another_address_serves_again(busy_site: Sit
     with requests(busy_site.address(), RATE) as tally:
         time.sleep(2)
         docker("network", "disconnect", network, victim.id)
-        wait_until(lambda: "the agent lost its address" in victim.logs, "the agent notices")
+        eventually(lambda: "the agent lost its address" in victim.logs, what="the agent notices")
         squatter = Standalone(busy_site.name, victim.inspect()["Config"]["Image"], network)
         with squatter.start("sleep", "60"):
             docker("network", "connect", "--alias", "gossip", network, victim.id)
             moved = victim.address
-            back = wait_until(lambda: is_served_by(busy_site, names(busy_site)), "all serve", 60)
+            back = eventually(
+                lambda: is_served_by(busy_site, names(busy_site)), 60, "all serve", interval=0.1
+            )
         time.sleep(1)
     report("disconnected, back with another address", tally, back=back)
     assert moved != settings["IPAddress"]

@@ -4,9 +4,10 @@ import time
 
 import pytest
 
-from tests.e2e.containers.engine import Container, Site, wait_until
+from tests.e2e.containers.engine import Container, Site
 from tests.e2e.containers.load import requests
 from tests.e2e.containers.site import is_served_by, names
+from tests.support.waiting import eventually
 
 SUSPICION = 3.0
 """Members of a lan cluster suspect for four seconds; the killed agent has to be heard before."""
@@ -35,8 +36,12 @@ def test_killed_agent_is_back_before_a_member_sees_it_failed(site: Site) -> None
     before = pid(web, "agent")
     marks = {witness: len(witness.logs) for witness in (balancer, other)}
     kill(web, "agent")
-    seconds = wait_until(lambda: is_ready(web, "agent") and pid(web, "agent") != before, "the agent is back")
-    wait_until(lambda: set(web.members().values()) == {"alive"} and len(web.members()) == 3, "it has joined")
+    seconds = eventually(
+        lambda: is_ready(web, "agent") and pid(web, "agent") != before, what="the agent is back", interval=0.1
+    )
+    eventually(
+        lambda: set(web.members().values()) == {"alive"} and len(web.members()) == 3, what="it has joined"
+    )
     time.sleep(7)  # longer than the suspicion of a lan profile lasts among three
     for witness, mark in marks.items():
         assert witness.members()[web.id] == "alive"
@@ -50,8 +55,8 @@ def test_killed_application_is_kept_out_until_it_serves_again(site: Site) -> Non
     before = pid(web, "app")
     with requests(site.address(), 50.0) as tally:
         kill(web, "app")
-        wait_until(lambda: is_ready(web, "app") and pid(web, "app") != before, "the application is back")
-        wait_until(lambda: is_served_by(site, names(site)), "both serve again")
+        eventually(lambda: is_ready(web, "app") and pid(web, "app") != before, what="the application is back")
+        eventually(lambda: is_served_by(site, names(site)), what="both serve again")
     assert tally.failed == 0, tally.failures
     assert "the application exited: restarting it" in web.logs
 
@@ -60,8 +65,8 @@ def test_killed_haproxy_comes_back_with_its_servers(site: Site) -> None:
     balancer = site.container("haproxy")
     before = pid(balancer, "app")
     kill(balancer, "app")
-    wait_until(lambda: pid(balancer, "app") not in (before, "-1"), "haproxy is started again")
-    wait_until(lambda: is_served_by(site, names(site)), "both web containers serve")
+    eventually(lambda: pid(balancer, "app") not in (before, "-1"), what="haproxy is started again")
+    eventually(lambda: is_served_by(site, names(site)), what="both web containers serve")
     assert zombies(balancer) == 0
 
 
@@ -70,7 +75,7 @@ def test_killed_balancer_agent_leaves_haproxy_alone(site: Site) -> None:
     haproxy, agent = pid(balancer, "app"), pid(balancer, "agent")
     with requests(site.address(), 50.0) as tally:
         kill(balancer, "agent")
-        wait_until(lambda: is_ready(balancer, "agent") and pid(balancer, "agent") != agent, "it is back")
-        wait_until(lambda: set(balancer.members().values()) == {"alive"}, "it has joined")
+        eventually(lambda: is_ready(balancer, "agent") and pid(balancer, "agent") != agent, what="it is back")
+        eventually(lambda: set(balancer.members().values()) == {"alive"}, what="it has joined")
     assert pid(balancer, "app") == haproxy
     assert tally.failed == 0, tally.failures

@@ -6,10 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.containers.engine import Images, Site, docker, wait_until
+from tests.e2e.containers.engine import Images, Site, docker
 from tests.e2e.containers.load import requests_within
 from tests.e2e.containers.second_engine import lacks, second_engine
 from tests.e2e.containers.swarm import Stack, stack, state
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(900)]
 
@@ -26,9 +27,9 @@ def deployed(images: Images, new_site: Callable[..., Site]) -> Iterator[Stack]:
     if (now := state()) != "inactive":
         pytest.skip(f"THIS ENGINE IS IN A SWARM ALREADY ({now})")
     with stack(new_site().name, images, images.key, web=2) as made:
-        wait_until(lambda: are_members(made, 2), "the balancer follows two web servers", 120)
+        eventually(lambda: are_members(made, 2), 120, "the balancer follows two web servers")
         (balancer,) = made.containers("haproxy")
-        wait_until(lambda: balancer.execute("bash", "-c", REACH_ALL) == "", "it reaches them", 120)
+        eventually(lambda: balancer.execute("bash", "-c", REACH_ALL) == "", 120, "it reaches them")
         yield made
 
 
@@ -60,10 +61,10 @@ def test_stack_scales_and_is_updated_without_a_failed_request(deployed: Stack, i
     with requests_within(deployed.network, ("haproxy", 8080), RATE, images) as tally:
         for count in (3, 2):
             docker("service", "scale", "-d", f"{service}={count}")
-            wait_until(lambda count=count: are_members(deployed, count), f"{count} web servers serve")
+            eventually(lambda count=count: are_members(deployed, count), what=f"{count} web servers serve")
         before = {container.id for container in deployed.containers("web")}
         docker("service", "update", "-d", "--update-delay", "1s", "--env-add", "APP_VERSION=2", service)
-        wait_until(lambda: are_replaced(deployed, before), "both are replaced", 120)
+        eventually(lambda: are_replaced(deployed, before), 120, "both are replaced")
     assert tally.failed == 0, tally.failures
     assert tally.answered > RATE
 
@@ -84,11 +85,11 @@ def test_drained_node_takes_no_request_with_it(deployed: Stack, images: Images, 
         second.docker("swarm", "join", *place, "--token", token, f"{deployed.manager}:2377")
         node = second.docker("info", "-f", "{{.Swarm.NodeID}}")
         docker("service", "scale", "-d", f"{deployed.name}_web=5")
-        wait_until(lambda: len(alive(deployed)) == 5 and second.docker("ps", "-q"), "both nodes serve", 120)
+        eventually(lambda: len(alive(deployed)) == 5 and second.docker("ps", "-q"), 120, "both nodes serve")
         with requests_within(deployed.network, ("haproxy", 8080), RATE, images) as tally:
             docker("node", "update", "--availability", "drain", node)
-            wait_until(lambda: not second.docker("ps", "-q"), "the node is empty")
-            wait_until(lambda: are_members(deployed, 5), "the other node has taken over", 120)
+            eventually(lambda: not second.docker("ps", "-q"), what="the node is empty")
+            eventually(lambda: are_members(deployed, 5), 120, "the other node has taken over")
         second.docker("swarm", "leave")
         docker("service", "scale", "-d", f"{deployed.name}_web=2")
     assert tally.failed == 0, tally.failures

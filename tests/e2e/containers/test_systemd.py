@@ -5,9 +5,10 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from tests.e2e.containers.build import build_host
-from tests.e2e.containers.engine import Images, Site, wait_until
+from tests.e2e.containers.engine import Images, Site
 from tests.e2e.containers.hosts import Host, Hosts, hosts
 from tests.e2e.containers.load import requests_within
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(900)]
 
@@ -50,7 +51,7 @@ def balancer(datacentre: Hosts, web: Host, key: str) -> Host:
     host.sh("systemctl enable -q --now haproxy; install -d /run/haproxy")
     host.sh("""python3 -c 'import socket; socket.socket(socket.AF_UNIX).bind("/run/haproxy/master.sock")'""")
     host.install("gossip-lb", "lb", BALANCER, key)
-    wait_until(lambda: serves(web, host), "the site serves")
+    eventually(lambda: serves(web, host), what="the site serves")
     return host
 
 
@@ -80,13 +81,13 @@ def manhandle(balancer: Host) -> None:
         if command == "stop":
             continue
         is_same = command == "reload"
-        wait_until(
+        eventually(
             lambda before=before, is_same=is_same: (
                 (balancer.pid("gossip-lb") == before) == is_same
                 and balancer.is_active("gossip-lb")
                 and balancer.statuses().get("web") == "alive"
             ),
-            f"gossip-lb is back after {command}",
+            what=f"gossip-lb is back after {command}",
         )
 
 
@@ -94,8 +95,8 @@ def test_site_is_back_by_itself_after_all_hosts_were_off(
     datacentre: Hosts, web: Host, balancer: Host
 ) -> None:
     datacentre.off_and_on([web, balancer])
-    wait_until(lambda: serves(web, balancer), "the site serves again")
-    wait_until(lambda: balancer.statuses().get("web") == "alive", "the balancer sees the web server")
+    eventually(lambda: serves(web, balancer), what="the site serves again")
+    eventually(lambda: balancer.statuses().get("web") == "alive", what="the balancer sees the web server")
 
 
 OWNERS = """
@@ -116,7 +117,7 @@ def edge(datacentre: Hosts, web: Host, key: str) -> Host:
     host.sh("systemctl enable -q --now haproxy")
     settings = {key: value for key, value in BALANCER.items() if key.startswith("GOSSIP_RETRY")}
     host.install("gossip-lb", "lb", settings | {"GOSSIP_LB_BACKENDS": "nodes"}, key)
-    wait_until(lambda: serves(web, host, "edge"), "the site serves")
+    eventually(lambda: serves(web, host, "edge"), what="the site serves")
     return host
 
 
@@ -130,18 +131,18 @@ def test_owners_file_keeps_owner_and_mode_through_joins_leaves_kills_edits_and_r
     def is_in_force() -> bool:
         return web.execute("python3", "-c", EDITED) == "yes"
 
-    wait_until(lambda: has("server web "), "the member is a server")
+    eventually(lambda: has("server web "), what="the member is a server")
     manhandle(edge)
     edge.sh(f"sed -i 's/    balance/    http-response set-header X-Edited yes\\n    balance/' {CONFIG}")
-    wait_until(is_in_force, "the edit is in force")
+    eventually(is_in_force, what="the edit is in force")
     edge.sh("systemctl restart gossip-lb")
-    wait_until(lambda: edge.statuses().get("web") == "alive", "it is back")
+    eventually(lambda: edge.statuses().get("web") == "alive", what="it is back")
     assert edge.sh(f"stat -c '%U:%G %a' {CONFIG}") == "root:haproxy 640"
     assert "may not keep" not in edge.sh("journalctl -o cat -u gossip-lb")
     web.sh("systemctl stop gossip-agent")
-    wait_until(lambda: edge.statuses().get("web") == "left", "it has left")
+    eventually(lambda: edge.statuses().get("web") == "left", what="it has left")
     web.sh("systemctl start gossip-agent")
-    wait_until(lambda: edge.statuses().get("web") == "alive", "it is a member again")
+    eventually(lambda: edge.statuses().get("web") == "alive", what="it is a member again")
 
 
 @pytest.mark.soak
@@ -160,10 +161,10 @@ def test_web_server_that_is_shut_down_is_drained_before(
     second = datacentre.boot("web-2")
     second.sh("systemctl enable -q --now nginx")
     second.install("gossip-agent", "agent", AGENT, key)
-    wait_until(lambda: "web/web-2" in balancer.sh("journalctl -o cat -u gossip-lb"), "it is a server")
+    eventually(lambda: "web/web-2" in balancer.sh("journalctl -o cat -u gossip-lb"), what="it is a server")
     with requests_within(datacentre.network, ("lb", 80), RATE, images) as tally:
         second.stop(grace=60)
-        wait_until(lambda: balancer.statuses()["web-2"] == "left", "it has left")
+        eventually(lambda: balancer.statuses()["web-2"] == "left", what="it has left")
     assert tally.failed == 0, tally.failures
 
 
@@ -175,10 +176,10 @@ def test_agent_whose_address_comes_late_joins_by_itself(web: Host, balancer: Hos
     web.sh(f"echo GOSSIP_BIND={address.split('/')[0]} >>/etc/gossip/agent.env; systemctl stop gossip-agent")
     web.sh(f"ip address del {address} dev eth0; systemctl start --no-block gossip-agent")
     # By default systemd would have given up after five.
-    wait_until(lambda: int(web.sh("systemctl show -P NRestarts gossip-agent")) > 25, "a minute goes by", 180)
+    eventually(lambda: int(web.sh("systemctl show -P NRestarts gossip-agent")) > 25, 180, "a minute goes by")
     web.sh(f"ip address add {address} dev eth0")
-    wait_until(lambda: balancer.statuses().get("web") == "alive", "it has joined")
-    wait_until(lambda: serves(web, balancer), "the site serves again")
+    eventually(lambda: balancer.statuses().get("web") == "alive", what="it has joined")
+    eventually(lambda: serves(web, balancer), what="the site serves again")
     web.sh("cp /root/agent.env /etc/gossip/; systemctl restart gossip-agent")
 
 
@@ -188,7 +189,7 @@ def test_haproxy_that_gossip_lb_started_outlives_it(
 ) -> None:
     balancer.sh("systemctl disable -q --now haproxy gossip-lb")
     balancer.install("gossip-lb", "lb", BALANCER | STARTED_HERE, key)
-    wait_until(lambda: serves(web, balancer), "the site serves")
+    eventually(lambda: serves(web, balancer), what="the site serves")
     haproxy = balancer.sh("cat /etc/haproxy/.lb.haproxy")
     with requests_within(datacentre.network, ("lb", 80), RATE, images) as tally:
         manhandle(balancer)

@@ -14,9 +14,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.containers.engine import ROOT, Images, Site, island, wait_until
+from tests.e2e.containers.engine import ROOT, Images, Site, island
 from tests.e2e.containers.load import requests_within
 from tests.e2e.containers.second_engine import Engine, lacks, second_engine
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(1800)]
 
@@ -94,7 +95,7 @@ def test_ten_deploys_on_two_hosts_lose_no_request(
     def serving() -> int:
         return sum(row["haproxy"].startswith("UP") for row in json.loads(edge.docker(*told))["servers"])
 
-    wait_until(lambda: serving() == 4, "all four serve", 120)
+    eventually(lambda: serving() == 4, 120, "all four serve")
     log.info("two hosts serve %.1f s after the first command", time.monotonic() - began)
     with requests_within(network, (edge.address, 8080), RATE, images, *OTHERS) as tally:
         began = time.monotonic()

@@ -9,10 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.containers.engine import ROOT, Images, Site, docker, wait_until
+from tests.e2e.containers.engine import ROOT, Images, Site, docker
 from tests.e2e.containers.load import requests
 from tests.e2e.containers.site import is_served_by, names
 from tests.support.urls import urlopen
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
 
@@ -36,17 +37,17 @@ def test_sidecar_leaves_with_its_server_and_follows_it_into_a_new_namespace(
 ) -> None:
     with new_site(SIDECAR) as site:
         site.up()
-        wait_until(lambda: serves(site, "web-1", "web-2"), "both web servers serve", 60)
+        eventually(lambda: serves(site, "web-1", "web-2"), 60, "both web servers serve")
         web, agent = site.container("web-1"), site.container("web-1-agent")
         docker("restart", "-t", "5", web.id)
-        wait_until(lambda: "address lost" in agent.logs, "the sidecar notices", 30)
-        wait_until(lambda: serves(site, "web-1", "web-2"), "both serve again", 60)
+        eventually(lambda: "address lost" in agent.logs, 30, "the sidecar notices")
+        eventually(lambda: serves(site, "web-1", "web-2"), 60, "both serve again")
         assert agent.inspect()["RestartCount"] >= 1
         with requests(site.address(), 50.0) as tally:
             time.sleep(0.5)
             assert agent.stop() < 10
             assert web.stop() < 10
-            wait_until(lambda: serves(site, "web-2"), "the other one serves")
+            eventually(lambda: serves(site, "web-2"), what="the other one serves")
         assert tally.failed == 0, tally.failures
         assert agent.exit_code == web.exit_code == 0
 
@@ -61,14 +62,14 @@ def test_labelled_containers_come_and_go_and_their_agent_is_replaced_without_a_l
 ) -> None:
     with new_site(LABELS) as site:
         site.up(web=2)
-        wait_until(lambda: servers(site) == 2, "two servers are known", 60)
+        eventually(lambda: servers(site) == 2, 60, "two servers are known")
         with requests(site.address(), 50.0) as tally:
             time.sleep(1)
             site.compose("up", "-d", "--no-build", "--no-deps", "--force-recreate", "agent")
             site.up(web=3)
-            wait_until(lambda: servers(site) == 3, "a third one is known", 60)
+            eventually(lambda: servers(site) == 3, 60, "a third one is known")
             site.containers("web")[0].stop(3)
-            wait_until(lambda: servers(site) == 2, "one is gone", 60)
+            eventually(lambda: servers(site) == 2, 60, "one is gone")
         assert tally.failed == 0, tally.failures
         assert tally.answered > 0
 
@@ -86,19 +87,19 @@ def test_two_balancers_agree_after_every_change(new_site: Callable[..., Site]) -
             site.up(web=count)
             for service in ("haproxy", "haproxy-2"):
                 address = site.address(service)
-                wait_until(
+                eventually(
                     lambda address=address: is_served_by(site, names(site), address),
-                    f"{service} has {count}",
                     60,
+                    f"{service} has {count}",
                 )
-            wait_until(lambda: digest(site, "haproxy") == digest(site, "haproxy-2"), "the digests agree")
+            eventually(lambda: digest(site, "haproxy") == digest(site, "haproxy-2"), what="the digests agree")
         leaver = site.containers("web")[0]
         with requests(site.address(), 50.0) as one, requests(site.address("haproxy-2"), 50.0) as other:
             time.sleep(1)
             leaver.stop()
             time.sleep(2)
         assert (one.failed, other.failed) == (0, 0), (one.failures, other.failures)
-        wait_until(lambda: digest(site, "haproxy") == digest(site, "haproxy-2"), "the digests agree")
+        eventually(lambda: digest(site, "haproxy") == digest(site, "haproxy-2"), what="the digests agree")
 
 
 def documented(language: str) -> str:
@@ -134,7 +135,7 @@ def test_image_of_ones_own_serves_and_leaves_as_copied_from_the_manual(
     (folder / "gossip.key").chmod(0o600)
     with new_site(str(folder / "compose.yaml")) as site:
         site.up()
-        wait_until(lambda: greeting(site) == f"hello from {example}\n", "it serves", 60)
+        eventually(lambda: greeting(site) == f"hello from {example}\n", 60, "it serves")
         container, balancer = site.container("app"), site.container("haproxy")
         assert container.stop() < 10
         assert container.exit_code == 0

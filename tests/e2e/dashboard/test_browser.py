@@ -14,8 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.agents import eventually, free_block
+from tests.support.agents import free_block
 from tests.support.lb_cluster import PATIENCE, BalancedSite, balanced_site
+from tests.support.waiting import eventually
 
 playwright = pytest.importorskip(
     "playwright.sync_api", reason="PLAYWRIGHT IS NOT INSTALLED: make accept-page"

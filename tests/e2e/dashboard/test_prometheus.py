@@ -16,9 +16,9 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.support.agents import eventually
 from tests.support.lb_cluster import PATIENCE, BalancedSite, balanced_site
 from tests.support.paths import ROOT
+from tests.support.waiting import eventually
 
 pytestmark = [
     pytest.mark.haproxy,

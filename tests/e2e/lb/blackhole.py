@@ -17,7 +17,8 @@ from gossip.serf.members import MemberStatus
 from lb.demo.load import Load, Target
 from lb.demo.web import WebServer
 from lb.policy.plan import MemberFact
-from tests.support.real_haproxy import HOST, Site, eventually
+from tests.support.real_haproxy import HOST, Site
+from tests.support.waiting import eventually_async
 
 HOSTS, VANISHING = 20, 4
 RATE = 300.0
@@ -57,7 +58,7 @@ async def perform(directory: Path) -> dict[str, object]:
             for n in numbers[:VANISHING]:
                 await trio.to_thread.run_sync(drop, address(n))
             tally = load.tally
-            await eventually(lambda: tally.sent == tally.answered + tally.failed, 60)
+            await eventually_async(lambda: tally.sent == tally.answered + tally.failed, 60)
         nursery.cancel_scope.cancel()
     return {
         "sent": tally.sent,

@@ -24,7 +24,7 @@ from lb.haproxy.config.parser import configured_servers
 from tests.compat.versions import program_of
 from tests.support.agents import free_block
 from tests.support.paths import ROOT
-from tests.support.real_haproxy import eventually
+from tests.support.waiting import eventually_async
 
 PATIENCE = 120.0
 FRONT = 8080
@@ -203,7 +203,7 @@ async def populate(site: FailingSite, case: Case) -> tuple[list[subprocess.Popen
         if theirs := [each for each in doomed if each in group]:
             victims += site.start_hosts(case.delay, theirs, case.agents if case.agents >= case.hosts else 0)
         joined += len(group)
-        await eventually(lambda joined=joined: site.servers == joined, PATIENCE)
+        await eventually_async(lambda joined=joined: site.servers == joined, PATIENCE)
     return victims, doomed
 
 
@@ -211,7 +211,7 @@ async def perform(case: Case, folder: Path) -> dict[str, object]:
     """Let hosts fail under load, and tell what became of the requests."""
     async with failing_site(folder) as site, trio.open_nursery() as nursery:
         site.start_balancer(case.version)
-        await eventually(site.haproxy.identity, PATIENCE)
+        await eventually_async(site.haproxy.identity, PATIENCE)
         victims, doomed = await populate(site, case)
         load = RecordingLoad(Target(site.front, FRONT))
         nursery.start_soon(load.run_open_loop, case.rate, 0.5, Random(4))
@@ -222,7 +222,7 @@ async def perform(case: Case, folder: Path) -> dict[str, object]:
         await trio.sleep(case.after)
         load.stop()
         tally = load.tally
-        await eventually(lambda: tally.sent == tally.answered + tally.failed, 60)
+        await eventually_async(lambda: tally.sent == tally.answered + tally.failed, 60)
         after = await site.haproxy.master.processes()
         made = len(site.swaps()) - swaps
         nursery.cancel_scope.cancel()

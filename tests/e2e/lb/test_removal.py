@@ -11,7 +11,8 @@ import pytest
 import trio
 
 from lb.haproxy.config.parser import configured_servers
-from tests.support.real_haproxy import HOST, Site, eventually, free_port
+from tests.support.real_haproxy import HOST, Site, free_port
+from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.soak, pytest.mark.haproxy, pytest.mark.trio]
 LIMIT = 8.0
@@ -51,12 +52,12 @@ async def test_a_killed_server_is_out_of_the_file_in_time(
             webs.append(
                 (server, stack.enter_context(running("gossip", "agent", "--node", name, *where, *tags)))
             )
-        await eventually(lambda: servers() == 3, 60)
+        await eventually_async(lambda: servers() == 3, 60)
         await trio.sleep(3.0)  # their checks have passed
         killed = monotonic()
         for process in webs[0]:
             process.kill()
-        await eventually(lambda: servers() == 2, 60)
+        await eventually_async(lambda: servers() == 2, 60)
         took = monotonic() - killed
         balancer.terminate()
         await trio.to_thread.run_sync(balancer.wait)

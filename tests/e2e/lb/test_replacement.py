@@ -15,7 +15,8 @@ from tests.e2e.lb.test_acceptance import show
 from tests.integration.lb.drain.test_drain_query import Farm, farm
 from tests.integration.lb.test_run import balancing
 from tests.support.agents import OURS
-from tests.support.real_haproxy import HOST, Site, eventually, free_port
+from tests.support.real_haproxy import HOST, Site, free_port
+from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.soak, pytest.mark.haproxy, pytest.mark.trio]
 REQUESTS = 60_000
@@ -39,13 +40,13 @@ class Rollout(Farm):
     async def replace(self, old: str, new: str) -> None:
         start = trio.current_time()
         await self.start(new)
-        await eventually(lambda: any(load.tally.by_server[new] for load in self.loads), 60)
+        await eventually_async(lambda: any(load.tally.by_server[new] for load in self.loads), 60)
         self.arrivals.append(trio.current_time() - start)
         start = trio.current_time()
         leaver = self._agents.pop(old)
         leaver.request_leave()
         # Until all balancers have let go of its server, it is only leaving.
-        await eventually(lambda: leaver.members()[0].status is MemberStatus.LEFT, 60)
+        await eventually_async(lambda: leaver.members()[0].status is MemberStatus.LEFT, 60)
         self.kill(old)
         self.drains.append(trio.current_time() - start)
 
@@ -96,7 +97,7 @@ async def test_a_leave_right_after_a_reload_cuts_no_slow_request(
                 await scene.scene.runs("stays", name)
                 if not number:
                     await scene.request(CLIENTS)
-                await eventually(lambda name=name: scene.loads[1].tally.by_server[name] > CLIENTS)
+                await eventually_async(lambda name=name: scene.loads[1].tally.by_server[name] > CLIENTS)
                 if number % 2:
                     await scene.scene.haproxy.master.reload(trio.current_time() + 20)
                 start = trio.current_time()

@@ -20,7 +20,8 @@ from lb.haproxy.sync.worker_record import RECORD_NAME
 from tests.e2e.lb.fault_injection import CORE, TASKS
 from tests.e2e.lb.test_acceptance import show
 from tests.support import agents
-from tests.support.real_haproxy import HOST, Site, eventually
+from tests.support.real_haproxy import HOST, Site
+from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.soak, pytest.mark.haproxy, pytest.mark.serf, pytest.mark.trio]
 
@@ -85,7 +86,7 @@ class Site500(Site):
                 return False
             return bool(json.loads(record.read_text())["worker"]["pid"] == found.worker)
 
-        await eventually(agrees, 60)
+        await eventually_async(agrees, 60)
 
     async def worker(self) -> int | None:
         found = None
@@ -151,7 +152,7 @@ async def surviving(tmp_path: Path) -> AsyncIterator[Site500]:
                 yield site
                 site.load.stop()
                 tally = site.load.tally
-                await eventually(lambda: tally.sent == tally.answered + tally.failed, 60)
+                await eventually_async(lambda: tally.sent == tally.answered + tally.failed, 60)
                 nursery.cancel_scope.cancel()
         finally:
             with trio.CancelScope(shield=True):
@@ -179,7 +180,7 @@ async def test_kill_and_upgrade_leave_worker_and_requests_alone(
             await site.end(number)
             await site.serves(2)
             site.start()
-            await eventually(lambda: agents_see(site), 60)
+            await eventually_async(lambda: agents_see(site), 60)
             await site.settled()
             await site.serves(SETTLE + 5)
             assert await site.worker() == worker
@@ -198,7 +199,7 @@ async def test_exception_in_each_task_leaves_worker_requests_and_agent_alone(
         worker, ended = await site.worker(), []
         for name in (*TASKS, *CORE):
             (site.bugs / name).touch()
-            await eventually(lambda n=name: not (site.bugs / n).exists(), 60)
+            await eventually_async(lambda n=name: not (site.bugs / n).exists(), 60)
             await site.serves(3)
             if site.process.poll() is not None:
                 ended.append(name)
@@ -210,7 +211,7 @@ async def test_exception_in_each_task_leaves_worker_requests_and_agent_alone(
         assert set(ended) <= set(CORE)
         # And it still works: one member leaves.
         await trio.to_thread.run_sync(partial(site.cluster.all[2].run, "leave"))
-        await eventually(lambda: site.config.read_text().count("    server ") == BACKENDS - 1, 60)
+        await eventually_async(lambda: site.config.read_text().count("    server ") == BACKENDS - 1, 60)
     assert site.load.tally.failures == {}
 
 
@@ -225,7 +226,7 @@ async def test_stalled_log_reader_leaves_worker_requests_and_agent_alone(
         os.close(writing)
         try:
             await site.serves(STALL)  # nobody reads
-            await eventually(lambda: agents_see(site), 60)
+            await eventually_async(lambda: agents_see(site), 60)
             assert await site.worker() == worker
             assert len(os.read(reading, 65536)) > 0
         finally:
@@ -244,7 +245,7 @@ async def test_template_reload_under_load_loses_no_request(
             worker = await site.worker()
             site.template.write_text(default_template().replace("retries 3", f"retries {3 + number}"))
             site.process.send_signal(signal.SIGHUP)
-            await eventually(lambda n=number: f"retries {3 + n}" in site.config.read_text(), 60)
+            await eventually_async(lambda n=number: f"retries {3 + n}" in site.config.read_text(), 60)
             await site.settled()
             assert await site.worker() != worker
             await site.serves(2)

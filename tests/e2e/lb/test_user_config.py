@@ -16,7 +16,8 @@ from lb.haproxy.config.managed_block import without_marked
 from tests.e2e.lb.test_acceptance import show, wait_listening
 from tests.integration.lb.test_run import balancing
 from tests.integration.lb.test_user_config import FLAGS, write
-from tests.support.real_haproxy import HOST, Site, eventually, free_port
+from tests.support.real_haproxy import HOST, Site, free_port
+from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.soak, pytest.mark.haproxy]
 
@@ -55,7 +56,7 @@ async def test_a_stop_and_a_kill_lose_no_request(tmp_path: Path, capsys: pytest.
             scene.crash("b")
             webs["b"][0].kill()
             await scene.runs("c", "d")
-            await eventually(lambda: load.tally.sent > 500, 60)
+            await eventually_async(lambda: load.tally.sent > 500, 60)
             load.stop()
     show(capsys, f"{load.tally.sent} requests, {load.tally.failed} failed")
     assert load.tally.failures == {}

@@ -13,6 +13,7 @@ from tempfile import TemporaryDirectory
 
 from tests.e2e.pairwise_config.program import Settings
 from tests.e2e.pairwise_config.trial import FaultError, Trial, own_machine
+from tests.support.waiting import WaitTimeoutError
 
 SANDBOX = ("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
 INSIDE = "--settings"
@@ -51,7 +52,7 @@ def main() -> int:
         trial = Trial(given.settings, folder, Random(f"{given.seed}/{given.row}"))
         try:
             trial.run()
-        except FaultError as fault:
+        except (FaultError, WaitTimeoutError) as fault:
             sys.stdout.write(f"{fault}\n\n{trial.agent.command}\n\n{trial.lb.command}\n")
             return 1
     return 0

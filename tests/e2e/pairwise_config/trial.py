@@ -12,7 +12,6 @@ import re
 import signal
 import subprocess
 import sys
-import time
 import urllib.request
 from base64 import b64encode
 from collections.abc import Callable, Iterator
@@ -38,6 +37,7 @@ from tests.e2e.pairwise_config.values import KEY
 from tests.support.forked import Forked, Process, ask, enter, is_ours
 from tests.support.netns import Namespaces, run
 from tests.support.urls import urlopen
+from tests.support.waiting import WaitTimeoutError, eventually
 
 PATIENCE = 120.0
 """Seconds for anything; a machine that also runs the rest of the suite may need them."""
@@ -47,16 +47,6 @@ _FAULTS = re.compile(r"Traceback|this is a bug|level=error|\"level\": ?\"error\"
 
 class FaultError(Exception):
     """What a user would report."""
-
-
-def wait_for(condition: Callable[[], object], what: str, seconds: float = PATIENCE) -> None:
-    """Wait until `condition` holds. The longer a look takes, as by a command, the longer the pauses."""
-    start = asked = time.monotonic()
-    while not condition():
-        if time.monotonic() - start > seconds:
-            raise FaultError(f"waited {seconds:g} s for {what}")
-        time.sleep(max(0.1, time.monotonic() - asked))
-        asked = time.monotonic()
 
 
 class Host:
@@ -224,7 +214,7 @@ class Trial:
         host.start("web", sys.executable, "-m", "http.server", str(WEB_PORT))
         flags += [f"-node={host.name}", f"-bind={host.address}", f"-rpc-addr={host.address}:7373"]
         host.start("peer", *program, "agent", *flags)
-        wait_for(lambda: self._seen(), "the peer")
+        eventually(lambda: self._seen(), PATIENCE, "the peer")
 
     def _seen(self) -> dict[str, str]:
         """Return the status of each member, as the peer sees it."""
@@ -249,8 +239,8 @@ class Trial:
             return bool(condition())
 
         try:
-            wait_for(holds, what)
-        except FaultError as fault:
+            eventually(holds, PATIENCE, what)
+        except (FaultError, WaitTimeoutError) as fault:
             raise FaultError(f"{fault}\n{self.lb.last_lines()}\n{self.agent.last_lines()}") from None
 
     def _join(self) -> None:
@@ -283,7 +273,7 @@ class Trial:
 
         try:
             self._until(is_answered, "an answer through haproxy")
-        except FaultError as fault:
+        except (FaultError, WaitTimeoutError) as fault:
             raise FaultError(f"{answer[0]}: {fault}") from None
 
     def _use_agent(self, does_all: bool) -> None:
@@ -350,7 +340,7 @@ class Trial:
             if does_all:
                 self.lb.ask("plan", *where)
                 self._until(does("check", *flags), "a check without a complaint")
-        except FaultError as fault:
+        except (FaultError, WaitTimeoutError) as fault:
             raise FaultError(f"{fault}\n{latest[0]}") from None
 
     def _reload(self) -> None:

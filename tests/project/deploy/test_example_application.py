@@ -1,4 +1,4 @@
-"""The application of the example image, as HAProxy meets it."""
+"""Tests the example image's application from HAProxy's point of view."""
 
 import runpy
 import socket
@@ -12,7 +12,7 @@ APPLICATION = ROOT / "images" / "web" / "app.py"
 DATA_SEGMENTS_IN = struct.Struct("152xI")  # of `struct tcp_info` in <linux/tcp.h>
 
 
-def test_an_answer_comes_in_one_piece_so_that_a_kill_cannot_cut_it() -> None:
+def test_response_is_sent_in_one_segment_so_that_a_kill_cannot_truncate_it() -> None:
     with runpy.run_path(str(APPLICATION))["Server"](0) as server:
         Thread(target=server.handle_request, daemon=True).start()
         client = HTTPConnection("127.0.0.1", server.server_port, timeout=10)

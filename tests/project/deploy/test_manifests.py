@@ -1,4 +1,4 @@
-"""What is in deploy/ and in the compose files is what the published schemas and parsers take."""
+"""The manifests in deploy/ and the Compose files are valid for the published schemas and parsers."""
 
 import re
 import shutil
@@ -19,7 +19,7 @@ from tests.support.paths import ROOT
 DEPLOY = ROOT / "deploy"
 KUSTOMIZATION = DEPLOY / "kubernetes" / "kustomization.yaml"
 KUBERNETES = sorted(set((DEPLOY / "kubernetes").glob("*.yaml")) - {KUSTOMIZATION})
-OLDEST_KUBERNETES = "1.29"  # the first with sidecars that need no feature gate
+OLDEST_KUBERNETES = "1.29"  # the first version whose sidecars need no feature gate
 FROM_ELSEWHERE = {"GOSSIP_ENCRYPT_FILE"}  # files that exist in a container only
 
 
@@ -29,7 +29,7 @@ def documents(file: Path) -> list[dict]:
 
 @pytest.mark.parametrize("file", KUBERNETES, ids=lambda file: file.name)
 @pytest.mark.parametrize("version", [OLDEST_KUBERNETES, kubernetes_validate.latest_version()])
-def test_kubernetes_takes_the_manifests(file, version):
+def test_manifests_match_the_kubernetes_schemas(file, version):
     for document in documents(file):
         kubernetes_validate.validate(document, version, strict=True)
 
@@ -54,14 +54,14 @@ def test_every_pod_is_hardened_and_a_seed():
             assert container["imagePullPolicy"] == "IfNotPresent"
 
 
-def test_sidecar_is_one_that_outlives_the_web_server():
+def test_sidecar_outlives_the_web_server():
     (web,) = [pod["spec"] for pod in pods() if "initContainers" in pod["spec"]]
     (agent,) = web["initContainers"]
     assert agent["restartPolicy"] == "Always"
     assert "leave" in web["containers"][0]["lifecycle"]["preStop"]["exec"]["command"]
 
 
-def test_kustomization_of_ones_own_takes_the_folder_as_in_the_readme(tmp_path):
+def test_custom_kustomization_can_use_the_directory_as_the_readme_says(tmp_path):
     if not shutil.which("kubectl"):
         pytest.skip("kubectl IS NOT INSTALLED")
     shutil.copytree(DEPLOY, tmp_path / "deploy")
@@ -86,7 +86,7 @@ def nomad() -> dict:
 
 
 def environments() -> dict[str, dict[str, str]]:
-    """Return the variables that each file sets, by a name for the test."""
+    """Return the environment variables that each file sets, keyed by a label for error messages."""
     found = {
         f"kubernetes {container['name']}": {
             item["name"]: item.get("value", "10.0.0.1") for item in container["env"]
@@ -111,8 +111,8 @@ def environments() -> dict[str, dict[str, str]]:
     return found
 
 
-def test_every_variable_is_a_setting_that_is_taken(subtests):
-    # No parameters: each process of a test run would read all files before its first test.
+def test_every_variable_is_a_valid_setting(subtests):
+    # Not parametrized, because every pytest worker would then read all files during collection.
     for name, variables in environments().items():
         ours = {key: str(value) for key, value in variables.items() if key.startswith("GOSSIP_")}
         known = {key: value for key, value in ours.items() if key not in FROM_ELSEWHERE}
@@ -151,7 +151,7 @@ def test_members_in_nomad_get_each_other_as_seeds_with_their_ports():
 
 
 @pytest.mark.parametrize("unit", sorted((DEPLOY / "systemd").glob("*.service")), ids=lambda unit: unit.name)
-def test_systemd_takes_the_units(unit, tmp_path):
+def test_systemd_accepts_the_units(unit, tmp_path):
     if not shutil.which("systemd-analyze"):
         pytest.skip("systemd-analyze IS NOT INSTALLED: apt-get install systemd")
     copy = tmp_path / unit.name

@@ -1,4 +1,4 @@
-"""The demonstration: its web server, its load, its witness, and the whole of it."""
+"""Tests for `gossip-lb demo`: its web server, load generator and log reader, and complete runs."""
 
 import os
 import re
@@ -17,18 +17,19 @@ import trio
 
 from lb.cli import run as gossip_lb
 from lb.demo import load as load_module
-from lb.demo.cluster import Cast
-from lb.demo.http import MAX_BODY_BYTES, HttpError, make_answer, make_request, parse_answer
+from lb.demo.cluster import DemoCluster
+from lb.demo.http import MAX_BODY_BYTES, HttpError, make_answer, make_request, parse_response_head
 from lb.demo.load import ClientConnection, Load, Target
-from lb.demo.log_reader import Witness
+from lb.demo.log_reader import LogReader
 from lb.demo.processes import ChildProcesses
-from lb.demo.runner import Stage, perform
-from lb.demo.sandbox import NoPremisesError, Premises, choose_block
-from lb.demo.scenario import ExpectationError, Measured, Story, ways_to_look
+from lb.demo.runner import DemoRun, perform
+from lb.demo.sandbox import NoFreeAddressesError, Sandbox, choose_block
+from lb.demo.scenario import ExpectationError, Scenario, SummaryRow, inspection_commands
 from lb.demo.screen import Screen, summary
 from lb.demo.timeline import Timeline, TimelineLine
 from lb.demo.web import WebServer, serve_until_signal
-from tests.support.real_haproxy import HOST, eventually, free_port, web_servers
+from tests.support.real_haproxy import HOST, free_port, web_servers
+from tests.support.waiting import eventually_async
 
 
 def quiet() -> Timeline:
@@ -39,9 +40,9 @@ def quiet() -> Timeline:
 
 
 @pytest.mark.parametrize("closes", [False, True])
-def test_answers_are_understood(closes: bool) -> None:
+def test_generated_response_is_parsed(closes: bool) -> None:
     head, _, body = make_answer(b"hello", "web-1", closes=closes).partition(b"\r\n\r\n")
-    answer = parse_answer(head)
+    answer = parse_response_head(head)
     assert (answer.status, answer.length, answer.closes, answer.server) == (200, len(body), closes, "web-1")
 
 
@@ -55,13 +56,16 @@ def test_answers_are_understood(closes: bool) -> None:
         b"HTTP/1.1 200 OK\r\nContent-Length: %d" % (MAX_BODY_BYTES + 1),
     ],
 )
-def test_anything_else_is_an_error(head: bytes) -> None:
+def test_invalid_response_head_is_rejected(head: bytes) -> None:
     with pytest.raises(HttpError):
-        parse_answer(head)
+        parse_response_head(head)
 
 
 def test_largest_body_is_accepted() -> None:
-    assert parse_answer(b"HTTP/1.1 200 OK\r\nContent-Length: %d" % MAX_BODY_BYTES).length == MAX_BODY_BYTES
+    assert (
+        parse_response_head(b"HTTP/1.1 200 OK\r\nContent-Length: %d" % MAX_BODY_BYTES).length
+        == MAX_BODY_BYTES
+    )
 
 
 # --- the web server -----------------------------------------------------------------------------------------
@@ -76,7 +80,7 @@ async def answered(port: int, *, closes: bool = False) -> tuple[int, str, bool]:
 
 
 @pytest.mark.trio
-async def test_server_says_its_name_and_keeps_connections() -> None:
+async def test_server_responds_with_its_name_and_supports_keep_alive() -> None:
     async with web_servers("web-1") as ports:
         connection = ClientConnection(Target(HOST, ports["web-1"]))
         assert await connection.get(closes=False) == (200, "web-1", True)
@@ -87,14 +91,14 @@ async def test_server_says_its_name_and_keeps_connections() -> None:
 
 
 @pytest.mark.trio
-async def test_server_that_stops_finishes_what_it_answers_and_closes_idle_connections() -> None:
+async def test_stopping_server_finishes_requests_and_closes_idle_connections() -> None:
     server = WebServer("web-1", delay=0.3)
     async with trio.open_nursery() as nursery:
         port = await nursery.start(partial(server.run, HOST, 0))
         idle = await trio.open_tcp_stream(HOST, port)
         busy = await trio.open_tcp_stream(HOST, port)
         await busy.send_all(make_request(HOST, closes=False))
-        await eventually(lambda: len(server._idle) == 1)
+        await eventually_async(lambda: len(server._idle) == 1)
         server.stop()
         assert await idle.receive_some(1) == b""
         assert b"Connection: close" in await busy.receive_some(1000)
@@ -105,7 +109,7 @@ async def test_server_that_stops_finishes_what_it_answers_and_closes_idle_connec
 
 
 @pytest.mark.trio
-async def test_server_survives_clients_that_go_away_or_talk_too_much() -> None:
+async def test_server_survives_disconnects_and_oversized_requests() -> None:
     async with web_servers("web-1", delay=0.05) as ports:
         for payload in (b"x" * 20_000, make_request(HOST, closes=False)):
             stream = await trio.open_tcp_stream(HOST, ports["web-1"])
@@ -115,26 +119,26 @@ async def test_server_survives_clients_that_go_away_or_talk_too_much() -> None:
         assert (await answered(ports["web-1"]))[0] == 200
 
 
-def test_server_as_a_process_ends_on_sigterm() -> None:
+def test_server_process_exits_on_sigterm() -> None:
     port = free_port()
     command = [sys.executable, "-m", "lb.demo.web", "--bind", f"{HOST}:{port}", "--name", "x"]
     with subprocess.Popen(command) as process:
         try:
-            trio.run(_wait_for, port)
+            trio.run(wait_until_serving, port)
             process.send_signal(signal.SIGTERM)
             assert process.wait(20) == 0
         finally:
             process.kill()
 
 
-async def _wait_for(port: int) -> None:
+async def wait_until_serving(port: int) -> None:
     async def listens() -> bool:
         try:
             return (await answered(port))[0] == 200
         except OSError:
             return False
 
-    await eventually(listens)
+    await eventually_async(listens)
 
 
 @pytest.mark.trio
@@ -142,7 +146,7 @@ async def test_server_serves_until_it_gets_a_signal() -> None:
     port = free_port()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(serve_until_signal, "web-1", HOST, port, 0.0)
-        await _wait_for(port)
+        await wait_until_serving(port)
         os.kill(os.getpid(), signal.SIGTERM)
 
 
@@ -151,7 +155,7 @@ async def test_server_serves_until_it_gets_a_signal() -> None:
     [("x", 2, "is not HOST:PORT"), (f"{HOST}:PORT", 2, "is not"), ("", 1, "cannot")],
     ids=["no port", "port is no number", "address is taken"],
 )
-def test_server_says_what_is_wrong_with_its_address(bind: str, code: int, words: str) -> None:
+def test_server_reports_an_unusable_bind_address(bind: str, code: int, words: str) -> None:
     with trio_listener() as taken:
         command = [sys.executable, "-m", "lb.demo.web", "--bind", bind or taken, "--name", "x"]
         done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
@@ -161,7 +165,7 @@ def test_server_says_what_is_wrong_with_its_address(bind: str, code: int, words:
 
 
 class trio_listener:  # noqa: N801 - used like a function
-    """A port that is taken."""
+    """A context manager that occupies a port and returns its address."""
 
     def __enter__(self) -> str:
         import socket
@@ -179,13 +183,13 @@ class trio_listener:  # noqa: N801 - used like a function
 
 
 @pytest.mark.trio
-async def test_open_loop_sends_at_its_rate_whatever_the_answers_take() -> None:
+async def test_open_loop_keeps_its_rate_when_responses_are_slow() -> None:
     async with web_servers("web-1", delay=0.2) as ports:
         load = Load(Target(HOST, ports["web-1"]))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(load.run_open_loop, 100.0, 0.3, Random(1))
             start = trio.current_time()
-            await eventually(lambda: load.tally.sent >= 50)
+            await eventually_async(lambda: load.tally.sent >= 50)
             assert trio.current_time() - start < 10, "50 requests of 0.2 s, one after the other"
             load.stop()
         assert load.tally.sent == load.tally.answered
@@ -195,13 +199,13 @@ async def test_open_loop_sends_at_its_rate_whatever_the_answers_take() -> None:
 
 
 @pytest.mark.trio
-async def test_open_loop_counts_what_it_cannot_even_start(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_open_loop_counts_requests_over_the_limit_as_failed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(load_module, "MAX_IN_FLIGHT", 3)
     async with web_servers("web-1", delay=0.5) as ports:
         load = Load(Target(HOST, ports["web-1"]))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(load.run_open_loop, 1000.0, 0.0, Random(1))
-            await eventually(lambda: load.tally.failures["too many in flight"] > 0)
+            await eventually_async(lambda: load.tally.failures["too many in flight"] > 0)
             load.stop()
         assert load.tally.answered >= 3
 
@@ -213,7 +217,7 @@ async def test_idle_connections_of_the_load_are_bounded(monkeypatch: pytest.Monk
         load = Load(Target(HOST, ports["web-1"]))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(load.run_open_loop, 500.0, 0.0, Random(1))
-            await eventually(lambda: load.tally.answered >= 30)
+            await eventually_async(lambda: load.tally.answered >= 30)
             assert len(load._idle) <= 1
             load.stop()
         assert load.tally.failed == 0
@@ -233,28 +237,31 @@ async def _serve_once(reply: bytes, port: int, task_status) -> None:
 @pytest.mark.parametrize(
     ("reply", "reason"),
     [
-        (b"", "connection closed instead of an answer"),
+        (b"", "connection closed before the response was complete"),
         (b"HTTP/1.1 503 No\r\nContent-Length: 2\r\n\r\nno", "status 503"),
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nno", "connection closed instead of an answer"),
-        (b"x" * 20_000, "endless head"),
-        (b"HELLO\r\n\r\n", "not an answer: 'HELLO'"),
+        (
+            b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nno",
+            "connection closed before the response was complete",
+        ),
+        (b"x" * 20_000, "response head too long"),
+        (b"HELLO\r\n\r\n", "not an HTTP response: 'HELLO'"),
     ],
 )
-async def test_everything_but_a_whole_200_counts_as_failed(reply: bytes, reason: str) -> None:
+async def test_anything_but_a_complete_200_response_counts_as_failed(reply: bytes, reason: str) -> None:
     port = free_port()
     load = Load(Target(HOST, port))
     async with trio.open_nursery() as nursery:
         await nursery.start(_serve_once, reply, port)
         nursery.start_soon(partial(load.run_client, keep_alive=False, think=lambda: 0.01))
-        await eventually(lambda: load.tally.failed >= 2)
+        await eventually_async(lambda: load.tally.failed >= 2)
         load.stop()
-        await eventually(lambda: load.tally.sent == load.tally.failed)
+        await eventually_async(lambda: load.tally.sent == load.tally.failed)
         nursery.cancel_scope.cancel()
     assert set(load.tally.failures) == {reason}
 
 
 @pytest.mark.trio
-async def test_refused_and_late_answers_count_as_failed(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_refused_connection_and_timeout_count_as_failed(monkeypatch: pytest.MonkeyPatch) -> None:
     load = Load(Target(HOST, 1))
     await load._request(ClientConnection(Target(HOST, 1)), closes=True)
     monkeypatch.setattr(load_module, "REQUEST_TIMEOUT", 0.05)
@@ -262,7 +269,7 @@ async def test_refused_and_late_answers_count_as_failed(monkeypatch: pytest.Monk
         connection = ClientConnection(Target(HOST, ports["web-1"]))
         await load._request(connection, closes=True)
         connection.close()
-    assert load.tally.failures["no answer in time"] == 1
+    assert load.tally.failures["timed out"] == 1
     assert load.tally.failed == load.tally.sent == 2
 
 
@@ -275,21 +282,21 @@ async def test_reset_connection_counts_as_failed() -> None:
             raise trio.BrokenResourceError
 
     await load._request(Broken(Target(HOST, 1)), closes=True)
-    assert load.tally.failures == {"connection broke": 1}
+    assert load.tally.failures == {"connection lost": 1}
 
 
-# --- premises and processes ---------------------------------------------------------------------------------
+# --- sandbox and processes ---------------------------------------------------------------------------------
 
 
-def test_premises_are_a_free_block_of_addresses(tmp_path: Path) -> None:
+def test_sandbox_uses_a_free_address_block(tmp_path: Path) -> None:
     block = choose_block(Random(1))
-    premises = Premises(block, tmp_path)
-    assert premises.lb_host == f"127.0.{block}.1"
-    assert premises.host(3) == f"127.0.{block}.13"
-    assert premises.log("web-1") == tmp_path / "web-1.log"
+    sandbox = Sandbox(block, tmp_path)
+    assert sandbox.lb_host == f"127.0.{block}.1"
+    assert sandbox.host(3) == f"127.0.{block}.13"
+    assert sandbox.log("web-1") == tmp_path / "web-1.log"
 
 
-def test_taken_premises_are_not_chosen(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_occupied_address_block_is_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
     import socket
 
     first = Random(7).randrange(1, 255)
@@ -302,12 +309,12 @@ def test_taken_premises_are_not_chosen(monkeypatch: pytest.MonkeyPatch) -> None:
             def randrange(self, *_: int) -> int:  # type: ignore[override]
                 return first
 
-        with pytest.raises(NoPremisesError, match=f"Address already in use .*127.0.{first}.x"):
+        with pytest.raises(NoFreeAddressesError, match=f"Address already in use .*127.0.{first}.x"):
             choose_block(Stubborn())
 
 
 @pytest.mark.trio
-async def test_processes_are_stopped_gently_and_then_killed(tmp_path: Path) -> None:
+async def test_stop_sends_sigterm_and_stop_all_sends_sigkill(tmp_path: Path) -> None:
     processes = ChildProcesses()
     await processes.start("gentle", ["sleep", "60"], tmp_path / "log")
     assert processes.is_known("gentle")
@@ -322,19 +329,19 @@ async def test_processes_are_stopped_gently_and_then_killed(tmp_path: Path) -> N
 
 
 @pytest.mark.trio
-async def test_process_that_does_not_stop_is_given_up(
+async def test_stop_returns_false_if_the_process_ignores_sigterm(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("lb.demo.processes.STOP_TIMEOUT", 0.05)
     processes = ChildProcesses()
     script = f"trap '' TERM; touch {tmp_path / 'ready'}; while :; do sleep 1; done"
     await processes.start("stubborn", ["sh", "-c", script], tmp_path / "log")
-    await eventually((tmp_path / "ready").exists)
+    await eventually_async((tmp_path / "ready").exists)
     assert not await processes.stop("stubborn")
     await processes.stop_all()
 
 
-# --- witness, story, screen ---------------------------------------------------------------------------------
+# --- log reader, scenario, screen ---------------------------------------------------------------------------
 
 
 def record(**fields: object) -> bytes:
@@ -343,8 +350,8 @@ def record(**fields: object) -> bytes:
     return json.dumps(fields).encode()
 
 
-def test_witness_understands_the_log() -> None:
-    witness = Witness(quiet())
+def test_log_reader_records_members_updates_and_errors() -> None:
+    log_reader = LogReader(quiet())
     for line in (
         record(logger="gossip.agent", msg="agent running"),
         record(logger="gossip.agent", msg="member joined", member="lb"),
@@ -366,73 +373,81 @@ def test_witness_understands_the_log() -> None:
         b"Traceback",
         b"",
     ):
-        witness.read(line)
-    assert witness.is_running
-    assert witness.status == {"lb": "alive", "web-1": "failed"}
-    assert witness.failed_at.keys() == witness.down_at.keys() == witness.drained_at.keys() == {"web-1"}
-    assert [(swap.reason, swap.took) for swap in witness.swaps] == [("web-1 arrived", "0.1s")]
-    assert witness.listed == 1
-    assert witness.refusals == ["no", "nothing to roll back to"]
-    assert witness.last_words == "Traceback"
+        log_reader.read(line)
+    assert log_reader.is_running
+    assert log_reader.status == {"lb": "alive", "web-1": "failed"}
+    assert (
+        log_reader.failed_at.keys() == log_reader.down_at.keys() == log_reader.drained_at.keys() == {"web-1"}
+    )
+    assert [(update.added, update.removed) for update in log_reader.updates] == [(2, 1)]
+    assert log_reader.server_count == 1
+    assert log_reader.config_errors == ["no", "nothing to roll back to"]
+    assert log_reader.last_output == "Traceback"
 
 
-def a_story(tmp_path: Path) -> tuple[Story, Load, Witness]:
+def make_scenario(tmp_path: Path) -> tuple[Scenario, Load, LogReader]:
     timeline = quiet()
-    witness = Witness(timeline)
+    log_reader = LogReader(timeline)
     load = Load(Target(HOST, 1))
-    return Story(Cast(Premises(1, tmp_path), witness), load, witness, timeline), load, witness
+    return (
+        Scenario(DemoCluster(Sandbox(1, tmp_path), log_reader), load, log_reader, timeline),
+        load,
+        log_reader,
+    )
 
 
-def test_story_judges_what_happened(tmp_path: Path) -> None:
-    story, load, witness = a_story(tmp_path)
-    assert story.judge() == []
+def test_scenario_reports_rejected_configs_and_failed_requests(tmp_path: Path) -> None:
+    scenario, load, log_reader = make_scenario(tmp_path)
+    assert scenario.problems() == []
     load.tally.sent = 10
     load.tally.answered = 7
     load.tally.failures["status 503"] = 2
-    witness.refusals.append("no good")
-    assert story.judge() == [
-        "a configuration was refused: no good",
+    log_reader.config_errors.append("no good")
+    assert scenario.problems() == [
+        "a configuration was rejected: no good",
         "2 of 10 requests failed: 2 x status 503",
-        "1 requests have no outcome",
+        "1 requests neither succeeded nor failed",
     ]
 
 
 @pytest.mark.trio
-async def test_story_ends_when_an_expectation_is_not_met(
+async def test_scenario_stops_when_an_expected_result_is_missing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    story, _, witness = a_story(tmp_path)
-    story.servers = ("web-1",)
-    monkeypatch.setattr("lb.demo.scenario.ACT_TIMEOUT", 0.1)
-    with pytest.raises(ExpectationError, match=r"not within 0 s: haproxy\.cfg has"):
-        await story._expect_servers()
-    witness.has_ended = True
-    witness.last_words = "boom"
-    with pytest.raises(ExpectationError, match="the load balancer ended early: boom"):
-        await story._expect_servers()
+    scenario, _, log_reader = make_scenario(tmp_path)
+    scenario.servers = ("web-1",)
+    monkeypatch.setattr("lb.demo.scenario.STEP_TIMEOUT", 0.1)
+    with pytest.raises(ExpectationError, match=r"waited 0 s for HAProxy to apply"):
+        await scenario._expect_servers()
+    log_reader.has_ended = True
+    log_reader.last_output = "boom"
+    with pytest.raises(ExpectationError, match="the load balancer exited early: boom"):
+        await scenario._expect_servers()
 
 
 @pytest.mark.trio
-async def test_story_goes_on_without_serf(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_scenario_skips_the_serf_step_without_serf(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("lb.demo.scenario.has_serf", lambda: False)
-    story, _, _ = a_story(tmp_path)
-    await story._invite_serf(6)
-    assert story.results == [Measured("real Serf agent", "left out: serf is not installed")]
+    scenario, _, _ = make_scenario(tmp_path)
+    await scenario._add_serf_host(6)
+    assert scenario.results == [SummaryRow("add a Serf host", "skipped: serf is not installed")]
 
 
-def test_ways_to_look_name_the_addresses(tmp_path: Path) -> None:
-    ways = ways_to_look(Cast(Premises(9, tmp_path), Witness(quiet())))
-    assert ways[0] == "gossip members --rpc-addr 127.0.9.1:7373"
+def test_inspection_commands_use_the_sandbox_addresses(tmp_path: Path) -> None:
+    commands = inspection_commands(DemoCluster(Sandbox(9, tmp_path), LogReader(quiet())))
+    assert commands[0] == "gossip members --rpc-addr 127.0.9.1:7373"
 
 
-def test_summary_lines_up_and_names_what_failed(tmp_path: Path) -> None:
-    _, load, _ = a_story(tmp_path)
-    lines = summary([Measured("web-3 killed", "x")], load.tally, 7, ["nothing works"])
+def test_summary_starts_with_the_request_count_and_lists_problems(tmp_path: Path) -> None:
+    _, load, _ = make_scenario(tmp_path)
+    lines = summary([SummaryRow("web-3 killed", "x")], load.tally, 7, ["nothing works"])
     assert lines == [
-        "web-3 killed  x",
-        "swaps         7",
-        "requests      0 sent, 0 failed; the slowest took 0 ms",
-        "EXPECTATION NOT MET: nothing works",
+        "requests             0 sent, 0 failed (slowest: 0 ms)",
+        "web-3 killed         x",
+        "haproxy.cfg updates  7",
+        "DEMO FAILED: nothing works",
     ]
 
 
@@ -440,23 +455,23 @@ def test_line_of_the_timeline_is_aligned() -> None:
     assert str(TimelineLine(1.234, "lb", "swapped")) == "   1.23s  lb       swapped"
 
 
-def test_screen_shows_members_load_and_news(tmp_path: Path) -> None:
+def test_screen_shows_members_load_and_events(tmp_path: Path) -> None:
     from rich.console import Console
 
-    story, load, witness = a_story(tmp_path)
-    story.act = "the act"
-    story.servers = ("web-1",)
-    witness.status.update({"lb": "alive", "web-1": "alive", "web-2": "failed"})
+    scenario, load, log_reader = make_scenario(tmp_path)
+    scenario.step = "the step"
+    scenario.servers = ("web-1",)
+    log_reader.status.update({"lb": "alive", "web-1": "alive", "web-2": "failed"})
     load.tally.by_server["web-1"] = 100
     timeline = quiet()
-    timeline.say("gossip", "web-2 failed")
-    screen = Screen(story, witness, load.tally, timeline)
+    timeline.record("gossip", "web-2 failed")
+    screen = Screen(scenario, log_reader, load.tally, timeline)
     screen._measure()
     console = Console(width=100, record=True, force_terminal=True, file=(tmp_path / "out").open("w"))
     console.print(screen.draw())
     text = console.export_text()
     console.file.close()
-    for words in ("the act", "web-1", "server", "web-2", "failed", "0 requests sent, 0 failed", "█"):
+    for words in ("the step", "web-1", "server", "web-2", "failed", "0 requests sent, 0 failed", "█"):
         assert words in text
     assert "lb " not in text.split("requests sent")[0].replace("haproxy.cfg", "")
 
@@ -472,7 +487,7 @@ def folder() -> Iterator[Path]:
 
 
 def leftovers(folder: Path) -> list[str]:
-    """Return command lines of processes that mention the demonstration's directory."""
+    """Return the command lines of the processes that mention the demo's directory."""
     found = []
     for entry in Path("/proc").iterdir():
         try:
@@ -484,8 +499,8 @@ def leftovers(folder: Path) -> list[str]:
     return found
 
 
-def assert_nobody_is_left(folder: Path) -> None:
-    """Wait for what ends by itself (a validation under way), not for what serves."""
+def assert_no_process_is_left(folder: Path) -> None:
+    """Wait for short-lived processes, such as a config validation, and fail if any process remains."""
     deadline = time.monotonic() + 20
     while found := leftovers(folder):
         assert time.monotonic() < deadline, found
@@ -502,7 +517,7 @@ def demo(folder: Path, *flags: str) -> subprocess.Popen[str]:
 
 
 @pytest.mark.haproxy
-def test_whole_demonstration_comes_true_within_90_seconds(
+def test_demo_succeeds_within_90_seconds(
     folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr("tempfile.tempdir", str(folder))
@@ -512,41 +527,45 @@ def test_whole_demonstration_comes_true_within_90_seconds(
     assert code == 0, out
     assert time.monotonic() - start < 90
     assert re.search(r"requests +\d{3,} sent, 0 failed", out)
-    assert re.search(r"web-3 killed +HAProxy marks it down after .* from kill to swap \d", out)
-    assert re.search(r"web-2 left +drained after", out)
-    assert_nobody_is_left(folder)
+    assert re.search(r"crash web-3 +DOWN in HAProxy after .* removed after \d", out)
+    assert re.search(r"shut down web-2 +drained after", out)
+    assert re.search(r"deploy web-1 +restarted and back in rotation", out)
+    assert re.findall(r"\S+ is (?:UP|DOWN)", out) == ["web-3 is DOWN"]
+    assert out.startswith("This demo starts")
+    assert "Next: " in out
+    assert_no_process_is_left(folder)
     assert list(folder.iterdir()) == []
 
 
 @pytest.mark.haproxy
-@pytest.mark.parametrize("act", ["two servers", "scale to five"])
-def test_interrupt_leaves_nothing_behind(folder: Path, act: str) -> None:
+@pytest.mark.parametrize("step", ["start two web servers", "run 'gossip deploy'"])
+def test_interrupt_leaves_nothing_behind(folder: Path, step: str) -> None:
     with demo(folder) as process:
         assert process.stdout is not None
         for line in process.stdout:
-            if act in line:
+            if step in line:
                 break
         process.send_signal(signal.SIGINT)
         process.send_signal(signal.SIGINT)
         process.communicate(timeout=60)
     assert process.returncode == 130
-    assert_nobody_is_left(folder)
+    assert_no_process_is_left(folder)
     assert list(folder.iterdir()) == []
 
 
 @pytest.mark.haproxy
-def test_load_balancer_that_cannot_start_fails_the_demonstration(
+def test_demo_fails_if_the_load_balancer_cannot_start(
     folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("GOSSIP_LB_MIN_BACKENDS", "nonsense")
     monkeypatch.setattr("tempfile.tempdir", str(folder))
     assert gossip_lb(["demo"]) == 1
     out = capsys.readouterr().out
-    assert "EXPECTATION NOT MET: " in out
+    assert "DEMO FAILED: " in out
     assert "environment variable GOSSIP_LB_MIN_BACKENDS: expected a whole number, got 'nonsense'" in out
 
 
-def test_demonstration_without_haproxy_says_what_to_install(
+def test_demo_without_haproxy_says_what_to_install(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr("shutil.which", lambda _: None)
@@ -555,11 +574,11 @@ def test_demonstration_without_haproxy_says_what_to_install(
 
 
 @pytest.mark.haproxy
-def test_demonstration_without_free_addresses_says_so(
+def test_demo_reports_that_no_address_block_is_free(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def nothing_free(_rng: Random) -> int:
-        raise NoPremisesError("no block of loopback addresses is free: x")
+        raise NoFreeAddressesError("no block of loopback addresses is free: x")
 
     monkeypatch.setattr("lb.demo.runner.choose_block", nothing_free)
     assert perform(keep=False, rate=1.0, is_live=False) == 1
@@ -567,35 +586,35 @@ def test_demonstration_without_free_addresses_says_so(
 
 
 @pytest.mark.haproxy
-def test_story_that_takes_too_long_is_a_failure(
+def test_demo_fails_if_the_scenario_times_out(
     folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr("lb.demo.runner.STORY_TIMEOUT", 0.2)
-    stage = Stage(Premises(choose_block(Random()), folder), is_live=False)
-    assert trio.run(partial(stage.run, keep=False, rate=10.0)) == 1
-    assert "EXPECTATION NOT MET: the story ends within" in capsys.readouterr().out
-    assert_nobody_is_left(folder)
+    monkeypatch.setattr("lb.demo.runner.SCENARIO_TIMEOUT", 0.2)
+    demo_run = DemoRun(Sandbox(choose_block(Random()), folder), is_live=False)
+    assert trio.run(partial(demo_run.run, keep=False, rate=10.0)) == 1
+    assert "DEMO FAILED: the scenario did not finish within" in capsys.readouterr().out
+    assert_no_process_is_left(folder)
 
 
 @pytest.mark.haproxy
-def test_kept_demonstration_stays_until_it_is_interrupted(
+def test_keep_leaves_the_cluster_running_until_interrupted(
     folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    async def play_nothing(self: Story, _nursery: trio.Nursery, _start_load: object) -> None:
-        self.act = "nothing"
+    async def run_no_steps(self: Scenario, _nursery: trio.Nursery, _start_load: object) -> None:
+        self.step = "nothing"
 
-    monkeypatch.setattr(Story, "play", play_nothing)
-    stage = Stage(Premises(choose_block(Random()), folder), is_live=True)
+    monkeypatch.setattr(Scenario, "run", run_no_steps)
+    demo_run = DemoRun(Sandbox(choose_block(Random()), folder), is_live=True)
 
     async def run() -> int:
         codes: list[int] = []
 
-        async def perform_it() -> None:
-            codes.append(await stage.run(keep=True, rate=10.0))
+        async def run_and_record_exit_code() -> None:
+            codes.append(await demo_run.run(keep=True, rate=10.0))
 
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(perform_it)
-            await eventually(lambda: stage._is_over)
+            nursery.start_soon(run_and_record_exit_code)
+            await eventually_async(lambda: demo_run._is_over)
             await trio.testing.wait_all_tasks_blocked(0.1)
             os.kill(os.getpid(), signal.SIGINT)
         return codes[0]

@@ -1,4 +1,4 @@
-# What a host or a group of an inventory may set.
+# Variables that you can override for a host or a group in the inventory.
 gossip_balancer: "{{ 'balancers' in group_names }}"   # gossip-lb beside HAProxy, or else an agent
 gossip_seeds: "{{ groups.balancers | default([]) | difference([inventory_hostname]) }}"   # members to join, by names that the hosts resolve
 gossip_tags: {}       # {role: backend, port: 80}

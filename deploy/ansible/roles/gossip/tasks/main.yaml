@@ -11,8 +11,8 @@
   changed_when: false
   when: gossip_folder == ""
 
-# By apt-get, because Ansible's module takes one file at a time, and the two need each other in the same version.
-# HAProxy comes as a recommendation: named here, it would be upgraded, too, and restart.
+# Use apt-get, because Ansible's apt module installs one file at a time, and both packages must have the same
+# version. HAProxy is installed as a recommended package. Listing it here would also upgrade and restart it.
 - name: Install the packages
   ansible.builtin.command: >-
     apt-get install -y --install-recommends --allow-downgrades
