@@ -65,7 +65,7 @@ PUBLIC_NAMES = (
     *("gossip.wire.packet.unseal",),
 )
 """Public names in addition to `gossip.__all__` and `lb.__all__`. The next release pins every name here."""
-HANDED_OUT = ("Agent", "Explanation", "Diagnosis", "KeyReport")
+NOT_CONSTRUCTED = ("Agent", "Explanation", "Diagnosis", "KeyReport")
 """Classes that other programs receive but never construct, so their constructors are not pinned."""
 
 VARIABLE = re.compile(r"(GOSSIP|SERF|LB|NOTIFY|NO)_[A-Z_]*")
@@ -224,7 +224,7 @@ def _logger(name: str, module: ast.Module) -> str:
 # --- IPC and scenarios ----------------------------------------------------------------------------------
 
 
-class Asked(dict[str, object]):
+class RecordingBody(dict[str, object]):
     """An empty request body that records which keys are looked up."""
 
     def __init__(self) -> None:
@@ -242,7 +242,7 @@ def ipc() -> dict[str, object]:
 
     asked = {}
     for command in protocol.Command:
-        body = Asked()
+        body = RecordingBody()
         if command in protocol.REQUEST_BODIES:
             protocol.REQUEST_BODIES[command].from_fields(body)
         asked[str(command)] = {
@@ -323,7 +323,7 @@ def describe(thing: object) -> dict[str, object]:
     """Return the signature of a function; for a class, also its public attributes and their signatures."""
     if not isinstance(thing, type):
         return {"call": calls(thing)}
-    about: dict[str, object] = {} if thing.__name__ in HANDED_OUT else {"call": calls(thing)}
+    about: dict[str, object] = {} if thing.__name__ in NOT_CONSTRUCTED else {"call": calls(thing)}
     inherited = {name for base in thing.__mro__ if base.__module__ == "builtins" for name in dir(base)}
     public = [name for name in dir(thing) if name[0] != "_" and name not in inherited]
     about |= {f".{name}": calls(inspect.getattr_static(thing, name)) for name in public}
@@ -379,7 +379,7 @@ def _parameters_of_struct(kind: type[Struct]) -> Iterator[str]:
 
 # --- answers of running agents --------------------------------------------------------------------------
 
-QUESTIONS = {
+JSON_COMMANDS = {
     "members": (),
     "info": (),
     "explain": ("web-2",),
@@ -408,7 +408,7 @@ def answers() -> dict[str, object]:
         other.signal(signal.SIGKILL)
         eventually(lambda: "failed" in run_here("members", rpc)[1], 20, "web-2 to fail")
         dumped, _ = run_here("record", "dump", control, recording)
-        done = {name: run_here(name, rpc, "-format=json", *words) for name, words in QUESTIONS.items()}
+        done = {name: run_here(name, rpc, "-format=json", *words) for name, words in JSON_COMMANDS.items()}
         done["sim replay-recording"] = run_here("sim", "replay-recording", "-format=json", recording)
         failed = {f"{name} {word}": run_here(name, rpc, word)[0] for name, word in FAILURES}
     # the doctor's exit code depends on this machine's latency
@@ -458,7 +458,7 @@ def shape(value: object) -> object:
 
 # --- answers of a running balancer ----------------------------------------------------------------------
 
-ORDERS = (
+BALANCER_COMMANDS = (
     "status",
     "plan",
     "history",
@@ -470,7 +470,7 @@ ORDERS = (
     "rollback",
 )
 """The `gossip-lb` commands that print JSON, in an order in which all of them succeed."""
-PAGES_OF_BALANCER = ("/v1/lb", "/v1/members")
+BALANCER_ROUTES = ("/v1/lb", "/v1/members")
 
 
 def balancer() -> dict[str, object]:
@@ -488,8 +488,8 @@ def balancer() -> dict[str, object]:
             PATIENCE,
             "a measured round trip",
         )
-        pages = {path: shape(site.ask(path)) for path in PAGES_OF_BALANCER}
-        done = {order: balancer_here(*order.split(), "--format=json", file) for order in ORDERS}
+        pages = {path: shape(site.ask(path)) for path in BALANCER_ROUTES}
+        done = {order: balancer_here(*order.split(), "--format=json", file) for order in BALANCER_COMMANDS}
         with urlopen(f"{site.page}/metrics", timeout=10) as answer:
             metrics = answer.read().decode()
     return {
@@ -503,13 +503,13 @@ def balancer() -> dict[str, object]:
 # --- files ----------------------------------------------------------------------------------------------
 
 PARTS = (commands, settings, logs, ipc, scenarios, names, answers, balancer)
-WIDEST = 300
+MAX_LINE_LENGTH = 300
 
 
 def readable(data: object, pad: str = "") -> str:
     """Return `data` as JSON, with one line for each entry that fits."""
     line = json.dumps(data, ensure_ascii=False)
-    if (len(line) <= WIDEST and pad) or not isinstance(data, dict):
+    if (len(line) <= MAX_LINE_LENGTH and pad) or not isinstance(data, dict):
         return line
     inner = f"{pad}  "
     lines = (f"{inner}{json.dumps(key)}: {readable(value, inner)}" for key, value in data.items())

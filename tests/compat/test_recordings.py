@@ -20,14 +20,14 @@ def file(request) -> Path:
     return request.param
 
 
-def truth(file: Path) -> dict[str, object]:
+def expected_facts(file: Path) -> dict[str, object]:
     """Return the facts that the version which wrote the recording reported about it."""
     return json.loads(file.with_suffix(".json").read_text())
 
 
 def test_final_members_match_those_of_the_recorded_agent(file, capsys):
     assert run(["record", "members", "--format=json", str(file)]) == 0
-    assert json.loads(capsys.readouterr().out)["members"] == truth(file)["members"]
+    assert json.loads(capsys.readouterr().out)["members"] == expected_facts(file)["members"]
 
 
 def test_recording_starts_with_only_the_local_member(file, capsys):
@@ -50,12 +50,12 @@ def test_recording_contains_every_input(file, capsys):
 
 
 def test_recording_explains_why_the_member_failed(file, capsys):
-    (name,) = (row["name"] for row in truth(file)["members"] if row["status"] == "failed")
+    (name,) = (row["name"] for row in expected_facts(file)["members"] if row["status"] == "failed")
     assert run(["record", "explain", "--format=json", str(file), name]) == 0
     events = json.loads(capsys.readouterr().out)["events"]
     assert (events[0]["event"], events[-1]["event"]) == ("suspected", "failed")
     if decode_recording(file.read_bytes()).format > 1:  # format 1 records only the reports of other members
-        live = truth(file)["explain"]["events"]
+        live = expected_facts(file)["explain"]["events"]
         assert [event["event"] for event in events] == [event["event"] for event in live]
         for field in ("said_by", "suspected_first_by", "confirmed_by", "timeout", "local_health"):
             assert [event["evidence"][field] for event in events] == [

@@ -136,7 +136,7 @@ def balanced_site(
 ) -> Iterator[BalancedSite]:
     """Yield a running `BalancedSite`, and stop its processes afterwards.
 
-    `flags` overrides the load balancer's flags. Pass None for no flags.
+    `flags` overrides the load balancer's flags. A flag whose value is None is omitted.
     """
     site = BalancedSite(folder, program, flags or {})
     try:

@@ -1,4 +1,4 @@
-"""A balancer: HAProxy with a file of its owner's, and `gossip-lb` as a guest in it."""
+"""A load balancer: HAProxy with a user-managed haproxy.cfg, in which `gossip-lb` has a managed block."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ BACKENDS = '[lb]\nbackends = ["web", "rpc", "db"]\nbackend_tag = "pool"\nweight_
 
 
 class Balancer:
-    """One of them, which writes down in `record` when it was stopped."""
+    """One load balancer. It notes in `record` when HAProxy or `gossip-lb` was not running."""
 
     def __init__(
         self, name: str, place: Place, folder: Path, note: Callable[[str], None], record: Record
@@ -96,7 +96,7 @@ class Balancer:
         return {row[1] for row in rows if len(row) > 17 and row[17] == "UP"}
 
     async def ask(self, command: str) -> str:
-        """Return the answer of HAProxy's own socket, as a person asks it; empty while it doesn't answer."""
+        """Send a command to HAProxy's admin socket. Return the reply, or "" if HAProxy does not respond."""
         with suppress(OSError, trio.BrokenResourceError):
             async with await trio.open_unix_socket(self._folder / "admin.sock") as stream:
                 await stream.send_all(command.encode() + b"\n")
@@ -104,7 +104,7 @@ class Balancer:
         return ""
 
     async def stop(self) -> None:
-        """End both at once."""
+        """Kill HAProxy and `gossip-lb`."""
         if self._program is not None and self._program.returncode is None:
             self._program.kill()
             await self._program.wait()
@@ -131,12 +131,12 @@ class Balancer:
         self._program = await start_and_wait(command, self.log)
 
     def send(self, number: signal.Signals) -> None:
-        """Do something to the process that it doesn't expect."""
+        """Send a signal to the `gossip-lb` process."""
         assert self._program is not None
         self._program.send_signal(number)
 
     async def restart_program(self, number: signal.Signals = signal.SIGTERM) -> None:
-        """`systemctl restart gossip-lb`, or a crash and its supervisor."""
+        """Restart `gossip-lb`, as `systemctl restart` does, or as a supervisor does after a crash."""
         async with self._program_lock:
             assert self._program is not None
             self._record.blind.append(blind := Span("", "", time.monotonic()))
@@ -144,10 +144,10 @@ class Balancer:
             await self._start_program()
             blind.until = time.monotonic()
 
-    # HAProxy and its file, by somebody who doesn't know of gossip-lb
+    # External changes to HAProxy and haproxy.cfg, made without regard to gossip-lb
 
     async def _start_haproxy(self) -> None:
-        """Start it again until it runs, as systemd does: its file may have been broken a moment ago."""
+        """Start HAProxy and retry until it runs, as systemd does. haproxy.cfg may be briefly invalid."""
         command = ["haproxy", "-W", "-S", f"{self._folder}/master.sock,mode,600", "-f", str(self.config)]
 
         async def runs() -> bool:
@@ -158,7 +158,7 @@ class Balancer:
         await eventually_async(runs, START_TIMEOUT)
 
     async def _stop_haproxy(self, number: signal.Signals) -> None:
-        """End the master; one that starts itself anew in a reload overhears the first signal."""
+        """Stop the master. A master that is re-executing itself for a reload misses the first signal."""
         process = self._haproxy
         assert process is not None
         with trio.fail_after(STOP_TIMEOUT):
@@ -169,7 +169,7 @@ class Balancer:
                     await process.wait()
 
     async def restart_haproxy(self, number: signal.Signals = signal.SIGTERM) -> None:
-        """`systemctl restart haproxy`, as a package's upgrade does; SIGUSR1 lets requests in progress end."""
+        """Restart HAProxy, as a package upgrade does. With SIGUSR1, requests in progress can finish."""
         async with self._haproxy_lock:
             if await self._is_accepted():
                 self._record.away.append(away := Span("", "", time.monotonic()))
@@ -178,7 +178,7 @@ class Balancer:
                 away.until = time.monotonic()
 
     async def reload_haproxy(self) -> None:
-        """`systemctl reload haproxy`, as a certificate's renewal does: it checks the file first."""
+        """Validate haproxy.cfg and reload HAProxy, as `systemctl reload` does after a certificate renewal."""
         async with self._haproxy_lock:
             if await self._is_accepted():
                 assert self._haproxy is not None
@@ -192,7 +192,7 @@ class Balancer:
         return done.returncode == 0
 
     def edit(self, old: str, new: str) -> None:
-        """Save a change of the owner's file as most editors do: a new file in place of the old one."""
+        """Edit haproxy.cfg as most editors do, by replacing the old file with a new file."""
         text = self.config.read_text()
         if old not in text:
             self._note(f"  {old!r} is not in the file")

@@ -1,9 +1,10 @@
-"""The visitors of a site: about a hundred requests a second of every kind, and a line for each that fails.
+"""Clients that send about 100 requests per second of all kinds, and print a line for each failure.
 
-    python -m tests.e2e.availability.clients all|web SEED BALANCER…
+Usage: ``python -m tests.e2e.availability.clients all|web SEED BALANCER…``
 
-With several balancers they use all, and go to the next one if a connection is refused. Nobody tries a request
-again that a balancer may have begun. SIGTERM lets them finish; then the last line says how many there were.
+The clients use all given load balancers, and try the next one if a connection is refused. They never retry a
+request that a load balancer may have started to process. On SIGTERM, they finish their requests and print the
+totals as the last line.
 """
 
 from __future__ import annotations
@@ -26,11 +27,11 @@ from wsproto.events import AcceptConnection, CloseConnection, RejectConnection, 
 from tests.e2e.availability.http2 import CHUNK, Http2, LostError, UnprocessedError
 
 HTTP, HTTPS, RPC, LINES = 8080, 8443, 8081, 8082
-"""Where a balancer listens for what."""
-PATIENCE = 40.0
-"""Seconds after which a visitor gives up: longer than any time-out of the site's balancer."""
+"""The ports on which a load balancer listens, by protocol."""
+TIMEOUT = 40.0
+"""Seconds after which a client gives up. This is longer than any timeout of the load balancer."""
 MAX_WAITING = 10
-"""Requests of one kind in progress: a machine that is too slow for more gets fewer."""
+"""The limit on concurrent requests of one kind. It reduces the load on a slow machine."""
 RATES = {
     "GET": 25.0,
     "POST": 15.0,
@@ -49,12 +50,12 @@ WEB_RATES = {
     "POST over HTTP/2": 10.0,
     "upload": 0.3,
 }
-"""Requests per second: of everybody, and of those who want the pool `web` and leave soon."""
+"""Requests per second by kind: for all clients, and for only the short-lived clients of backend `web`."""
 HTTP2_CONNECTIONS = {HTTPS: 4, RPC: 3}
-"""The requests of a port take turns on as many connections."""
+"""The number of HTTP/2 connections per port. Requests use them in turn."""
 SOCKETS = 4
 UPLOAD = (16, 0.2)
-"""How many chunks of an upload there are, and the seconds between them."""
+"""The number of chunks in an upload, and the seconds between two chunks."""
 
 WRONG_SERVICE = "answered by the wrong service"
 SERVES_ALL = "web-3"
@@ -69,11 +70,11 @@ class Failure(msgspec.Struct):
     end: float
     problem: str
     server: str = ""
-    """The server that a long connection was on, if an answer had told."""
+    """The server that handled a long-lived connection, if a response identified it."""
 
 
 class Tally(msgspec.Struct):
-    """How many requests of each kind were sent, and the slowest one's seconds."""
+    """The number of requests of each kind, and the duration of the slowest request in seconds."""
 
     sent: dict[str, int]
     slowest: dict[str, float]
@@ -91,19 +92,19 @@ def check_service(server: str, service: str) -> None:
 
 
 class Pooled:
-    """A connection that serves one request after the other."""
+    """A pooled connection, which carries one request at a time."""
 
     def __init__(self, stream: trio.SocketStream) -> None:
         self.stream = stream
         self.server = ""
 
     def is_stale(self) -> bool:
-        """Whether the other side has closed it, as every client looks before it uses one again."""
+        """Return whether the peer has closed the connection. Real clients check this before reuse."""
         return self.stream.socket.is_readable()
 
 
-class Visitors:
-    """All of them. A request is a method; if it fails, it raises `LostError` or the connection's error."""
+class Clients:
+    """All clients. Each kind of request is a method that raises `LostError` or an I/O error on failure."""
 
     def __init__(
         self, rates: Mapping[str, float], rng: Random, balancers: list[str], nursery: trio.Nursery
@@ -142,7 +143,7 @@ class Visitors:
                 nursery.start_soon(self._keep_socket)
 
     async def _repeat(self, kind: str, ask: Callable[[], Awaitable[None]]) -> None:
-        """Send requests of one kind at its rate, however long the answers take."""
+        """Send requests of one kind at a fixed rate, regardless of how long the responses take."""
         due = trio.current_time() + self._rng.random() / self._rates[kind]
         async with trio.open_nursery() as nursery:
             while not self.stopped.is_set():
@@ -159,7 +160,7 @@ class Visitors:
         self.sent[kind] += 1
         start = time.monotonic()
         try:
-            with trio.fail_after(PATIENCE):
+            with trio.fail_after(TIMEOUT):
                 await ask()
         except (
             LostError,
@@ -178,7 +179,7 @@ class Visitors:
         return True
 
     def _path(self) -> str:
-        """Some answers take a while, so that there is always a request in progress."""
+        """Return a request path. Some paths ask for a delay, so that a request is always in progress."""
         return f"/{self._rng.uniform(0.1, 0.5):.2f}" if self._rng.random() < 0.1 else "/"
 
     async def _connect(self, port: int) -> trio.SocketStream:
@@ -240,7 +241,7 @@ class Visitors:
             pooled.stream.socket.close()
 
     async def _line(self) -> None:
-        """Ask on a pooled connection that belongs to one server, as one of a database does."""
+        """Send a line on a pooled TCP connection that stays on one server, like a database connection."""
         pooled = await self._take(LINES)
         keeps, answer = False, b""
         try:
@@ -297,7 +298,7 @@ class Visitors:
             return
 
     async def _keep_socket(self) -> None:
-        """Open web sockets, one after the other; a message on each every half second."""
+        """Open one WebSocket after another, and send a message on it every half second."""
         while not self.stopped.is_set():
             socket = Socket(lambda: self._connect(HTTP))
             try:
@@ -315,7 +316,7 @@ class Visitors:
 
 
 class Socket(Pooled):
-    """One web socket."""
+    """One WebSocket connection."""
 
     def __init__(self, connect: Callable[[], Awaitable[trio.SocketStream]]) -> None:
         self._connect = connect
@@ -359,7 +360,7 @@ async def main(who: str, seed: str, *balancers: str) -> None:
     with trio.open_signal_receiver(signal.SIGTERM) as signals:
         async with trio.open_nursery() as connections:
             rates = {"all": RATES, "web": WEB_RATES}[who]
-            visitors = Visitors(rates, Random(seed), list(balancers), connections)
+            visitors = Clients(rates, Random(seed), list(balancers), connections)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(visitors.run)
                 await anext(signals)

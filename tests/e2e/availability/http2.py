@@ -1,7 +1,8 @@
-"""A visitor's HTTP/2 connection, which treats a GOAWAY as browsers and gRPC libraries do.
+"""An HTTP/2 client connection that handles GOAWAY as browsers and gRPC libraries do.
 
-`h2` ends a connection at the first GOAWAY. The standard has the streams up to the one named there go on, and
-lets those above it be sent again elsewhere (RFC 9113, 6.8), so `h2` doesn't get to see that frame.
+The `h2` library closes a connection at the first GOAWAY. According to RFC 9113, section 6.8, the streams up
+to the frame's last stream ID continue, and later streams may be retried on another connection. This module
+therefore handles GOAWAY itself and hides the frame from `h2`.
 """
 
 from __future__ import annotations
@@ -19,19 +20,19 @@ HEAD = 9
 GOAWAY = 7
 REFUSED, CANCEL = 7, 8
 MAX_STREAMS = 90
-"""HAProxy allows a hundred."""
+"""The limit on concurrent streams per connection. HAProxy allows 100."""
 
 
 class UnprocessedError(Exception):
-    """The other side has done nothing about this request, and says so: it may be sent again."""
+    """The peer has stated that it did not process the request, so the request may be retried."""
 
 
 class LostError(Exception):
-    """The request got no complete answer; the text says why."""
+    """The request did not get a complete response. The message gives the reason."""
 
 
 class Answer:
-    """What has come for one stream."""
+    """The data received so far on one stream."""
 
     def __init__(self) -> None:
         self.headers: dict[str, str] = {}
@@ -45,7 +46,7 @@ class Answer:
 
 
 class Http2:
-    """One connection; `run` has to run meanwhile. Once it `is_full`, new requests belong on another one."""
+    """One connection. Keep `run` running while using it, and open another connection once `is_full`."""
 
     def __init__(self, stream: trio.abc.Stream) -> None:
         config = h2.config.H2Configuration(header_encoding="utf-8")
@@ -62,7 +63,7 @@ class Http2:
         return self.is_leaving or len(self._answers) >= MAX_STREAMS
 
     async def run(self, task_status=trio.TASK_STATUS_IGNORED) -> None:
-        """Read until the connection ends, or until it is leaving and has answered everything."""
+        """Read until the connection closes, or until all requests are complete after a GOAWAY."""
         self._http.initiate_connection()
         task_status.started(self)
         reason = "connection closed"
@@ -84,11 +85,10 @@ class Http2:
             await trio.aclose_forcefully(self._stream)
 
     async def ask(self, headers: list[tuple[str, str]], body: bytes) -> Answer:
-        """Send one request and return its answer.
+        """Send one request and return its response.
 
         Raises:
-            UnprocessedError: it may be sent again.
-            LostError: there was no complete answer.
+            UnprocessedError: the request may be retried. LostError is raised if no complete response arrived.
         """
         if self.is_leaving:
             raise UnprocessedError
@@ -97,13 +97,13 @@ class Http2:
         self._http.send_headers(number, headers, end_stream=not body)
         if body:
             self._http.send_data(number, body, end_stream=True)
-        # If this fails, whoever reads knows whether the other side has said how far it came.
+        # If sending fails, the reading task knows whether a GOAWAY allows a retry.
         with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
             await self._flush()
         try:
             await answer.ended.wait()
         finally:
-            if self._answers.pop(number, None):  # whoever asked has given up
+            if self._answers.pop(number, None):  # the caller has given up on this stream
                 self._http.reset_stream(number, CANCEL)
         if answer.problem is not None:
             raise answer.problem
@@ -115,7 +115,7 @@ class Http2:
                 await self._stream.send_all(data)
 
     def _take(self, chunk: bytes) -> None:
-        """Hand whole frames to `h2`, and keep a GOAWAY from it."""
+        """Pass complete frames to `h2`, except for GOAWAY frames."""
         self._received += chunk
         passed = b""
         while len(self._received) >= HEAD:

@@ -1,7 +1,9 @@
-"""The product's promise as a function: no request fails while a server that could answer it is up.
+"""Decides whether a failed request violates the availability guarantee.
 
-What happened to the site is recorded as spans of time. `excuse` says why the product could not have prevented
-a failure, or returns nothing: then it is a fault. All times are those of `time.monotonic`.
+The guarantee is that no request fails while a server that could handle it is up. Everything that happened to
+the site is recorded as time spans. For each failed request, `excuse` returns the reason why gossip-lb could
+not have prevented the failure. A failure without such a reason is a bug. All times come from
+`time.monotonic`.
 """
 
 from __future__ import annotations
@@ -13,28 +15,28 @@ import msgspec
 
 from tests.e2e.availability.clients import WRONG_SERVICE, Failure
 
-REACTION = 4.0
-"""Seconds in which the product may notice what nobody announced: a death, or a server that has just come."""
-UNNOTICED = 1.0
-"""Seconds for which nobody need know of a death: who leaves meanwhile leaves as one of several."""
-SILENCE = 1.0
-"""Seconds after which a long connection is used again, and its end noticed."""
-DYING = 0.2
+REACTION_TIME = 4.0
+"""Seconds allowed for reacting to an unannounced event, such as a crash or a new server."""
+DETECTION_TIME = 1.0
+"""Seconds for which a crash may go undetected. A server that leaves then may not know it is the last."""
+IDLE_TIME = 1.0
+"""Seconds until a long-lived connection is used again, which is when a client notices that it closed."""
+CLOSE_TIME = 0.2
 """Seconds that the kernel may need to close the connections of a process that was killed."""
 
 POOLS = {"gRPC": "rpc", "TCP": "db"}
-"""The backend that a kind of request goes to, if it isn't `web`."""
-REPEATABLE = {"GET", "GET, closing", "GET over HTTP/2", "web socket, opened"}
-"""Kinds that HAProxy may send to another server when theirs dies."""
+"""The backend for each kind of request that does not go to `web`."""
+RETRYABLE = {"GET", "GET, closing", "GET over HTTP/2", "web socket, opened"}
+"""The kinds of request that HAProxy may retry on another server if their server dies."""
 
 
 def pool_of(failure: Failure) -> str:
-    """Return the backend that was asked."""
+    """Return the backend that the request was sent to."""
     return POOLS.get(failure.kind, "web")
 
 
 class Span(msgspec.Struct):
-    """A time in which something was true of a server, or of the balancer if `server` is empty."""
+    """A period in which a condition held for a server, or for the load balancer if `server` is empty."""
 
     server: str
     pool: str
@@ -42,7 +44,7 @@ class Span(msgspec.Struct):
     until: float = inf
     killed: bool = False
     waited: bool = False
-    """It left, and had waited for another one as long as a leave may."""
+    """Whether the server left only after waiting the maximum time for a replacement."""
 
     def covers(self, start: float, end: float) -> bool:
         return self.since <= start and end <= self.until
@@ -52,7 +54,7 @@ class Span(msgspec.Struct):
 
 
 def _gaps(up: Sequence[Span]) -> Iterator[tuple[float, float]]:
-    """Yield the times in which no server was up, between others."""
+    """Yield the gaps between spans, during which no server was up."""
     for ended in (span.until for span in up):
         if not any(span.since <= ended < span.until for span in up):
             yield ended, min((span.since for span in up if span.since > ended), default=inf)
@@ -63,32 +65,33 @@ class Record:
 
     def __init__(self) -> None:
         self.up: list[Span] = []
-        """The web server accepted connections, and somebody had been told of it."""
+        """The web server accepted connections and had been advertised."""
         self.duty: list[Span] = []
-        """Its agent ran and wasn't leaving, and no person had drained it."""
+        """The server's agent was running and not leaving, and no operator had drained the server."""
         self.away: list[Span] = []
-        """HAProxy was stopped by somebody else and didn't accept connections yet."""
+        """HAProxy had been stopped externally and did not accept connections yet."""
         self.blind: list[Span] = []
-        """`gossip-lb` didn't run: HAProxy had the servers that it knew, and its own checks."""
+        """`gossip-lb` was not running, so HAProxy had only its last server list and its health checks."""
         self.frozen: list[Span] = []
-        """A person had ordered that nothing changes."""
+        """An operator had frozen the configuration."""
 
     def excuse(self, failure: Failure) -> str:
-        """Return why the product could not have prevented `failure`; empty if it could."""
+        """Return why gossip-lb could not have prevented `failure`, or "" if it could have."""
         if failure.problem.startswith(WRONG_SERVICE):
             return ""
         pool = pool_of(failure)
         start, end = failure.start, failure.end
-        silent = SILENCE if failure.server else 0.0
+        silent = IDLE_TIME if failure.server else 0.0
         up = [span for span in self.up if span.pool == pool]
         if any(span.touches(start - silent, end) for span in self.away):
             return "HAProxy was stopped meanwhile"
         if failure.server and any(
-            span.server == failure.server and start - silent <= span.until <= end + DYING for span in self.up
+            span.server == failure.server and start - silent <= span.until <= end + CLOSE_TIME
+            for span in self.up
         ):
             return "the connection ended with its server"
         deaths = [span.until for span in up if span.killed and span.until <= end]
-        if failure.kind not in REPEATABLE and any(start <= death + DYING for death in deaths):
+        if failure.kind not in RETRYABLE and any(start <= death + CLOSE_TIME for death in deaths):
             return "in progress at a server that was killed"
         able = [span for span in up if span.covers(start, end)]
         if not able:
@@ -98,21 +101,25 @@ class Record:
         surprises += [(since, until, "no server had been up") for since, until in _gaps(up)]
         surprises += [(span.since, span.until, "gossip-lb didn't run") for span in self.blind]
         for since, until, what in surprises:
-            # Whoever came back since is as unknown as one that is new.
+            # A server that has come back since then is as unknown to HAProxy as a new server.
             steady = {span.server for span in able if span.since <= since}
-            known = min(since + UNNOTICED, start)
-            if since <= end and start < until + REACTION and not self._served(pool, steady, since, known):
+            known = min(since + DETECTION_TIME, start)
+            if (
+                since <= end
+                and start < until + REACTION_TIME
+                and not self._served(pool, steady, since, known)
+            ):
                 return f"{what}, and the others that were up weren't in service yet, or no longer"
         for freeze in self.frozen:
-            back = max(freeze.since, start - REACTION)
+            back = max(freeze.since, start - REACTION_TIME)
             known = {span.server for span in able if span.since <= back}
             served = self._served(pool, known, freeze.since, freeze.since)
-            if freeze.touches(start - REACTION, end) and not served:
+            if freeze.touches(start - REACTION_TIME, end) and not served:
                 return "only servers were up that came during a freeze"
         return ""
 
     def _served(self, pool: str, servers: Collection[str], moment: float, until: float) -> bool:
-        """Return whether one of them had been in service for a while at `moment`, and was `until` then."""
+        """Return whether a server had been in rotation for a while at `moment`, and stayed until `until`."""
         end = max(moment, until)
         duty = (span for span in self.duty if span.pool == pool and span.server in servers)
-        return any(span.covers(moment - REACTION, end) for span in duty)
+        return any(span.covers(moment - REACTION_TIME, end) for span in duty)

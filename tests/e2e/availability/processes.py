@@ -1,4 +1,4 @@
-"""Services of a site: each is a process that somebody starts, tells to stop, and starts again."""
+"""Starts and stops the processes of a site, as a service manager would."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ START_TIMEOUT, STOP_TIMEOUT = 60.0, 60.0
 
 
 class Place:
-    """An address, and what goes before a command that runs there."""
+    """A host: its address, and the prefix that makes a command run on it."""
 
     def __init__(self, address: str, *prefix: str) -> None:
         self.address = address
@@ -23,7 +23,7 @@ class Place:
 
 
 async def start(command: Sequence[str], log: Path) -> trio.Process:
-    """Start a service; with a session of its own, it also gets the processor's time as services do."""
+    """Start a service in its own session, so that the scheduler gives it a service's share of CPU time."""
     with log.open("ab") as sink:
         return await trio.lowlevel.open_process(
             list(command), stdin=subprocess.DEVNULL, stdout=sink, stderr=sink, start_new_session=True
@@ -31,7 +31,7 @@ async def start(command: Sequence[str], log: Path) -> trio.Process:
 
 
 async def start_and_wait(command: Sequence[str], log: Path) -> trio.Process:
-    """Start an agent or a balancer, and return when it says that it is ready, as `systemctl start` does."""
+    """Start an agent or a load balancer and wait until it reports readiness, like `systemctl start`."""
     reading, writing = os.pipe()
     try:
         with log.open("ab") as sink:
@@ -56,7 +56,7 @@ async def start_and_wait(command: Sequence[str], log: Path) -> trio.Process:
 
 
 async def end(process: trio.Process, number: signal.Signals = signal.SIGTERM) -> None:
-    """Signal a process and wait until it has ended."""
+    """Send a signal to a process and wait until it exits."""
     with suppress(ProcessLookupError):
         process.send_signal(number)
     with trio.move_on_after(STOP_TIMEOUT):

@@ -1,7 +1,8 @@
-"""A site under load while a story is played; in the end a verdict, and for each fault its time line.
+"""Runs a scenario against a site under load, and reports a timeline for each preventable failure.
 
-PYTHONPATH=. python -m tests.e2e.availability.runner 'STEP; STEP …' [SECONDS]   # until SECONDS (8) after the
-last step
+Usage: ``PYTHONPATH=. python -m tests.e2e.availability.runner 'STEP; STEP …' [SECONDS]``
+
+The load continues for SECONDS (default: 8) after the last step.
 """
 
 from __future__ import annotations
@@ -24,41 +25,41 @@ from tests.e2e.availability.processes import end, start
 from tests.e2e.availability.scenario import POOLS, Step, play, read
 from tests.e2e.availability.site import Site, loopback
 
-CALM = 8.0
-"""Seconds after the last step in which its consequences show."""
+SETTLE_TIME = 8.0
+"""Seconds to keep running after the last step, so that its effects can appear."""
 BEFORE, AFTER = 8.0, 1.0
-"""Seconds around a fault that its time line has."""
+"""Seconds around a failure that its timeline covers."""
 MAX_LINES = 100
 GAP = 2.0
-"""Failures further apart than this many seconds have time lines of their own."""
+"""Failures that are more than this many seconds apart get separate timelines."""
 MAX_FAULTS = 6
 MAX_LINE = 260
 WATCH_INTERVAL = 30.0
 
 
 class Trial:
-    """What came out of one story."""
+    """The results of one scenario."""
 
     def __init__(self, site: Site, steps: Sequence[Step], begin: float) -> None:
         self._site = site
         self._steps = steps
         self._begin = begin
-        self._judged = 0  # lines of the visitors' log
+        self._judged = 0  # lines of the clients' log
         self.tally = Tally({}, {})
         self.excused: Counter[str] = Counter()
         self.faults: list[Failure] = []
 
     async def watch(self) -> None:
-        """Write each fault's time line into `faults.log` while the story goes on: that may be for hours."""
+        """Append a timeline for each preventable failure to `faults.log` while a long scenario is running."""
         while True:
             visits = self._visits()
-            await trio.sleep(WATCH_INTERVAL)  # what is done after a failure may still excuse it
+            await trio.sleep(WATCH_INTERVAL)  # a later event may still excuse a failure
             if found := self._judge(visits):
                 with (self._site.folder / "faults.log").open("a") as log:
                     log.writelines(f"{text}\n\n" for text in self._time_lines(found))
 
     def finish(self) -> None:
-        """Judge the rest; the visitors have gone."""
+        """Classify the remaining failures after the clients have exited."""
         *visits, last = self._visits()
         self.tally = msgspec.json.decode(last, type=Tally)
         self._judge(visits)
@@ -67,7 +68,7 @@ class Trial:
         return (self._site.folder / "visits.log").read_bytes().split(b"\n")[:-1]  # whole lines only
 
     def _judge(self, visits: list[bytes]) -> list[Failure]:
-        """Judge the failures that are new, and return the faults among them."""
+        """Classify the new failures, and return those that were preventable."""
         known = len(self.faults)
         for failure in (msgspec.json.decode(line, type=Failure) for line in visits[self._judged :]):
             if excuse := self._site.record.excuse(failure):
@@ -78,7 +79,7 @@ class Trial:
         return self.faults[known:]
 
     def summary(self) -> str:
-        """Return how many requests there were of each kind, and what became of them."""
+        """Return the number of requests of each kind and their results."""
         failed = Counter(failure.kind for failure in self.faults)
         slow = self.tally.slowest
         kinds = (
@@ -93,7 +94,7 @@ class Trial:
         )
 
     def report(self) -> str:
-        """Return the summary and a time line for each fault."""
+        """Return the summary and a timeline for each preventable failure."""
         return "\n\n".join([self.summary(), *self._time_lines(self.faults)])
 
     def _time_lines(self, faults: list[Failure]) -> list[str]:
@@ -129,7 +130,7 @@ class Trial:
         )  # fmt: skip
 
     def _log_lines(self) -> list[tuple[float, str]]:
-        """Return what the balancer logged, with the time of each line as ours."""
+        """Return the load balancer's log lines, with their times converted to the test's clock."""
         offset = time.time() - time.monotonic()
         found = []
         for line in self._site.balancer.log.read_text(errors="replace").splitlines():
@@ -140,8 +141,8 @@ class Trial:
         return found
 
 
-async def try_story(folder: Path, steps: Sequence[Step], seconds: float = CALM) -> Trial:
-    """Play a story at a new site; the visitors stay until `seconds` after its last step."""
+async def run_scenario(folder: Path, steps: Sequence[Step], seconds: float = SETTLE_TIME) -> Trial:
+    """Run a scenario on a new site. The clients continue for `seconds` after the last step."""
     site = Site(folder, loopback())
     try:
         await site.start(POOLS)
@@ -164,7 +165,7 @@ async def try_story(folder: Path, steps: Sequence[Step], seconds: float = CALM) 
                 nursery.cancel_scope.cancel()
             await end(visitors, signal.SIGTERM)
         finally:
-            visitors.kill()  # after Ctrl-C they would go on for ever
+            visitors.kill()  # otherwise the clients would keep running after Ctrl-C
         trial.finish()
         return trial
     finally:
@@ -177,6 +178,6 @@ if __name__ == "__main__":
     )  # a shell may have started this with SIGINT ignored
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
     told = trio.run(
-        try_story, Path(tempfile.mkdtemp(prefix="trial-")), read(sys.argv[1]), *map(float, sys.argv[2:])
+        run_scenario, Path(tempfile.mkdtemp(prefix="trial-")), read(sys.argv[1]), *map(float, sys.argv[2:])
     )
     sys.stdout.write(told.report() + "\n")

@@ -1,6 +1,6 @@
-"""What people do to a site: drawn from a seed, or written down.
+"""Scenarios: sequences of operations on a site, either generated from a seed or written out.
 
-Each line is a step: the seconds since the beginning, what is done, to which server, and the new value.
+Each line is one step. It gives the seconds since the start, the action, the server and the new value.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ POOLS = {
     "db-1": "db",
     "db-2": "db",
 }
-"""The servers at the beginning."""
+"""The initial servers."""
 NEWCOMERS = {"web-4": "web", "rpc-3": "rpc", "db-3": "db"}
 COMMENT, SLOW, QUICK = "\nbackend web\n", "timeout connect 5s\n", "timeout connect 6s\n"
 BROKEN = "    balance in-any-way-you-like\n"
@@ -38,7 +38,7 @@ async def edit(site: Site, old: str, new: str, *, reloads: bool = False) -> None
 
 
 async def one_by_one(site: Site, verb: Verb, pool: str) -> None:
-    """A deploy that takes the next server as soon as the command for the one before has ended."""
+    """Run a rolling deploy that continues with the next server as soon as the previous command exits."""
     for host in [host for host in site.hosts.values() if host.pool == pool]:
         await verb(site, host.name)
 
@@ -82,7 +82,7 @@ ENDED_BY = {
     "break-file": "mend-file",
     "pool": "pool",
 }
-"""Steps that another one has to follow; the second one is not drawn."""
+"""Actions that need a follow-up action. The follow-up is never chosen at random on its own."""
 OFTEN = {
     "deploy": 3,
     "roll": 2,
@@ -95,7 +95,7 @@ OFTEN = {
 
 
 class Step:
-    """One line of a story."""
+    """One step of a scenario."""
 
     def __init__(self, at: float, *words: str) -> None:
         self.at = at
@@ -106,17 +106,17 @@ class Step:
 
 
 def read(text: str) -> list[Step]:
-    """Return the steps of a story; `;` may stand for the end of a line."""
+    """Parse a scenario. Steps are separated by newlines or by `;`."""
     lines = [line.split() for line in text.replace(";", "\n").splitlines() if line.strip()]
     return [Step(float(at), *words) for at, *words in lines]
 
 
-def invent(seed: int, seconds: float) -> list[Step]:
-    """Draw a story: some steps at once, some right after each other, some after a while."""
+def generate(seed: int, seconds: float) -> list[Step]:
+    """Generate a random scenario with simultaneous, back-to-back and widely spaced steps."""
     rng = Random(seed)
     choices = [verb for verb in VERBS if verb not in ENDED_BY.values() or verb == "pool"]
     steps: list[Step] = []
-    busy: dict[str, float] = {}  # until when nobody begins anything else with it
+    busy: dict[str, float] = {}  # the time until which no other step may start on it
     at = 0.0
     while (at := at + rng.choice((0.0, rng.uniform(0, 1), rng.uniform(1, 5)))) < seconds:
         verb = rng.choices(choices, [OFTEN.get(each, 1) for each in choices])[0]
@@ -132,7 +132,7 @@ def invent(seed: int, seconds: float) -> list[Step]:
 
 
 def _fill(verb: str, rng: Random) -> tuple[str, ...]:
-    """Return a verb with a server and a value, if it takes them."""
+    """Return an action, with a server and a value if the action takes them."""
     if verb == "add":
         return verb, rng.choice(list(NEWCOMERS))
     if verb in ("deploy", "roll", "upgrade-agents"):
@@ -146,7 +146,7 @@ def _fill(verb: str, rng: Random) -> tuple[str, ...]:
 
 
 async def play(site: Site, steps: list[Step]) -> None:
-    """Do all steps at their times, whether earlier ones have ended or not."""
+    """Start each step at its scheduled time, even if earlier steps are still running."""
     begin = trio.current_time()
     async with trio.open_nursery() as nursery:
         for step in steps:

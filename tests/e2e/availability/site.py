@@ -1,7 +1,7 @@
-"""A small site of real processes, with one verb for each thing that people and deploys do to its servers.
+"""A small site of real processes, with a method for each operation that an operator or a deploy performs.
 
-There are three pools: `web` (HTTP and web sockets), `rpc` (gRPC) and `db` (plain TCP). Each verb is written
-down with its time, and with what it means for the verdict.
+The site has three backends: `web` (HTTP and WebSockets), `rpc` (gRPC) and `db` (plain TCP). Each operation is
+recorded with its time and its effect, so that the oracle can classify failed requests.
 """
 
 from __future__ import annotations
@@ -23,18 +23,18 @@ from tests.support.agents import OURS, free_block
 from tests.support.waiting import eventually_async
 
 PORTS = ("8000", "8001")
-"""A web server listens at both; its agent announces one."""
-LAST_WAIT = BUDGET - LEAVE_TIME - MARGIN
-"""Seconds after which a balancer lets a leaving server go, although there is no other one."""
+"""A web server listens on both ports, and its agent advertises one of them."""
+LAST_SERVER_TIMEOUT = BUDGET - LEAVE_TIME - MARGIN
+"""Seconds after which a load balancer releases a leaving server even if it has no replacement."""
 POOLED_LIMIT = "--drain-timeout=8s"
-"""Pooled connections never end: with the default, their servers would spend most of a story waiting."""
-NOBODY = 1
-"""The exit code of an order that found no `gossip-lb`."""
+"""A shorter drain limit. Pooled connections never close, so by default their servers would mostly wait."""
+EXIT_NOT_RUNNING = 1
+"""The exit code of an operator command if `gossip-lb` is not running."""
 ATTEMPTS = 60
 
 
 class Host:
-    """A web server and the agent beside it. Whoever does something to them takes the `lock`."""
+    """A web server and its agent. Hold `lock` while operating on either."""
 
     def __init__(self, name: str, place: Place, pool: str) -> None:
         self.name = name
@@ -43,8 +43,8 @@ class Host:
         self.port = PORTS[0]
         self.weight = "100"
         self.lock = trio.Lock()
-        self.is_offered = False  # by an agent that runs
-        self.is_drained = False  # by a person
+        self.is_offered = False  # by a running agent
+        self.is_drained = False  # by an operator
         self.web: trio.Process | None = None
         self.agent: trio.Process | None = None
 
@@ -57,21 +57,22 @@ def close(spans: list[Span], server: str, *, killed: bool = False, waited: bool 
 
 
 def loopback() -> Callable[[], Place]:
-    """Return a function that finds places on this machine's loopback interface."""
+    """Return a function that allocates hosts on this machine's loopback interface."""
     block = free_block()
     numbers = iter(range(1, 255))
     return lambda: Place(f"{block}.{next(numbers)}")
 
 
 class Site:
-    """All processes of the site, and what was done to them."""
+    """All processes of the site, and the record of the operations on them."""
 
     def __init__(self, folder: Path, find_place: Callable[[], Place], balancers: int = 1) -> None:
         self.folder = folder
         self.record = Record()
         self.notes: list[tuple[float, str]] = []
         self.hosts: dict[str, Host] = {}
-        self._ordering = trio.Lock()  # an order that is repeated must not be overtaken by its end
+        # keeps a retried command from being overtaken by the command that undoes it
+        self._ordering = trio.Lock()
         self._find_place = find_place
         self.balancers = [
             Balancer(f"lb-{number}", find_place(), folder, self.note, self.record)
@@ -80,14 +81,14 @@ class Site:
 
     @property
     def balancer(self) -> Balancer:
-        """The first one."""
+        """The first load balancer."""
         return self.balancers[0]
 
     def note(self, text: str) -> None:
         self.notes.append((time.monotonic(), text))
 
     async def start(self, pools: Mapping[str, str]) -> None:
-        """Start everything, with a server for each name in its pool, and wait until all are in service."""
+        """Start the load balancers and the named servers, and wait until all servers are in rotation."""
         for name, pool in pools.items():
             self.hosts[name] = Host(name, self._find_place(), pool)
         async with trio.open_nursery() as nursery:
@@ -106,11 +107,11 @@ class Site:
         await eventually_async(is_settled, START_TIMEOUT)
 
     def _seeds(self) -> list[str]:
-        """Return the addresses that everybody joins: the balancers', and one server's."""
+        """Return the seed addresses: those of the load balancers and of one server."""
         return [each.place.address for each in (*self.balancers, next(iter(self.hosts.values())))]
 
     async def stop(self) -> None:
-        """End all processes at once."""
+        """Kill all processes."""
         with trio.CancelScope(shield=True):
             for process in [each for host in self.hosts.values() for each in (host.agent, host.web)]:
                 if process is not None and process.returncode is None:
@@ -120,7 +121,7 @@ class Site:
                 await balancer.stop()
 
     async def add(self, name: str, pool: str) -> None:
-        """A new server: its machine starts the web server and the agent together."""
+        """Add a server, starting its web server and its agent at the same time."""
         host = self.hosts.get(name)
         if host is None:
             host = self.hosts[name] = Host(name, self._find_place(), pool)
@@ -129,19 +130,19 @@ class Site:
                 await self._start(host)
 
     async def remove(self, name: str) -> None:
-        """A server that is no longer needed."""
+        """Remove a server permanently."""
         async with self.hosts[name].lock:
             await self._leave(self.hosts[name])
 
     async def restart(self, name: str) -> None:
-        """A deploy: the agent leaves, then the web server stops; both start again."""
+        """Deploy by restarting: the agent leaves, the web server stops, and both start again."""
         host = self.hosts[name]
         async with host.lock:
             if await self._leave(host):
                 await self._start(host)
 
     async def replace(self, name: str) -> int:
-        """A deploy that waits for the balancers; the agent runs all the time. Return the last exit code."""
+        """Deploy while the agent keeps running, waiting for the load balancers. Return the last exit code."""
         host = self.hosts[name]
         async with host.lock:
             if host.agent is None or host.web is None:
@@ -159,26 +160,26 @@ class Site:
             return code
 
     async def restart_agent(self, name: str) -> None:
-        """An upgrade of the agent; the web server runs all the time."""
+        """Restart the agent, as an upgrade does. The web server keeps running."""
         host = self.hosts[name]
         async with host.lock:
             if await self._stop_agent(host):
                 await self._start_agent(host)
 
     async def stop_agent(self, name: str) -> None:
-        """An agent that is away for longer; the web server runs all the time."""
+        """Stop the agent until `start_agent`. The web server keeps running."""
         async with self.hosts[name].lock:
             await self._stop_agent(self.hosts[name])
 
     async def start_agent(self, name: str) -> None:
-        """The agent is back."""
+        """Start an agent that was stopped."""
         host = self.hosts[name]
         async with host.lock:
             if host.agent is None and host.web is not None and host.web.returncode is None:
                 await self._start_agent(host)
 
     async def kill(self, name: str) -> None:
-        """The machine loses its power for a moment."""
+        """Simulate a short power failure of the host."""
         host = self.hosts[name]
         async with host.lock:
             if host.agent is not None and host.web is not None:
@@ -191,7 +192,7 @@ class Site:
                 await self._start(host)
 
     async def kill_agent(self, name: str) -> None:
-        """The agent crashes, and its supervisor starts it again."""
+        """Crash the agent and start it again, as its supervisor would."""
         host = self.hosts[name]
         async with host.lock:
             if host.agent is not None:
@@ -251,7 +252,7 @@ class Site:
         if not await self._stop_agent(host):
             return False
         assert host.web is not None
-        close(self.record.up, host.name, waited=time.monotonic() - begin > LAST_WAIT)
+        close(self.record.up, host.name, waited=time.monotonic() - begin > LAST_SERVER_TIMEOUT)
         await end(host.web)
         self.note(f"  {host.name}'s web server has ended")
         return True
@@ -279,11 +280,11 @@ class Site:
         self.note(f"  {module} {words[0]}: exit {done.returncode} {said[:200]}")
         return done.returncode
 
-    async def _order_balancer(self, *words: str, balancer: Balancer | None = None) -> None:
-        """Repeat the order while nobody is there to hear it, as a person does."""
+    async def _run_operator_command(self, *words: str, balancer: Balancer | None = None) -> None:
+        """Run an operator command, and retry it while `gossip-lb` is not running."""
         config = (balancer or self.balancer).config
         for _ in range(ATTEMPTS):
-            if await self._order("lb", *words, f"--config-path={config}") != NOBODY:
+            if await self._order("lb", *words, f"--config-path={config}") != EXIT_NOT_RUNNING:
                 return
             await trio.sleep(0.5)
 
@@ -291,21 +292,21 @@ class Site:
         async with self._ordering:
             self.hosts[name].is_drained = True
             self._note_duty(self.hosts[name])
-            await self._order_balancer("drain", name)
+            await self._run_operator_command("drain", name)
 
     async def undrain(self, name: str) -> None:
         async with self._ordering:
-            await self._order_balancer("undrain", name)
+            await self._run_operator_command("undrain", name)
             self.hosts[name].is_drained = False
             self._note_duty(self.hosts[name])
 
     async def freeze(self, balancer: Balancer | None = None) -> None:
         async with self._ordering:
-            await self._order_balancer("freeze", balancer=balancer)
+            await self._run_operator_command("freeze", balancer=balancer)
             self.record.frozen.append(Span("", "", time.monotonic()))
 
     async def release(self) -> None:
-        """End the freeze, once it has begun: gossip-lb may have been restarting."""
+        """Release the freeze. Wait for the freeze to take effect first, since gossip-lb may be restarting."""
         async with self._ordering:
-            await self._order_balancer("release")
+            await self._run_operator_command("release")
             close(self.record.frozen, "")

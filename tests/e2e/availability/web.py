@@ -1,9 +1,9 @@
-"""A web server for all of a site's visitors: HTTP/1.1, web sockets, HTTP/2 with trailers, and plain lines.
+"""A web server for all client kinds: HTTP/1.1, WebSockets, HTTP/2 with trailers, and a line protocol.
 
-    python -m tests.e2e.availability.web NAME HOST PORT…
+Usage: ``python -m tests.e2e.availability.web NAME HOST PORT…``
 
-What a connection speaks is told by its first bytes. A path such as ``/0.2`` is answered after 0.2 seconds.
-SIGTERM lets requests in progress end, as real servers do, and closes all other connections.
+The first bytes of a connection determine its protocol. A path such as ``/0.2`` delays the response by 0.2
+seconds. On SIGTERM, the server finishes the requests in progress and closes all other connections.
 """
 
 import signal
@@ -23,11 +23,11 @@ from wsproto.events import AcceptConnection, CloseConnection, Ping, Request, Tex
 CHUNK = 65_536
 STOP_TIMEOUT = 5.0
 LINE = b"ask "
-"""How a line begins on a plain connection; the answer is the server's name."""
+"""The prefix of a request in the line protocol. The response is the server's name."""
 
 
 def delay_of(path: bytes) -> float:
-    """Return the seconds that a path asks for; the balancer itself asks for `*`."""
+    """Return the delay in seconds that a path requests. HAProxy's own requests use the path `*`."""
     return float(path.rpartition(b"/")[2].strip(b"*") or 0)
 
 
@@ -57,7 +57,7 @@ class Web:
                 connections.cancel_scope.deadline = trio.current_time() + STOP_TIMEOUT
 
     async def _receive(self, stream: trio.SocketStream) -> bytes:
-        """Wait for a new request or message; a stop interrupts only this."""
+        """Wait for a new request or message. This is the only wait that a shutdown interrupts."""
         if self._is_stopping:
             return b""
         with trio.CancelScope() as idle:
@@ -79,7 +79,7 @@ class Web:
                 elif first:
                     await self._answer_http(stream, first)
         except (trio.BrokenResourceError, trio.ClosedResourceError, h11.RemoteProtocolError):
-            pass  # the balancer went away, which is its right
+            pass  # the load balancer may disconnect at any time
 
     async def _answer_lines(self, stream: trio.SocketStream, received: bytes) -> None:
         while received:
@@ -116,7 +116,7 @@ class Web:
             received = await self._receive(stream)
 
     async def _answer_messages(self, stream: trio.SocketStream, received: bytes) -> None:
-        """Say the server's name at each message of a web socket."""
+        """Respond to each WebSocket message with the server's name."""
         socket = WSConnection(ConnectionType.SERVER)
         while received:
             socket.receive_data(received)
@@ -133,7 +133,7 @@ class Web:
 
 
 class Http2:
-    """One HTTP/2 connection; each answer ends with trailers, as a gRPC server's does."""
+    """One HTTP/2 connection. Each response ends with trailers, like a gRPC response."""
 
     def __init__(self, name: bytes, stream: trio.SocketStream) -> None:
         self._name = name
@@ -158,7 +158,7 @@ class Http2:
                 try:
                     received = await receive(self._stream)
                 except trio.BrokenResourceError:
-                    return  # before the nursery wraps it
+                    return  # before the nursery wraps it in an exception group
         self._http.close_connection()
         await self._flush()
 
@@ -175,7 +175,7 @@ class Http2:
 
     async def _flush(self) -> None:
         async with self._lock:
-            with suppress(trio.BrokenResourceError):  # whoever reads finds out
+            with suppress(trio.BrokenResourceError):  # the reading task will notice the error
                 await self._stream.send_all(self._http.data_to_send())
 
 

@@ -1,7 +1,7 @@
-"""The images of the tests, built from this checkout.
+"""Builds the tests' container images from this checkout.
 
-``python -m tests.e2e.containers.build`` builds them ahead, beside other tests: these here then find every
-layer.
+``python -m tests.e2e.containers.build`` builds them in advance, while other tests run. The container tests
+then find every layer in the cache.
 """
 
 import hashlib
@@ -9,11 +9,11 @@ import hashlib
 from tests.e2e.containers.engine import ROOT, Images, missing
 
 PREFIX = "gossip-test-" + hashlib.sha256(str(ROOT).encode()).hexdigest()[:8]
-"""Checkouts do not share names."""
+"""The prefix of image names, which differs between checkouts."""
 
 
 def build_site() -> Images:
-    """Build what a site of containers needs."""
+    """Build the images that a site of containers needs."""
     images = Images(PREFIX)
     images.bootstrap()
     images.build("web")
@@ -22,7 +22,7 @@ def build_site() -> Images:
 
 
 def build_host(images: Images) -> str:
-    """Build a host with systemd, and return its name."""
+    """Build the image of a host with systemd, and return its name."""
     agent = images.build("agent")
     return images.build(
         "",
@@ -34,9 +34,9 @@ def build_host(images: Images) -> str:
 
 
 def build_bare_host(suite: str, target: str = "bare") -> str:
-    """Build a host with systemd and without our programs, of any suite of Debian, and return its name.
+    """Build the image of a Debian host with systemd but without gossip, and return its name.
 
-    The target `managed` is one that Ansible can manage.
+    The target `managed` adds what Ansible needs.
     """
     images = Images(PREFIX)
     images.bootstrap(suite)

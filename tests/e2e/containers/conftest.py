@@ -1,4 +1,4 @@
-"""Images and packages once per session; sites of containers per test or module."""
+"""Fixtures: images and packages are built once per session, and sites are started per test or module."""
 
 import itertools
 import os
@@ -26,7 +26,7 @@ def images() -> Images:
 
 @pytest.fixture(scope="session")
 def new_site(images: Images) -> Callable[..., Site]:
-    """Return a site with a name of its own."""
+    """Return a site with a unique name."""
 
     def make(*files: str) -> Site:
         name = f"{PREFIX}-{os.getpid()}-{next(_counter)}"
@@ -45,33 +45,33 @@ def shared_site(new_site: Callable[..., Site]) -> Iterator[Site]:
 
 @pytest.fixture
 def site(shared_site: Site) -> Site:
-    """The shared site, with everything running that an earlier test stopped."""
+    """The shared site, with any containers that an earlier test stopped running again."""
     shared_site.start_stopped()
     eventually(lambda: is_served_by(shared_site, names(shared_site)), 60, "both web containers serve")
     return shared_site
 
 
 @pytest.fixture(scope="session")
-def lonely(new_site: Callable[..., Site]) -> Iterator[str]:
-    """A network for containers that are on their own."""
+def standalone_network(new_site: Callable[..., Site]) -> Iterator[str]:
+    """A network for standalone containers."""
     with island(new_site().name) as network:
         yield network
 
 
 @pytest.fixture
-def starter(images: Images, lonely: str) -> Callable[[str], Standalone]:
-    """Return a starter of single containers of a target in images/Dockerfile."""
-    return lambda target: Standalone(lonely, f"{images.prefix}-{target}", lonely)
+def starter(images: Images, standalone_network: str) -> Callable[[str], Standalone]:
+    """Return a launcher for standalone containers of a target in images/Dockerfile."""
+    return lambda target: Standalone(standalone_network, f"{images.prefix}-{target}", standalone_network)
 
 
 @pytest.fixture
 def standalone(starter: Callable[[str], Standalone]) -> Standalone:
-    """A starter of single web containers."""
+    """A launcher for standalone web containers."""
     return starter("web")
 
 
 def repack(package: Path, version: str, folder: Path) -> None:
-    """Write the same package under another version: what it does to a host is that of a real upgrade."""
+    """Repack a package with another version number, so that installing it is a real upgrade."""
     tree = folder / "tree"
     subprocess.run(["dpkg-deb", "-R", package, tree], check=True)
     control = tree / "DEBIAN" / "control"
@@ -85,7 +85,7 @@ def repack(package: Path, version: str, folder: Path) -> None:
 
 @pytest.fixture(scope="session")
 def packages(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder with both packages, and with both once more as a newer version."""
+    """A directory with both packages, and a copy of both with a higher version."""
     if not shutil.which("micromamba"):
         pytest.skip("micromamba IS NOT INSTALLED, which fetches the interpreter of the packages")
     folder = tmp_path_factory.mktemp("packages")

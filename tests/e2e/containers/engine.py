@@ -1,6 +1,6 @@
-"""The container engine, by its command line: images, projects of Compose, single containers.
+"""Controls Docker through its command line: images, Compose projects and standalone containers.
 
-What a test starts carries the label of its project, and goes by that label at the end.
+Everything that a test starts is labelled with its project, and is removed by that label afterwards.
 """
 
 import json
@@ -27,7 +27,7 @@ Address = tuple[str, int]
 
 
 class EngineError(NotReadyError):
-    """A command of the engine failed; the text holds what it said."""
+    """A Docker command failed. The message contains its output. `eventually` retries after this error."""
 
 
 def run(command: Sequence[str], *, env: Mapping[str, str] = {}, timeout: float = COMMAND_TIMEOUT) -> str:
@@ -53,7 +53,7 @@ def docker(*arguments: str, timeout: float = COMMAND_TIMEOUT) -> str:
 
 @cache
 def compose_command() -> tuple[str, ...]:
-    """Return how Compose is called here, () if it is not installed."""
+    """Return the command that runs Compose on this machine, or () if Compose is not installed."""
     if shutil.which("docker"):
         plugin = subprocess.run(["docker", "compose", "version"], capture_output=True, check=False)
         if plugin.returncode == 0:
@@ -63,7 +63,7 @@ def compose_command() -> tuple[str, ...]:
 
 @cache
 def missing() -> str:
-    """Return what keeps tests on an engine from running, "" if nothing does."""
+    """Return why the Docker tests cannot run on this machine, or "" if they can."""
     if not shutil.which("docker"):
         return "docker IS NOT INSTALLED"
     try:
@@ -81,14 +81,14 @@ def wait_until(condition: Callable[[], object], what: str, seconds: float = 60.0
 
 
 def free_port() -> int:
-    """Return a port of the loopback that nobody listens on right now."""
+    """Return a loopback port that is currently free."""
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         return int(probe.getsockname()[1])
 
 
 class Images:
-    """Images built from this checkout, under names of their own; layers of an earlier run are used again."""
+    """Images built from this checkout under unique names. Layers from earlier runs are reused."""
 
     key = ROOT / "images" / "demo.key"
 
@@ -98,7 +98,7 @@ class Images:
         self._network = ""
 
     def bootstrap(self, suite: str = "bookworm") -> None:
-        """Make or pull the bases, and find out from which network a build reaches the package index."""
+        """Build or pull the base images, and find a network from which builds can reach the package index."""
         run(["images/bootstrap-base"], env=self.environment | {"SUITE": suite}, timeout=BUILD_TIMEOUT)
         probe = ("--entrypoint", "bash", f"debian:{suite}-slim", "-c", ": </dev/tcp/deb.debian.org/80")
         try:
@@ -108,7 +108,7 @@ class Images:
 
     @property
     def environment(self) -> dict[str, str]:
-        """Variables for Compose and for scripts: the classic builder works with every client."""
+        """Environment variables for Compose and scripts. Every client supports the classic builder."""
         network = {"BUILD_NETWORK": self._network} if self._network else {}
         return {
             "IMAGE_PREFIX": self.prefix,
@@ -134,7 +134,7 @@ class Images:
 
 
 class Container:
-    """One container of the engine."""
+    """A Docker container."""
 
     def __init__(self, identity: str) -> None:
         self.id = identity[:12]
@@ -143,69 +143,70 @@ class Container:
         return f"Container({self.id})"
 
     def inspect(self) -> Any:
-        """Return what the engine knows of it."""
+        """Return the output of ``docker inspect``."""
         return json.loads(docker("inspect", self.id))[0]
 
     @property
     def exit_code(self) -> int:
-        """The exit code of a container that has ended."""
+        """The container's exit code, once it has exited."""
         return int(self.inspect()["State"]["ExitCode"])
 
     @property
     def is_running(self) -> bool:
-        """Whether its first process runs."""
+        """Whether the container's init process is running."""
         return bool(self.inspect()["State"]["Running"])
 
     @property
     def health(self) -> str:
-        """What its health check says."""
+        """The status of the container's health check."""
         return str(self.inspect()["State"]["Health"]["Status"])
 
     @property
     def address(self) -> str:
-        """Where its only network reaches it."""
+        """The container's address in its only network."""
         (network,) = self.inspect()["NetworkSettings"]["Networks"].values()
         return str(network["IPAddress"])
 
     @property
     def logs(self) -> str:
-        """All that it wrote, standard error included."""
+        """The container's output, including standard error."""
         done = subprocess.run(
             ["docker", "logs", self.id], capture_output=True, text=True, timeout=COMMAND_TIMEOUT, check=True
         )
         return done.stdout + done.stderr
 
     def logs_after(self, mark: int) -> str:
-        """Return what it wrote after the first `mark` characters: the length that `logs` had at a moment."""
+        """Return the output after the first `mark` characters. `mark` is an earlier length of `logs`."""
         return self.logs[mark:]
 
     def execute(self, *command: str) -> str:
-        """Run a command in it."""
+        """Run a command in the container."""
         return docker("exec", self.id, *command)
 
     def members(self) -> dict[str, str]:
-        """Return status by member name, as its agent sees the cluster."""
+        """Return each member's status by name, according to the container's agent."""
         report = json.loads(self.execute("gossip", "members", "-format=json"))
         return {member["name"]: member["status"] for member in report["members"]}
 
     def stop(self, grace: int = 10) -> float:
-        """Stop it as ``docker stop`` does; return how long that took."""
+        """Stop the container with ``docker stop``, and return how many seconds that took."""
         began = time.monotonic()
         docker("stop", "-t", str(grace), self.id)
         return time.monotonic() - began
 
     def kill(self) -> None:
-        """SIGKILL to its first process, and with it to all."""
+        """Send SIGKILL to the init process, which kills all processes in the container."""
         docker("kill", "-s", "KILL", self.id)
 
 
 class Site:
-    """A project of Compose: the services of `files`, gone at the end of the `with` block."""
+    """A Compose project with the services in `files`. It is removed when the `with` block exits."""
 
     def __init__(self, name: str, images: Images, files: Sequence[str] = ("compose.yaml",)) -> None:
         self.name = name
         self._files = [part for file in files for part in ("-f", file)]
-        # For a network with published ports. Not 0: they stay the same when a balancer is started again.
+        # Used if the network publishes ports. The ports are fixed, not 0, so that they survive a load
+        # balancer restart.
         self.environment = images.environment | {
             "HTTP_PORT": str(free_port()),
             "HTTP_PORT_2": str(free_port()),
@@ -213,7 +214,7 @@ class Site:
 
     @property
     def network(self) -> str:
-        """The name of its network."""
+        """The name of the project's network."""
         return f"{self.name}_default"
 
     def __enter__(self) -> "Site":
@@ -229,14 +230,14 @@ class Site:
         return run(command, env=self.environment, timeout=timeout)
 
     def up(self, **scale: int) -> float:
-        """Create and start what is missing, so many containers of each service; return how long it took."""
+        """Scale each service to the given number of containers, and return how many seconds that took."""
         began = time.monotonic()
         scales = [part for name, count in scale.items() for part in ("--scale", f"{name}={count}")]
         self.compose("up", "-d", "--no-build", *scales)
         return time.monotonic() - began
 
     def update(self, service: str) -> None:
-        """Replace the containers of a service by the shipped script."""
+        """Replace a service's containers using deploy/compose/update."""
         files = ":".join(self._files[1::2])
         env = self.environment | {"COMPOSE_FILE": files, "COMPOSE_PROJECT_NAME": self.name}
         run(["deploy/compose/update", service], env=env, timeout=300)
@@ -259,7 +260,7 @@ class Site:
         return one
 
     def address(self, service: str = "haproxy", port: int = 8080) -> Address:
-        """Return where this machine reaches a service: at its loopback, or in the site's own network."""
+        """Return a service's address from this machine: on loopback, or in the project's network."""
         container = self.container(service)
         if published := docker("port", container.id):
             return "127.0.0.1", int(published.splitlines()[0].rpartition(":")[2])
@@ -278,7 +279,7 @@ class Site:
 
 @contextmanager
 def island(name: str) -> Iterator[str]:
-    """Make a network that leads nowhere else; yield its name."""
+    """Create an internal network without an outside route, and yield its name."""
     docker("network", "create", "--internal", "--label", f"{PROJECT_LABEL}={name}", name)
     try:
         yield name
@@ -287,7 +288,7 @@ def island(name: str) -> Iterator[str]:
 
 
 class Standalone:
-    """Single containers of an image in a network, outside of Compose, as ``docker run`` makes them."""
+    """Standalone containers of one image in one network, started with ``docker run``."""
 
     def __init__(self, name: str, image: str, network: str) -> None:
         self._name = name
@@ -296,7 +297,7 @@ class Standalone:
 
     @contextmanager
     def start(self, *command: str, options: Sequence[str] = ()) -> Iterator[Container]:
-        """Start a hardened container; it is gone at the end of the ``with`` block."""
+        """Start a hardened container, and remove it when the ``with`` block exits."""
         place = ("--label", f"{PROJECT_LABEL}={self._name}", "--network", self._network)
         hardened = (
             "--read-only",

@@ -1,4 +1,4 @@
-"""Debian hosts with systemd, as containers in a network of their own that leads nowhere else."""
+"""Debian hosts with systemd, run as containers in an internal network."""
 
 import json
 import sys
@@ -35,7 +35,7 @@ exec docker exec -i "$1" sh -c "$2"
 
 
 class Host(Container):
-    """One host; its commands are those that a person types."""
+    """One host, operated with the same commands that an operator would type."""
 
     def sh(self, script: str, timeout: float = COMMAND_TIMEOUT) -> str:
         """Run a script as root."""
@@ -47,7 +47,7 @@ class Host(Container):
         return int(code), "\n".join(output)
 
     def reboot(self) -> None:
-        """Shut the host down, start it, and wait until it takes commands."""
+        """Shut the host down, start it again, and wait until it accepts commands."""
         docker("restart", "-t", "60", self.id, timeout=120)
         eventually(lambda: is_up(self), what="the host is up")
 
@@ -60,7 +60,7 @@ class Host(Container):
         self.sh(f"mkdir -p $(dirname {path}); printf '%s' '{text}' >{path}")
 
     def install(self, unit: str, name: str, settings: Mapping[str, str], key: str) -> None:
-        """Write settings and key, and switch a unit of deploy/systemd on."""
+        """Write the settings and the key, and enable a unit from deploy/systemd."""
         lines = "\n".join(f"{key}={value}" for key, value in settings.items())
         self.sh(f"mkdir -p /etc/gossip; printf '%s\\n' '{lines}' >/etc/gossip/{name}.env")
         self.sh(f"umask 077; printf '%s\\n' '{key}' >/etc/gossip/gossip.key")
@@ -68,7 +68,7 @@ class Host(Container):
 
     @property
     def name(self) -> str:
-        """What the others call it."""
+        """The name by which other hosts reach this host."""
         return str(self.inspect()["Config"]["Hostname"])
 
     def is_active(self, unit: str) -> bool:
@@ -76,17 +76,17 @@ class Host(Container):
         return self.sh(f"systemctl is-active {unit} || true") == "active"
 
     def pid(self, unit: str) -> int:
-        """The main process of a unit, 0 without one."""
+        """Return the PID of a unit's main process, or 0 if it has none."""
         return int(self.sh(f"systemctl show -P MainPID {unit}"))
 
     def statuses(self) -> dict[str, str]:
-        """Return status by member name, as the agent here sees the cluster."""
+        """Return each member's status by name, according to this host's agent."""
         rows = self.sh("gossip members").splitlines()
         return {row.split()[0]: row.split()[2] for row in rows}
 
 
 class Hosts:
-    """Hosts that know each other by name. `network` has no way out."""
+    """Hosts that can resolve each other's names. `network` has no outside route."""
 
     def __init__(self, name: str, image: str) -> None:
         self.network = name
@@ -95,7 +95,7 @@ class Hosts:
         self.all: list[Host] = []
 
     def boot(self, name: str, *options: str, image: str = "") -> Host:
-        """Boot a host, of the usual image unless another is given, and wait until it takes commands."""
+        """Boot a host from the given image or the default image, and wait until it accepts commands."""
         names = ("--hostname", name, "--network", self.network, "--network-alias", name)
         identity = docker(
             "run", "-d", "--label", self._label, *names, *SYSTEMD, *options, image or self._image
@@ -105,7 +105,7 @@ class Hosts:
         eventually(lambda: is_up(host), what=f"{name} is up")
         return host
 
-    def off_and_on(self, hosts: Sequence[Host]) -> None:
+    def power_cycle(self, hosts: Sequence[Host]) -> None:
         """Shut hosts down together, then start them together."""
         docker("stop", "-t", "60", *(host.id for host in hosts), timeout=120)
         docker("start", *(host.id for host in hosts))
@@ -114,13 +114,13 @@ class Hosts:
 
 
 def is_up(host: Host) -> bool:
-    """Whether the boot is over, with or without a failed unit."""
+    """Return whether the host has finished booting, even if a unit failed."""
     return host.sh("systemctl is-system-running || true") in ("running", "degraded")
 
 
 @contextmanager
 def hosts(name: str, image: str) -> Iterator[Hosts]:
-    """Hand out a network for hosts of an image; everything is gone at the end."""
+    """Yield a launcher for hosts in a new network, and remove everything afterwards."""
     with island(name):
         made = Hosts(name, image)
         try:
@@ -131,11 +131,11 @@ def hosts(name: str, image: str) -> Iterator[Hosts]:
 
 
 def play(playbook: str, groups: Mapping[str, Sequence[Host]], folder: Path, *options: str) -> str:
-    """Run a playbook of deploy/ansible on groups of hosts, with files in `folder`; return what it prints."""
+    """Run a playbook from deploy/ansible on groups of hosts, using files in `folder`. Return its output."""
     ssh, inventory = folder / "ssh", folder / "hosts.json"
     ssh.write_text(SSH)
     ssh.chmod(0o755)
-    # Not as lines of an INI file: Ansible would take some containers' names for numbers.
+    # Do not use an INI inventory, because Ansible would parse some container names as numbers.
     named = {
         group: {"hosts": {host.name: {"ansible_host": host.id} for host in members}}
         for group, members in groups.items()

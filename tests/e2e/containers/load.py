@@ -1,4 +1,4 @@
-"""Requests that keep coming while the engine is told to do things; each that fails is counted."""
+"""Sends requests continuously while a test operates on containers, and counts the failures."""
 
 import json
 import threading
@@ -19,7 +19,7 @@ SENDER = Path(__file__).with_name("sender.py")
 
 @contextmanager
 def requests(address: Address, rate: float) -> Iterator[Tally]:
-    """Send `rate` requests per second, half of them on new connections whatever happens; yield the tally."""
+    """Send `rate` requests per second, half of them on new connections, and yield the tally."""
     load = Load(Target(*address))
     started = threading.Event()
     token: list[trio.lowlevel.TrioToken] = []
@@ -44,9 +44,9 @@ def requests(address: Address, rate: float) -> Iterator[Tally]:
 def requests_within(
     network: str, address: Address, rate: float, images: Images, *others: str
 ) -> Iterator[Tally]:
-    """Send them from a container in `network`, by the names there; the tally is filled at the end.
+    """Send requests from a container in `network`, using its DNS. The tally is filled in at the end.
 
-    `others` are further kinds of requests: for each its method, path and rate.
+    `others` lists additional kinds of request, each as a method, a path and a rate.
     """
     tally = Tally()
     options = ("-v", f"{SENDER}:/sender.py:ro", "-e", "PYTHONPATH=/opt/gossip/lib", "--entrypoint", "python3")

@@ -1,4 +1,4 @@
-"""For how long nobody was served: requests on new connections, and the longest time between two answers."""
+"""Measures an outage as the longest time between two responses, using a new connection per request."""
 
 import socket
 import threading
@@ -13,11 +13,11 @@ from lb.demo.load import ClientConnection, Target
 from tests.e2e.containers.engine import Address
 
 PATIENCE = 2.0
-"""Seconds that a request waits: a connection to an address without a container is never refused."""
+"""The request timeout in seconds. A connection to an address without a container is never refused."""
 
 
 class Outage:
-    """What `asking` has seen so far; `longest` in seconds."""
+    """The measurements of `measure_outage` so far. `longest` is in seconds."""
 
     def __init__(self) -> None:
         self.sent = self.failed = 0
@@ -44,7 +44,7 @@ async def _ask(address: Address, outage: Outage) -> None:
 
 @contextmanager
 def idle_clients(address: Address, count: int = 5) -> Iterator[None]:
-    """Keep connections that have had their answer, as browsers do."""
+    """Keep connections open after their response, as browsers do."""
     with ExitStack() as stack:
         for _ in range(count):
             connection = stack.enter_context(socket.create_connection(address, PATIENCE))
@@ -54,7 +54,7 @@ def idle_clients(address: Address, count: int = 5) -> Iterator[None]:
 
 
 @contextmanager
-def asking(address: Address, rate: float = 50.0) -> Iterator[Outage]:
+def measure_outage(address: Address, rate: float = 50.0) -> Iterator[Outage]:
     """Send `rate` requests per second to `address` until the end of the block."""
     outage, ended = Outage(), threading.Event()
 

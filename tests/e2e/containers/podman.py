@@ -55,9 +55,9 @@ def find_podman() -> Path | None:
 
 
 def pods(deployment: str, count: int, prefix: str) -> list[dict[str, Any]]:
-    """Return the pods that a cluster would make of a shipped Deployment, with images named after `prefix`.
+    """Return the pods that a cluster would create from a shipped Deployment, minus what Podman lacks.
 
-    What podman cannot do is left out.
+    The images are named after `prefix`.
     """
     documents = yaml.safe_load_all((MANIFESTS / f"{deployment}.yaml").read_text())
     (found,) = (one for one in documents if one["kind"] == "Deployment")
@@ -85,7 +85,7 @@ def pods(deployment: str, count: int, prefix: str) -> list[dict[str, Any]]:
 
 
 def _own(pod: str, volume: str) -> str:
-    """Name a volume after its pod: podman would share one of that name among all pods."""
+    """Name a volume after its pod. Otherwise Podman would share the volume among all pods."""
     return f"{pod}-{volume}"
 
 

@@ -1,4 +1,4 @@
-"""A socket in front of the engine's, which can be cut: an engine that goes away and comes back."""
+"""A proxy for Docker's socket that a test can disconnect, to simulate a daemon that is unavailable."""
 
 import socket
 import threading
@@ -9,7 +9,7 @@ ENGINE = "/var/run/docker.sock"
 
 
 class Relay:
-    """Passes everything on between the clients of `path` and `engine`, except while it is cut."""
+    """Forwards connections from the socket `path` to the socket `engine`, unless it is disconnected."""
 
     def __init__(self, path: Path, engine: str = ENGINE) -> None:
         self._path = path
@@ -18,17 +18,17 @@ class Relay:
         self.mend()
 
     def mend(self) -> None:
-        """Listen at the path."""
+        """Start listening on the socket."""
         self._listener = socket.socket(socket.AF_UNIX)
         self._listener.bind(str(self._path))
         self._listener.listen()
         threading.Thread(target=self._accept, args=(self._listener,), daemon=True).start()
 
     def cut(self) -> None:
-        """End all connections, and remove the path."""
+        """Close all connections and remove the socket."""
         self._path.unlink()
         for each in (self._listener, *self._open):
-            with suppress(OSError):  # it has ended by itself
+            with suppress(OSError):  # the connection has already closed
                 each.shutdown(socket.SHUT_RDWR)
             each.close()
         self._open.clear()
@@ -40,7 +40,7 @@ class Relay:
                 engine = socket.socket(socket.AF_UNIX)
                 try:
                     engine.connect(self._engine)
-                except OSError:  # it restarts
+                except OSError:  # the daemon is restarting
                     engine.close()
                     client.close()
                     continue

@@ -1,4 +1,4 @@
-"""Further engines on this machine, as on other hosts: each reaches one network, and nothing else."""
+"""Runs additional Docker daemons on this machine to simulate other hosts. Each reaches only one network."""
 
 import json
 import os
@@ -14,18 +14,18 @@ from tests.e2e.containers.engine import EngineError, compose_command, docker, ru
 from tests.support.waiting import eventually
 
 HOST_NUMBER = 250
-"""Far from those that the first engine gives to containers."""
+"""The last octet of the host's address, far above the addresses that the main daemon assigns."""
 
 
-def lacks() -> str:
-    """Return what keeps a second engine from running here, "" if nothing does."""
+def unavailable_reason() -> str:
+    """Return why a second Docker daemon cannot run on this machine, or "" if it can."""
     if os.geteuid() != 0:
         return "a second engine needs root"
     return "" if shutil.which("dockerd") else "dockerd IS NOT INSTALLED"
 
 
 class Engine:
-    """An engine behind a socket of its own, with its files in `folder`; `command` starts it."""
+    """A Docker daemon with its own socket and with its files in `folder`. `command` starts it."""
 
     def __init__(self, folder: Path, address: str, command: Sequence[str]) -> None:
         self.address = address
@@ -35,41 +35,41 @@ class Engine:
         self._command = command
 
     def start(self) -> None:
-        """Start it, and wait until it answers."""
+        """Start the daemon and wait until it responds."""
         with (self._folder / "log").open("ab") as log:
             self._process = subprocess.Popen(self._command, stdout=log, stderr=log)
         eventually(lambda: self.docker("version"), what="the second engine answers")
 
     def keep_containers(self, keeps: bool) -> None:
-        """Let containers outlive it from now on, or end with it."""
+        """Turn `live-restore` on or off. With it, containers keep running when the daemon stops."""
         (self._folder / "daemon.json").write_text(json.dumps({"live-restore": keeps}))
         self._process.send_signal(signal.SIGHUP)
         shown = ("info", "-f", "{{.LiveRestoreEnabled}}")
         eventually(lambda: self.docker(*shown) == str(keeps).lower(), what="the engine has read its settings")
 
     def stop(self) -> None:
-        """End it, as at an upgrade; its containers end as well, unless it was told that they outlive it."""
+        """Stop the daemon, as an upgrade does. Its containers stop too, unless `live-restore` is on."""
         self._process.terminate()
         self._process.wait(60)
 
     def compose(self, project: str, *arguments: str, **variables: str) -> str:
-        """Run Compose on it."""
+        """Run Compose against this daemon."""
         env = {"DOCKER_HOST": self._host} | variables
         return run([*compose_command(), "-p", project, *arguments], env=env, timeout=120)
 
     def docker(self, *arguments: str) -> str:
-        """Run ``docker`` on it and return the output."""
+        """Run ``docker`` against this daemon and return the output."""
         return docker("-H", self._host, *arguments)
 
     def load(self, image: str) -> None:
-        """Copy an image of the first engine."""
+        """Copy an image from the main daemon."""
         copy = 'docker save "$1" | docker -H "$2" load -q'
         run(["sh", "-c", copy, "-", image, self._host], timeout=300)
 
 
 @contextmanager
 def attached(network: str, number: int) -> Iterator[tuple[Path, str]]:
-    """Attach a new network namespace to a network of the first engine; yield its file and address."""
+    """Attach a new network namespace to a network of the main daemon. Yield its path and address."""
     facts = json.loads(docker("network", "inspect", network))[0]
     bridge, place = f"br-{facts['Id'][:12]}", facts["IPAM"]["Config"][0]
     length = place["Subnet"].partition("/")[2]
@@ -91,9 +91,10 @@ def attached(network: str, number: int) -> Iterator[tuple[Path, str]]:
 def second_engine(
     network: str, folder: Path, number: int = HOST_NUMBER, *, publishes: bool = False
 ) -> Iterator[Engine]:
-    """Run an engine that reaches `network` only; its files are in `folder`.
+    """Run a daemon that reaches only `network` and keeps its files in `folder`.
 
-    It `publishes` ports of containers at its own address, the one with this `number` there.
+    `number` selects the daemon's address in that network. If `publishes` is set, the daemon publishes
+    container ports on that address.
     """
     (folder / "daemon.json").write_text("{}")
     options = {
@@ -118,7 +119,7 @@ def second_engine(
         finally:
             with suppress(EngineError):
                 engine.docker("swarm", "leave", "--force")
-            if running := engine.docker("ps", "-q").split():  # they might outlive it
+            if running := engine.docker("ps", "-q").split():  # the containers might outlive the daemon
                 engine.docker("kill", *running)
             engine.stop()
             mounted = [line.split()[1] for line in Path("/proc/mounts").read_text().splitlines()]

@@ -1,6 +1,6 @@
-"""Sends requests and prints what became of them; also a program of its own, for a container beside the site.
+"""Sends requests and prints the results. It also runs as a script in a container next to the site.
 
-sender.py HOST PORT RATE [METHOD PATH RATE]…    until SIGTERM
+Usage: ``sender.py HOST PORT RATE [METHOD PATH RATE]…``. The script runs until it receives SIGTERM.
 """
 
 import json
@@ -14,7 +14,7 @@ import trio
 from lb.demo.load import Load, Target
 
 CLIENTS = 10
-"""Clients that keep a connection and use it often: one that idles for long may be closed at any time."""
+"""The number of keep-alive clients. They send often, because an idle connection may be closed at any time."""
 
 
 async def send(load: Load, rate: float) -> None:

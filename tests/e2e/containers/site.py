@@ -1,4 +1,4 @@
-"""What a visitor of a site sees."""
+"""Checks a site from a client's point of view."""
 
 import json
 from http.client import HTTPException
@@ -7,9 +7,9 @@ from tests.e2e.containers.engine import Address, Site
 from tests.support.urls import urlopen
 
 REQUESTS_PER_SERVER = 3
-"""Without any other server among so many answers, no other one serves."""
+"""If no other server appears in this many responses per server, no other server is in rotation."""
 PATIENCE = 15
-"""So many requests per server meet each one, although others take requests in between."""
+"""This many requests per server reach every server, even if other clients send requests in between."""
 
 
 def get(address: Address, path: str = "/") -> dict[str, object]:
@@ -19,7 +19,7 @@ def get(address: Address, path: str = "/") -> dict[str, object]:
 
 
 def is_served_by(site: Site, expected: set[str], address: Address | None = None) -> bool:
-    """Whether all of `expected` answer, and nobody else; a request that fails means no."""
+    """Return whether exactly the `expected` servers respond. A failed request makes the result False."""
     address = address or site.address()
     seen: set[str] = set()
     for count in range(PATIENCE * len(expected)):

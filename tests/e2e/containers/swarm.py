@@ -1,4 +1,4 @@
-"""This engine as a swarm of one node, for as long as a test needs it."""
+"""Turns the Docker daemon into a single-node swarm for the duration of a test."""
 
 import json
 import tempfile
@@ -14,23 +14,23 @@ from tests.support.waiting import eventually
 
 STACK = ROOT / "deploy" / "swarm" / "stack.yaml"
 GATEWAYS = "docker_gwbridge"
-"""A network that the engine makes for a swarm, and leaves behind."""
+"""A network that Docker creates for a swarm and does not remove afterwards."""
 
 
 def state() -> str:
-    """Return whether the engine is in a swarm: "inactive" if it is not."""
+    """Return the daemon's swarm state, which is "inactive" outside a swarm."""
     return docker("info", "-f", "{{.Swarm.LocalNodeState}}")
 
 
 @contextmanager
 def swarm(name: str) -> Iterator[str]:
-    """Be a swarm that listens in a network of its own, where this machine has no agent; yield the address."""
+    """Create a swarm and yield its address. It listens in a new network, where this machine has no agent."""
     had_gateways = has_gateways()
     with island(name):
         address = json.loads(docker("network", "inspect", name))[0]["IPAM"]["Config"][0]["Gateway"]
         docker("swarm", "init", "--advertise-addr", address, "--listen-addr", f"{address}:2377")
         try:
-            # The stack does not need it, and it would keep the gateways' network from being removed.
+            # The stack does not need this network, and it would prevent the removal of the gateway network.
             eventually(
                 lambda: run(["sh", "-c", "echo y | docker network rm ingress"]), what="there is no ingress"
             )
@@ -38,33 +38,33 @@ def swarm(name: str) -> Iterator[str]:
         finally:
             docker("swarm", "leave", "--force")
             if not had_gateways:
-                eventually(have_gateways_gone, what="the swarm's gateway network is gone")
+                eventually(remove_gateway_network, what="the swarm's gateway network is gone")
 
 
 def has_gateways() -> bool:
-    """Whether the network between a swarm's tasks and this machine is there."""
+    """Return whether the gateway network between the swarm's tasks and this machine exists."""
     return GATEWAYS in docker("network", "ls", "--format", "{{.Name}}").split()
 
 
-def have_gateways_gone() -> bool:
-    """Remove that network, unless the engine did; tell whether it is gone."""
+def remove_gateway_network() -> bool:
+    """Remove the gateway network if it still exists, and return whether it is gone."""
     with suppress(EngineError):
         docker("network", "rm", GATEWAYS)
     return not has_gateways()
 
 
 def image_id(name: str) -> str:
-    """Return the id by which the engine knows an image."""
+    """Return Docker's ID for an image."""
     return docker("image", "inspect", "-f", "{{.Id}}", name)
 
 
 class Stack:
-    """The shipped stack, on a network that leads nowhere else and without a port of this machine."""
+    """The stack from deploy/swarm, on an internal network and without published ports."""
 
     def __init__(self, name: str, images: Images, web: int) -> None:
         self.name = name
         self.network = f"{name}_gossip"
-        self.nodes = self.manager = ""  # the network of the nodes, and the first one's address there
+        self.nodes = self.manager = ""  # the nodes' network, and the first node's address in it
         self._images = images
         self._file = self._adapted(web)
 
@@ -74,13 +74,14 @@ class Stack:
         file["services"]["web"]["deploy"]["replicas"] = web
         # Between two nodes, encryption needs ESP, which not every kernel has.
         file["networks"]["gossip"] = {"driver": "overlay", "internal": True, "attachable": True}
-        # The web servers are in one more network, whose interface may come first; it leads to no balancer.
+        # Attach the web servers to a second network without a load balancer. Its interface may be listed
+        # first.
         file["networks"]["another"] = {"driver": "overlay", "internal": True}
         file["services"]["web"]["networks"] = {**file["services"]["web"]["networks"], "another": None}
         return file
 
     def deploy(self) -> None:
-        """Start it, as its first lines say; images go by their ids, which no registry is asked for."""
+        """Deploy the stack as its header comment says. Image IDs avoid a registry lookup."""
         images = {
             f"{service.upper()}_IMAGE": image_id(f"{self._images.prefix}-{service}")
             for service in ("web", "haproxy")
@@ -97,7 +98,7 @@ class Stack:
         return [Container(identity) for identity in docker("ps", "-q", "--filter", label).split()]
 
     def remove(self) -> None:
-        """Remove it and wait until its containers are gone."""
+        """Remove the stack and wait until its containers are gone."""
         eventually(self._is_taken_down, what="the stack is gone")
         eventually(
             lambda: not self.containers("web") + self.containers("haproxy"), what="its containers are gone"
@@ -106,14 +107,14 @@ class Stack:
         eventually(lambda: docker("volume", "rm", "-f", volume), what="its volume is gone")
 
     def _is_taken_down(self) -> bool:
-        """Ask for its removal, which the engine refuses while an ending task still uses a network."""
+        """Try to remove the stack. Docker refuses while a stopping task still uses a network."""
         docker("stack", "rm", self.name)
         return True
 
 
 @contextmanager
 def stack(name: str, images: Images, key: Path, *, web: int) -> Iterator[Stack]:
-    """Deploy the shipped stack into a swarm of its own."""
+    """Deploy the stack from deploy/swarm into a new swarm."""
     nodes = f"{name}-nodes"
     with swarm(nodes) as manager:
         docker("secret", "create", "gossip_key", str(key))

@@ -87,15 +87,17 @@ def load(host: str) -> Iterator[Counter[tuple[str, str | None]]]:
 
 @pytest.mark.parametrize("rounds", [1, pytest.param(20, marks=pytest.mark.soak)])
 def test_no_request_reaches_the_wrong_service_across_compose_down_and_up(
-    rounds: int, images: Images, lonely: str, tmp_path: Path
+    rounds: int, images: Images, standalone_network: str, tmp_path: Path
 ) -> None:
     routes = "".join(f'"{name}.example.com" = "{name}"\n' for name in SERVICES)
     (tmp_path / "lb.toml").write_text(f"[lb.routes]\n{routes}")
-    project = Site(f"{lonely}-reuse", images, [write_project(tmp_path, lonely, 0)])
+    project = Site(f"{standalone_network}-reuse", images, [write_project(tmp_path, standalone_network, 0)])
     flags: dict[str, str | None] = {"lb-config": str(tmp_path / "lb.toml")}
     with balanced_site(tmp_path, flags=flags) as site, agents(tmp_path) as cluster, project:
         host = f"{site.block}.1"
-        cluster.start(OURS, "docker-host", "--docker", f"--docker-network={lonely}", f"--retry-join={host}")
+        cluster.start(
+            OURS, "docker-host", "--docker", f"--docker-network={standalone_network}", f"--retry-join={host}"
+        )
 
         def start_project() -> str:
             project.up()
@@ -108,7 +110,7 @@ def test_no_request_reaches_the_wrong_service_across_compose_down_and_up(
         with load(host) as responses:
             for number in range(1, rounds + 1):
                 project.compose("down")
-                write_project(tmp_path, lonely, number)
+                write_project(tmp_path, standalone_network, number)
                 addresses.add(start_project())
     log.info("responses by requested and responding service: %s", dict(responses))
     assert len(addresses) > 1, "Docker gave every service its old address"

@@ -1,4 +1,4 @@
-"""What a container with a mistake in its configuration says: one clear line, and it ends with a code."""
+"""A misconfigured container prints one clear line and exits with an error code."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -23,7 +23,7 @@ MISTAKES = [
 
 
 @pytest.mark.parametrize(("target", "variables", "code", "line"), MISTAKES)
-def test_mistake_ends_the_container_with_one_clear_line(
+def test_misconfigured_container_exits_with_one_clear_line(
     starter: Callable[[str], Standalone], target: str, variables: dict[str, str], code: int, line: str
 ) -> None:
     options = [part for key, value in variables.items() for part in ("-e", f"{key}={value}")]
@@ -35,7 +35,7 @@ def test_mistake_ends_the_container_with_one_clear_line(
         assert "stopping the container" in container.logs.splitlines()[-1]
 
 
-def test_configuration_file_that_is_mounted_by_itself_is_refused(
+def test_config_mounted_as_a_single_file_is_rejected(
     starter: Callable[[str], Standalone], tmp_path: Path
 ) -> None:
     tmp_path.chmod(0o777)
@@ -49,7 +49,7 @@ def test_configuration_file_that_is_mounted_by_itself_is_refused(
         assert "mount the directory /etc/haproxy instead of the file" in container.logs
 
 
-def test_root_without_a_writable_run_is_refused(standalone: Standalone) -> None:
+def test_root_file_system_without_a_writable_run_is_rejected(standalone: Standalone) -> None:
     with standalone.start(options=("--tmpfs", "/run:ro")) as container:
         eventually(lambda: not container.is_running, 60, "the container ends")
         assert container.exit_code == 2

@@ -1,6 +1,6 @@
-"""Deploys over two hosts with two services each, while requests of up to four seconds come in: none fails.
+"""Deploys to two hosts with two services each, under requests that take up to 4 s. No request may fail.
 
-Nothing here sleeps between two steps: each command ends when every balancer has followed.
+These tests never sleep between steps, because each command returns only when every load balancer has reacted.
 """
 
 import logging
@@ -58,7 +58,7 @@ def datacentre(images: Images, new_site: Callable[..., Site]) -> Iterator[Hosts]
 
 @pytest.fixture(scope="module")
 def servers(datacentre: Hosts, images: Images) -> list[Host]:
-    """Two hosts with two services, none of which closes its connections in a friendly way."""
+    """Two hosts with two services each. None of the services shuts down gracefully."""
     made = []
     for name in ("host-1", "host-2"):
         host = datacentre.boot(name)
@@ -115,7 +115,7 @@ def test_ten_deploys_in_a_row_lose_no_request(
     assert tally.answered > RATE
 
 
-def test_the_playbook_takes_one_host_after_the_other_and_loses_no_request(
+def test_playbook_deploys_one_host_at_a_time_without_failed_requests(
     datacentre: Hosts, servers: list[Host], balancer: Host, images: Images, tmp_path: Path
 ) -> None:
     for host in servers:
@@ -127,7 +127,7 @@ def test_the_playbook_takes_one_host_after_the_other_and_loses_no_request(
     assert tally.failed == 0, tally.failures
 
 
-def test_a_new_version_that_never_answers_stops_the_deploy_and_loses_no_request(
+def test_unhealthy_new_version_stops_the_deploy_without_failed_requests(
     datacentre: Hosts, servers: list[Host], balancer: Host, images: Images
 ) -> None:
     first, second = servers

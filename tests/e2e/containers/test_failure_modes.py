@@ -1,6 +1,6 @@
-"""What HAProxy sends to a labelled container in trouble, and what visitors notice: one row each in the log.
+"""Measures what HAProxy sends to a failing container and what clients notice. Each case logs one row.
 
-The applications have an engine of their own, as on another host, because this one restarts.
+The applications run under a second Docker daemon, as on another host, because the tests restart that daemon.
 """
 
 import json
@@ -20,17 +20,17 @@ from lb.demo.load import Tally
 from tests.e2e.containers.engine import Container, Images, Site, Standalone, island
 from tests.e2e.containers.load import requests_within
 from tests.e2e.containers.relay import Relay
-from tests.e2e.containers.second_engine import Engine, lacks, second_engine
+from tests.e2e.containers.second_engine import Engine, second_engine, unavailable_reason
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(1800)]
 
 RATE = 100.0
 SERVERS = 3
-AWAY = 60.0
-"""Seconds without the engine's socket."""
-LASTING = 15.0
-"""Seconds that a trouble lasts: longer than a visitor waits."""
+SOCKET_DOWNTIME = 60.0
+"""Seconds for which Docker's socket is unavailable."""
+FAILURE_DURATION = 15.0
+"""The duration of a failure in seconds, which is longer than a client's timeout."""
 A_FEW_SECONDS = 4.0
 APPLICATION = """
 import os, sys
@@ -56,7 +56,7 @@ log = logging.getLogger(__name__)
 
 
 class Sent(NamedTuple):
-    """So many requests that HAProxy has sent to a server, until this moment since an earlier one."""
+    """The number of requests that HAProxy sent to a server between two points in time."""
 
     at: float
     server: str
@@ -64,16 +64,16 @@ class Sent(NamedTuple):
 
 
 class Balancer:
-    """HAProxy, and what it sends to whom."""
+    """HAProxy, and the number of requests that it sends to each server."""
 
     def __init__(self, container: Container) -> None:
         self.container = container
-        self.address = container.address  # asked for while the engine is away, too
+        self.address = container.address  # also needed while the daemon is down
         self._sent: list[Sent] = []
 
     @contextmanager
     def watched(self) -> Iterator[None]:
-        """Count what it sends until the end of the block."""
+        """Count HAProxy's requests until the block exits."""
         command = ["docker", "exec", self.container.id, "python3", "-c", WATCHER]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
             thread = threading.Thread(target=self._count, args=(process.stdout,), daemon=True)
@@ -91,16 +91,17 @@ class Balancer:
             for server, count in counts.items():
                 if count != before.get(server, 0):
                     new = count - before.get(server, 0)
-                    self._sent.append(Sent(at, server, new if new > 0 else count))  # it had left
+                    # the server had been removed
+                    self._sent.append(Sent(at, server, new if new > 0 else count))
             before = counts
 
     def sent(self, port: str, since: float) -> Sequence[Sent]:
-        """Return what it has sent to a server since a moment."""
+        """Return the number of requests sent to a server since the given time."""
         return [each for each in tuple(self._sent) if each.at > since and each.server.endswith(f":{port}")]
 
 
 class Host:
-    """An engine with labelled containers, and the agent that announces them."""
+    """A Docker daemon with labelled containers, and the agent that advertises them."""
 
     def __init__(self, engine: Engine, images: Images) -> None:
         self.engine = engine
@@ -115,7 +116,7 @@ class Host:
         )
 
     def start_application(self) -> str:
-        """Start a container that is healthy until it is told otherwise; return its id."""
+        """Start a container that stays healthy until the test changes that, and return its ID."""
         check = (
             *("--health-cmd=test ! -e /tmp/sick", "--health-interval=1s", "--health-retries=2"),
             "--health-timeout=30s",  # the image's 2 s are short for a busy machine
@@ -125,11 +126,11 @@ class Host:
         return self.engine.docker("run", "-d", *place, *check, *command)
 
     def port(self, container: str) -> str:
-        """Return the port of the host at which a container is reached now."""
+        """Return the host port on which a container is currently published."""
         return self.engine.docker("port", container, "8000").splitlines()[0].rpartition(":")[2]
 
     def states(self, container: str) -> Sequence[str]:
-        """Return what the engine says of it and of its health."""
+        """Return the container's state and health status according to Docker."""
         return self.engine.docker(
             "inspect", "-f", "{{.State.Status}} {{.State.Health.Status}}", container
         ).split()
@@ -155,14 +156,14 @@ def balancer(network: str, images: Images) -> Iterator[Balancer]:
 
 @pytest.fixture(scope="module")
 def folder() -> Iterator[Path]:
-    """Where the engine keeps its files: the paths of sockets have to be short."""
+    """A directory for the daemon's files, with a path that is short enough for sockets."""
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as name:
         yield Path(name)
 
 
 @pytest.fixture(scope="module")
 def host(network: str, folder: Path, images: Images, balancer: Balancer) -> Iterator[Host]:
-    if reason := lacks():
+    if reason := unavailable_reason():
         pytest.skip(reason)
     agent = images.build("agent")
     with second_engine(network, folder, publishes=True) as engine:
@@ -184,34 +185,34 @@ def applications(folder: Path, host: Host, relay: Relay, balancer: Balancer) -> 
     return [host.start_application() for _ in range(SERVERS)]
 
 
-class Trouble(NamedTuple):
-    """How a container gets into trouble and out of it, and what its engine calls it then."""
+class FailureMode(NamedTuple):
+    """A failure mode: how to cause it, how to end it, and which state Docker reports for it."""
 
     begin: Callable[[Host, str], object]
     end: Callable[[Host, str], object]
     state: str
     fails: bool = False
-    """Whether visitors may notice it: the manual says when."""
+    """Whether requests may fail. The documentation lists these cases."""
 
 
-TROUBLES = {
-    "paused": Trouble(
+FAILURE_MODES = {
+    "paused": FailureMode(
         lambda host, one: host.engine.docker("pause", one),
         lambda host, one: host.engine.docker("unpause", one),
         "paused",
         fails=True,
     ),
-    "killed": Trouble(
+    "killed": FailureMode(
         lambda host, one: host.engine.docker("kill", one),
         lambda host, one: host.engine.docker("start", one),
         "exited",
     ),
-    "unhealthy, but answers": Trouble(
+    "unhealthy, but answers": FailureMode(
         lambda host, one: host.sh(one, "touch /tmp/sick"),
         lambda host, one: host.sh(one, "rm /tmp/sick"),
         "unhealthy",
     ),
-    "unhealthy, answers 500": Trouble(
+    "unhealthy, answers 500": FailureMode(
         lambda host, one: host.sh(one, "touch /tmp/sick /tmp/broken"),
         lambda host, one: host.sh(one, "rm /tmp/sick /tmp/broken"),
         "unhealthy",
@@ -221,25 +222,25 @@ TROUBLES = {
 
 
 def wait_for_requests(balancer: Balancer, host: Host, containers: Sequence[str]) -> None:
-    """Wait until each of them gets requests."""
+    """Wait until each of the containers receives requests."""
     began = time.monotonic()
     eventually(
         lambda: all(balancer.sent(host.port(one), began) for one in containers), what="all get requests"
     )
 
 
-@pytest.mark.parametrize("name", TROUBLES)
-def test_a_container_in_trouble_gets_no_requests_until_it_is_well(
+@pytest.mark.parametrize("name", FAILURE_MODES)
+def test_failing_container_gets_no_requests_until_it_recovers(
     balancer: Balancer, host: Host, applications: Sequence[str], network: str, images: Images, name: str
 ) -> None:
-    trouble, victim = TROUBLES[name], applications[0]
+    trouble, victim = FAILURE_MODES[name], applications[0]
     with requests_within(network, (balancer.address, 8080), RATE, images) as tally:
         wait_for_requests(balancer, host, applications)
         port, began = host.port(victim), time.monotonic()
         trouble.begin(host, victim)
         eventually(lambda: trouble.state in host.states(victim), what=f"its engine calls it {trouble.state}")
         known = time.monotonic()
-        eventually(lambda: time.monotonic() > known + LASTING, what="it has lasted long enough")
+        eventually(lambda: time.monotonic() > known + FAILURE_DURATION, what="it has lasted long enough")
         sent = balancer.sent(port, began)
         trouble.end(host, victim)
         wait_for_requests(balancer, host, applications)
@@ -248,7 +249,7 @@ def test_a_container_in_trouble_gets_no_requests_until_it_is_well(
     assert trouble.fails or tally.failed == 0, tally.failures
 
 
-def test_without_the_engines_socket_all_go_on_and_a_killed_container_costs_no_request(
+def test_without_the_docker_socket_servers_stay_and_a_kill_drops_no_requests(
     balancer: Balancer,
     host: Host,
     relay: Relay,
@@ -261,11 +262,13 @@ def test_without_the_engines_socket_all_go_on_and_a_killed_container_costs_no_re
         wait_for_requests(balancer, host, applications)
         cut = time.monotonic()
         relay.cut()
-        eventually(lambda: time.monotonic() > cut + AWAY / 2, what="half of the time is over")
+        eventually(lambda: time.monotonic() > cut + SOCKET_DOWNTIME / 2, what="half of the time is over")
         wait_for_requests(balancer, host, applications)
         port, began = host.port(victim), time.monotonic()
         host.engine.docker("kill", victim)
-        eventually(lambda: time.monotonic() > cut + AWAY, what="the socket has been away for long enough")
+        eventually(
+            lambda: time.monotonic() > cut + SOCKET_DOWNTIME, what="the socket has been away for long enough"
+        )
         wait_for_requests(balancer, host, others)
         sent = balancer.sent(port, began)
         host.engine.docker("start", victim)
@@ -276,7 +279,7 @@ def test_without_the_engines_socket_all_go_on_and_a_killed_container_costs_no_re
 
 
 @pytest.mark.parametrize("outlive", [True, False], ids=["containers outlive it", "containers end with it"])
-def test_after_a_restart_of_the_engine_all_get_requests(
+def test_all_containers_get_requests_after_a_docker_restart(
     balancer: Balancer,
     host: Host,
     applications: Sequence[str],
@@ -296,7 +299,7 @@ def test_after_a_restart_of_the_engine_all_get_requests(
     sent = [each for port in ports for each in balancer.sent(port, began) if each.at < back]
     report(f"engine restarted, {outlive=}", began, sent, tally)
     log.info("the engine was away for %.1f s, all served %.1f s later", back - began, served - back)
-    # While it starts, an engine closes all published ports for a moment, whatever its containers do.
+    # While Docker starts, it briefly closes all published ports, even those of running containers.
     assert not outlive or tally.failed < RATE * (back - began), tally.failures
 
 

@@ -1,6 +1,6 @@
-"""What the first process of a single container does when its application dies, or a signal comes.
+"""How a container's init process reacts to signals and to the death of its application.
 
-These measure nothing and wait for conditions, so they run beside other tests.
+These tests wait for conditions and measure no times, so they can run in parallel with other tests.
 """
 
 import re
@@ -15,7 +15,7 @@ from tests.e2e.containers.test_supervision import is_ready
 from tests.support.waiting import eventually
 
 NO_PORT = ("-e", "GOSSIP_TAGS=", "-e", "PORT=")
-"""Such an application is ready as soon as it runs."""
+"""An application without a port counts as ready as soon as it runs."""
 GET = """import http.client, sys
 connection = http.client.HTTPConnection("slow-lb", 8080, timeout=10)
 connection.request("GET", "/?delay=" + sys.argv[1])
@@ -30,7 +30,7 @@ print(sum(int(row.split(",")[4]) for row in master.makefile() if "," in row and 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(600)]
 
 
-def test_application_that_keeps_dying_ends_the_container_with_its_exit_code(standalone: Standalone) -> None:
+def test_crash_looping_application_stops_the_container_with_its_exit_code(standalone: Standalone) -> None:
     with standalone.start("sh", "-c", "exit 7") as container:
         eventually(lambda: not container.is_running, 60, "the container ends")
         assert container.exit_code == 7
@@ -55,7 +55,9 @@ def test_arguments_reach_the_application_as_they_are(standalone: Standalone) -> 
         assert """<it's><a "b"  c><$HOME><>""" in container.logs
 
 
-def test_agent_that_was_told_to_leave_stays_away_while_the_application_serves(standalone: Standalone) -> None:
+def test_agent_is_not_restarted_after_a_leave_and_the_application_keeps_serving(
+    standalone: Standalone,
+) -> None:
     with standalone.start() as container:
         eventually(lambda: is_ready(container, "agent"), what="the agent is ready")
         container.execute("gossip", "leave")
@@ -76,7 +78,7 @@ def test_signal_to_the_container_reaches_the_agent(standalone: Standalone, numbe
         eventually(lambda: effect in container.logs, 20, f"the agent obeys SIG{number}")
 
 
-def test_log_lines_of_a_stop_carry_times(standalone: Standalone) -> None:
+def test_shutdown_log_lines_have_timestamps(standalone: Standalone) -> None:
     with standalone.start() as container:
         eventually(lambda: is_ready(container, "agent"), what="the agent is ready")
         container.stop()

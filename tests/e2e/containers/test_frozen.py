@@ -1,4 +1,4 @@
-"""Long: one of five containers freezes under load, as one does whose engine swaps or takes a snapshot."""
+"""Soak test: one of five containers hangs under load, as when its host swaps or takes a snapshot."""
 
 import time
 from collections.abc import Callable

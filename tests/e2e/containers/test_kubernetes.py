@@ -1,4 +1,4 @@
-"""The pods of deploy/kubernetes under podman: they serve, and leave before they stop."""
+"""Runs the pods of deploy/kubernetes under Podman. They must serve requests, and leave before they stop."""
 
 import os
 import shutil
@@ -23,7 +23,7 @@ def player(images: Images, new_site: Callable[..., Site]) -> Iterator[Podman]:
     if os.geteuid() != 0 or not (program := shutil.which("podman")):
         pytest.skip("podman IS NOT INSTALLED, or not for root: apt-get install podman netavark aardvark-dns")
     images.build("agent")
-    # Not pytest's folder: the names of sockets would be too long.
+    # Do not use tmp_path, because the socket paths would be too long.
     with (
         tempfile.TemporaryDirectory() as folder,
         podman(Path(program), Path(folder), new_site().name) as made,

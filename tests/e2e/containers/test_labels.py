@@ -17,15 +17,15 @@ pytestmark = [pytest.mark.docker, pytest.mark.timeout(300)]
 
 Start = Callable[..., AbstractContextManager[Container]]
 SERVER = ("-m", "http.server", "8000")
-"""As the first process of a container it ignores SIGTERM."""
+"""As the init process of a container, this server ignores SIGTERM."""
 PLAIN = ("--entrypoint", "python3", "--label", "gossip.service=web:8000")
 CHECKED = (*PLAIN, "--health-cmd", "test -e /run/up", "--health-interval", "1s", "--health-retries", "1")
 
 
 @pytest.fixture
-def start(images: Images, lonely: str) -> Start:
-    """Return a starter of web servers; it takes options of ``docker run``."""
-    make = Standalone(lonely, f"{images.prefix}-web", lonely)
+def start(images: Images, standalone_network: str) -> Start:
+    """Return a function that starts a web server container with the given ``docker run`` options."""
+    make = Standalone(standalone_network, f"{images.prefix}-web", standalone_network)
     return lambda *options: make.start(*SERVER, options=options or (*PLAIN, "--no-healthcheck"))
 
 
@@ -38,10 +38,14 @@ def relay(tmp_path: Path) -> Iterator[Relay]:
 
 
 @pytest.fixture
-def agent(tmp_path: Path, lonely: str, relay: Relay) -> Iterator[Agent]:
-    """An agent that follows the engine."""
+def agent(tmp_path: Path, standalone_network: str, relay: Relay) -> Iterator[Agent]:
+    """An agent that advertises Docker's containers."""
     with agents(tmp_path) as started:
-        options = ("-docker", f"-docker-socket={tmp_path}/docker.sock", f"-docker-network={lonely}")
+        options = (
+            "-docker",
+            f"-docker-socket={tmp_path}/docker.sock",
+            f"-docker-network={standalone_network}",
+        )
         yield started.start(OURS, "host", "-tag=dc=eu", "-service=db=5432", *options)
 
 
@@ -50,7 +54,7 @@ def address(container: Container) -> str:
 
 
 def announces(agent: Agent, *containers: Container) -> bool:
-    """Whether these containers are the servers of the service web, and nothing else has changed."""
+    """Return whether exactly these containers are registered for `web`, and nothing else has changed."""
     tags = dict(agent.members()["host"].tags)
     expected = " ".join(sorted(map(address, containers)))
     return tags == {"dc": "eu", "svc.db": "5432"} | ({"svc.web": expected} if containers else {})
@@ -80,7 +84,7 @@ def test_containers_are_announced_when_ready_and_withdrawn_before_they_exit(
     wait_for_registrations(agent)
 
 
-def test_a_health_check_decides_if_there_is_one(agent: Agent, start: Start) -> None:
+def test_health_check_decides_whether_a_container_is_advertised(agent: Agent, start: Start) -> None:
     with start() as one, start(*CHECKED) as two:
         wait_for_registrations(agent, one)
         two.execute("touch", "/run/up")
@@ -90,7 +94,7 @@ def test_a_health_check_decides_if_there_is_one(agent: Agent, start: Start) -> N
 
 
 @pytest.mark.soak
-def test_checks_that_fail_from_an_unpause_on_withdraw_a_container(agent: Agent, start: Start) -> None:
+def test_container_whose_checks_fail_after_an_unpause_is_withdrawn(agent: Agent, start: Start) -> None:
     # A pause sets the status to unhealthy without an event, so the failing checks do not cause one either.
     with start(*CHECKED, "--health-interval", "2s") as one:
         one.execute("touch", "/run/up")
@@ -112,15 +116,24 @@ def test_one_off_and_waiting_containers_are_logged_and_not_announced(agent: Agen
 
 
 def test_a_shared_network_is_found_by_its_compose_name_until_its_owner_exits(
-    agent: Agent, images: Images, lonely: str
+    agent: Agent, images: Images, standalone_network: str
 ) -> None:
-    network, image = f"{lonely}-renamed", f"{images.prefix}-web"
-    labels = ("--label", f"{PROJECT_LABEL}={lonely}", "--label", "com.docker.compose.network=front")
+    network, image = f"{standalone_network}-renamed", f"{images.prefix}-web"
+    labels = (
+        "--label",
+        f"{PROJECT_LABEL}={standalone_network}",
+        "--label",
+        "com.docker.compose.network=front",
+    )
     docker("network", "create", "--internal", *labels, network)
     try:
-        with Standalone(lonely, image, network).start("300", options=("--entrypoint", "sleep")) as owner:
+        with Standalone(standalone_network, image, network).start(
+            "300", options=("--entrypoint", "sleep")
+        ) as owner:
             options = (*PLAIN, "--no-healthcheck", "--label", "gossip.network=front")
-            with Standalone(lonely, image, f"container:{owner.id}").start(*SERVER, options=options) as web:
+            with Standalone(standalone_network, image, f"container:{owner.id}").start(
+                *SERVER, options=options
+            ) as web:
                 wait_for_registrations(agent, owner)
                 docker("kill", owner.id)
                 wait_for_registrations(agent)
@@ -129,7 +142,7 @@ def test_a_shared_network_is_found_by_its_compose_name_until_its_owner_exits(
         docker("network", "rm", network)
 
 
-def test_a_mistake_in_a_label_is_named_and_harms_no_other_container(agent: Agent, start: Start) -> None:
+def test_invalid_label_is_reported_and_does_not_affect_other_containers(agent: Agent, start: Start) -> None:
     wrong = (*PLAIN, "--label", "gossip.service=web:80:80", "--no-healthcheck")
     with start(*wrong) as bad, start() as good:
         wait_for_registrations(agent, good)
@@ -155,7 +168,7 @@ def test_servers_stay_while_docker_is_unreachable_and_are_resynced_afterwards(
             wait_for_registrations(agent, one, three)
 
 
-def test_other_changes_of_tags_leave_containers_alone(agent: Agent, start: Start) -> None:
+def test_other_tag_changes_do_not_affect_containers(agent: Agent, start: Start) -> None:
     with start() as one:
         wait_for_registrations(agent, one)
         assert agent.run("tags", "-set", "dc=us").returncode == 0

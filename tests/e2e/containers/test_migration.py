@@ -1,4 +1,4 @@
-"""Long: web containers with real Serf are replaced one by one by ours, and back, while requests flow."""
+"""Soak test: containers with Serf are replaced one at a time by containers with gossip, and back."""
 
 import logging
 import time
@@ -18,7 +18,7 @@ log = logging.getLogger(__name__)
 
 
 def replace_all(site: Site, image: str) -> None:
-    """Replace each web container by one of `image`: first the new one serves, then the old one stops."""
+    """Replace each web container with one of `image`. The old container stops once the new one serves."""
     site.environment["WEB_IMAGE"] = image
     for old in site.containers("web"):
         count = len(names(site)) + 1
@@ -31,7 +31,7 @@ def replace_all(site: Site, image: str) -> None:
     eventually(lambda: is_served_by(site, names(site)), 60, "only new ones serve")
 
 
-def test_from_serf_to_ours_and_back_fails_no_request(images: Images) -> None:
+def test_migration_from_serf_to_gossip_and_back_drops_no_requests(images: Images) -> None:
     ours, serf, _ = build(images)
     with ours.site(f"{images.prefix}-migration", images) as site:
         site.environment["WEB_IMAGE"] = serf.web

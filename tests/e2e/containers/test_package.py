@@ -1,4 +1,4 @@
-"""The packages of `make package` on Debian hosts: a site is made, upgraded and taken back, and removed."""
+"""Installs, upgrades, downgrades and removes the packages of `make package` on Debian hosts."""
 
 import os
 import subprocess
@@ -24,7 +24,7 @@ INSTALL_TIMEOUT = 300.0
     params=["bookworm", *(pytest.param(suite, marks=pytest.mark.soak) for suite in ("bullseye", "trixie"))],
 )
 def site(request: pytest.FixtureRequest, packages: Path) -> Iterator[tuple[Host, Host]]:
-    """Two bare hosts with a folder of packages: a balancer's and a web server's, of one suite of Debian."""
+    """A load balancer host and a web server host of one Debian suite, with the packages not yet installed."""
     image = build_bare_host(request.param)
     # The HAProxy of Debian 11 is too old for gossip-lb.
     other = build_bare_host("bookworm") if request.param == "bullseye" else image
@@ -33,32 +33,32 @@ def site(request: pytest.FixtureRequest, packages: Path) -> Iterator[tuple[Host,
         yield made.boot("lb-1", *mount, image=other), made.boot("web-1", *mount)
 
 
-def type_at(host: Host, lines: list[str]) -> None:
-    """Type commands of the README, in a folder with the packages."""
+def run_readme_commands(host: Host, lines: list[str]) -> None:
+    """Run commands from the README in the directory that contains the packages."""
     host.sh("\n".join([f"cd {FOLDER}", *lines]), INSTALL_TIMEOUT)
 
 
-def move_to(host: Host, folder: str) -> None:
-    """Install what the host has in the version that lies in a folder."""
+def install_version(host: Host, folder: str) -> None:
+    """Upgrade or downgrade the host's installed packages to the version in a directory."""
     names = host.sh("dpkg-query -W -f '${Package} ' 'gossip*'").split()
     found = " ".join(f"./{name}_*.deb" for name in names)
     host.sh(f"cd {folder}; apt-get install -qq -y --allow-downgrades {found}", INSTALL_TIMEOUT)
 
 
 def are_members(balancer: Host, web: Host) -> bool:
-    """Whether both see each other."""
+    """Return whether both hosts see each other as members."""
     return all(host.statuses() == {"lb-1": "alive", "web-1": "alive"} for host in (balancer, web))
 
 
 def files(host: Host) -> set[str]:
-    """Return the paths of all files but those in which a system keeps its own books."""
+    """Return the paths of all files, except those that the system itself maintains."""
     own = " ".join(
         f"-path {path} -prune -o" for path in ("/var/log", "/var/lib/dpkg", "/var/cache", "/var/lib/apt")
     )
     return set(host.sh(f"find / -xdev {own} -print").splitlines())
 
 
-def test_a_site_is_installed_upgraded_taken_back_and_removed_without_a_failed_request(
+def test_install_upgrade_downgrade_and_removal_drop_no_requests(
     site: tuple[Host, Host], packages: Path
 ) -> None:
     balancer, web = site
@@ -67,16 +67,16 @@ def test_a_site_is_installed_upgraded_taken_back_and_removed_without_a_failed_re
     before = {host: files(host) for host in (balancer, web)}
     (make_key,), on_balancer, on_web, (status,), deploy = blocks_of("Quick start")
     subprocess.run(make_key, shell=True, cwd=packages, check=True)
-    type_at(balancer, on_balancer)
-    type_at(web, on_web)
+    run_readme_commands(balancer, on_balancer)
+    run_readme_commands(web, on_web)
     eventually(lambda: "web-1" in balancer.sh(status), what="the web server is in use")
-    type_at(web, deploy)
+    run_readme_commands(web, deploy)
 
     haproxy = balancer.pid("haproxy")
     with requests((balancer.address, 80), RATE) as tally:
         for folder in (f"{FOLDER}/newer", FOLDER):
             for host in (balancer, web):
-                move_to(host, folder)
+                install_version(host, folder)
             eventually(lambda: are_members(balancer, web), what="both are back")
         key = balancer.sh("gossip keygen")
         for host in (balancer, web):
@@ -85,7 +85,7 @@ def test_a_site_is_installed_upgraded_taken_back_and_removed_without_a_failed_re
         balancer.sh("apt-get remove -qq -y gossip-lb gossip", INSTALL_TIMEOUT)
         web.sh("apt-get purge -qq -y gossip", INSTALL_TIMEOUT)
         balancer.sh("apt-get purge -qq -y gossip-lb gossip", INSTALL_TIMEOUT)
-        # The file that is left needs nothing that is gone.
+        # The remaining haproxy.cfg does not depend on any removed file.
         balancer.sh(f"haproxy -c -q -f /etc/haproxy/haproxy.cfg; kill -USR2 {haproxy}")
         seen = tally.answered
         eventually(lambda: tally.answered > seen + RATE, what="it serves after a reload")

@@ -11,7 +11,13 @@ import pytest
 from tests.e2e.containers.build import PREFIX, build_bare_host
 from tests.e2e.containers.engine import ROOT
 from tests.e2e.containers.hosts import Host, hosts
-from tests.e2e.containers.test_package import FOLDER, INSTALL_TIMEOUT, are_members, move_to, type_at
+from tests.e2e.containers.test_package import (
+    FOLDER,
+    INSTALL_TIMEOUT,
+    are_members,
+    install_version,
+    run_readme_commands,
+)
 from tests.support.readme import blocks_of
 from tests.support.waiting import eventually
 
@@ -36,7 +42,7 @@ def install_site(name: str, packages: Path, *mounts: str) -> Iterator[Site]:
     with hosts(f"{PREFIX}-{os.getpid()}-{name}", build_bare_host("bookworm")) as made:
         site = [made.boot(host, "-v", f"{packages}:{FOLDER}:ro", *mounts) for host in ("lb-1", "web-1")]
         for host, lines in zip(site, blocks_of("Serve a site"), strict=True):
-            type_at(host, lines)
+            run_readme_commands(host, lines)
         yield site[0], site[1]
 
 
@@ -141,7 +147,7 @@ def test_key_named_in_the_settings_is_used_and_can_be_rotated(site: Site, settin
         f"echo GOSSIP_ENCRYPT_FILE=/nowhere >>{SETTINGS}",
     ],
 )
-def test_agent_does_not_start_without_the_key_that_was_asked_for(site: Site, mistake: str) -> None:
+def test_agent_does_not_start_if_the_configured_key_is_missing(site: Site, mistake: str) -> None:
     _, web = site
     web.sh(f"systemctl stop gossip-agent; rm {KEY_FILE}; {mistake}")
     assert web.attempt("systemctl start gossip-agent")[0] != 0
@@ -186,7 +192,7 @@ def released_site(packages: Path) -> Iterator[Site]:
     yield from install_site("released", Path(released).resolve(), "-v", f"{packages}:/current:ro")
 
 
-def test_upgrade_from_a_release_and_back_keeps_edited_settings_without_a_question(
+def test_upgrade_and_downgrade_keep_edited_settings_without_prompting(
     released_site: Site,
 ) -> None:
     key = released_site[0].sh("gossip keygen")
@@ -195,7 +201,7 @@ def test_upgrade_from_a_release_and_back_keeps_edited_settings_without_a_questio
     before = [host.sh(show) for host in released_site]
     for folder in ("/current", FOLDER, "/current", "/current/newer", FOLDER):
         for host in released_site:
-            move_to(host, folder)  # without a terminal, dpkg fails at a question
+            install_version(host, folder)  # without a terminal, dpkg fails at a question
             assert host.sh("gossip --version").splitlines()[0] in host.sh(f"ls {folder}/*.deb")
         eventually(lambda: are_members(*released_site), what="both hosts are back")
         assert [host.sh(show) for host in released_site] == before

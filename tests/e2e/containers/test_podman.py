@@ -63,7 +63,7 @@ def host() -> Iterator[Host]:
     program = find_podman()
     if os.geteuid() != 0 or program is None:
         pytest.skip("podman IS NOT INSTALLED, or the tests do not run as root: make peers")
-    # Not pytest's folder: the paths of the sockets would be too long.
+    # Do not use tmp_path, because the socket paths would be too long.
     with (
         tempfile.TemporaryDirectory() as folder,
         podman(program, Path(folder), f"gossip-podman-{os.getpid()}") as engine,

@@ -1,4 +1,4 @@
-"""For how long a site is not served while its balancer's container is restarted; the figures are logged."""
+"""Measures and logs the outage while a load balancer's container restarts."""
 
 import logging
 import time
@@ -8,7 +8,7 @@ from statistics import median
 import pytest
 
 from tests.e2e.containers.engine import Address, Container, Site, docker
-from tests.e2e.containers.outage import asking, idle_clients
+from tests.e2e.containers.outage import idle_clients, measure_outage
 from tests.e2e.containers.site import is_served_by, names
 from tests.support.waiting import eventually
 
@@ -21,8 +21,8 @@ log = logging.getLogger(__name__)
 
 
 def restart(balancer: Container, address: Address) -> float:
-    """Return how long nobody was served while `balancer` was restarted under load."""
-    with idle_clients(address), asking(address) as outage:
+    """Restart `balancer` under load, and return the length of the outage in seconds."""
+    with idle_clients(address), measure_outage(address) as outage:
         time.sleep(1)
         docker("restart", balancer.id)
         restarted = time.monotonic()
@@ -33,7 +33,7 @@ def restart(balancer: Container, address: Address) -> float:
 
 @pytest.fixture
 def site(new_site: Callable[..., Site]) -> Iterator[Site]:
-    """A balancer that also asks the engine's DNS, and one of ours."""
+    """A site with gossip-lb and, for comparison, an HAProxy that uses Docker's DNS."""
     with new_site("compose.yaml", "tests/e2e/containers/dns.yaml") as made:
         made.up(web=2)
         eventually(lambda: is_served_by(made, names(made)), what="both web containers serve")
@@ -49,7 +49,7 @@ def test_restarted_balancer_serves_again_within_a_second_or_as_soon_as_haproxy_w
             measured.append(restart(site.container(service), address))
     medians = {service: round(median(measured), 2) for service, measured in gaps.items()}
     log.info("medians of %d restarts: %s", ROUNDS, medians)
-    # On a busy machine, the engine alone takes longer.
+    # On a busy machine, Docker itself takes longer than that.
     assert medians["haproxy"] <= max(1, 1.3 * medians["haproxy-dns"])
 
 
@@ -74,7 +74,7 @@ def test_balancer_whose_file_names_a_server_that_is_gone_fails_no_request(site: 
     gone.kill()
     docker("start", balancer.id)
     eventually(lambda: is_served_by(site, names(site)), what="the site is back")
-    with asking(site.address()) as outage:  # perhaps another one than before
+    with measure_outage(site.address()) as outage:  # the address may have changed
         time.sleep(SETTLE)
     assert outage.sent > 0
     assert outage.failed == 0

@@ -1,4 +1,4 @@
-"""A site by `ansible-playbook` on Debian hosts: made, left as it is, and upgraded."""
+"""Installs, reruns and upgrades a site with `ansible-playbook` on Debian hosts."""
 
 import hashlib
 import os
@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.docker, pytest.mark.timeout(900)]
 RATE = 100.0
 REPOSITORY = "/repository"
 IN_MEMORY = ("--tmpfs", "/usr/lib/gossip:exec,mode=755")
-"""Some engines' layers are slow with a package's thousands of files; test_package.py has them on the disk."""
+"""Some storage drivers are slow with thousands of files. test_package.py covers installation on disk."""
 INVENTORY = ("-i", "deploy/ansible/inventory.yaml")
 KEY = f"gossip_key={Images.key.read_text().strip()}"
 
@@ -31,7 +31,7 @@ def version_in(folder: Path) -> str:
 
 
 def index(folder: Path) -> None:
-    """Make a folder of packages an apt repository."""
+    """Turn a directory of packages into an apt repository."""
     entries = []
     for package in folder.glob("*.deb"):
         digest = hashlib.sha256(package.read_bytes()).hexdigest()
@@ -49,13 +49,13 @@ def play_site(site: list[Host], folder: Path, *settings: str) -> list[int]:
 
 @pytest.fixture(scope="module")
 def files(packages: Path) -> tuple[str, str]:
-    """The settings that take the older packages from this machine."""
+    """The variables that install the older packages from this machine."""
     return f"gossip_folder={packages}", f"gossip_version={version_in(packages)}"
 
 
 @pytest.fixture(scope="module")
 def site(packages: Path, files: tuple[str, str], tmp_path_factory) -> Iterator[list[Host]]:
-    """A balancer's host and two web servers, made by the play; their apt repository has newer packages."""
+    """A load balancer and two web servers set up by the play. Their apt repository has newer packages."""
     index(packages / "newer")
     with hosts(f"{PREFIX}-{os.getpid()}-role", build_bare_host("bookworm", "managed")) as made:
         for name in ("lb-1", "web-1", "web-2"):
@@ -68,7 +68,7 @@ def site(packages: Path, files: tuple[str, str], tmp_path_factory) -> Iterator[l
         yield made.all
 
 
-def test_the_play_makes_a_site_and_changes_nothing_the_second_time(
+def test_play_installs_a_site_and_is_idempotent(
     site: list[Host], files: tuple[str, str], tmp_path: Path
 ) -> None:
     eventually(lambda: site[0].sh("gossip-lb status").count(" UP ") == 2, what="both web servers are in use")
@@ -79,7 +79,7 @@ def test_the_play_makes_a_site_and_changes_nothing_the_second_time(
     assert {host.sh("stat -c '%U %a' /etc/gossip/gossip.key") for host in site} == {"root 600"}
 
 
-def test_the_play_brings_a_new_version_from_a_repository_without_a_failed_request(
+def test_play_upgrades_from_a_repository_without_failed_requests(
     site: list[Host], packages: Path, tmp_path: Path
 ) -> None:
     haproxy = site[0].pid("haproxy")

@@ -1,4 +1,4 @@
-"""The site of compose.yaml on the real engine: it serves, a container leaves, another one dies."""
+"""Runs compose.yaml under Docker: the site serves requests while containers leave and crash."""
 
 import threading
 import time
@@ -22,7 +22,7 @@ def test_requests_reach_every_web_container(site: Site) -> None:
     assert is_served_by(site, names(site))
 
 
-def test_first_processes_run_without_root_capabilities_and_a_writable_root(site: Site) -> None:
+def test_init_processes_run_without_root_capabilities_or_a_writable_root(site: Site) -> None:
     for container in (site.container("haproxy"), *site.containers("web")):
         status = container.execute("cat", "/proc/1/status")
         assert "CapEff:\t0000000000000000" in status
@@ -44,7 +44,7 @@ def test_both_status_pages_need_the_same_password(site: Site, port: int) -> None
 
 
 def test_version_in_a_container_names_the_commit(site: Site) -> None:
-    # A build sees the commit, but not how many came before; of a linked work tree it sees neither.
+    # An image build knows the commit but not the number of commits. In a linked work tree it knows neither.
     commit = commit_of(ROOT / ".git") if (ROOT / ".git").is_dir() else ""
     shown = f"{RELEASE}.0+g{commit[:SHOWN_DIGITS]}" if commit else WITHOUT_REPOSITORY
     for container in (site.container("haproxy"), *site.containers("web")):

@@ -1,4 +1,4 @@
-"""Long: a steady load while containers come, leave, die, hang and move. Run by `make accept-containers`."""
+"""Soak test: steady load while containers start, leave, crash, hang and move."""
 
 import logging
 import time
@@ -24,7 +24,7 @@ def settled(site: Site) -> bool:
 
 
 def scale(site: Site, count: int) -> float:
-    """Change the number of web containers; return after how long exactly these serve."""
+    """Scale the web containers, and return the seconds until exactly those containers serve requests."""
     began = time.monotonic()
     site.up(web=count)
     eventually(lambda: len(names(site)) == count and settled(site), 60, f"{count} web containers serve")

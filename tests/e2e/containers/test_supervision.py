@@ -1,4 +1,4 @@
-"""What a site sees when a service of one of its containers dies: each container starts it again."""
+"""When a service inside a container dies, the container restarts it. Tests the effect on the site."""
 
 import time
 
@@ -10,7 +10,7 @@ from tests.e2e.containers.site import is_served_by, names
 from tests.support.waiting import eventually
 
 SUSPICION = 3.0
-"""Members of a lan cluster suspect for four seconds; the killed agent has to be heard before."""
+"""In the `lan` profile, a suspicion lasts 4 s. The restarted agent must refute it within that time."""
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(600)]
 
@@ -42,15 +42,15 @@ def test_killed_agent_is_back_before_a_member_sees_it_failed(site: Site) -> None
     eventually(
         lambda: set(web.members().values()) == {"alive"} and len(web.members()) == 3, what="it has joined"
     )
-    time.sleep(7)  # longer than the suspicion of a lan profile lasts among three
+    time.sleep(7)  # longer than a suspicion lasts among three members in the `lan` profile
     for witness, mark in marks.items():
         assert witness.members()[web.id] == "alive"
-        # On a machine that is busy with other things it may take longer than members wait.
+        # On a busy machine, the restart may take longer than the suspicion timeout.
         assert "member failed" not in witness.logs_after(mark) or seconds > SUSPICION
     assert zombies(web) == 0
 
 
-def test_killed_application_is_kept_out_until_it_serves_again(site: Site) -> None:
+def test_killed_application_is_out_of_rotation_until_it_serves_again(site: Site) -> None:
     web = site.containers("web")[0]
     before = pid(web, "app")
     with requests(site.address(), 50.0) as tally:
@@ -70,7 +70,7 @@ def test_killed_haproxy_comes_back_with_its_servers(site: Site) -> None:
     assert zombies(balancer) == 0
 
 
-def test_killed_balancer_agent_leaves_haproxy_alone(site: Site) -> None:
+def test_killing_gossip_lb_does_not_affect_haproxy(site: Site) -> None:
     balancer = site.container("haproxy")
     haproxy, agent = pid(balancer, "app"), pid(balancer, "agent")
     with requests(site.address(), 50.0) as tally:

@@ -1,4 +1,4 @@
-"""The stack of deploy/swarm on this engine: scaled and updated while requests come in."""
+"""Scales and updates the stack from deploy/swarm under load."""
 
 import tempfile
 from collections.abc import Callable, Iterator
@@ -8,7 +8,7 @@ import pytest
 
 from tests.e2e.containers.engine import Images, Site, docker
 from tests.e2e.containers.load import requests_within
-from tests.e2e.containers.second_engine import lacks, second_engine
+from tests.e2e.containers.second_engine import second_engine, unavailable_reason
 from tests.e2e.containers.swarm import Stack, stack, state
 from tests.support.waiting import eventually
 
@@ -35,13 +35,13 @@ def deployed(images: Images, new_site: Callable[..., Site]) -> Iterator[Stack]:
 
 @pytest.fixture
 def short_folder() -> Iterator[Path]:
-    """A folder whose path leaves room for the names of sockets."""
+    """A directory with a path that is short enough for sockets."""
     with tempfile.TemporaryDirectory() as folder:
         yield Path(folder)
 
 
 def are_members(site: Stack, count: int) -> bool:
-    """Whether exactly the running web containers are servers of the balancer, `count` of them."""
+    """Return whether the load balancer's servers are exactly the `count` running web containers."""
     if not (balancers := site.containers("haproxy")):
         return False
     (balancer,) = balancers
@@ -75,8 +75,8 @@ def are_replaced(site: Stack, before: set[str]) -> bool:
 
 
 @pytest.mark.soak
-def test_drained_node_takes_no_request_with_it(deployed: Stack, images: Images, short_folder: Path) -> None:
-    if reason := lacks():
+def test_draining_a_node_drops_no_requests(deployed: Stack, images: Images, short_folder: Path) -> None:
+    if reason := unavailable_reason():
         pytest.skip(reason)
     with second_engine(deployed.nodes, short_folder) as second:
         second.load(f"{images.prefix}-web")

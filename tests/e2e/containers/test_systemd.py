@@ -47,7 +47,7 @@ def web(datacentre: Hosts, key: str) -> Host:
 @pytest.fixture(scope="module")
 def balancer(datacentre: Hosts, web: Host, key: str) -> Host:
     host = datacentre.boot("lb")
-    # What a HAProxy of earlier days left behind must not be taken for Debian's.
+    # A stale socket from an earlier HAProxy must not be mistaken for that of Debian's HAProxy.
     host.sh("systemctl enable -q --now haproxy; install -d /run/haproxy")
     host.sh("""python3 -c 'import socket; socket.socket(socket.AF_UNIX).bind("/run/haproxy/master.sock")'""")
     host.install("gossip-lb", "lb", BALANCER, key)
@@ -56,7 +56,7 @@ def balancer(datacentre: Hosts, web: Host, key: str) -> Host:
 
 
 def serves(web: Host, balancer: Host, name: str = "lb") -> bool:
-    """Whether a page comes through the balancer; asked on the other host."""
+    """Return whether a request from the other host succeeds through the load balancer."""
     ask = f"import urllib.request; urllib.request.urlopen('http://{name}/', timeout=2)"
     web.execute("python3", "-c", ask)
     return balancer.is_active("gossip-lb")
@@ -67,14 +67,14 @@ def test_balancer_restarts_reloads_dies_and_stops_without_a_failed_request(
 ) -> None:
     haproxy = balancer.pid("haproxy")
     with requests_within(datacentre.network, ("lb", 80), RATE, images) as tally:
-        manhandle(balancer)
+        disrupt_gossip_lb(balancer)
     assert balancer.pid("haproxy") == haproxy
     assert tally.failed == 0, tally.failures
     assert tally.answered > RATE
 
 
-def manhandle(balancer: Host) -> None:
-    """Do to gossip-lb what administrators and kernels do; each time it is back and sees the web server."""
+def disrupt_gossip_lb(balancer: Host) -> None:
+    """Restart, reload and kill gossip-lb. After each step it must recover and see the web server."""
     for command in ("restart", "reload", "kill", "stop", "start"):
         before = balancer.pid("gossip-lb")
         balancer.sh(f"kill -9 {before}" if command == "kill" else f"systemctl {command} gossip-lb")
@@ -91,10 +91,8 @@ def manhandle(balancer: Host) -> None:
         )
 
 
-def test_site_is_back_by_itself_after_all_hosts_were_off(
-    datacentre: Hosts, web: Host, balancer: Host
-) -> None:
-    datacentre.off_and_on([web, balancer])
+def test_site_recovers_after_all_hosts_were_powered_off(datacentre: Hosts, web: Host, balancer: Host) -> None:
+    datacentre.power_cycle([web, balancer])
     eventually(lambda: serves(web, balancer), what="the site serves again")
     eventually(lambda: balancer.statuses().get("web") == "alive", what="the balancer sees the web server")
 
@@ -111,7 +109,7 @@ backend nodes
 
 @pytest.fixture(scope="module")
 def edge(datacentre: Hosts, web: Host, key: str) -> Host:
-    """A balancer whose owner has a file of his own, readable by the group of HAProxy."""
+    """A load balancer with a user-managed haproxy.cfg that HAProxy's group can read."""
     host = datacentre.boot("edge")
     host.sh(f"printf '%s' '{OWNERS}' >>{CONFIG}; chown root:haproxy {CONFIG}; chmod 640 {CONFIG}")
     host.sh("systemctl enable -q --now haproxy")
@@ -122,7 +120,7 @@ def edge(datacentre: Hosts, web: Host, key: str) -> Host:
 
 
 @pytest.mark.soak
-def test_owners_file_keeps_owner_and_mode_through_joins_leaves_kills_edits_and_restarts(
+def test_user_managed_config_keeps_owner_and_mode_through_joins_leaves_kills_edits_and_restarts(
     web: Host, edge: Host
 ) -> None:
     def has(text: str) -> bool:
@@ -132,7 +130,7 @@ def test_owners_file_keeps_owner_and_mode_through_joins_leaves_kills_edits_and_r
         return web.execute("python3", "-c", EDITED) == "yes"
 
     eventually(lambda: has("server web "), what="the member is a server")
-    manhandle(edge)
+    disrupt_gossip_lb(edge)
     edge.sh(f"sed -i 's/    balance/    http-response set-header X-Edited yes\\n    balance/' {CONFIG}")
     eventually(is_in_force, what="the edit is in force")
     edge.sh("systemctl restart gossip-lb")
@@ -146,7 +144,7 @@ def test_owners_file_keeps_owner_and_mode_through_joins_leaves_kills_edits_and_r
 
 
 @pytest.mark.soak
-def test_unit_has_the_rights_that_gossip_lb_needs(edge: Host) -> None:
+def test_unit_has_the_privileges_that_gossip_lb_needs(edge: Host) -> None:
     said = edge.sh("journalctl -o cat -u gossip-lb")
     assert "requests at a frozen host may fail" not in said
     rights = edge.sh("systemctl show -P CapabilityBoundingSet gossip-lb")
@@ -155,7 +153,7 @@ def test_unit_has_the_rights_that_gossip_lb_needs(edge: Host) -> None:
 
 
 @pytest.mark.soak
-def test_web_server_that_is_shut_down_is_drained_before(
+def test_web_server_is_drained_before_its_host_shuts_down(
     datacentre: Hosts, balancer: Host, key: str, images: Images
 ) -> None:
     second = datacentre.boot("web-2")
@@ -169,13 +167,13 @@ def test_web_server_that_is_shut_down_is_drained_before(
 
 
 @pytest.mark.soak
-def test_agent_whose_address_comes_late_joins_by_itself(web: Host, balancer: Host) -> None:
+def test_agent_joins_when_its_host_gets_an_address_late(web: Host, balancer: Host) -> None:
     row = web.sh("ip -o -4 address show eth0").split()
     address = row[row.index("inet") + 1]
     web.sh("cp /etc/gossip/agent.env /root/")
     web.sh(f"echo GOSSIP_BIND={address.split('/')[0]} >>/etc/gossip/agent.env; systemctl stop gossip-agent")
     web.sh(f"ip address del {address} dev eth0; systemctl start --no-block gossip-agent")
-    # By default systemd would have given up after five.
+    # By default, systemd would have given up after five restarts.
     eventually(lambda: int(web.sh("systemctl show -P NRestarts gossip-agent")) > 25, 180, "a minute goes by")
     web.sh(f"ip address add {address} dev eth0")
     eventually(lambda: balancer.statuses().get("web") == "alive", what="it has joined")
@@ -192,6 +190,6 @@ def test_haproxy_that_gossip_lb_started_outlives_it(
     eventually(lambda: serves(web, balancer), what="the site serves")
     haproxy = balancer.sh("cat /etc/haproxy/.lb.haproxy")
     with requests_within(datacentre.network, ("lb", 80), RATE, images) as tally:
-        manhandle(balancer)
+        disrupt_gossip_lb(balancer)
     assert balancer.sh("cat /etc/haproxy/.lb.haproxy") == haproxy
     assert tally.failed == 0, tally.failures

@@ -1,6 +1,6 @@
-"""The files of deploy/compose, on a balancer's host and on two others with two applications each.
+"""Runs deploy/compose on a load balancer host and on two hosts with two applications each.
 
-All that the hosts share is a key. No application knows of us.
+The hosts share only the encryption key, and the applications know nothing about gossip.
 """
 
 import json
@@ -16,7 +16,7 @@ import pytest
 
 from tests.e2e.containers.engine import ROOT, Images, Site, island
 from tests.e2e.containers.load import requests_within
-from tests.e2e.containers.second_engine import Engine, lacks, second_engine
+from tests.e2e.containers.second_engine import Engine, second_engine, unavailable_reason
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(1800)]
@@ -41,8 +41,8 @@ def network(new_site: Callable[..., Site]) -> Iterator[str]:
 
 @pytest.fixture
 def engines(network: str, images: Images) -> Iterator[list[Engine]]:
-    """The balancer's host and two others."""
-    if reason := lacks():
+    """The Docker daemons of the load balancer host and of two application hosts."""
+    if reason := unavailable_reason():
         pytest.skip(reason)
     agent = images.build("agent")
     with ExitStack() as stack:
@@ -68,7 +68,7 @@ class AppHost:
         return self._engine.compose("site", *self._files, *arguments, **self._env)
 
     def replace(self, service: str) -> None:
-        """Do what the how-to says."""
+        """Replace an application as the how-to describes."""
         self.compose("exec", "-T", "agent", "gossip", "drain", "--service", service)
         self.compose("up", "-d", "--no-deps", "--force-recreate", service)
         self.compose("exec", "-T", "agent", "gossip", "undrain", "--service", service)

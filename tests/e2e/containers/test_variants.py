@@ -1,4 +1,4 @@
-"""Other ways to put the agent beside a server: a sidecar, two balancers, images of one's own."""
+"""Other container setups: a sidecar agent, labelled containers, two load balancers and custom images."""
 
 import os
 import re
@@ -103,7 +103,7 @@ def test_two_balancers_agree_after_every_change(new_site: Callable[..., Site]) -
 
 
 def documented(language: str) -> str:
-    """Return the block that a person copies from the manual."""
+    """Return the code block that a user would copy from the documentation."""
     (block,) = re.findall(rf"^```{language}\n(.*?)^```", MANUAL.read_text(), re.DOTALL | re.MULTILINE)
     return block
 
@@ -118,7 +118,7 @@ def greeting(site: Site) -> str:
 
 
 @pytest.mark.parametrize("example", ["node", "python", "nginx"])
-def test_image_of_ones_own_serves_and_leaves_as_copied_from_the_manual(
+def test_custom_image_from_the_documentation_serves_and_leaves(
     images: Images, agent_image: str, new_site: Callable[..., Site], tmp_path: Path, example: str
 ) -> None:
     file = ROOT / "docs" / "howto" / "containers" / f"{example}.Dockerfile"

@@ -1,4 +1,4 @@
-"""The page in a real browser, against a live site whose servers are killed."""
+"""Tests the dashboard in a real browser, against a live site whose servers are killed."""
 
 from __future__ import annotations
 
@@ -29,11 +29,11 @@ pytestmark = [
 ]
 HOSTILE = "<img src=x onerror=alert(1)>"
 PICTURES = os.environ.get("PICTURES", "")
-"""A directory that gets a picture of each stage, for people."""
+"""An optional directory in which a screenshot of each stage is saved."""
 
 
 class Viewer:
-    """One open page, with everything that it complained about or asked for."""
+    """An open browser page, with the errors that it logged and the requests that it sent."""
 
     def __init__(self, page: playwright.Page, where: str) -> None:
         self.page = page
@@ -51,7 +51,7 @@ class Viewer:
         return self.page.locator("#members tr", has_text=name).first.inner_text()
 
     def sees(self, name: str, word: str) -> None:
-        """Wait until the row of `name` says `word`."""
+        """Wait until the row for `name` contains `word`."""
         row = self.page.locator("#members tr", has_text=name).filter(has_text=word)
         row.first.wait_for(timeout=PATIENCE * 1000)
 
@@ -77,7 +77,7 @@ def viewer(site: BalancedSite) -> Iterator[Viewer]:
         browser.close()
 
 
-def test_a_killed_server_is_suspected_failed_and_removed_before_the_viewers_eyes(viewer, site):
+def test_dashboard_shows_a_killed_server_as_suspected_then_failed_then_removed(viewer, site):
     viewer.page.evaluate("window.untouched = true")
     viewer.sees("web-2", "alive")
     viewer.picture("all-alive")
@@ -89,14 +89,14 @@ def test_a_killed_server_is_suspected_failed_and_removed_before_the_viewers_eyes
     viewer.sees("web-2", "failed")
     assert time.monotonic() - known < 1.0
     viewer.page.wait_for_selector("#change-list li:has-text('web/web-2 removed')", timeout=PATIENCE * 1000)
-    # HAProxy forgets it a moment later, when its last session has ended.
+    # HAProxy deletes the server a moment later, when its last session has ended.
     viewer.page.locator("#servers tr", has_text="web-2").wait_for(state="detached", timeout=PATIENCE * 1000)
     viewer.picture("removed")
-    assert viewer.page.evaluate("window.untouched")  # it was never loaded again
+    assert viewer.page.evaluate("window.untouched")  # the page was never reloaded
     assert viewer.faults == []
 
 
-def test_a_server_that_still_answers_is_held_and_the_page_says_what_would_end_it(viewer, site):
+def test_healthy_server_of_a_failed_agent_is_shown_as_held_with_the_release_condition(viewer, site):
     site.kill("web-3", server_too=False)
     viewer.sees("web-3", "failed")
     viewer.page.wait_for_selector("#phase:has-text('held')", timeout=PATIENCE * 1000)
@@ -115,12 +115,12 @@ def test_markup_in_names_and_tags_stays_text(viewer, site):
     assert viewer.faults == []
 
 
-def test_the_page_asks_its_own_agent_alone(viewer, site):
+def test_dashboard_sends_requests_only_to_its_own_agent(viewer, site):
     viewer.sees("web-1", "alive")
     assert viewer.asked == {site.page.removeprefix("http://")}
 
 
-def test_it_works_by_keyboard_alone(viewer, site):
+def test_dashboard_is_usable_with_only_a_keyboard(viewer, site):
     viewer.page.keyboard.press("/")
     viewer.page.keyboard.type("web-1")
     assert viewer.page.locator("#members tr").count() == 1
@@ -133,7 +133,7 @@ def test_it_works_by_keyboard_alone(viewer, site):
 
 @pytest.mark.parametrize("width", [1280, 375])
 @pytest.mark.parametrize("scheme", ["light", "dark"])
-def test_a_checker_of_accessibility_finds_nothing(viewer, site, width, scheme):
+def test_accessibility_checker_finds_no_violations(viewer, site, width, scheme):
     from axe_playwright_python.sync_playwright import Axe
 
     viewer.page.set_viewport_size({"width": width, "height": 800})
@@ -146,7 +146,7 @@ def test_a_checker_of_accessibility_finds_nothing(viewer, site, width, scheme):
 
 
 @pytest.mark.parametrize("number", [3, 20, 200])
-def test_a_cluster_of_any_size_is_shown_whole_and_by_name(tmp_path, number):
+def test_cluster_of_any_size_is_shown_completely_and_sorted_by_name(tmp_path, number):
     block = free_block()
     flags = ["--node=watcher", f"--bind={block}.1", "--rpc-addr=", f"--http={block}.1:7374"]
     with ExitStack() as ended, playwright.sync_playwright() as driver:

@@ -1,4 +1,4 @@
-"""The API is as its description says, whatever is asked: Schemathesis tries it out on a live site."""
+"""Uses Schemathesis on a live site to check that the HTTP API matches its OpenAPI description."""
 
 import subprocess
 import sys
@@ -18,7 +18,7 @@ pytestmark = [
 ]
 
 
-def test_every_answer_is_as_described(tmp_path: Path) -> None:
+def test_every_response_matches_the_description(tmp_path: Path) -> None:
     with balanced_site(tmp_path) as site:
         site.add("web-1")
         command = [str(Path(sys.executable).with_name("schemathesis")), "run", "--checks=all", "-n", "50"]

@@ -31,7 +31,7 @@ MONITORING = ROOT / "deploy" / "monitoring"
 
 
 class Prometheus:
-    """Scrapes `targets` every second, with the rules that we ship, which fire at once."""
+    """Scrapes `targets` every second and evaluates the shipped alert rules without their delays."""
 
     def __init__(self, folder: Path, site: BalancedSite) -> None:
         self._where = f"{site.block}.250:9090"
@@ -56,7 +56,7 @@ class Prometheus:
             return json.load(answer)["data"]
 
     def value(self, expression: str) -> list[Any]:
-        """Return the result of a query, nothing while Prometheus starts."""
+        """Return the result of a query. The result is empty while Prometheus is starting."""
         with suppress(OSError):
             return self.ask("query", query=expression)["result"]
         return []
@@ -95,13 +95,13 @@ def test_alerts_fire_for_a_killed_member_and_for_a_held_change(prometheus, site)
 
 
 def dashboard() -> list[tuple[str, str]]:
-    """Return title and query of each line on the dashboard."""
+    """Return the title and the query of each graph line on the Grafana dashboard."""
     panels = json.loads((MONITORING / "dashboard.json").read_text())["panels"]
     return [(panel["title"], target["expr"]) for panel in panels for target in panel["targets"]]
 
 
 def test_every_query_of_the_dashboard_returns_data(prometheus, site):
-    site.add("web-4")  # some lines show only what changed meanwhile
+    site.add("web-4")  # some graphs show only recent changes
 
     def missing() -> set[str]:
         return {title for title, query in dashboard() if not prometheus.value(query.replace("$job", ".*"))}

@@ -1,7 +1,8 @@
-"""Hosts that vanish in silence: run in a network namespace of its own, as `unshare -n python -m … DIRECTORY`.
+"""Simulates hosts that stop responding without closing their connections.
 
-HAProxy, its servers and the load share the namespace; packets to and from a server's address are dropped.
-Prints one line of JSON: what became of the requests that were under way.
+Run it in a new network namespace: ``unshare -n python -m tests.e2e.lb.blackhole DIRECTORY``. HAProxy, the
+servers and the load share that namespace, and packets to and from a server's address are dropped. The script
+prints one line of JSON with the results of the requests that were in flight.
 """
 
 import json
@@ -23,7 +24,7 @@ from tests.support.waiting import eventually_async
 HOSTS, VANISHING = 20, 4
 RATE = 300.0
 ANSWER_DELAY = 0.5
-"""Seconds; long enough that each host has requests in flight when it vanishes."""
+"""The response delay in seconds. It ensures that each host has requests in flight when it vanishes."""
 WARM_UP = 3.0
 PORT = 8000
 
@@ -33,7 +34,7 @@ def address(number: int) -> str:
 
 
 def drop(host: str) -> None:
-    """Let nothing through to `host` and from it, without a refusal."""
+    """Silently drop all packets to and from `host`."""
     for chain, side in (("INPUT", "-d"), ("OUTPUT", "-s")):
         subprocess.run(["iptables", "-A", chain, side, host, "-j", "DROP"], check=True)
 
@@ -54,7 +55,8 @@ async def perform(directory: Path) -> dict[str, object]:
             nursery.start_soon(load.run_open_loop, RATE, 0.5, Random(4))
             await trio.sleep(WARM_UP)
             before = load.tally.slowest
-            load.stop()  # later requests are for `gossip-lb` to save: TCP repeats them for minutes
+            # only `gossip-lb` can rescue later requests, because TCP retransmits them for minutes
+            load.stop()
             for n in numbers[:VANISHING]:
                 await trio.to_thread.run_sync(drop, address(n))
             tally = load.tally

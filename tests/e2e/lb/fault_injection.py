@@ -1,7 +1,7 @@
-"""gossip-lb with bugs on demand: a task raises when a file with its name appears in the directory.
+"""Runs gossip-lb with fault injection: a task raises when a file with the task's name appears.
 
-``python -m tests.e2e.lb.fault_injection DIRECTORY run …`` is ``gossip-lb run …`` with the tasks below
-wrapped.
+``python -m tests.e2e.lb.fault_injection DIRECTORY run …`` behaves like ``gossip-lb run …``, but wraps the
+tasks listed below and looks for the files in DIRECTORY.
 """
 
 import functools
@@ -32,20 +32,20 @@ TASKS = {
     "remembered_view": (Daemon, "remember"),
     "reloader": (Reloader, "run"),
 }
-"""Those of the balancer, and the reload of the configuration: none of them may end the process."""
+"""The load balancer's tasks and the configuration reload. Their failure must not end the process."""
 CORE = {"driver": (Driver, "run"), "ipc": (IpcServer, "run")}
-"""Those of the agent itself: the process may end by them, HAProxy must not."""
+"""The agent's own tasks. Their failure may end the process, but must not stop HAProxy."""
 POLL = 0.05
 
 
 class InjectedError(Exception):
-    """The bug."""
+    """The injected failure."""
 
 
 def breakable(
     name: str, directory: Path, task: Callable[..., Awaitable[None]]
 ) -> Callable[..., Awaitable[None]]:
-    """Return `task`, which raises as soon as there is a file `name`; the file is gone then."""
+    """Wrap `task` so that it raises as soon as the file `name` exists. The file is then deleted."""
 
     async def raise_when_asked() -> None:
         while not (directory / name).exists():  # noqa: ASYNC110 - another process makes it

@@ -1,8 +1,9 @@
-"""A site whose hosts fail under load: a real balancer, HAProxy, and agents, as processes on loopback.
+"""Makes hosts fail under load, with a real load balancer, HAProxy and agents on loopback addresses.
 
-    unshare -n python -m tests.e2e.lb.host_failures DIRECTORY '{"fault": "freeze"}'
+Usage: ``unshare -n python -m tests.e2e.lb.host_failures DIRECTORY '{"fault": "freeze"}'``
 
-prints what became of the requests, as a line of JSON. The namespace is for `vanish`, which drops packets.
+The script prints the results of the requests as one line of JSON. The network namespace is needed for the
+fault `vanish`, which drops packets.
 """
 
 import signal
@@ -43,17 +44,17 @@ http {
 class Fault(StrEnum):
     """How hosts fail."""
 
-    FREEZE = "freeze"  # as by `docker pause`: their kernel still answers
-    VANISH = "vanish"  # nothing answers
-    KILL = "kill"  # their kernel refuses
+    FREEZE = "freeze"  # like `docker pause`: the kernel still accepts connections
+    VANISH = "vanish"  # all packets are dropped
+    KILL = "kill"  # the kernel refuses connections
 
 
 class Victims(StrEnum):
-    """Which hosts fail. HAProxy takes turns in the order of its file, then in that of the arrivals."""
+    """Which hosts fail. HAProxy's round robin follows the order in haproxy.cfg, then the order of joining."""
 
-    ANY = "any"  # hosts join in small groups, and chance picks some
-    LATEST = "latest"  # picked by chance, too, but they have joined together
-    RACK = "rack"  # they have joined together, and their names follow each other
+    ANY = "any"  # hosts join in small groups, and the failing hosts are chosen at random
+    LATEST = "latest"  # chosen at random, but the failing hosts joined together
+    RACK = "rack"  # the failing hosts joined together and have consecutive names
 
 
 class Case(Struct, frozen=True, kw_only=True):
@@ -63,8 +64,9 @@ class Case(Struct, frozen=True, kw_only=True):
     hosts: int = 5
     failing: int = 1
     rate: float = 200.0
-    delay: str = "0.05"  # of each answer in seconds; `-` if nginx serves
-    agents: int = 250  # so many hosts have real ones; those of the others, and of all that fail, only answer
+    delay: str = "0.05"  # of each response in seconds, or `-` if nginx serves the requests
+    # the number of hosts with real agents; all others, including the failing hosts, use fake agents
+    agents: int = 250
     before: float = 3.0
     after: float = 15.0
     victims: Victims = Victims.LATEST
@@ -80,7 +82,7 @@ class Request(Struct, frozen=True):
 
 
 class RecordingLoad(Load):
-    """Remembers each request."""
+    """A load generator that records every request."""
 
     def __init__(self, target: Target) -> None:
         super().__init__(target)
@@ -90,7 +92,7 @@ class RecordingLoad(Load):
     async def _request(self, connection: ClientConnection, *, closes: bool) -> bool:
         at = trio.current_time()
         reusable = await super()._request(connection, closes=closes)
-        # Nothing else has run since this request was counted.
+        # No other task has run since this request was counted.
         is_answered, self._answered = self.tally.answered > self._answered, self.tally.answered
         self.requests.append(Request(at, trio.current_time() - at, is_answered))
         return reusable
@@ -111,11 +113,11 @@ class FailingSite:
 
     @property
     def servers(self) -> int:
-        """How many servers the file has."""
+        """The number of servers in haproxy.cfg."""
         return len(configured_servers(self.config.read_bytes())) if self.config.exists() else 0
 
     def run(self, *command: str) -> subprocess.Popen[bytes]:
-        """Start a program that is ended with the site."""
+        """Start a program that is stopped together with the site."""
         with (self.folder / f"{len(self.processes)}.log").open("wb") as sink:
             process = subprocess.Popen(command, stdout=sink, stderr=sink, stdin=subprocess.DEVNULL)
         self.processes.append(process)
@@ -158,12 +160,12 @@ class FailingSite:
         return self.run(str(UNPACKED), "-e", "stderr", "-p", str(folder), "-c", str(folder / "nginx.conf"))
 
     def swaps(self) -> list[str]:
-        """Return the balancer's lines about changes of the file."""
+        """Return the load balancer's log lines about configuration updates."""
         lines = (self.folder / "0.log").read_text(errors="replace").splitlines()
         return [line for line in lines if "event=lb.swap" in line]
 
     def stop(self) -> None:
-        """End everything: the balancer first, and with it HAProxy."""
+        """Stop all processes, starting with the load balancer and its HAProxy."""
         for process in self.processes:
             process.send_signal(signal.SIGCONT)
             process.send_signal(signal.SIGTERM if process is self.processes[0] else signal.SIGKILL)
@@ -172,7 +174,7 @@ class FailingSite:
 
 @asynccontextmanager
 async def failing_site(folder: Path) -> AsyncIterator[FailingSite]:
-    """Hand out a site, and end all of it afterwards."""
+    """Yield a site, and stop all of its processes afterwards."""
     site = FailingSite(folder)
     try:
         yield site
@@ -180,8 +182,10 @@ async def failing_site(folder: Path) -> AsyncIterator[FailingSite]:
         site.stop()
 
 
-def strike(fault: Fault, processes: Sequence[subprocess.Popen[bytes]], addresses: Sequence[str]) -> None:
-    """Let hosts fail."""
+def inject_failure(
+    fault: Fault, processes: Sequence[subprocess.Popen[bytes]], addresses: Sequence[str]
+) -> None:
+    """Make the hosts fail."""
     if fault is Fault.VANISH:
         for host in addresses:
             for chain, side in (("INPUT", "-d"), ("OUTPUT", "-s")):
@@ -192,7 +196,7 @@ def strike(fault: Fault, processes: Sequence[subprocess.Popen[bytes]], addresses
 
 
 async def populate(site: FailingSite, case: Case) -> tuple[list[subprocess.Popen[bytes]], list[str]]:
-    """Let all hosts join; return the processes and the addresses of those that are to fail."""
+    """Start all hosts. Return the processes and the addresses of the hosts that will fail."""
     addresses = sorted(f"{site.block}.{number}" for number in range(2, case.hosts + 2))
     is_rack = case.victims is Victims.RACK
     doomed = addresses[-case.failing :] if is_rack else Random(case.hosts).sample(addresses, case.failing)
@@ -208,7 +212,7 @@ async def populate(site: FailingSite, case: Case) -> tuple[list[subprocess.Popen
 
 
 async def perform(case: Case, folder: Path) -> dict[str, object]:
-    """Let hosts fail under load, and tell what became of the requests."""
+    """Make hosts fail under load, and return the results of the requests."""
     async with failing_site(folder) as site, trio.open_nursery() as nursery:
         site.start_balancer(case.version)
         await eventually_async(site.haproxy.identity, PATIENCE)
@@ -218,7 +222,7 @@ async def perform(case: Case, folder: Path) -> dict[str, object]:
         await trio.sleep(case.before)
         swaps, before = len(site.swaps()), await site.haproxy.master.processes()
         struck = trio.current_time()
-        await trio.to_thread.run_sync(strike, case.fault, victims, doomed)
+        await trio.to_thread.run_sync(inject_failure, case.fault, victims, doomed)
         await trio.sleep(case.after)
         load.stop()
         tally = load.tally
@@ -236,7 +240,7 @@ async def perform(case: Case, folder: Path) -> dict[str, object]:
 
 
 def outcome(requests: Sequence[Request], struck: float) -> dict[str, object]:
-    """Sum up requests before and after the moment in which hosts failed."""
+    """Summarize the requests before and after the hosts failed."""
     earlier = [request.took for request in requests if request.at < struck]
     later = [request.took for request in requests if request.at >= struck]
     lost = [request.at - struck for request in requests if not request.is_answered]
@@ -256,7 +260,7 @@ def percentile(values: Sequence[float], share: float) -> float:
 
 
 def run_alone(case: Case, folder: Path) -> dict[str, Any]:
-    """Return the outcome of `case`, performed in a network namespace of its own."""
+    """Run `case` in a new network namespace and return its results."""
     program = ["unshare", "-n", sys.executable, "-m", "tests.e2e.lb.host_failures"]
     command = [*program, str(folder), json.encode(case).decode()]
     limit = 3 * PATIENCE + case.before + case.after

@@ -1,8 +1,8 @@
-"""Hosts of a site in one process, so that they fail together: each has an agent and a web server.
+"""Runs several hosts in one process, so that they fail together. Each has an agent and a web server.
 
-    python -m tests.e2e.lb.hosts SEED DELAY ADDRESS…
+Usage: ``python -m tests.e2e.lb.hosts SEED DELAY ADDRESS…``
 
-Each answer takes DELAY seconds; with `-` somebody else serves.
+Each response takes DELAY seconds. If DELAY is `-`, no web servers are started.
 """
 
 import sys

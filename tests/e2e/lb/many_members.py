@@ -1,8 +1,9 @@
-"""Hosts whose agents only answer: as many as a small machine has addresses for, all in one process.
+"""Runs many hosts with fake agents in one process, so that a small machine can hold a large cluster.
 
-    python -m tests.e2e.lb.many_members AGENT ADDRESS…
+Usage: ``python -m tests.e2e.lb.many_members AGENT ADDRESS…``
 
-They announce themselves to AGENT. The rest of the cluster has to be real: nobody here looks for failures.
+The fake agents announce themselves to AGENT. They do not detect failures, so the cluster also needs real
+agents.
 """
 
 import socket
@@ -17,8 +18,8 @@ from tests.e2e.lb.hosts import name_of
 from tests.support.fake_agents import PORT, Puppets
 
 
-class Crowd(Puppets):
-    """Puppets at chosen addresses."""
+class FakeHosts(Puppets):
+    """Fake agents at the given addresses."""
 
     def __init__(self, addresses: list[str]) -> None:
         super().__init__(0, "")
@@ -33,6 +34,6 @@ class Crowd(Puppets):
 
 
 if __name__ == "__main__":
-    crowd = Crowd(sys.argv[2:])
+    crowd = FakeHosts(sys.argv[2:])
     crowd.announce(Address(sys.argv[1], PORT))
     crowd.run()

@@ -1,4 +1,4 @@
-"""A host that vanishes without a word costs what it was working on two seconds, even without gossip-lb."""
+"""When a host stops responding, its requests in flight are delayed by two seconds, even without gossip-lb."""
 
 import json
 import os
@@ -20,10 +20,10 @@ pytestmark = [
     ),
 ]
 LONGEST = 4.0
-"""Seconds: TCP gives up after 2.0 to 2.4 s, then another server answers."""
+"""The maximum latency in seconds. TCP gives up after 2.0 to 2.4 s, and then another server responds."""
 
 
-def test_hosts_that_vanish_in_silence_fail_no_request(
+def test_no_request_fails_when_hosts_stop_responding(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     command = ["unshare", "-n", sys.executable, "-m", "tests.e2e.lb.blackhole", str(tmp_path)]

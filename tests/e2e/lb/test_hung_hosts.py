@@ -1,4 +1,4 @@
-"""Hosts that freeze or vanish under load, with agents: others answer what waited there."""
+"""When hosts with agents hang or vanish under load, other servers take over their waiting requests."""
 
 import os
 import shutil

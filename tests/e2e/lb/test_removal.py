@@ -1,4 +1,4 @@
-"""A server that is killed with its agent leaves the file within eight seconds, with the timing of a LAN."""
+"""A server killed together with its agent is removed from haproxy.cfg within 8 s in the `lan` profile."""
 
 import sys
 from collections.abc import Iterator
@@ -16,7 +16,7 @@ from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.soak, pytest.mark.haproxy, pytest.mark.trio]
 LIMIT = 8.0
-"""Seconds: 5 to 7 until the failure is certain, and a quarter of one for the other members to agree."""
+"""Seconds allowed: 5 to 7 to declare the failure, and 0.25 for the other members to confirm it."""
 
 
 @contextmanager
@@ -29,7 +29,7 @@ def running(*command: str) -> Iterator[Popen[bytes]]:
         process.wait()
 
 
-async def test_a_killed_server_is_out_of_the_file_in_time(
+async def test_killed_server_is_removed_from_haproxy_cfg_in_time(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     site, meeting = Site(tmp_path), free_port()

@@ -1,4 +1,4 @@
-"""Servers leave under clients that also send POSTs, and are killed the moment they may: nothing may fail."""
+"""Servers leave and are killed as soon as they are drained. No request may fail, including POSTs."""
 
 import signal
 import subprocess
@@ -25,7 +25,7 @@ LEAVES = 20
 
 
 class Rollout(Farm):
-    """Servers that come and go with their agents."""
+    """Starts and stops servers together with their agents."""
 
     def __init__(self, *where: object) -> None:
         super().__init__(*where)
@@ -45,7 +45,7 @@ class Rollout(Farm):
         start = trio.current_time()
         leaver = self._agents.pop(old)
         leaver.request_leave()
-        # Until all balancers have let go of its server, it is only leaving.
+        # The member stays in the leaving state until all load balancers have drained its server.
         await eventually_async(lambda: leaver.members()[0].status is MemberStatus.LEFT, 60)
         self.kill(old)
         self.drains.append(trio.current_time() - start)
@@ -78,12 +78,12 @@ async def test_replacing_all_servers_fails_no_request(
 
 
 def start_agent(name: str, port: int, seed: str) -> subprocess.Popen[bytes]:
-    """Start an agent as a container has it: a process that gets SIGTERM."""
+    """Start an agent as a separate process that is stopped with SIGTERM, as in a container."""
     flags = (f"--node={name}", f"--bind={HOST}:{free_port()}", "--rpc-addr=", f"--join={seed}")
     return subprocess.Popen([*OURS, "agent", *flags, "--tag=role=backend", f"--tag=port={port}"])
 
 
-async def test_a_leave_right_after_a_reload_cuts_no_slow_request(
+async def test_leave_right_after_a_reload_does_not_abort_a_slow_request(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     took: list[float] = []

@@ -1,6 +1,6 @@
-"""Three web servers and two balancers, each on a host of its own, are restarted in turn without a pause.
+"""Restarts three web servers and two load balancers in turn, without pauses. Each has its own host.
 
-Visitors use both balancers, and the other one if a connection is refused, as with two addresses in the DNS.
+The clients use both load balancers and fail over if a connection is refused, as with two DNS records.
 """
 
 import signal

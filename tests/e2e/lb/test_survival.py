@@ -1,4 +1,4 @@
-"""Whatever happens to gossip-lb, HAProxy serves: 500 requests a second, real Serf agents as members."""
+"""HAProxy keeps serving whatever happens to gossip-lb. Uses 500 requests per second and Serf members."""
 
 import json
 import os
@@ -29,10 +29,10 @@ RATE = 500.0
 BACKENDS = 3
 STALL = 60.0
 SETTLE = 10.0
-"""Seconds after a start in which peers may still call it failed, for a death that they noticed before."""
+"""Seconds after a restart during which peers may still report the previous process as failed."""
 
 
-class Site500(Site):
+class LoadedSite(Site):
     """A site with `gossip-lb` as a process, Serf agents as members, and the load."""
 
     def __init__(self, directory: Path, cluster: agents.Agents) -> None:
@@ -47,7 +47,8 @@ class Site500(Site):
         self.process: subprocess.Popen[bytes]
         self.accusations: list[str] = []
         self._stderr: int | None = None
-        self._is_known = False  # Serf has called this process alive, and no longer its predecessor dead
+        # Serf has seen the new process as alive, and no longer reports the old process as failed
+        self._is_known = False
         self._started_at = 0.0
         self._bind = f"{cluster.all[0].host.rpartition('.')[0]}.100"
         toml = directory / "lb.toml"
@@ -74,7 +75,7 @@ class Site500(Site):
         await trio.to_thread.run_sync(partial(self.process.wait, 60))
 
     async def settled(self) -> None:
-        """Wait until all servers are in the file, the worker runs it, and the balancer knows the worker."""
+        """Wait until haproxy.cfg has all servers, is loaded, and gossip-lb knows the worker."""
 
         async def agrees() -> bool:
             text = self.config.read_text() if self.config.exists() else ""
@@ -95,8 +96,8 @@ class Site500(Site):
                 found = await self.haproxy.processes()
         return found.worker
 
-    async def listen_to_peers(self) -> None:
-        """Ask Serf all the time what it thinks of the balancer."""
+    async def poll_peers(self) -> None:
+        """Continuously poll Serf for the load balancer's membership status."""
         while True:
             status = await trio.to_thread.run_sync(self.cluster.all[0].statuses)
             if self.process.poll() is not None:
@@ -114,7 +115,7 @@ class Site500(Site):
 
 @contextmanager
 def backends(tmp_path: Path) -> Iterator[agents.Agents]:
-    """Run Serf agents, each beside a web server."""
+    """Run web servers, each with a Serf agent."""
     running: list[subprocess.Popen[bytes]] = []
     with agents.agents(tmp_path) as cluster:
         try:
@@ -140,15 +141,15 @@ def backends(tmp_path: Path) -> Iterator[agents.Agents]:
 
 
 @asynccontextmanager
-async def surviving(tmp_path: Path) -> AsyncIterator[Site500]:
+async def surviving(tmp_path: Path) -> AsyncIterator[LoadedSite]:
     with backends(tmp_path) as cluster:
-        site = Site500(tmp_path, cluster)
+        site = LoadedSite(tmp_path, cluster)
         site.start()
         try:
             await site.settled()
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(site.load.run_open_loop, RATE, 0.3, Random(9))
-                nursery.start_soon(site.listen_to_peers)
+                nursery.start_soon(site.poll_peers)
                 yield site
                 site.load.stop()
                 tally = site.load.tally
@@ -158,11 +159,12 @@ async def surviving(tmp_path: Path) -> AsyncIterator[Site500]:
             with trio.CancelScope(shield=True):
                 if site.process.poll() is None:
                     await site.end(signal.SIGKILL)
-                await site.supervisor().stop()  # by its record: the master may be away in a reload
+                # use the stored record, because the master does not respond during a reload
+                await site.supervisor().stop()
     assert site.accusations == []
 
 
-def report(capsys: pytest.CaptureFixture[str], what: str, site: Site500, more: str = "") -> None:
+def report(capsys: pytest.CaptureFixture[str], what: str, site: LoadedSite, more: str = "") -> None:
     tally = site.load.tally
     show(
         capsys,
@@ -171,7 +173,7 @@ def report(capsys: pytest.CaptureFixture[str], what: str, site: Site500, more: s
     )
 
 
-async def test_kill_and_upgrade_leave_worker_and_requests_alone(
+async def test_kill_and_upgrade_do_not_affect_the_worker_or_requests(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     async with surviving(tmp_path) as site:
@@ -188,11 +190,11 @@ async def test_kill_and_upgrade_leave_worker_and_requests_alone(
     assert site.load.tally.failures == {}
 
 
-def agents_see(site: Site500) -> bool:
+def agents_see(site: LoadedSite) -> bool:
     return site.cluster.all[0].statuses().get("lb") == "alive"
 
 
-async def test_exception_in_each_task_leaves_worker_requests_and_agent_alone(
+async def test_exception_in_any_task_does_not_affect_the_worker_requests_or_agent(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     async with surviving(tmp_path) as site:
@@ -209,13 +211,13 @@ async def test_exception_in_each_task_leaves_worker_requests_and_agent_alone(
         await site.settled()
         report(capsys, f"an exception in each of {len(TASKS) + len(CORE)} tasks", site, f"; ended by {ended}")
         assert set(ended) <= set(CORE)
-        # And it still works: one member leaves.
+        # Check that gossip-lb still reacts when a member leaves.
         await trio.to_thread.run_sync(partial(site.cluster.all[2].run, "leave"))
         await eventually_async(lambda: site.config.read_text().count("    server ") == BACKENDS - 1, 60)
     assert site.load.tally.failures == {}
 
 
-async def test_stalled_log_reader_leaves_worker_requests_and_agent_alone(
+async def test_stalled_log_reader_does_not_affect_the_worker_requests_or_agent(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     async with surviving(tmp_path) as site:
@@ -225,7 +227,7 @@ async def test_stalled_log_reader_leaves_worker_requests_and_agent_alone(
         site.start("--log-level", "trace", stderr=writing)
         os.close(writing)
         try:
-            await site.serves(STALL)  # nobody reads
+            await site.serves(STALL)  # the log pipe is not read
             await eventually_async(lambda: agents_see(site), 60)
             assert await site.worker() == worker
             assert len(os.read(reading, 65536)) > 0

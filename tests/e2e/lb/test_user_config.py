@@ -1,4 +1,4 @@
-"""A person's own haproxy.cfg under load: a stop and a kill lose no request, whatever he has left out."""
+"""Stopping or killing a server drops no requests, even with a minimal user-managed haproxy.cfg."""
 
 import signal
 import subprocess
@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.soak, pytest.mark.haproxy]
 
 @contextmanager
 def web_processes(*names: str) -> Iterator[dict[str, tuple[subprocess.Popen[bytes], int]]]:
-    """Run each web server as a process that can be killed; yields them with their ports."""
+    """Run each web server as a process that can be killed. Yield the processes and their ports."""
     running = {}
     for name in names:
         port = free_port()

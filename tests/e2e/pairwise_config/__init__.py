@@ -1,1 +1,1 @@
-"""Both programs with pairwise combinations of all their settings, used, reloaded and started twice."""
+"""Starts, uses, reloads and restarts both programs with pairwise combinations of all their settings."""

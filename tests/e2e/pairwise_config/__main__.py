@@ -1,4 +1,4 @@
-"""Repeats one row: ``python -m tests.e2e.pairwise_config --seed 1 --row 3``; needs root, for namespaces."""
+"""Reruns one combination: ``python -m tests.e2e.pairwise_config --seed 1 --row 3``. Needs root."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from random import Random
 from tempfile import TemporaryDirectory
 
 from tests.e2e.pairwise_config.program import Settings
-from tests.e2e.pairwise_config.trial import FaultError, Trial, own_machine
+from tests.e2e.pairwise_config.trial import FaultError, Trial, isolate_default_paths
 from tests.support.waiting import WaitTimeoutError
 
 SANDBOX = ("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
@@ -22,7 +22,7 @@ INSIDE = "--settings"
 def start(
     seed: int, row: int, settings: Settings, folder: Path | None = None
 ) -> subprocess.CompletedProcess[str]:
-    """Try one row in namespaces of its own; what is wrong is printed, and the exit code is 1."""
+    """Run one combination in new namespaces. On failure, print the problem and return exit code 1."""
     words = [f"--seed={seed}", f"--row={row}", *([f"--folder={folder}"] if folder else [])]
     return subprocess.run(
         [*SANDBOX, sys.executable, "-m", "tests.e2e.pairwise_config", *words, INSIDE, repr(settings)],
@@ -32,7 +32,7 @@ def start(
 
 
 def main() -> int:
-    """Read the command line, and try a row."""
+    """Parse the command line and run one combination."""
     parser = ArgumentParser(prog="python -m tests.e2e.pairwise_config")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--row", type=int, default=0)
@@ -46,7 +46,7 @@ def main() -> int:
         done = start(given.seed, given.row, settings, given.folder)
         sys.stdout.write(done.stdout or "well\n")
         return done.returncode
-    with TemporaryDirectory(prefix="together-") as temporary, own_machine():
+    with TemporaryDirectory(prefix="together-") as temporary, isolate_default_paths():
         folder = given.folder or Path(temporary)
         folder.chmod(0o755)
         trial = Trial(given.settings, folder, Random(f"{given.seed}/{given.row}"))

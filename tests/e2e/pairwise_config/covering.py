@@ -1,4 +1,4 @@
-"""Rows of values in which each pair of values occurs, as far as it is permitted."""
+"""Generates a covering array: rows of values in which every permitted pair of values occurs."""
 
 from __future__ import annotations
 
@@ -7,16 +7,17 @@ from itertools import combinations
 from random import Random
 
 Row = dict[str, int]
-"""The number of each parameter's value."""
+"""For each parameter, the index of its value."""
 
 
 def covering_rows(
     sizes: Mapping[str, int], rng: Random, allows: Callable[[Row], bool]
 ) -> Iterator[tuple[Row, int]]:
-    """Yield rows until no permitted pair is missing, and how many pairs still are after each.
+    """Yield rows until every permitted pair is covered, each with the number of pairs still missing.
 
-    `sizes` has the number of values of each parameter; the value 0 must be permitted beside everything. Each
-    row begins with a missing pair, and then takes, parameter by parameter, what covers most missing pairs.
+    `sizes` gives the number of values of each parameter. Value 0 must be compatible with every other value.
+    Each row starts from a missing pair. For each other parameter, the row then takes the value that covers
+    the most missing pairs.
     """
     names = list(sizes)
     missing = {
@@ -47,6 +48,6 @@ def covering_rows(
 
 
 def _best(gains: Sequence[int], rng: Random, allows: Callable[[int], bool]) -> int:
-    """Return the value with the highest gain that is permitted."""
+    """Return the permitted value that covers the most missing pairs."""
     ranked = sorted(range(len(gains)), key=lambda k: (-gains[k], rng.random()))
     return next((k for k in ranked if k == 0 or allows(k)), 0)

@@ -1,4 +1,4 @@
-"""One program of ours as a person starts it: its settings as flags, variables and files."""
+"""Turns settings into what a user would provide: flags, environment variables and files."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ frontend site
 
 
 class Command(NamedTuple):
-    """What a person types, and the variables around it."""
+    """A command line and its environment variables."""
 
     program: str  # the module
     flags: tuple[str, ...]
@@ -39,11 +39,11 @@ class Command(NamedTuple):
     variables: Mapping[str, str]
 
     def words(self, command: str, *more: str) -> tuple[str, ...]:
-        """Return the words that start `command`."""
+        """Return the argument list that runs `command`."""
         return (sys.executable, "-m", self.program, command, *more)
 
     def __str__(self) -> str:
-        """Return it as text for a shell."""
+        """Return the command in shell syntax."""
         import shlex
 
         name = "gossip agent" if self.program == "gossip" else "gossip-lb run"
@@ -52,7 +52,7 @@ class Command(NamedTuple):
 
 
 def filled(value: object, folder: Path, **places: str) -> object:
-    """Return `value` with the places in its texts filled in."""
+    """Return `value` with the placeholders in its strings filled in."""
     places = {"dir": str(folder), "host": "10.99.0.9", "peer": "10.99.0.1", "name": "lb", **places}
     if isinstance(value, str):
         for name, text in places.items():
@@ -66,17 +66,17 @@ def filled(value: object, folder: Path, **places: str) -> object:
 
 
 def write_files(folder: Path, settings: Settings) -> None:
-    """Write the files that settings may name."""
+    """Write the files that the settings may refer to."""
     (folder / "key").write_text(KEY + "\n")
     (folder / "keyring").write_text(json.dumps([KEY]))
     for name in ("key", "keyring"):
         (folder / name).chmod(0o600)
     (folder / "template.j2").write_text(default_template())
-    (folder / "plain.cfg").write_text(owners_file(settings))
+    (folder / "plain.cfg").write_text(user_managed_config(settings))
 
 
-def owners_file(settings: Settings) -> str:
-    """Return a haproxy.cfg that a person wrote, with all backends that settings may name."""
+def user_managed_config(settings: Settings) -> str:
+    """Return a user-managed haproxy.cfg with every backend that the settings may refer to."""
     sections = [f"backend {name}\n    balance roundrobin\n" for name in ("web", "nodes", "api")]
     return PLAIN.format(first=first_backend(settings)) + "".join(sections)
 
@@ -88,8 +88,8 @@ def first_backend(settings: Settings) -> str:
     return str(backends[0])
 
 
-def spelled(program: str, settings: Settings, folder: Path, rng: Random) -> Command:
-    """Return the command that gives `settings`, each as a flag, a variable or in a file, as `rng` chooses."""
+def command_for(program: str, settings: Settings, folder: Path, rng: Random) -> Command:
+    """Return a command with `settings`. `rng` chooses a flag, a variable or a file for each setting."""
     is_lb = program == "lb"
     flags: dict[str, list[str]] = {"agent": [], "lb": []}
     files: dict[str, dict[str, object]] = {"agent": {}, "lb": {}}

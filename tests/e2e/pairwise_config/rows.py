@@ -1,4 +1,4 @@
-"""The combinations of one seed: which settings stand together, and which the programs rightly refuse."""
+"""The combinations of settings for one seed, and the combinations that the programs correctly reject."""
 
 from __future__ import annotations
 
@@ -27,17 +27,17 @@ IMPLIED: Mapping[str, Settings] = {
     "agent.http_names": {"agent.http": "{host}"},
     "agent.http_auth": {"agent.http": "{host}"},
 }
-"""Settings that are refused, or mean nothing, without another one, which they bring along."""
+"""Settings that are invalid or meaningless without another setting, which is then added as well."""
 
 
 class Combinations:
-    """All rows of a seed, in their order, and the pairs that were refused meanwhile, with the reason."""
+    """All rows for a seed, in order, and the pairs that were rejected while generating them."""
 
     def __init__(self, seed: int) -> None:
         self._values = all_values()
         self._random = Random(seed)
         self.refused: dict[tuple[str, ...], tuple[Settings, str]] = {}
-        """Settings that exclude each other, with their values and the reason that was given."""
+        """Mutually exclusive settings, with their values and the error message."""
 
     def rows(self, most: int) -> list[tuple[Settings, int]]:
         """Return the first `most` rows, each with the number of pairs that are still missing after it."""
@@ -71,7 +71,7 @@ class Combinations:
 
 
 def refusal(settings: Settings, parts: Collection[str] = ("agent", "lb")) -> str:
-    """Return why ``gossip-lb run`` refuses these settings, empty if it does not; only `parts` are checked."""
+    """Return why ``gossip-lb run`` rejects these settings, or "". Only `parts` are checked."""
     try:
         if "agent" in parts:
             explained_agent_config({"node_name": "lb"} | _part(settings, "agent"), (), {})
@@ -85,7 +85,7 @@ def refusal(settings: Settings, parts: Collection[str] = ("agent", "lb")) -> str
 
 
 def _is_named(name: str, value: object, text: str) -> bool:
-    """Return whether a person finds the setting in `text`: by its key, its flag or its value."""
+    """Return whether `text` mentions the setting by its key, its flag or its value."""
     part, _, key = name.partition(".")
     flag = (
         settings_of(AgentConfig if part == "agent" else LbConfig)[key].setting.flag

@@ -1,8 +1,8 @@
-"""Features that work alone also work together: both programs, with pairs of all their settings.
+"""Features that work alone also work together: runs both programs with pairs of all their settings.
 
-Each row of settings starts ``gossip agent``, ``gossip-lb run`` and HAProxy on a machine of its own, uses
-them, reloads them, stops them, and starts them again on what they left on disk. `make soak` tries all rows of
-other seeds; by hand: ``TOGETHER_SEEDS=5,6,7 python -m pytest -m soak tests/e2e/pairwise_config``.
+Each row of settings starts ``gossip agent``, ``gossip-lb run`` and HAProxy in new namespaces. The test uses,
+reloads and stops them, and restarts them on the files that they left. `make soak` runs all rows for other
+seeds. To choose seeds, run ``TOGETHER_SEEDS=5,6,7 python -m pytest -m soak tests/e2e/pairwise_config``.
 """
 
 import os
@@ -13,13 +13,13 @@ from random import Random
 import pytest
 
 from tests.e2e.pairwise_config.__main__ import SANDBOX, start
-from tests.e2e.pairwise_config.program import filled, spelled, write_files
+from tests.e2e.pairwise_config.program import command_for, filled, write_files
 from tests.e2e.pairwise_config.rows import Combinations
 from tests.support.netns import why_not
 
 SEED, ROWS = 1, 12
-"""These rows have nine of ten pairs."""
-JOBS = 2 * (os.cpu_count() or 1)  # half of the time, a row waits
+"""The rows of this seed that run by default cover 90% of all pairs."""
+JOBS = 2 * (os.cpu_count() or 1)  # a row spends half of its time waiting
 SEEDS = os.environ.get("TOGETHER_SEEDS", "2,3").split(",")
 
 pytestmark = [
@@ -31,9 +31,9 @@ pytestmark = [
 
 
 def faults(seed: int, most: int) -> str:
-    """Return what is wrong with the first rows of a seed, and how to repeat each.
+    """Return the failures among the first rows of a seed, each with the command that reproduces it.
 
-    A row that fails beside others is tried again alone: programs give up joins and reloads that take seconds.
+    A row that fails in parallel is retried alone, because joins and reloads can time out on a busy machine.
     """
     rows = [settings for settings, _ in Combinations(seed).rows(most)]
     with ThreadPoolExecutor(JOBS) as pool:
@@ -67,7 +67,7 @@ def test_settings_that_exclude_each_other_are_refused_by_name(tmp_path):
         examples[names[0].partition(".")[0]] = settings
     assert set(examples) == {"agent", "lb"}
     for settings in examples.values():
-        command = spelled("lb", filled(settings, tmp_path), tmp_path, Random(0))
+        command = command_for("lb", filled(settings, tmp_path), tmp_path, Random(0))
         done = subprocess.run(
             [*SANDBOX, *command.words("run", *command.flags, *command.lb_flags)],
             capture_output=True, text=True, timeout=60, env=os.environ | command.variables, check=False,

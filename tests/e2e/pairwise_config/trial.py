@@ -1,7 +1,8 @@
-"""One row on a machine of its own: both programs start, are used, reloaded, stopped, and started once more.
+"""Runs one row of settings: both programs are started, used, reloaded, stopped and started again.
 
-It runs in new namespaces, which end with it: a network with a switch, on which each program has a host;
-mounts, so that the default paths are free; processes, of which none is left.
+The row runs in new namespaces, which are removed afterwards. The network namespaces give each program its own
+host on a switch. The mount namespace makes the default paths available. The PID namespace ensures that no
+process is left.
 """
 
 from __future__ import annotations
@@ -27,10 +28,10 @@ from gossip.ipc.client import Client
 from tests.e2e.pairwise_config.program import (
     Command,
     Settings,
+    command_for,
     filled,
     first_backend,
-    owners_file,
-    spelled,
+    user_managed_config,
     write_files,
 )
 from tests.e2e.pairwise_config.values import KEY
@@ -39,18 +40,18 @@ from tests.support.netns import Namespaces, run
 from tests.support.urls import urlopen
 from tests.support.waiting import WaitTimeoutError, eventually
 
-PATIENCE = 120.0
-"""Seconds for anything; a machine that also runs the rest of the suite may need them."""
+TIMEOUT = 120.0
+"""The timeout for every wait, in seconds. It is long because the rest of the suite may be running too."""
 WEB_PORT = 8000
 _FAULTS = re.compile(r"Traceback|this is a bug|level=error|\"level\": ?\"error\"|ResourceWarning")
 
 
 class FaultError(Exception):
-    """What a user would report."""
+    """A failure that a user would report as a bug."""
 
 
 class Host:
-    """A machine on the switch, and what runs there."""
+    """A host on the switch, and its processes."""
 
     def __init__(self, name: str, net: Namespaces, folder: Path) -> None:
         self.name, self.folder = name, folder / name
@@ -74,7 +75,7 @@ class Host:
 
     @property
     def inside(self) -> Callable[[], None]:
-        """Return what moves a process to this host."""
+        """Return a function that moves the calling process to this host."""
         return partial(enter, self.space, self.name, self.folder)
 
     def log(self, name: str) -> Path:
@@ -87,7 +88,7 @@ def _plain_environment() -> dict[str, str]:
 
 
 class Program:
-    """One of ours, with the settings of a row."""
+    """`gossip agent` or `gossip-lb run`, with the settings of one row."""
 
     def __init__(self, host: Host, module: str, settings: Settings, peer: str, rng: Random) -> None:
         self.host, self.module = host, module
@@ -96,40 +97,40 @@ class Program:
         assert isinstance(found, dict)
         self.settings: dict[str, object] = found
         write_files(host.folder, self.settings)
-        self.command: Command = spelled(module, self.settings, host.folder, rng)
+        self.command: Command = command_for(module, self.settings, host.folder, rng)
         self.node = str(self.settings.get("agent.node_name", host.name))
         self.process: Process | None = None
         self.code = 0  # of the last command
 
     def start(self) -> None:
-        """Start it."""
+        """Start the program."""
         command = "run" if self.module == "lb" else "agent"
         words = self.command.words(command, *self.command.flags, *self.command.lb_flags)
         self.process = self.host.start(command, *words, variables=dict(self.command.variables))
 
     def check(self) -> None:
-        """Complain if it has ended by itself, or has logged a fault."""
+        """Raise `FaultError` if the program has exited or has logged an error."""
         assert self.process is not None
         if (code := self.process.poll()) is not None:
             raise FaultError(f"{self} ended with {code}: {self.last_lines()}")
-        if found := [line for line in self.said().splitlines() if _FAULTS.search(line)]:
+        if found := [line for line in self.read_log().splitlines() if _FAULTS.search(line)]:
             raise FaultError(f"{self} logged: {found[0][:1000]}")
 
-    def said(self) -> str:
-        """Return its log."""
+    def read_log(self) -> str:
+        """Return the program's log."""
         return self.host.log("run" if self.module == "lb" else "agent").read_text(errors="replace")
 
     def last_lines(self) -> str:
-        """Return the end of its log."""
-        return "\n".join(self.said().splitlines()[-4:])[-1500:]
+        """Return the last lines of the program's log."""
+        return "\n".join(self.read_log().splitlines()[-4:])[-1500:]
 
     def ask(self, *words: str, codes: tuple[int, ...] = (0,)) -> str:
-        """Run a command against it, and return what that prints."""
+        """Run a client command against the program, and return the output."""
         program = "lb" if words[0] in ("status", "plan", "check", "history") else "gossip"
         command = (sys.executable, "-m", program, *words)
         variables = {**_plain_environment(), **self.command.variables}
         try:
-            done = ask(command, PATIENCE, env=variables, prepare=self.host.inside)
+            done = ask(command, TIMEOUT, env=variables, prepare=self.host.inside)
         except subprocess.TimeoutExpired:
             raise FaultError(f"'{' '.join(words)}' hangs at {self}") from None
         self.code = done.returncode
@@ -139,12 +140,12 @@ class Program:
         return done.stdout
 
     def stop(self) -> None:
-        """Let it leave, and complain if that does not end well."""
+        """Stop the program gracefully. Raise `FaultError` if it does not exit cleanly."""
         assert self.process is not None
         leaves = self.settings.get("agent.leave_on_terminate", True)
         self.process.terminate()
         try:
-            code = self.process.wait(PATIENCE)
+            code = self.process.wait(TIMEOUT)
         except subprocess.TimeoutExpired:
             raise FaultError(f"{self} does not stop: {self.last_lines()}") from None
         if code != (0 if leaves else 1):
@@ -155,7 +156,7 @@ class Program:
 
 
 class Trial:
-    """The cluster of one row: a member that serves, an agent, a balancer with HAProxy."""
+    """The cluster for one row: a member with a web server, an agent, and a load balancer with HAProxy."""
 
     def __init__(self, settings: Settings, folder: Path, rng: Random) -> None:
         self.settings = settings
@@ -168,10 +169,10 @@ class Trial:
         self.target = Path(str(settings_of(self.lb, "lb.config_path", "/etc/haproxy/haproxy.cfg")))
 
     def run(self) -> None:
-        """Do all that a user does."""
+        """Start, use, reload, stop and restart both programs."""
         self._start_peer()
-        if self._is_owners:
-            self.target.write_text(owners_file(self.lb.settings))
+        if self._is_user_managed:
+            self.target.write_text(user_managed_config(self.lb.settings))
         for is_first in (True, False):
             for program in self.programs:
                 program.start()
@@ -186,8 +187,8 @@ class Trial:
                 program.stop()
 
     @property
-    def _is_owners(self) -> bool:
-        """Whether HAProxy has a file that a person wrote, as far as that goes with the settings."""
+    def _is_user_managed(self) -> bool:
+        """Return whether this row uses a user-managed haproxy.cfg, which not all settings allow."""
         given = self.settings.keys()
         if "lb.template" in given:
             return False
@@ -214,7 +215,7 @@ class Trial:
         host.start("web", sys.executable, "-m", "http.server", str(WEB_PORT))
         flags += [f"-node={host.name}", f"-bind={host.address}", f"-rpc-addr={host.address}:7373"]
         host.start("peer", *program, "agent", *flags)
-        eventually(lambda: self._seen(), PATIENCE, "the peer")
+        eventually(lambda: self._seen(), TIMEOUT, "the peer")
 
     def _seen(self) -> dict[str, str]:
         """Return the status of each member, as the peer sees it."""
@@ -231,7 +232,7 @@ class Trial:
         self.lb.host.start("haproxy", "haproxy", "-W", "-S", f"{master},mode,600", "-f", str(self.target))
 
     def _until(self, condition: Callable[[], object], what: str) -> None:
-        """Wait for `condition` while both programs run well."""
+        """Wait for `condition`, and fail early if either program exits or logs an error."""
 
         def holds() -> bool:
             for program in self.programs:
@@ -239,12 +240,12 @@ class Trial:
             return bool(condition())
 
         try:
-            eventually(holds, PATIENCE, what)
+            eventually(holds, TIMEOUT, what)
         except (FaultError, WaitTimeoutError) as fault:
             raise FaultError(f"{fault}\n{self.lb.last_lines()}\n{self.agent.last_lines()}") from None
 
     def _join(self) -> None:
-        """Wait until the peer sees both; it joins them unless they are told to join."""
+        """Wait until the peer sees both programs. The peer joins them if they have no seed."""
         joins = self.settings.keys() & {"agent.start_join", "agent.retry_join"}
 
         def are_seen() -> bool:
@@ -258,7 +259,7 @@ class Trial:
         self._until(are_seen, "the member to see both programs")
 
     def _request(self) -> None:
-        """Send a request through HAProxy, where its file says that it listens."""
+        """Send a request to the address on which HAProxy listens according to haproxy.cfg."""
         host, answer = self.lb.host.address, [""]
         listener = re.compile(rf"^\s*bind (?:\*|{re.escape(host)})?:(\d+)", re.MULTILINE)
 
@@ -276,8 +277,8 @@ class Trial:
         except (FaultError, WaitTimeoutError) as fault:
             raise FaultError(f"{answer[0]}: {fault}") from None
 
-    def _use_agent(self, does_all: bool) -> None:
-        """Ask the agent for its members, and if `does_all` use its other commands, too."""
+    def _use_agent(self, all_commands: bool) -> None:
+        """List the agent's members. If `all_commands` is set, run the agent's other commands too."""
         get = self.agent.settings.get
         if address := str(get("agent.rpc_addr", "127.0.0.1:7373")):
             to = [f"-rpc-addr={'127.0.0.1' * address.startswith(':')}{address}"]
@@ -292,14 +293,14 @@ class Trial:
                 return everybody <= {row["name"] for row in members if row["status"] == "alive"}
 
             self._until(sees_all, f"the agent to see {', '.join(everybody)}")
-            if does_all:
+            if all_commands:
                 self.agent.ask("tags", *to, "-set", "asked=yes")
                 self.agent.ask("event", *to, "deploy", "now")
                 self.agent.ask("info", *to)
                 answer = self.agent.ask("query", *to, "-timeout=1s", "uptime")
                 if "Total Acks: 3" not in answer:
                     raise FaultError(f"not everybody has got a query: {answer}")
-        if get("agent.record") and does_all:
+        if get("agent.record") and all_commands:
             assert self.agent.process is not None
             self.agent.process.send_signal(signal.SIGUSR1)
             folder = Path(str(get("agent.record_dir", self.agent.host.folder)))
@@ -314,20 +315,20 @@ class Trial:
 
             def is_served() -> bool:
                 with suppress(URLError):  # it is still starting
-                    urlopen(request, timeout=PATIENCE).close()
+                    urlopen(request, timeout=TIMEOUT).close()
                     return True
                 return False
 
             self._until(is_served, "the agent's page")
 
-    def _use_balancer(self, does_all: bool) -> None:
-        """Ask the balancer for its status, and if `does_all` use its other commands, too."""
+    def _use_balancer(self, all_commands: bool) -> None:
+        """Get the load balancer's status. If `all_commands` is set, run its other commands too."""
         flags = self.lb.command.lb_flags
         where = [flag for flag in flags if flag.startswith(("--config-path", "--lb-config"))]
         latest = [""]
 
         def does(*words: str) -> Callable[[], bool]:
-            """Return whether a command says that all is well: it may be in the middle of a change."""
+            """Return whether a command succeeds. It can fail temporarily during a configuration update."""
 
             def ask() -> bool:
                 latest[0] = self.lb.ask(*words, codes=(0, 1, 3, 4))
@@ -337,15 +338,15 @@ class Trial:
 
         try:
             self._until(does("status", *where), "a status without a complaint")
-            if does_all:
+            if all_commands:
                 self.lb.ask("plan", *where)
                 self._until(does("check", *flags), "a check without a complaint")
         except (FaultError, WaitTimeoutError) as fault:
             raise FaultError(f"{fault}\n{latest[0]}") from None
 
     def _reload(self) -> None:
-        """Edit HAProxy's file, reload both programs, and see whether they still work."""
-        if self._is_owners and "lb.take_over" not in self.settings:
+        """Edit haproxy.cfg, reload both programs, and check that they still work."""
+        if self._is_user_managed and "lb.take_over" not in self.settings:
             self.target.write_text(self.target.read_text().replace("client 30s", "client 31s"))
         for program in self.programs:
             assert program.process is not None
@@ -353,7 +354,7 @@ class Trial:
         if self.settings.get("agent.log_level", "INFO") in ("INFO", "DEBUG", "TRACE"):
             for program in self.programs:
                 self._until(
-                    lambda p=program: "configuration reloaded" in p.said(), f"the reload of {program}"
+                    lambda p=program: "configuration reloaded" in p.read_log(), f"the reload of {program}"
                 )
         self._request()
         self._join()
@@ -365,8 +366,8 @@ def settings_of(program: Program, name: str, default: str) -> object:
 
 
 @contextmanager
-def own_machine() -> Iterator[None]:
-    """Make the default paths this trial's own; call it in new namespaces."""
+def isolate_default_paths() -> Iterator[None]:
+    """Give this run private copies of the default paths. Call this only inside new namespaces."""
     run("ip", "link", "set", "lo", "up")
     for path in ("/run", "/etc/haproxy"):
         Path(path).mkdir(exist_ok=True)

@@ -1,7 +1,7 @@
-"""Typical values of each setting, from its declaration where that is enough.
+"""Typical values for each setting, derived from the setting's declaration where possible.
 
-Texts may hold places that are filled in for each program: ``{dir}``, a directory of its own; ``{host}``, its
-address; ``{peer}``, the address of a member to join.
+Strings may contain placeholders that are filled in for each program. ``{dir}`` is the program's directory,
+``{host}`` is its address, and ``{peer}`` is the address of a member to join.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ KEY = "AAECAwQFBgcICQoLDA0ODw=="
 Values = Sequence[object]
 
 TYPICAL: Mapping[str, Values] = {
-    # What a text means is not in its type.
+    # The type of a string setting does not say which strings are valid.
     "agent.node_name": ("{name}.example", "{name} ü"),
     "agent.bind": ("{host}", "{host}:7946", ":7946"),
     "agent.advertise": ("{host}", "{host}:7946"),
@@ -79,7 +79,7 @@ TYPICAL: Mapping[str, Values] = {
     "haproxy.balance": BALANCE,
     "haproxy.health_check": ("GET /",),
     "haproxy.sticky_cookie": ("SRV",),
-    # The ends of the permitted range would forbid what is done here.
+    # The extremes of these settings' ranges would make the test's operations fail.
     "agent.ready_fd": (1,),
     "agent.reconnect_interval": ("1s", "1h"),
     "agent.user_event_size_limit": (100, 9216),
@@ -95,10 +95,10 @@ TYPICAL: Mapping[str, Values] = {
 
 
 def all_values() -> dict[str, Values]:
-    """Return the values of each setting besides "not given", by program (or table) and name.
+    """Return the values to try for each setting, keyed by program (or table) and name.
 
     Raises:
-        LookupError: the declaration of a setting does not tell its values; the text says what to add.
+        LookupError: a setting's values cannot be derived from its declaration. The message says what to add.
     """
     declared = {f"agent.{name}": item for name, item in settings_of(AgentConfig).items()}
     declared |= {f"lb.{name}": item for name, item in settings_of(LbConfig).items()}
@@ -136,7 +136,7 @@ def _declared_values(name: str, item: Declared) -> Values:
 
 
 def _values_beside(name: str, default: object) -> Values:
-    """Return the values of a field of [lb.haproxy], of which only the default is known."""
+    """Return the values to try for a field of [lb.haproxy], for which only the default is known."""
     if isinstance(default, bool):
         return (not default,)
     if isinstance(default, str) and is_duration(default):
