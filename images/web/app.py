@@ -1,12 +1,12 @@
-"""The example application: says which container answers, counts, and takes its time on request.
+"""The example application: reports which container responded, and can delay its response.
 
     GET /            {"host", "address", "served", "visits"}; `visits` is kept in a cookie
-    GET /?delay=0.5  the same after half a second (at most 60)
-    GET /healthz     200 while it serves
+    GET /?delay=0.5  the same response after 0.5 s (at most 60 s)
+    GET /healthz     200 while the server is running
 
-POST is answered as GET is.
+POST behaves like GET.
 
-SIGTERM: no new connections, requests in flight are answered, exit code 0.
+On SIGTERM, the server stops accepting connections, finishes the requests in flight and exits with code 0.
 """
 
 import json

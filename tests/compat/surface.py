@@ -1,4 +1,4 @@
-"""What the programs offer to people and to other programs, as plain values that can be compared.
+"""Describes the public interfaces of both programs as plain values that can be compared.
 
 Run as a script, it writes `released/COMMIT/*.json` from the version that its environment has installed:
 
@@ -6,7 +6,7 @@ Run as a script, it writes `released/COMMIT/*.json` from the version that its en
     script=$PWD/tests/compat/surface.py
     cd ../released && make .venv/ready && .venv/bin/python $script
 
-`test_released.py` compares these files with what the present version offers.
+`test_released.py` compares these files with the current version's interfaces.
 """
 
 import ast

@@ -94,10 +94,10 @@ class Victim:
         assert is_ours(content), content.decode("utf-8", "replace")
         copy = self.site.directory / "copy.cfg"
         copy.write_bytes(content)
-        verdict = await trio.to_thread.run_sync(
+        error = await trio.to_thread.run_sync(
             partial(Validator(timeout=60).check, copy, shown_as=self.site.config)
         )
-        assert verdict is None
+        assert error is None
         answered = self.load.tally.answered
         await eventually_async(lambda: self.load.tally.answered > answered)
         assert self.load.tally.failures == {}, self.load.tally.failures

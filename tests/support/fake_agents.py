@@ -102,6 +102,6 @@ class Puppets:
 
 
 if __name__ == "__main__":
-    puppets = Puppets(int(sys.argv[1]), sys.argv[2])
-    puppets.announce(Address(sys.argv[3], PORT))
-    puppets.run()
+    agents = Puppets(int(sys.argv[1]), sys.argv[2])
+    agents.announce(Address(sys.argv[3], PORT))
+    agents.run()

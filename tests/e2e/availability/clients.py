@@ -360,13 +360,13 @@ async def main(who: str, seed: str, *balancers: str) -> None:
     with trio.open_signal_receiver(signal.SIGTERM) as signals:
         async with trio.open_nursery() as connections:
             rates = {"all": RATES, "web": WEB_RATES}[who]
-            visitors = Clients(rates, Random(seed), list(balancers), connections)
+            clients = Clients(rates, Random(seed), list(balancers), connections)
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(visitors.run)
+                nursery.start_soon(clients.run)
                 await anext(signals)
-                visitors.stopped.set()
+                clients.stopped.set()
             connections.cancel_scope.cancel()
-    tell(Tally(dict(visitors.sent), dict(visitors.slowest)))
+    tell(Tally(dict(clients.sent), dict(clients.slowest)))
 
 
 if __name__ == "__main__":

@@ -154,7 +154,7 @@ async def run_scenario(folder: Path, steps: Sequence[Step], seconds: float = SET
             "1",
             site.balancer.place.address,
         ]
-        visitors = await start(command, folder / "visits.log")
+        clients = await start(command, folder / "visits.log")
         try:
             await trio.sleep(2)
             trial = Trial(site, steps, time.monotonic())
@@ -163,9 +163,9 @@ async def run_scenario(folder: Path, steps: Sequence[Step], seconds: float = SET
                 await play(site, steps)
                 await trio.sleep(seconds)
                 nursery.cancel_scope.cancel()
-            await end(visitors, signal.SIGTERM)
+            await end(clients, signal.SIGTERM)
         finally:
-            visitors.kill()  # otherwise the clients would keep running after Ctrl-C
+            clients.kill()  # otherwise the clients would keep running after Ctrl-C
         trial.finish()
         return trial
     finally:

@@ -12,7 +12,7 @@ from lb.demo.http import HttpError
 from lb.demo.load import ClientConnection, Target
 from tests.e2e.containers.engine import Address
 
-PATIENCE = 2.0
+REQUEST_TIMEOUT = 2.0
 """The request timeout in seconds. A connection to an address without a container is never refused."""
 
 
@@ -34,7 +34,10 @@ async def _ask(address: Address, outage: Outage) -> None:
     outage.sent += 1
     outage.failed += 1
     connection = ClientConnection(Target(*address))
-    with suppress(OSError, trio.BrokenResourceError, trio.TooSlowError, HttpError), trio.fail_after(PATIENCE):
+    with (
+        suppress(OSError, trio.BrokenResourceError, trio.TooSlowError, HttpError),
+        trio.fail_after(REQUEST_TIMEOUT),
+    ):
         status, _, _ = await connection.get(closes=True)
         if status == 200:
             outage.failed -= 1
@@ -47,7 +50,7 @@ def idle_clients(address: Address, count: int = 5) -> Iterator[None]:
     """Keep connections open after their response, as browsers do."""
     with ExitStack() as stack:
         for _ in range(count):
-            connection = stack.enter_context(socket.create_connection(address, PATIENCE))
+            connection = stack.enter_context(socket.create_connection(address, REQUEST_TIMEOUT))
             connection.sendall(b"GET / HTTP/1.1\r\nHost: site\r\n\r\n")
             assert connection.recv(12) == b"HTTP/1.1 200"
         yield
@@ -70,4 +73,4 @@ def measure_outage(address: Address, rate: float = 50.0) -> Iterator[Outage]:
         yield outage
     finally:
         ended.set()
-        thread.join(3 * PATIENCE)
+        thread.join(3 * REQUEST_TIMEOUT)

@@ -8,7 +8,7 @@ from tests.support.urls import urlopen
 
 REQUESTS_PER_SERVER = 3
 """If no other server appears in this many responses per server, no other server is in rotation."""
-PATIENCE = 15
+MAX_REQUESTS_PER_SERVER = 15
 """This many requests per server reach every server, even if other clients send requests in between."""
 
 
@@ -22,7 +22,7 @@ def is_served_by(site: Site, expected: set[str], address: Address | None = None)
     """Return whether exactly the `expected` servers respond. A failed request makes the result False."""
     address = address or site.address()
     seen: set[str] = set()
-    for count in range(PATIENCE * len(expected)):
+    for count in range(MAX_REQUESTS_PER_SERVER * len(expected)):
         try:
             seen.add(str(get(address)["host"]))
         except (OSError, HTTPException):

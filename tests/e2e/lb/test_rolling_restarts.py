@@ -75,14 +75,14 @@ async def test_ten_rolling_restarts_fail_no_request(
             addresses = [balancer.place.address for balancer in site.balancers]
             command = [sys.executable, "-m", "tests.e2e.availability.clients", "web", "1", *addresses]
             visits = tmp_path / "visits.log"
-            visitors = await start([*find_place().prefix, *command], visits)
+            clients = await start([*find_place().prefix, *command], visits)
             await trio.sleep(1)
             begin = time.monotonic()
             for _ in range(ROUNDS):
                 await ROLLING[what](site)
             took = time.monotonic() - begin
             await site.settle()
-            await end(visitors)
+            await end(clients)
         finally:
             await site.stop()
     *failures, last = visits.read_bytes().splitlines()
