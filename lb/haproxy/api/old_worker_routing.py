@@ -48,7 +48,8 @@ def reroute_commands(old: Statistics, current: Statistics, worker: int = 0) -> I
             [] if used_by_old <= set(allowed[backend]) else _targets(allowed[backend], used_by_old, current)
         )
         if targets:
-            yield f"set var {_variable_name(backend)} str({checked(targets[worker % len(targets)]).server})"
+            target = checked(targets[worker % len(targets)])
+            yield f"set var {_variable_name(backend)} str({target.server})"
         elif backend in with_backup:  # the worker may have been routed to a backup server earlier
             yield f"set var {_variable_name(backend)} str({NO_SERVER})"
 

@@ -51,7 +51,8 @@ class InsertionPoint(Struct, frozen=True):
 class Proxy(Struct, frozen=True):
     """A ``backend`` or ``listen`` section with its effective settings.
 
-    `said` holds the lines of its ``defaults``, followed by its own lines. `end` is the end of the section.
+    `said` holds the lines of its ``defaults``, followed by its own lines.
+    `end` is the end of the section.
     """
 
     section: Section
