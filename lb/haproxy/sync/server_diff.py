@@ -80,13 +80,10 @@ def find_change(
 ) -> ServerChange | None:
     """Return the runtime changes that turn `running` into `wanted`, or None if a reload is needed.
 
-    Args:
-        running: the configuration that the worker has loaded.
-        wanted: the desired configuration.
-        present: the servers that the worker actually has, if runtime commands may have changed them.
-        version: the HAProxy version. Changes that this version is known to reject need a reload.
-        is_certain: whether the worker is known to have loaded `running`. If not, a server that is in both
-            `present` and `wanted` is assumed to have the options in `wanted`, unless `running` lists it.
+    `present` holds the servers that the worker actually has, if runtime commands may have changed them.
+    `is_certain` says whether the worker is known to have loaded `running`. If not, a server in `present` that
+    only `wanted` lists is assumed to have the options in `wanted`. A change that this HAProxy `version` is
+    known to reject needs a reload.
     """
     if list(_non_server_lines(running)) != list(_non_server_lines(wanted)):
         return None
