@@ -8,7 +8,7 @@ programs that have their own event loop. `docs/reference/python.md` has examples
 
 from typing import TYPE_CHECKING
 
-from gossip._lazy import forward
+from gossip._lazy import forward, listing
 
 if TYPE_CHECKING:
     from gossip.agent.agent import Agent
@@ -43,6 +43,7 @@ __all__ = [
     "open_agent",
 ]
 
+__dir__ = listing(globals(), __all__)
 __getattr__ = forward(
     __name__,
     {

@@ -4,7 +4,7 @@ This keeps `import gossip` fast for the command line. It also avoids import cycl
 modules import each other.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from importlib import import_module
 
 
@@ -17,3 +17,11 @@ def forward(package: str, modules: Mapping[str, str]) -> Callable[[str], object]
         return getattr(import_module(modules[name]), name)
 
     return get
+
+
+def listing(namespace: Mapping[str, object], names: Iterable[str]) -> Callable[[], list[str]]:
+    """Return a module-level `__dir__` that adds the lazy `names` to a package's `namespace`.
+
+    `dir`, `help` and tab completion then show the names before their modules are imported.
+    """
+    return lambda: sorted({*namespace, *names})

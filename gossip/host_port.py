@@ -1,12 +1,12 @@
-"""``host:port`` as text, for addresses of every kind."""
+"""Formats and parses ``host:port`` strings for host names, IPv4 addresses and IPv6 addresses."""
 
 MAX_PORT = 65535
 MAX_HOST = 255
-"""Characters of a host name, by RFC 1035."""
+"""Maximum length of a host name, according to RFC 1035."""
 
 
 def host_port(host: str, port: int) -> str:
-    """Return ``host:port``, an IPv6 host in brackets."""
+    """Return ``host:port``, with an IPv6 host in brackets."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
@@ -28,13 +28,13 @@ def split_host_port(text: str) -> tuple[str, str | None] | None:
 
 
 def is_host(text: str) -> bool:
-    """Return whether `text` may be a host name or an IP address; the resolver decides."""
+    """Return whether `text` could be a host name or an IP address. Only the resolver knows if it exists."""
     return text.isprintable() and len(text) <= MAX_HOST and not any(char in " []/" for char in text)
 
 
 def parse_port(text: str) -> int | None:
     """Return the decimal port in `text`, 0..65535, or None."""
-    # Check the length first: `int` refuses thousands of digits with an error of its own.
+    # Check the length first, because `int` raises its own error for thousands of digits.
     if len(text) > len(str(MAX_PORT)) or not (text.isascii() and text.isdigit()):
         return None
     port = int(text)

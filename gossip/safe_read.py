@@ -1,7 +1,7 @@
-"""Reads files given by a person, text and TOML, within limits; any problem becomes an error of one line.
+"""Reads user-supplied text and TOML files within size limits, and reports any problem as a one-line error.
 
-People save text with byte-order marks, in UTF-16 and with the line ends of any system: `decode_text` is the
-one place that knows.
+Editors may save text with byte-order marks, in UTF-16, or with any system's line endings. `decode_text` is
+the only place that handles these variations.
 """
 
 import codecs
@@ -13,32 +13,32 @@ from pathlib import Path
 from gossip.errors import ConfigError, os_reason
 
 MAX_FILE_BYTES = 1024 * 1024
-"""Length of the longest file; configurations take hundreds of bytes, scenarios thousands."""
+"""Maximum file size. Configuration files have hundreds of bytes, and scenarios have thousands."""
 
 
 MAX_KEY_PARTS = 64
-"""Parts of one dotted key: `tomllib` takes time quadratic in their number."""
+"""Maximum number of parts in a dotted key, because `tomllib` takes quadratic time in that number."""
 _PART = r"""(?:[\w-]++|"[^"\n]*+"|'[^'\n]*+')[ \t]*+"""
 _DEEP_KEY = re.compile(rf"(?<![\w-])(?:{_PART}\.[ \t]*+){{{MAX_KEY_PARTS}}}")
-_PLACE = re.compile(r"line (\d+), column (\d+)")
+_POSITION = re.compile(r"line (\d+), column (\d+)")
 _ENCODINGS = (
-    (codecs.BOM_UTF32_LE, "utf-32"),  # before UTF-16, whose mark begins it
+    (codecs.BOM_UTF32_LE, "utf-32"),  # must precede UTF-16, whose BOM is a prefix of this one
     (codecs.BOM_UTF32_BE, "utf-32"),
     (codecs.BOM_UTF16_LE, "utf-16"),
     (codecs.BOM_UTF16_BE, "utf-16"),
 )
 _FENCE = re.compile(r"\s*```\w*\n(.*\n)```\s*\Z", re.DOTALL)
-"""Marks around a text that was copied from a page in Markdown."""
-_MARKS = re.compile("^\ufeff+", re.MULTILINE)
-"""Byte-order marks; files that were joined have several."""
+"""Matches a Markdown code fence that was copied along with the text."""
+_BOMS = re.compile("^\ufeff+", re.MULTILINE)
+"""Matches byte-order marks at the start of any line, because concatenated files have several."""
 
 
 def read_bounded(path: Path, purpose: str, limit: int = MAX_FILE_BYTES) -> bytes:
-    """Return the content of the regular file at `path`; `purpose` describes it in errors.
+    """Return the content of the regular file at `path`. `purpose` describes the file in error messages.
 
     Raises:
-        ConfigError: it cannot be read, is longer than `limit` bytes, or is not a regular file: a pipe would
-            block, a device never ends.
+        ConfigError: the file cannot be read, is longer than `limit` bytes, or is not a regular file. Reading
+            a pipe could block, and reading a device might never end.
     """
     try:
         fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
@@ -56,7 +56,7 @@ def read_bounded(path: Path, purpose: str, limit: int = MAX_FILE_BYTES) -> bytes
 
 
 def read_text(path: Path, purpose: str, limit: int = MAX_FILE_BYTES) -> str:
-    """Return the text in the file at `path`; raises as `read_bounded`, and if the content is not text."""
+    """Return the text of the file at `path`. Raise as `read_bounded` does, or if the file is not text."""
     try:
         return decode_text(read_bounded(path, purpose, limit))
     except ValueError as error:
@@ -64,13 +64,13 @@ def read_text(path: Path, purpose: str, limit: int = MAX_FILE_BYTES) -> str:
 
 
 def decode_text(data: bytes) -> str:
-    r"""Return the text that a person saved as `data`, without byte-order marks; each line ends in ``\n``.
+    """Decode a text file, remove byte-order marks, and normalize the line endings to LF.
 
-    It is UTF-8, or UTF-16 or UTF-32 that says so by its mark or by its null bytes. Old code pages are
-    refused: nothing in them tells which one it is.
+    The encoding is UTF-8, unless a byte-order mark or null bytes indicate UTF-16 or UTF-32. Legacy code pages
+    are rejected, because the data does not show which one was used.
 
     Raises:
-        ValueError: it is none of these; the text names the line and says what to do.
+        ValueError: the data is in none of these encodings. The message names the line and says what to do.
     """
     encoding = _encoding(data)
     try:
@@ -82,39 +82,39 @@ def decode_text(data: bytes) -> str:
     if "\r" in text:
         text = text.replace("\r\n", "\n").replace("\r", "\n")
     if "\ufeff" in text:
-        text = _MARKS.sub("", text)
+        text = _BOMS.sub("", text)
     if (fenced := _FENCE.match(text)) is not None:
         return fenced[1]
     return text
 
 
 def found_at(text: str, line: int, column: int) -> str:
-    """Return the sign at a place where `text` cannot be read, for the end of an error; counted from 1.
+    """Return an error suffix that names the character at `line` and `column`, both counted from 1.
 
-    Letters and digits are left out: they may be part of a secret.
+    ASCII letters and digits are not shown, because they may be part of a secret.
     """
-    sign = text.split("\n")[line - 1][column - 1 : column]
-    if sign.isascii():
-        return f": found {sign!r}" if sign and not sign.isalnum() else ""
+    character = text.split("\n")[line - 1][column - 1 : column]
+    if character.isascii():
+        return f": found {character!r}" if character and not character.isalnum() else ""
     import unicodedata  # only for errors
 
-    return f": found {unicodedata.name(sign, ascii(sign)).lower()}"
+    return f": found {unicodedata.name(character, ascii(character)).lower()}"
 
 
 def _encoding(data: bytes) -> str:
-    for mark, encoding in _ENCODINGS:
-        if data.startswith(mark):
+    for bom, encoding in _ENCODINGS:
+        if data.startswith(bom):
             return encoding
-    if len(data) % 2 == 0 and b"\0" in data[:2] and any(data[:2]):  # no text has null characters
+    if len(data) % 2 == 0 and b"\0" in data[:2] and any(data[:2]):  # null bytes in text indicate UTF-16
         return "utf-16-be" if data[0] == 0 else "utf-16-le"
     return "utf-8"
 
 
 def parse_toml(text: str, source: str) -> dict[str, object]:
-    """Return the table in `text`, which came from `source`.
+    """Parse `text` as TOML. `source` names its origin in error messages.
 
     Raises:
-        ConfigError: it is not TOML, is nested too deeply, or has a number of thousands of digits.
+        ConfigError: the text is not TOML, is nested too deeply, or has a number with thousands of digits.
     """
     import tomllib  # most programs get all their settings from flags
 
@@ -124,8 +124,8 @@ def parse_toml(text: str, source: str) -> dict[str, object]:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
         reason = str(error)
-        place = _PLACE.search(reason)
-        found = found_at(text, int(place[1]), int(place[2])) if place else ""
+        position = _POSITION.search(reason)
+        found = found_at(text, int(position[1]), int(position[2])) if position else ""
         raise ConfigError(f"{source} is not valid TOML: {reason[:1].lower()}{reason[1:]}{found}") from None
     except RecursionError:
         raise ConfigError(f"{source} is not valid TOML: nested too deeply") from None

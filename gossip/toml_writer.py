@@ -1,6 +1,6 @@
-"""Plain values as TOML text; the standard library can only read TOML.
+"""Writes plain values as TOML, which the standard library can only read.
 
-Scalars come first, then tables and arrays of tables, so that it reads from the general to the particular.
+Scalars are written before tables and arrays of tables, so that general settings come first.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from math import isfinite
 
 Value = object
-"""A string, number, truth value, list or mapping of such."""
+"""A string, number or boolean, or a list or mapping of these."""
 
 
 def toml_text(table: Mapping[str, Value]) -> str:
@@ -46,10 +46,10 @@ def _is_tables(value: Value) -> bool:
 
 
 def inline_text(value: Value) -> str:
-    """Return `value` in the form that follows an equals sign.
+    """Return `value` as an inline TOML value, as on the right of an equals sign.
 
     Raises:
-        ValueError: it is a value that TOML cannot express.
+        ValueError: TOML cannot express the value.
     """
     if isinstance(value, bool):
         return "true" if value else "false"

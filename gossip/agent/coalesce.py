@@ -1,7 +1,7 @@
-"""Coalescing, as in Serf: many events become one (docs/protocol 5.12; Serf `coalesce.go`).
+"""Coalesces bursts of events for event streams and handlers (docs/protocol 5.12; Serf `coalesce.go`).
 
-Streams and event handlers hear of the cluster through it. Changes of members and user events are held back
-apart: the first one starts a period, each one a shorter quiet time, and the flush comes at the end of either.
+Member events and user events are buffered separately. A buffer is flushed `PERIOD` seconds after its first
+event, or `QUIET` seconds after its latest event, whichever comes first.
 """
 
 import math
@@ -26,17 +26,17 @@ from gossip.serf.members import MemberStatus, SerfMember
 from gossip.wire.serf_messages import UserEvent
 
 PERIOD = 3.0
-"""Most seconds from the first event to the flush (Serf agent's CoalescePeriod)."""
+"""Maximum seconds from the first buffered event to the flush (the Serf agent's CoalescePeriod)."""
 QUIET = 1.0
-"""Seconds without an event after which the flush comes earlier (Serf agent's QuiescentPeriod)."""
+"""Seconds without an event after which the buffer is flushed early (the Serf agent's QuiescentPeriod)."""
 MAX_HELD_EVENTS = 512
-"""User events held back at once; one more flushes them all."""
+"""Maximum number of buffered user events. One more triggers a flush."""
 JOIN, UPDATE, REAP = "member-join", "member-update", "member-reap"
-_TOLD = {MemberStatus.FAILED: "member-failed", MemberStatus.LEFT: "member-leave"}
+_EVENT_KINDS = {MemberStatus.FAILED: "member-failed", MemberStatus.LEFT: "member-leave"}
 
 
 class MemberChanges(Struct, frozen=True):
-    """One event about members, all of the same kind, such as ``member-join``."""
+    """An event that reports the same kind of change, such as ``member-join``, for one or more members."""
 
     kind: str
     members: tuple[Member, ...]
@@ -45,8 +45,8 @@ class MemberChanges(Struct, frozen=True):
 Told = MemberChanges | UserEvent
 
 
-class _Held:
-    """When to flush what is held back."""
+class _Buffer:
+    """The flush timer of a buffer."""
 
     __slots__ = ("_period_ends", "_quiet_ends")
 
@@ -54,49 +54,49 @@ class _Held:
         self._period_ends = self._quiet_ends = math.inf
 
     def next_deadline(self) -> float:
-        """Return when to call `flush`, infinity if nothing is held back."""
+        """Return when to call `flush`, or infinity if the buffer is empty."""
         return min(self._period_ends, self._quiet_ends)
 
-    def _wait(self, now: float) -> None:
+    def _extend_deadline(self, now: float) -> None:
         if self._period_ends == math.inf:
             self._period_ends = now + PERIOD
         self._quiet_ends = now + QUIET
 
 
-class HeldChanges(_Held):
-    """Changes of members that are held back: each member under the kind of its last change."""
+class HeldChanges(_Buffer):
+    """A buffer of member changes that keeps only the latest change of each member."""
 
-    __slots__ = ("_latest", "_told")
+    __slots__ = ("_latest", "_reported")
 
     def __init__(self, members: Iterable[SerfMember] = ()) -> None:
-        """Start when `members` are known already: only their changes are news."""
+        """Treat `members` as already reported, so that only changes to them produce events."""
         super().__init__()
-        self._latest: dict[str, tuple[str, Member]] = {}  # by member: the kind of its last change
-        self._told = {member.name: _TOLD.get(member.status, JOIN) for member in members}
+        self._latest: dict[str, tuple[str, Member]] = {}  # each member's latest change
+        self._reported = {member.name: _EVENT_KINDS.get(member.status, JOIN) for member in members}
 
     def add(self, kind: str, member: Member, now: float) -> None:
-        """Hold back a change of a member until the next flush."""
+        """Buffer a change of a member until the next flush."""
         self._latest[member.name] = (kind, member)
-        self._wait(now)
+        self._extend_deadline(now)
 
     def flush(self) -> list[MemberChanges]:
-        """Return what is held back, by kind; a member that is where it was is not news."""
+        """Return the buffered changes by kind, except for members back in their last reported state."""
         by_kind: dict[str, list[Member]] = {}
         for name, (kind, member) in self._latest.items():
-            if self._told.get(name) == kind and kind != UPDATE:
+            if self._reported.get(name) == kind and kind != UPDATE:
                 continue
             by_kind.setdefault(kind, []).append(member)
             if kind == REAP:
-                self._told.pop(name, None)  # forgotten with the member, so that this table cannot grow
+                self._reported.pop(name, None)  # keeps this table from growing without limit
             else:
-                self._told[name] = kind
+                self._reported[name] = kind
         self._latest.clear()
         self._period_ends = self._quiet_ends = math.inf
         return [MemberChanges(kind, tuple(members)) for kind, members in by_kind.items()]
 
 
-class HeldUserEvents(_Held):
-    """User events that are held back: of each name only those of the highest Lamport time."""
+class HeldUserEvents(_Buffer):
+    """A buffer of user events that keeps, for each name, only the events with the highest Lamport time."""
 
     __slots__ = ("_by_name", "_count")
 
@@ -106,8 +106,8 @@ class HeldUserEvents(_Held):
         self._count = 0
 
     def add(self, event: UserEvent, now: float) -> None:
-        """Hold back a user event until the next flush."""
-        self._wait(now)
+        """Buffer a user event until the next flush."""
+        self._extend_deadline(now)
         held = self._by_name.setdefault(event.name, [])
         if held and event.ltime < held[0].ltime:
             return
@@ -120,7 +120,7 @@ class HeldUserEvents(_Held):
             self._quiet_ends = now
 
     def flush(self) -> list[UserEvent]:
-        """Return what is held back, in order of arrival."""
+        """Return the buffered events in order of arrival."""
         events = [event for held in self._by_name.values() for event in held]
         self._by_name.clear()
         self._count = 0
@@ -129,31 +129,31 @@ class HeldUserEvents(_Held):
 
 
 class CoalescedEvents:
-    """Tells a listener of the cluster what Serf would tell, and when; an observer of the driver."""
+    """A driver observer that delivers the same events as Serf would, with the same timing."""
 
-    def __init__(self, tell: Callable[[Told], None], members: Iterable[SerfMember] = ()) -> None:
-        """Call `tell` with each event; that `members` are there is none."""
-        self._tell = tell
+    def __init__(self, deliver: Callable[[Told], None], members: Iterable[SerfMember] = ()) -> None:
+        """Call `deliver` with each event. No join events are delivered for the existing `members`."""
+        self._deliver = deliver
         self._changes = HeldChanges(members)
         self._user_events = HeldUserEvents()
         self._wake = trio.Event()
 
     def observe(self, effects: Sequence[Effect], now: float) -> None:
-        """Process a batch of the node's effects; rows are copied because they keep changing."""
+        """Process a batch of the node's effects. Members are copied, because they keep changing."""
         before = self._next_deadline()
         for effect in effects:
             if isinstance(effect, UserEventReceived):
                 if effect.event.coalesce:
                     self._user_events.add(effect.event, now)
                 else:
-                    self._tell(effect.event)
+                    self._deliver(effect.event)
             elif isinstance(effect, MemberJoined | MemberLeft | MemberFailed | MemberUpdated | MemberReaped):
                 self._changes.add(MEMBER_EVENTS[type(effect)], describe(effect.member), now)
         if self._next_deadline() < before:
             self._wake.set()
 
     async def run(self) -> NoReturn:
-        """Tell what was held back when its time has come, until cancelled."""
+        """Flush each buffer when its deadline is reached, until cancelled."""
         while True:
             self._wake = trio.Event()
             with trio.move_on_at(self._next_deadline()):
@@ -161,7 +161,7 @@ class CoalescedEvents:
             for held in (self._changes, self._user_events):
                 if trio.current_time() >= held.next_deadline():
                     for event in held.flush():
-                        self._tell(event)
+                        self._deliver(event)
 
     def _next_deadline(self) -> float:
         return min(self._changes.next_deadline(), self._user_events.next_deadline())

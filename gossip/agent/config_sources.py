@@ -1,4 +1,4 @@
-"""Where `gossip.agent.config.load_config` was in earlier versions; programs import it from here."""
+"""The former location of `gossip.agent.config.load_config`, kept for programs that import it from here."""
 
 from gossip.agent.config.sources import load_config
 

@@ -1,4 +1,4 @@
-"""Where `gossip.agent.node.driver` was in earlier versions; programs import these names from here."""
+"""The former location of `gossip.agent.node.driver`, kept for programs that import it from here."""
 
 from gossip.agent.node.driver import Driver, Observer
 

@@ -1,4 +1,4 @@
-"""What happens in the cluster, for a program that runs an agent of its own."""
+"""An async iterator over cluster events, for programs that embed an agent."""
 
 import math
 from collections.abc import Iterator, Sequence
@@ -21,13 +21,13 @@ from gossip.serf.effects import (
 from gossip.serf.members import MemberStatus
 
 MAX_UNREAD_EVENTS = 16_384
-"""Events that wait for a slow program: thousands of members may change at once."""
+"""Maximum number of unread events. It is large because thousands of members may change at once."""
 
 Event = MemberJoined | MemberUpdated | MemberFailed | MemberLeft | MemberReaped | UserEventReceived
 
 
 class Events:
-    """The present members as `MemberJoined`, then each change and user event, without a gap between."""
+    """Yields a `MemberJoined` for each current member, and then every later change and user event."""
 
     def __init__(self, driver: Driver) -> None:
         self._driver = driver
@@ -36,7 +36,7 @@ class Events:
 
     @contextmanager
     def opened(self) -> Iterator[Self]:
-        """Follow the cluster for as long as the context lasts."""
+        """Collect events for the duration of the ``with`` block."""
         for member in self._driver.node.members():
             if member.status in (MemberStatus.ALIVE, MemberStatus.LEAVING):
                 self._send.send_nowait(MemberJoined(member))
@@ -54,7 +54,7 @@ class Events:
         """Return the next event.
 
         Raises:
-            LocalProtocolError: too many were unread, and some are lost; open a new iterator.
+            LocalProtocolError: events were lost because too many were unread. Open a new iterator.
         """
         if self._lost:
             raise LocalProtocolError(

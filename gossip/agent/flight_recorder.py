@@ -1,6 +1,6 @@
-"""The agent's flight recorder: dumps its recording (`gossip.recording`) on a signal or a control request.
+"""The agent's flight recorder, which dumps a `gossip.recording` on a signal or a control socket request.
 
-The snapshot is taken between two inputs, all at once; a thread then hashes and writes it.
+The snapshot is taken atomically between two inputs to the node. A thread then hashes and writes it.
 """
 
 import logging
@@ -23,53 +23,53 @@ log = logging.getLogger("gossip.agent")
 
 
 class FlightRecorder:
-    """Dumps of one agent, one at a time; without `record` there is nothing to dump."""
+    """Dumps one agent's recording, one dump at a time. There is nothing to dump until `record` is called."""
 
     def __init__(self, folder: Path) -> None:
         self.recorder: Recorder | None = None
-        self._folder = folder
+        self._directory = folder
         self._busy = trio.Lock()
         self._thread = trio.CapacityLimiter(1)
-        self._wanted = trio.Event()
-        self._has_shown_bug = False
+        self._requested = trio.Event()
+        self._has_dumped_bug = False
 
     def record(self, node: SerfNode) -> SerfNode:
-        """Begin to record `node`; return the node that the driver must use."""
+        """Start recording `node`, and return the wrapped node that the driver must use."""
         self.recorder = Recorder(node)
         return record(node, self.recorder)
 
     @property
     def routes(self) -> Routes:
         """The routes for the control socket."""
-        return {("POST", DUMP_PATH): self._answer}
+        return {("POST", DUMP_PATH): self._handle_dump}
 
     def request_dump(self) -> None:
-        """Write a file soon; returns at once. Further requests before that count as the same one."""
-        self._wanted.set()
+        """Schedule a dump and return immediately. Requests that arrive before it starts are merged."""
+        self._requested.set()
 
     def show_bug(self) -> None:
-        """Write a file soon, once in the agent's life: clients that repeat a bug must not fill the disk."""
-        if self.recorder is not None and not self._has_shown_bug:
-            self._has_shown_bug = True
+        """Schedule a dump after a bug, once per run, so that a repeated bug cannot fill the disk."""
+        if self.recorder is not None and not self._has_dumped_bug:
+            self._has_dumped_bug = True
             self.request_dump()
 
     async def run(self) -> None:
-        """Write the requested files, until cancelled."""
+        """Write the requested dumps until cancelled."""
         while True:
-            await self._wanted.wait()
-            self._wanted = trio.Event()
+            await self._requested.wait()
+            self._requested = trio.Event()
             await self._write()
 
     def write_last(self) -> None:
-        """Write a file now, blocking: the agent is about to end because of a bug."""
+        """Write a dump synchronously. Call this when the agent is about to exit because of a bug."""
         if self.recorder is None:
             return
-        taken = _take(self.recorder)
-        path = self._path(taken)
+        capture = _capture(self.recorder)
+        path = self._path(capture)
         try:
-            write_recording(path, taken.encoded())
+            write_recording(path, capture.encoded())
         except OSError as error:
-            _complain(path, error)
+            _log_write_error(path, error)
         else:
             log.error("recording of the bug written", extra={"file": path})
 
@@ -78,32 +78,32 @@ class FlightRecorder:
             log.warning("cannot dump a recording: the agent does not record (see --record)")
             return
         async with self._busy:
-            taken = _take(self.recorder)
-            path = self._path(taken)
-            data = await trio.to_thread.run_sync(taken.encoded, limiter=self._thread)
+            capture = _capture(self.recorder)
+            path = self._path(capture)
+            data = await trio.to_thread.run_sync(capture.encoded, limiter=self._thread)
             try:
-                # A disk that hangs must not delay the end of the agent.
+                # A hung disk must not delay the agent's shutdown.
                 await trio.to_thread.run_sync(
                     write_recording, path, data, abandon_on_cancel=True, limiter=self._thread
                 )
             except OSError as error:
-                _complain(path, error)
+                _log_write_error(path, error)
                 return
         log.info("recording written", extra={"file": path, "bytes": len(data)})
 
-    async def _answer(self, _request: Request) -> Response:
+    async def _handle_dump(self, _request: Request) -> Response:
         if self.recorder is None:
             return refusal(HTTPStatus.CONFLICT, "this agent does not record: start it with --record")
         async with self._busy:
-            taken = _take(self.recorder)
-            data = await trio.to_thread.run_sync(taken.encoded, limiter=self._thread)
+            capture = _capture(self.recorder)
+            data = await trio.to_thread.run_sync(capture.encoded, limiter=self._thread)
             return Response(data, content_type=BINARY)
 
-    def _path(self, taken: "_Taken") -> Path:
-        return self._folder / recording_name(taken.snapshot.node, taken.at)
+    def _path(self, capture: "_Capture") -> Path:
+        return self._directory / recording_name(capture.snapshot.node, capture.at)
 
 
-class _Taken(NamedTuple):
+class _Capture(NamedTuple):
     """A snapshot and its time, by the wall clock and by the node's clock."""
 
     snapshot: RecorderSnapshot
@@ -114,8 +114,8 @@ class _Taken(NamedTuple):
         return encode_recording(*self)
 
 
-def _take(recorder: Recorder) -> _Taken:
-    return _Taken(recorder.snapshot(), _wall_clock(), trio.current_time())
+def _capture(recorder: Recorder) -> _Capture:
+    return _Capture(recorder.snapshot(), _wall_clock(), trio.current_time())
 
 
 def _wall_clock() -> str:
@@ -123,7 +123,7 @@ def _wall_clock() -> str:
     return f"{time.strftime('%Y-%m-%dT%H:%M:%S', time.gmtime(now))}.{int(now % 1 * 1000):03d}Z"
 
 
-def _complain(path: Path, error: OSError) -> None:
+def _log_write_error(path: Path, error: OSError) -> None:
     log.error(
         "cannot write the recording (see --record-dir)", extra={"file": path, "reason": os_reason(error)}
     )

@@ -1,7 +1,7 @@
-"""The gossip keys of a running agent: carries out the changes that Serf's key queries request.
+"""Handles Serf's key queries, which install, use, remove or list the keys of a running agent.
 
-Serf's `internal_query.go` (docs/protocol 5.7). Each member writes its ring to its key file, if it has one,
-and to the state directory of its systemd unit. `gossip.agent.ipc.commands` requests changes from all members.
+This follows Serf's `internal_query.go` (docs/protocol 5.7). Each member saves its keyring to its key file, if
+it has one, and to the state directory of its systemd unit. `gossip.agent.ipc.commands` sends the queries.
 """
 
 import base64
@@ -39,22 +39,25 @@ def configured_keys(config: AgentConfig) -> tuple[bytes, ...]:
 
 
 class Keys:
-    """The key ring of this agent, its files, and its part in key changes of the cluster."""
+    """Applies cluster-wide key changes to this agent's keyring and key files."""
 
     def __init__(
-        self, driver: Driver, desk: QueryRouter, config: AgentConfig, saved_keyring: Path | None
+        self, driver: Driver, queries: QueryRouter, config: AgentConfig, saved_keyring: Path | None
     ) -> None:
-        """Take part in changes; write them to the key file of `config` and to `saved_keyring`, if given."""
+        """Start handling key queries.
+
+        Changes are saved to the key file of `config` and to `saved_keyring`.
+        """
         self._ring = driver.envelope.keyring
-        self._desk = desk
+        self._queries = queries
         self._keyring_file = config.keyring_file
         self._encrypt_file = config.encrypt_file
         self._saved_keyring = saved_keyring
-        self._configured = configured_keys(config)  # what the next start will find in the settings
-        desk.agents_own.append(self._answer)
+        self._configured = configured_keys(config)  # the keys that the settings will give the next run
+        queries.agents_own.append(self._handle_query)
 
-    def _answer(self, query: IncomingQuery) -> None:
-        """Carry out another member's request to the ring, and answer with the result."""
+    def _handle_query(self, query: IncomingQuery) -> None:
+        """Apply a key query to the keyring, and respond with the result."""
         operations: dict[str, Callable[[bytes], KeyResponse]] = {
             INSTALL: self._install,
             USE: self._use,
@@ -78,7 +81,7 @@ class Keys:
             )
 
     def _respond(self, query: IncomingQuery, response: KeyResponse) -> None:
-        """Send `response`; a list that is too long is cut, as in Serf."""
+        """Send `response`. As in Serf, a key list that does not fit is truncated."""
         total = len(response.keys)
         for shown in range(total, -1, -1):
             if shown < total:
@@ -90,7 +93,7 @@ class Keys:
                     primary=response.primary,
                 )
             try:
-                self._desk.respond(query, encode_key_response(response))
+                self._queries.respond(query, encode_key_response(response))
             except LocalProtocolError as error:
                 if shown == 0 or "exceeds limit" not in str(error):
                     raise
@@ -114,11 +117,16 @@ class Keys:
             change(ring)
         except LocalProtocolError as error:
             return KeyResponse(result=False, message=str(error))
-        loss = self._store(ring)
-        return KeyResponse(result=True, message=f"changed until a restart: {loss}" if loss else "")
+        save_error = self._store(ring)
+        return KeyResponse(
+            result=True, message=f"changed until a restart: {save_error}" if save_error else ""
+        )
 
     def _store(self, ring: Keyring) -> str:
-        """Write the keys to where the next start reads them; return why it will find old ones, if so."""
+        """Save the keys for the next run.
+
+        Return "" on success, or the reason why it will load the old keys.
+        """
         file = self._keyring_file or self._encrypt_file
         failure: tuple[str, OSError] | None = None
         try:
@@ -128,11 +136,11 @@ class Keys:
         if self._saved_keyring is not None:
             try:
                 save_keyring(self._saved_keyring, ring, self._configured)
-                failure = None  # the configured file is normally read-only under a unit
+                failure = None  # under systemd, the configured file is normally read-only
             except OSError as error:
                 failure = (str(self._saved_keyring), error)
         if failure is None:
-            return ""  # also without any file, as in Serf
+            return ""  # as in Serf, having no key file is not an error
         file, reason = failure[0], os_reason(failure[1])
         log.warning("cannot write the key file", extra={"file": file, "reason": reason})
         old = f"{file} still holds the old key: " if ring.keys[0] != self._configured[0] else ""

@@ -1,10 +1,13 @@
-"""Asks the load balancers to stop using this agent's server, so that it may stop right after the leave.
+"""Asks the load balancers to drain this host during a leave, so that the application can stop right after.
 
-`gossip.drain.protocol` has the question and its answers. Serf delivers a query at most once, so every try is
-a new one, and an answer to any of them counts.
+The agent sends the drain query (see `gossip.drain.protocol`) and waits until every load balancer has
+responded, left or failed, or until the deadline. Serf delivers a query at most once, so each retry is a new
+query. A response to any of these queries counts. The agent also waits briefly for a load balancer that has
+just left, because it may be restarting.
 
-A load balancer under Serf, or of an earlier version, has only the tag ``role=lb``. Its scripts run when the
-member has left, after Serf has collected events for one to three seconds.
+A load balancer that is managed by Serf event handlers, or that runs an earlier version, has only the tag
+``role=lb`` and cannot respond. Its scripts run after the member has left, once Serf has coalesced events for
+one to three seconds. The agent therefore waits for `SCRIPT_TIME` after its leave broadcast.
 """
 
 from __future__ import annotations
@@ -31,68 +34,71 @@ if TYPE_CHECKING:
     from gossip.serf.members import SerfMember
 
 TRIES = (0.0, 0.5, 1.0, 2.0, 4.0)
-"""Seconds from the beginning to each query."""
+"""When each query is sent, in seconds from the start of the leave."""
 BUDGET = 7.5
-"""Seconds that a leave may take: Docker kills after ten, and the application needs some of them."""
+"""Maximum seconds for a leave. Docker kills a container after ten, and the application needs some of them."""
 LEAVE_TIME = 2.0
-"""Seconds of it that are kept for the leave broadcast."""
+"""Seconds of `BUDGET` that are reserved for the leave broadcast."""
 RETURN_TIME = 5.0
-"""Seconds after its leave in which a load balancer may be restarting, while its HAProxy serves on."""
+"""Seconds for which a load balancer that has left is assumed to be restarting, with HAProxy still serving."""
 SCRIPT_TIME = 3.0
-"""Seconds from that broadcast until scripts under Serf have run."""
+"""Seconds from the leave broadcast until Serf event handlers on a load balancer have run."""
 
 log = logging.getLogger("gossip.agent")
 
 
 class LeaveDrain:
-    """The load balancers that may still use this agent's server; make it when the leave begins."""
+    """Tracks the load balancers that may still send requests to this host.
+
+    Create it when the leave begins.
+    """
 
     def __init__(self, driver: Driver, queries: QueryRouter) -> None:
         self._driver = driver
         self._queries = queries
         self._began = trio.current_time()
         me, *others = driver.node.members()
-        # One that leaves as well still answers: its HAProxy may run on while it restarts.
+        # A leaving load balancer still responds, and its HAProxy may keep running during a restart.
         alive = [m for m in others if m.status in (MemberStatus.ALIVE, MemberStatus.LEAVING)]
-        self._owing = {member.name for member in alive if TAG in member.tags}
+        self._pending = {member.name for member in alive if TAG in member.tags}
         self._returning = {} if TAG in me.tags else self._find_returning(others)
-        self._busy: list[str] = []  # load balancers that use the server to the end
+        self._busy: list[str] = []  # load balancers that responded but did not drain the server
         self._done = trio.Event()
         balancers = {member.name for member in alive if member.tags.get(ROLE) == BALANCER}
-        self._waits_for_scripts = bool(balancers - self._owing) and me.tags.get(ROLE) != BALANCER
-        self._owing |= self._returning.keys()
+        self._waits_for_scripts = bool(balancers - self._pending) and me.tags.get(ROLE) != BALANCER
+        self._pending |= self._returning.keys()
 
     @property
     def deadline(self) -> float:
-        """When the leave broadcast has to begin, in Trio's time."""
-        rest = LEAVE_TIME - 1.5 + SCRIPT_TIME if self._waits_for_scripts else LEAVE_TIME
-        return self._began + BUDGET - rest
+        """The Trio time at which the leave broadcast must begin."""
+        reserved = LEAVE_TIME - 1.5 + SCRIPT_TIME if self._waits_for_scripts else LEAVE_TIME
+        return self._began + BUDGET - reserved
 
     async def wait(self) -> None:
-        """Return when no load balancer uses the server any more, at the latest at the deadline."""
-        asked = len(self._owing)
+        """Wait until all load balancers have drained this host, or until the deadline."""
+        asked = len(self._pending)
         if not asked:
             return
         self._driver.observers.append(self._observe)
         try:
             with trio.move_on_at(self.deadline):
-                await self._ask_all()
+                await self._query_until_drained()
         finally:
             self._driver.observers.remove(self._observe)
         after = Seconds(trio.current_time() - self._began)
-        if self._owing or self._busy:
-            extra = {"silent": ",".join(sorted(self._owing)), "busy": ",".join(self._busy), "after": after}
+        if self._pending or self._busy:
+            extra = {"silent": ",".join(sorted(self._pending)), "busy": ",".join(self._busy), "after": after}
             log.warning("leaving while load balancers use this server", extra=extra)
         else:
             log.info("drained by the load balancers", extra={"balancers": asked, "after": after})
 
     async def wait_scripts(self, left_at: float) -> None:
-        """Give load balancers under Serf the time that they need; the leave broadcast began at `left_at`."""
+        """Wait for Serf event handlers on load balancers to run. The leave broadcast began at `left_at`."""
         if self._waits_for_scripts:
             await trio.sleep_until(left_at + SCRIPT_TIME)
 
     def _find_returning(self, members: Iterable[SerfMember]) -> dict[str, float]:
-        """Return the load balancers that may be back soon, and until when to expect them."""
+        """Return the load balancers that may be restarting, each with the time until which to wait for it."""
         now = self._driver.now()
         gone = (m for m in members if m.status is MemberStatus.LEFT and TAG in m.tags)
         return {m.name: m.changed_at + RETURN_TIME for m in gone if now < m.changed_at + RETURN_TIME}
@@ -104,9 +110,9 @@ class LeaveDrain:
             if is_absent and self._driver.now() >= until:
                 self._release(name)
 
-    async def _ask_all(self) -> None:
-        for pause in TRIES:
-            with trio.move_on_at(self._began + pause):
+    async def _query_until_drained(self) -> None:
+        for offset in TRIES:
+            with trio.move_on_at(self._began + offset):
                 await self._done.wait()
             self._forget_absent()
             if self._done.is_set():
@@ -114,12 +120,12 @@ class LeaveDrain:
             request = QueryRequest(
                 name=DRAIN, tags={TAG: "."}, wants_acks=False, timeout=self.deadline - trio.current_time()
             )
-            with suppress(LocalProtocolError):  # too many queries are running: the next try may find room
-                self._queries.ask(request, self._hear)
+            with suppress(LocalProtocolError):  # too many queries are running; the next attempt may succeed
+                self._queries.ask(request, self._on_response)
         await self._done.wait()
 
-    def _hear(self, effect: QueryAcked | QueryAnswered | QueryFinished) -> None:
-        if isinstance(effect, QueryAnswered) and effect.origin in self._owing:
+    def _on_response(self, effect: QueryAcked | QueryAnswered | QueryFinished) -> None:
+        if isinstance(effect, QueryAnswered) and effect.origin in self._pending:
             if effect.payload not in (DRAINED, NOT_MINE):
                 self._busy.append(effect.origin)
             self._release(effect.origin)
@@ -127,9 +133,9 @@ class LeaveDrain:
     def _observe(self, effects: Sequence[Effect], _now: float) -> None:
         for effect in effects:
             if isinstance(effect, MemberLeft | MemberFailed):
-                self._release(effect.member.name)  # it will not answer any more
+                self._release(effect.member.name)  # it can no longer respond
 
     def _release(self, balancer: str) -> None:
-        self._owing.discard(balancer)
-        if not self._owing:
+        self._pending.discard(balancer)
+        if not self._pending:
             self._done.set()

@@ -1,8 +1,9 @@
-"""What an agent changes in its process, if the process is its own: above all, it returns freed memory.
+"""Tunes the allocator and garbage collector of an agent that owns its process, mainly to return freed memory.
 
-glibc raises the size from which it maps buffers separately, up to 32 MB, as soon as such a buffer is freed.
-From then on the states that peers send, compressed or not, lie between small objects, and an agent that was
-attacked once, or that saw one large cluster, keeps its peak size. A fixed threshold prevents that.
+glibc allocates large buffers with mmap, but raises that threshold (up to 32 MB) whenever such a buffer is
+freed. After that, the state that peers send, compressed or not, is allocated on the heap among small objects,
+and the memory cannot be returned. An agent that was attacked once, or saw one large cluster, would stay at
+its peak size. A fixed threshold prevents this.
 """
 
 import ctypes
@@ -15,38 +16,38 @@ from importlib import import_module
 M_TRIM_THRESHOLD, M_MMAP_THRESHOLD, M_ARENA_MAX = -1, -3, -8
 """Parameters of glibc's mallopt (malloc.h)."""
 LARGE_BYTES = 128 * 1024
-"""A buffer of this size or more is mapped separately, and unmapped when freed: glibc's initial threshold."""
+"""Buffers of at least this size use mmap and are unmapped when freed. This is glibc's initial threshold."""
 SWITCH_SECONDS = 0.001
-"""How long a thread that encodes a state may hold the interpreter while a packet waits (Python: 0.005)."""
+"""Seconds that a thread encoding state may hold the GIL while a packet waits. Python's default is 0.005."""
 
 NEVER = 2**30
-"""Collections of a younger generation before the next one is looked at."""
+"""A garbage collection threshold so high that the generation is never collected."""
 USUAL_THRESHOLDS = gc.get_threshold()
-"""When the interpreter looks for garbage: new objects, and collections of a younger generation."""
+"""The interpreter's default garbage collection thresholds."""
 
 _is_own = False
 
 
 def own_process() -> None:
-    """Set up the process for an agent; one that runs in somebody else's process changes nothing there."""
-    global _is_own  # what it describes is global, too
+    """Tune the process for a standalone agent. An embedded agent does not call this."""
+    global _is_own  # the flag describes the whole process
     _is_own = True
-    gc.freeze()  # modules are no garbage: otherwise each full collection would read all of them
+    gc.freeze()  # otherwise every full collection would scan all imported modules
     gc.set_threshold(*USUAL_THRESHOLDS)
     return_large_buffers()
     sys.setswitchinterval(SWITCH_SECONDS)
 
 
 def tidy_up() -> None:
-    """Return freed pages, if the process is the agent's own."""
+    """Return freed pages to the system, if the agent owns the process."""
     if _is_own:
         return_freed_pages()
 
 
 def return_large_buffers() -> bool:
-    """Return freed buffers of `LARGE_BYTES` and more to the system; False without glibc.
+    """Make glibc return freed buffers of `LARGE_BYTES` or more to the system. Return False without glibc.
 
-    Threads share one heap from now on: the interpreter's lock lets only one of them run anyway.
+    This also makes all threads share one heap, which costs nothing because the GIL runs one at a time.
     """
     with suppress(OSError, AttributeError):
         mallopt = ctypes.CDLL(None).mallopt
@@ -56,27 +57,30 @@ def return_large_buffers() -> bool:
 
 
 def postpone_collections() -> None:
-    """Collect nothing old until `own_process`: that would take a twelfth of a start, and find nothing."""
+    """Suspend collections of the older generations until `own_process` is called.
+
+    During startup they would take a twelfth of the time and find no garbage.
+    """
     gc.set_threshold(USUAL_THRESHOLDS[0], NEVER, NEVER)
 
 
 def import_trio() -> None:
-    """Import Trio, and drop what attrs keeps for debuggers: the source of each method that it generates.
+    """Import Trio, and drop the source of generated methods that attrs caches for debuggers.
 
-    If this comes before the agent's own modules, they take the place of the 150 kB.
+    Call this before importing the agent's own modules, so that they reuse the 150 kB that it frees.
     """
     import_module("trio")
     linecache.clearcache()
 
 
 def return_freed_pages() -> bool:
-    """Let pages without any object go back to the system; False where there is no glibc.
+    """Return unused heap pages to the system. Return False without glibc.
 
-    A start leaves half a megabyte of them, where the bytecode was read from files; so do the imports for the
-    first IPC client. Tables that are made again when needed go first: the importers' lists of
-    directories, and the declared settings.
+    Reading bytecode files leaves half a megabyte of such pages, at startup and again after the imports for
+    the first IPC client. Two caches that can be rebuilt are cleared first: the importers' directory listings
+    and the declared settings.
     """
-    from gossip.settings.setting import settings_of  # not before Trio: see above
+    from gossip.settings.setting import settings_of  # must be imported after Trio; see `import_trio`
 
     sys.path_importer_cache.clear()
     settings_of.cache_clear()

@@ -1,8 +1,8 @@
-"""Passes queries and responses between this agent and their listeners.
+"""Routes queries and their responses between the node and the agent's components.
 
-An observer of the driver. Queries that this agent sends are known by a token: responses go to the listener
-of that query. Queries for this agent go to all registered respondents: event handlers, streams, and, for
-those that agents answer by themselves, the keys.
+The router is a driver observer. Each outgoing query is identified by a token, and its responses go to the
+listener for that token. Incoming user queries go to all respondents, such as event handlers and IPC streams.
+Internal queries go to the agent's built-in respondents, such as the key handler.
 """
 
 from collections.abc import Callable, Sequence
@@ -18,20 +18,20 @@ Respondent = Callable[[IncomingQuery], None]
 
 
 class QueryRouter:
-    """Sends queries, and passes on their responses and the queries of others."""
+    """Sends queries, and dispatches responses and incoming queries."""
 
     def __init__(self, driver: Driver) -> None:
         self.respondents: list[Respondent] = []  # for queries from users
         self.agents_own: list[Respondent] = []  # for queries whose names begin with ``_serf_``
         self._driver = driver
         self._listeners: dict[int, Listener] = {}
-        self._early: list[QueryAcked | QueryAnswered] | None = None  # own responses, while sending
+        self._early: list[QueryAcked | QueryAnswered] | None = None  # local responses during `ask`
 
     def ask(self, request: QueryRequest, listener: Listener) -> int:
-        """Send a query; `listener` gets every ack and answer, and finally its end. Return the token.
+        """Send a query and return its token. `listener` gets every ack and response, then `QueryFinished`.
 
         Raises:
-            LocalProtocolError: it is too long, or too many queries are running.
+            LocalProtocolError: the query is too long, or too many queries are running.
         """
         early: list[QueryAcked | QueryAnswered] = []
         self._early = early
@@ -45,30 +45,31 @@ class QueryRouter:
         return token
 
     def forget(self, token: int) -> None:
-        """Tell the listener of a query nothing more: its answers are no longer needed."""
+        """Stop delivering the responses to a query."""
         self._listeners.pop(token, None)
 
     def respond(self, query: IncomingQuery, payload: bytes) -> None:
-        """Answer a query.
+        """Respond to a query.
 
         Raises:
-            LocalProtocolError: it was answered, its deadline has passed, or the answer is too long.
+            LocalProtocolError: the query already has a response, its deadline has passed, or the response is
+                too long.
         """
         self._driver.apply(lambda node, now: node.respond(query, payload, now))
 
     async def collect(self, request: QueryRequest, most: int) -> list[QueryAnswered]:
-        """Send a query and return its answers: when `most` have arrived, or the query has ended.
+        """Send a query, and return its responses once `most` have arrived or the query has finished.
 
         Raises:
-            LocalProtocolError: it is too long, or too many queries are running.
+            LocalProtocolError: the query is too long, or too many queries are running.
         """
-        answers: list[QueryAnswered] = []
+        responses: list[QueryAnswered] = []
         done = trio.Event()
 
         def listen(effect: QueryAcked | QueryAnswered | QueryFinished) -> None:
             if isinstance(effect, QueryAnswered):
-                answers.append(effect)
-            if isinstance(effect, QueryFinished) or len(answers) >= most:
+                responses.append(effect)
+            if isinstance(effect, QueryFinished) or len(responses) >= most:
                 done.set()
 
         token = self.ask(request, listen)
@@ -76,7 +77,7 @@ class QueryRouter:
             await done.wait()
         finally:
             self.forget(token)
-        return answers
+        return responses
 
     def observe(self, effects: Sequence[Effect], _now: float) -> None:
         """Process a batch of the node's effects."""
@@ -85,11 +86,11 @@ class QueryRouter:
                 for respondent in self.agents_own if effect.query.is_internal else self.respondents:
                     respondent(effect.query)
             elif isinstance(effect, QueryAcked | QueryAnswered):
-                self._tell(effect)
+                self._deliver(effect)
             elif isinstance(effect, QueryFinished) and (listener := self._listeners.pop(effect.token, None)):
                 listener(effect)
 
-    def _tell(self, effect: QueryAcked | QueryAnswered) -> None:
+    def _deliver(self, effect: QueryAcked | QueryAnswered) -> None:
         listener = self._listeners.get(effect.token)
         if listener is not None:
             listener(effect)

@@ -1,4 +1,4 @@
-"""Reports the agent's state to a supervisor: s6's notification descriptor, systemd's NOTIFY_SOCKET."""
+"""Reports the agent's state to a service manager, through s6's notification fd or systemd's NOTIFY_SOCKET."""
 
 import logging
 import os
@@ -15,7 +15,7 @@ log = logging.getLogger("gossip.agent")
 
 
 def check_ready_fd(ready_fd: int | None) -> None:
-    """Refuse a descriptor that is not open, before one of our sockets gets its number.
+    """Check that `ready_fd` is open. Call this before one of the agent's sockets can reuse its number.
 
     Raises:
         ConfigError: `ready_fd` is not open.
@@ -31,7 +31,7 @@ def check_ready_fd(ready_fd: int | None) -> None:
 
 
 def announce_ready(ready_fd: int | None, environ: Mapping[str, str]) -> None:
-    """Report that the agent serves: a newline on `ready_fd`, which is then closed, and ``READY=1``."""
+    """Report readiness: write a newline to `ready_fd` and close it, and send ``READY=1`` to systemd."""
     if ready_fd is not None:
         try:
             os.write(ready_fd, b"\n")
@@ -42,11 +42,11 @@ def announce_ready(ready_fd: int | None, environ: Mapping[str, str]) -> None:
 
 
 def notify(state: bytes, environ: Mapping[str, str]) -> None:
-    """Send `state` to the supervisor's socket, if there is one; a missing supervisor does no harm."""
+    """Send `state` to the service manager's socket, if there is one. A failure is only logged."""
     path = environ.get(NOTIFY_VARIABLE, "")
     if not path:
         return
-    where = "\0" + path[1:] if path.startswith("@") else path  # an abstract name
+    where = "\0" + path[1:] if path.startswith("@") else path  # "@" marks an abstract socket
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
             sock.setblocking(False)

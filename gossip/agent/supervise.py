@@ -1,7 +1,7 @@
-"""Keeps the tasks beside an agent running, such as a balancer.
+"""Restarts an agent's background tasks, such as a load balancer, when they fail.
 
-A task that fails is restarted, after increasing pauses; it never ends the agent. The exceptions are
-`ConfigError` and `StartError`, which a person must fix: they propagate.
+A failed task is restarted with exponential backoff and does not stop the agent. `ConfigError` and
+`StartError` are the exceptions: an operator must fix them, so they propagate.
 """
 
 import logging
@@ -11,27 +11,29 @@ from typing import TypeVar
 import trio
 
 from gossip.agent.log.exceptions import Bugs, sole
+from gossip.backoff import Backoff
 from gossip.errors import ConfigError, StartError
 
 FIRST_BACKOFF = 1.0
-"""Seconds until a failed task is restarted; doubled with each failure in a row."""
+"""Seconds before a failed task is restarted. The delay doubles with each consecutive failure."""
 MAX_BACKOFF = 60.0
-"""Longest pause in seconds."""
+"""Maximum restart delay in seconds."""
 STEADY_AFTER = 60.0
-"""Seconds after which a task counts as running: its next failure starts a new row."""
+"""Seconds that a task must run before its backoff is reset."""
 
 Host = TypeVar("Host")
 log = logging.getLogger("gossip.agent")
 
 
 async def keep_running(task: Callable[[Host], Awaitable[None]], host: Host, bugs: Bugs) -> None:
-    """Run `task` until it returns; restart it after an unexpected exception.
+    """Run `task` until it returns, and restart it after an unexpected exception.
 
     Raises:
-        ConfigError, StartError: the task cannot run until a person changes something.
+        ConfigError, StartError: the task cannot run until an operator fixes the problem.
     """
     name = getattr(task, "__qualname__", type(task).__name__)
-    backoff = FIRST_BACKOFF
+    backoff = Backoff(FIRST_BACKOFF, MAX_BACKOFF)
+    failures = 0
     while True:
         started = trio.current_time()
         try:
@@ -40,10 +42,9 @@ async def keep_running(task: Callable[[Host], Awaitable[None]], host: Host, bugs
             cause = sole(error)
             if isinstance(cause, ConfigError | StartError):
                 raise cause from None
-            if trio.current_time() - started >= STEADY_AFTER:
-                backoff = FIRST_BACKOFF
-            bugs.report(f"panel {name}", error, f"it is restarted after {backoff:g} s")
+            failures = 1 if trio.current_time() - started >= STEADY_AFTER else failures + 1
+            delay = backoff.delay(failures)
+            bugs.report(f"panel {name}", error, f"it is restarted after {delay:g} s")
         else:
             return
-        await trio.sleep(backoff)
-        backoff = min(2 * backoff, MAX_BACKOFF)
+        await trio.sleep(delay)

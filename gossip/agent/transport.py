@@ -1,4 +1,4 @@
-"""Where `gossip.errors.StartError` was in earlier versions; programs import it from here."""
+"""The former location of `gossip.errors.StartError`, kept for programs that import it from here."""
 
 from gossip.errors import StartError
 

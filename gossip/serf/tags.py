@@ -1,6 +1,6 @@
-"""Tags inside a member's metadata: the magic byte 0xff, then a msgpack map (Serf `serf.go`, encodeTags).
+"""Encodes tags as member metadata: the magic byte 0xff, then a msgpack map (Serf `serf.go`, encodeTags).
 
-Peers compare metadata byte by byte, so the bytes of a tag set are made once and kept.
+Peers compare metadata byte by byte, so a tag set is encoded once and the bytes are reused.
 """
 
 from collections.abc import Mapping
@@ -14,13 +14,16 @@ from gossip.wire.msgpack_compat import pack_struct, unpack_value
 
 TAGS_MAGIC = 0xFF
 SERVICE = "svc."
-"""What the tag of a service begins with; its name follows, and its value is a port, or ``HOST:PORT``."""
+"""The prefix of a service tag, followed by the service name. The tag's value is a port or ``HOST:PORT``."""
 REMEMBERED_TAGS = 4096
-"""Limit of the memo of decoded metadata; a cluster with more distinct tag sets only decodes more often."""
+"""Size of the cache of decoded metadata. A cluster with more distinct tag sets just decodes more often."""
 
 
 def service_place(value: str, agents_host: str) -> tuple[str, str]:
-    """Return host and port of one place in a service's tag, unchecked; "" for one that is missing."""
+    """Split one address of a service tag into host and port, without validating them.
+
+    The host defaults to `agents_host`. A part that is missing or malformed is "".
+    """
     if not value.partition(":")[0]:
         return agents_host, value.removeprefix(":")
     if ":" not in value:
@@ -30,7 +33,7 @@ def service_place(value: str, agents_host: str) -> tuple[str, str]:
 
 
 def encode_tags(tags: Mapping[str, str]) -> bytes:
-    """Return the metadata that announces `tags`, keys in sorted order.
+    """Return the metadata that advertises `tags`, with the keys sorted.
 
     Raises:
         LocalProtocolError: the result would be longer than `MAX_META_BYTES` (512).
@@ -46,7 +49,10 @@ def encode_tags(tags: Mapping[str, str]) -> bytes:
 
 @lru_cache(maxsize=REMEMBERED_TAGS)
 def decode_tags(meta: bytes) -> Mapping[str, str]:
-    """Return the tags in `meta`: an old peer's role if there is no magic byte, no tags if it is broken."""
+    """Return the tags in `meta`.
+
+    Metadata without the magic byte is an old peer's role. Malformed metadata has no tags.
+    """
     if not meta or meta[0] != TAGS_MAGIC:
         return MappingProxyType({"role": meta.decode("utf-8", "surrogateescape")})
     try:

@@ -1,4 +1,4 @@
-"""Checks of an agent's whole configuration: how settings fit together, and the files they name."""
+"""Validates an agent's configuration as a whole: combinations of settings, and the files that they name."""
 
 import os
 import re
@@ -29,7 +29,7 @@ _SECRET_REMEDIES = {"encrypt_key": "--encrypt-file or GOSSIP_ENCRYPT_KEY", "rpc_
 
 
 def check_config(config: AgentConfig) -> None:
-    """Check the configuration for mistakes that the settings one by one do not show.
+    """Check for mistakes that validating each setting on its own cannot find.
 
     Raises:
         ConfigError: the first mistake found.
@@ -37,7 +37,7 @@ def check_config(config: AgentConfig) -> None:
     _check_name(config.node_name)
     if config.validate_node_names and not _PLAIN_NAME.fullmatch(config.node_name):
         raise ConfigError(
-            f"node_name {config.node_name!r} has more than letters, digits, dots and dashes: "
+            f"node_name {config.node_name!r} has characters other than letters, digits, dots and dashes: "
             "validate_node_names does not allow that"
         )
     if config.discover:
@@ -53,7 +53,7 @@ def check_config(config: AgentConfig) -> None:
     if config.skip_inbound_label_check and not config.label:
         raise ConfigError("skip_inbound_label_check is given without a label: give a label, or leave it out")
     if config.keyring_file:
-        if config.encrypt_key:  # also if it came from a file
+        if config.encrypt_key:  # also set when the key came from encrypt_file
             given = "encrypt_file" if config.encrypt_file else "encrypt_key"
             raise ConfigError(f"{given} and keyring_file are both given: choose one")
         read_key_file(Path(config.keyring_file))
@@ -66,25 +66,27 @@ def config_warnings(
 ) -> list[str]:
     """Return warnings about a valid configuration: exposed secrets, values that look like mistakes."""
     environ = os.environ if environ is None else environ
-    vain = "rejoin_after_leave has no effect without snapshot_path"
-    in_vain = [vain] if config.rejoin_after_leave and not config.snapshot_path else []
+    no_effect = "rejoin_after_leave has no effect without snapshot_path"
+    ineffective = [no_effect] if config.rejoin_after_leave and not config.snapshot_path else []
     if config.msgpack_use_new_time_format:
-        in_vain.append("msgpack_use_new_time_format has no effect: no message here has a date")
+        ineffective.append(
+            "msgpack_use_new_time_format has no effect: no gossip message contains a timestamp"
+        )
     joined = [
         f"the tag {key} is {value!r}: if these are several tags, give them one by one"
         for key, value in config.tags.items()
         if holds_other_tag(value)
     ]
-    foreign = foreign_variables(AgentConfig, environ, ENVIRONMENT_PREFIX, OTHER_PREFIXES)
+    unknown = foreign_variables(AgentConfig, environ, ENVIRONMENT_PREFIX, OTHER_PREFIXES)
     deprecated = [_DEPRECATED_ROLE] if overrides.get("role") else []
     secrets = _secret_warnings(overrides, config)
-    return [*deprecated, *in_vain, *joined, *map(FOREIGN_VARIABLE.format, foreign), *secrets]
+    return [*deprecated, *ineffective, *joined, *map(FOREIGN_VARIABLE.format, unknown), *secrets]
 
 
 def _secret_warnings(overrides: Mapping[str, object], config: AgentConfig) -> list[str]:
-    """Return the secrets that other users of this machine can see: in flags, or in a readable key file."""
+    """Return warnings about secrets that other local users can read, in flags or in a key file."""
     warnings = [
-        f"{settings_of(AgentConfig)[key].setting.flag} stands on the command line, where other users of this "
+        f"{settings_of(AgentConfig)[key].setting.flag} is on the command line, where other users of this "
         f"machine can read it (use {remedy})"
         for key, remedy in _SECRET_REMEDIES.items()
         if overrides.get(key)
@@ -93,7 +95,8 @@ def _secret_warnings(overrides: Mapping[str, object], config: AgentConfig) -> li
         with suppress(OSError):  # it was readable a moment ago
             status = Path(path).stat()
             if status.st_mode & stat.S_IROTH:
-                # A file that somebody else owns, as those in containers do, would be closed to the agent too.
+                # If another user owns the file, as is common in containers, chmod alone would lock the agent
+                # out as well.
                 user = os.geteuid()
                 remedy = "chmod o-r" if user in (0, status.st_uid) else f"chown {user}, then chmod o-r"
                 warnings.append(f"every user of this machine can read the key in {path} ({remedy})")
@@ -111,7 +114,7 @@ def _check_name(name: str) -> None:
 
 
 def _check_discovery(config: AgentConfig) -> None:
-    from importlib.util import find_spec  # most agents are told where others are
+    from importlib.util import find_spec  # most agents do not use mDNS
 
     if config.mdns_disable_ipv4 and config.mdns_disable_ipv6:
         raise ConfigError(
@@ -129,10 +132,10 @@ def _check_tags(tags: Mapping[str, str]) -> None:
     if "" in tags:
         raise ConfigError("tags: a tag needs a name")
     for name in tags:
-        if (meant := as_setting(AgentConfig, name)) in _SECRET_REMEDIES:
+        if (setting_name := as_setting(AgentConfig, name)) in _SECRET_REMEDIES:
             raise ConfigError(
-                f"tags: a tag {name} would tell every member what {meant} keeps secret: "
-                f"use {_SECRET_REMEDIES[meant]}"
+                f"tags: a tag {name} would reveal the secret {setting_name} to every member: "
+                f"use {_SECRET_REMEDIES[setting_name]}"
             )
     for name, value in tags.items():
         if undecodable := _UNDECODABLE.search(name + value):
@@ -147,7 +150,10 @@ def _check_tags(tags: Mapping[str, str]) -> None:
 
 
 def _room_for_services(tags: Mapping[str, str]) -> str:
-    """Return how many of the services among too many `tags` fit, and the remedy; "" if none does."""
+    """Return the end of the "tags too long" error: how many services fit, and what to do.
+
+    Return "" if no service fits.
+    """
     services = [name for name in tags if name.startswith(SERVICE)]
     fitting = {name: value for name, value in tags.items() if not name.startswith(SERVICE)}
     count = 0
@@ -156,5 +162,5 @@ def _room_for_services(tags: Mapping[str, str]) -> str:
             fitting[name] = tags[name]
             encode_tags(fitting)
             count += 1
-    remedy = "shorten their names, or announce the others by a second agent"
+    remedy = "shorten their names, or advertise the rest from a second agent"
     return f": {count} of these {len(services)} services fit; {remedy}" if count else ""

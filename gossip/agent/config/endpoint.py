@@ -1,7 +1,7 @@
-"""Listening addresses and seeds in text form: ``[nodename/]host[:port]``, or a socket path.
+"""Parses listening addresses and seeds: ``[nodename/]host[:port]``, or a socket path.
 
-Only the syntax (Serf's join addresses, docs/protocol 3.13): other modules resolve names and open sockets.
-IPv6 addresses are in brackets if a port follows.
+This module handles only the syntax, which is that of Serf's join addresses (docs/protocol 3.13). Other
+modules resolve names and open sockets. An IPv6 address needs brackets if a port follows it.
 """
 
 from pathlib import Path
@@ -14,7 +14,7 @@ GOSSIP_PORT = 7946
 RPC_PORT = 7373
 HTTP_PORT = 7374
 UNIX_PREFIX = "unix:"
-EVERYWHERE = "0.0.0.0"  # noqa: S104 - what the words of a person stand for
+EVERYWHERE = "0.0.0.0"  # noqa: S104 - the meaning of an empty host or "*"
 
 
 class Endpoint(Struct, frozen=True):
@@ -24,12 +24,12 @@ class Endpoint(Struct, frozen=True):
     port: int
 
     def __str__(self) -> str:
-        """Return ``host:port``, an IPv6 host in brackets."""
+        """Return ``host:port``, with an IPv6 host in brackets."""
         return host_port(self.host, self.port)
 
 
 class Seed(Struct, frozen=True):
-    """One address to join: the host as written, its port, and the node expected there (empty: any)."""
+    """An address to join. `host` is as written, and `node` is the expected member name, or "" for any."""
 
     host: str
     port: int
@@ -57,7 +57,7 @@ def parse_endpoint(text: str, default_port: int) -> Endpoint:
 
 
 def parse_listener(text: str, default_port: int) -> Endpoint:
-    """Split ``[host][:port]``; without a host, as in Go, or with a star, it means every address.
+    """Split ``[host][:port]``. As in Go, an empty host means all addresses, and so does ``*``.
 
     Raises:
         ValueError: as for `parse_endpoint`.
@@ -82,10 +82,10 @@ def parse_seed(text: str, default_port: int) -> Seed:
 
 
 def parse_rpc_address(text: str) -> Endpoint | Path | None:
-    """Return where the RPC listens: host and port, the path of a Unix socket, or None for an empty text.
+    """Return the RPC address: a host and port, the path of a Unix socket, or None if `text` is empty.
 
     Raises:
-        ValueError: as for `parse_endpoint`, or the socket's path is empty.
+        ValueError: as for `parse_endpoint`, or the socket path is empty.
     """
     if not text:
         return None

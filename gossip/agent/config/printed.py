@@ -18,7 +18,7 @@ def explain_agent(
     """Yield the lines for `merged`, which was loaded from `overrides`, `config_files` and the environment."""
     config, origins = merged
     if not config.tags_file:
-        # The services have become tags, so their origins are origins of the tags.
+        # Services have been converted to tags, so their origins count as origins of the tags.
         tag_origins = (*origins.get("tags", ()), *origins.get("services", ()))
         return explain(Merged(config, {**origins, "tags": tag_origins}))
     # `tags` and `tags_file` exclude each other, so the services cannot be printed as tags.

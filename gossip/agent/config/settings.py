@@ -1,7 +1,8 @@
-"""The settings of an agent: each with its type, default, flag, limits and meaning.
+"""The agent's settings, each declared with its type, default, flag, limits and help text.
 
-Keys and flags carry Serf's names where Serf has them (docs/protocol 8.1, 8.2). `gossip.agent.config.sources`
-reads them, `gossip.agent.config.cross_checks` checks them as a whole.
+Keys and flags use Serf's names where Serf has the setting (docs/protocol 8.1, 8.2).
+`gossip.agent.config.sources` loads the settings, and `gossip.agent.config.cross_checks` validates them as a
+whole.
 """
 
 from collections.abc import Iterable
@@ -38,11 +39,11 @@ from gossip.wire.keyring import decode_key
 
 PROFILES = ("lan", "wan", "local")
 PROTOCOL, OLDEST_PROTOCOL = 5, 3
-"""Serf's protocol versions that can be announced; version 2 has no tags."""
+"""The newest and oldest Serf protocol versions that the agent can advertise. Version 2 has no tags."""
 MAX_USER_EVENT_BYTES = 9 * 1024
-"""Serf's highest limit."""
+"""The highest user event size limit that Serf allows."""
 MAX_DATAGRAM_BYTES = 60_000
-"""A query or an answer travels in one datagram."""
+"""Upper bound for the query size limits, because a query or a response must fit into one datagram."""
 LOG_FORMATS = ("logfmt", "json")
 LOG_LEVELS = ("TRACE", "DEBUG", "INFO", "WARN", "ERR")
 
@@ -51,24 +52,37 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     """An agent's settings. Times are in seconds."""
 
     node_name: Annotated[
-        str, Setting("Name in the cluster, unique.", "--node", "NAME", Serf.FLAG, default="the hostname")
+        str,
+        Setting(
+            "Name of this agent. It must be unique in the cluster.",
+            "--node",
+            "NAME",
+            Serf.FLAG,
+            default="the hostname",
+        ),
     ] = ""
     validate_node_names: Annotated[
         bool,
         Setting(
-            "Refuse a name of this agent with anything but letters, digits, dots and dashes.",
+            "Allow only letters, digits, dots and dashes in this agent's name.",
             serf=Serf.KEY,
             flag="--validate-node-names",
         ),
     ] = False
     bind: Annotated[
         str,
-        Setting("Address to listen on for gossip.", "--bind", "HOST[:PORT]", Serf.FLAG, refine=listener_text),
+        Setting(
+            "Address to listen on for gossip, over both TCP and UDP.",
+            "--bind",
+            "HOST[:PORT]",
+            Serf.FLAG,
+            refine=listener_text,
+        ),
     ] = f"0.0.0.0:{GOSSIP_PORT}"
     advertise: Annotated[
         str,
         Setting(
-            "Address that peers are told to use; without a port, 7946.",
+            "Address that other members use to reach this agent. The default port is 7946.",
             "--advertise",
             "HOST[:PORT]",
             Serf.FLAG,
@@ -77,16 +91,25 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         ),
     ] = ""
     interface: Annotated[
-        str, Setting("Network interface whose address to listen on.", "--iface", "NAME", Serf.FLAG)
+        str,
+        Setting("Listen for gossip on the address of this network interface.", "--iface", "NAME", Serf.FLAG),
     ] = ""
     tags: Annotated[
         dict[str, str],
-        Setting("Tag of this agent.", "--tag", "KEY=VALUE", Serf.FLAG, adds=True, is_live=True),
+        Setting(
+            "Set a tag on this agent. All members can read it.",
+            "--tag",
+            "KEY=VALUE",
+            Serf.FLAG,
+            adds=True,
+            is_live=True,
+        ),
     ] = {}
     services: Annotated[
         dict[str, str],
         Setting(
-            "Service of this host, as the tag svc.NAME: a server in the balancers' backend NAME.",
+            "Advertise a service on this host (as the tag svc.NAME). Load balancers add it as a server "
+            "to the backend NAME.",
             "--service",
             "NAME=[IP:]PORT",
             adds=True,
@@ -97,12 +120,12 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     ] = {}
     docker: Annotated[
         bool,
-        Setting("Announce this host's containers that have the label gossip.service.", "--docker"),
+        Setting("Advertise this host's containers that have the Docker label gossip.service.", "--docker"),
     ] = False
     docker_socket: Annotated[
         str,
         Setting(
-            "Unix socket of the container engine.",
+            "Path of the Docker or Podman API socket.",
             "--docker-socket",
             "PATH",
             default="DOCKER_HOST, or Docker's or Podman's socket",
@@ -112,7 +135,8 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     docker_network: Annotated[
         str,
         Setting(
-            "Network in which balancers reach containers without the label gossip.network.",
+            "Docker network on which load balancers reach containers. A container's gossip.network "
+            "label overrides it.",
             "--docker-network",
             "NAME",
             default="none: published ports",
@@ -121,14 +145,17 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     tags_file: Annotated[
         str,
         Setting(
-            "File that keeps the tags as they are changed; excludes --tag.", "--tags-file", "FILE", Serf.FLAG
+            "Load the tags from FILE, and save tag changes to it. Cannot be combined with --tag.",
+            "--tags-file",
+            "FILE",
+            Serf.FLAG,
         ),
     ] = ""
     role: Annotated[str, Setting("Deprecated: use --tag role=ROLE.", "--role", "ROLE", Serf.FLAG)] = ""
     encrypt_key: Annotated[
         str,
         Setting(
-            "Key that encrypts gossip: base64 of 16, 24 or 32 bytes.",
+            "Encrypt gossip with this key: 16, 24 or 32 bytes in base64. 'gossip keygen' creates one.",
             "--encrypt",
             "KEY",
             Serf.FLAG,
@@ -139,7 +166,8 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     encrypt_file: Annotated[
         str,
         Setting(
-            "File with that key, or with the word none; gets the one in use when keys change.",
+            "Read the encryption key from FILE. A file containing 'none' turns encryption off. "
+            "After 'gossip keys --use', the agent writes the new key to FILE if it can.",
             flag="--encrypt-file",
             metavar="FILE",
         ),
@@ -147,7 +175,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     keyring_file: Annotated[
         str,
         Setting(
-            "File of keys in Serf's format; key changes are written to it.",
+            "Read the encryption keys from FILE, in Serf's keyring format, and save key changes to it.",
             "--keyring-file",
             "FILE",
             Serf.FLAG,
@@ -156,7 +184,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     label: Annotated[
         str,
         Setting(
-            "Label of the cluster: packets of another label, or of none, are dropped.",
+            "Cluster label to add to every packet. Packets with a different label or no label are dropped.",
             "--label",
             "LABEL",
             default="none",
@@ -166,7 +194,8 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     skip_inbound_label_check: Annotated[
         bool,
         Setting(
-            "Take only packets without a label: a proxy in front has checked and removed it.",
+            "Accept only packets without a cluster label. Use this behind a proxy that checks and "
+            "removes the label.",
             "--skip-inbound-label-check",
             off_flag="--check-inbound-label",
         ),
@@ -178,7 +207,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     disable_compression: Annotated[
         bool,
         Setting(
-            "Send states uncompressed in the profile wan, too: the others compress nothing.",
+            "Turn off compression in the wan profile. The other profiles never compress.",
             "--disable-compression",
             serf=Serf.FLAG,
             off_flag="--enable-compression",
@@ -187,12 +216,16 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     ] = False
     disable_coordinates: Annotated[
         bool,
-        Setting("Neither measure nor tell network coordinates.", flag="--disable-coordinates", serf=Serf.KEY),
+        Setting(
+            "Do not compute or share network coordinates (round-trip time estimates).",
+            flag="--disable-coordinates",
+            serf=Serf.KEY,
+        ),
     ] = False
     protocol: Annotated[
         int,
         Setting(
-            "Serf protocol version to announce: 3, 4 or 5.",
+            "Serf protocol version to advertise: 3, 4 or 5.",
             "--protocol",
             "N",
             Serf.FLAG,
@@ -203,7 +236,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     user_event_size_limit: Annotated[
         int,
         Setting(
-            "Largest user event, in bytes.",
+            "Maximum size of a user event, in bytes.",
             "--user-event-size-limit",
             "BYTES",
             Serf.KEY,
@@ -214,7 +247,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     query_size_limit: Annotated[
         int,
         Setting(
-            "Largest query, in bytes.",
+            "Maximum size of a query, in bytes.",
             "--query-size-limit",
             "BYTES",
             Serf.KEY,
@@ -225,7 +258,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     query_response_size_limit: Annotated[
         int,
         Setting(
-            "Largest answer to a query, in bytes.",
+            "Maximum size of a query response, in bytes.",
             "--query-response-size-limit",
             "BYTES",
             Serf.KEY,
@@ -236,7 +269,8 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     disable_name_resolution: Annotated[
         bool,
         Setting(
-            "When another agent has this agent's name, do not let the members vote.",
+            "If another agent uses this agent's name, keep running instead of letting the members "
+            "vote on which agent must stop.",
             "--disable-name-resolution",
             off_flag="--enable-name-resolution",
             serf=Serf.KEY,
@@ -245,16 +279,26 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     start_join: Annotated[
         tuple[str, ...],
         Setting(
-            "Member to join at the start, or fail.", "--join", "SEED", Serf.FLAG, adds=True, refine=seed_text
+            "Address of a member to join at startup. The agent exits if none of these members responds.",
+            "--join",
+            "SEED",
+            Serf.FLAG,
+            adds=True,
+            refine=seed_text,
         ),
     ] = ()
     replay_on_join: Annotated[
-        bool, Setting("Replay user events from before the join.", "--replay", serf=Serf.FLAG)
+        bool,
+        Setting(
+            "Also deliver the user events that were sent before this agent joined.",
+            "--replay",
+            serf=Serf.FLAG,
+        ),
     ] = False
     discover: Annotated[
         str,
         Setting(
-            "Cluster whose members to find by multicast DNS, and to be found in.",
+            "Use multicast DNS to find and join other agents that have the same CLUSTER name.",
             "--discover",
             "CLUSTER",
             Serf.FLAG,
@@ -264,7 +308,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     mdns_interface: Annotated[
         str,
         Setting(
-            "Network interface for multicast DNS.",
+            "Network interface to use for multicast DNS.",
             "--mdns-iface",
             "NAME",
             Serf.FLAG,
@@ -275,7 +319,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     mdns_disable_ipv4: Annotated[
         bool,
         Setting(
-            "Use no IPv4 for multicast DNS.",
+            "Do not use IPv4 for multicast DNS.",
             "--mdns-disable-ipv4",
             serf=Serf.FLAG,
             serf_name="mdns.disable_ipv4",
@@ -284,7 +328,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     mdns_disable_ipv6: Annotated[
         bool,
         Setting(
-            "Use no IPv6 for multicast DNS.",
+            "Do not use IPv6 for multicast DNS.",
             "--mdns-disable-ipv6",
             serf=Serf.FLAG,
             serf_name="mdns.disable_ipv6",
@@ -293,7 +337,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     retry_join: Annotated[
         tuple[str, ...],
         Setting(
-            "Member to join, retried until it answers; without a port, at that of --bind.",
+            "Address of a member to join, retrying until it responds. The default port is the --bind port.",
             "--retry-join",
             "SEED",
             Serf.FLAG,
@@ -302,10 +346,24 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         ),
     ] = ()
     retry_interval: Annotated[
-        Seconds, Setting("Time between retries.", "--retry-interval", "DURATION", Serf.FLAG, at_least=1)
+        Seconds,
+        Setting(
+            "Time between --retry-join attempts.",
+            "--retry-interval",
+            "DURATION",
+            Serf.FLAG,
+            at_least=1,
+        ),
     ] = Seconds(30)
     retry_max_attempts: Annotated[
-        int, Setting("Retries before giving up; 0: no limit.", "--retry-max", "N", Serf.FLAG, at_least=0)
+        int,
+        Setting(
+            "Exit after this many failed --retry-join attempts. 0 means no limit.",
+            "--retry-max",
+            "N",
+            Serf.FLAG,
+            at_least=0,
+        ),
     ] = 0
     broadcast_timeout: Annotated[
         Seconds,
@@ -320,17 +378,25 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     snapshot_path: Annotated[
         str,
         Setting(
-            "File that keeps the members and clocks for the next start.", "--snapshot", "FILE", Serf.FLAG
+            "Save the known members and Lamport clocks in FILE, so that the agent rejoins after a restart.",
+            "--snapshot",
+            "FILE",
+            Serf.FLAG,
         ),
     ] = ""
     rejoin_after_leave: Annotated[
-        bool, Setting("Rejoin from the snapshot even after a leave.", "--rejoin", serf=Serf.FLAG)
+        bool, Setting("Rejoin from the snapshot even after a graceful leave.", "--rejoin", serf=Serf.FLAG)
     ] = False
     leave_on_terminate: Annotated[
         bool, Setting("Leave gracefully on SIGTERM.", "--leave-on-terminate", serf=Serf.KEY)
     ] = True
     skip_leave_on_interrupt: Annotated[
-        bool, Setting("Stop on SIGINT without leaving.", "--skip-leave-on-interrupt", serf=Serf.KEY)
+        bool,
+        Setting(
+            "On SIGINT, stop immediately instead of leaving gracefully.",
+            "--skip-leave-on-interrupt",
+            serf=Serf.KEY,
+        ),
     ] = False
     reconnect_interval: Annotated[
         Seconds,
@@ -345,7 +411,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     reconnect_timeout: Annotated[
         Seconds,
         Setting(
-            "How long a failed member stays listed.",
+            "How long a failed member stays in the member list.",
             "--reconnect-timeout",
             "DURATION",
             Serf.KEY,
@@ -355,7 +421,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     tombstone_timeout: Annotated[
         Seconds,
         Setting(
-            "How long a member that left stays listed.",
+            "How long a member that has left stays in the member list.",
             "--tombstone-timeout",
             "DURATION",
             Serf.KEY,
@@ -365,7 +431,8 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     rpc_addr: Annotated[
         str,
         Setting(
-            "Address for commands: HOST:PORT or unix:PATH; empty: none.",
+            "Address to listen on for commands such as 'gossip members': HOST:PORT or unix:PATH. "
+            "An empty value turns the RPC server off.",
             "--rpc-addr",
             "ADDRESS",
             Serf.FLAG,
@@ -376,7 +443,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     rpc_auth: Annotated[
         str,
         Setting(
-            "Token that commands must present.",
+            "Require RPC clients to authenticate with this token.",
             "--rpc-auth",
             "TOKEN",
             Serf.KEY,
@@ -386,7 +453,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     event_handlers: Annotated[
         tuple[str, ...],
         Setting(
-            "Script to run for events, as under Serf.",
+            "Run SCRIPT for each event that matches FILTER, or for all events. Serf's handlers work as is.",
             "--event-handler",
             "[FILTER=]SCRIPT",
             Serf.FLAG,
@@ -407,7 +474,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     msgpack_use_new_time_format: Annotated[
         bool,
         Setting(
-            "From Serf's files, without effect: no message here has a date.",
+            "Accepted for compatibility with Serf. It has no effect: no gossip message contains a timestamp.",
             serf=Serf.KEY,
             serf_name="msgpackusenewtimeformat",
         ),
@@ -415,7 +482,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     log_level: Annotated[
         str,
         Setting(
-            "Level of the log: trace, debug, info, warn or err.",
+            "Log level: trace, debug, info, warn or err.",
             "--log-level",
             "LEVEL",
             Serf.FLAG,
@@ -426,37 +493,57 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     ] = "INFO"
     log_format: Annotated[
         str,
-        Setting(
-            "Format of the log: logfmt or json.", flag="--log-format", metavar="FORMAT", choices=LOG_FORMATS
-        ),
+        Setting("Log format: logfmt or json.", flag="--log-format", metavar="FORMAT", choices=LOG_FORMATS),
     ] = "logfmt"
     ready_fd: Annotated[
         int | None,
         Setting(
-            "File descriptor that gets a newline when the agent is ready, as s6 wants it.",
+            "Write a newline to this file descriptor when the agent is ready (s6 readiness notification).",
             "--ready-fd",
             "FD",
             at_least=1,
         ),
     ] = None
     record: Annotated[
-        bool, Setting("Remember what happens, so that it can be dumped and replayed.", flag="--record")
+        bool,
+        Setting(
+            "Record recent protocol activity in memory, so that it can be dumped and replayed.",
+            flag="--record",
+        ),
     ] = False
     record_dir: Annotated[
-        str, Setting("Directory for dumps made on SIGUSR1.", flag="--record-dir", metavar="DIR")
+        str, Setting("Directory in which SIGUSR1 saves the recording.", flag="--record-dir", metavar="DIR")
     ] = "."
-    control: Annotated[str, Setting("Unix socket for 'gossip record'.", flag="--control", metavar="PATH")] = (
-        ""
-    )
+    control: Annotated[
+        str,
+        Setting(
+            "Path of the control socket, which 'gossip record' connects to.", flag="--control", metavar="PATH"
+        ),
+    ] = ""
 
     http: Annotated[
         str,
-        Setting("Address of the cluster's page and metrics.", "--http", "HOST[:PORT]", refine=listener_text),
+        Setting(
+            "Serve the dashboard, the HTTP API and Prometheus metrics on this address.",
+            "--http",
+            "HOST[:PORT]",
+            refine=listener_text,
+        ),
     ] = ""
     http_names: Annotated[
-        tuple[str, ...], Setting("Further host name by which browsers reach it.", "--http-name", "NAME")
+        tuple[str, ...],
+        Setting(
+            "Additional host name that the --http server accepts in the Host header.", "--http-name", "NAME"
+        ),
     ] = ()
-    http_auth: Annotated[str, Setting("USER:PASSWORD for it.", is_secret=True, refine=auth_text)] = ""
+    http_auth: Annotated[
+        str,
+        Setting(
+            "USER:PASSWORD that the --http server requires (HTTP basic authentication).",
+            is_secret=True,
+            refine=auth_text,
+        ),
+    ] = ""
 
     @property
     def bind_endpoint(self) -> Endpoint:
@@ -465,24 +552,27 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
 
     @property
     def advertise_endpoint(self) -> Endpoint | None:
-        """The address that peers are told, if it differs from `bind`; as in Serf, the port is else 7946."""
+        """The address to advertise, or None to derive it from `bind`.
+
+        As in Serf, the default port is 7946.
+        """
         return parse_endpoint(self.advertise, GOSSIP_PORT) if self.advertise else None
 
     @property
     def rpc_endpoint(self) -> Endpoint | Path | None:
-        """The address that the RPC listens on; None if it is switched off."""
+        """The address that the RPC server listens on, or None if it is disabled."""
         return parse_rpc_address(self.rpc_addr)
 
     @property
     def secret_key(self) -> bytes | None:
-        """The gossip encryption key, 16, 24 or 32 bytes; None without encryption."""
+        """The gossip encryption key (16, 24 or 32 bytes), or None if encryption is off."""
         return decode_key(self.encrypt_key) if self.encrypt_key else None
 
     @property
     def label_bytes(self) -> bytes:
-        """The cluster label in the form of packets and streams; empty without one."""
+        """The cluster label as it appears in packets and streams. It is empty if no label is set."""
         return self.label.encode("utf-8", "surrogateescape")
 
     def seeds(self, texts: Iterable[str]) -> list[Seed]:
-        """Parse join addresses; our own gossip port is the default for seeds."""
+        """Parse join addresses. A seed without a port gets this agent's own gossip port."""
         return [parse_seed(text, self.bind_endpoint.port) for text in texts]

@@ -1,6 +1,7 @@
-"""Reading an agent's settings: defaults, files, environment, flags; later ones override earlier ones.
+"""Loads an agent's settings from defaults, files, the environment and flags, in increasing priority.
 
-Every source is checked on its own, and the result once at the end. After that, a configuration is trusted.
+Each source is validated on its own, and the merged result is validated once at the end. The rest of the agent
+can then trust the configuration.
 """
 
 import os
@@ -26,7 +27,10 @@ from gossip.wire.keyring import decode_key
 
 MAX_KEY_FILE_BYTES = 1024
 NO_KEY = "none"
-"""Stands in a key file for no encryption. An empty file is an error: a key may have been lost."""
+"""The content of a key file that turns encryption off.
+
+An empty file is an error, because it may mean that a key was lost.
+"""
 
 
 def load_config(
@@ -34,13 +38,14 @@ def load_config(
     config_files: Sequence[Path] = (),
     environ: Mapping[str, str] | None = None,
 ) -> AgentConfig:
-    """Read every source, merge them and check the result.
+    """Read all sources, merge them and validate the result.
 
-    `overrides` are the flags: keys are the fields of `AgentConfig`, None means "not given"; `tags` may be a
-    mapping or a list of ``key=value``.
+    `overrides` holds the command-line flags, keyed by `AgentConfig` field. None means "not given". The value
+    of `tags` may be a mapping or a list of ``key=value`` strings.
 
     Raises:
-        ConfigError: one line that names the source, the key, the value and the expected form.
+        ConfigError: a setting is invalid. The message is one line that names the source, the key, the value
+            and the expected format.
     """
     return explained_config(overrides, config_files, environ).config
 
@@ -50,13 +55,13 @@ def explained_config(
     config_files: Sequence[Path] = (),
     environ: Mapping[str, str] | None = None,
 ) -> Merged[AgentConfig]:
-    """Like `load_config`, with the origin of each value."""
+    """Load the settings as `load_config` does, and also return the origin of each value."""
     environ = os.environ if environ is None else environ
     merged = merge(AgentConfig, agent_sources(overrides, config_files, environ))
     config, origins = merged
     if "node_name" not in origins:
         config = msgspec.structs.replace(config, node_name=os.uname().nodename)
-    if config.role:  # it overrides the tag from any source, as in Serf
+    if config.role:  # as in Serf, it overrides a role tag from any source
         config = msgspec.structs.replace(config, tags=config.tags | {"role": config.role}, role="")
     if config.tags_file:
         config = _with_tags_from_file(config)
@@ -92,24 +97,24 @@ def _with_tags_from_file(config: AgentConfig) -> AgentConfig:
         names = ", ".join(sorted(config.tags))
         raise ConfigError(f"tags_file is given, and so are tags ({names}): put them into the file")
     tags = read_tags_file(Path(config.tags_file))
-    # A host that went down in the middle of a deploy serves when it is back.
-    back = {tag for tag, value in tags.items() if tag.startswith(OUT_OTHER) or _has_places(value)}
-    tags = {in_name(tag) if tag in back else tag: value for tag, value in tags.items()}
+    # Undrain all services, so that a host that went down during a deploy returns to rotation.
+    undrained = {tag for tag, value in tags.items() if tag.startswith(OUT_OTHER) or _is_address_list(value)}
+    tags = {in_name(tag) if tag in undrained else tag: value for tag, value in tags.items()}
     return msgspec.structs.replace(config, tags=tags)
 
 
 def _service_tags(services: Mapping[str, str]) -> dict[str, str]:
-    return {f"{SERVICE}{name}": places for name, places in services.items()}
+    return {f"{SERVICE}{name}": addresses for name, addresses in services.items()}
 
 
-def _has_places(value: str) -> bool:
-    """Return whether `value` may be that of a service's tag."""
-    places = [service_place(place, "this agent's") for place in value.split(" ")]
-    return all(host and parse_port(port) for host, port in places)
+def _is_address_list(value: str) -> bool:
+    """Return whether `value` is a valid address list for a service tag."""
+    addresses = [service_place(address, "this agent's") for address in value.split(" ")]
+    return all(host and parse_port(port) for host, port in addresses)
 
 
 def _uses_unit_key(config: AgentConfig, environ: Mapping[str, str]) -> bool:
-    """Return whether the key file of a systemd unit applies: the settings name that file, or no key."""
+    """Return whether to use the systemd unit's key file: the settings name that file, or no key at all."""
     if KEY_FILE not in environ:
         return False
     if config.encrypt_file:

@@ -1,6 +1,6 @@
-"""What the units in deploy/systemd pass to the program: the key file, a place for the keyring, new variables.
+"""Reads what the systemd units in deploy/systemd pass to the program: key file, keyring path and variables.
 
-The service cannot read the files in /etc/gossip, which only root may read, and cannot write to them. Each
+Only root can read the files in /etc/gossip, so the service can neither read nor write them directly. Each
 function takes the process's environment, and does nothing outside these units.
 """
 
@@ -23,7 +23,7 @@ MIN_SYSTEMD = 247
 
 
 def key_credential(environ: Mapping[str, str]) -> Path:
-    """Return the readable copy of the unit's key file. The copy says ``none`` if systemd found no file.
+    """Return the readable copy of the unit's key file. The copy contains ``none`` if systemd found no file.
 
     Raises:
         ConfigError: systemd has not passed a copy.
@@ -37,7 +37,9 @@ def key_credential(environ: Mapping[str, str]) -> Path:
 
 
 def check_skipped_key_file(environ: Mapping[str, str], *, is_required: bool) -> None:
-    """Check that a credential without a key is intended: systemd also skips a dangling link or a directory.
+    """Check that running without a key is intended.
+
+    systemd skips a key file that is missing, but it also skips a dangling link or a directory.
 
     Raises:
         ConfigError: the unit's key file is not a regular file, although it is required or its name exists.

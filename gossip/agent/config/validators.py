@@ -1,6 +1,6 @@
-"""The final spelling of texts in an agent's settings; what cannot be used is refused.
+"""Validators for the agent's string settings.
 
-Each function returns the text to keep, and raises ValueError with the reason.
+Each validator returns the normalized value, or raises `ValueError` with the reason.
 """
 
 import re
@@ -17,7 +17,7 @@ from gossip.wire.keyring import decode_key
 from gossip.wire.label import MAX_LABEL_BYTES
 
 _CLUSTER = re.compile(r"[A-Za-z0-9_-]{1,50}")
-"""Fits, with a prefix, into one label of a DNS name."""
+"""A cluster name that, with its prefix, fits into one DNS label."""
 _LINK_LOCAL = re.compile(r"fe[89ab][0-9a-f]:", re.IGNORECASE)
 """The start of an address in fe80::/10."""
 _LEVEL_ALIASES = {"WARNING": "WARN", "ERROR": "ERR"}
@@ -30,7 +30,7 @@ def normal_level(level: str) -> str:
 
 
 def key_text(text: str) -> str:
-    """Return a gossip key without the line ends that base64 breaks it with; Go ignores them, too."""
+    """Validate a gossip key and remove the line breaks that base64 tools insert. Go ignores them too."""
     text = "".join(text.split())
     if text:
         decode_key(text)
@@ -62,17 +62,17 @@ def _reject_link_local(endpoint: Endpoint) -> None:
 
 
 def address_text(text: str) -> str:
-    """Check an address to announce."""
+    """Check an address to advertise."""
     if text:
         parse_endpoint(text, GOSSIP_PORT)
     return text
 
 
 def engine_text(text: str) -> str:
-    """Return the path in the address of a container engine's socket."""
+    """Validate the address of the Docker socket, and return its path."""
     path = text.removeprefix("unix://")
     if path and not path.startswith("/"):
-        raise ValueError(f"{text!r} is no socket of this host: expected /path/to/docker.sock")
+        raise ValueError(f"{text!r} is not a local socket: expected /path/to/docker.sock")
     return path
 
 
@@ -84,7 +84,7 @@ def rpc_text(text: str) -> str:
 
 
 def auth_text(text: str) -> str:
-    """Return a name with its password."""
+    """Check a ``USER:PASSWORD`` pair."""
     user, _, password = text.partition(":")
     if text and not (user and password):
         raise ValueError("write it like USER:PASSWORD")

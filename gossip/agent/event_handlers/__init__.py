@@ -1,1 +1,1 @@
-"""Event handlers: which events they are for, and the scripts that run."""
+"""Event handlers: parsing their specifications, and running their scripts."""

@@ -1,4 +1,4 @@
-"""What a script sees of an event: Serf's variables and standard input (docs/protocol 7)."""
+"""Builds the environment variables and standard input of a handler script, as Serf does (docs/protocol 7)."""
 
 import re
 from collections.abc import Mapping
@@ -15,13 +15,13 @@ _NOT_IN_VARIABLE = re.compile(r"[^A-Z0-9_]")
 
 
 class Invocation(Struct, frozen=True):
-    """One run of a script: the event, in the form that the script sees."""
+    """The input for one run of a script."""
 
     kind: str
-    name: str  # of a user event, else ""
+    name: str  # the name of a user event or query, otherwise ""
     variables: dict[str, str]
     stdin: bytes
-    query: IncomingQuery | None = None  # to be answered with the script's output
+    query: IncomingQuery | None = None  # the script's output is sent as the response
 
 
 def self_variables(name: str, tags: Mapping[str, str]) -> dict[str, str]:
@@ -33,7 +33,7 @@ def self_variables(name: str, tags: Mapping[str, str]) -> dict[str, str]:
 
 
 def about_members(change: MemberChanges) -> Invocation:
-    """Return what a script sees of joins, leaves and so on."""
+    """Return the script input for a member event, such as a join or a leave."""
     lines = "".join(map(_line, change.members))
     return Invocation(change.kind, "", {"SERF_EVENT": change.kind}, lines.encode("utf-8", "surrogateescape"))
 
@@ -50,7 +50,7 @@ def _escaped(text: str) -> str:
 
 
 def about_event(event: UserEvent) -> Invocation:
-    """Return what a script sees of a user event."""
+    """Return the script input for a user event."""
     variables = {
         "SERF_EVENT": "user",
         "SERF_USER_EVENT": event.name,
@@ -60,7 +60,7 @@ def about_event(event: UserEvent) -> Invocation:
 
 
 def about_query(query: IncomingQuery) -> Invocation:
-    """Return what a script sees of a query."""
+    """Return the script input for a query."""
     variables = {
         "SERF_EVENT": "query",
         "SERF_QUERY_NAME": query.name,

@@ -1,4 +1,4 @@
-"""One run of a script within limits: of time, and of the output that is kept (docs/protocol 7)."""
+"""Runs one handler script, with limits on its run time and its captured output (docs/protocol 7)."""
 
 import errno
 import os
@@ -10,21 +10,24 @@ from contextlib import suppress
 import trio
 
 KILL_DELAY = 2.0
-"""Seconds from SIGTERM to SIGKILL for a script that is stopped, and for its children's hold on its output."""
+"""Seconds between SIGTERM and SIGKILL when a script is stopped.
+
+It is also how long the children of a finished script may keep its output pipe open.
+"""
 MAX_OUTPUT_BYTES = 8192
-"""Length of the end of a script's output that is kept, as in Serf."""
+"""Only this many bytes at the end of a script's output are kept, as in Serf."""
 
 
 async def run_script(
     script: str, variables: Mapping[str, str], stdin: bytes, time_limit: float
 ) -> tuple[int | None, bytes]:
-    """Run `script` in a shell; return its exit status and the end of its output.
+    """Run `script` in a shell, and return its exit status and the end of its output.
 
-    The status is None if it ran for longer than `time_limit` seconds and was stopped. The script has its own
-    process group, which is stopped as a whole, also if the caller is cancelled.
+    The status is None if the script was stopped after `time_limit` seconds. The script runs in its own
+    process group. The whole group is stopped on a timeout, or if the caller is cancelled.
 
     Raises:
-        OSError: there is no shell, no process can be created, or a variable has an impossible value.
+        OSError: there is no shell, the process cannot be created, or a variable has an invalid value.
     """
     environment = os.environ | variables
     try:
@@ -36,7 +39,7 @@ async def run_script(
             stderr=subprocess.STDOUT,
             start_new_session=True,
         )
-    except ValueError as error:  # members choose names, and a variable cannot hold every character
+    except ValueError as error:  # a name from a peer may contain characters that a variable cannot hold
         raise OSError(errno.EINVAL, str(error)) from None
     output = bytearray()
     try:
@@ -68,7 +71,7 @@ async def _collect(process: trio.Process, output: bytearray) -> None:
 
 
 async def _stop_group(process: trio.Process) -> None:
-    """End a script that is still running, with its children; those of a finished script live on."""
+    """Stop a running script and its children. The children of a finished script are left running."""
     if process.returncode is None:
         _signal_group(process, signal.SIGTERM)
         with trio.move_on_after(KILL_DELAY):

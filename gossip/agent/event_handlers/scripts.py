@@ -1,8 +1,8 @@
-"""Event handlers: scripts that run when members come, go or change, and for user events (docs/protocol 7).
+"""Runs event handler scripts for member events, user events and queries (docs/protocol 7).
 
-A handler written for a Serf agent runs unchanged: the same specification, environment and standard input,
-after the same coalescing. Unlike Serf's, a slow script delays only the later events of its own handler, and
-a script that never ends is stopped after a time limit.
+A handler written for Serf runs unchanged: the specification, environment, standard input and coalescing are
+the same. There are two differences. Each handler has its own queue, so a slow script delays only that
+handler's later events. A script that does not finish is stopped after a time limit.
 """
 
 import logging
@@ -32,21 +32,21 @@ from gossip.settings.duration import Seconds
 from gossip.wire.serf_messages import UserEvent
 
 DEFAULT_TIME_LIMIT = 60.0
-"""Seconds that a script may run; then it is stopped with its children."""
+"""Seconds that a script may run before it and its children are stopped."""
 MAX_CONCURRENT_SCRIPTS = 8
-"""Scripts that run at the same time, for all handlers together; the others wait their turn."""
+"""Maximum number of scripts that run at once, across all handlers."""
 MAX_QUEUED_EVENTS = 512
-"""Events that wait for one handler; beyond that, new events are dropped, counted and logged."""
-MAX_LAST_WORDS = 500
-"""Characters of a failed script's output in the line about its failure."""
+"""Maximum number of queued events per handler. Further events are dropped, counted and logged."""
+MAX_LOGGED_OUTPUT = 500
+"""Maximum characters of a failed script's output that are included in the log line."""
 SLOW_SCRIPT = 1.0
 """Seconds after which Serf warns of a slow script."""
 
 log = logging.getLogger("gossip.agent")
 
 
-class _Lane:
-    """The events that wait for one handler, in order."""
+class _HandlerQueue:
+    """One handler and its queue of events."""
 
     __slots__ = ("handler", "receive", "send")
 
@@ -56,7 +56,7 @@ class _Lane:
 
 
 class EventScripts:
-    """Runs the handlers' scripts. An observer of the driver (`observe`) with a panel beside it (`run`)."""
+    """Runs the handlers' scripts. `observe` is a driver observer, and `run` is a background task."""
 
     def __init__(
         self,
@@ -65,43 +65,46 @@ class EventScripts:
         time_limit: float = DEFAULT_TIME_LIMIT,
         known: Iterable[SerfMember] = (),
     ) -> None:
-        """Answer queries through `respond`; `time_limit` in seconds; `known` members are no news to scripts.
+        """Set up the handlers in `specifications`.
+
+        `respond` sends query responses, and `time_limit` is in seconds. Scripts get no join events for the
+        `known` members.
 
         Raises:
-            ConfigError: one of the specifications cannot be read.
+            ConfigError: a specification is invalid.
         """
         self.dropped = 0
         self.failed = 0
         self._respond = respond
-        self._complaints = Complaints()
+        self._log_limiter = Complaints()
         self._bugs = Bugs()
         self._time_limit = time_limit
-        self._events = CoalescedEvents(self._hear, known)
+        self._events = CoalescedEvents(self._on_event, known)
         self._replaced = trio.Event()
-        self._lanes: list[_Lane] = []
-        self._retired: list[_Lane] = []  # replaced handlers whose last events still wait
+        self._queues: list[_HandlerQueue] = []
+        self._retired: list[_HandlerQueue] = []  # replaced handlers that still have queued events
         self._limiter = trio.CapacityLimiter(MAX_CONCURRENT_SCRIPTS)
         self.replace(specifications)
 
     def replace(self, specifications: Sequence[str]) -> None:
-        """Use other handlers from now on; events already queued for the old ones are still handled.
+        """Replace the handlers. Events that are already queued for the old handlers are still processed.
 
         Raises:
-            ConfigError: one of them cannot be read; the current ones stay.
+            ConfigError: a specification is invalid. The current handlers stay in effect.
         """
-        lanes = [_Lane(handler) for text in specifications for handler in parse_handlers(text)]
-        for lane in self._lanes:
-            lane.send.close()
-        self._retired += self._lanes
-        self._lanes = lanes
+        queues = [_HandlerQueue(handler) for text in specifications for handler in parse_handlers(text)]
+        for queue in self._queues:
+            queue.send.close()
+        self._retired += self._queues
+        self._queues = queues
         self._replaced.set()
 
     def describe(self) -> dict[str, str]:
-        """Return the handlers in the form of Serf's stats: ``EVENT:NAME`` to script."""
+        """Return a mapping from ``EVENT:NAME`` to script, as in Serf's stats."""
         shown = {}
-        for lane in self._lanes:
-            kind, _, name = lane.handler.text.partition(":")
-            shown[f"{kind}:{name}"] = lane.handler.script
+        for queue in self._queues:
+            kind, _, name = queue.handler.text.partition(":")
+            shown[f"{kind}:{name}"] = queue.handler.script
         return shown
 
     def observe(self, effects: Sequence[Effect], now: float) -> None:
@@ -109,52 +112,52 @@ class EventScripts:
         self._events.observe(effects, now)
 
     def query(self, query: IncomingQuery) -> None:
-        """Run the scripts for a query; the first output of any of them is the answer."""
+        """Run the scripts for a query. The first script to produce output provides the response."""
         self._dispatch(about_query(query))
 
     async def run(self, node: SerfNode) -> None:
         """Run scripts until cancelled, then stop those that are still running."""
-        served: set[_Lane] = set()
+        served: set[_HandlerQueue] = set()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._events.run)
             while True:
                 self._replaced = trio.Event()
-                for lane in {*self._lanes, *self._retired} - served:
-                    served.add(lane)
-                    nursery.start_soon(self._serve, node, lane)
+                for queue in {*self._queues, *self._retired} - served:
+                    served.add(queue)
+                    nursery.start_soon(self._serve, node, queue)
                 await self._replaced.wait()
 
-    def _hear(self, event: Told) -> None:
+    def _on_event(self, event: Told) -> None:
         self._dispatch(about_event(event) if isinstance(event, UserEvent) else about_members(event))
 
     def _dispatch(self, invocation: Invocation) -> None:
-        for lane in self._lanes:
-            handler = lane.handler
+        for queue in self._queues:
+            handler = queue.handler
             if not handler.wanted.admits(invocation.kind, invocation.name):
                 continue
             try:
-                lane.send.send_nowait(invocation)
+                queue.send.send_nowait(invocation)
             except trio.WouldBlock:
                 self.dropped += 1
                 problem = "event handler is too slow: event dropped"
                 fields = {"event": invocation.kind, "script": handler.script, "dropped": self.dropped}
-                self._complain(problem, fields, is_error=False)
+                self._log_problem(problem, fields, is_error=False)
 
-    async def _serve(self, node: SerfNode, lane: _Lane) -> None:
-        """Run the script of one handler for one event after the other, until the handler is replaced."""
-        async for invocation in lane.receive:
+    async def _serve(self, node: SerfNode, queue: _HandlerQueue) -> None:
+        """Run one handler's script for each of its events in turn, until the handler is replaced."""
+        async for invocation in queue.receive:
             variables = self_variables(node.name, node.tags) | invocation.variables
             async with self._limiter:
                 try:
-                    await self._invoke(lane.handler, invocation, variables)
+                    await self._invoke(queue.handler, invocation, variables)
                 except Exception as error:
                     self._bugs.report("event script", error, "the handler goes on with the next event")
-        self._retired.remove(lane)
+        self._retired.remove(queue)
 
     async def _invoke(
         self, handler: EventHandler, invocation: Invocation, variables: Mapping[str, str]
     ) -> None:
-        """Run a script, answer a query with its output, and log what went wrong."""
+        """Run a script, send its output as the response to a query, and log any problem."""
         fields: dict[str, object] = {"event": invocation.kind, "script": handler.script}
         start = trio.current_time()
         status, output, problem = None, b"", ""
@@ -170,7 +173,7 @@ class EventScripts:
             elif status:
                 problem = "event script failed"
                 fields["status"] = status
-            elif reason := self._answer(invocation.query, output):
+            elif reason := self._send_response(invocation.query, output):
                 problem = "cannot send the event script's answer"
                 fields["reason"] = reason
             elif (took := trio.current_time() - start) > SLOW_SCRIPT:
@@ -180,19 +183,24 @@ class EventScripts:
             log.debug("event script output", extra=fields | {"output": text})
         if status != 0:
             self.failed += 1
-            fields |= {"output": last} if (last := text[-MAX_LAST_WORDS:].strip()) else {}  # it says why
+            fields |= (
+                {"output": last} if (last := text[-MAX_LOGGED_OUTPUT:].strip()) else {}
+            )  # shows the cause
         if problem:
-            self._complain(problem, fields, is_error=status != 0)
+            self._log_problem(problem, fields, is_error=status != 0)
 
-    def _complain(self, problem: str, fields: dict[str, object], *, is_error: bool) -> None:
-        """Log a problem with a script, at most once a minute: events may come a thousand times a second."""
+    def _log_problem(self, problem: str, fields: dict[str, object], *, is_error: bool) -> None:
+        """Log a script problem at most once a minute, because events may arrive a thousand times a second."""
         key = f"{problem} {fields['event']} {fields['script']}"
-        if (held := self._complaints.admit(key, monotonic())) is not None:
+        if (held := self._log_limiter.admit(key, monotonic())) is not None:
             extra = fields | {"withheld": held}
             log.log(logging.ERROR if is_error else logging.WARNING, problem, extra=extra)
 
-    def _answer(self, query: IncomingQuery | None, output: bytes) -> str:
-        """Answer a query, if it is one; return why that is impossible: the asking member may be at fault."""
+    def _send_response(self, query: IncomingQuery | None, output: bytes) -> str:
+        """Respond to `query`, if there is one.
+
+        Return "" or the error, which the querying member may cause.
+        """
         if query is None or not output:
             return ""
         try:

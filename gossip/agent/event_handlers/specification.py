@@ -1,4 +1,4 @@
-"""The specification of an event handler: ``[FILTER=]SCRIPT`` (docs/protocol section 7)."""
+"""Parses event handler specifications of the form ``[FILTER=]SCRIPT`` (docs/protocol section 7)."""
 
 import re
 
@@ -9,7 +9,7 @@ from gossip.ipc.events import EVERYTHING, KINDS, EventFilter
 
 
 class EventHandler(Struct, frozen=True):
-    """One element of a specification: the script runs for every event that the filter admits."""
+    """A script, and one element of its filter. The script runs for every event that matches the element."""
 
     text: str  # the element, such as "user:deploy"
     wanted: EventFilter
@@ -17,18 +17,18 @@ class EventHandler(Struct, frozen=True):
 
 
 def parse_handlers(specification: str) -> list[EventHandler]:
-    """Read ``[FILTER=]SCRIPT``; each element of the filter makes a separate handler, as in Serf.
+    """Parse ``[FILTER=]SCRIPT``. As in Serf, each element of the filter becomes a separate handler.
 
     Raises:
-        ConfigError: the filter has an unknown kind of event, or there is no script.
+        ConfigError: the filter has an unknown event kind, or there is no script.
     """
     before, equals, after = specification.partition("=")
     text, script = (before, after) if equals else (EVERYTHING, before)
     if not script.strip() or (
         not equals and script.strip() in KINDS
-    ):  # a shell would run the first file for *
+    ):  # given just "*", a shell would run the first file in the directory
         raise ConfigError(f"event handler {specification!r} has no script: write [FILTER=]SCRIPT")
-    elements = [_as_meant(element) for element in text.split(",") if element.strip()] or [EVERYTHING]
+    elements = [_normalize(element) for element in text.split(",") if element.strip()] or [EVERYTHING]
     try:
         handlers = [EventHandler(element, EventFilter.parse(element), script) for element in elements]
     except ValueError as error:
@@ -40,8 +40,8 @@ def parse_handlers(specification: str) -> list[EventHandler]:
     return handlers
 
 
-def _as_meant(element: str) -> str:
-    """Return an element of a filter without blanks around it, its kind in small letters."""
+def _normalize(element: str) -> str:
+    """Return a filter element without surrounding whitespace, and with its event kind in lower case."""
     kind, colon, name = element.strip().partition(":")
     return kind.strip().lower() + colon + name
 
@@ -51,7 +51,7 @@ def _is_kind(word: str) -> bool:
 
 
 def _advice(specification: str, elements: list[str]) -> str:
-    """Return what to do about a wrong filter, which may be the beginning of a script."""
+    """Return advice for an invalid filter, which may really be the start of a script that contains "="."""
     from difflib import get_close_matches  # only for errors
 
     kinds = ", ".join(sorted(KINDS))

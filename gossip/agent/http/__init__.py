@@ -1,1 +1,1 @@
-"""The agent's HTTP side: the control socket, and the page, API and metrics on TCP."""
+"""The agent's HTTP servers: the control socket, and the dashboard, API and metrics on TCP."""

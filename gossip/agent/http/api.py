@@ -1,4 +1,4 @@
-"""The answers under ``/v1/``: what the agent knows of its cluster, for programs (see `openapi.json`)."""
+"""The JSON API under ``/v1/`` and the health endpoints. `openapi.json` describes them."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ MEMBER = "/v1/members/"
 
 
 class Api:
-    """Answers questions about one agent's cluster."""
+    """The request handlers that report one agent's view of the cluster."""
 
     def __init__(self, agent: Agent) -> None:
         self._agent = agent
 
     @property
     def routes(self) -> Routes:
-        """What is asked for where."""
+        """The handlers by method and path."""
         return {
             ("GET", MEMBERS): self._members,
             ("GET", MEMBER): self._member,
@@ -37,7 +37,7 @@ class Api:
         }
 
     def overview(self) -> dict[str, object]:
-        """Return the cluster at this moment."""
+        """Return the current view of the cluster."""
         agent = self._agent
         return as_fields(overview(agent.driver, agent.cases, agent.agreement.look()))
 
@@ -45,22 +45,22 @@ class Api:
         return as_json(self.overview())
 
     async def _member(self, request: Request) -> Response:
-        """Tell what `gossip explain` tells."""
+        """Return one member, with the same details as `gossip explain`."""
         driver, cases = self._agent.driver, self._agent.cases
         name = unquote_to_bytes(request.path.removeprefix(MEMBER)).decode("utf-8", "surrogateescape")
         case, member = cases.case(name), driver.node.member(name)
         if case is None and member is None:
             return refusal(HTTPStatus.NOT_FOUND, f"no member is called {name!r}")
-        told = as_fields(explain_member(name, driver, case))
+        explanation = as_fields(explain_member(name, driver, case))
         suspicion = driver.node.swim.view.suspicions.get(name)
         row = None if member is None else member_row(member, suspicion, WallClock(driver.now(), time.time()))
-        return as_json({"member": None if row is None else as_fields(row), "case": told})
+        return as_json({"member": None if row is None else as_fields(row), "case": explanation})
 
     async def _health(self, _request: Request) -> Response:
-        return as_json({"status": "alive"})  # it has answered
+        return as_json({"status": "alive"})  # responding at all shows that the agent is alive
 
     async def _readiness(self, _request: Request) -> Response:
-        """Tell whether the agent has joined, and does not leave."""
+        """Report whether the agent has joined and is not leaving."""
         if self._agent.is_leaving:
             return refusal(HTTPStatus.SERVICE_UNAVAILABLE, "the agent is leaving")
         if not self._agent.ready.is_set():
@@ -69,8 +69,8 @@ class Api:
 
 
 def as_fields(body: Body) -> dict[str, object]:
-    """Return a body of the IPC with the names of its fields, for JSON."""
-    return {name: _plain(body[place]) for place, name in enumerate(type(body).__annotations__)}
+    """Convert an IPC body to a dictionary keyed by field name, for JSON."""
+    return {name: _plain(body[index]) for index, name in enumerate(type(body).__annotations__)}
 
 
 def _plain(value: object) -> object:

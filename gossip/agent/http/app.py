@@ -1,4 +1,4 @@
-"""The HTTP site of one agent on TCP: page, API, events and metrics, for reading only."""
+"""The agent's read-only HTTP server on TCP: dashboard, API, event stream and metrics."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ if TYPE_CHECKING:
     from gossip.agent.ipc.listener import RpcListener
 
 MAX_CONNECTIONS = 64
-"""Clients at once; another one takes the place of the one that has waited longest."""
+"""Maximum number of clients. A new client evicts the one that has been idle longest."""
 MAX_CONNECTIONS_PER_SOURCE = 48
 
 
 class HttpApp:
-    """Shows one agent; parts beside the agent may add sections of their own."""
+    """Serves one agent's dashboard, API and metrics. Other components can add their own sections."""
 
     def __init__(self, agent: Agent, listener: RpcListener) -> None:
         self.address = listener.address
@@ -65,7 +65,7 @@ class HttpApp:
         read: Callable[[], Awaitable[object]],
         collect: Callable[[], Awaitable[Iterable[Family]]],
     ) -> None:
-        """Show what `read` returns under ``/v1/<name>`` and on the page, and add the metrics of `collect`."""
+        """Serve `read` at ``/v1/<name>`` and on the dashboard, and add the metrics from `collect`."""
 
         async def show(_request: Request) -> Response:
             return as_json(await read())
@@ -75,7 +75,7 @@ class HttpApp:
         self.metrics.collectors.append(collect)
 
     def wake(self) -> None:
-        """Show a change at once."""
+        """Notify open dashboards that something has changed."""
         self._live.wake()
 
     async def run(self) -> None:

@@ -1,7 +1,8 @@
-"""Keeps out who has no password, and requests that a browser sends for a page of somebody else.
+"""HTTP access control: basic authentication, and protection against cross-site requests.
 
-Such a page can reach what its visitor can reach, this agent included. It names a foreign host if its own name
-was made to point here (DNS rebinding), and a foreign origin otherwise.
+A malicious web page can make a browser send requests to any address that the browser can reach, including
+this agent. With DNS rebinding, such a request has an unknown Host header. Otherwise it has a foreign origin.
+Both kinds are rejected.
 """
 
 from __future__ import annotations
@@ -24,27 +25,28 @@ if TYPE_CHECKING:
     from gossip.agent.http.message import Request
 
 PAGE = "/"
-"""Other sites may link to the page, and nothing else."""
+"""The only path that other sites may link to."""
 OPEN = ("/healthz", "/readyz")
-"""Asked by supervisors, which have no password; the answers tell nothing of the cluster."""
+"""Paths that need no password. Supervisors poll them, and the responses reveal nothing about the cluster."""
 
 
 class Guard:
-    """Admits requests for an address, for ``localhost``, and for the names of this agent."""
+    """Accepts only requests whose Host is an IP address, ``localhost`` or one of this agent's names."""
 
     def __init__(self, names: Iterable[str], auth: str = "") -> None:
-        """Admit `names` as well as the machine's own; `auth`, a ``USER:PASSWORD``, is then needed."""
+        """Accept `names` and the machine's host name. If `auth` (``USER:PASSWORD``) is set, require it."""
         self._credentials = b"Basic " + b64encode(auth.encode("utf-8", "surrogateescape")) if auth else b""
         self._names = frozenset(name.lower().rstrip(".") for name in (*names, socket.gethostname()) if name)
 
     def refuse(self, request: Request) -> Response | None:
-        """Return the refusal of a request, None if it is admitted."""
+        """Return the error response for `request`, or None if the request is allowed."""
         host = request.headers.get("host")
-        if host is not None and not self._is_ours(host):  # only old programs send none, and no browser
+        # browsers always send Host; only old clients omit it
+        if host is not None and not self._is_allowed_host(host):
             reason = f"this agent is not called {host!r}: use its address, or name it with --http-name"
             return refusal(HTTPStatus.MISDIRECTED_REQUEST, reason)
-        if _is_from_elsewhere(request, host):
-            return refusal(HTTPStatus.FORBIDDEN, "a page of another origin may not ask this agent")
+        if _is_cross_site(request, host):
+            return refusal(HTTPStatus.FORBIDDEN, "cross-origin requests are not allowed")
         if self._credentials and request.path not in OPEN and not self._has_password(request):
             challenge = (("WWW-Authenticate", 'Basic realm="gossip", charset="UTF-8"'),)
             return replace(refusal(HTTPStatus.UNAUTHORIZED, "a password is needed"), headers=challenge)
@@ -54,7 +56,7 @@ class Guard:
         given = request.headers.get("authorization", "").encode("latin-1", "replace")
         return hmac.compare_digest(given, self._credentials)
 
-    def _is_ours(self, host: str) -> bool:
+    def _is_allowed_host(self, host: str) -> bool:
         parts = split_host_port(host)
         if parts is None:
             return False
@@ -68,7 +70,7 @@ class Guard:
         return True
 
 
-def _is_from_elsewhere(request: Request, host: str | None) -> bool:
+def _is_cross_site(request: Request, host: str | None) -> bool:
     site = request.headers.get("sec-fetch-site", "none")
     if site not in ("none", "same-origin"):
         is_link = (

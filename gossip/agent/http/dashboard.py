@@ -1,4 +1,4 @@
-"""The page that shows the cluster: one static file, which a browser may only use as it is."""
+"""Serves the dashboard: one static HTML file with a strict Content Security Policy."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ _INLINE = re.compile(r"<(script|style)>(.*?)</\1>", re.DOTALL)
 
 
 async def show_page(_request: Request) -> Response:
-    """Answer with the page."""
+    """Respond with the dashboard."""
     return _page()
 
 
 @cache
 def _page() -> Response:
-    """Return the page; its policy admits its own script and style by their hashes, and nothing else."""
+    """Build the response. Its policy allows only the page's own script and style, identified by hash."""
     text = (FOLDER / "dashboard.html").read_text("utf-8")
     hashes = {kind: _hash(content) for kind, content in _INLINE.findall(text)}
     policy = (

@@ -1,6 +1,6 @@
-"""Prometheus' text format, version 0.0.4.
+"""The Prometheus text format, version 0.0.4.
 
-Written here because the official client costs an agent 3 MB, a tenth of its memory, for a page of text.
+The official client library is not used, because it would add 3 MB, a tenth of an agent's memory.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ Value = int | float
 
 
 class Family(NamedTuple):
-    """One metric: its samples are by label value; a metric without a label has one, under ""."""
+    """One metric. `samples` is keyed by label value, and a metric without a label uses the key ""."""
 
     name: str
     kind: str  # counter, gauge or summary

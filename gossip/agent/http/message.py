@@ -1,4 +1,4 @@
-"""Requests and responses of the agent's HTTP server, for the parts that register routes."""
+"""The request and response types that HTTP route handlers use."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ TEXT = "text/plain; charset=utf-8"
 
 
 class Request(Struct, frozen=True):
-    """A client's request: the path without the query, the query as received, headers in lower case."""
+    """An HTTP request.
+
+    `path` excludes the query string, `query` is undecoded, and header names are lower case.
+    """
 
     method: str
     path: str
@@ -24,7 +27,7 @@ class Request(Struct, frozen=True):
 
 
 class Response(Struct, frozen=True):
-    """The answer to a client; after `body` come the parts that `more` yields, until it or the client ends."""
+    """An HTTP response. If `more` is set, its chunks are streamed after `body` until either side stops."""
 
     body: bytes
     status: HTTPStatus = HTTPStatus.OK
@@ -35,17 +38,17 @@ class Response(Struct, frozen=True):
 
 Handler = Callable[[Request], Awaitable[Response]]
 Routes = dict[tuple[str, str], Handler]
-"""Handlers by method and path: ``{("GET", "/v1/status"): show_status}``.
+"""Handlers by method and path, such as ``{("GET", "/v1/status"): show_status}``.
 
-A path that ends in a slash stands for everything below it that has no route of its own.
+A path that ends in a slash also matches every path below it that has no route of its own.
 """
 
 
 def as_json(value: object, status: HTTPStatus = HTTPStatus.OK) -> Response:
-    """Return `value` as a JSON answer."""
+    """Return `value` as a JSON response."""
     return Response(json.dumps(value).encode() + b"\n", status)
 
 
 def refusal(status: HTTPStatus, reason: str) -> Response:
-    """Return the answer to a refused request: ``{"error": reason}``."""
+    """Return an error response with the body ``{"error": reason}``."""
     return as_json({"error": reason}, status)

@@ -1,7 +1,7 @@
-"""The agent's metrics: those that users of Serf and memberlist graph, under their names, and ours.
+"""The agent's Prometheus metrics. Those that Serf and memberlist also have use the same names.
 
-No label has a value from the network: a stranger cannot make series. What the agent counts anyway is read
-when somebody asks; only what happens to members is counted here.
+No label value comes from the network, so a peer cannot create new time series. Existing counters are read at
+scrape time. Only the node's effects, such as member events, are counted here.
 """
 
 from __future__ import annotations
@@ -38,28 +38,31 @@ if TYPE_CHECKING:
     from gossip.serf.members import SerfMember
 
 DELAY_WINDOW = 60.0
-"""Seconds for which the longest delay of the event loop is told."""
+"""The event loop delay metric reports the maximum over this many seconds."""
 IN_SERVICE = (MemberStatus.ALIVE, MemberStatus.LEAVING)
 COUNTED = {
     "memberlist_msg_alive": (
-        "Announcements of members that changed something.",
+        "Alive messages that added or changed a member.",
         (MemberJoined, MemberUpdated),
     ),
     "memberlist_msg_suspect": ("Suspicions, and their confirmations.", (MemberSuspected, SuspicionConfirmed)),
-    "memberlist_msg_dead": ("Members declared dead, or gone by themselves.", (MemberFailed, MemberLeft)),
+    "memberlist_msg_dead": ("Members declared dead, or that left gracefully.", (MemberFailed, MemberLeft)),
     "serf_member_join": ("Members that joined or came back.", (MemberJoined,)),
     "serf_member_update": ("Members that announced new tags or a new address.", (MemberUpdated,)),
     "serf_member_failed": ("Members that failed.", (MemberFailed,)),
     "serf_member_left": ("Members that left.", (MemberLeft,)),
     "serf_events": ("User events received.", (UserEventReceived,)),
     "serf_queries": ("Queries received for scripts and programs.", (QueryReceived,)),
-    "gossip_member_reaped_total": ("Members that were forgotten.", (MemberReaped,)),
+    "gossip_member_reaped_total": (
+        "Failed or left members that were removed from the member list.",
+        (MemberReaped,),
+    ),
 }
-"""The counters of effects: what each means, and the effects that it counts."""
+"""For each counter: its help text, and the effect types that it counts."""
 
 
 class Metrics:
-    """Counts what happens, and answers scrapes; `collectors` add metrics of other parts."""
+    """Counts effects and responds to scrapes. Other components add their metrics through `collectors`."""
 
     def __init__(self, agent: Agent) -> None:
         self.collectors: list[Callable[[], Awaitable[Iterable[Family]]]] = []
@@ -78,7 +81,7 @@ class Metrics:
                 self._suspected_for[outcome] += now - effect.evidence.suspected_at
 
     async def show(self, _request: Request) -> Response:
-        """Answer a scrape."""
+        """Respond to a scrape."""
         families = [*self._counted(), *self._members(), *self._traffic(), *self._process()]
         for collect in self.collectors:
             families += await collect()
@@ -89,7 +92,7 @@ class Metrics:
             yield single(name, "counter", text, sum(self._seen[kind] for kind in kinds))
         text = "Suspicions that ended, by outcome."
         yield Family("gossip_suspicions_total", "counter", text, self._suspicions, "outcome")
-        text = "Seconds from suspicions to their ends, by outcome."
+        text = "Total duration of the suspicions that ended, in seconds, by outcome."
         yield Family("gossip_suspicion_seconds_total", "counter", text, self._suspected_for, "outcome")
 
     def _members(self) -> Iterator[Family]:
@@ -100,7 +103,7 @@ class Metrics:
         yield Family("gossip_members", "gauge", "Members by status.", counts, "status")
         suspects = len(node.suspects())
         yield single("gossip_suspects", "gauge", "Members under suspicion.", suspects)
-        text = "Checksum of the members in service: agents that see the same have the same."
+        text = "Checksum of the alive and leaving members. It is equal on agents that agree."
         yield single("gossip_view_checksum", "gauge", text, checksum(members))
         states = {
             "alive": counts["alive"] + counts["leaving"] - suspects,
@@ -110,14 +113,14 @@ class Metrics:
         }
         text = "Members by memberlist's states."
         yield Family("memberlist_node_instances", "gauge", text, states, "node_state")
-        text = "How much this agent doubts itself, 0 (healthy) to 7."
+        text = "Local health score of this agent, from 0 (healthy) to 7."
         yield single("memberlist_health_score", "gauge", text, node.local_health)
         stats = node.stats()
         for queue in ("Intent", "Event", "Query"):
             depth = int(stats[f"{queue.lower()}_queue"])
             yield single(f"serf_queue_{queue}", "gauge", "Broadcasts that are still being sent.", depth)
         flaps = int(node.counters()["member_flaps"])
-        yield single("serf_member_flap", "counter", "Failed members that came back soon.", flaps)
+        yield single("serf_member_flap", "counter", "Members that rejoined soon after failing.", flaps)
 
     def _traffic(self) -> Iterator[Family]:
         driver = self._agent.driver
@@ -136,13 +139,13 @@ class Metrics:
             "stream over the limit": driver.streams.places.refused + driver.streams.places.evicted,
             "impossible destination": driver.misdirected,
         }
-        text = "What was refused or dropped, by reason."
+        text = "Packets, messages and streams that were rejected or dropped, by reason."
         yield Family("gossip_refused_total", "counter", text, refused, "reason")
         since = driver.now() - DELAY_WINDOW
         late = max((delay.late for delay in driver.symptoms.delays if delay.at >= since), default=0.0)
         text = "Longest delay of the event loop in the last minute; 0 below a tenth of a second."
         yield single("gossip_event_loop_delay_seconds", "gauge", text, late)
-        text = "Log lines that nobody read in time."
+        text = "Log lines dropped because the log reader was too slow."
         yield single("gossip_log_lines_dropped_total", "counter", text, dropped_lines())
 
     def _process(self) -> Iterator[Family]:
@@ -158,6 +161,6 @@ class Metrics:
 
 
 def checksum(members: Iterable[SerfMember]) -> int:
-    """Return a number that two agents share if, and almost only if, they see the same members in service."""
+    """Return a checksum of the names of the alive and leaving members, for comparing agents' views."""
     names = (member.name for member in members if member.status in IN_SERVICE)
     return sum(crc32(name.encode("utf-8", "surrogateescape")) for name in names) % 2**32

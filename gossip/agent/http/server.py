@@ -1,7 +1,8 @@
-"""A small HTTP/1.1 server, on a Unix socket for commands, and on TCP for reading.
+"""A small HTTP/1.1 server, used for the control socket and for the read-only TCP listener.
 
-Other parts of the agent register routes: a method and a path. A client can harm only its own connection:
-sizes, times and numbers are limited, and a newcomer takes the place of the client that has waited longest.
+Other components register routes by method and path. A misbehaving client affects only its own connection,
+because sizes, durations and the number of clients are limited. At the connection limit, a new client evicts
+the client that has been idle longest.
 """
 
 from __future__ import annotations
@@ -25,17 +26,17 @@ if TYPE_CHECKING:
     import h11
 
 MAX_CONNECTIONS = 16
-"""Clients of the control socket at once; any more are closed at once."""
+"""Maximum number of control socket clients."""
 MAX_HEAD_BYTES = 16 * 1024
-"""Longest request line with all headers."""
+"""Maximum size of the request line and headers."""
 MAX_BODY_BYTES = 64 * 1024
-"""Longest body of a request."""
+"""Maximum size of a request body."""
 READ_TIMEOUT = 10.0
-"""Seconds that a request may take to arrive, from its first byte. Between requests a client may be silent."""
+"""Seconds that a request may take to arrive, from its first byte. Idle time between requests is unlimited."""
 ANSWER_TIMEOUT = 60.0
 """Seconds that a handler may take."""
 WRITE_TIMEOUT = 60.0
-"""Seconds that a client may take to read an answer, or one part of an endless one."""
+"""Seconds that a client has to read a response, or one chunk of a streamed response."""
 CHUNK_BYTES = 64 * 1024
 HEADERS = (
     ("Cache-Control", "no-store"),
@@ -44,13 +45,13 @@ HEADERS = (
     ("Cross-Origin-Opener-Policy", "same-origin"),
     ("Referrer-Policy", "no-referrer"),
 )
-"""What no browser may do with any answer."""
+"""Added to every response, to stop browsers from caching, sniffing or sharing it across origins."""
 
 log = logging.getLogger("gossip.agent")
 
 
 class _RefusedError(Exception):
-    """The request is not even examined; the connection ends with the answer."""
+    """The request is rejected before routing. The connection is closed after the error response."""
 
     def __init__(self, status: HTTPStatus, reason: str) -> None:
         super().__init__(reason)
@@ -60,7 +61,8 @@ class _RefusedError(Exception):
 class HttpServer:
     """Serves all clients of one listener.
 
-    `places` decides who may stay; `refuse` may turn away a request before its handler sees it.
+    `places` limits the connections and chooses which one to evict. `refuse` can reject a request before its
+    handler runs.
     """
 
     def __init__(
@@ -75,33 +77,33 @@ class HttpServer:
         self._listener = listener
         self.routes = routes
         self._refuse = refuse
-        self._complaints = Complaints()
+        self._log_limiter = Complaints()
 
     async def run(self) -> None:
         """Accept clients until cancelled, then close the listener."""
-        await serve_clients(self._listener, self.places, self._serve, self._complain)
+        await serve_clients(self._listener, self.places, self._serve, self._log_error)
 
-    async def _serve(self, stream: trio.SocketStream, place: ConnectionSlot) -> None:
+    async def _serve(self, stream: trio.SocketStream, slot: ConnectionSlot) -> None:
         def wait(*, begins: bool) -> None:
-            """Note that the client is silent between requests, or that a request has begun."""
-            place.since = trio.current_time() if begins or self._may_evict else None
+            """Record that the client has become idle (`begins`), or has started a request."""
+            slot.since = trio.current_time() if begins or self._may_evict else None
 
         try:
             async with stream:
-                await _Conversation(stream, partial(self._answer, place), wait).run()
+                await _Connection(stream, partial(self._handle, slot), wait).run()
         except trio.BrokenResourceError:
-            pass  # the client is gone, possibly in the middle of an answer
+            pass  # the client disconnected, possibly in the middle of a response
         except trio.TooSlowError:
-            self._complain("a client was too slow")
+            self._log_error("a client was too slow")
 
-    async def _answer(self, place: ConnectionSlot, request: Request) -> Response:
+    async def _handle(self, slot: ConnectionSlot, request: Request) -> Response:
         if self._may_evict:
-            place.since = trio.current_time()  # a client that asks has not been waiting
-        response = await self._answer_admitted(request)
-        place.standing = response.more is not None  # one that reads on and on is worth more than a silent one
+            slot.since = trio.current_time()  # a request resets the client's idle time
+        response = await self._route(request)
+        slot.standing = response.more is not None  # evict idle clients before streaming ones
         return response
 
-    async def _answer_admitted(self, request: Request) -> Response:
+    async def _route(self, request: Request) -> Response:
         if (refused := self._refuse(request)) is not None:
             return refused
         handlers = self._handlers(request.path)
@@ -116,35 +118,35 @@ class HttpServer:
         return refusal(HTTPStatus.GATEWAY_TIMEOUT, f"not finished within {ANSWER_TIMEOUT:g} s")
 
     def _handlers(self, path: str) -> dict[str, Handler]:
-        """Return the handlers of a path by method, else those of the folder that it is in."""
-        own = {method: handler for (method, place), handler in self.routes.items() if place == path}
-        folder = path[: path.rfind("/") + 1]
-        return own or ({} if folder in ("/", path) else self._handlers(folder))
+        """Return the handlers for `path` by method, falling back to those of its parent directory."""
+        exact = {method: handler for (method, route), handler in self.routes.items() if route == path}
+        parent = path[: path.rfind("/") + 1]
+        return exact or ({} if parent in ("/", path) else self._handlers(parent))
 
-    def _complain(self, reason: str) -> None:
-        if (held := self._complaints.admit(reason, trio.current_time())) is not None:
+    def _log_error(self, reason: str) -> None:
+        if (held := self._log_limiter.admit(reason, trio.current_time())) is not None:
             log.error("control request failed", extra={"reason": reason, "withheld": held})
 
 
-class _Conversation:
-    """One client: its requests, one after the other.
+class _Connection:
+    """Handles one client's requests in order.
 
-    If a handler raises, the client gets a 500 if an answer is still possible; the exception then propagates
-    to the code that serves the connection. `wait` is told when the client's silence begins and ends.
+    If a handler raises, the client gets a 500 response if that is still possible, and the exception then
+    propagates to the caller. `wait` is called when the client becomes idle and when it becomes active again.
     """
 
-    def __init__(self, stream: trio.SocketStream, answer: Handler, wait: Callable[..., None]) -> None:
+    def __init__(self, stream: trio.SocketStream, handle: Handler, wait: Callable[..., None]) -> None:
         import h11  # most agents never get a request
 
         self._h11 = h11
         self._stream = stream
-        self._answer = answer
+        self._handle = handle
         self._wait = wait
         self._http = h11.Connection(h11.SERVER, max_incomplete_event_size=MAX_HEAD_BYTES)
-        self._is_head = False  # the current request wants only the head of the answer
+        self._is_head = False  # True during a HEAD request
 
     async def run(self) -> None:
-        """Answer requests until the client leaves or breaks the rules."""
+        """Handle requests until the client disconnects or violates the protocol."""
         while True:
             await self._await_request()
             try:
@@ -156,7 +158,7 @@ class _Conversation:
             if request is None:
                 return
             try:
-                response = await self._answer(request)
+                response = await self._handle(request)
             except Exception:
                 reason = "internal error: see the agent's log"
                 await self._write(refusal(HTTPStatus.INTERNAL_SERVER_ERROR, reason), closing=True)
@@ -167,14 +169,14 @@ class _Conversation:
             self._http.start_next_cycle()
 
     async def _await_request(self) -> None:
-        """Wait for the first bytes of the next request; a monitoring system asks every minute or so."""
+        """Wait without a timeout for the next request, because monitoring systems poll only once a minute."""
         if not self._http.trailing_data[0]:
             self._wait(begins=True)
             self._http.receive_data(await self._stream.receive_some(CHUNK_BYTES))
         self._wait(begins=False)
 
     async def _read(self) -> Request | None:
-        """Return the next request, None at the end."""
+        """Return the next request, or None if the client has closed the connection."""
         self._is_head = False
         head = await self._next_event()
         if not isinstance(head, self._h11.Request):
@@ -212,7 +214,7 @@ class _Conversation:
         if closing:
             headers.append(("Connection", "close"))
         if self._http.our_state not in (self._h11.IDLE, self._h11.SEND_RESPONSE):
-            return  # an answer is no longer possible
+            return  # it is too late to send a response
         with trio.fail_after(WRITE_TIMEOUT):
             await self._send(
                 self._h11.Response(

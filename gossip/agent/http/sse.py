@@ -1,7 +1,7 @@
-"""The cluster as a stream of server-sent events: each section again whenever it has changed.
+"""Streams the dashboard's data as server-sent events. A section is sent again whenever it changes.
 
-All readers share one snapshot, made only while there is a reader. One that reads slowly misses states, never
-the last one, so nothing piles up.
+All readers share one snapshot, which is refreshed only while there is a reader. A slow reader skips
+intermediate states but always gets the latest one, so no queue builds up.
 """
 
 from __future__ import annotations
@@ -25,15 +25,15 @@ if TYPE_CHECKING:
 
 EVENTS = "text/event-stream"
 MAX_READERS = 32
-"""Open pages; any more are refused."""
-LEAST_PAUSE = 0.1
-"""Seconds between two snapshots, at least."""
-IDLE_PAUSE = 2.0
-"""Seconds until the next snapshot if nothing has happened: round trips and sessions change all the time."""
-SHARE = 0.02
-"""Of one processor, that snapshots may use: the pause after an expensive one is longer."""
-SILENCE = 15.0
-"""Seconds after which a reader gets a comment, so that neither side takes the other for dead."""
+"""Maximum number of open event streams. Further requests are rejected."""
+MIN_INTERVAL = 0.1
+"""Minimum seconds between two snapshots."""
+IDLE_INTERVAL = 2.0
+"""Seconds between snapshots when no event occurs. Round-trip times and session counts change constantly."""
+CPU_SHARE = 0.02
+"""Fraction of one CPU that snapshots may use. An expensive snapshot is followed by a longer delay."""
+KEEPALIVE_INTERVAL = 15.0
+"""Idle seconds after which a keepalive comment is sent, so that neither side drops the connection."""
 
 
 class Live:
@@ -45,16 +45,16 @@ class Live:
         self._readers = 0
         self._has_readers = trio.Event()
         self._wake = trio.Event()
-        self._news = trio.Event()  # replaced with each change
-        self._latest: dict[str, bytes] = {}  # by section, ready to be sent
+        self._changed = trio.Event()  # set and replaced on each change
+        self._latest: dict[str, bytes] = {}  # the encoded event of each section
 
     def observe(self, effects: Sequence[Effect], _now: float) -> None:
-        """Process a batch of the node's effects: a change of a member is shown at once."""
+        """Process a batch of the node's effects. A member event triggers a new snapshot."""
         if self._readers and any(isinstance(effect, MemberEvent) for effect in effects):
             self._wake.set()
 
     def wake(self) -> None:
-        """Look again soon."""
+        """Request a new snapshot."""
         self._wake.set()
 
     async def run(self) -> None:
@@ -63,16 +63,16 @@ class Live:
             await self._has_readers.wait()
             used = thread_time()
             self._wake = trio.Event()
-            await self._look()
-            await trio.sleep(max(LEAST_PAUSE, (thread_time() - used) / SHARE))
-            with trio.move_on_after(IDLE_PAUSE):
+            await self._take_snapshot()
+            await trio.sleep(max(MIN_INTERVAL, (thread_time() - used) / CPU_SHARE))
+            with trio.move_on_after(IDLE_INTERVAL):
                 await self._wake.wait()
 
     async def stream(self, _request: Request) -> Response:
-        """Answer with events until the reader leaves."""
+        """Respond with an event stream that lasts until the client disconnects."""
         if self._readers >= MAX_READERS:
             return refusal(HTTPStatus.SERVICE_UNAVAILABLE, f"{MAX_READERS} pages are open already")
-        unbuffered = (("X-Accel-Buffering", "no"),)  # a proxy must not wait for more
+        unbuffered = (("X-Accel-Buffering", "no"),)  # tells proxies not to buffer
         first = b"retry: 1000\n\n"
         return Response(first, content_type=EVENTS, headers=unbuffered, more=self._events())
 
@@ -83,14 +83,14 @@ class Live:
         self._wake.set()
         try:
             while True:
-                news = self._news
+                changed = self._changed
                 fresh = [event for name, event in self._latest.items() if seen.get(name) is not event]
                 seen = dict(self._latest)
                 if fresh:
                     yield b"".join(fresh)
-                with trio.move_on_after(SILENCE) as silence:
-                    await news.wait()
-                if silence.cancelled_caught:
+                with trio.move_on_after(KEEPALIVE_INTERVAL) as keepalive:
+                    await changed.wait()
+                if keepalive.cancelled_caught:
                     yield b":\n\n"
         finally:
             self._readers -= 1
@@ -98,9 +98,9 @@ class Live:
                 self._has_readers = trio.Event()
                 self._latest = {}
 
-    async def _look(self) -> None:
-        has_news = False
-        for name, read in tuple(self._sections.items()):  # more may be added meanwhile
+    async def _take_snapshot(self) -> None:
+        has_changed = False
+        for name, read in tuple(self._sections.items()):  # sections may be added during the loop
             try:
                 text = json.dumps(await read(), separators=(",", ":"))
             except Exception as error:
@@ -109,7 +109,7 @@ class Live:
             event = f"event: {name}\ndata: {text}\n\n".encode()
             if self._latest.get(name) != event:
                 self._latest[name] = event
-                has_news = True
-        if has_news:
-            self._news.set()
-            self._news = trio.Event()
+                has_changed = True
+        if has_changed:
+            self._changed.set()
+            self._changed = trio.Event()

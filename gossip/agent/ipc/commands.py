@@ -190,7 +190,7 @@ async def change_keys(agent: Agent, request: IpcRequest) -> KeyReport:
 
 
 async def get_coordinate(agent: Agent, request: IpcRequest) -> ResponseBody:
-    """Return a member's network coordinate, which is known once the member has acked a ping from this agent."""
+    """Return a member's network coordinate, if the member has ever acked a ping from this agent."""
     wanted = request.body
     assert isinstance(wanted, GetCoordinate)
     found = agent.driver.node.coordinate(wanted.node)

@@ -1,7 +1,11 @@
-"""One client of the IPC: handshake, auth, and its requests in order (docs/protocol 6.1-6.4).
+"""Serves one IPC client: the handshake, authentication and its requests (docs/protocol 6.1-6.4).
 
-The requests of a connection are carried out strictly one after the other; records of its subscriptions may
-come in between, each written as a whole.
+The requests on a connection are handled strictly in order. Each subscription (event stream, log monitor or
+query) has its own task that writes records between the responses. A write lock ensures that the bytes of
+responses and records are never interleaved.
+
+The connection keeps its `ConnectionSlot` up to date, so that the server can choose an idle or unauthenticated
+client to evict when it reaches its connection limit.
 """
 
 import hmac
@@ -46,17 +50,17 @@ from gossip.serf.query_exchange import PING_QUERY
 from gossip.wire.object_reader import CHUNK_BYTES
 
 AUTH_TIMEOUT = 10.0
-"""Seconds that a client may take for its handshake and, if required, its token."""
+"""Seconds that a client has to complete the handshake and, if required, to authenticate."""
 MAX_WRONG_TOKENS = 3
-"""Wrong tokens on one connection before it is closed."""
+"""Maximum number of wrong tokens on one connection. The next one closes the connection."""
 MAX_SUBSCRIPTIONS = 64
-"""Streams and monitors of one connection."""
+"""Maximum number of event streams and monitors on one connection."""
 MAX_ASKED_QUERIES = 1024
-"""Queries that one connection may still answer; beyond that, the oldest is forgotten."""
+"""Maximum number of queries that one connection can still respond to. Beyond that, the oldest is dropped."""
 WRITE_TIMEOUT = 60.0
-"""Seconds that a client may take to read one answer or record before its connection is closed."""
+"""Seconds that a client has to read one response or record before its connection is closed."""
 LEAVE_ANSWER_TIMEOUT = 2.0
-"""Seconds that a client may take to read the answer to `leave`; then the agent stops."""
+"""Seconds that a client has to read the response to `leave` before the agent stops."""
 KEYS_DENIED = (
     "permission denied: key operations need root or the agent's user on the agent's host (try sudo), "
     "or an agent with an RPC token"
@@ -64,36 +68,37 @@ KEYS_DENIED = (
 
 
 class IpcConnection:
-    """One client."""
+    """The server's side of one client connection."""
 
     def __init__(
         self,
         agent: Agent,
         stream: trio.SocketStream,
-        place: ConnectionSlot,
+        slot: ConnectionSlot,
         limits: ConnectionLimits,
         feed: EventFeed,
         delay_refusal: Callable[[], Awaitable[None]],
     ) -> None:
-        """Serve the client of `stream`, which has a `place` within `limits`.
+        """Prepare to serve the client on `stream`, which occupies `slot` in `limits`.
 
-        Its streams get their events from `feed`; `delay_refusal` is awaited before a wrong token is refused.
+        Event streams get their events from `feed`. `delay_refusal` is awaited before a wrong token is
+        rejected.
         """
         self._agent = agent
         self._stream = stream
-        self._place = place
+        self._slot = slot
         self._limits = limits
         self._feed = feed
         self._delay_refusal = delay_refusal
         self._writing = trio.Lock()
         self._is_receiving = False
-        self._has_shaken_hands = False
+        self._handshake_done = False
         self._is_authenticated = not self._agent.config.rpc_auth
         self._wrong_tokens = 0
-        self._opened = trio.current_time()
+        self._opened_at = trio.current_time()
         self._subscriptions: list[Subscription] = []
-        self._session: dict[str, Callable[[IpcRequest], str]] = {
-            Command.HANDSHAKE: self._shake_hands,
+        self._session_commands: dict[str, Callable[[IpcRequest], str]] = {
+            Command.HANDSHAKE: self._handshake,
             Command.AUTH: self._authenticate,
             Command.STREAM: self._open_stream,
             Command.MONITOR: self._open_monitor,
@@ -101,40 +106,40 @@ class IpcConnection:
             Command.QUERY: self._open_query,
             Command.RESPOND: self._respond,
         }
-        self._asked: dict[int, IncomingQuery] = {}  # queries delivered by streams, by number
-        self._last_number = 0
+        self._pending_queries: dict[int, IncomingQuery] = {}  # queries sent to the client, by ID
+        self._last_query_id = 0
 
     async def run(self) -> None:
-        """Answer requests until the client leaves.
+        """Handle requests until the client disconnects.
 
         Raises:
-            ExceptionGroup: of `RemoteProtocolError`, it sent something that ends the conversation; of
-                `trio.TooSlowError`, it did not read.
+            ExceptionGroup: it contains a `RemoteProtocolError` if the client violated the protocol, or a
+                `trio.TooSlowError` if the client stopped reading.
         """
         async with trio.open_nursery() as nursery:
             try:
-                await self._answer_all(nursery)
+                await self._handle_requests(nursery)
             except trio.BrokenResourceError:
-                pass  # the client is gone, possibly in the middle of an answer
+                pass  # the client disconnected, possibly in the middle of a response
             finally:
                 nursery.cancel_scope.cancel()
                 for subscription in list(self._subscriptions):
                     self._drop(subscription)
 
-    async def _answer_all(self, nursery: trio.Nursery) -> None:
+    async def _handle_requests(self, nursery: trio.Nursery) -> None:
         reader = RequestReader()
         while chunk := await self._receive():
             reader.receive_data(chunk)
             while (request := reader.next_request()) is not None:
-                self._place.since = None
-                await self._answer(request, nursery)
+                self._slot.since = None
+                await self._handle_request(request, nursery)
 
     async def _receive(self) -> bytes:
-        """Return the client's next bytes; a client that only listens keeps its place."""
-        place = self._place
-        place.standing = int(self._is_known)
-        place.since = None if self._subscriptions else trio.current_time()
-        deadline = inf if self._is_known else self._opened + AUTH_TIMEOUT
+        """Return the next bytes from the client. A client with subscriptions does not count as idle."""
+        slot = self._slot
+        slot.standing = int(self._is_established)
+        slot.since = None if self._subscriptions else trio.current_time()
+        deadline = inf if self._is_established else self._opened_at + AUTH_TIMEOUT
         self._is_receiving = True
         with trio.move_on_at(deadline):
             chunk = bytes(await self._stream.receive_some(CHUNK_BYTES))
@@ -143,47 +148,48 @@ class IpcConnection:
         raise RemoteProtocolError(f"no handshake, or no token, within {AUTH_TIMEOUT:g} s")
 
     @property
-    def _is_known(self) -> bool:
-        return self._has_shaken_hands and self._is_authenticated
+    def _is_established(self) -> bool:
+        return self._handshake_done and self._is_authenticated
 
-    async def _answer(self, request: IpcRequest, nursery: trio.Nursery) -> None:
-        if (denial := self._denial(request)) is not None:
-            await self._write(encode_response(request, error=denial))
-            if denial == AUTHENTICATION_REQUIRED:
+    async def _handle_request(self, request: IpcRequest, nursery: trio.Nursery) -> None:
+        if (rejection := self._rejection(request)) is not None:
+            await self._write(encode_response(request, error=rejection))
+            if rejection == AUTHENTICATION_REQUIRED:
                 return
-            raise RemoteProtocolError(f"{denial} ({request.command[:64]!r})")
-        if (session := self._session.get(request.command)) is not None:
+            raise RemoteProtocolError(f"{rejection} ({request.command[:64]!r})")
+        if (session := self._session_commands.get(request.command)) is not None:
             error = session(request)
             if error == AUTH_REFUSED:
-                await self._refuse_token()
+                await self._reject_token()
             await self._write(encode_response(request, error=error))
             self._start_pumps(nursery)
             return
         if request.command == Command.LEAVE:
             await self._leave(request)
         else:
-            await self._write(await self._carry_out(request))
+            await self._write(await self._execute(request))
 
-    async def _refuse_token(self) -> None:
-        """Wait; close the connection of a client that keeps guessing."""
+    async def _reject_token(self) -> None:
+        """Delay the rejection of a wrong token, and close the connection after too many attempts."""
         self._wrong_tokens += 1
-        self._place.since = self._opened
+        self._slot.since = self._opened_at
         await self._delay_refusal()
         if self._wrong_tokens > MAX_WRONG_TOKENS:
             raise RemoteProtocolError(f"more than {MAX_WRONG_TOKENS} wrong tokens")
 
     async def _leave(self, request: IpcRequest) -> None:
-        """Leave, answer, and stop the agent, even if no client waits for the answer or reads it."""
+        """Leave the cluster, respond, and stop the agent, even if the client never reads the response."""
         try:
-            answer = await self._carry_out(request)
+            response = await self._execute(request)
             with trio.move_on_after(LEAVE_ANSWER_TIMEOUT):
-                await self._write(answer)
+                await self._write(response)
         finally:
             self._agent.stop()
 
-    async def _carry_out(self, request: IpcRequest) -> bytes:
+    async def _execute(self, request: IpcRequest) -> bytes:
         if request.command in KEY_COMMANDS and not await self._may_manage_keys():
-            return encode_response(request, error=KEYS_DENIED, body=KeyReport())  # Serf's client reads a body
+            # Serf's client expects a body even after an error.
+            return encode_response(request, error=KEYS_DENIED, body=KeyReport())
         try:
             return encode_response(request, body=await COMMANDS[request.command](self._agent, request))
         except CommandError as error:
@@ -195,26 +201,26 @@ class IpcConnection:
             return self._is_authenticated
         return await peer_uid(self._stream.socket) in (0, os.geteuid())
 
-    def _denial(self, request: IpcRequest) -> str | None:
-        """Return why `request` is refused unexamined."""
+    def _rejection(self, request: IpcRequest) -> str | None:
+        """Return the error that rejects `request` before it is handled, or None if it is allowed."""
         command = request.command
-        if not self._has_shaken_hands and command != Command.HANDSHAKE:
+        if not self._handshake_done and command != Command.HANDSHAKE:
             return HANDSHAKE_REQUIRED
         if not self._is_authenticated and command not in (Command.HANDSHAKE, Command.AUTH):
             return AUTHENTICATION_REQUIRED
-        if command not in self._session and command not in COMMANDS:
+        if command not in self._session_commands and command not in COMMANDS:
             return UNSUPPORTED_COMMAND
         return None
 
-    # --- commands that concern this connection: each returns the error to answer, or nothing --------------
+    # --- Commands that act on this connection. Each returns an error text, or "" on success. ---
 
-    def _shake_hands(self, request: IpcRequest) -> str:
+    def _handshake(self, request: IpcRequest) -> str:
         assert isinstance(request.body, Handshake)
         if request.body.version != IPC_VERSION:
             return UNSUPPORTED_VERSION
-        if self._has_shaken_hands:
+        if self._handshake_done:
             return DUPLICATE_HANDSHAKE
-        self._has_shaken_hands = True
+        self._handshake_done = True
         return ""
 
     def _authenticate(self, request: IpcRequest) -> str:
@@ -233,7 +239,7 @@ class IpcConnection:
             wanted = EventFilter.parse(request.body.type)
         except ValueError:
             return INVALID_FILTER
-        stream = EventStream(request.seq, wanted, self._number)
+        stream = EventStream(request.seq, wanted, self._register_query)
         self._subscriptions.append(stream)
         self._feed.add(stream)
         return ""
@@ -273,26 +279,28 @@ class IpcConnection:
         self._subscriptions.append(subscription)
         return ""
 
-    def _number(self, query: IncomingQuery) -> int:
-        """Return the number under which the client may answer a query, until its deadline."""
+    def _register_query(self, query: IncomingQuery) -> int:
+        """Assign the ID that the client uses to respond to `query`. The ID is valid until the deadline."""
         now = trio.current_time()
-        for number in [number for number, asked in self._asked.items() if asked.deadline < now]:
-            del self._asked[number]
-        if len(self._asked) >= MAX_ASKED_QUERIES:
-            del self._asked[next(iter(self._asked))]
-        self._last_number += 1
-        self._asked[self._last_number] = query
-        return self._last_number
+        for query_id in [
+            query_id for query_id, pending in self._pending_queries.items() if pending.deadline < now
+        ]:
+            del self._pending_queries[query_id]
+        if len(self._pending_queries) >= MAX_ASKED_QUERIES:
+            del self._pending_queries[next(iter(self._pending_queries))]
+        self._last_query_id += 1
+        self._pending_queries[self._last_query_id] = query
+        return self._last_query_id
 
     def _respond(self, request: IpcRequest) -> str:
         assert isinstance(request.body, SendResponse)
-        query = self._asked.get(request.body.id)
+        query = self._pending_queries.get(request.body.id)
         if query is None:
             return NO_SUCH_QUERY
         try:
             self._agent.queries.respond(query, request.body.payload)
-        except GossipError as error:  # also of the member that asked: it may have given an impossible address
-            return f"failed to respond to key query: {error}"  # the text of Serf 0.9.4 for any query
+        except GossipError as error:  # the querying member may have given an unusable reply address
+            return f"failed to respond to key query: {error}"  # Serf 0.9.4 uses this text for every query
         return ""
 
     def _stop(self, request: IpcRequest) -> str:
@@ -301,22 +309,28 @@ class IpcConnection:
             self._drop(subscription)
         return ""
 
-    # --- parts of the above -------------------------------------------------------------------------------
+    # --- Helpers ---
 
     def _has_stream(self, seq: int) -> bool:
-        """Tell whether there is a stream or monitor `seq`, or no room for one; queries end by themselves."""
+        """Return whether `seq` is already used by a stream or monitor, or `MAX_SUBSCRIPTIONS` is reached.
+
+        Queries are not counted, because they end by themselves.
+        """
         taken = [each.seq for each in self._subscriptions if not isinstance(each, QuerySubscription)]
         return seq in taken or len(taken) >= MAX_SUBSCRIPTIONS
 
     def _start_pumps(self, nursery: trio.Nursery) -> None:
-        """Start a subscription whose answer has just been written: records must not precede it."""
+        """Start the writer tasks of new subscriptions.
+
+        Call this after the response, which must come first.
+        """
         for subscription in self._subscriptions:
             if not subscription.is_pumped:
                 subscription.is_pumped = True
                 nursery.start_soon(self._pump, subscription)
 
     async def _pump(self, subscription: Subscription) -> None:
-        with suppress(trio.BrokenResourceError):  # the reading side notices on its own
+        with suppress(trio.BrokenResourceError):  # the reading task notices the disconnect itself
             await subscription.pump(self._write)
         self._drop(subscription)
 
@@ -325,7 +339,7 @@ class IpcConnection:
             return
         self._subscriptions.remove(subscription)
         if self._is_receiving and not self._subscriptions:
-            self._place.since = trio.current_time()
+            self._slot.since = trio.current_time()
         if isinstance(subscription, EventStream):
             self._feed.remove(subscription)
         elif isinstance(subscription, QuerySubscription):
@@ -333,16 +347,16 @@ class IpcConnection:
         subscription.close()
 
     async def _write(self, data: bytes) -> None:
-        place, limits = self._place, self._limits
-        limits.hold(place, len(data))
-        place.since, before = trio.current_time(), place.since
+        slot, limits = self._slot, self._limits
+        limits.hold(slot, len(data))
+        slot.since, before = trio.current_time(), slot.since
         try:
             async with self._writing:
-                with trio.fail_after(WRITE_TIMEOUT):  # not while another answer is being read
+                with trio.fail_after(WRITE_TIMEOUT):  # excludes the time spent waiting for the lock
                     await self._stream.send_all(data)
         finally:
-            limits.hold(place, -len(data))
-            place.since = before
+            limits.hold(slot, -len(data))
+            slot.since = before
 
 
 def _as_bytes(text: str) -> bytes:

@@ -168,11 +168,11 @@ class Monitor(Subscription):
         self._ring = ring
         self._thread = threading.get_ident()
         self._trio = trio.lowlevel.current_trio_token()
-        self._history: Iterable[str] = ring.subscribe(self._hear, LEVELS[level])
+        self._history: Iterable[str] = ring.subscribe(self._on_log_line, LEVELS[level])
 
     def close(self) -> None:
         """Unsubscribe from the log, and close the subscription."""
-        self._ring.unsubscribe(self._hear)
+        self._ring.unsubscribe(self._on_log_line)
         self._history = ()
         super().close()
 
@@ -185,7 +185,7 @@ class Monitor(Subscription):
         self._history = ()
         await super().pump(write)
 
-    def _hear(self, _level: int, line: str) -> None:
+    def _on_log_line(self, _level: int, line: str) -> None:
         """Queue a log line. The logging thread calls this, and it may not be Trio's thread."""
         if threading.get_ident() == self._thread:
             self.offer(LogLine(line))

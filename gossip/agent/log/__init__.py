@@ -1,1 +1,1 @@
-"""The agent's log: handlers and their formats, and what is said about members and bugs."""
+"""The agent's logging: handlers, formats, rate limits, and the messages about members and bugs."""

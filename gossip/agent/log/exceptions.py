@@ -1,7 +1,7 @@
-"""Reports unexpected exceptions: log them with a traceback, at a bounded rate.
+"""Logs unexpected exceptions with a traceback, at a limited rate.
 
-A bug triggered by one client, stream, panel or observer must end only that part, not the agent. Every
-place that serves one of them catches `Exception`, ends what it was doing, and calls `Bugs.report`.
+A bug triggered by one client, stream, background task or observer must end only that part, not the agent. The
+code that runs such a part catches `Exception`, stops the part, and calls `Bugs.report`.
 """
 
 import logging
@@ -14,7 +14,7 @@ log = logging.getLogger("gossip.agent")
 
 
 class Bugs:
-    """Logs and counts unexpected exceptions; each kind at most once a minute."""
+    """Counts unexpected exceptions, and logs each kind at most once a minute."""
 
     __slots__ = ("_complaints", "count")
 

@@ -1,8 +1,8 @@
-"""Logging: one line per record on stderr (logfmt or JSON), the last lines for IPC monitors.
+"""Log handlers: one line per record on stderr (logfmt or JSON), and a buffer of lines for IPC monitors.
 
-Call sites use the standard library: ``log.info("member joined", extra={"member": name})``; everything in
-`extra` becomes a field of the line, durations as `Seconds`. Names and reasons from peers are hostile text:
-fields are quoted, so that one record is always one line.
+Call sites use the standard library: ``log.info("member joined", extra={"member": name})``. Each item of
+`extra` becomes a field of the line. Pass durations as `Seconds`. Names and reasons from peers are untrusted,
+so fields are quoted and one record is always one line.
 """
 
 import json
@@ -32,9 +32,9 @@ STDERR = 2
 REMEMBERED_LINES = 512
 """The number of lines that Serf keeps for a monitor that connects late."""
 MAX_TEXT = 1024
-"""Characters of one field or message; the rest is cut, because peers choose some of the text."""
+"""Maximum characters in a field or message. Longer text is truncated, because peers control some of it."""
 MAX_TRACEBACK = 8192
-"""Characters of a traceback; the oldest frames are cut."""
+"""Maximum characters in a traceback. The outermost frames are dropped first."""
 
 _STANDARD = frozenset(logging.makeLogRecord({}).__dict__) | {"message", "asctime", "taskName"}
 _NAMES = {level: name for name, level in LEVELS.items()}
@@ -51,7 +51,7 @@ def level_name(levelno: int) -> str:
 
 
 class Logfmt(logging.Formatter):
-    """``ts=… level=info logger=gossip.agent msg="member joined" member=web-1``."""
+    """Formats records as ``ts=… level=info logger=gossip.agent msg="member joined" member=web-1``."""
 
     def format(self, record: logging.LogRecord) -> str:
         """Return the record as one line."""
@@ -62,7 +62,7 @@ class Logfmt(logging.Formatter):
 
 
 class JsonLines(logging.Formatter):
-    """One JSON object per line, the same fields."""
+    """Formats each record as one JSON object, with the same fields as `Logfmt`."""
 
     def format(self, record: logging.LogRecord) -> str:
         """Return the record as one line."""
@@ -80,7 +80,7 @@ class JsonLines(logging.Formatter):
 
 
 class SerfLines(logging.Formatter):
-    """Serf's own format, which tools that read a monitor parse: ``2024/11/22 17:45:00 [INFO] agent: …``."""
+    """Formats records as Serf does, for monitor clients: ``2024/11/22 17:45:00 [INFO] agent: …``."""
 
     def format(self, record: logging.LogRecord) -> str:
         """Return the record as one line."""
@@ -93,14 +93,14 @@ class SerfLines(logging.Formatter):
 
 
 class LogRing(logging.Handler):
-    """The last `REMEMBERED_LINES` lines, and listeners for the next ones; a context manager.
+    """Keeps the last `REMEMBERED_LINES` lines and passes new lines to listeners. Use it in a ``with`` block.
 
-    A listener is called in the thread that logs, so it must only pass the line on. While a listener uses a
-    lower level than the log's own, that level applies.
+    A listener is called in the thread that logs, so it must do no more than hand the line over. While a
+    listener wants a more verbose level than the configured one, the logger uses that level.
     """
 
     def __init__(self, level: str, guest_of: logging.Logger | None = None) -> None:
-        """Listen to the root logger and set its level, or only listen to `guest_of`."""
+        """Attach to the root logger and control its level. With `guest_of`, only attach to that logger."""
         super().__init__(TRACE)
         self.setFormatter(SerfLines())
         self._lines: deque[tuple[int, str]] = deque(maxlen=REMEMBERED_LINES)
@@ -131,18 +131,18 @@ class LogRing(logging.Handler):
         self._apply_level()
 
     def subscribe(self, listener: Listener, levelno: int) -> list[str]:
-        """Return the remembered lines from `levelno` up, and send `listener` all later ones."""
+        """Return the buffered lines at `levelno` or above, and send all later ones to `listener`."""
         self._listeners[listener] = levelno
         self._apply_level()
         return [line for level, line in self._lines if level >= levelno]
 
     def unsubscribe(self, listener: Listener) -> None:
-        """Send `listener` no more lines."""
+        """Stop sending lines to `listener`."""
         self._listeners.pop(listener, None)
         self._apply_level()
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Remember the record's line and pass it on; a record that cannot be formatted does no harm."""
+        """Buffer the record's line and send it to the listeners. Formatting errors are ignored."""
         with suppress(Exception):
             line = self.format(record)
             self._lines.append((record.levelno, line))
@@ -166,11 +166,11 @@ class StderrHandler(logging.Handler):
 
     @property
     def dropped(self) -> int:
-        """How many lines were lost because they were not read."""
+        """The number of lines dropped because stderr was not being read."""
         return self._writer.dropped
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Queue the record's line; a record that cannot be formatted does no harm."""
+        """Queue the record's line, or a placeholder if the record cannot be formatted."""
         try:
             self._writer.put(self._line(record))
         except Exception as error:
@@ -179,11 +179,11 @@ class StderrHandler(logging.Handler):
             )
 
     def say(self, text: str) -> None:
-        """Queue the program's last words: an error, for a person."""
+        """Queue a fatal error message as plain text."""
         self._writer.put(with_priority(text, ERROR) if self._is_for_journal else text)
 
     def close(self) -> None:
-        """Wait for the reader, for a limited time."""
+        """Flush the queued lines, waiting for a limited time."""
         self._writer.close()
         super().close()
 
@@ -239,7 +239,7 @@ def _message(record: logging.LogRecord) -> str:
     if record.exc_info and record.exc_info[1] is not None:
         error = record.exc_info[1]
         text = f"{text}: {type(error).__name__}: {error}"
-    return _cut(text)
+    return _truncate(text)
 
 
 def _traceback(record: logging.LogRecord) -> str:
@@ -259,20 +259,20 @@ def _pairs(record: logging.LogRecord) -> str:
 
 
 def _text(value: object) -> str:
-    """Return `value` for a person; a duration shows its unit."""
+    """Format `value` as text. A duration includes its unit."""
     if isinstance(value, Seconds):
         return f"{value:.3f}".rstrip("0").rstrip(".") + "s"
-    return _cut(str(value))
+    return _truncate(str(value))
 
 
 def _json_value(value: object) -> object:
-    """Return `value` for a program; a duration is a number of seconds."""
+    """Convert `value` for JSON. A duration becomes a number of seconds."""
     if isinstance(value, Seconds):
         return round(float(value), 3)
-    return value if isinstance(value, int | float) else _cut(str(value))
+    return value if isinstance(value, int | float) else _truncate(str(value))
 
 
-def _cut(text: str) -> str:
+def _truncate(text: str) -> str:
     return text if len(text) <= MAX_TEXT else f"{text[:MAX_TEXT]}…"
 
 

@@ -1,4 +1,4 @@
-"""The log of a node: its events as log lines, and complaints about peers at a bounded rate."""
+"""Logs a node's member events, and rate-limited warnings about misbehaving peers."""
 
 import logging
 from collections.abc import Callable
@@ -33,7 +33,7 @@ class MemberEventLog:
     """Writes the log of one node."""
 
     def __init__(self) -> None:
-        self._complaints = Complaints()
+        self._log_limiter = Complaints()
         self._budget = LineBudget()
 
     @property
@@ -47,19 +47,19 @@ class MemberEventLog:
             log.warning("log lines withheld", extra={"of": kind, "member": member, "lines": lines})
 
     def complain(self, peer: str, reason: str, now: float) -> None:
-        """Log the fault of the peer at `peer` (host:port), at most once a minute for each host."""
-        held = self._complaints.admit(peer.rpartition(":")[0], now)
+        """Log a protocol violation by `peer` (host:port), at most once a minute for each host."""
+        held = self._log_limiter.admit(peer.rpartition(":")[0], now)
         if held is not None:
             log.warning(
                 "peer violated the protocol", extra={"peer": peer, "reason": reason, "withheld": held}
             )
 
     def report_double(self, here: Address, members: Callable[[], list[SerfMember]], now: float) -> None:
-        """Log which other member is announced at this agent's own address, `here`, at most once a minute.
+        """Log which other member is advertised at this agent's address `here`, at most once a minute.
 
-        Mostly it is this agent under a former name, until the others notice that nobody answers to it.
+        Usually that member is this agent under a former name, which the cluster has not yet marked as failed.
         """
-        if self._complaints.admit("own address", now) is not None:
+        if self._log_limiter.admit("own address", now) is not None:
             _me, *others = members()
             names = [each.name for each in others if each.address == here]
             log.info(
@@ -68,8 +68,8 @@ class MemberEventLog:
             )
 
     def report_key(self, peer: str, keys: tuple[str, str], now: float) -> None:
-        """Log that a peer encrypts with another key than ours, at most once a minute for each host."""
-        if self._complaints.admit(f"key {peer.rpartition(':')[0]}", now) is not None:
+        """Log that a peer's primary key differs from ours, at most once a minute for each host."""
+        if self._log_limiter.admit(f"key {peer.rpartition(':')[0]}", now) is not None:
             primary, used = keys
             log.warning(
                 "peer encrypts with a different key", extra={"peer": peer, "key": used, "ours": primary}
@@ -106,7 +106,7 @@ class MemberEventLog:
             log.info(text, extra=_fields(effect))
 
     def _report_queue(self, effect: QueueDeep) -> None:
-        """Log a deep queue; the core checks each queue every 30 s."""
+        """Log that a broadcast queue is long or full. The core checks each queue every 30 s."""
         fields = {"queue": effect.queue, "depth": effect.depth}
         if effect.dropped:
             log.warning("broadcast queue is full: dropping", extra=fields | {"dropped": effect.dropped})
@@ -114,7 +114,7 @@ class MemberEventLog:
             log.warning("broadcast queue is deep", extra=fields)
 
     def _report_conflict(self, conflict: NameConflict, now: float) -> None:
-        held = self._complaints.admit(f"name {conflict.name}", now)
+        held = self._log_limiter.admit(f"name {conflict.name}", now)
         if held is not None:
             fields = {"member": conflict.name, "addr": conflict.mine, "other": conflict.theirs}
             log.error("two agents use the same name", extra=fields | {"withheld": held})
@@ -143,11 +143,11 @@ def _fields(effect: MemberEvent) -> dict[str, object]:
         case SuspicionConfirmed():
             fields["reporter"] = effect.evidence.reporter
         case MemberFailed():
-            fields |= _in_words(effect.evidence)
+            fields |= _evidence_fields(effect.evidence)
     return fields
 
 
-def _in_words(evidence: Evidence) -> dict[str, object]:
+def _evidence_fields(evidence: Evidence) -> dict[str, object]:
     """Return the evidence for a failure as keys and values of a log line; empty ones are left out."""
     probe = evidence.probe
     fields: dict[str, object] = {

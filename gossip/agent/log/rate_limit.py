@@ -1,27 +1,36 @@
-"""Limits on log lines: what goes wrong a thousand times a second must not fill a disk.
+"""Rate limits for log lines, so that an error that repeats a thousand times a second cannot fill a disk.
 
-A complaint is written once; the next line with its key, a minute later at the earliest, says how many were
-left out, and so on with longer and longer pauses. News of members have a budget for each kind and member, in
-fixed periods; what exceeds it is counted, and reported in one line at the end of the period.
+`Complaints` limits warnings and errors by key. The first line is logged immediately. The next line with the
+same key is logged at least a minute later and reports how many were withheld. The interval doubles while the
+problem continues.
+
+`LineBudget` limits member events. Each combination of event kind and member has a budget per fixed period.
+Lines over the budget are counted and reported in one line at the end of the period.
 """
 
 from typing import NamedTuple
 
+from gossip.backoff import Backoff
+
 PERIOD = 10.0
-"""Seconds after which all counts start again."""
+"""Seconds after which the `LineBudget` counts are reset."""
 LINES_PER_MEMBER = 5
-"""Lines of one kind about one member per period."""
+"""Maximum lines of one kind about one member per period."""
 LINES_PER_KIND = 2000
-"""Lines of one kind per period: more than the members of a newly joined cluster."""
+"""Maximum lines of one kind per period. It is high enough to log every member of a newly joined cluster."""
 COMPLAINT_PERIOD = 60.0
-"""Seconds between the first two complaints with one key; doubled each time while they go on."""
+"""Seconds between the first two lines with the same key. The interval doubles while the problem continues."""
 MAX_COMPLAINT_PERIOD = 3600.0
+_BACKOFF = Backoff(COMPLAINT_PERIOD, MAX_COMPLAINT_PERIOD)
 MAX_COMPLAINT_KEYS = 256
-"""Keys whose complaints are counted separately; all further keys share one line per period."""
+"""Maximum number of keys that are limited separately. All further keys share one limit."""
 
 
 class Withheld(NamedTuple):
-    """How many lines of one kind about one member were withheld; the name is empty for all other members."""
+    """The number of withheld lines of one kind about one member.
+
+    An empty `member` means all other members.
+    """
 
     kind: str
     member: str
@@ -29,7 +38,7 @@ class Withheld(NamedTuple):
 
 
 class LineBudget:
-    """Admits lines; not thread-safe."""
+    """Decides which lines about members may be logged. Not thread-safe."""
 
     __slots__ = ("_counts", "_ends", "_totals", "withheld")
 
@@ -65,34 +74,37 @@ class LineBudget:
 
 
 class Complaints:
-    """Admits warnings and errors that may repeat themselves: each key once, then less and less often."""
+    """Rate-limits repeating warnings and errors: each key is logged once, and then with exponential backoff."""
 
     __slots__ = ("_seen",)
 
     def __init__(self) -> None:
-        self._seen: dict[str, tuple[float, float, int]] = {}
-        """By key: time of the last line, pause after it, number held back since."""
+        self._seen: dict[str, tuple[float, int, int]] = {}
+        """For each key: when it was last logged, the lines logged in this series, and the lines withheld
+        since.
+        """
 
     def admit(self, key: str, now: float) -> int | None:
-        """Return None to hold this complaint back, or how many with its key were held back before it."""
+        """Return None to withhold this line, or else how many were withheld before it."""
         if key not in self._seen and len(self._seen) >= MAX_COMPLAINT_KEYS:
-            self._forget(now)
+            self._drop_expired(now)
             if len(self._seen) >= MAX_COMPLAINT_KEYS:
                 key = ""
-        since, pause, held = self._seen.get(key, (now, 0.0, 0))
-        if now - since < pause:
-            self._seen[key] = (since, pause, held + 1)
+        since, logged, held = self._seen.get(key, (now, 0, 0))
+        interval = _BACKOFF.delay(logged) if logged else 0.0
+        if now - since < interval:
+            self._seen[key] = (since, logged, held + 1)
             return None
-        goes_on = held > 0 and now - since < 2 * pause
-        self._seen[key] = (now, min(2 * pause, MAX_COMPLAINT_PERIOD) if goes_on else COMPLAINT_PERIOD, 0)
+        continues = held > 0 and now - since < 2 * interval
+        self._seen[key] = (now, logged + 1 if continues else 1, 0)
         return held
 
     def __len__(self) -> int:
         """Return how many keys are counted separately."""
         return len(self._seen)
 
-    def _forget(self, now: float) -> None:
-        """Drop keys whose next complaint would be admitted anyway."""
-        for key, (since, pause, _) in list(self._seen.items()):
-            if now - since >= pause:
+    def _drop_expired(self, now: float) -> None:
+        """Drop the keys whose next line would be logged anyway."""
+        for key, (since, logged, _) in list(self._seen.items()):
+            if now - since >= _BACKOFF.delay(logged):
                 del self._seen[key]

@@ -1,8 +1,8 @@
-"""Writes log lines to stderr in a separate thread: a stalled reader never delays the program.
+"""Writes log lines to stderr in a separate thread, so that a stalled reader never blocks the program.
 
-Pipes fill up: if `docker logs`, journald or a pager stops reading, the event loop would stop in the middle of
-a write, and the cluster would declare this member dead. Instead, lines wait in a bounded queue; those that do
-not fit are dropped, counted, and reported in one line as soon as reading resumes.
+If `docker logs`, journald or a pager stops reading, the pipe fills up. A direct write would then block the
+event loop, and the cluster would declare this member dead. Instead, lines wait in a bounded queue. Lines that
+do not fit are dropped and counted, and the count is logged when reading resumes.
 """
 
 import os
@@ -15,18 +15,18 @@ from io import UnsupportedOperation
 from typing import TextIO
 
 MAX_QUEUED_BYTES = 1024 * 1024
-"""Bytes of lines that wait for the reader; further lines are dropped. About 5,000 lines."""
+"""Maximum bytes of queued lines, which is about 5,000 lines. Further lines are dropped."""
 FLUSH_TIMEOUT = 2.0
-"""Seconds that the end of the program waits for the reader."""
+"""Seconds to wait at exit for the queued lines to be read."""
 CHUNK_BYTES = 64 * 1024
 """Bytes written at once: the capacity of a pipe."""
 
 
 class LineWriter:
-    """Writes lines to `stream`; `report` makes the line with the number of dropped lines.
+    """Writes lines to `stream`. `report` formats the line that says how many lines were dropped.
 
-    The thread starts with the first line. It writes to the descriptor itself: a Python file object would be
-    locked while a write is stuck, and with it the end of the interpreter.
+    The thread starts with the first line. It writes directly to the file descriptor, because a blocked write
+    would hold the lock of a Python file object and keep the interpreter from exiting.
     """
 
     def __init__(self, stream: TextIO | None, report: Callable[[int], str]) -> None:
@@ -91,7 +91,7 @@ class LineWriter:
         self._unreported += lines
 
     def _write(self, data: bytes) -> bool:
-        """Write all of `data`; False if it cannot be read (a closed pipe, a full disk)."""
+        """Write all of `data`. Return False on an error such as a closed pipe or a full disk."""
         try:
             if self._fd is not None:
                 _write_all(self._fd, data)
@@ -104,7 +104,7 @@ class LineWriter:
 
 
 def _descriptor(stream: TextIO | None) -> int | None:
-    """Return the descriptor of `stream`; a stream in memory has none."""
+    """Return the file descriptor of `stream`, or None for an in-memory stream."""
     if stream is not None:
         with suppress(OSError, ValueError, UnsupportedOperation):
             stream.flush()
@@ -117,7 +117,7 @@ def _write_all(fd: int, data: bytes) -> None:
     while rest:
         try:
             rest = rest[os.write(fd, rest) :]
-        except BlockingIOError:  # another program that shares it made it non-blocking
+        except BlockingIOError:  # another process that shares the descriptor made it non-blocking
             poll = select.poll()
             poll.register(fd, select.POLLOUT)
             poll.poll()

@@ -1,8 +1,12 @@
-"""The event loop of an agent's own process: it waits for datagrams and timers, and Trio is its guest.
+"""The event loop of an agent that owns its process. Trio runs on top of it in guest mode.
 
-Between two datagrams other processes fill the caches, and whatever runs then costs ten times as much. So Trio
-sleeps on while the node handles probes, answers and gossip: an agent at rest uses a quarter less CPU. What
-needs a task runs as usual, by `trio.lowlevel.start_guest_run`. An agent in another program has no such loop.
+An idle agent only handles probes, acks and gossip. Between two datagrams, other processes evict the agent
+from the CPU caches, so any code that runs then costs ten times as much as usual. This loop therefore waits on
+epoll itself and passes datagrams and timers straight to the node, without waking Trio's scheduler. That saves
+a quarter of an idle agent's CPU time.
+
+Everything that needs a task runs in Trio as usual (see `trio.lowlevel.start_guest_run`). An agent that is
+embedded in another program does not use this loop.
 """
 
 from __future__ import annotations
@@ -23,39 +27,44 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 LONGEST_SLEEP = 3600.0
-"""Seconds; epoll takes no infinity."""
+"""Maximum seconds to wait in epoll, which does not accept an infinite timeout."""
 BATCH = 64
-"""Datagrams read before timers that are due: an answer that has arrived in time counts."""
+"""Maximum datagrams to read before running due timers, so that an ack that arrived in time is counted."""
 _DONE = object()
 
 
 class Served(NamedTuple):
-    """What is served without a task."""
+    """A socket and its timers, which the loop handles directly instead of in a Trio task."""
 
     descriptor: int
     receive: Callable[[int], Iterator[None] | None]
-    """Handles at most so many datagrams; returns the rest of a long one, to be handled step by step."""
+    """Handles at most the given number of datagrams.
+
+    For a large datagram, it returns an iterator that does the remaining work in steps.
+    """
     next_deadline: Callable[[], float]
     """Returns the Trio time at which to call `wake`."""
     wake: Callable[[], None]
 
 
 class OwnLoop:
-    """Runs one Trio program, and serves one part of it directly."""
+    """Runs one Trio program as a guest, and handles one socket and its timers directly."""
 
     def __init__(self) -> None:
         self._epoll = select.epoll()
-        self._bell = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)  # rung by Trio's thread
-        self._epoll.register(self._bell, select.EPOLLIN)
-        self._calls: deque[Callable[[], object]] = deque()  # turns of Trio
+        self._wakeup_fd = os.eventfd(
+            0, os.EFD_NONBLOCK | os.EFD_CLOEXEC
+        )  # wakes the loop from Trio's I/O thread
+        self._epoll.register(self._wakeup_fd, select.EPOLLIN)
+        self._calls: deque[Callable[[], object]] = deque()  # pending Trio scheduler steps
         self._outcome: Outcome[object] | None = None
         self._served: Served | None = None
-        self._rest: Iterator[None] | None = None
+        self._unfinished: Iterator[None] | None = None
         self._failed = trio.Event()
         self._error: Exception | None = None
 
     def run(self, program: Callable[[], Awaitable[T]]) -> T:
-        """Do what `trio.run` does; call it once."""
+        """Run `program` as `trio.run` does. Call this only once."""
         results: list[T] = []
 
         async def keep_result() -> None:
@@ -70,16 +79,16 @@ class OwnLoop:
                 done_callback=self._end,
             )
             while self._outcome is None:
-                self._turn()
+                self._run_once()
         finally:
             own_loop.reset(before)
             self._epoll.close()
-            os.close(self._bell)
+            os.close(self._wakeup_fd)
         self._outcome.unwrap()
         return results[0]
 
     async def serve(self, served: Served) -> NoReturn:
-        """Serve until cancelled; an exception of `served` comes out here."""
+        """Handle `served` until cancelled. An exception in one of its callbacks is raised here."""
         self._epoll.register(served.descriptor, select.EPOLLIN)
         self._served = served
         try:
@@ -87,51 +96,51 @@ class OwnLoop:
             assert self._error is not None
             raise self._error
         finally:
-            self._served = self._rest = None
+            self._served = self._unfinished = None
             self._epoll.unregister(served.descriptor)
 
-    def _turn(self) -> None:
-        """Wait for something to do; handle a datagram, then timers that are due, then Trio's tasks."""
+    def _run_once(self) -> None:
+        """Wait for work. Then handle a datagram, the timers that are due, and Trio's tasks, in that order."""
         has_datagram = False
-        for descriptor, _ in self._epoll.poll(self._patience()):
-            if descriptor == self._bell:
+        for descriptor, _ in self._epoll.poll(self._poll_timeout()):
+            if descriptor == self._wakeup_fd:
                 os.eventfd_read(descriptor)
             else:
                 has_datagram = True
         if self._served is not None:
             try:
-                self._attend(self._served, has_datagram=has_datagram)
+                self._handle_served(self._served, has_datagram=has_datagram)
             except Exception as error:
                 self._served, self._error = None, error
                 self._failed.set()
         for _ in range(len(self._calls)):
             self._calls.popleft()()
 
-    def _attend(self, served: Served, *, has_datagram: bool) -> None:
-        if self._rest is not None:
-            if next(self._rest, _DONE) is _DONE:
-                self._rest = None
+    def _handle_served(self, served: Served, *, has_datagram: bool) -> None:
+        if self._unfinished is not None:
+            if next(self._unfinished, _DONE) is _DONE:
+                self._unfinished = None
             return
         is_due = served.next_deadline() <= trio.current_time()
         if has_datagram:
-            self._rest = served.receive(BATCH if is_due else 1)
-        if is_due and self._rest is None:
+            self._unfinished = served.receive(BATCH if is_due else 1)
+        if is_due and self._unfinished is None:
             served.wake()
 
-    def _patience(self) -> float:
-        """Return for how many seconds there is nothing to do, unless something arrives."""
-        if self._calls or self._rest is not None:
+    def _poll_timeout(self) -> float:
+        """Return the seconds until the next scheduled work."""
+        if self._calls or self._unfinished is not None:
             return 0.0
         deadline = self._served.next_deadline() if self._served is not None else inf
         return min(max(deadline - trio.current_time(), 0.0), LONGEST_SLEEP)
 
     def _call_from_thread(self, call: Callable[[], object]) -> None:
         self._calls.append(call)
-        os.eventfd_write(self._bell, 1)
+        os.eventfd_write(self._wakeup_fd, 1)
 
     def _end(self, outcome: Outcome[object]) -> None:
         self._outcome = outcome
 
 
 own_loop: ContextVar[OwnLoop | None] = ContextVar("own_loop", default=None)
-"""The loop that runs the present Trio program, if it is one of these."""
+"""The `OwnLoop` that runs the current Trio program, or None under plain `trio.run`."""

@@ -12,14 +12,14 @@ from gossip.settings.json_text import parse_json
 from gossip.wire.keyring import Keyring
 
 MAX_KEY_FILE_BYTES = 64 * 1024
-"""A thousand keys; Serf has no limit."""
+"""Enough for a thousand keys. Serf has no limit."""
 
 
 def read_key_file(path: Path) -> Keyring:
-    """Return the ring in a key file: a JSON list of keys in base64, the primary one first, in Serf's format.
+    """Return the keyring in a key file.
 
     Raises:
-        ConfigError: the file cannot be read, is not such a list, or has an invalid key.
+        ConfigError: the file cannot be read, is not a JSON list of base64 keys, or has an invalid key.
     """
     keys = parse_json(read_text(path, "keyring_file", MAX_KEY_FILE_BYTES), f"keyring_file {path}")
     if not isinstance(keys, list) or not all(isinstance(key, str) for key in keys):
@@ -31,10 +31,10 @@ def read_key_file(path: Path) -> Keyring:
 
 
 def write_key_file(path: Path, ring: Keyring) -> None:
-    """Replace a key file as a whole, or its content where only that is allowed.
+    """Replace a key file atomically, or overwrite it in place if it cannot be replaced.
 
     Raises:
-        OSError: it cannot be written; the old file stays.
+        OSError: the file cannot be written. The old file is kept.
     """
     keys = [base64.b64encode(key).decode() for key in ring.keys]
     data = json.dumps(keys, indent=2).encode()
@@ -42,15 +42,15 @@ def write_key_file(path: Path, ring: Keyring) -> None:
         replace_file(path, data, prefix=f".{path.name}.", durable=True)
     except OSError as error:
         if error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EIO):
-            raise  # it would hit the file itself, too
-        # It may be mounted by itself into a container, or lie in a directory that is not ours.
+            raise  # overwriting in place would fail too
+        # The file may be bind-mounted into a container, or be in a directory that we cannot write to.
         overwrite_file(path, data)
 
 
 def write_single_key(path: Path, key: bytes) -> None:
-    """Write `key` in base64 into the existing file at `path`, which keeps its owner and its mode.
+    """Write `key` in base64 to the existing file at `path`, keeping the file's owner and mode.
 
     Raises:
-        OSError: it cannot be written, or nobody is meant to write it.
+        OSError: the file cannot be written, or is marked read-only.
     """
     overwrite_file(path, base64.b64encode(key) + b"\n")

@@ -1,11 +1,14 @@
-"""The snapshot file of a running agent: the state for its next life (docs/protocol 5.13).
+"""Maintains the snapshot file, from which the agent's next run rejoins the cluster (docs/protocol 5.13).
 
-A thread appends lines twice a second: a slow or full disk does not delay gossip. A file that has grown is
-replaced as a whole. The agent runs without a snapshot, too: what cannot be written is logged, at the start as
-later, and tried again. Only a path that must be somebody's mistake is refused.
+Changes are appended twice a second in a thread, so a slow or full disk does not delay gossip. When the file
+has grown too large, it is compacted by replacing it atomically.
 
-After a crash, the file may end in an incomplete line, which is cut off. A line may also be missing: appended
-lines are not forced to the disk, except those of a leave, of the agent's end and of a replacement.
+The agent can run without a snapshot. A write error, at startup or later, is logged and the write is retried.
+Only a path that is clearly a configuration mistake prevents the agent from starting.
+
+Appended lines are synced to disk only after a leave and at shutdown, and a compacted file is always synced.
+After a crash, the last lines may therefore be missing. An incomplete last line is truncated at the next
+start.
 """
 
 import errno
@@ -49,11 +52,14 @@ from gossip.wire.address import Address
 FLUSH_INTERVAL = 0.5
 """Seconds between two checks for changes to write."""
 MIN_REPLACED_BYTES = 128 * 1024
-"""A shorter file is not replaced (Serf's figure)."""
+"""A file smaller than this is never compacted. Serf uses the same value."""
 BYTES_PER_MEMBER = 256
-"""Bytes that a file may have per member in it, twice the size of a record (Serf's figure)."""
+"""Bytes per member above which the file is compacted: twice the size of a record, as in Serf."""
 MAX_SNAPSHOT_BYTES = 16 * 1024 * 1024
-"""Bytes read from the end of a file, where the latest records are. That of a full table grows to 8 MiB."""
+"""Maximum bytes to read from the end of a file, where the latest records are.
+
+The file of a full member table grows to 8 MiB.
+"""
 REWRITE_INTERVAL = 30.0
 """Seconds until the next attempt to replace a file that could not be written."""
 LAST_FLUSH_TIMEOUT = 2.0
@@ -71,18 +77,18 @@ NOT_WRITABLE = frozenset(
         errno.ENFILE,
     )
 )
-"""Errors that may pass, or that somebody else may mend, while the agent runs."""
+"""Errors that may be temporary, or that an operator may fix while the agent runs."""
 
 _Writer = Callable[[bytes], None]
-_TOLD = MemberJoined | MemberUpdated | MemberFailed | MemberLeft
+_RECORDED = MemberJoined | MemberUpdated | MemberFailed | MemberLeft
 log = logging.getLogger("gossip.agent")
 
 
 class SnapshotFile:
-    """One agent's snapshot; locked, so that no second agent writes into it."""
+    """One agent's snapshot file. It is locked, so that a second agent cannot write to it."""
 
     def __init__(self, path: Path, fd: int | None, snapshot: Snapshot, me: str, problem: str = "") -> None:
-        """Continue `snapshot` in the locked file `fd`; `problem` is why it cannot be written yet."""
+        """Continue `snapshot` in the locked file `fd`. `problem` says why it is not writable yet, if so."""
         self.snapshot = snapshot
         self._path = path
         self._fd = fd
@@ -90,31 +96,31 @@ class SnapshotFile:
         self._size = 0 if fd is None else os.fstat(fd).st_size
         self._mode = FILE_MODE if fd is None else stat.S_IMODE(os.fstat(fd).st_mode)
         self._clocks: Clocks = snapshot.clocks
-        self._changes: dict[str, bytes] = {}  # by member: its latest record
+        self._changes: dict[str, bytes] = {}  # each member's latest record
         self._is_leaving = False
-        self._leave_is_told = False
-        self._unheard: tuple[KnownPeer, ...] = snapshot.alive + snapshot.failed
+        self._leave_is_recorded = False
+        self._unseen: tuple[KnownPeer, ...] = snapshot.alive + snapshot.failed
         self._must_rewrite = bool(problem)
         self._rewrite_at = trio.current_time() + REWRITE_INTERVAL if problem else 0.0
         self._is_broken = False
         if problem:
-            self._complain(problem)
-        self._writing = Lock()  # an abandoned thread may still write
+            self._log_write_error(problem)
+        self._writing = Lock()  # an abandoned thread may still be writing
 
     def observe(self, effects: Sequence[Effect], _now: float) -> None:
         """Record the changes of members; see `gossip.agent.node.driver.Observer`."""
         for effect in effects:
             if self._is_leaving:
-                return  # the other members seem to leave then, one after the other
+                return  # during our own leave, the other members appear to leave one by one
             if isinstance(effect, MemberLeaving):
                 self._is_leaving |= effect.member.name == self._me
-            elif isinstance(effect, _TOLD):
+            elif isinstance(effect, _RECORDED):
                 self._changes[effect.member.name] = member_record(effect.member)
             elif isinstance(effect, MemberReaped):
                 self._changes[effect.member.name] = gone_record(effect.member.name)
 
     async def run(self, node: SerfNode) -> None:
-        """Write changes of `node` until cancelled, and then the rest."""
+        """Write the changes of `node` until cancelled, and then flush the remaining changes."""
         self._drop_former_names(node.members()[0].address)
         try:
             while True:
@@ -134,18 +140,18 @@ class SnapshotFile:
     # --- writing ------------------------------------------------------------------------------------------
 
     async def _flush(self, node: SerfNode, *, last: bool = False) -> None:
-        """Append the changes; replace the file if it is too long, or broken."""
+        """Append the pending changes, or replace the file if it is too large or a write has failed."""
         lines = self._take_lines(node)
         leaves = lines.endswith(LEAVE + b"\n")
         if not lines and not (last or self._must_rewrite):
             return
         members = node.members()
-        self._unheard = self._still_sought(node)
-        most = max(MIN_REPLACED_BYTES, BYTES_PER_MEMBER * (len(members) + len(self._unheard)))
-        if self._must_rewrite or self._size + len(lines) > most:
+        self._unseen = self._still_unseen(node)
+        max_bytes = max(MIN_REPLACED_BYTES, BYTES_PER_MEMBER * (len(members) + len(self._unseen)))
+        if self._must_rewrite or self._size + len(lines) > max_bytes:
             if trio.current_time() < self._rewrite_at and not last:
                 return
-            lines = whole_snapshot(members, self._unheard, self._clocks)
+            lines = whole_snapshot(members, self._unseen, self._clocks)
             await self._write(self._replace, lines + (LEAVE + b"\n" if self._is_leaving else b""))
         else:
             is_written = await self._write(lambda text: self._append(text, durable=last or leaves), lines)
@@ -153,47 +159,48 @@ class SnapshotFile:
                 await self._flush(node, last=True)
 
     def _drop_former_names(self, here: Address) -> None:
-        """Forget other names at this agent's own address: it bore them in an earlier life."""
-        former = {peer.name for peer in self._unheard if peer.address == here} - {self._me}
-        self._unheard = tuple(peer for peer in self._unheard if peer.name not in former)
+        """Forget other names at this agent's address. They are names that it used in a previous run."""
+        former = {peer.name for peer in self._unseen if peer.address == here} - {self._me}
+        self._unseen = tuple(peer for peer in self._unseen if peer.name not in former)
         self._changes = {name: gone_record(name) for name in former} | self._changes
 
-    def _still_sought(self, node: SerfNode) -> tuple[KnownPeer, ...]:
-        """Return the members of the last life that no record of this one names, and that may come back.
+    def _still_unseen(self, node: SerfNode) -> tuple[KnownPeer, ...]:
+        """Return the members of the previous run that have not been seen in this run and may still return.
 
-        The node looks for a limited number of them. Until one of them answers, the file keeps all of them.
+        The node tries to reconnect to only a limited number of them. Until one responds, the file keeps them
+        all.
         """
-        unheard = tuple(peer for peer in self._unheard if node.member(peer.name) is None)
-        if not unheard or node.count_alive() == 1:
-            return unheard
-        sought = {peer.name for peer in node.saved_state().failed}
-        return tuple(peer for peer in unheard if peer.name in sought)
+        unseen = tuple(peer for peer in self._unseen if node.member(peer.name) is None)
+        if not unseen or node.count_alive() == 1:
+            return unseen
+        reconnecting = {peer.name for peer in node.saved_state().failed}
+        return tuple(peer for peer in unseen if peer.name in reconnecting)
 
     def _take_lines(self, node: SerfNode) -> bytes:
         clocks = node.clocks
         lines = [*self._changes.values(), clock_records(self._clocks, clocks)]
-        if self._is_leaving and not self._leave_is_told:
-            self._leave_is_told = True
+        if self._is_leaving and not self._leave_is_recorded:
+            self._leave_is_recorded = True
             lines.append(LEAVE + b"\n")
         self._changes.clear()
         self._clocks = clocks
         return b"".join(lines)
 
-    async def _write(self, how: _Writer, text: bytes) -> bool:
-        """Write in a thread; return False if that fails: it is logged once, and a new file is made later."""
+    async def _write(self, writer: _Writer, text: bytes) -> bool:
+        """Write in a thread. On failure, log the error once, schedule a rewrite and return False."""
         try:
-            await trio.to_thread.run_sync(self._locked, how, text, abandon_on_cancel=True)
+            await trio.to_thread.run_sync(self._locked, writer, text, abandon_on_cancel=True)
         except OSError as error:
             self._must_rewrite = True
             self._rewrite_at = trio.current_time() + REWRITE_INTERVAL
-            self._complain(os_reason(error))
+            self._log_write_error(os_reason(error))
             return False
         if self._is_broken:
             log.info("snapshot written again", extra={"file": self._path})
         self._is_broken = False
         return True
 
-    def _complain(self, reason: str) -> None:
+    def _log_write_error(self, reason: str) -> None:
         if not self._is_broken:
             log.warning(
                 "cannot write the snapshot: retrying",
@@ -201,9 +208,9 @@ class SnapshotFile:
             )
         self._is_broken = True
 
-    def _locked(self, how: _Writer, text: bytes) -> None:
+    def _locked(self, writer: _Writer, text: bytes) -> None:
         with self._writing:
-            how(text)
+            writer(text)
 
     def _append(self, text: bytes, *, durable: bool) -> None:
         if self._fd is None or not _is_at(self._fd, self._path):
@@ -220,7 +227,7 @@ class SnapshotFile:
     def _replace(self, text: bytes) -> None:
         try:
             replace_file(self._path, text, prefix=f".{self._path.name}.", mode=self._mode, durable=True)
-        except PermissionError:  # of the directory
+        except PermissionError:  # the directory is not writable
             overwrite_file(self._path, text)
         fd = _open_locked(self._path)
         self.close()
@@ -229,13 +236,15 @@ class SnapshotFile:
 
 
 def open_snapshot(path: Path, me: str, *, rejoin: bool) -> SnapshotFile:
-    """Open, lock and read the snapshot of `me`, or create one; an incomplete line at its end is cut off.
+    """Open, lock and read the snapshot of the member `me`, or create one.
+
+    An incomplete last line is truncated.
 
     Raises:
-        ConfigError: it is not a snapshot, or there can be none at the path.
-        StartError: another agent uses it.
+        ConfigError: the file is not a snapshot, or the path is unusable.
+        StartError: another agent is using the file.
     """
-    path = path.resolve()  # of a link, the target is replaced
+    path = path.resolve()  # for a symlink, replace the target and not the link
     fd, problem = None, ""
     try:
         fd = _open_locked(path)
@@ -253,7 +262,7 @@ def open_snapshot(path: Path, me: str, *, rejoin: bool) -> SnapshotFile:
             os.close(fd)
         raise ConfigError(f"cannot use snapshot {path}: not a snapshot of Serf or gossip, {error}") from None
     if fd is not None:
-        problem = _cut_off(fd, len(text) - snapshot.length)
+        problem = _truncate(fd, len(text) - snapshot.length)
     if snapshot.skipped:
         log.warning("snapshot has invalid lines", extra={"file": path, "lines": snapshot.skipped})
     return SnapshotFile(path, fd, snapshot, me, problem)
@@ -277,7 +286,7 @@ def _verify_regular(fd: int) -> None:
 
 
 def _read(path: Path) -> bytes:
-    """Return the end of the file, from a whole line on; nothing if it cannot be read."""
+    """Return the end of the file, starting at a line boundary. Return b"" if the file is unreadable."""
     try:
         fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
     except OSError:
@@ -293,8 +302,8 @@ def _read(path: Path) -> bytes:
     return text.partition(b"\n")[2] if skipped else text
 
 
-def _cut_off(fd: int, surplus: int) -> str:
-    """Cut half a line off the end of the file; return why that is impossible, if it is."""
+def _truncate(fd: int, surplus: int) -> str:
+    """Truncate `surplus` bytes from the end of the file. Return "" on success, or the reason for failure."""
     try:
         if surplus:
             os.ftruncate(fd, os.fstat(fd).st_size - surplus)

@@ -1,12 +1,13 @@
-"""The snapshot of a member's life in Serf's file format (Serf `snapshot.go`; docs/protocol 5.13).
+"""Reads and writes Serf's snapshot format (Serf `snapshot.go`; docs/protocol 5.13).
 
-Text with one record per line, of which the last one about a subject counts: ``alive: NAME IP:PORT``,
-``not-alive: NAME``, ``clock: N``, ``event-clock: N``, ``query-clock: N``, ``leave``. ``coordinate: …`` and
-``# …`` are ignored.
+The format is text with one record per line: ``alive: NAME IP:PORT``, ``not-alive: NAME``, ``clock: N``,
+``event-clock: N``, ``query-clock: N`` or ``leave``. The last record about a member or clock wins.
+``coordinate: …`` and ``# …`` lines are ignored.
 
-Serf forgets a member that failed. Here it is kept as ``# failed: NAME IP:PORT``, which Serf takes for a
-comment: after a long partition, these are the members to ask. Only the text is handled here;
-`gossip.agent.state.snapshot` handles the file.
+Serf forgets failed members. This agent keeps them as ``# failed: NAME IP:PORT``, which Serf reads as a
+comment, because they are the members to contact after a long partition.
+
+This module handles only the text. `gossip.agent.state.snapshot` handles the file.
 """
 
 from __future__ import annotations
@@ -36,11 +37,11 @@ _CLOCKS = (CLOCK, EVENT_CLOCK, QUERY_CLOCK)
 _KINDS = (ALIVE, NOT_ALIVE, *_CLOCKS, LEAVE, b"coordinate: ")
 
 Clocks = tuple[int, int, int]
-"""The last Lamport times of members' intents, of events and of queries."""
+"""The latest Lamport times of member intents, user events and queries."""
 
 
 class NotASnapshotError(GossipError):
-    """The text is something else; the message shows what is there instead of a record."""
+    """The text is not a snapshot. The message shows what was found instead of a record."""
 
 
 class Snapshot(Struct, frozen=True, kw_only=True):
@@ -49,13 +50,13 @@ class Snapshot(Struct, frozen=True, kw_only=True):
     clocks: Clocks = (0, 0, 0)
     alive: tuple[KnownPeer, ...] = ()
     failed: tuple[KnownPeer, ...] = ()
-    has_left: bool = False  # the last life ended with a leave, which is respected
+    has_left: bool = False  # the previous run ended with a leave, and `rejoin` is off
     length: int = 0  # bytes up to the end of the last complete line
     skipped: int = 0  # complete lines that are not records
 
     @property
     def saved(self) -> SavedState:
-        """The state from which the member's next life starts."""
+        """The state from which the next run starts."""
         member_time, event_time, query_time = self.clocks
         return SavedState(
             member_time=member_time,
@@ -67,22 +68,22 @@ class Snapshot(Struct, frozen=True, kw_only=True):
 
 
 def read_snapshot(text: bytes, *, rejoin: bool) -> Snapshot:
-    """Read a snapshot; an incomplete last line, interrupted by the member's death, is left out.
+    """Parse a snapshot. An incomplete last line, as left by a crash, is ignored.
 
-    With `rejoin`, a leave is ignored: the records before it are not forgotten.
+    With `rejoin`, a ``leave`` record is ignored, so the records before it still apply.
 
     Raises:
-        NotASnapshotError: it does not begin with a record, and most lines are none.
+        NotASnapshotError: the text does not begin with a record, and most of its lines are not records.
     """
     reader = _Reader(rejoin=rejoin)
     *lines, rest = text.split(b"\n")
     for line in lines:
         reader.take(line)
-    if reader.strange and reader.skipped > reader.records:  # otherwise its start is lost
-        reader.refuse(reader.strange)
+    if reader.invalid_first_line and reader.skipped > reader.records:  # otherwise only the start is damaged
+        reader.refuse(reader.invalid_first_line)
     if not reader.records and not _may_begin_a_record(rest):
         reader.refuse(rest)
-    # One comment may be the first line of a snapshot that was cut off; more are another file.
+    # A truncated snapshot may consist of one comment. Several comments indicate another kind of file.
     if not reader.records and reader.comments > 1 and not rest.startswith(_KINDS):
         raise NotASnapshotError("it holds nothing but comments")
     return Snapshot(
@@ -96,19 +97,19 @@ def read_snapshot(text: bytes, *, rejoin: bool) -> Snapshot:
 
 
 def member_record(member: SerfMember) -> bytes:
-    """Return the record of `member` in its current status; nothing if a line cannot hold its name."""
+    """Return the record for the current status of `member`, or b"" if its name cannot be written."""
     name = _encoded(member.name)
     if not name:
         return b""
     if member.status is MemberStatus.LEFT:
         return gone_record(member.name)
     if member.status is MemberStatus.FAILED:
-        return gone_record(member.name) + FAILED + name + _where(member.address)
-    return ALIVE + name + _where(member.address)
+        return gone_record(member.name) + FAILED + name + _address_suffix(member.address)
+    return ALIVE + name + _address_suffix(member.address)
 
 
 def gone_record(name: str) -> bytes:
-    """Return the record of a member that must not be asked any more."""
+    """Return the record of a member that should no longer be contacted."""
     encoded = _encoded(name)
     return NOT_ALIVE + encoded + b"\n" if encoded else b""
 
@@ -120,14 +121,14 @@ def clock_records(before: Clocks, after: Clocks) -> bytes:
 
 
 def whole_snapshot(members: Iterable[SerfMember], unheard: Iterable[KnownPeer], clocks: Clocks) -> bytes:
-    """Return a new snapshot: of `members`, and of members of the last life that were not heard since."""
+    """Return a compacted snapshot of `members` and of the previous run's members not seen since."""
     known = [member_record(each) for each in members if each.status is not MemberStatus.LEFT]
-    past = [ALIVE + name + _where(peer.address) for peer in unheard if (name := _encoded(peer.name))]
+    past = [ALIVE + name + _address_suffix(peer.address) for peer in unheard if (name := _encoded(peer.name))]
     return b"".join((*known, *past, clock_records((0, 0, 0), clocks)))
 
 
 class _Reader:
-    """The result of the lines so far."""
+    """Accumulates the state of a snapshot, line by line."""
 
     def __init__(self, *, rejoin: bool) -> None:
         self._rejoin = rejoin
@@ -136,13 +137,13 @@ class _Reader:
         self.clocks = dict.fromkeys(_CLOCKS, 0)
         self.has_left = False
         self.records = self.comments = self.skipped = 0
-        self.strange = b""  # the first line, if it is no record
+        self.invalid_first_line = b""  # the first line, if it is not a record
 
     def take(self, line: bytes) -> None:
-        if b"\0" in line:  # a crash of the machine leaves zeros where a block was not written
+        if b"\0" in line:  # a machine crash leaves zeros where a block was not written
             line = line.strip(b"\0")
             if any(kind.startswith(line) for kind in (*_KINDS, FAILED)):
-                return  # hardly the start of a record
+                return  # at most the truncated start of a record
         if line.startswith(b"#") and not line.startswith(b"#!"):
             self.comments += 1
             if line.startswith(FAILED) and self._take_member(self.failed, line.removeprefix(FAILED)):
@@ -150,7 +151,7 @@ class _Reader:
             return
         if not line.startswith(_KINDS) or (line.startswith(LEAVE) and line != LEAVE):
             if not self.records:
-                self.strange = self.strange or line or b"\n"
+                self.invalid_first_line = self.invalid_first_line or line or b"\n"
             self.skipped += 1
             return
         self.records += 1
@@ -166,7 +167,7 @@ class _Reader:
             self._take_clock(line)
 
     def refuse(self, line: bytes) -> None:
-        """Raise, because the text does not begin like a snapshot."""
+        """Raise `NotASnapshotError`, quoting `line`."""
         raise NotASnapshotError(f"it begins with {line[:40].decode('utf-8', 'backslashreplace')!r}")
 
     def _leave(self) -> None:
@@ -178,7 +179,10 @@ class _Reader:
         self.clocks = dict.fromkeys(_CLOCKS, 0)
 
     def _take_member(self, where: dict[str, Address], rest: bytes) -> bool:
-        """Take a name and an address; return False, and count the line as skipped, if they are none."""
+        """Parse a name and an address into `where`.
+
+        If they are invalid, count a skipped line and return False.
+        """
         name, space, address = rest.rpartition(b" ")
         parsed = _parsed(address)
         if not space or not 0 < len(name) <= MAX_NAME_BYTES or parsed is None:
@@ -195,7 +199,7 @@ class _Reader:
         if kind is None:
             return  # a coordinate, which Serf no longer reads either
         digits = line.removeprefix(kind)
-        # int() would accept signs, blanks and underscores, and any number of digits.
+        # int() would accept signs, spaces and underscores, and any number of digits.
         if digits.isdigit() and len(digits) <= len(str(MAX_U64)) and int(digits) <= MAX_U64:
             self.clocks[kind] = int(digits)
         else:
@@ -203,7 +207,7 @@ class _Reader:
 
 
 def _may_begin_a_record(rest: bytes) -> bool:
-    """Tell whether the last line can be the start of a record, or its remains after a crash: zeros."""
+    """Return whether the last line could be the start of a record, or the zeros that a crash leaves."""
     rest = rest.rstrip(b"\0")
     return any(kind.startswith(rest) or rest.startswith(kind) for kind in (*_KINDS, b"#"))
 
@@ -218,10 +222,10 @@ def _parsed(address: bytes) -> Address | None:
 
 
 def _encoded(name: str) -> bytes:
-    """Return a name in its written form, empty if a line cannot hold it: it comes from the network."""
+    """Encode a name for the file. Return b"" if it contains a newline, as a name from a peer might."""
     encoded = name.encode("utf-8", "surrogateescape")
     return b"" if b"\n" in encoded else encoded
 
 
-def _where(address: Address) -> bytes:
+def _address_suffix(address: Address) -> bytes:
     return f" {address}\n".encode()

@@ -24,17 +24,17 @@ def read_tags_file(path: Path) -> dict[str, str]:
     content = parse_json(read_text(path, "tags_file"), f"tags_file {path}")
     tags = {}
     if isinstance(content, dict):
-        tags = {key: "" if value is None else value for key, value in content.items()}  # null as in Serf
+        tags = {key: "" if value is None else value for key, value in content.items()}  # Serf accepts null
     if not isinstance(content, dict) or not all(isinstance(value, str) for value in tags.values()):
         raise ConfigError(f"cannot use tags_file {path}: expected a JSON object of texts")
     return tags
 
 
 def write_tags_file(path: Path, tags: Mapping[str, str]) -> None:
-    """Replace a tags file as a whole, in Serf's layout; only its owner can read it.
+    """Replace a tags file atomically, in Serf's format. Only the owner can read the new file.
 
     Raises:
-        OSError: it cannot be written; the old file stays.
+        OSError: the file cannot be written. The old file is kept.
     """
     data = json.dumps(dict(tags), indent=2, sort_keys=True, ensure_ascii=False)
     replace_file(path, data.encode("utf-8", "surrogateescape"), prefix=f".{path.name}.", durable=True)
@@ -52,6 +52,6 @@ def change_tags(
         OSError: the file cannot be written.
     """
     if path is not None:
-        encode_tags(tags)  # otherwise the file would make the next start fail
+        encode_tags(tags)  # do not save tags that would make the next start fail
         write_tags_file(path, tags)
     return announce(tags)

@@ -1,1 +1,1 @@
-"""What runs beside the node: joining at the start, signals, and watching for changes around the agent."""
+"""The agent's background tasks: joining at startup, signals, reloads, discovery and address changes."""

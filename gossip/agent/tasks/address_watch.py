@@ -1,9 +1,11 @@
-"""Notices that this machine has lost the address that peers know.
+"""Detects that this machine has lost the address that the agent advertises.
 
-An agent that listens on all addresses announces its new one: its container was disconnected from a network
-and reconnected, or a lease ran out. An agent whose sockets are bound to the lost address stops, and so does
-one without any address for a while: a sidecar is left in an empty network namespace when its container
-restarts. A supervisor then restarts the agent.
+This happens when a container is reconnected to a network, or when a DHCP lease expires. An agent that listens
+on all addresses then advertises the new address.
+
+The agent stops, so that a supervisor can restart it, in two cases. The first is that its sockets are bound to
+the lost address. The second is that the machine has had no address for a while, as when a sidecar is left in
+an empty network namespace after its main container restarts.
 """
 
 import logging
@@ -33,75 +35,77 @@ log = logging.getLogger("gossip.agent")
 
 EXIT_MOVED = 3
 WATCH_INTERVAL = 1.0
-MISSED_LOOKS = 3
-"""An address may disappear briefly while an interface is being reconfigured."""
-MAX_LOOKS_WITHOUT = 10
-"""After this many checks without any address, the network will not come back by itself."""
+MISSED_CHECKS = 3
+"""Consecutive checks that must miss the address. It may vanish briefly while an interface is reconfigured."""
+MAX_CHECKS_WITHOUT_ADDRESS = 10
+"""After this many checks without any address, the agent assumes that the network will not come back."""
 
-Look = Callable[[], Iterable[Row]]
+AddressReader = Callable[[], Iterable[Row]]
 
 
-async def watch_address(agent: "Agent", addresses: Look = interface_addresses) -> None:
-    """Follow the address of `agent`; stop it with `EXIT_MOVED` when it can no longer be reached.
+async def watch_address(agent: "Agent", addresses: AddressReader = interface_addresses) -> None:
+    """Watch the address of `agent`, and stop the agent with `EXIT_MOVED` if it becomes unreachable.
 
-    Not watched are an address that was configured (it may be a router's), a loopback address that was bound,
-    and one that no interface had at the start.
+    Three kinds of address are not watched: one set with ``--advertise`` (it may belong to a router), a
+    loopback address that the agent is bound to, and one that no interface had at startup.
     """
-    told, bound = agent.driver.node.members()[0].address, agent.driver.transport.address.host
+    advertised, bound = agent.driver.node.members()[0].address, agent.driver.transport.address.host
     if agent.config.advertise:
         return
-    place = _Place(told.host, addresses(), may_move=bound in UNSPECIFIED, ipv6=":" in bound)
-    if not (place.is_known or (place.is_loopback and place.may_move)):
+    watched = _WatchedAddress(advertised.host, addresses(), may_move=bound in UNSPECIFIED, ipv6=":" in bound)
+    if not (watched.is_known or (watched.is_loopback and watched.may_move)):
         return
-    seeds = _Seeds(agent) if place.may_move else None
+    seeds = _Seeds(agent) if watched.may_move else None
     missed = 0
     while True:
         await trio.sleep(WATCH_INTERVAL)
         try:
             present = list(addresses())
-        except OSError:  # out of descriptors: this says nothing about the address
+        except OSError:  # out of file descriptors, which says nothing about the address
             continue
-        if seeds is not None and (new := await seeds.better(told.host, present, ipv6=place.ipv6)):
-            told = _move(agent, told, new)
-            place = _Place(new, present, may_move=True, ipv6=place.ipv6)
-        missed = 0 if place.is_in(present) else missed + 1
-        if missed < MISSED_LOOKS:
+        if seeds is not None and (new := await seeds.better(advertised.host, present, ipv6=watched.ipv6)):
+            advertised = _move(agent, advertised, new)
+            watched = _WatchedAddress(new, present, may_move=True, ipv6=watched.ipv6)
+        missed = 0 if watched.is_in(present) else missed + 1
+        if missed < MISSED_CHECKS:
             continue
-        if new := place.other(present):
-            told = _move(agent, told, new)
-            place, missed = _Place(new, present, may_move=True, ipv6=place.ipv6), 0
-        elif place.is_lost(missed):
+        if new := watched.other(present):
+            advertised = _move(agent, advertised, new)
+            watched, missed = _WatchedAddress(new, present, may_move=True, ipv6=watched.ipv6), 0
+        elif watched.is_lost(missed):
             break
-    log.error("address lost: stopping so that a supervisor can restart the agent", extra={"addr": told.host})
+    log.error(
+        "address lost: stopping so that a supervisor can restart the agent", extra={"addr": advertised.host}
+    )
     agent.stop(EXIT_MOVED)
 
 
 class _Seeds:
-    """The seeds of an agent; if none had an address when it started, its own one was a guess."""
+    """Corrects the advertised address, which was only a guess if no seed could be resolved at startup."""
 
     def __init__(self, agent: "Agent") -> None:
         self._names = (*agent.config.start_join, *agent.config.retry_join)
         self._port = agent.driver.transport.address.port
-        self._looks = 0
+        self._checks = 0
 
-    async def better(self, told: str, present: list[Row], *, ipv6: bool) -> str:
-        """Return the address from which the seeds are reached, if it is not the one `told`; else nothing.
+    async def better(self, advertised: str, present: list[Row], *, ipv6: bool) -> str:
+        """Return the local address that routes to the seeds if it differs from `advertised`, otherwise "".
 
-        They are looked up ever more rarely, until one of them has an address.
+        The seeds are resolved at doubling intervals until one of them has an address.
         """
-        self._looks += 1
-        if not self._names or self._looks.bit_count() > 1 or not is_choice(present, ipv6=ipv6):
+        self._checks += 1
+        if not self._names or self._checks.bit_count() > 1 or not is_choice(present, ipv6=ipv6):
             return ""
         towards = await sources_towards(self._names, self._port)
         if not towards:
             return ""
         self._names = ()
         best = choose_address(present, ipv6=ipv6, towards=towards)
-        return best if best in towards and told not in towards else ""
+        return best if best in towards and advertised not in towards else ""
 
 
-class _Place:
-    """The address that peers know, and the machine's other addresses at the time it was announced."""
+class _WatchedAddress:
+    """The advertised address, and the machine's other addresses at the time it was chosen."""
 
     def __init__(self, host: str, present: Iterable[Row], *, may_move: bool, ipv6: bool) -> None:
         rows = list(present)
@@ -114,13 +118,14 @@ class _Place:
         self._interfaces = {name for name, address in rows if address == host and not self.is_loopback}
 
     def is_in(self, present: Iterable[Row]) -> bool:
-        """Tell whether peers can reach the agent; loopback is announced only for lack of another address."""
+        """Return whether peers can reach the agent. Loopback does not count, as it is only a fallback."""
         return not self.is_loopback and any(address == self._host for _, address in present)
 
     def other(self, present: Iterable[Row]) -> str:
-        """Return the address to announce instead, empty if there is none.
+        """Return a replacement address to advertise, or "" if there is none.
 
-        It belongs to the same interface, or is new: a bridge that was always there leads nowhere.
+        The replacement must be new or on the same interface. Another address that was always present, such as
+        that of a bridge, is unlikely to be reachable.
         """
         if not self.may_move:
             return ""
@@ -132,15 +137,17 @@ class _Place:
         return "" if ip_address(host).is_loopback else host
 
     def is_lost(self, missed: int) -> bool:
-        """Tell whether to give up after `missed` checks in a row."""
-        return not self.is_loopback and (not self.may_move or missed >= MAX_LOOKS_WITHOUT)
+        """Return whether to give up after `missed` consecutive checks."""
+        return not self.is_loopback and (not self.may_move or missed >= MAX_CHECKS_WITHOUT_ADDRESS)
 
 
-def _move(agent: "Agent", told: Address, host: str) -> Address:
-    """Announce that the agent is at `host` now; return the address that peers know."""
-    here = Address(host, told.port)
-    log.warning("address changed: announcing the new one", extra={"addr": here, "previous": told})
-    agent.driver.destinations.move(here)
-    with suppress(LocalProtocolError):  # it is leaving: no peer will look for it any more
+def _move(agent: "Agent", advertised: Address, host: str) -> Address:
+    """Advertise `host` as the agent's new address, and return the full address."""
+    new_address = Address(host, advertised.port)
+    log.warning(
+        "address changed: announcing the new one", extra={"addr": new_address, "previous": advertised}
+    )
+    agent.driver.destinations.move(new_address)
+    with suppress(LocalProtocolError):  # the agent is leaving, so peers no longer need its address
         agent.driver.apply(lambda node, now: node.move(pack_mapped_address(host), now))
-    return here
+    return new_address

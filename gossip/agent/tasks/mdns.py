@@ -1,8 +1,8 @@
-"""Finding other agents by multicast DNS: ``--discover CLUSTER`` (docs/protocol 8.1; Serf `mdns.go`).
+"""Discovers other agents by multicast DNS for ``--discover CLUSTER`` (docs/protocol 8.1; Serf `mdns.go`).
 
-Every agent announces itself as a service ``_serf_CLUSTER._tcp`` and joins the others that it hears of; Serf
-asks for them every 60 s. The library `zeroconf` has its own threads; what it finds is passed to Trio, which
-joins.
+Each agent announces itself as the service ``_serf_CLUSTER._tcp`` and joins the agents that it discovers. Serf
+queries for that service every 60 s. The `zeroconf` library runs its own threads, which pass the discovered
+addresses to a Trio task that joins them.
 """
 
 import logging
@@ -26,12 +26,12 @@ if TYPE_CHECKING:
     from gossip.agent.config.settings import AgentConfig
 
 QUIET = 0.1
-"""Seconds without another find before the found agents are joined, as in Serf."""
+"""Seconds without a new discovery before the discovered agents are joined, as in Serf."""
 CLOSE_TIMEOUT = 2.0
-"""Seconds for withdrawing the announcement."""
+"""Seconds allowed for withdrawing the announcement."""
 LOOKUP_TIMEOUT_MS = 3000
 MAX_FOUND = 256
-"""Addresses waiting to be joined; any more are dropped, and found again at their next announcement."""
+"""Maximum number of addresses waiting to be joined. Others are dropped until their next announcement."""
 
 log = logging.getLogger("gossip.agent")
 
@@ -57,7 +57,7 @@ def announcement(cluster: str, name: str, address: Address) -> "ServiceInfo":
 
 
 class Finds:
-    """Addresses found and not joined yet; filled by the library's threads."""
+    """The discovered addresses that have not been joined yet. The zeroconf threads add to them."""
 
     def __init__(self, cluster: str, own_name: str, token: trio.lowlevel.TrioToken) -> None:
         self._own = f"{own_name}.{service_type(cluster)}"
@@ -66,7 +66,7 @@ class Finds:
         self._arrived = trio.Event()
 
     def add_service(self, zeroconf: "Zeroconf", kind: str, name: str) -> None:
-        """Record a service; called in a thread of the library."""
+        """Record a service. This runs in a zeroconf thread."""
         if name == self._own:
             return
         info = zeroconf.get_service_info(kind, name, LOOKUP_TIMEOUT_MS)
@@ -76,7 +76,7 @@ class Finds:
                 self._token.run_sync_soon(self.add, found)
 
     def update_service(self, zeroconf: "Zeroconf", kind: str, name: str) -> None:
-        """Record a service that may have moved; called in a thread of the library."""
+        """Record a service whose address may have changed. This runs in a zeroconf thread."""
         self.add_service(zeroconf, kind, name)
 
     def remove_service(self, zeroconf: "Zeroconf", kind: str, name: str) -> None:
@@ -129,32 +129,32 @@ async def discover(agent: "Agent") -> None:
 
 
 def _open(config: "AgentConfig", host: str) -> "Zeroconf":
-    """Return the library's instance, for the family of `host` if that is not switched off."""
+    """Create the `Zeroconf` instance, using the address family of `host` unless that family is disabled."""
     from zeroconf import InterfaceChoice, IPVersion, Zeroconf
 
     ipv6 = config.mdns_disable_ipv4 or (":" in host and not config.mdns_disable_ipv6)
     version = IPVersion.V6Only if ipv6 else IPVersion.V4Only
     try:
-        place = _place(config.mdns_interface, host, ipv6=ipv6)
-        places = [place] if place else _interfaces_6() if ipv6 else []
-        return Zeroconf(places or InterfaceChoice.All, ip_version=version)
-    except (OSError, RuntimeError) as error:  # the latter if no interface has this family
+        address = _interface_address(config.mdns_interface, host, ipv6=ipv6)
+        choice = [address] if address else _ipv6_interfaces() if ipv6 else []
+        return Zeroconf(choice or InterfaceChoice.All, ip_version=version)
+    except (OSError, RuntimeError) as error:  # RuntimeError: no interface has this address family
         reason = error.strerror if isinstance(error, OSError) else error
         raise StartError(f"cannot discover by multicast DNS on {host}: {reason or error}") from None
 
 
-def _interfaces_6() -> list[int]:
-    """Return the numbers of the interfaces with an IPv6 address; to loopback no multicast is routed."""
+def _ipv6_interfaces() -> list[int]:
+    """Return the indexes of the interfaces with an IPv6 address, except loopback, which has no multicast."""
     own = interface_addresses()
     names = dict.fromkeys(name for name, address in own if ":" in address and address != "::1")
     return [socket.if_nametoindex(name) for name in names]
 
 
-def _place(interface: str, host: str, *, ipv6: bool) -> str:
-    """Return an address of the interface to use: `interface`, or the one of `host`; empty for all.
+def _interface_address(interface: str, host: str, *, ipv6: bool) -> str:
+    """Return an address of `interface`, or of the interface that has `host`. "" means all interfaces.
 
     Raises:
-        StartError: that interface has no address of the family.
+        StartError: the interface has no address of the requested family.
     """
     if not interface and (host in UNSPECIFIED or (":" in host) == ipv6):
         return "" if host in UNSPECIFIED else host
@@ -168,7 +168,7 @@ def _place(interface: str, host: str, *, ipv6: bool) -> str:
 
 
 async def _join(agent: "Agent", found: list[str], complaints: Complaints) -> None:
-    """Join those of `found` that are no members now; an agent that does not answer is found again."""
+    """Join the addresses in `found` that are not members yet. Unresponsive agents get rediscovered later."""
     known = {str(member.address) for member in agent.driver.node.members() if member.status not in GONE}
     fresh = [address for address in found if address not in known]
     if not fresh or agent.is_leaving:

@@ -1,8 +1,9 @@
-"""Two agents with one name: the members vote, and the loser stops (Serf `serf.go`, handleNodeConflict).
+"""Resolves a name conflict between two agents by a vote (Serf `serf.go`, handleNodeConflict).
 
-An agent that hears of its own name at another address asks all members which address they know. If most of
-the answers have another address than its own, it stops without leaving, to take nothing from the other agent.
-Without any answer, the one of two agents of ours that began later stops.
+An agent that sees its own name at another address asks all members which address they have for the name.
+Unless a majority of the responses give its own address, the agent stops. It does not leave first, because
+that would mark the other agent as left. If no member responds and both agents run gossip rather than Serf,
+the agent that started later stops.
 """
 
 import logging
@@ -26,7 +27,7 @@ log = logging.getLogger("gossip.agent")
 
 
 class NameConflictVote:
-    """Asks about this agent's own name when another agent uses it; one vote at a time."""
+    """Starts a vote when another agent uses this agent's name. Only one vote runs at a time."""
 
     def __init__(self, agent: "Agent", nursery: "trio.Nursery") -> None:
         self._agent = agent

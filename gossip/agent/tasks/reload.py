@@ -1,6 +1,7 @@
-"""Reloads the configuration of a running agent: tags, handlers and log level change; other changes are named.
+"""Reloads the configuration of a running agent.
 
-Files are read in a thread: a disk that hangs must neither stop gossip nor delay SIGTERM.
+Changes to tags, event handlers and the log level take effect. Other changes are logged as needing a restart.
+Files are read in a thread, so that a hung disk neither stops gossip nor delays SIGTERM.
 """
 
 import logging
@@ -29,24 +30,27 @@ log = logging.getLogger("gossip.agent")
 
 
 class Reloader:
-    """Reloads one agent's configuration on request, with `load`; without it, nothing can be reloaded."""
+    """Reloads an agent's configuration on request by calling `load`.
+
+    If `load` is None, requests are ignored.
+    """
 
     def __init__(self, agent: "Agent", load: Callable[[], AgentConfig] | None) -> None:
         self._agent = agent
         self._load = load
-        self._wanted = trio.Event()
+        self._requested = trio.Event()
         self._thread = trio.CapacityLimiter(1)
         self._key_file_version = key_file_version(os.environ)
 
     def request(self) -> None:
-        """Reload soon; returns at once. Further requests before that count as the same one."""
-        self._wanted.set()
+        """Schedule a reload and return immediately. Requests that arrive before it starts are merged."""
+        self._requested.set()
 
     async def run(self) -> None:
         """Reload on request, until cancelled."""
         while True:
-            await self._wanted.wait()
-            self._wanted = trio.Event()
+            await self._requested.wait()
+            self._requested = trio.Event()
             if self._load is not None:
                 await self._reload(self._load)
 
@@ -54,25 +58,30 @@ class Reloader:
         agent = self._agent
         try:
             refresh_variables(os.environ, ENVIRONMENT_PREFIX)  # reads from /run, which is in memory
-            fresh = await trio.to_thread.run_sync(load, abandon_on_cancel=True, limiter=self._thread)
-            changed = changed_keys(agent.config, fresh)
-            agent.use_handlers(fresh.event_handlers)
+            reloaded = await trio.to_thread.run_sync(load, abandon_on_cancel=True, limiter=self._thread)
+            changed = changed_keys(agent.config, reloaded)
+            agent.use_handlers(reloaded.event_handlers)
             present = agent.driver.node.tags
-            tags = {out_name(n) if out_name(n) in present else n: tag for n, tag in fresh.tags.items()}
+            tags = {out_name(n) if out_name(n) in present else n: tag for n, tag in reloaded.tags.items()}
             own = agent.own_tags
-            if tags != own:  # they may also have been set over the RPC
+            if tags != own:  # the tags may also have been changed over RPC
                 found = {name: tag for name, tag in present.items() if name not in own}
                 agent.set_tags(found | tags)
         except (ConfigError, LocalProtocolError) as error:
-            log.error("cannot reload the configuration", extra={"reason": error})  # noqa: TRY400 - a person's mistake
+            # A traceback would not help with an operator's mistake.
+            log.error("cannot reload the configuration", extra={"reason": error})  # noqa: TRY400
             return
-        agent.ring.set_level(fresh.log_level)
-        agent.config = msgspec.structs.replace(agent.config, **{key: getattr(fresh, key) for key in RELOADED})
+        agent.ring.set_level(reloaded.log_level)
+        agent.config = msgspec.structs.replace(
+            agent.config, **{key: getattr(reloaded, key) for key in RELOADED}
+        )
         applied = [key for key in changed if key in RELOADED]
-        log.info("configuration reloaded", extra={"changed": ",".join(applied), "log_level": fresh.log_level})
-        known = {*RELOADED, "encrypt_key"} if self._is_in_use(fresh.encrypt_key) else RELOADED
+        log.info(
+            "configuration reloaded", extra={"changed": ",".join(applied), "log_level": reloaded.log_level}
+        )
+        known = {*RELOADED, "encrypt_key"} if self._is_in_use(reloaded.encrypt_key) else RELOADED
         needs_restart = [key for key in changed if key not in known]
-        # systemd copies the unit's key file only at a start, so `fresh` does not show a new key.
+        # systemd copies the unit's key file only at startup, so `reloaded` does not show a new key.
         version = await trio.to_thread.run_sync(
             key_file_version, os.environ, abandon_on_cancel=True, limiter=self._thread
         )
@@ -82,7 +91,7 @@ class Reloader:
             log.warning("configuration changed: restart to apply", extra={"keys": ",".join(needs_restart)})
 
     def _is_in_use(self, key: str) -> bool:
-        """Return whether gossip is encrypted with `key`: ``gossip keys`` writes the new one into the file."""
+        """Return whether `key` is the primary key, as it is after ``gossip keys`` updates the file."""
         ring = self._agent.driver.envelope.keyring
         return ring is not None and key == b64encode(ring.keys[0]).decode()
 

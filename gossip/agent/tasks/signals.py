@@ -1,7 +1,7 @@
-"""Signals: SIGTERM and SIGINT leave, SIGHUP reloads the configuration, SIGUSR1 dumps the recording.
+"""Signal handling: SIGTERM and SIGINT leave, SIGHUP reloads, and SIGUSR1 dumps the recording.
 
-Serf leaves on SIGINT only. Here SIGTERM leaves as well, because supervisors and container engines send it
-for a planned stop; `leave_on_terminate` and `skip_leave_on_interrupt` change this for either signal.
+Serf leaves only on SIGINT. This agent also leaves on SIGTERM, because service managers and container engines
+send it for a planned stop. `leave_on_terminate` and `skip_leave_on_interrupt` change this for each signal.
 """
 
 import logging
@@ -21,14 +21,14 @@ if TYPE_CHECKING:
     from gossip.agent.agent import Agent
 
 SIGNAL_REPEAT = 1.0
-"""Seconds within which another SIGTERM or SIGINT is the same request: supervisors repeat themselves."""
+"""A second SIGTERM or SIGINT within this many seconds is ignored, because supervisors may send it twice."""
 
 log = logging.getLogger("gossip.agent")
 
 
 @contextmanager
 def surviving_early_reloads() -> Iterator[None]:
-    """Survive a SIGHUP before `obey_signals` runs: an agent that starts is reading its files anyway."""
+    """Ignore SIGHUP until `obey_signals` runs. A starting agent reads its configuration anyway."""
     before = signal.signal(signal.SIGHUP, signal.SIG_IGN)
     try:
         yield
@@ -43,13 +43,14 @@ async def obey_signals(
     bugs: Bugs,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Handle SIGTERM and SIGINT (leave or stop; a later repeat stops), SIGHUP (reload), SIGUSR1 (dump).
+    """Handle SIGTERM and SIGINT (leave or stop), SIGHUP (reload) and SIGUSR1 (dump the recording).
 
-    `reload` returns a fresh configuration, or None if there is nothing to reload from.
+    Another SIGTERM or SIGINT during the leave stops the agent immediately. `reload` returns the new
+    configuration. Pass None if the configuration cannot be reloaded.
     """
-    obeyed = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR1)
+    handled = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR1)
     reloader = Reloader(agent, reload)
-    with trio.open_signal_receiver(*obeyed) as signals:
+    with trio.open_signal_receiver(*handled) as signals:
         nursery.start_soon(keep_running, Reloader.run, reloader, bugs)
         task_status.started()
         interrupted_at: float | None = None

@@ -1,7 +1,8 @@
-"""Joining at the start: `--join` once, `--retry-join` until it works (docs/protocol 8.3; Serf `command.go`).
+"""Joins the cluster at startup: `--join` once, `--retry-join` until it succeeds.
 
-The core decides whether and when to try again; this module informs the user, and stops an agent that may not
-run without a cluster. It does the same for members of the last run, which the core contacts on its own.
+The protocol core decides whether and when to retry. This module logs the progress, and stops the agent if
+joining is required and fails. It also logs the progress of rejoining the members of the previous run, which
+the core contacts by itself. See docs/protocol 8.3 and Serf's `command.go`.
 """
 
 import logging
@@ -22,14 +23,16 @@ from gossip.settings.duration import Seconds
 if TYPE_CHECKING:
     from gossip.agent.agent import Agent
 
-REJOIN_PATIENCE = 30.0
-"""Seconds until an agent reports that no member of its last run has answered."""
+REJOIN_WARN_AFTER = 30.0
+"""Seconds before the agent warns that no member of its previous run has responded."""
 
 FIRST_JOIN = 1.0
-"""Seconds for which an agent is not ready yet because the first attempt of `--retry-join` goes on. Restarted
-again before it knows anybody, it could not tell the load balancers."""
-JOIN_PATIENCE = 10.0
-"""Seconds in which a seed that does not answer is no cause for a warning: it may be starting, too."""
+"""Maximum seconds that readiness waits for the first `--retry-join` attempt.
+
+An agent that was restarted again before it knew any member could not ask the load balancers to drain it.
+"""
+JOIN_WARN_AFTER = 10.0
+"""Seconds before an unresponsive seed is logged as a warning. Until then, the seed may still be starting."""
 
 log = logging.getLogger("gossip.agent")
 
@@ -72,7 +75,7 @@ def report_start(agent: "Agent") -> None:
 
 
 def _port_hint(agent: "Agent", seeds: Sequence[str]) -> dict[str, object]:
-    """Return the remedy of a log line if seeds are asked at another port than the usual one."""
+    """Return a `remedy` log field if seeds without a port are contacted on a non-default port."""
     port = agent.driver.transport.address.port
     portless = [seed.host for text in seeds if not (seed := parse_seed(text, 0)).port]
     if port == GOSSIP_PORT or not portless:
@@ -86,7 +89,7 @@ def _is_loopback(host: str) -> bool:
 
 
 async def join_at_start(agent: "Agent") -> None:
-    """Join the configured seeds, then report that the agent is ready; stop it if it cannot join."""
+    """Join the configured seeds and report readiness. Stop the agent if it cannot join."""
     config = agent.config
     if config.start_join:
         result = await agent.driver.join(config.start_join, replay=config.replay_on_join)
@@ -119,29 +122,29 @@ async def join_at_start(agent: "Agent") -> None:
 
 
 async def report_rejoin(agent: "Agent") -> None:
-    """Log that members of the last run are contacted, and later whether the agent is still alone."""
+    """Log that members of the previous run are being contacted, and warn later if none has responded."""
     node = agent.driver.node
-    past = len(node.saved_state().failed)
-    if not past:
+    previous_members = len(node.saved_state().failed)
+    if not previous_members:
         return
-    log.info("rejoining the cluster of the last run", extra={"members": past})
-    await trio.sleep(REJOIN_PATIENCE)
+    log.info("rejoining the cluster of the last run", extra={"members": previous_members})
+    await trio.sleep(REJOIN_WARN_AFTER)
     if node.count_alive() == 1 and not agent.is_leaving:
         log.warning(
             "cannot rejoin the cluster: still asking",
-            extra={"members": past, "after": Seconds(REJOIN_PATIENCE)},
+            extra={"members": previous_members, "after": Seconds(REJOIN_WARN_AFTER)},
         )
 
 
 class RetryJoin:
-    """Follows the attempts of the retry-join."""
+    """Logs the attempts of `--retry-join`, and stops the agent when they are used up."""
 
     def __init__(self, agent: "Agent") -> None:
         self.has_tried = trio.Event()
         self._agent = agent
         self._attempts = 0
         self._began = trio.current_time()
-        self._complaints = Complaints()  # the first agent of a cluster may try for ever
+        self._log_limiter = Complaints()  # the first agent of a cluster may retry forever
 
     def observe(self, effects: Sequence[Effect], _now: float) -> None:
         """Process a batch of the node's effects."""
@@ -163,8 +166,8 @@ class RetryJoin:
             self._agent.abort()
             return
         now = trio.current_time()
-        is_early = now < self._began + JOIN_PATIENCE
-        if (held := self._complaints.admit(f"{is_early} {reason}", now)) is not None:
+        is_early = now < self._began + JOIN_WARN_AFTER
+        if (held := self._log_limiter.admit(f"{is_early} {reason}", now)) is not None:
             fields = {"after": Seconds(ended.retry_in), "reason": reason, "withheld": held}
             fields |= _port_hint(self._agent, self._agent.config.retry_join)
             log.log(logging.INFO if is_early else logging.WARNING, "join failed: retrying", extra=fields)

@@ -5,7 +5,7 @@ import pytest
 import trio
 import trio.testing
 
-from gossip.agent.tasks.address_watch import EXIT_MOVED, MAX_LOOKS_WITHOUT, watch_address
+from gossip.agent.tasks.address_watch import EXIT_MOVED, MAX_CHECKS_WITHOUT_ADDRESS, watch_address
 from gossip.errors import LocalProtocolError
 from gossip.wire.address import Address, pack_mapped_address
 
@@ -132,7 +132,7 @@ async def test_a_new_address_is_told_within_five_seconds(autojump_clock):
 @pytest.mark.parametrize("bridge", [[], BRIDGE])
 async def test_an_agent_without_any_other_address_stops_after_ten_seconds(bridge, autojump_clock):
     agent = StoppableAgent(bound=EVERYWHERE)
-    await watch_address(agent, looks(HERE + bridge, *[GONE + bridge] * MAX_LOOKS_WITHOUT))
+    await watch_address(agent, looks(HERE + bridge, *[GONE + bridge] * MAX_CHECKS_WITHOUT_ADDRESS))
     assert agent.exit_code == EXIT_MOVED
     assert agent.moves == []
     assert trio.current_time() == pytest.approx(10.0)

@@ -305,7 +305,7 @@ def test_secrets_that_others_can_read_are_warned_of(tmp_path):
     assert config_warnings({}, AgentConfig(encrypt_file=str(path))) == []
     flags = {"encrypt_key": KEY, "rpc_auth": "secret"}
     for warning, flag in zip(config_warnings(flags, load(**flags)), ("--encrypt", "--rpc-auth"), strict=True):
-        assert warning.startswith(f"{flag} stands on the command line, where other users")
+        assert warning.startswith(f"{flag} is on the command line, where other users")
         assert KEY not in warning
     env = {"GOSSIP_ENCRYPT_KEY": KEY, "GOSSIP_RPC_AUTH": "secret"}
     assert config_warnings({}, load(env=env)) == []

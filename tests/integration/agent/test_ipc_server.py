@@ -112,7 +112,7 @@ async def test_a_client_that_leaves_and_vanishes_stops_the_agent():
 
 
 async def test_lack_of_descriptors_is_logged_once_and_does_not_end_the_server(monkeypatch, caplog):
-    monkeypatch.setattr(rpc_listener, "ACCEPT_PAUSE", 0.01)
+    monkeypatch.setattr(rpc_listener, "ACCEPT_RETRY_DELAY", 0.01)
     real, failures = rpc_listener.RpcListener.accept, iter(range(5))
 
     async def accept(listener):

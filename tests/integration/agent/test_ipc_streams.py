@@ -66,6 +66,6 @@ async def test_a_line_logged_after_trio_ended_is_dropped():
                 raise trio.RunFinishedError
 
         monitor._trio = Ended()
-        await trio.to_thread.run_sync(monitor._hear, 20, "late")
+        await trio.to_thread.run_sync(monitor._on_log_line, 20, "late")
         assert await pumped(monitor) == []
         monitor.close()

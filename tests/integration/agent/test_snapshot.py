@@ -105,7 +105,7 @@ async def test_members_that_failed_are_asked_as_well(path):
 
 
 async def test_an_agent_that_no_member_of_its_last_life_answers_says_so_once(path, monkeypatch, caplog):
-    monkeypatch.setattr(startup_join, "REJOIN_PATIENCE", 0.1)
+    monkeypatch.setattr(startup_join, "REJOIN_WARN_AFTER", 0.1)
     begins(path, b"alive: a 127.1.40.17:1\nalive: b 127.1.40.18:1\n# failed: c 127.1.40.18:2\n")
     with caplog.at_level("INFO", "gossip.agent"):
         async with running("a", "127.1.40.17", **settings(path)):
@@ -118,7 +118,7 @@ async def test_an_agent_that_no_member_of_its_last_life_answers_says_so_once(pat
 
 
 async def test_an_agent_without_an_earlier_life_says_nothing_of_rejoining(path, monkeypatch, caplog):
-    monkeypatch.setattr(startup_join, "REJOIN_PATIENCE", 0.0)
+    monkeypatch.setattr(startup_join, "REJOIN_WARN_AFTER", 0.0)
     with caplog.at_level("INFO", "gossip.agent"):
         async with running("a", "127.1.40.19", **settings(path)) as a:
             await eventually(lambda: path.exists() and f"alive: a {where(a)}" in said(path), "the file")

@@ -25,7 +25,7 @@ BAD = {
     "advertise": ("a b", "'a b' is not host[:port] (IPv6 as [::1]:7946)"),
     "tags": ("novalue", "expected KEY=VALUE, got 'novalue'"),
     "services": ("web=80a", "service 'web': '80a' has no port in 1..65535: write PORT or IP:PORT"),
-    "docker_socket": ("tcp://a:2375", "'tcp://a:2375' is no socket of this host"),
+    "docker_socket": ("tcp://a:2375", "'tcp://a:2375' is not a local socket"),
     "tags_file": ("/dev/null", "cannot read tags_file /dev/null: not a regular file"),
     "role": ("r" * 600, "tags: encoded length of tags (610) exceeds limit of 512 bytes"),
     "encrypt_key": ("hush", "expected base64 of 16, 24 or 32 bytes, got 3 bytes"),

@@ -196,7 +196,7 @@ def test_the_keys_of_serf_0_10_are_taken(tmp_path):
     config = load(tmp_path, {"discover": "web", "mdns": mdns, "MsgpackUseNewTimeFormat": True})
     assert (config.mdns_interface, config.mdns_disable_ipv4, config.mdns_disable_ipv6) == ("lo", True, False)
     assert config_warnings({}, config, {}) == [
-        "msgpack_use_new_time_format has no effect: no message here has a date"
+        "msgpack_use_new_time_format has no effect: no gossip message contains a timestamp"
     ]
     assert refusal(tmp_path, {"mdns": {"iface": "lo"}}).startswith(
         f"{tmp_path}/0.json: unknown key 'mdns.iface'"
@@ -221,7 +221,9 @@ def test_names_are_validated_if_asked_for(tmp_path):
         load(tmp_path, {"validate_node_names": True}, node_name="web-1.example").node_name == "web-1.example"
     )
     assert load(tmp_path, {"validate_node_names": False}, node_name="web 1").node_name == "web 1"
-    message = "node_name 'web_1' has more than letters, digits, dots and dashes: validate_node_names does not"
+    message = (
+        "node_name 'web_1' has characters other than letters, digits, dots and dashes: validate_node_names"
+    )
     assert refusal(tmp_path, {"validate_node_names": True}, node_name="web_1").startswith(message)
 
 

@@ -201,7 +201,7 @@ def test_secret_cannot_become_a_tag_from_any_source(tmp_path):
         lambda: agent({}, tags=["rpc_auth=x"]),
         lambda: load_config({}, [tmp_path / "a.json"], {}),
     ):
-        with pytest.raises(ConfigError, match="would tell every member what"):
+        with pytest.raises(ConfigError, match="would reveal the secret"):
             load()
 
 
