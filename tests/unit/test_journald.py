@@ -1,4 +1,4 @@
-"""Under journald, lines say how important they are; anywhere else they do not."""
+"""Lines have a priority prefix under journald, and none anywhere else."""
 
 import os
 import re
@@ -11,7 +11,7 @@ from tests.support.agents import OURS, eventually, free_block
 
 
 def started(command, stderr, *, is_journal):
-    """Start a program whose standard error is journald's, or of which JOURNAL_STREAM names another one."""
+    """Start a program whose JOURNAL_STREAM names either its standard error or a different stream."""
     found = os.fstat(stderr.fileno())
     stream = f"{found.st_dev}:{found.st_ino if is_journal else found.st_ino + 1}"
     environ = os.environ | {"JOURNAL_STREAM": stream}
@@ -28,7 +28,7 @@ def started(command, stderr, *, is_journal):
         ("lb.cli", ["--nonsense"]),
     ],
 )
-def test_what_keeps_a_program_from_starting_is_an_error(module, words, is_journal, start, tmp_path):
+def test_startup_failure_has_error_priority(module, words, is_journal, start, tmp_path):
     program = f"import sys; from {module} import main; sys.exit(main())"
     with (tmp_path / "log").open("w+") as log:
         with started([sys.executable, "-c", program, *words], log, is_journal=is_journal) as process:

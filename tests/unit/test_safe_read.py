@@ -1,3 +1,5 @@
+"""Reading text and TOML files within limits."""
+
 import os
 
 import pytest
@@ -15,7 +17,7 @@ from gossip.safe_read import (
 )
 
 
-def refusal(read, *args):
+def error_of(read, *args):
     with pytest.raises(ConfigError) as caught:
         read(*args)
     text = str(caught.value)
@@ -30,7 +32,7 @@ def test_a_table_is_read(tmp_path):
     assert parse_toml(read_text(path, "file"), str(path)) == {"a": 1, "b": {"c": "ü"}}
 
 
-def test_a_key_of_as_many_parts_as_are_allowed_is_taken():
+def test_key_with_the_maximum_number_of_parts_is_accepted():
     table = parse_toml(".".join(["a"] * MAX_KEY_PARTS) + " = 1", "x")
     for _ in range(MAX_KEY_PARTS):
         table = table["a"]
@@ -40,31 +42,31 @@ def test_a_key_of_as_many_parts_as_are_allowed_is_taken():
 @pytest.mark.parametrize(
     "text", ["a" * 1_000_000, "a." * 60 + "b" * 900_000, '"' * 500_000, "a.b c" * 200_000]
 )
-def test_the_look_for_deep_keys_takes_linear_time(text):
+def test_check_for_deep_keys_takes_linear_time(text):
     with pytest.raises(ConfigError):
         parse_toml(text, "x")
 
 
-def test_a_file_of_the_longest_size_is_read_and_one_more_byte_is_too_much(tmp_path):
+def test_file_size_limit_is_exact(tmp_path):
     path = tmp_path / "x"
     path.write_bytes(bytes(MAX_FILE_BYTES))
     assert len(read_bounded(path, "file")) == MAX_FILE_BYTES
     path.write_bytes(bytes(MAX_FILE_BYTES + 1))
-    assert refusal(read_bounded, path, "file") == f"cannot read file {path}: longer than 1048576 bytes"
+    assert error_of(read_bounded, path, "file") == f"cannot read file {path}: longer than 1048576 bytes"
 
 
-def test_what_is_no_regular_file_is_refused_at_once(tmp_path):
+def test_non_regular_file_is_rejected_without_blocking(tmp_path):
     os.mkfifo(tmp_path / "pipe")
     for path in ("/dev/zero", tmp_path / "pipe"):
-        assert refusal(read_bounded, path, "file") == f"cannot read file {path}: not a regular file"
-    assert refusal(read_bounded, tmp_path, "file") == f"cannot read file {tmp_path}: is a directory"
+        assert error_of(read_bounded, path, "file") == f"cannot read file {path}: not a regular file"
+    assert error_of(read_bounded, tmp_path, "file") == f"cannot read file {tmp_path}: is a directory"
 
 
 @pytest.mark.parametrize(
     ("path", "reason"), [("/none", "no such file or directory"), ("a\0b", "a null byte in the path")]
 )
-def test_what_cannot_be_opened_says_why(path, reason):
-    assert refusal(read_bounded, path, "file").endswith(reason)
+def test_open_error_gives_the_reason(path, reason):
+    assert error_of(read_bounded, path, "file").endswith(reason)
 
 
 @pytest.mark.parametrize(
@@ -82,8 +84,8 @@ def test_what_cannot_be_opened_says_why(path, reason):
         ("a = " + "9" * 5_000, "a number has too many digits"),
     ],
 )
-def test_what_is_not_toml_is_one_line(text, reason):
-    assert refusal(parse_toml, text, "x.toml") == f"x.toml is not valid TOML: {reason}"
+def test_invalid_toml_is_reported_in_one_line(text, reason):
+    assert error_of(parse_toml, text, "x.toml") == f"x.toml is not valid TOML: {reason}"
 
 
 TEXT = "# Größe\na = 'ü'\n[b]\nc = 1\n"
@@ -115,19 +117,19 @@ def test_a_text_is_the_same_however_an_editor_saves_it(tmp_path, saved):
     st.sampled_from(["utf-8", "utf-8-sig", "utf-16", "utf-32"]),
     st.sampled_from(["\n", "\r\n", "\r"]),
 )
-def test_no_text_is_changed_by_any_encoding_with_a_mark(text, encoding, line_end):
+def test_text_round_trips_in_any_encoding_with_a_bom(text, encoding, line_end):
     assert decode_text(text.replace("\n", line_end).encode(encoding)) == text
 
 
-def test_an_old_code_page_is_named_with_the_line_and_what_to_do(tmp_path):
+def test_legacy_code_page_is_reported_with_the_line_and_a_remedy(tmp_path):
     path = tmp_path / "x.toml"
     path.write_bytes("a = 1\nb = 'é'".encode("cp1252"))
     reason = "it is not UTF-8 text: byte 0xe9 in line 2 (save it as UTF-8)"
-    assert refusal(read_text, path, "file") == f"cannot read file {path}: {reason}"
+    assert error_of(read_text, path, "file") == f"cannot read file {path}: {reason}"
 
 
 @given(st.binary())
-def test_any_bytes_are_a_text_or_a_value_error(data):
+def test_any_bytes_decode_or_raise_value_error(data):
     try:
         decode_text(data)
     except ValueError as error:

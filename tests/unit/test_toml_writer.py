@@ -1,4 +1,4 @@
-"""What is written must be read back equal."""
+"""Written TOML parses back to the same values."""
 
 import math
 import tomllib
@@ -25,7 +25,7 @@ TABLES = st.dictionaries(
 
 
 @given(TABLES)
-def test_what_is_written_is_read_back_equal(table):
+def test_written_toml_round_trips(table):
     assert tomllib.loads(toml_text(table)) == table
 
 
@@ -35,6 +35,6 @@ def test_scalars_come_before_tables():
 
 
 @pytest.mark.parametrize("value", [math.inf, math.nan, None, b"bytes"])
-def test_what_toml_cannot_say_is_refused(value):
+def test_value_that_toml_cannot_express_is_rejected(value):
     with pytest.raises(ValueError, match="as TOML"):
         toml_text({"a": value})

@@ -166,8 +166,8 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     encrypt_file: Annotated[
         str,
         Setting(
-            "Read the encryption key from FILE. A file containing 'none' turns encryption off. "
-            "After 'gossip keys --use', the agent writes the new key to FILE if it can.",
+            "Read the encryption key, or 'none' for no encryption, from FILE. "
+            "'gossip keys --use' updates FILE if it is writable.",
             flag="--encrypt-file",
             metavar="FILE",
         ),
@@ -431,7 +431,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     rpc_addr: Annotated[
         str,
         Setting(
-            "Address to listen on for commands such as 'gossip members': HOST:PORT or unix:PATH. "
+            "Address for commands such as 'gossip members': HOST:PORT or unix:PATH. "
             "An empty value turns the RPC server off.",
             "--rpc-addr",
             "ADDRESS",

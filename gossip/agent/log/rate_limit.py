@@ -74,7 +74,7 @@ class LineBudget:
 
 
 class Complaints:
-    """Rate-limits repeating warnings and errors: each key is logged once, and then with exponential backoff."""
+    """Rate-limits repeating warnings and errors by key, with exponential backoff."""
 
     __slots__ = ("_seen",)
 

@@ -1,4 +1,4 @@
-"""Every async test in here runs under Trio."""
+"""Runs every async test in this directory under Trio."""
 
 import pytest
 import trio
@@ -15,10 +15,10 @@ HERE = "127.1."
 
 
 @pytest.fixture
-def kept_here(monkeypatch):
-    """Let an agent reach only agents of this folder: recorded packets name members at any address.
+def restrict_destinations(monkeypatch):
+    """Restrict agents to the addresses that this directory's tests use.
 
-    It would tell them of each other, and the agents of another test may listen there.
+    Recorded packets name members at arbitrary addresses, where another test's agents may be listening.
     """
     send, connect = Transport.send, streams.connect
 

@@ -1,4 +1,4 @@
-"""Agents inside the test's own process, on real loopback sockets, and a client that speaks raw IPC."""
+"""Runs agents inside the test process on real loopback sockets, and provides a raw IPC client."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ async def running(name: str, host: str, **settings: object) -> AsyncIterator[Age
 
 
 def where(agent: Agent) -> Address:
-    """Return where `agent` listens for gossip."""
+    """Return the gossip address of `agent`."""
     return agent.driver.transport.address
 
 
@@ -56,7 +56,7 @@ async def eventually(condition: Callable[[], bool], what: str) -> None:
 
 
 async def join(agent: Agent, *others: Agent) -> None:
-    """Let `agent` join through each of `others`."""
+    """Make `agent` join through each of `others`."""
     result = await agent.driver.join([str(where(other)) for other in others])
     assert result.contacted == len(others), result.errors
 

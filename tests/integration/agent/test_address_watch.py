@@ -1,3 +1,5 @@
+"""The agent advertises a new address, or stops, when the machine loses the old one."""
+
 import errno
 from types import SimpleNamespace
 
@@ -18,7 +20,7 @@ class EndOfTestError(Exception):
 
 
 class StoppableAgent:
-    """As much of an agent as the watch touches."""
+    """The parts of an agent that `watch_address` uses."""
 
     def __init__(self, host="10.0.0.1", advertise="", bound="10.0.0.1"):
         self.address = Address(host, 7946)
@@ -40,7 +42,7 @@ class StoppableAgent:
         self.exit_code = exit_code
 
 
-def looks(*answers):
+def address_sequence(*answers):
     """Return each of `answers` once; then end the test."""
     rest = list(answers)
 
@@ -52,14 +54,14 @@ def looks(*answers):
     return look
 
 
-async def test_an_address_that_stays_away_stops_the_agent(autojump_clock):
+async def test_lost_address_stops_the_agent(autojump_clock):
     agent = StoppableAgent()
-    await watch_address(agent, looks(HERE, HERE, GONE, GONE, GONE))
+    await watch_address(agent, address_sequence(HERE, HERE, GONE, GONE, GONE))
     assert agent.exit_code == EXIT_MOVED
     assert trio.current_time() == pytest.approx(4.0)
 
 
-async def test_lack_of_descriptors_says_nothing_about_the_address(autojump_clock):
+async def test_descriptor_exhaustion_does_not_count_as_a_lost_address(autojump_clock):
     agent, looked = StoppableAgent(), []
 
     def look():
@@ -75,10 +77,10 @@ async def test_lack_of_descriptors_says_nothing_about_the_address(autojump_clock
     assert agent.exit_code is None
 
 
-async def test_an_address_that_comes_back_in_time_does_not(autojump_clock):
+async def test_briefly_missing_address_does_not_stop_the_agent(autojump_clock):
     agent = StoppableAgent()
     with pytest.raises(EndOfTestError):
-        await watch_address(agent, looks(HERE, GONE, GONE, HERE, GONE, GONE, HERE))
+        await watch_address(agent, address_sequence(HERE, GONE, GONE, HERE, GONE, GONE, HERE))
     assert agent.exit_code is None
 
 
@@ -90,8 +92,8 @@ async def test_an_address_that_comes_back_in_time_does_not(autojump_clock):
         (StoppableAgent(host="203.0.113.1"), HERE),
     ],
 )
-async def test_an_address_that_no_interface_need_have_is_not_watched(agent, first, autojump_clock):
-    await watch_address(agent, looks(first))
+async def test_address_that_need_not_be_local_is_not_watched(agent, first, autojump_clock):
+    await watch_address(agent, address_sequence(first))
     assert agent.exit_code is None
     assert trio.current_time() == pytest.approx(0.0)
 
@@ -113,40 +115,40 @@ EVERYWHERE = "0.0.0.0"
         ([HERE + BRIDGE, *[GONE + BRIDGE] * 9, ELSEWHERE + BRIDGE], ["10.0.0.9"]),
     ],
 )
-async def test_an_agent_that_listens_everywhere_tells_its_new_address(answers, moves, autojump_clock):
+async def test_agent_bound_to_all_addresses_advertises_its_new_address(answers, moves, autojump_clock):
     agent = StoppableAgent(bound=EVERYWHERE)
     with pytest.raises(EndOfTestError):
-        await watch_address(agent, looks(*answers))
+        await watch_address(agent, address_sequence(*answers))
     assert agent.moves == [pack_mapped_address(host) for host in moves]
     assert agent.judged == [f"{host}:7946" for host in moves]
     assert agent.exit_code is None
 
 
-async def test_a_new_address_is_told_within_five_seconds(autojump_clock):
+async def test_new_address_is_advertised_within_five_seconds(autojump_clock):
     agent = StoppableAgent(bound=EVERYWHERE)
     with pytest.raises(EndOfTestError):
-        await watch_address(agent, looks(HERE, ELSEWHERE, ELSEWHERE, ELSEWHERE))
+        await watch_address(agent, address_sequence(HERE, ELSEWHERE, ELSEWHERE, ELSEWHERE))
     assert trio.current_time() <= 5.0
 
 
 @pytest.mark.parametrize("bridge", [[], BRIDGE])
 async def test_an_agent_without_any_other_address_stops_after_ten_seconds(bridge, autojump_clock):
     agent = StoppableAgent(bound=EVERYWHERE)
-    await watch_address(agent, looks(HERE + bridge, *[GONE + bridge] * MAX_CHECKS_WITHOUT_ADDRESS))
+    await watch_address(agent, address_sequence(HERE + bridge, *[GONE + bridge] * MAX_CHECKS_WITHOUT_ADDRESS))
     assert agent.exit_code == EXIT_MOVED
     assert agent.moves == []
     assert trio.current_time() == pytest.approx(10.0)
 
 
-async def test_an_agent_that_began_with_loopback_alone_tells_the_first_address_that_comes(autojump_clock):
+async def test_agent_started_with_only_loopback_advertises_the_first_new_address(autojump_clock):
     agent = StoppableAgent(host="127.0.0.1", bound=EVERYWHERE)
     with pytest.raises(EndOfTestError):
-        await watch_address(agent, looks(*[GONE] * 100, HERE))
+        await watch_address(agent, address_sequence(*[GONE] * 100, HERE))
     assert agent.moves == [pack_mapped_address("10.0.0.1")]
     assert agent.exit_code is None
 
 
-async def test_an_agent_that_leaves_is_left_alone(autojump_clock):
+async def test_leaving_agent_ignores_an_address_change(autojump_clock):
     agent = StoppableAgent(bound=EVERYWHERE)
 
     def leaving(_addr, _now):
@@ -154,4 +156,4 @@ async def test_an_agent_that_leaves_is_left_alone(autojump_clock):
 
     agent.driver.node.move = leaving
     with pytest.raises(EndOfTestError):
-        await watch_address(agent, looks(HERE, *[ELSEWHERE] * 5))
+        await watch_address(agent, address_sequence(HERE, *[ELSEWHERE] * 5))

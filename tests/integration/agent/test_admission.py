@@ -1,3 +1,5 @@
+"""Per-source CPU budgets and limits on replies protect the agent from floods."""
+
 from random import Random
 
 import pytest
@@ -37,8 +39,8 @@ def admission():
     return DatagramRateLimiter({MEMBER, OTHER}.__contains__, 0.0)
 
 
-def use_up(admission, source, now):
-    """Charge `source` until it is not admitted any more; return the seconds that it had."""
+def exhaust(admission, source, now):
+    """Charge `source` until it is rejected, and return the total seconds charged."""
     used = 0.0
     while admission.admits(source, now):
         admission.charge(source, 0.001, now)
@@ -46,7 +48,7 @@ def use_up(admission, source, now):
     return used
 
 
-def test_an_allowance_grows_back_up_to_its_most():
+def test_allowance_refills_up_to_its_maximum():
     allowance = TokenBucket(2.0, 1.0, 0.0)
     allowance.use(1.5, 0.0)
     assert allowance.left(0.0) == -0.5
@@ -57,62 +59,62 @@ def test_an_allowance_grows_back_up_to_its_most():
 @pytest.mark.parametrize(("source", "share"), [(MEMBER, MEMBER_SHARE), (STRANGER, UNKNOWN_HOST_SHARE)])
 def test_a_source_gets_its_share_of_the_time_and_no_more(source, share):
     limits = admission()
-    assert use_up(limits, source, 0.0) == pytest.approx(BURST, abs=0.002)
-    used = sum(use_up(limits, source, tenth / 10) for tenth in range(1, 101))
+    assert exhaust(limits, source, 0.0) == pytest.approx(BURST, abs=0.002)
+    used = sum(exhaust(limits, source, tenth / 10) for tenth in range(1, 101))
     assert used == pytest.approx(share * 10, rel=0.1)
     assert limits.dropped == 101
 
 
-def test_all_strangers_together_have_one_share():
+def test_unknown_peers_share_one_budget():
     limits = admission()
-    use_up(limits, STRANGER, 0.0)
+    exhaust(limits, STRANGER, 0.0)
     used = 0.0
     for second in range(1, 11):
         for number in range(20):
-            used += use_up(limits, Address(f"10.1.{second}.{number}", 1), float(second))
+            used += exhaust(limits, Address(f"10.1.{second}.{number}", 1), float(second))
     assert used <= 10 * (ALL_UNKNOWN_HOSTS_SHARE + BURST)
 
 
-def test_strangers_are_told_apart_by_host_whatever_their_port():
+def test_unknown_peers_are_identified_by_host_not_port():
     limits = admission()
-    use_up(limits, STRANGER, 0.0)
+    exhaust(limits, STRANGER, 0.0)
     assert not limits.admits(Address(STRANGER.host, 1), 0.0)
 
 
-def test_a_flood_from_strangers_or_from_a_member_costs_other_members_nothing():
+def test_flood_does_not_use_the_budget_of_other_members():
     limits = admission()
     for number in range(50):
-        use_up(limits, Address(f"10.1.1.{number}", 1), 0.0)
-    use_up(limits, OTHER, 0.0)
+        exhaust(limits, Address(f"10.1.1.{number}", 1), 0.0)
+    exhaust(limits, OTHER, 0.0)
     assert limits.admits(MEMBER, 0.0)
     assert not limits.admits(OTHER, 0.0)
     assert not limits.admits(Address("10.7.7.7", 1), 0.0)
 
 
-def test_a_share_that_is_used_up_is_said_once_per_charge():
+def test_exhausted_budget_is_reported_once_per_charge():
     limits = admission()
     charges = [limits.charge(STRANGER, MAX_CHARGE, 0.0) for _ in range(5)]
     assert charges == [False, False, False, False, True]
 
 
-def test_a_pause_of_the_process_is_charged_up_to_a_bound():
+def test_charge_for_a_process_pause_is_capped():
     limits = admission()
     limits.charge(MEMBER, 60.0, 0.0)
     assert limits.admits(MEMBER, 0.0)
 
 
 @pytest.mark.parametrize(("sources", "is_forgotten"), [(4, False), (5, True)])
-def test_shares_are_remembered_up_to_a_bound(monkeypatch, sources, is_forgotten):
+def test_number_of_tracked_budgets_is_limited(monkeypatch, sources, is_forgotten):
     monkeypatch.setattr(admission_module, "MAX_SOURCES", 4)
     limits = admission()
-    use_up(limits, MEMBER, 0.0)
+    exhaust(limits, MEMBER, 0.0)
     for number in range(sources - 1):
         limits.charge(Address(f"10.1.1.{number}", 1), 0.0, 0.0)
     assert limits.admits(MEMBER, 0.0) is is_forgotten
 
 
 @pytest.mark.parametrize("extra", [0, 1])
-def test_few_requests_of_one_datagram_are_answered_and_its_other_messages_count(extra):
+def test_requests_per_datagram_are_limited_but_other_messages_are_handled(extra):
     limits = admission()
     parts = [*[PING] * (MAX_REQUESTS + extra), b"\x08event"]
     assert limits.bounded(parts, STRANGER, 0.0) == [*[PING] * MAX_REQUESTS, b"\x08event"]
@@ -122,7 +124,7 @@ def test_few_requests_of_one_datagram_are_answered_and_its_other_messages_count(
 @pytest.mark.parametrize(
     ("source", "rate"), [(MEMBER, MEMBER_RELAYS_PER_SECOND), (STRANGER, UNKNOWN_PEER_RELAYS_PER_SECOND)]
 )
-def test_indirect_pings_are_limited_by_the_second(source, rate):
+def test_indirect_pings_per_second_are_limited(source, rate):
     limits = admission()
 
     def carried_out(now):
@@ -133,14 +135,14 @@ def test_indirect_pings_are_limited_by_the_second(source, rate):
     assert limits.bounded([PING], source, 0.5) == [PING]
 
 
-def test_strangers_do_not_use_up_the_relays_of_members():
+def test_unknown_peers_do_not_use_up_the_relays_of_members():
     limits = admission()
     while limits.bounded([INDIRECT], STRANGER, 0.0):
         pass
     assert limits.bounded([INDIRECT], MEMBER, 0.0) == [INDIRECT]
 
 
-def test_answers_to_strangers_are_bounded_by_the_datagram_that_asked():
+def test_replies_to_unknown_peers_are_limited_by_the_request_size():
     limits = admission()
     assert limits.may_send(9999, STRANGER)  # nobody asked
     limits.begin(100)
@@ -157,7 +159,7 @@ def compound(parts):
     return b"\x07" + bytes((len(parts),)) + lengths + b"".join(parts)
 
 
-async def test_whatever_a_forged_source_asks_it_gets_at_most_three_times_the_bytes():
+async def test_amplification_for_a_forged_source_is_at_most_threefold():
     victim_of_the_answers = open_transport("127.1.28.9", 0)
     third = victim_of_the_answers.address
     addr, port = pack_address(third.host), third.port
@@ -197,7 +199,7 @@ async def test_whatever_a_forged_source_asks_it_gets_at_most_three_times_the_byt
     victim_of_the_answers.close()
 
 
-async def test_a_source_that_costs_too_much_is_dropped_and_said_so(caplog, monkeypatch):
+async def test_source_over_its_budget_is_dropped_and_logged(caplog, monkeypatch):
     monkeypatch.setattr(admission_module, "UNKNOWN_HOST_SHARE", 1e-9)
     monkeypatch.setattr(admission_module, "BURST", 1e-9)
     sender = open_transport("127.1.28.3", 0)
@@ -211,7 +213,7 @@ async def test_a_source_that_costs_too_much_is_dropped_and_said_so(caplog, monke
     sender.close()
 
 
-async def test_one_ping_of_a_stranger_is_answered():
+async def test_single_ping_from_an_unknown_peer_is_acked():
     sender = open_transport("127.1.28.5", 0)
     answers = []
     async with running("a", "127.1.28.4") as a, trio.open_nursery() as nursery:
@@ -225,7 +227,7 @@ async def test_one_ping_of_a_stranger_is_answered():
 @pytest.mark.parametrize(
     ("count", "turns"), [(MESSAGES_PER_BATCH, 0), (MESSAGES_PER_BATCH + 1, 1), (100, 12)]
 )
-async def test_a_long_datagram_is_handled_in_several_turns(count, turns):
+async def test_large_datagram_is_handled_in_several_steps(count, turns):
     def newcomer(number):
         addr = pack_address(f"127.1.28.{number}")
         return encode(Alive(1, f"m{number}", addr, 7946, b"", PROTOCOL_VERSIONS))

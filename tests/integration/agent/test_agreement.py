@@ -1,4 +1,4 @@
-"""Do all members see the same? They are asked, and their answers are compared."""
+"""The consistency check queries the members and compares their views."""
 
 from gossip.agent.diagnosis import consistency
 from gossip.ipc.overview_bodies import Agreement, Disagreement
@@ -6,14 +6,14 @@ from gossip.serf.members import MemberStatus
 from tests.integration.agent.harness import eventually, join, running
 
 
-async def test_members_that_see_the_same_agree():
+async def test_members_with_the_same_view_agree():
     async with running("a", "127.136.1.1") as a, running("b", "127.136.1.2") as b:
         assert a.agreement.look().peers == 0
         await join(a, b)
         await eventually(lambda: a.agreement.look() == Agreement(is_known=True, peers=1), "an agreement")
 
 
-async def test_a_member_that_sees_another_status_is_named():
+async def test_member_with_a_different_view_is_reported():
     async with (
         running("a", "127.136.1.3") as a,
         running("b", "127.136.1.4") as b,
@@ -28,7 +28,7 @@ async def test_a_member_that_sees_another_status_is_named():
         await eventually(lambda: not a.agreement.look().differing, "its end")
 
 
-async def test_a_member_that_does_not_answer_is_named(monkeypatch):
+async def test_unresponsive_member_is_reported(monkeypatch):
     monkeypatch.setattr(consistency, "RESPONSE_TIMEOUT", 0.1)
     monkeypatch.setattr(consistency, "RECHECK_INTERVAL", 0.1)
     async with running("a", "127.136.1.6") as a:

@@ -1,3 +1,5 @@
+"""The history that the agent keeps for suspected and failed members."""
+
 import pytest
 
 from gossip.agent.diagnosis.member_history import MAX_ENTRIES, MAX_ENTRIES_PER_MEMBER, MemberHistory
@@ -33,7 +35,7 @@ def kinds(history: MemberHistory, name: str) -> list[str]:
     return [entry.kind for entry in case.entries] if case else []
 
 
-def test_a_case_tells_everything_that_happened_in_order():
+def test_history_lists_all_events_in_order():
     history = MemberHistory()
     n1 = member("n1")
     effects = [
@@ -60,14 +62,14 @@ def test_a_case_tells_everything_that_happened_in_order():
 
 
 @pytest.mark.parametrize("effect", [MemberJoined, MemberUpdated])
-def test_a_member_of_which_only_good_is_known_has_no_case(effect):
+def test_healthy_member_has_no_history(effect):
     history = MemberHistory()
     history.observe([effect(member("n1"))], 1.0)
     assert history.case("n1") is None
     assert len(history) == 0
 
 
-def test_of_one_member_the_latest_entries_are_kept():
+def test_only_the_latest_entries_per_member_are_kept():
     history = MemberHistory()
     for at in range(MAX_ENTRIES_PER_MEMBER):
         history.observe([suspected("n1")], float(at))
@@ -79,7 +81,7 @@ def test_of_one_member_the_latest_entries_are_kept():
     assert [entry.at for entry in history.case("n1").entries][::31] == [1.0, 99.0]
 
 
-def test_of_all_members_the_case_that_changed_longest_ago_makes_room():
+def test_least_recently_changed_history_is_evicted():
     history = MemberHistory()
     for number in range(MAX_ENTRIES):
         history.observe([suspected(f"n{number}")], 1.0)

@@ -1,4 +1,4 @@
-"""Serf's coalescing: when a flush is due and what is in it."""
+"""Event coalescing as in Serf: when a flush is due, and what it contains."""
 
 import math
 
@@ -32,17 +32,17 @@ def event(name, ltime, payload=b""):
     return UserEvent(ltime, name, payload, True)
 
 
-def test_nothing_is_due_while_nothing_is_held():
+def test_empty_buffer_has_no_deadline():
     assert HeldChanges().next_deadline() == math.inf
 
 
-def test_a_lone_change_is_due_after_the_quiet_time():
+def test_single_change_is_flushed_after_the_quiet_time():
     held = HeldChanges()
     held.add("member-join", member("a"), 10.0)
     assert held.next_deadline() == 10.0 + QUIET
 
 
-def test_a_stream_of_changes_is_due_when_the_period_ends():
+def test_continuous_changes_are_flushed_when_the_period_ends():
     held = HeldChanges()
     for now in (0.0, 0.9, 1.8, 2.7):
         held.add("member-join", member(f"m{now}"), now)
@@ -67,7 +67,7 @@ def test_a_flush_groups_members_by_the_kind_of_their_last_change():
     assert held.next_deadline() == math.inf
 
 
-def test_a_member_that_ends_where_it_was_is_not_told_again():
+def test_member_back_in_its_previous_state_is_not_reported():
     held = HeldChanges()
     held.add("member-join", member("a"), 0.0)
     held.flush()
@@ -76,21 +76,21 @@ def test_a_member_that_ends_where_it_was_is_not_told_again():
     assert held.flush() == []
 
 
-def test_an_update_is_told_every_time():
+def test_every_update_is_reported():
     held = HeldChanges()
     for now in (0.0, 5.0):
         held.add("member-update", member("a"), now)
         assert held.flush() == [MemberChanges("member-update", (member("a"),))]
 
 
-def test_what_was_told_of_a_reaped_member_is_forgotten():
+def test_reaped_member_is_forgotten():
     held = HeldChanges()
     for kind in ("member-join", "member-reap", "member-reap"):
         held.add(kind, member("a"), 0.0)
         assert held.flush() == [MemberChanges(kind, (member("a"),))]
 
 
-def test_of_user_events_of_one_name_those_of_the_highest_time_survive():
+def test_only_the_latest_user_events_of_a_name_are_kept():
     held = HeldUserEvents()
     events = [event("deploy", 3), event("deploy", 5, b"x"), event("deploy", 4), event("deploy", 5, b"y")]
     for one in (*events, event("other", 1)):
@@ -107,14 +107,14 @@ def test_one_event_above_the_limit_makes_the_flush_due_at_once():
     assert held.next_deadline() == 7.0
 
 
-def test_what_was_known_before_is_not_told():
+def test_known_members_are_not_reported():
     held = HeldChanges([known("a", MemberStatus.ALIVE), known("b", MemberStatus.FAILED)])
     held.add("member-join", member("a"), 0.0)  # it flapped meanwhile
     held.add("member-join", member("b"), 0.0)
     assert held.flush() == [MemberChanges("member-join", (member("b"),))]
 
 
-async def test_changes_of_members_do_not_wait_for_user_events(autojump_clock):
+async def test_member_changes_do_not_wait_for_user_events(autojump_clock):
     """As in Serf, where each kind has timers of its own."""
     told = []
     events = CoalescedEvents(lambda event: told.append((trio.current_time(), event)))
@@ -134,7 +134,7 @@ async def test_changes_of_members_do_not_wait_for_user_events(autojump_clock):
     ]
 
 
-async def test_what_is_not_to_be_coalesced_is_told_at_once(autojump_clock):
+async def test_uncoalesced_event_is_delivered_immediately(autojump_clock):
     told = []
     CoalescedEvents(told.append).observe([UserEventReceived(UserEvent(1, "deploy", b"", False))], 0.0)
     assert told == [UserEvent(1, "deploy", b"", False)]

@@ -1,3 +1,5 @@
+"""Loading and validating the agent's settings."""
+
 import base64
 import json
 import os
@@ -25,7 +27,7 @@ def load(text="", tmp_path=None, env=None, **flags):
     return load_config(flags, files, env or {})
 
 
-def refusal(*args, **kwargs):
+def error_of(*args, **kwargs):
     with pytest.raises(ConfigError) as caught:
         load(*args, **kwargs)
     text = str(caught.value)
@@ -33,7 +35,7 @@ def refusal(*args, **kwargs):
     return text
 
 
-def test_the_defaults_are_serfs():
+def test_defaults_match_serf():
     config = load()
     assert config.node_name == os.uname().nodename
     assert config.bind_endpoint == Endpoint("0.0.0.0", 7946)
@@ -45,7 +47,7 @@ def test_the_defaults_are_serfs():
     assert config.broadcast_timeout == 5
 
 
-def test_flags_win_over_the_environment_and_that_over_files(tmp_path):
+def test_flags_override_the_environment_which_overrides_files(tmp_path):
     text = 'node_name = "file"\nprofile = "wan"\nlog_level = "warn"'
     env = {"GOSSIP_NODE_NAME": "env", "GOSSIP_PROFILE": "local"}
     config = load(text, tmp_path, env, node_name="flag", bind=None)
@@ -65,7 +67,7 @@ def test_tags_may_be_given_as_a_mapping():
     assert load(tags={"a": "b=c"}).tags == {"a": "b=c"}
 
 
-def test_the_environment_is_text_that_becomes_numbers_and_truths():
+def test_variables_are_converted_to_numbers_and_booleans():
     env = {
         "GOSSIP_RETRY_MAX_ATTEMPTS": "3",
         "GOSSIP_DISABLE_COMPRESSION": "true",
@@ -100,29 +102,29 @@ def test_variables_for_serfs_client_commands_do_not_configure_the_agent():
         ("GOSSIP_IFACE", "GOSSIP_INTERFACE"),
     ],
 )
-def test_a_variable_that_resembles_one_of_ours_is_refused(variable, meant):
+def test_misspelled_variable_is_rejected(variable, meant):
     expected = f"environment variable {variable} sets nothing (did you mean {meant}?)"
-    assert refusal(env={"GOSSIP_BIND": "127.0.0.1", variable: "1"}) == expected
+    assert error_of(env={"GOSSIP_BIND": "127.0.0.1", variable: "1"}) == expected
 
 
-def test_a_variable_of_somebody_else_with_our_prefix_is_a_warning():
+def test_unrelated_variable_with_our_prefix_is_a_warning():
     env = {"GOSSIP_BIN": "/opt", "GOSSIP_VERSION": "3", "GOSSIP_LB_X": "1", "GOSSIP_PORT": "80", "HOME": "/"}
     (warning,) = [text for text in config_warnings({}, load(env=env), env) if "VERSION" in text]
     assert warning == "environment variable GOSSIP_VERSION sets nothing here (see --help for the settings)"
     assert len(config_warnings({}, load(env=env), env)) == 2  # GOSSIP_PORT may be a service's
 
 
-def test_a_variable_of_the_load_balancer_is_its_own_business():
+def test_load_balancer_variables_are_ignored():
     load(env={"GOSSIP_LB_LISTENN": ":80"})
 
 
-def test_variables_that_an_orchestrator_sets_for_a_service_are_let_through():
+def test_service_variables_from_an_orchestrator_are_ignored():
     services = ("GOSSIP", "GOSSIP_LB", "GOSSIP_WEB_1")
     links = ("SERVICE_HOST", "SERVICE_PORT", "SERVICE_PORT_HTTP", "PORT", "PORT_80_TCP", "PORT_7946_UDP_ADDR")
     load(env={f"{service}_{link}": "10.0.0.1" for service in services for link in links} | {"HOME": "/"})
 
 
-def test_an_advertised_host_has_serfs_port_whatever_the_bound_one():
+def test_advertise_port_defaults_to_7946_regardless_of_the_bind_port():
     assert load(bind="0.0.0.0:99", advertise="10.0.0.1").advertise_endpoint == Endpoint("10.0.0.1", 7946)
 
 
@@ -131,12 +133,12 @@ def test_an_empty_rpc_address_switches_the_rpc_off():
 
 
 @pytest.mark.parametrize("size", [16, 24, 32])
-def test_keys_of_all_three_sizes_are_taken(size):
+def test_all_three_key_sizes_are_accepted(size):
     assert load(encrypt_key=base64.b64encode(bytes(size)).decode()).secret_key == bytes(size)
 
 
 @pytest.mark.parametrize("text", [KEY, f"{KEY}\n", f"'{KEY}'", f"{KEY[:20]}\r\n{KEY[20:]}\r\n"])
-def test_a_key_may_stand_in_a_file_or_be_broken_into_lines(tmp_path, text):
+def test_key_may_be_in_a_file_or_contain_line_breaks(tmp_path, text):
     path = tmp_path / "key"
     path.write_text(text)
     assert load(encrypt_file=str(path)).secret_key == bytes(range(32))
@@ -151,12 +153,12 @@ def test_a_key_file_that_says_none_counts_as_not_given(tmp_path):
     assert load(encrypt_file=str(path)).secret_key is None
     assert load(encrypt_file=str(path), encrypt_key=KEY).secret_key == bytes(range(32))
     path.write_text(KEY)
-    assert refusal(encrypt_file=str(path), encrypt_key=KEY) == (
+    assert error_of(encrypt_file=str(path), encrypt_key=KEY) == (
         "encrypt_key and encrypt_file are both given: choose one"
     )
 
 
-def test_a_file_with_a_key_has_at_most_1_kib_and_one_with_a_ring_64(tmp_path):
+def test_key_file_is_limited_to_1_kib_and_keyring_file_to_64_kib(tmp_path):
     path = tmp_path / "key"
     for limit, content, read in (
         (1024, KEY, lambda: load(encrypt_file=str(path)).secret_key),
@@ -169,20 +171,20 @@ def test_a_file_with_a_key_has_at_most_1_kib_and_one_with_a_ring_64(tmp_path):
             read()
 
 
-def test_the_environment_has_one_event_handler_a_line():
+def test_event_handler_variable_has_one_handler_per_line():
     handlers = "member-join,member-leave=a.sh\n\n user=b.sh x=y\n"
     config = load_config({"node_name": "a"}, [], {"GOSSIP_EVENT_HANDLERS": handlers})
     assert config.event_handlers == ("member-join,member-leave=a.sh", "user=b.sh x=y")
 
 
-def test_a_name_of_exactly_the_limit_is_taken():
+def test_name_of_the_maximum_length_is_accepted():
     assert load(node_name="n" * MAX_NAME_BYTES).node_name == "n" * MAX_NAME_BYTES
 
 
 @pytest.mark.parametrize(
     ("given", "level"), [("err", "ERR"), ("Error", "ERR"), ("warning", "WARN"), ("x", "X")]
 )
-def test_log_levels_have_one_spelling(given, level):
+def test_log_levels_are_normalized(given, level):
     assert normal_level(given) == level
 
 
@@ -217,7 +219,7 @@ def test_a_tag_may_hold_an_equals_sign():
     ],
 )
 def test_an_error_in_a_file_names_the_file_the_key_and_the_value(tmp_path, text, expected):
-    message = refusal(text, tmp_path)
+    message = error_of(text, tmp_path)
     assert message.startswith(str(tmp_path / "gossip.toml"))
     assert message.endswith(expected)
 
@@ -261,12 +263,12 @@ def test_an_error_in_a_file_names_the_file_the_key_and_the_value(tmp_path, text,
         ),
     ],
 )
-def test_each_wrong_value_has_its_message(flags, expected):
-    assert refusal(**flags) == expected
+def test_each_invalid_value_has_its_own_message(flags, expected):
+    assert error_of(**flags) == expected
 
 
-def test_a_wrong_variable_is_named_as_from_the_environment():
-    message = refusal(env={"GOSSIP_RETRY_MAX_ATTEMPTS": "many"})
+def test_error_in_a_variable_names_the_environment():
+    message = error_of(env={"GOSSIP_RETRY_MAX_ATTEMPTS": "many"})
     assert message == "environment variable GOSSIP_RETRY_MAX_ATTEMPTS: expected a whole number, got 'many'"
 
 
@@ -277,21 +279,21 @@ def test_a_missing_file_is_named(tmp_path):
         load_config({}, [tmp_path / "none.toml"], {})
 
 
-def test_a_file_that_is_not_text_is_refused(tmp_path):
+def test_binary_file_is_rejected(tmp_path):
     path = tmp_path / "gossip.toml"
     path.write_bytes(b"\xff")
     with pytest.raises(ConfigError, match="is not UTF-8 text"):
         load_config({}, [path], {})
 
 
-def test_a_key_file_without_a_key_is_refused_without_repeating_it(tmp_path):
+def test_invalid_key_file_is_rejected_without_showing_its_content(tmp_path):
     path = tmp_path / "key"
     path.write_text("topsecret")
-    message = refusal(encrypt_file=str(path))
+    message = error_of(encrypt_file=str(path))
     assert message == f"encrypt_file {path}: expected base64 of 16, 24 or 32 bytes"
 
 
-def test_secrets_that_others_can_read_are_warned_of(tmp_path):
+def test_secrets_that_others_can_read_cause_a_warning(tmp_path):
     path = tmp_path / "key"
     path.write_text(KEY)
     path.chmod(0o640)
@@ -311,7 +313,7 @@ def test_secrets_that_others_can_read_are_warned_of(tmp_path):
     assert config_warnings({}, load(env=env)) == []
 
 
-def test_advice_on_a_key_of_another_user_keeps_it_readable(tmp_path, monkeypatch):
+def test_advice_for_another_users_key_file_keeps_it_readable(tmp_path, monkeypatch):
     path = tmp_path / "key"
     path.write_text(KEY)
     path.chmod(0o644)
@@ -322,14 +324,14 @@ def test_advice_on_a_key_of_another_user_keeps_it_readable(tmp_path, monkeypatch
     assert warning.endswith(f"(chown {agent}, then chmod o-r)")
 
 
-def test_numbers_and_truths_that_are_off_win_over_the_environment():
+def test_zero_and_false_flags_override_the_environment():
     env = {"GOSSIP_DISABLE_COMPRESSION": "true", "GOSSIP_RETRY_MAX_ATTEMPTS": "7"}
     config = load(env=env, disable_compression=False, retry_max_attempts=0)
     assert (config.disable_compression, config.retry_max_attempts) == (False, 0)
 
 
 @pytest.mark.parametrize("path", ["/dev/zero", "/dev/full"])
-def test_a_device_is_neither_a_configuration_nor_a_key(path):
+def test_device_is_rejected_as_config_or_key_file(path):
     with pytest.raises(ConfigError, match=f"cannot read configuration {path}: not a regular file"):
         load_config({}, [Path(path)], {})
     with pytest.raises(ConfigError, match=f"cannot read encrypt_file {path}: not a regular file"):
@@ -340,26 +342,26 @@ def test_a_config_made_in_code_needs_no_files():
     assert AgentConfig(node_name="a", bind="[::1]:0").bind_endpoint == Endpoint("::1", 0)
 
 
-def test_a_rejoin_without_a_snapshot_is_warned_of():
+def test_rejoin_without_a_snapshot_causes_a_warning():
     vain = "rejoin_after_leave has no effect without snapshot_path"
     assert config_warnings({}, load(rejoin_after_leave=True)) == [vain]
     assert config_warnings({}, load(rejoin_after_leave=True, snapshot_path="s")) == []
 
 
-def test_a_name_that_is_announced_by_dns_has_at_most_63_bytes():
+def test_name_is_limited_to_63_bytes_with_mdns():
     pytest.importorskip("zeroconf")
     assert load(discover="web", node_name="n" * 63).discover == "web"
     expected = "node_name is 64 bytes long: with discover at most 63 are allowed"
-    assert refusal(discover="web", node_name="n" * 64) == expected
+    assert error_of(discover="web", node_name="n" * 64) == expected
 
 
-def test_a_cluster_with_a_dot_is_refused_with_the_reason():
-    assert refusal(discover="my.cluster").endswith("underscores (multicast DNS divides names at dots)")
+def test_a_cluster_with_a_dot_is_rejected_with_the_reason():
+    assert error_of(discover="my.cluster").endswith("underscores (multicast DNS divides names at dots)")
 
 
 def test_discovery_without_its_library_says_what_to_install(monkeypatch):
     monkeypatch.setattr("importlib.util.find_spec", lambda _name: None)
-    assert refusal(discover="web") == "discover needs the package zeroconf: pip install 'gossip-agent[mdns]'"
+    assert error_of(discover="web") == "discover needs the package zeroconf: pip install 'gossip-agent[mdns]'"
 
 
 @pytest.mark.parametrize(
@@ -370,11 +372,11 @@ def test_discovery_without_its_library_says_what_to_install(monkeypatch):
         ([f"service-{number}=8001" for number in range(40)], "512 bytes: 25 of these 40 services fit"),
     ],
 )
-def test_services_that_cannot_be_announced_are_refused_before_the_start(services, reason):
+def test_invalid_services_are_rejected_before_startup(services, reason):
     with pytest.raises(ConfigError, match=reason):
         load_config({"services": services}, environ={})
 
 
-def test_services_are_announced_as_tags():
+def test_services_are_advertised_as_tags():
     config = load_config({"services": ("web=8001", "api=10.0.0.9:8002"), "tags": ("dc=eu",)}, environ={})
     assert config.tags == {"dc": "eu", "svc.web": "8001", "svc.api": "10.0.0.9:8002"}

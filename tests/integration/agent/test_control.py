@@ -1,4 +1,4 @@
-"""The control socket: one answer for each request, and nothing that a client does harms anybody else."""
+"""The control socket sends one response per request, and no client can affect another."""
 
 import os
 import stat
@@ -66,8 +66,8 @@ async def read_all(stream: trio.SocketStream) -> bytes:
     return data
 
 
-async def say(path: Path, request: bytes) -> bytes:
-    """Send bytes, say that there are no more, and return all that comes back."""
+async def exchange(path: Path, request: bytes) -> bytes:
+    """Send bytes, close the sending side, and return everything that the server sends."""
     async with await trio.open_unix_socket(path) as stream:
         await stream.send_all(request)
         await stream.send_eof()
@@ -81,20 +81,20 @@ def post(body: bytes, path: str = "/v1/echo", extra: str = "") -> bytes:
 
 async def test_a_request_is_answered_in_json(tmp_path):
     async with serving(tmp_path / "c") as path:
-        answer = await say(path, post(b"hello", "/v1/echo?a=b"))
+        answer = await exchange(path, post(b"hello", "/v1/echo?a=b"))
     head, _, body = answer.partition(b"\r\n\r\n")
     assert head.startswith(b"HTTP/1.1 200 OK")
     assert b"content-type: application/json" in head.lower()
     assert body == b'{"body": "hello", "query": "a=b"}\n'
 
 
-async def test_requests_of_one_connection_are_answered_in_turn(tmp_path):
+async def test_requests_on_one_connection_are_handled_in_order(tmp_path):
     async with serving(tmp_path / "c") as path:
-        answer = await say(path, post(b"one") + post(b"two"))
+        answer = await exchange(path, post(b"one") + post(b"two"))
     assert answer.index(b'"one"') < answer.index(b'"two"')
 
 
-async def test_a_client_that_waits_for_permission_gets_it(tmp_path):
+async def test_expect_100_continue_is_supported(tmp_path):
     async with serving(tmp_path / "c") as path, await trio.open_unix_socket(path) as stream:
         await stream.send_all(post(b"hello", extra="Expect: 100-continue\r\n")[:-5])
         with trio.fail_after(PATIENCE):
@@ -115,40 +115,40 @@ async def test_a_client_that_waits_for_permission_gets_it(tmp_path):
         (post(bytes(MAX_BODY_BYTES + 1)), b"413", b"the body exceeds the limit"),
     ],
 )
-async def test_what_is_not_done_is_said_in_json(tmp_path, request_, status, reason):
+async def test_errors_are_returned_as_json(tmp_path, request_, status, reason):
     async with serving(tmp_path / "c") as path:
-        answer = await say(path, request_)
+        answer = await exchange(path, request_)
     assert answer.startswith(b"HTTP/1.1 " + status)
     assert b'{"error": "' in answer
     assert reason in answer
 
 
-async def test_a_body_of_the_longest_size_is_taken(tmp_path):
+async def test_body_of_the_maximum_size_is_accepted(tmp_path):
     async with serving(tmp_path / "c") as path:
-        assert (await say(path, post(b"a" * MAX_BODY_BYTES))).startswith(b"HTTP/1.1 200")
+        assert (await exchange(path, post(b"a" * MAX_BODY_BYTES))).startswith(b"HTTP/1.1 200")
 
 
-async def test_a_long_answer_arrives_whole(tmp_path):
+async def test_large_response_arrives_complete(tmp_path):
     async with serving(tmp_path / "c") as path:
-        answer = await say(path, b"GET /v1/big HTTP/1.1\r\nHost: x\r\n\r\n")
+        answer = await exchange(path, b"GET /v1/big HTTP/1.1\r\nHost: x\r\n\r\n")
     assert len(answer.partition(b"\r\n\r\n")[2]) == 8 * 1024 * 1024
 
 
-async def test_a_client_that_goes_away_harms_nobody(tmp_path):
+async def test_disconnecting_client_does_not_affect_others(tmp_path):
     async with serving(tmp_path / "c") as path:
         for request in (b"", b"POST /v1/ec", post(b"x")[:-1], b"GET /v1/big HTTP/1.1\r\nHost: x\r\n\r\n"):
             stream = await trio.open_unix_socket(path)
             await stream.send_all(request or b"\r")
             await stream.aclose()
-        assert b"200 OK" in await say(path, post(b"x"))
+        assert b"200 OK" in await exchange(path, post(b"x"))
 
 
 @pytest.mark.parametrize(
     ("path_", "status", "length"), [("/v1/big", b"200", 8 * 1024 * 1024), ("/v1/none", b"404", None)]
 )
-async def test_head_gets_the_head_of_the_answer_alone(tmp_path, path_, status, length):
+async def test_head_returns_only_headers(tmp_path, path_, status, length):
     async with serving(tmp_path / "c") as path:
-        answer = await say(path, f"HEAD {path_} HTTP/1.1\r\nHost: x\r\n\r\n".encode() + post(b"next"))
+        answer = await exchange(path, f"HEAD {path_} HTTP/1.1\r\nHost: x\r\n\r\n".encode() + post(b"next"))
     head, _, rest = answer.partition(b"\r\n\r\n")
     assert head.startswith(b"HTTP/1.1 " + status)
     if length:
@@ -164,39 +164,39 @@ async def test_head_gets_the_head_of_the_answer_alone(tmp_path, path_, status, l
         (b"HEAD / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\nwhat?\r\n", b"400"),
     ],
 )
-async def test_what_is_broken_after_a_head_is_refused(tmp_path, caplog, request_, status):
+async def test_malformed_request_after_head_is_rejected(tmp_path, caplog, request_, status):
     async with serving(tmp_path / "c") as path:
-        assert (await say(path, request_)).startswith(b"HTTP/1.1 " + status)
+        assert (await exchange(path, request_)).startswith(b"HTTP/1.1 " + status)
     assert "bug" not in caplog.text
 
 
-async def test_a_handler_that_fails_is_500_and_logged_and_harms_nobody_else(tmp_path, caplog):
+async def test_failing_handler_returns_500_and_is_logged(tmp_path, caplog):
     async with serving(tmp_path / "c") as path:
         for _ in range(3):
-            answer = await say(path, b"GET /v1/broken HTTP/1.1\r\nHost: x\r\n\r\n")
+            answer = await exchange(path, b"GET /v1/broken HTTP/1.1\r\nHost: x\r\n\r\n")
             assert answer.startswith(b"HTTP/1.1 500")
             assert b"connection: close" in answer.lower()
-        assert b"200 OK" in await say(path, post(b"x"))
+        assert b"200 OK" in await exchange(path, post(b"x"))
     (line,) = [record for record in caplog.records if record.exc_info]
     assert line.exc_info[0] is ZeroDivisionError
 
 
-async def test_whatever_serving_raises_ends_that_connection_alone(tmp_path, monkeypatch, caplog):
+async def test_exception_closes_only_its_own_connection(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(control, "refusal", lambda *_: 1 // 0)  # not even the refusal can be made
     async with serving(tmp_path / "c") as path:
-        assert await say(path, b"GET /v1/none HTTP/1.1\r\nHost: x\r\n\r\n") == b""
+        assert await exchange(path, b"GET /v1/none HTTP/1.1\r\nHost: x\r\n\r\n") == b""
         monkeypatch.undo()
-        assert b"200 OK" in await say(path, post(b"x"))
+        assert b"200 OK" in await exchange(path, post(b"x"))
     assert "this is a bug: please report it" in caplog.text
 
 
 @pytest.mark.parametrize("request_", [b"CONNECT x:1 HTTP/1.1\r\nHost: x\r\n\r\n", b"\xff\x00\r\n\r\n"])
-async def test_odd_requests_are_answered(tmp_path, request_):
+async def test_unusual_requests_get_a_response(tmp_path, request_):
     async with serving(tmp_path / "c") as path:
-        assert (await say(path, request_)).startswith(b"HTTP/1.1 4")
+        assert (await exchange(path, request_)).startswith(b"HTTP/1.1 4")
 
 
-async def test_a_client_may_be_silent_between_requests(tmp_path, monkeypatch, caplog):
+async def test_client_may_be_idle_between_requests(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(control, "READ_TIMEOUT", 0.05)
     async with serving(tmp_path / "c") as path, await trio.open_unix_socket(path) as stream:
         for word in (b"first", b"second"):
@@ -210,7 +210,7 @@ async def test_a_client_may_be_silent_between_requests(tmp_path, monkeypatch, ca
     assert not caplog.records
 
 
-async def test_a_client_that_stops_in_a_request_is_dropped(tmp_path, monkeypatch):
+async def test_client_that_stalls_during_a_request_is_dropped(tmp_path, monkeypatch):
     monkeypatch.setattr(control, "READ_TIMEOUT", 0.05)
     async with serving(tmp_path / "c") as path, await trio.open_unix_socket(path) as stream:
         await stream.send_all(b"POST /v1/echo HT")
@@ -226,14 +226,14 @@ async def test_a_client_that_does_not_read_is_dropped(tmp_path, monkeypatch):
         assert len(await read_all(stream)) < 8 * 1024 * 1024
 
 
-async def test_a_handler_that_is_stuck_is_given_up(tmp_path, monkeypatch):
+async def test_stuck_handler_times_out(tmp_path, monkeypatch):
     monkeypatch.setattr(control, "ANSWER_TIMEOUT", 0.05)
     async with serving(tmp_path / "c") as path:
-        answer = await say(path, b"GET /v1/stuck HTTP/1.1\r\nHost: x\r\n\r\n")
+        answer = await exchange(path, b"GET /v1/stuck HTTP/1.1\r\nHost: x\r\n\r\n")
     assert answer.startswith(b"HTTP/1.1 504")
 
 
-async def test_so_many_clients_are_served_and_no_more(tmp_path):
+async def test_number_of_clients_is_limited(tmp_path):
     async with serving(tmp_path / "c") as path:
         streams = [await trio.open_unix_socket(path) for _ in range(MAX_CONNECTIONS)]
         for stream in streams[:-1]:
@@ -247,23 +247,23 @@ async def test_so_many_clients_are_served_and_no_more(tmp_path):
         assert await read_all(one_more) == b""
         await streams[0].aclose()
         with trio.fail_after(PATIENCE):
-            while not await can_ask(path):  # noqa: ASYNC110 - the server notices when it does
+            while not await can_request(path):  # noqa: ASYNC110 - the server notices when it does
                 await trio.sleep(0.01)
         for stream in (*streams, one_more):
             await stream.aclose()
 
 
-async def test_a_client_that_waits_makes_room_for_one_that_asks(tmp_path):
+async def test_idle_client_is_evicted_for_an_active_one(tmp_path):
     async with serving(tmp_path / "c") as path:
         streams = [await trio.open_unix_socket(path) for _ in range(MAX_CONNECTIONS)]
-        assert b"200 OK" in await say(path, post(b"x"))
+        assert b"200 OK" in await exchange(path, post(b"x"))
         for stream in streams:
             await stream.aclose()
 
 
-async def can_ask(path: Path) -> bool:
+async def can_request(path: Path) -> bool:
     try:
-        return b"200 OK" in await say(path, post(b"x"))
+        return b"200 OK" in await exchange(path, post(b"x"))
     except trio.BrokenResourceError:
         return False
 
@@ -279,19 +279,19 @@ async def test_only_the_agents_own_user_may_connect(tmp_path):
     assert not path.exists()
 
 
-async def test_a_socket_that_is_taken_is_an_error_that_names_the_flag(tmp_path):
+async def test_socket_in_use_is_an_error_that_names_the_flag(tmp_path):
     async with serving(tmp_path / "c") as path:
         with pytest.raises(StartError, match=rf"control socket {path}: address already in use .*--control"):
             await open_unix_listener(path, "control", "--control")
 
 
-async def test_an_agent_serves_what_is_registered_from_above(tmp_path):
+async def test_agent_serves_routes_added_by_its_host_program(tmp_path):
     async def add_route(agent):
         agent.routes["GET", "/v1/lb/status"] = echo
 
     path = tmp_path / "c"
     async with running("a", "127.133.1.1", control=str(path), panels=[add_route]):
-        assert b'"body": ""' in await say(path, b"GET /v1/lb/status HTTP/1.1\r\nHost: x\r\n\r\n")
+        assert b'"body": ""' in await exchange(path, b"GET /v1/lb/status HTTP/1.1\r\nHost: x\r\n\r\n")
     assert not path.exists()
 
 

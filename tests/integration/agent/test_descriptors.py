@@ -1,4 +1,4 @@
-"""An agent that runs out of file descriptors: it says so, gossips on, and is there again afterwards."""
+"""An agent that runs out of file descriptors logs the problem, keeps gossiping and recovers."""
 
 import contextlib
 import os
@@ -16,7 +16,7 @@ from tests.support.agents import eventually, free_block
 DESCRIPTORS = 32
 
 
-def answers(address):
+def responds(address):
     with contextlib.suppress(Exception), Client(address) as client:
         return bool(client.members())
     return False
@@ -31,7 +31,7 @@ def connect_all(stack, *addresses):
                 sock.connect(address)
 
 
-def test_lack_of_descriptors_is_a_line_and_costs_nothing_else(tmp_path):
+def test_descriptor_exhaustion_is_logged_and_the_agent_recovers(tmp_path):
     host = f"{free_block()}.1"
     flags = ["--node=a", f"--bind={host}", f"--rpc-addr={host}:7373"]
     log = tmp_path / "log"
@@ -42,7 +42,7 @@ def test_lack_of_descriptors_is_a_line_and_costs_nothing_else(tmp_path):
             preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_NOFILE, (DESCRIPTORS, DESCRIPTORS)),
         )
     try:
-        eventually(lambda: answers(f"{host}:7373"), 20, "the agent to answer")
+        eventually(lambda: responds(f"{host}:7373"), 20, "the agent to answer")
         with contextlib.ExitStack() as stack:
             connect_all(stack, (host, 7373), (host, 7946))
             eventually(lambda: "too many open files" in log.read_text(), 20, "the line")
@@ -51,7 +51,7 @@ def test_lack_of_descriptors_is_a_line_and_costs_nothing_else(tmp_path):
             time.sleep(1)
             assert process.poll() is None
             assert cpu_seconds(process.pid) - cpu < (time.monotonic() - start) / 2
-        eventually(lambda: answers(f"{host}:7373"), 20, "the agent to answer again")
+        eventually(lambda: responds(f"{host}:7373"), 20, "the agent to answer again")
         assert log.read_text().count("too many open files") <= 2  # for commands and for streams
         process.send_signal(signal.SIGTERM)
         assert process.wait(20) == 0

@@ -1,3 +1,5 @@
+"""The egress filter blocks traffic to addresses at which no member can be."""
+
 import pytest
 import trio
 
@@ -29,26 +31,26 @@ ON_LOOPBACK = EgressFilter(Address("127.0.0.2", 7946), Address("127.0.0.2", 7946
         ("10.0.0.5", 7373, "own IPC"),
     ],
 )
-def test_no_member_can_be_there(host, port, reason):
+def test_impossible_member_address_is_blocked(host, port, reason):
     assert reason in ELSEWHERE.refusal(Address(host, port))
 
 
 @pytest.mark.parametrize("host", ["10.0.0.6", "8.8.8.8", "169.254.7.7", "fd00:ec2::253", "2001:db8::1"])
-def test_any_other_address_may_be_a_members(host):
+def test_other_addresses_are_allowed(host):
     assert ELSEWHERE.refusal(Address(host, 7946)) == ""
 
 
-def test_an_agent_on_loopback_has_members_there():
+def test_agent_on_loopback_may_reach_loopback():
     assert ON_LOOPBACK.refusal(Address("127.0.0.3", 7946)) == ""
     assert "own IPC" in ON_LOOPBACK.refusal(Address("127.0.0.1", 7373))
 
 
-def test_without_a_tcp_port_of_the_ipc_none_is_refused():
+def test_no_port_is_blocked_without_a_tcp_rpc_listener():
     destinations = EgressFilter(Address("127.0.0.2", 7946), Address("127.0.0.2", 7946))
     assert destinations.refusal(Address("127.0.0.1", 0)) == ""
 
 
-async def test_what_a_forged_member_names_gets_neither_packets_nor_streams(caplog):
+async def test_forged_member_address_gets_no_packets_or_streams(caplog):
     sender = open_transport("127.1.29.9", 0)
     async with running("a", "127.1.29.1") as a:
         rpc_host, _, rpc_port = a.rpc_address.rpartition(":")
@@ -71,7 +73,7 @@ async def test_what_a_forged_member_names_gets_neither_packets_nor_streams(caplo
     sender.close()
 
 
-async def test_whoever_really_asks_is_answered_wherever_it_is():
+async def test_real_sender_gets_a_reply_at_any_address():
     sender = open_transport("127.1.29.8", 0)
     answers = []
     async with running("a", "127.1.29.2") as a, trio.open_nursery() as nursery:
@@ -84,7 +86,7 @@ async def test_whoever_really_asks_is_answered_wherever_it_is():
     sender.close()
 
 
-async def test_a_push_pull_is_not_opened_to_where_no_member_can_be():
+async def test_push_pull_to_a_blocked_address_is_not_opened():
     async with running("a", "127.1.29.3") as a:
         a.driver._carry_out(OpenPushPull(Address("169.254.169.254", 80), "x", False))
         a.driver._carry_out(OpenStreamPing(Address("169.254.169.254", 80), "x", 1, b"", 1.0))

@@ -1,4 +1,4 @@
-"""What is concluded from which observations; the faults themselves are made in tests/integration/doctor."""
+"""How observations become findings. tests/integration/doctor tests the real faults."""
 
 import pytest
 from msgspec.structs import replace
@@ -29,67 +29,69 @@ SEEN = Observations(
 )
 
 
-def found(*peers: PeerReport, **fields: object) -> list[tuple[str, str, str]]:
+def findings_of(*peers: PeerReport, **fields: object) -> list[tuple[str, str, str]]:
     seen = replace(SEEN, peers=list(peers), alive_peers=len(peers), **fields)
     return [(finding.check, finding.peer, finding.direction) for finding in diagnose(seen)]
 
 
-def sick(**fields: object) -> PeerReport:
+def unhealthy(**fields: object) -> PeerReport:
     lost = {"tries": 3, "small": 0, "full": 0, "stream": 0, "query_acked": False, "heard": None}
     return replace(WELL, **(lost | fields))
 
 
-def test_where_everything_answers_there_is_no_finding():
-    assert found(WELL) == found() == []
+def test_healthy_cluster_has_no_findings():
+    assert findings_of(WELL) == findings_of() == []
 
 
 def test_one_answer_in_three_is_enough():
-    assert found(sick(small=1, full=1, stream=1)) == []
+    assert findings_of(unhealthy(small=1, full=1, stream=1)) == []
 
 
 @pytest.mark.parametrize(
     ("peer", "finding"),
     [
-        (sick(stream=3, heard=1.0), ("udp", "n1", "me -> n1")),
-        (sick(stream=3, query_acked=True), ("udp", "n1", "me -> n1")),
-        (sick(stream=3, heard=30.0), ("udp", "n1", "n1 -> me")),
-        (sick(small=3, full=3), ("tcp", "n1", "me -> n1")),
-        (sick(small=3, stream=3), ("mtu", "n1", "me -> n1")),
-        (sick(heard=2.0), ("unreachable", "n1", "me <-> n1")),
-        (sick(elsewhere=address_of("n9")), ("address", "n1", "")),
-        (sick(refusal="the address is multicast"), ("address", "n1", "")),
+        (unhealthy(stream=3, heard=1.0), ("udp", "n1", "me -> n1")),
+        (unhealthy(stream=3, query_acked=True), ("udp", "n1", "me -> n1")),
+        (unhealthy(stream=3, heard=30.0), ("udp", "n1", "n1 -> me")),
+        (unhealthy(small=3, full=3), ("tcp", "n1", "me -> n1")),
+        (unhealthy(small=3, stream=3), ("mtu", "n1", "me -> n1")),
+        (unhealthy(heard=2.0), ("unreachable", "n1", "me <-> n1")),
+        (unhealthy(elsewhere=address_of("n9")), ("address", "n1", "")),
+        (unhealthy(refusal="the address is multicast"), ("address", "n1", "")),
     ],
 )
 def test_each_pattern_of_answers_has_one_cause(peer, finding):
-    assert found(peer, WELL, running=5.0) == [finding]
+    assert findings_of(peer, WELL, running=5.0) == [finding]
 
 
-def test_a_peer_that_answers_may_ping_from_wherever_it_likes():
-    assert found(replace(WELL, elsewhere=address_of("n9"))) == []
+def test_responsive_peer_may_ping_from_another_address():
+    assert findings_of(replace(WELL, elsewhere=address_of("n9"))) == []
 
 
-def test_an_agent_that_nothing_ever_reached_suspects_its_own_address():
-    assert ("address", "", "peers -> me") in found(sick(stream=3), running=60.0)
-    assert ("address", "", "peers -> me") not in found(sick(stream=3, heard=3.0), running=60.0)
-    assert ("address", "", "peers -> me") not in found(sick(stream=3), running=1.0)
+def test_agent_that_was_never_reached_suspects_its_own_address():
+    assert ("address", "", "peers -> me") in findings_of(unhealthy(stream=3), running=60.0)
+    assert ("address", "", "peers -> me") not in findings_of(unhealthy(stream=3, heard=3.0), running=60.0)
+    assert ("address", "", "peers -> me") not in findings_of(unhealthy(stream=3), running=1.0)
     came = {address_of("n1").host: 900.0}
-    assert ("address", "", "peers -> me") not in found(sick(stream=3), running=60.0, streams_from=came)
+    assert ("address", "", "peers -> me") not in findings_of(
+        unhealthy(stream=3), running=60.0, streams_from=came
+    )
 
 
-def test_streams_that_stay_out_for_long_are_a_finding():
+def test_long_absence_of_inbound_streams_is_a_finding():
     patience = MISSED_PUSH_PULLS * SEEN.push_pull_interval
-    assert found(WELL, running=patience) == []
-    assert found(WELL, running=patience + 1) == [("tcp", "n1", "n1 -> me")]
+    assert findings_of(WELL, running=patience) == []
+    assert findings_of(WELL, running=patience + 1) == [("tcp", "n1", "n1 -> me")]
     came = {address_of("n1").host: SEEN.now - patience}
-    assert found(WELL, running=2 * patience, streams_from=came) == []
+    assert findings_of(WELL, running=2 * patience, streams_from=came) == []
     neighbour = replace(WELL, name="n2")  # on the same host: whose streams they are cannot be told
-    assert found(WELL, neighbour, running=9 * patience) == []
+    assert findings_of(WELL, neighbour, running=9 * patience) == []
 
 
-def test_loopback_among_others_is_wrong():
+def test_loopback_address_among_remote_members_is_a_finding():
     loopback = replace(SEEN.address, host="127.0.0.1")
-    assert found(WELL, address=loopback) == [("address", "", "")]
-    assert found(replace(WELL, address=replace(WELL.address, host="127.0.0.9")), address=loopback) == []
+    assert findings_of(WELL, address=loopback) == [("address", "", "")]
+    assert findings_of(replace(WELL, address=replace(WELL.address, host="127.0.0.9")), address=loopback) == []
 
 
 @pytest.mark.parametrize(
@@ -100,13 +102,13 @@ def test_loopback_among_others_is_wrong():
         ("message type 63: no packet carries it", "protocol"),
     ],
 )
-def test_complaints_tell_a_wrong_key_from_a_stranger(reason, check):
+def test_rejections_distinguish_a_wrong_key_from_an_unknown_peer(reason, check):
     complaint = PeerErrors(reason, 4, 990.0)
-    assert found(WELL, complaints={address_of("n1").host: complaint}) == [(check, "n1", "n1 -> me")]
-    assert found(WELL, complaints={"192.0.2.1": complaint}) == [(check, "192.0.2.1", "192.0.2.1 -> me")]
+    assert findings_of(WELL, complaints={address_of("n1").host: complaint}) == [(check, "n1", "n1 -> me")]
+    assert findings_of(WELL, complaints={"192.0.2.1": complaint}) == [(check, "192.0.2.1", "192.0.2.1 -> me")]
 
 
-def test_a_conflict_of_names_tells_both_addresses():
+def test_name_conflict_reports_both_addresses():
     seen = replace(SEEN, conflicts={"n5": Conflict(address_of("n5"), address_of("n6"), 3, 999.0)})
     (finding,) = diagnose(seen)
     assert (finding.check, finding.peer) == ("name", "n5")
@@ -114,8 +116,8 @@ def test_a_conflict_of_names_tells_both_addresses():
     assert str(address_of("n6")) in finding.seen
 
 
-def test_delays_count_from_the_time_that_peers_wait_for_an_answer():
-    assert found(WELL, delays=[Delay(0.49, 990.0)]) == []
+def test_delays_are_reported_once_they_reach_the_probe_timeout():
+    assert findings_of(WELL, delays=[Delay(0.49, 990.0)]) == []
     seen = replace(SEEN, delays=[Delay(0.5, 990.0), Delay(3.0, 980.0), Delay(0.1, 999.0)])
     (finding,) = diagnose(seen)
     assert finding.severity == "warning"
@@ -124,6 +126,6 @@ def test_delays_count_from_the_time_that_peers_wait_for_an_answer():
 
 
 def test_errors_come_before_warnings():
-    findings = diagnose(replace(SEEN, peers=[sick(small=3, full=3)], delays=[Delay(3.0, 980.0)]))
+    findings = diagnose(replace(SEEN, peers=[unhealthy(small=3, full=3)], delays=[Delay(3.0, 980.0)]))
     assert [finding.severity for finding in findings] == ["error", "warning"]
     assert all(finding.seen and finding.remedy for finding in findings)

@@ -1,4 +1,4 @@
-"""An agent that leaves waits for the load balancers: as long as they need, and never longer than it may."""
+"""A leaving agent waits for the load balancers to drain it, within its time budget."""
 
 import logging
 from functools import partial
@@ -16,8 +16,8 @@ pytestmark = pytest.mark.trio
 TAGGED = {"role": "lb", TAG: "1"}
 
 
-def answer(balancer, *answers):
-    """Let `balancer` give these answers, None for silence, to one query after the other."""
+def respond_with(balancer, *answers):
+    """Make `balancer` send these responses to successive queries. None means no response."""
     waiting = list(answers)
     heard = []
 
@@ -32,7 +32,7 @@ def answer(balancer, *answers):
 
 
 async def leave(agent, *others):
-    """Let `agent` join `others` and leave; return the seconds that it took."""
+    """Make `agent` join `others` and leave, and return the seconds that it took."""
     await join(agent, *others)
     await eventually(lambda: len(agent.members()) == 1 + len(others), "all members")
     start = trio.current_time()
@@ -40,27 +40,27 @@ async def leave(agent, *others):
     return trio.current_time() - start
 
 
-def said(caplog):
+def logged(caplog):
     return {
         r.getMessage(): r for r in caplog.records if r.name == "gossip.agent" and r.levelno >= logging.INFO
     }
 
 
-async def test_without_load_balancers_nobody_is_asked(caplog):
+async def test_no_query_is_sent_without_load_balancers(caplog):
     async with running("web", "127.1.40.1") as web, running("db", "127.1.40.2", tags={"role": "db"}) as db:
-        heard = answer(db)
+        heard = respond_with(db)
         await leave(web, db)
     assert not heard
-    assert "drained by the load balancers" not in said(caplog)
+    assert "drained by the load balancers" not in logged(caplog)
 
 
-async def test_the_leave_broadcast_follows_the_answers_of_all_load_balancers(caplog):
+async def test_leave_broadcast_waits_for_all_load_balancers(caplog):
     async with (
         running("web", "127.1.40.3") as web,
         running("lb-1", "127.1.40.4", tags=TAGGED) as first,
         running("lb-2", "127.1.40.5", tags=TAGGED) as second,
     ):
-        answer(first, DRAINED)
+        respond_with(first, DRAINED)
         slow = []
         second.queries.respondents.append(slow.append)
         async with trio.open_nursery() as nursery:
@@ -70,45 +70,45 @@ async def test_the_leave_broadcast_follows_the_answers_of_all_load_balancers(cap
             assert second.driver.node.member("web").status is MemberStatus.LEAVING
             second.queries.respond(slow[0], DRAINED)
         await eventually(lambda: second.driver.node.member("web").status is MemberStatus.LEFT, "the leave")
-    assert said(caplog)["drained by the load balancers"].balancers == 2
+    assert logged(caplog)["drained by the load balancers"].balancers == 2
 
 
-async def test_a_lost_question_is_repeated(caplog):
+async def test_lost_query_is_retried(caplog):
     async with running("web", "127.1.40.6") as web, running("lb", "127.1.40.7", tags=TAGGED) as lb:
-        heard = answer(lb, None, DRAINED)
+        heard = respond_with(lb, None, DRAINED)
         await leave(web, lb)
     assert len(heard) >= 2
-    assert "drained by the load balancers" in said(caplog)
+    assert "drained by the load balancers" in logged(caplog)
 
 
-async def test_silence_costs_the_budget_and_no_more(autojump_clock, caplog):
+async def test_unresponsive_load_balancer_delays_the_leave_only_until_the_deadline(autojump_clock, caplog):
     async with running("web", "127.1.40.8") as web, running("lb", "127.1.40.9", tags=TAGGED) as lb:
-        heard = answer(lb)
+        heard = respond_with(lb)
         assert BUDGET / 2 < await leave(web, lb) <= BUDGET
         assert len(heard) == 5
         await eventually(lambda: lb.driver.node.member("web").status is MemberStatus.LEFT, "the leave")
-    assert said(caplog)["leaving while load balancers use this server"].silent == "lb"
+    assert logged(caplog)["leaving while load balancers use this server"].silent == "lb"
 
 
-async def test_requests_that_are_left_are_reported(caplog):
+async def test_unfinished_requests_are_reported(caplog):
     async with running("web", "127.1.40.10") as web, running("lb", "127.1.40.11", tags=TAGGED) as lb:
-        answer(lb, CUT + b" 3")
+        respond_with(lb, CUT + b" 3")
         await leave(web, lb)
-    assert said(caplog)["leaving while load balancers use this server"].busy == "lb"
+    assert logged(caplog)["leaving while load balancers use this server"].busy == "lb"
 
 
 async def test_a_load_balancer_that_leaves_as_well_is_not_waited_for(caplog):
     async with running("web", "127.1.40.12") as web, running("lb", "127.1.40.13", tags=TAGGED) as lb:
-        answer(lb)
+        respond_with(lb)
         async with trio.open_nursery() as nursery:
             await join(web, lb)
             await eventually(lambda: len(web.members()) == len(lb.members()) == 2, "both")
             nursery.start_soon(web.leave)
             nursery.start_soon(lb.leave)
-    assert "leaving while load balancers use this server" not in said(caplog)
+    assert "leaving while load balancers use this server" not in logged(caplog)
 
 
-async def test_scripts_of_a_load_balancer_under_serf_get_their_time(autojump_clock):
+async def test_leave_waits_for_serf_event_handlers(autojump_clock):
     async with running("web", "127.1.40.14") as web, running("lb", "127.1.40.15", tags={"role": "lb"}) as lb:
         left = []
         lb.driver.observers.append(
@@ -118,18 +118,18 @@ async def test_scripts_of_a_load_balancer_under_serf_get_their_time(autojump_clo
         assert SCRIPT_TIME - 0.5 < trio.current_time() - left[0] <= SCRIPT_TIME
 
 
-async def test_scripts_get_their_time_beside_a_load_balancer_that_is_silent(autojump_clock):
+async def test_leave_waits_for_serf_event_handlers_despite_an_unresponsive_load_balancer(autojump_clock):
     async with (
         running("web", "127.1.40.16") as web,
         running("old", "127.1.40.17", tags={"role": "lb"}) as old,
         running("lb", "127.1.40.18", tags=TAGGED) as lb,
     ):
-        answer(lb)
+        respond_with(lb)
         assert BUDGET - 1 < await leave(web, old, lb) <= BUDGET
 
 
-async def test_a_load_balancer_that_is_restarting_is_asked_when_it_is_back():
-    """Its HAProxy goes on with the servers that it knows."""
+async def test_restarting_load_balancer_is_queried_when_it_returns():
+    """Its HAProxy keeps using the existing servers during the restart."""
     async with running("web", "127.1.40.20") as web:
         async with running("lb", "127.1.40.21", tags=TAGGED) as lb:
             await join(web, lb)
@@ -138,7 +138,7 @@ async def test_a_load_balancer_that_is_restarting_is_asked_when_it_is_back():
         async with trio.open_nursery() as nursery:
             nursery.start_soon(web.leave)
             async with running("lb", "127.1.40.21", tags=TAGGED) as lb:
-                heard = answer(lb, DRAINED)
+                heard = respond_with(lb, DRAINED)
                 await join(lb, web)
                 assert statuses(lb)["web"] == "leaving"
                 await eventually(lambda: statuses(lb)["web"] == "left", "the leave")

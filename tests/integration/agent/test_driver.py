@@ -1,3 +1,5 @@
+"""The driver connects a node to real sockets and timers."""
+
 import logging
 import socket
 
@@ -48,7 +50,7 @@ async def listen(nursery, serve, host):
 
 
 async def outcome(agent, seed):
-    """Join one seed; return how many answered, the errors, and how many knew somebody else."""
+    """Join one seed. Return the number of responses, the errors, and how many knew another member."""
     ended = await agent.driver.join([str(seed)])
     return ended.contacted, ended.errors, ended.others
 
@@ -101,7 +103,7 @@ async def test_observers_see_every_batch_and_may_issue_commands():
     assert kinds(seen)[0] is MemberJoined
 
 
-async def test_observers_are_not_told_of_packets():
+async def test_observers_do_not_see_packets():
     batches = []
     async with (
         running("a", "127.1.10.220", observers=(lambda effects, _now: batches.append(effects),)) as a,
@@ -115,7 +117,7 @@ async def test_observers_are_not_told_of_packets():
     assert not any(isinstance(effect, SendPacket) for batch in batches for effect in batch)
 
 
-async def test_an_agent_that_leaves_has_left():
+async def test_leaving_agent_is_marked_as_left():
     seen = []
     async with (
         running("a", "127.1.10.10", observers=(lambda effects, _now: seen.extend(effects),)) as a,
@@ -128,7 +130,7 @@ async def test_an_agent_that_leaves_has_left():
     assert MemberLeft in kinds(seen)
 
 
-async def test_an_agent_that_vanishes_has_failed():
+async def test_vanished_agent_is_marked_as_failed():
     seen = []
     async with running("a", "127.1.10.12", observers=(lambda effects, _now: seen.extend(effects),)) as a:
         async with running("b", "127.1.10.45") as b:
@@ -145,7 +147,7 @@ async def test_a_failed_command_raises_and_changes_nothing():
         assert a.driver.node.tags == {}
 
 
-async def test_the_timer_follows_the_nodes_deadline_both_ways():
+async def test_timer_follows_earlier_and_later_deadlines():
     async with running("a", "127.1.10.14") as a, running("b", "127.1.10.15") as b:
         timer = a.driver._timer
         assert timer.deadline == a.driver.node.next_deadline()
@@ -170,7 +172,7 @@ async def test_a_lone_agent_wakes_only_on_deadlines(monkeypatch):
         assert len(woken) <= 2
 
 
-async def test_joining_nobody_says_what_serf_would_say():
+async def test_failed_join_has_serfs_error_text():
     async with running("a", "127.1.10.17") as a:
         with socket.socket() as closed:
             closed.bind(("127.1.10.18", 0))
@@ -184,19 +186,19 @@ async def test_joining_nobody_says_what_serf_would_say():
     )
 
 
-async def test_joining_oneself_counts_but_is_told_apart():
+async def test_joining_oneself_counts_but_is_reported_separately():
     async with running("a", "127.1.10.19") as a:
         assert await outcome(a, where(a)) == (1, (), 0)
 
 
-async def test_one_dead_seed_does_not_spoil_a_join():
+async def test_one_dead_seed_does_not_fail_a_join():
     async with running("a", "127.1.10.20") as a, running("b", "127.1.10.21") as b:
         result = await b.driver.join(["127.1.10.22:1", str(where(a))])
     assert (result.contacted, len(result.errors)) == (1, 1)
 
 
 @pytest.mark.parametrize("extra", [0, 1])
-async def test_addresses_of_one_join_are_bounded(monkeypatch, extra):
+async def test_addresses_per_join_are_limited(monkeypatch, extra):
     monkeypatch.setattr(join_module, "MAX_JOIN_ADDRESSES", 3)
     async with running("a", "127.1.10.46") as a:
         result = await a.driver.join([f"127.1.10.47:{port}" for port in range(1, 4 + extra)])
@@ -227,7 +229,7 @@ async def test_a_seed_that_never_answers_times_out():
         (b"\x0d\x81\xa5Error\xa5no: x", "remote error: no: x"),
     ],
 )
-async def test_a_seed_that_answers_nonsense_is_an_error(answer, error):
+async def test_invalid_response_from_a_seed_is_an_error(answer, error):
     async def serve(stream):
         await stream.receive_some(1)
         await stream.send_all(answer)
@@ -257,14 +259,14 @@ async def test_a_seed_that_resets_the_connection_is_an_error():
         nursery.cancel_scope.cancel()
 
 
-async def test_a_broadcast_nobody_needs_is_done_at_once():
+async def test_broadcast_without_peers_completes_immediately():
     async with running("a", "127.1.10.29") as a:
         token = a.driver.apply(lambda node, now: node.force_leave("x", prune=False, now=now))
         assert token == 0
         assert await a.driver.broadcast_done(token, 0)
 
 
-async def test_waiting_for_a_broadcast_is_bounded_and_may_come_late():
+async def test_broadcast_wait_times_out_and_may_start_after_completion():
     async with running("a", "127.1.10.30") as a:
         assert not await a.driver.broadcast_done(77, 0.01)
         a.driver._carry_out(BroadcastFinished(78))
@@ -299,7 +301,7 @@ async def test_a_stream_ping_is_answered_and_counted(monkeypatch):
     assert answered == [1]
 
 
-async def test_the_node_learns_whether_a_host_refuses_a_stream_or_only_its_agent_is_slow(monkeypatch):
+async def test_node_can_distinguish_a_refused_stream_from_a_slow_agent(monkeypatch):
     async with running("a", "127.1.10.52") as a:
         told = []
         node = type(a.driver.node)
@@ -334,7 +336,7 @@ async def test_streams_that_the_node_opens_are_bounded(monkeypatch):
             await eventually(lambda: a.driver.outgoing.count == 0, "the push/pull to time out")
 
 
-async def test_anti_entropy_with_a_confused_peer_is_a_complaint(caplog):
+async def test_invalid_anti_entropy_response_is_logged(caplog):
     async def serve(stream):
         await stream.receive_some(65536)
         await stream.send_all(b"\xff")
@@ -347,7 +349,7 @@ async def test_anti_entropy_with_a_confused_peer_is_a_complaint(caplog):
     assert [record.reason for record in caplog.records if record.getMessage() == "peer violated the protocol"]
 
 
-async def test_a_member_that_comes_and_goes_is_logged_a_few_times_and_summed_up(caplog, monkeypatch):
+async def test_flapping_member_is_logged_a_few_times_and_summarized(caplog, monkeypatch):
     monkeypatch.setattr("gossip.agent.log.rate_limit.PERIOD", 0.5)
     caplog.set_level(logging.INFO)
     async with running("a", "127.1.20.90") as a:
@@ -368,7 +370,7 @@ async def test_a_member_that_comes_and_goes_is_logged_a_few_times_and_summed_up(
     assert sum(line.lines for line in sums) <= a.driver.event_log.withheld
 
 
-async def test_a_datagram_that_shows_a_bug_is_dropped_and_the_agent_goes_on(caplog, monkeypatch):
+async def test_datagram_that_triggers_a_bug_is_dropped_and_the_agent_continues(caplog, monkeypatch):
     async with running("a", "127.1.20.94") as a, running("b", "127.1.20.95") as b:
         bugs = []
         a.driver.on_bug = lambda: bugs.append(1)
@@ -388,7 +390,7 @@ async def test_a_datagram_that_shows_a_bug_is_dropped_and_the_agent_goes_on(capl
 OTHER_KEY = "EBESExQVFhcYGRobHB0eHw=="
 
 
-async def test_a_peer_with_another_key_is_named_with_the_keys(caplog):
+async def test_peer_with_a_different_key_is_logged_with_both_keys(caplog):
     caplog.set_level(logging.INFO)
     async with (
         running("a", "127.1.20.92", encrypt_key=KEY) as a,
@@ -409,7 +411,7 @@ async def test_a_peer_with_another_key_is_named_with_the_keys(caplog):
     assert started == [name_a, name_b]
 
 
-async def test_complaints_are_logged_once_per_host(caplog):
+async def test_protocol_violations_are_logged_once_per_host(caplog):
     async with running("a", "127.1.10.39") as a:
         for port in (1, 2):
             a.driver._carry_out(MessageRejected(f"127.9.9.9:{port}", "nonsense"))
@@ -420,7 +422,7 @@ async def test_complaints_are_logged_once_per_host(caplog):
     assert texts == ["peer violated the protocol", "two agents use the same name"]
 
 
-async def test_members_events_are_logged_in_words(caplog):
+async def test_member_events_are_logged(caplog):
     with caplog.at_level(logging.DEBUG):
         async with (
             running("a", "127.1.10.40", log_level="DEBUG") as a,
@@ -443,7 +445,7 @@ async def test_members_events_are_logged_in_words(caplog):
     } <= texts
 
 
-async def test_packets_of_strangers_without_the_key_change_nothing():
+async def test_packets_without_the_key_change_nothing():
     async with running("a", "127.1.10.42", encrypt_key=KEY) as a, running("b", "127.1.10.43") as b:
         result = await b.driver.join([str(where(a))])
         assert result.contacted == 0
@@ -458,7 +460,7 @@ async def test_packets_of_strangers_without_the_key_change_nothing():
 
 
 @pytest.mark.parametrize("rows", [ROWS, ROWS + 1, 3 * ROWS])
-async def test_a_large_state_is_merged_in_several_turns(rows):
+async def test_large_state_is_merged_in_several_steps(rows):
     def row(number):
         addr = bytes((127, 1, 200 + number // 250, number % 250))
         return NodeState(f"m{number}", addr, 7946, b"", 1, MemberState.ALIVE, PROTOCOL_VERSIONS)

@@ -1,3 +1,5 @@
+"""Parsing listening addresses, seeds and RPC addresses."""
+
 from pathlib import Path
 
 import pytest
@@ -49,7 +51,7 @@ def test_host_and_port_are_split(text, expected):
         ("a" * 256, "is not host[:port]"),
     ],
 )
-def test_a_broken_endpoint_says_what_is_wrong(text, reason):
+def test_invalid_endpoint_has_a_specific_error(text, reason):
     with pytest.raises(ValueError, match=reason.replace("[", r"\[").replace(".", r"\.")):
         parse_endpoint(text, 7946)
 
@@ -59,7 +61,7 @@ def test_a_listener_without_a_host_listens_everywhere(text):
     assert parse_listener(text, 7946) == Endpoint("0.0.0.0", 7946)
 
 
-def test_a_listener_may_have_a_host_of_colons():
+def test_listener_accepts_a_bare_ipv6_address():
     assert parse_listener("::", 7946) == Endpoint("::", 7946)
     assert parse_listener("::1", 7946) == Endpoint("::1", 7946)
 
@@ -75,7 +77,7 @@ def test_a_seed_may_name_the_node_that_it_expects():
     assert parse_seed("host", 7946) == Seed("host", 7946)
 
 
-def test_a_seed_with_an_empty_node_name_is_refused():
+def test_a_seed_with_an_empty_node_name_is_rejected():
     with pytest.raises(ValueError, match="empty node name"):
         parse_seed("/10.0.0.1", 7946)
 

@@ -1,4 +1,4 @@
-"""Event handlers: what scripts see, when they run, and that none of them can hold up the agent."""
+"""Event handlers: their input, when they run, and that no script can block the agent."""
 
 import math
 import os
@@ -26,19 +26,19 @@ SHOW = 'cat > "{0}.$$" && env | grep ^SERF_ | sort >> "{0}.$$" && mv "{0}.$$" "{
 """A script that leaves one file for each run: its input, then Serf's variables."""
 
 
-def runs(path):
-    """Return what the script at `path` left, in order."""
+def recorded_runs(path):
+    """Return the output that the script at `path` recorded, in order."""
     found = sorted(p for p in path.parent.glob(f"{path.name}.*") if len(p.suffix) > 15)
     return [p.read_text() for p in found]
 
 
 def names(path):
     """Return the first field of every line that the script at `path` was given."""
-    return {line.split("\t")[0] for text in runs(path) for line in text.splitlines()}
+    return {line.split("\t")[0] for text in recorded_runs(path) for line in text.splitlines()}
 
 
 def handlers(*specifications):
-    """Return scripts that answer no queries."""
+    """Return an `EventScripts` that does not respond to queries."""
     return EventScripts(specifications, lambda query, payload: None)
 
 
@@ -76,25 +76,25 @@ def test_a_script_with_an_equals_sign_needs_a_filter_before_it(text):
 @pytest.mark.parametrize(
     "text", ["member-joined=a.sh", "member-join member-leave=a.sh", "member-join,leave=a.sh"]
 )
-def test_a_misspelt_filter_is_not_taken_for_a_script(text):
+def test_misspelled_filter_is_not_mistaken_for_a_script(text):
     with pytest.raises(
         ConfigError, match=r"is not a kind of event \(expected \*, member-failed, member-join"
     ):
         parse_handlers(text)
 
 
-def test_a_second_filter_is_not_taken_for_a_script():
+def test_second_filter_is_not_mistaken_for_a_script():
     with pytest.raises(ConfigError, match="has two filters"):
         parse_handlers("*=member-join, member-leave=./a.sh")
 
 
 @pytest.mark.parametrize("text", ["", "user=", "  ", "*", "member-join"])
-def test_a_handler_without_a_script_is_refused(text):
+def test_a_handler_without_a_script_is_rejected(text):
     with pytest.raises(ConfigError, match="has no script"):
         parse_handlers(text)
 
 
-def test_tags_become_variables_in_capitals():
+def test_tags_become_upper_case_variables():
     tags = {"role": "web", "my-tag.x": "1"}
     assert self_variables("me", tags) == {
         "SERF_SELF_NAME": "me",
@@ -142,10 +142,12 @@ async def test_a_join_and_a_user_event_reach_the_script(tmp_path):
         running("b", "127.0.31.2", tags={"role": "web", "port": "80"}) as b,
     ):
         await join(b, a)
-        await eventually(lambda: runs(shown), "the script to see the joins")
+        await eventually(lambda: recorded_runs(shown), "the script to see the joins")
         b.driver.apply(lambda node, now: node.user_event("deploy", b"v2", coalesce=False, now=now))
-        await eventually(lambda: any("SERF_USER_EVENT" in text for text in runs(shown)), "the user event")
-    joins, user = runs(shown)[0], runs(shown)[-1]
+        await eventually(
+            lambda: any("SERF_USER_EVENT" in text for text in recorded_runs(shown)), "the user event"
+        )
+    joins, user = recorded_runs(shown)[0], recorded_runs(shown)[-1]
     variables = "SERF_SELF_NAME=a\nSERF_SELF_ROLE=lb\nSERF_TAG_ROLE=lb\n"
     assert joins == (
         "a\t127.0.31.1\tlb\trole=lb\nb\t127.0.31.2\tweb\tport=80,role=web\n"
@@ -161,7 +163,7 @@ async def test_a_stuck_script_delays_no_other_handler_and_stops_at_its_limit(tmp
     async with running("a", "127.0.31.3", **settings) as a:
         for _ in range(2):
             a.driver.apply(lambda node, now: node.user_event("deploy", b"", coalesce=False, now=now))
-        await eventually(lambda: len(runs(shown)) == 2, "the other handler")
+        await eventually(lambda: len(recorded_runs(shown)) == 2, "the other handler")
         await eventually(lambda: len(stuck.read_text().split()) == 2, "the next event of the stuck handler")
     started = [int(pid) for pid in stuck.read_text().split()]
     await eventually(lambda: not any(map(is_alive, started)), "the scripts to end")
@@ -188,7 +190,7 @@ async def test_events_beyond_the_queue_of_a_handler_are_dropped_and_counted():
     assert scripts.dropped == 1
 
 
-async def test_a_bad_specification_leaves_the_present_handlers():
+async def test_invalid_specification_keeps_the_current_handlers():
     scripts = handlers("user=true")
     with pytest.raises(ConfigError):
         scripts.replace(["member-join=x", "foo=y"])
@@ -196,7 +198,7 @@ async def test_a_bad_specification_leaves_the_present_handlers():
 
 
 @pytest.mark.serf
-async def test_one_script_sees_the_same_under_both_agents(tmp_path):
+async def test_script_gets_the_same_input_under_serf_and_gossip(tmp_path):
     ours, theirs = tmp_path / "ours", tmp_path / "theirs"
     handler = f"-event-handler=member-join,user={SHOW.format(theirs)}"
     settings = {"event_handlers": (f"member-join,user={SHOW.format(ours)}",)}
@@ -213,7 +215,7 @@ async def test_one_script_sees_the_same_under_both_agents(tmp_path):
 
     def lines(path):
         """As a set: how many joins one event has is a matter of when they came."""
-        return {line for text in runs(path) for line in text.splitlines() if "SELF_NAME" not in line}
+        return {line for text in recorded_runs(path) for line in text.splitlines() if "SELF_NAME" not in line}
 
     assert lines(ours) == lines(theirs)
 
@@ -234,7 +236,7 @@ def test_the_script_of_the_howto_keeps_one_file_per_backend(tmp_path):
     assert run("member-failed", "web-1\t10.0.0.1\tbackend\trole=backend\n") == {}
 
 
-async def test_the_line_about_a_failed_script_has_its_last_words(tmp_path, caplog):
+async def test_failed_script_is_logged_with_the_end_of_its_output(tmp_path, caplog):
     script = tmp_path / "a.sh"
     script.write_bytes(b"#!/bin/sh\r\necho hello\r\n")  # as an editor on Windows saves it
     script.chmod(0o755)
@@ -257,7 +259,7 @@ def query(name="load", addr=b"\x7f\0\0\1"):
         (ZeroDivisionError(), "this is a bug: please report it"),
     ],
 )
-async def test_a_query_that_cannot_be_answered_ends_no_script(tmp_path, caplog, error, message):
+async def test_failed_query_response_does_not_stop_the_handler(tmp_path, caplog, error, message):
     answered = []
 
     def respond(query, payload):
@@ -275,7 +277,7 @@ async def test_a_query_that_cannot_be_answered_ends_no_script(tmp_path, caplog, 
     assert message in caplog.messages
 
 
-async def test_a_name_that_no_script_can_be_given_is_a_line_in_the_log(caplog):
+async def test_name_that_cannot_be_passed_to_a_script_is_logged(caplog):
     answered = []
     scripts = EventScripts(["query=echo x"], lambda query, payload: answered.append(query.name))
     async with running("a", "127.1.60.42") as a, trio.open_nursery() as nursery:
@@ -287,7 +289,7 @@ async def test_a_name_that_no_script_can_be_given_is_a_line_in_the_log(caplog):
     assert "cannot start event script" in caplog.messages
 
 
-async def test_a_script_that_always_fails_is_one_line(caplog):
+async def test_repeatedly_failing_script_is_logged_once(caplog):
     scripts = handlers("user=exit 3")
     async with running("a", "127.1.60.43") as a, trio.open_nursery() as nursery:
         nursery.start_soon(scripts.run, a.driver.node)

@@ -1,4 +1,4 @@
-"""What a line about a failed member says."""
+"""The fields of the log lines about failed members and long queues."""
 
 import logging
 
@@ -30,7 +30,7 @@ FIELDS = ("reporter", "suspected_by", "witnesses", "relays", "relays_answered")
         ),
     ],
 )
-def test_a_failure_is_logged_with_who_said_so_and_who_had_been_asked(evidence, fields, caplog):
+def test_failure_is_logged_with_its_reporter_and_relays(evidence, fields, caplog):
     with caplog.at_level(logging.INFO, "gossip.agent"):
         MemberEventLog().report(MemberFailed(MEMBER, evidence), 0.0)
     (record,) = caplog.records

@@ -1,4 +1,4 @@
-"""Whatever arrives, the agent goes on answering, its view does not change, and memory stays bounded."""
+"""On any input, the agent keeps responding, its view does not change, and its memory stays bounded."""
 
 import json
 import resource
@@ -27,7 +27,7 @@ def recorded(name, key="hex"):
 
 
 def mutations(samples, rng, count):
-    """Yield `count` samples that were cut, flipped, or stretched."""
+    """Yield `count` samples that are truncated, bit-flipped or extended."""
     for _ in range(count):
         data = bytearray(rng.choice(samples))
         kind = rng.randrange(4)
@@ -82,7 +82,7 @@ async def prober():
 
 
 async def flood(sender, victim, datagrams):
-    """Send `datagrams` in lots that a socket buffer holds, waiting for each to arrive."""
+    """Send `datagrams` in batches that fit the socket buffer, waiting for each batch to arrive."""
     traffic = victim.driver.transport.traffic
     lot = []
     for datagram in datagrams:
@@ -104,7 +104,7 @@ def resident_bytes():
     return pages * resource.getpagesize()
 
 
-async def test_every_recorded_packet_cut_at_every_byte_changes_nothing(prober):
+async def test_truncated_packets_change_nothing(prober):
     samples = [data for data in recorded("udp_packets.json") if len(data) < 400]
     sender = open_transport("127.1.12.2", 0)
     async with running("victim", "127.1.12.1", encrypt_key="AAAAAAAAAAAAAAAAAAAAAA==") as victim:
@@ -117,7 +117,7 @@ async def test_every_recorded_packet_cut_at_every_byte_changes_nothing(prober):
     sender.close()
 
 
-async def test_mutated_packets_leave_the_agent_answering_and_small(prober):
+async def test_mutated_packets_leave_the_agent_responsive_with_bounded_memory(prober):
     samples = recorded("udp_packets.json")
     sender = open_transport("127.1.12.4", 0)
     async with running("victim", "127.1.12.3") as victim:
@@ -130,7 +130,7 @@ async def test_mutated_packets_leave_the_agent_answering_and_small(prober):
     sender.close()
 
 
-async def test_mutated_streams_leave_the_agent_answering_and_small(prober):
+async def test_mutated_streams_leave_the_agent_responsive_with_bounded_memory(prober):
     samples = recorded("tcp_streams.json", "request_hex")
     rng = Random(2)
 

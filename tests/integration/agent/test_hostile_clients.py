@@ -1,4 +1,4 @@
-"""Local clients that say anything: each harms its own connection alone, and shows no bug."""
+"""Arbitrary input from an IPC client affects only its own connection and triggers no bug."""
 
 import logging
 from pathlib import Path
@@ -59,7 +59,7 @@ REQUESTS = (
 
 
 def mutated(rng: Random, data: bytes) -> bytes:
-    """Return `data` with up to four places changed, cut or filled, half of the time none."""
+    """Return `data` unchanged half of the time, and otherwise with up to four mutations."""
     changed = bytearray(data)
     for _ in range(rng.choice((0, 0, 0, 0, 1, 2, 3, 4))):
         place = rng.randrange(len(changed) + 1)
@@ -77,7 +77,7 @@ def some_command(rng: Random) -> bytes:
 
 
 async def converse(rng: Random, agent: Agent, control: Path) -> None:
-    """One conversation, in which the client may go away at any moment."""
+    """Run one client session, which may disconnect at any moment."""
     try:
         if rng.random() < 0.3:
             await say(control, b"".join(mutated(rng, rng.choice(REQUESTS)) for _ in range(rng.randint(1, 3))))
@@ -109,11 +109,11 @@ async def hostile_clients(
 
 
 @pytest.mark.parametrize("seed", range(3))
-async def test_nothing_that_clients_say_shows_a_bug(seed, tmp_path, caplog):
+async def test_random_client_input_triggers_no_bug(seed, tmp_path, caplog):
     await hostile_clients(seed, 150, tmp_path, caplog)
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("seed", range(100, 110))
-async def test_nothing_that_clients_say_at_length_shows_a_bug(seed, tmp_path, caplog):
+async def test_long_run_of_random_client_input_triggers_no_bug(seed, tmp_path, caplog):
     await hostile_clients(seed, 3000, tmp_path, caplog)

@@ -1,3 +1,5 @@
+"""Listing network interfaces and choosing the address to advertise."""
+
 from ipaddress import ip_address
 
 import pytest
@@ -26,7 +28,7 @@ MACHINE = [
 ]
 
 
-def test_this_machine_has_loopback_and_only_addresses():
+def test_interface_list_has_loopback_and_only_valid_addresses():
     found = interface_addresses()
     assert ("lo", "127.0.0.1") in found
     assert all(ip_address(address) for _, address in found)
@@ -37,7 +39,7 @@ def test_the_first_private_address_is_advertised():
     assert choose_address(MACHINE, ipv6=True) == "fd00::7"
 
 
-def test_without_a_private_address_it_is_loopback():
+def test_loopback_is_the_fallback_without_a_private_address():
     assert choose_address([("eth1", "8.8.8.8"), ("lo", "127.0.0.1")], ipv6=False) == "127.0.0.1"
 
 
@@ -46,7 +48,7 @@ def test_without_any_address_the_error_says_what_to_do():
         choose_address([("eth1", "fe80::1")], ipv6=True)
 
 
-def test_the_way_to_the_members_decides_then_the_default_route_then_the_order():
+def test_route_to_members_outranks_default_route_and_interface_order():
     machine = [("docker0", "172.17.0.1"), ("eth1", "10.1.2.3"), ("eth2", "10.9.9.9"), ("eth3", "8.8.8.8")]
     assert choose_address(machine, ipv6=False) == "172.17.0.1"
     assert choose_address(machine, ipv6=False, default="eth1") == "10.1.2.3"
@@ -55,7 +57,7 @@ def test_the_way_to_the_members_decides_then_the_default_route_then_the_order():
     assert choose_address(machine, ipv6=False, default="eth3", towards={"127.0.0.1"}) == "172.17.0.1"
 
 
-def test_an_address_that_carriers_share_is_private():
+def test_carrier_grade_nat_address_is_private():
     assert choose_address([("lo", "127.0.0.1"), ("eth0", "100.64.3.2")], ipv6=False) == "100.64.3.2"
 
 
@@ -64,7 +66,7 @@ def test_one_private_address_leaves_no_choice():
     assert is_choice([("eth0", "10.0.0.1"), ("eth1", "10.0.1.1")], ipv6=False)
 
 
-def test_the_kernel_knows_the_way_and_nothing_is_sent():
+def test_route_lookup_sends_no_packets():
     assert source_towards(Address("127.0.0.1", 9)) == "127.0.0.1"
 
 
@@ -75,7 +77,7 @@ def test_an_interface_gives_its_first_address_that_is_not_link_local():
     assert address_of_interface([("wg0", "fe80::1"), ("wg0", "fd00::9")], "wg0", "0.0.0.0") == "fd00::9"
 
 
-def test_an_address_to_listen_on_must_be_one_of_the_interface():
+def test_bind_address_must_belong_to_the_interface():
     assert address_of_interface(MACHINE, "eth1", "10.1.2.3") == "10.1.2.3"
     with pytest.raises(StartError, match=r"'eth0' has no address 10\.1\.2\.3: it has 203\.0\.113\.9 \("):
         address_of_interface(MACHINE, "eth0", "10.1.2.3")

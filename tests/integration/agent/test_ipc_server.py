@@ -1,3 +1,5 @@
+"""The IPC server: handshake, authentication, commands, limits and subscriptions."""
+
 import errno
 import logging
 import os
@@ -29,14 +31,14 @@ async def test_the_first_command_must_be_a_handshake():
         assert await client.is_closed()
 
 
-async def test_a_handshake_may_be_tried_again_but_not_repeated():
+async def test_failed_handshake_may_be_retried_but_a_successful_one_not_repeated():
     async with running("a", "127.1.21.2") as a, ipc(a, handshake=False) as client:
         assert await client.ask("handshake", 1, {"Version": 2}) == "Unsupported IPC version"
         assert await client.ask("handshake", 2, {"Version": 1}) == ""
         assert await client.ask("handshake", 3, {"Version": 1}) == "Handshake already performed"
 
 
-async def test_with_a_key_every_command_needs_auth_and_answers_once():
+async def test_every_command_requires_auth_when_a_token_is_set():
     async with running("a", "127.1.21.3", rpc_auth="secret") as a, ipc(a) as client:
         assert await client.ask("members", 2) == "Authentication required"
         assert await client.ask("tags", 3, {"Tags": {"x": "y"}}) == "Authentication required"
@@ -47,7 +49,7 @@ async def test_with_a_key_every_command_needs_auth_and_answers_once():
     assert a.driver.node.tags == {}
 
 
-async def test_without_a_key_auth_with_one_is_refused_and_nothing_else():
+async def test_auth_is_rejected_without_a_configured_token_but_commands_work():
     async with running("a", "127.1.21.4") as a, ipc(a) as client:
         assert await client.ask("auth", 2, {"AuthKey": "x"}) == "Invalid authentication token"
         assert await client.ask("stats", 3) == ""
@@ -56,7 +58,7 @@ async def test_without_a_key_auth_with_one_is_refused_and_nothing_else():
 # --- clients that break, or do not read -------------------------------------------------------------------
 
 
-async def test_a_command_that_fails_ends_its_connection_alone(monkeypatch, caplog):
+async def test_crashing_command_closes_only_its_connection(monkeypatch, caplog):
     async def fail(_host, _request):
         raise ZeroDivisionError
 
@@ -89,7 +91,7 @@ async def test_a_client_that_does_not_read_is_dropped(monkeypatch, caplog, tmp_p
         assert await other.ask("stats", 3) == ""
 
 
-async def test_a_leave_whose_answer_nobody_reads_stops_the_agent(monkeypatch):
+async def test_leave_stops_the_agent_even_if_the_response_is_not_read(monkeypatch):
     monkeypatch.setattr(ipc_connection, "LEAVE_ANSWER_TIMEOUT", 0.05)
 
     async def never(_connection, _data):
@@ -103,7 +105,7 @@ async def test_a_leave_whose_answer_nobody_reads_stops_the_agent(monkeypatch):
         assert a.driver.leave_finished.is_set()
 
 
-async def test_a_client_that_leaves_and_vanishes_stops_the_agent():
+async def test_leave_stops_the_agent_even_if_the_client_disconnects():
     async with running("a", "127.1.21.43") as a:
         async with ipc(a) as client:
             await client.send("leave", 2)
@@ -127,7 +129,7 @@ async def test_lack_of_descriptors_is_logged_once_and_does_not_end_the_server(mo
 
 
 class Unreadable:
-    """Finds no file of one module, as in a process without free descriptors; then it finds everything."""
+    """Fails to import one module, as a process without free descriptors would, and then recovers."""
 
     def __init__(self, module):
         self.module = module
@@ -139,9 +141,7 @@ class Unreadable:
             raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
 
 
-async def test_a_first_client_that_finds_no_descriptor_for_the_modules_is_closed_with_a_line(
-    monkeypatch, caplog
-):
+async def test_import_failure_for_the_first_client_is_logged_and_closes_it(monkeypatch, caplog):
     finder = Unreadable("gossip.agent.ipc.connection")
     monkeypatch.setattr("gossip.agent.ipc.connection", ipc_connection)  # afterwards the same module again
     monkeypatch.delitem(sys.modules, finder.module)
@@ -207,7 +207,7 @@ async def test_members_are_filtered_by_anchored_patterns(monkeypatch, wanted, na
 
 
 @pytest.mark.parametrize("pattern", ["(", "a**", "x" * 5000])
-async def test_a_pattern_that_cannot_be_used_closes_the_connection(caplog, pattern):
+async def test_invalid_pattern_closes_the_connection(caplog, pattern):
     async with running("a", "127.1.21.8") as a, ipc(a) as client:
         await client.send("members-filtered", 2, {"Name": pattern})
         assert await client.is_closed()
@@ -225,7 +225,7 @@ async def test_joining_reports_how_many_answered():
         assert await client.receive() == {"Num": 0}
 
 
-async def test_joining_nobody_is_gos_list_of_errors():
+async def test_failed_join_returns_a_go_style_error_list():
     async with running("a", "127.1.21.12") as a, ipc(a) as client:
         one = "\t* Failed to join 127.1.21.11: dial tcp 127.1.21.11:{}: connect: connection refused\n"
         error = await client.ask("join", 2, {"Existing": ["127.1.21.11:1"], "Replay": True})
@@ -244,7 +244,7 @@ async def test_tags_are_deleted_first_and_then_set():
         assert a.driver.node.tags == {"a": "3", "c": "4"}
 
 
-async def test_commands_that_gossip_say_when_it_took_too_long(monkeypatch):
+async def test_broadcasting_commands_report_timeouts(monkeypatch):
     async def never(_driver, _token, _timeout):
         await trio.lowlevel.checkpoint()
         return False
@@ -300,7 +300,7 @@ async def test_leave_answers_when_it_is_complete_and_then_the_agent_stops():
 # --- order and robustness ---------------------------------------------------------------------------------
 
 
-async def test_requests_are_answered_one_after_the_other():
+async def test_requests_are_handled_in_order():
     async with running("a", "127.1.21.21") as a, ipc(a) as client:
         for seq in range(2, 12):
             await client.send("stats", seq)
@@ -319,13 +319,13 @@ async def test_a_request_may_arrive_byte_by_byte():
 @pytest.mark.parametrize(
     "data", [b"\xc1", b"\x01", b"\x82\xa7Command\xc4\x05stats\xa3Seq\x02", b"\xdd\xff\xff\xff\xff"]
 )
-async def test_what_is_no_request_closes_the_connection(data):
+async def test_malformed_request_closes_the_connection(data):
     async with running("a", "127.1.21.23") as a, ipc(a) as client:
         await client.stream.send_all(data)
         assert await client.is_closed()
 
 
-async def test_one_client_too_many_takes_the_place_of_the_one_that_is_silent_longest(caplog):
+async def test_client_over_the_limit_evicts_the_longest_idle_client(caplog):
     async with running("a", "127.1.21.24") as a, AsyncExitStack() as stack:
         clients = [await stack.enter_async_context(ipc(a)) for _ in range(MAX_CONNECTIONS)]
         assert await clients[0].ask("stats", 2) == ""
@@ -337,7 +337,7 @@ async def test_one_client_too_many_takes_the_place_of_the_one_that_is_silent_lon
     ]
 
 
-async def test_clients_without_a_handshake_make_room_first_and_subscribers_never(monkeypatch):
+async def test_clients_without_a_handshake_are_evicted_first_and_subscribers_never(monkeypatch):
     monkeypatch.setattr(ipc_server, "MAX_CONNECTIONS", 3)
     async with running("a", "127.1.21.40") as a, AsyncExitStack() as stack:
         subscriber, idle = [await stack.enter_async_context(ipc(a)) for _ in range(2)]
@@ -352,21 +352,21 @@ async def test_clients_without_a_handshake_make_room_first_and_subscribers_never
 
 
 @pytest.mark.parametrize("handshake", [False, True])
-async def test_a_client_that_does_not_say_who_it_is_is_closed_in_time(monkeypatch, caplog, handshake):
+async def test_client_without_a_handshake_or_token_times_out(monkeypatch, caplog, handshake):
     monkeypatch.setattr(ipc_connection, "AUTH_TIMEOUT", 0.2)
     async with running("a", "127.1.21.41", rpc_auth="secret") as a, ipc(a, handshake=handshake) as client:
         assert await client.is_closed()
     assert "no handshake, or no token, within 0.2 s" in [getattr(r, "reason", "") for r in caplog.records]
 
 
-async def test_a_client_that_is_known_may_be_silent_for_as_long_as_it_likes(monkeypatch):
+async def test_authenticated_client_may_stay_idle(monkeypatch):
     monkeypatch.setattr(ipc_connection, "AUTH_TIMEOUT", 0.1)
     async with running("a", "127.1.21.42") as a, ipc(a) as client:
         await trio.sleep(0.2)
         assert await client.ask("stats", 2) == ""
 
 
-async def test_guessing_tokens_takes_a_pause_each_over_all_connections(monkeypatch):
+async def test_wrong_tokens_are_delayed_across_all_connections(monkeypatch):
     monkeypatch.setattr(ipc_server, "WRONG_TOKEN_PAUSE", 0.1)
     refused = 0
     async with running("a", "127.1.21.43", rpc_auth="secret") as a, AsyncExitStack() as stack:
@@ -387,7 +387,7 @@ async def test_guessing_tokens_takes_a_pause_each_over_all_connections(monkeypat
                 assert refused < 8
 
 
-async def test_a_client_that_goes_on_guessing_is_closed(monkeypatch):
+async def test_client_with_too_many_wrong_tokens_is_closed(monkeypatch):
     monkeypatch.setattr(ipc_server, "WRONG_TOKEN_PAUSE", 0.0)
     async with running("a", "127.1.21.44", rpc_auth="secret") as a, ipc(a) as client:
         for seq in range(ipc_connection.MAX_WRONG_TOKENS):
@@ -396,7 +396,7 @@ async def test_a_client_that_goes_on_guessing_is_closed(monkeypatch):
         assert await client.is_closed()
 
 
-async def test_answers_that_were_not_read_yet_are_bounded_together(monkeypatch, caplog):
+async def test_total_size_of_unread_responses_is_limited(monkeypatch, caplog):
     monkeypatch.setattr(ipc_server, "MAX_UNREAD_BYTES", 100)
     async with running("a", "127.1.21.45") as a, ipc(a) as client:
         await client.send("stats", 2)  # its answer alone is longer
@@ -404,7 +404,7 @@ async def test_answers_that_were_not_read_yet_are_bounded_together(monkeypatch, 
     assert any("unfinished connections" in getattr(r, "reason", "") for r in caplog.records)
 
 
-async def test_a_place_becomes_free_when_a_client_leaves(monkeypatch):
+async def test_slot_is_freed_when_a_client_disconnects(monkeypatch):
     monkeypatch.setattr(ipc_server, "MAX_CONNECTIONS", 1)
     async with running("a", "127.1.21.25") as a:
         for _ in range(3):
@@ -413,7 +413,7 @@ async def test_a_place_becomes_free_when_a_client_leaves(monkeypatch):
             await trio.testing.wait_all_tasks_blocked(0.01)
 
 
-async def test_running_out_of_descriptors_is_a_pause(monkeypatch):
+async def test_accept_is_retried_after_descriptor_exhaustion(monkeypatch):
     from gossip.agent.ipc.listener import RpcListener
 
     original, failures = RpcListener.accept, [OSError(24, "too many open files")]
@@ -429,7 +429,7 @@ async def test_running_out_of_descriptors_is_a_pause(monkeypatch):
         assert await client.ask("stats", 2) == ""
 
 
-async def test_a_unix_socket_serves_the_same(tmp_path):
+async def test_unix_socket_serves_the_same_commands(tmp_path):
     async with running("a", "127.1.21.27", rpc_addr=f"unix:{tmp_path}/rpc.sock") as a, ipc(a) as client:
         assert await client.ask("stats", 2) == ""
 
@@ -437,7 +437,7 @@ async def test_a_unix_socket_serves_the_same(tmp_path):
 # --- subscriptions ----------------------------------------------------------------------------------------
 
 
-async def test_a_stream_tells_what_serf_calls_events():
+async def test_stream_delivers_serf_events():
     async with (
         running("a", "127.1.21.28") as a,
         running("b", "127.1.21.29", tags={"x": "1"}) as b,
@@ -457,7 +457,7 @@ async def test_a_stream_tells_what_serf_calls_events():
         assert event == {"Event": "user", "Name": "deploy", "Payload": b"\xff", "Coalesce": True, "LTime": 1}
 
 
-async def test_a_stream_carries_only_what_was_asked_for():
+async def test_stream_delivers_only_matching_events():
     async with running("a", "127.1.21.30") as a, ipc(a) as client:
         assert await client.ask("stream", 7, {"Type": "user:wanted,member-leave"}) == ""
         for name in ("other", "wanted"):
@@ -466,7 +466,7 @@ async def test_a_stream_carries_only_what_was_asked_for():
         assert (await client.receive())["Name"] == "wanted"
 
 
-async def test_subscriptions_are_refused_with_serfs_words():
+async def test_subscriptions_are_rejected_with_serfs_error_texts():
     async with running("a", "127.1.21.31") as a, ipc(a) as client:
         assert await client.ask("stream", 7, {"Type": "nope"}) == "Invalid event filter"
         assert await client.ask("stream", 7, {"Type": "user"}) == ""
@@ -484,7 +484,7 @@ async def test_subscriptions_of_a_client_are_bounded():
         assert await client.ask("stream", 99, {"Type": "query"}) == "Stream with given sequence exists"
 
 
-async def test_a_stopped_stream_is_silent_and_its_number_free():
+async def test_stopped_stream_sends_nothing_and_frees_its_sequence_number():
     async with running("a", "127.1.21.33") as a, ipc(a) as client:
         assert await client.ask("stream", 7, {"Type": "user"}) == ""
         assert await client.ask("stop", 8, {"Stop": 7}) == ""
@@ -496,7 +496,7 @@ async def test_a_stopped_stream_is_silent_and_its_number_free():
         assert (await client.receive())["Name"] == "heard"
 
 
-async def test_a_monitor_tells_the_past_first_and_then_the_present():
+async def test_monitor_sends_buffered_lines_before_live_ones():
     async with running("a", "127.1.21.34") as a, ipc(a) as client:
         log.info("past")
         log.debug("not logged then")
@@ -513,7 +513,7 @@ async def test_a_monitor_tells_the_past_first_and_then_the_present():
         assert await client.ask("stop", 9, {"Stop": 7}) == ""
 
 
-async def test_a_monitor_hears_other_threads():
+async def test_monitor_gets_lines_from_other_threads():
     async with running("a", "127.1.21.35") as a, ipc(a) as client:
         assert await client.ask("monitor", 7, {"LogLevel": "err"}) == ""
         await trio.to_thread.run_sync(log.error, "from a thread")
@@ -521,7 +521,7 @@ async def test_a_monitor_hears_other_threads():
         assert "from a thread" in (await client.receive())["Log"]
 
 
-async def test_a_client_that_does_not_read_loses_records_and_blocks_nobody(caplog):
+async def test_slow_client_loses_records_and_does_not_block_others(caplog):
     async with running("a", "127.1.21.36") as a, ipc(a) as slow, ipc(a) as quick:
         assert await slow.ask("monitor", 7, {"LogLevel": "err"}) == ""
         with trio.fail_after(60):
@@ -534,7 +534,7 @@ async def test_a_client_that_does_not_read_loses_records_and_blocks_nobody(caplo
         assert len(warnings) == 1
 
 
-async def test_a_client_that_vanishes_takes_its_subscriptions_along():
+async def test_disconnect_removes_the_clients_subscriptions():
     async with running("a", "127.1.21.37") as a:
         async with ipc(a) as client:
             assert await client.ask("stream", 7, {"Type": "*"}) == ""
@@ -544,7 +544,7 @@ async def test_a_client_that_vanishes_takes_its_subscriptions_along():
         a.driver.apply(lambda node, now: node.user_event("x", b"", coalesce=False, now=now))
 
 
-async def test_a_client_that_is_gone_before_its_records_are_written_does_no_harm():
+async def test_disconnect_with_pending_records_is_harmless():
     async with running("a", "127.1.21.38") as a, ipc(a) as other:
         async with ipc(a) as client:
             assert await client.ask("stream", 7, {"Type": "user"}) == ""

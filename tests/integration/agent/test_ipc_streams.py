@@ -1,3 +1,5 @@
+"""The bounded queues of IPC subscriptions."""
+
 import logging
 
 import trio
@@ -22,7 +24,7 @@ async def pumped(subscription):
     return written
 
 
-async def test_a_queue_holds_its_limit_and_drops_one_more():
+async def test_queue_drops_records_over_its_limit():
     subscription = Subscription(1)
     for _ in range(QUEUED_RECORDS):
         subscription.offer(LogLine("x"))
@@ -32,7 +34,7 @@ async def test_a_queue_holds_its_limit_and_drops_one_more():
     assert len(await pumped(subscription)) == QUEUED_RECORDS
 
 
-async def test_a_closed_subscription_takes_and_writes_nothing():
+async def test_closed_subscription_accepts_and_writes_nothing():
     subscription = Subscription(1)
     subscription.offer(LogLine("x"))
     subscription.close()
@@ -41,7 +43,7 @@ async def test_a_closed_subscription_takes_and_writes_nothing():
     assert subscription.dropped == 0
 
 
-async def test_a_monitor_closed_in_the_middle_of_the_past_stops_there():
+async def test_monitor_closed_during_buffered_lines_stops_sending():
     with LogRing("INFO") as ring:
         for number in range(3):
             logging.getLogger("gossip.agent").info("line %d", number)

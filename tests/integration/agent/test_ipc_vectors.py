@@ -1,4 +1,4 @@
-"""Conversations recorded between a client and a real Serf agent, held again with ours."""
+"""Replays IPC sessions that were recorded with a real Serf agent against our agent."""
 
 import json
 
@@ -34,7 +34,7 @@ def objects(data):
 
 
 def shape(value):
-    """Return what must agree between two agents: keys and types, not figures."""
+    """Return the parts that must match between two agents: keys and types, but not values."""
     if isinstance(value, dict):
         return {key: shape(item) for key, item in value.items() if key not in ("tags", "Tags")}
     if isinstance(value, list):
@@ -43,7 +43,7 @@ def shape(value):
 
 
 class Replay:
-    """Holds the recorded conversation, opening a connection wherever the recording opened one."""
+    """Replays a recorded session, opening a connection wherever the recording opened one."""
 
     def __init__(self, agent, peer):
         self.agent = agent
@@ -103,7 +103,7 @@ def compare(name, expected, got):
             assert shape(given) == shape(wanted), name
 
 
-async def test_the_recorded_conversations_go_the_same_way():
+async def test_recorded_sessions_get_equivalent_responses():
     settings = {"tags": {"role": "web", "idx": "1"}, "encrypt_key": KEY}
     peer_settings = {"tags": {"role": "web"}, "encrypt_key": KEY}
     held = []
@@ -125,7 +125,7 @@ async def test_the_recorded_conversations_go_the_same_way():
     assert held[-1] == "leave"
 
 
-async def test_a_command_that_nobody_knows_ends_the_conversation():
+async def test_unknown_command_closes_the_connection():
     (vector,) = [v for v in RECORDED if v["name"] == "unknown-command"]
     async with running("e1", "127.1.20.4") as e1, ipc(e1) as client:
         await client.stream.send_all(bytes.fromhex(vector["request_hex"]))

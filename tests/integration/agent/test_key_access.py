@@ -67,7 +67,7 @@ def test_a_refused_client_can_use_its_connection_for_other_commands(cluster):
         assert [member.name for member in client.members()] == ["c1"]
 
 
-def test_log_and_event_handlers_see_nothing_of_a_key_change(cluster, tmp_path):
+def test_key_change_is_hidden_from_the_log_and_event_handlers(cluster, tmp_path):
     seen = tmp_path / "seen"
     handler = f"-event-handler=query=(env; cat) >>{seen}"
     agent = cluster.start(OURS, "c1", f"-encrypt={OLD}", "-log-level=trace", handler)
@@ -91,7 +91,7 @@ def test_log_and_event_handlers_see_nothing_of_a_key_change(cluster, tmp_path):
         ("::1", "::1"),
     ],
 )
-def test_a_tcp_client_is_known_until_it_closes_its_socket(listen, connect):
+def test_tcp_clients_user_is_known_until_it_closes_its_socket(listen, connect):
     """The kernel lists a closed socket as root's, and its last request may still be unread."""
 
     def new_socket(host):

@@ -1,4 +1,4 @@
-"""Key changes: what the next start of an agent finds."""
+"""Key changes are saved for the agent's next run."""
 
 import json
 import signal
@@ -18,7 +18,7 @@ def change(agent):
     return done.stdout
 
 
-def test_the_file_of_one_key_gets_the_one_in_use(cluster, tmp_path):
+def test_single_key_file_gets_the_primary_key(cluster, tmp_path):
     file = tmp_path / "key"
     file.write_text(OLD)
     file.chmod(0o640)
@@ -48,7 +48,7 @@ def test_a_read_only_file_keeps_the_old_key_and_the_command_says_so(cluster, tmp
 
 
 @pytest.mark.parametrize("name", ["keys", "k" * 250])
-def test_a_key_ring_is_written_also_where_no_other_file_can_be_made(cluster, tmp_path, name):
+def test_keyring_is_overwritten_in_place_if_no_temporary_file_can_be_created(cluster, tmp_path, name):
     """The long name leaves no room for a temporary file beside it."""
     file = tmp_path / name
     file.write_text(json.dumps([OLD]))

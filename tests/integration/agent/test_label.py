@@ -1,4 +1,4 @@
-"""Clusters with labels on real sockets: foreign members never get in, whatever they are told to join."""
+"""Cluster labels on real sockets: a member with a different label can never join."""
 
 import socket
 
@@ -16,7 +16,7 @@ KEY = "AAECAwQFBgcICQoLDA0ODw=="
 
 
 def forged(header, **options):
-    """Return a datagram behind `header` that announces a member."""
+    """Return a datagram that starts with `header` and announces a member."""
     alive = Alive(1, "ghost", b"\x7f\x01\x50\x63", 7946, b"", PROTOCOL_VERSIONS)
     return header + seal([encode(alive)], compress=False, crc=False, encryption=None, nonce=b"")
 
@@ -28,7 +28,7 @@ async def send(datagram, to: Address):
 
 @pytest.mark.parametrize("secret", [{}, {"encrypt_key": KEY}], ids=["plain", "encrypted"])
 @pytest.mark.parametrize("labels", [("blue", "green"), ("blue", "")], ids=["two labels", "one without"])
-async def test_two_clusters_that_are_told_to_join_each_other_stay_apart(labels, secret, caplog):
+async def test_clusters_with_different_labels_cannot_join(labels, secret, caplog):
     ours, theirs = labels
     async with (
         running("a", "127.1.80.1", label=ours, **secret) as a,
@@ -51,7 +51,7 @@ async def test_two_clusters_that_are_told_to_join_each_other_stay_apart(labels, 
     assert any("label" in getattr(record, "reason", "") for record in caplog.records)
 
 
-async def test_members_of_one_label_share_tags_and_see_a_death():
+async def test_members_with_the_same_label_share_tags_and_detect_failures():
     async with running("a", "127.1.80.5", label="blue", encrypt_key=KEY) as a:
         async with running("b", "127.1.80.6", label="blue", encrypt_key=KEY, tags={"role": "web"}) as b:
             await join(b, a)
@@ -66,7 +66,7 @@ async def test_members_of_one_label_share_tags_and_see_a_death():
     [b"", label_header(b"green"), label_header(b"blue") * 2, b"\xf4", b"\xf4\x00", b"\xf4\x05blue"],
     ids=["missing", "another", "double", "cut before its length", "empty", "cut"],
 )
-async def test_a_packet_with_a_wrong_missing_or_double_label_only_counts(header, caplog):
+async def test_packet_with_a_wrong_missing_or_double_label_is_counted_and_dropped(header, caplog):
     async with running("a", "127.1.80.7", label="blue") as a:
         await send(forged(header), where(a))
         await eventually(lambda: a.driver.envelope.refusals.wrong_label == 1, "the packet to be counted")
@@ -77,7 +77,7 @@ async def test_a_packet_with_a_wrong_missing_or_double_label_only_counts(header,
     assert [record.reason for record in caplog.records if hasattr(record, "reason")]
 
 
-async def test_without_the_check_only_packets_without_label_are_taken():
+async def test_skipping_the_label_check_accepts_only_unlabeled_packets():
     async with running("a", "127.1.80.8", label="blue", skip_inbound_label_check=True) as a:
         await send(forged(label_header(b"blue")), where(a))
         await eventually(

@@ -1,3 +1,5 @@
+"""The per-period budget for log lines about members."""
+
 from gossip.agent.log.rate_limit import LINES_PER_KIND, LINES_PER_MEMBER, PERIOD, LineBudget, Withheld
 
 
@@ -14,7 +16,7 @@ def test_lines_about_one_member_are_bounded_per_kind():
     assert budget.withheld == 1
 
 
-def test_the_end_of_a_period_says_what_was_withheld_and_admits_again():
+def test_end_of_period_reports_withheld_lines_and_resets_the_budget():
     budget = LineBudget()
     assert budget.end_period(0.0) == []
     admitted(budget, LINES_PER_MEMBER + 3)
@@ -25,7 +27,7 @@ def test_the_end_of_a_period_says_what_was_withheld_and_admits_again():
     assert budget.end_period(2 * PERIOD) == []
 
 
-def test_lines_of_one_kind_are_bounded_over_all_members_and_share_one_sum():
+def test_lines_per_kind_are_limited_across_members_with_one_summary():
     budget = LineBudget()
     budget.end_period(0.0)
     assert sum(budget.admit("member joined", f"m{n}") for n in range(LINES_PER_KIND + 7)) == LINES_PER_KIND

@@ -1,3 +1,5 @@
+"""Log formats, the log ring, and rate limits for repeated errors."""
+
 import io
 import json
 import logging
@@ -31,7 +33,7 @@ def record(message="member joined", level=logging.INFO, exc_info=None, **extra):
     return made
 
 
-def test_logfmt_quotes_what_is_not_one_plain_word():
+def test_logfmt_quotes_values_that_are_not_plain_words():
     line = Logfmt().format(record(member="web-1", note='say "hi"', empty="", n=3))
     expected = (
         'level=info logger=gossip.agent msg="member joined" member=web-1 note="say \\"hi\\"" empty="" n=3'
@@ -63,14 +65,14 @@ def test_a_duration_is_a_number_of_seconds_in_json_and_shows_its_unit_elsewhere(
     assert json.loads(JsonLines().format(took))["took"] == number
 
 
-def test_serfs_form_shows_date_level_and_component():
+def test_serf_format_shows_date_level_and_component():
     line = SerfLines().format(record(level=logging.WARNING, peer="1.2.3.4:5"))
     assert re.fullmatch(
         r"\d{4}/\d\d/\d\d \d\d:\d\d:\d\d \[WARN\] agent: member joined peer=1\.2\.3\.4:5", line
     )
 
 
-def test_long_fields_are_cut():
+def test_long_fields_are_truncated():
     line = Logfmt().format(record(reason="x" * (MAX_TEXT + 1)))
     assert "x" * MAX_TEXT in line
     assert "x" * (MAX_TEXT + 1) not in line
@@ -82,7 +84,7 @@ def test_an_exception_is_named_on_the_same_line():
 
 
 @pytest.mark.parametrize("formatter", [Logfmt(), JsonLines()])
-def test_a_traceback_stands_on_the_same_line_and_is_cut(formatter):
+def test_traceback_is_on_the_same_line_and_truncated(formatter):
     def deep(left):
         return deeper(left - 1) if left else 1 / left
 
@@ -115,7 +117,7 @@ def test_the_ring_keeps_the_last_lines_only():
     assert lines[0].endswith("line 1")
 
 
-def test_a_listener_gets_its_level_and_is_forgotten_afterwards():
+def test_listener_gets_lines_at_its_level_until_it_unsubscribes():
     heard = []
 
     def hear(level, line):
@@ -144,7 +146,7 @@ def test_a_listener_at_debug_lowers_the_level_while_it_listens():
         assert log.isEnabledFor(5)
 
 
-def test_the_root_logger_is_given_back_as_it_was():
+def test_root_logger_is_restored():
     before = logging.getLogger().level
     with LogRing("TRACE"), logging_to_stderr("json", "ERR"):
         pass
@@ -162,7 +164,7 @@ def test_stderr_shows_its_own_level_only():
     assert stream.getvalue().count("\n") == 1
 
 
-def test_a_stderr_that_nobody_reads_does_no_harm():
+def test_unread_stderr_is_harmless():
     class Broken(io.StringIO):
         def write(self, _text):
             raise BrokenPipeError
@@ -173,23 +175,23 @@ def test_a_stderr_that_nobody_reads_does_no_harm():
     assert handler.dropped == 1
 
 
-class Mute:
+class Unprintable:
     def __str__(self):
         raise ZeroDivisionError
 
 
-def test_what_cannot_be_formatted_is_said_so_and_harms_nobody():
+def test_formatting_error_is_reported_and_harmless():
     stream = io.StringIO()
     handler = StderrHandler("logfmt", "INFO", stream)
-    handler.handle(record(who=Mute()))
+    handler.handle(record(who=Unprintable()))
     handler.close()
     assert stream.getvalue() == "cannot format a line of the log: ZeroDivisionError for 'member joined'\n"
     with LogRing("INFO") as ring:
-        ring.handle(record(who=Mute()))
+        ring.handle(record(who=Unprintable()))
         assert ring.subscribe(lambda _level, _line: None, LEVELS["INFO"]) == []
 
 
-def test_a_listener_that_raises_harms_nobody():
+def test_exception_in_a_listener_is_harmless():
     def fail(_level, _line):
         raise ZeroDivisionError
 
@@ -199,7 +201,7 @@ def test_a_listener_that_raises_harms_nobody():
         ring.unsubscribe(fail)
 
 
-def test_pythons_own_remarks_are_lines_of_the_log(capsys):
+def test_python_warnings_become_log_lines(capsys):
     class Broken:
         def __del__(self):
             raise ZeroDivisionError
@@ -217,7 +219,7 @@ def test_pythons_own_remarks_are_lines_of_the_log(capsys):
     assert ignored.startswith("ts=")
 
 
-def test_a_complaint_is_admitted_once_a_minute_and_says_what_was_held_back():
+def test_repeated_error_is_logged_once_a_minute_with_the_withheld_count():
     complaints = Complaints()
     assert complaints.admit("peer", 0.0) == 0
     assert complaints.admit("peer", 1.0) is None
@@ -225,7 +227,7 @@ def test_a_complaint_is_admitted_once_a_minute_and_says_what_was_held_back():
     assert complaints.admit("peer", COMPLAINT_PERIOD) == 2
 
 
-def test_a_complaint_that_goes_on_is_written_less_and_less_often():
+def test_continuing_error_is_logged_with_backoff():
     complaints = Complaints()
     written = [second for second in range(0, 3600, 30) if complaints.admit("seed", float(second)) is not None]
     assert written == [0, 60, 180, 420, 900, 1860]
@@ -233,7 +235,7 @@ def test_a_complaint_that_goes_on_is_written_less_and_less_often():
     assert complaints.admit("seed", 100_000.0 + COMPLAINT_PERIOD) == 0
 
 
-def test_keys_of_complaints_are_bounded_and_further_ones_share_a_line():
+def test_keys_over_the_limit_share_one_rate_limit():
     complaints = Complaints()
     assert all(complaints.admit(f"peer {n}", 0.0) == 0 for n in range(MAX_COMPLAINT_KEYS))
     assert complaints.admit("one more", 1.0) == 0

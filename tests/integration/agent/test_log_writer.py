@@ -1,4 +1,4 @@
-"""Log lines leave the program in a thread of their own; a reader that stalls costs lines and nothing else."""
+"""Log lines are written in a separate thread, so a stalled reader only causes dropped lines."""
 
 import fcntl
 import io
@@ -24,7 +24,7 @@ SMALL_PIPE = 4096
 
 @pytest.fixture
 def pipe():
-    """A pipe that is soon full, as descriptors for reading and writing."""
+    """The read and write descriptors of a pipe with a small capacity."""
     reading, writing = os.pipe()
     fcntl.fcntl(writing, F_SETPIPE_SZ, SMALL_PIPE)
     yield reading, writing
@@ -59,7 +59,7 @@ def test_lines_arrive_in_order(pipe):
     assert writer.dropped == 0
 
 
-def test_a_reader_that_stalls_costs_lines_and_is_told_how_many(pipe):
+def test_stalled_reader_loses_lines_and_gets_their_count(pipe):
     reading, writing = pipe
     os.write(writing, b"f" * (SMALL_PIPE - 1) + b"\n")  # full: the first chunk is not written, and counts
     writer = writer_to(writing)
@@ -82,7 +82,7 @@ def test_a_reader_that_stalls_costs_lines_and_is_told_how_many(pipe):
     writer.close()
 
 
-def test_the_end_waits_for_a_stalled_reader_for_a_bounded_time(pipe, monkeypatch):
+def test_close_waits_a_limited_time_for_a_stalled_reader(pipe, monkeypatch):
     monkeypatch.setattr(log_writer, "FLUSH_TIMEOUT", 0.05)
     _, writing = pipe
     writer = writer_to(writing)
@@ -95,7 +95,7 @@ def test_the_end_waits_for_a_stalled_reader_for_a_bounded_time(pipe, monkeypatch
     assert writer.dropped == 1
 
 
-def test_the_end_waits_until_everything_is_written(pipe):
+def test_close_waits_until_everything_is_written(pipe):
     reading, writing = pipe
     writer = writer_to(writing)
     for _ in range(3):
@@ -104,7 +104,7 @@ def test_the_end_waits_until_everything_is_written(pipe):
     assert os.read(reading, 100) == b"x\n" * 3
 
 
-def test_a_pipe_that_somebody_made_non_blocking_loses_nothing(pipe):
+def test_non_blocking_pipe_loses_nothing(pipe):
     reading, writing = pipe
     os.set_blocking(writing, False)
     writer = writer_to(writing)
@@ -114,7 +114,7 @@ def test_a_pipe_that_somebody_made_non_blocking_loses_nothing(pipe):
     writer.close()
 
 
-def test_lines_that_nobody_can_read_are_counted(pipe):
+def test_unwritable_lines_are_counted(pipe):
     with Path("/dev/full").open("w") as full:
         writer = LineWriter(full, report)
         writer.put("lost")
@@ -123,7 +123,7 @@ def test_lines_that_nobody_can_read_are_counted(pipe):
 
 
 @pytest.mark.parametrize("stream", [None, io.StringIO()])
-def test_a_stream_without_a_descriptor_will_do(stream):
+def test_stream_without_a_descriptor_works(stream):
     writer = LineWriter(stream, report)
     writer.put("line \udcff")
     writer.close()
@@ -135,7 +135,7 @@ def test_a_stream_without_a_descriptor_will_do(stream):
 
 @pytest.fixture
 def stalled():
-    """An agent whose stderr nobody reads: the process, its host, and the end to read from."""
+    """An agent whose stderr is not read: its process, its host, and the pipe's read end."""
     host = f"{free_block()}.1"
     reading, writing = os.pipe()
     fcntl.fcntl(writing, F_SETPIPE_SZ, SMALL_PIPE)
@@ -143,7 +143,7 @@ def stalled():
     process = subprocess.Popen([sys.executable, "-m", "gossip", *command], stderr=writing)
     os.close(writing)
     try:
-        eventually(lambda: answers(host), 20, "the agent to answer")
+        eventually(lambda: responds(host), 20, "the agent to answer")
         yield process, host, reading
     finally:
         process.kill()
@@ -151,7 +151,7 @@ def stalled():
         os.close(reading)
 
 
-def answers(host):
+def responds(host):
     try:
         with Client(f"{host}:7373") as client:
             return client.members()[0].name == "a"
@@ -159,8 +159,8 @@ def answers(host):
         return False
 
 
-def complain_about_many(host, many):
-    """Send rubbish from `many` hosts: a line of the log for each."""
+def send_garbage_from(host, many):
+    """Send garbage from `many` hosts, which causes one log line per host."""
     block = free_block()
     for number in range(many):
         with socket.socket(type=socket.SOCK_DGRAM) as sock:
@@ -170,9 +170,9 @@ def complain_about_many(host, many):
         eventually(lambda: client.stats()["refused"]["messages"] == str(many), 10, "the agent to read it all")
 
 
-def test_an_agent_whose_log_nobody_reads_answers_and_leaves(stalled):
+def test_agent_with_an_unread_log_responds_and_leaves(stalled):
     process, host, _ = stalled
-    complain_about_many(host, 100)
+    send_garbage_from(host, 100)
     with Client(f"{host}:7373") as client:
         for _ in range(10):
             assert client.stats()["log"]["dropped_lines"] == "0"
@@ -180,10 +180,10 @@ def test_an_agent_whose_log_nobody_reads_answers_and_leaves(stalled):
     assert process.wait(20) == 0
 
 
-def test_an_agent_whose_log_nobody_reads_loses_nothing_that_fits(stalled):
+def test_agent_with_an_unread_log_keeps_the_lines_that_fit(stalled):
     process, host, reading = stalled
-    complain_about_many(host, 100)
-    assert answers(host)
+    send_garbage_from(host, 100)
+    assert responds(host)
     process.send_signal(signal.SIGTERM)
     data = b""
     while chunk := os.read(reading, 65536):

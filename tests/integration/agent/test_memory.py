@@ -1,4 +1,4 @@
-"""Freed buffers go back to the system."""
+"""Freed memory is returned to the system."""
 
 import platform
 import subprocess
@@ -15,7 +15,7 @@ def resident_bytes():
 
 
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="THERE IS NO GLIBC: nothing to set")
-def test_a_freed_buffer_is_no_longer_resident_though_small_objects_came_after_it():
+def test_freed_buffer_is_returned_despite_later_small_allocations():
     assert return_large_buffers()
     before = resident_bytes()
     buffers, small = [], []
@@ -28,7 +28,7 @@ def test_a_freed_buffer_is_no_longer_resident_though_small_objects_came_after_it
 
 
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="THERE IS NO GLIBC: nothing to return")
-def test_pages_of_freed_objects_go_back_to_the_system_though_objects_around_them_stay():
+def test_freed_pages_are_returned_despite_live_neighbors():
     objects = [bytes(8192) for _ in range(4000)]
     before = resident_bytes()
     del objects[:-1]  # the last one keeps the heap from shrinking by itself
@@ -36,7 +36,7 @@ def test_pages_of_freed_objects_go_back_to_the_system_though_objects_around_them
     assert resident_bytes() < before - 2000 * 8192
 
 
-def test_an_agent_looks_for_garbage_as_usual_but_not_among_its_modules():
+def test_garbage_collection_runs_normally_but_skips_modules():
     probe = (
         "import gc; usual = gc.get_threshold()\n"
         "from gossip.agent.process_tuning import own_process, postpone_collections\n"

@@ -1,6 +1,7 @@
-"""An agent inside somebody else's Trio program."""
+"""An agent embedded in another Trio program."""
 
 import logging
+import pydoc
 import re
 import signal
 import sys
@@ -23,20 +24,20 @@ def settings(name, address, **others):
 
 
 @pytest.mark.parametrize(("package", "part"), [(gossip, 0), (lb, 1)], ids=["gossip", "lb"])
-def test_the_page_lists_exactly_the_public_names(package, part):
+def test_documentation_lists_exactly_the_public_names(package, part):
     table = PAGE.read_text().split("import lb")[part]
     rows = [line.split("|")[1] for line in table.splitlines() if line.startswith("| `")]
     assert sorted(re.findall(r"`(\w+)", " ".join(rows))) == sorted(package.__all__)
 
 
 @pytest.mark.parametrize("package", [gossip, lb])
-def test_every_public_name_is_there(package):
+def test_every_public_name_can_be_imported(package):
     assert all(getattr(package, name) for name in package.__all__)
     with pytest.raises(AttributeError, match="no attribute 'agnet'"):
         package.agnet  # noqa: B018 - it is the access that fails
 
 
-async def test_the_host_program_stays_as_it_is():
+async def test_host_program_is_not_modified():
     def state():
         root = logging.getLogger()
         handlers = [signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)]
@@ -50,7 +51,7 @@ async def test_the_host_program_stays_as_it_is():
     assert state() == before
 
 
-async def test_a_program_sees_the_present_members_then_each_change():
+async def test_events_yield_current_members_and_then_changes():
     with trio.fail_after(PATIENCE):
         async with gossip.open_agent(settings("old", "127.1.33.2")) as old:
             with old.events() as events:
@@ -69,7 +70,7 @@ async def test_a_program_sees_the_present_members_then_each_change():
                 assert left.member.status is gossip.MemberStatus.LEFT
 
 
-async def test_a_program_can_have_a_member_checked_at_once():
+async def test_check_member_probes_immediately():
     with trio.fail_after(PATIENCE):
         async with gossip.open_agent(settings("a", "127.1.33.7")) as a:
             with a.events() as events:
@@ -82,19 +83,19 @@ async def test_a_program_can_have_a_member_checked_at_once():
                     assert not a.check_member("nobody")
 
 
-async def test_an_exception_of_the_program_comes_out_as_it_is():
+async def test_exception_in_the_block_propagates_unchanged():
     with pytest.raises(ZeroDivisionError):
         async with gossip.open_agent(settings("a", "127.1.33.4")):
             _ = 1 / 0
 
 
-async def test_an_agent_that_cannot_join_ends_the_block_before_it_begins():
+async def test_failed_join_raises_before_the_block_starts():
     with pytest.raises(gossip.StartError, match="agent a stopped"):
         async with gossip.open_agent(settings("a", "127.1.33.5", start_join=("127.1.33.99",))):
             pytest.fail("the agent has not joined")
 
 
-async def test_an_agent_that_must_stop_ends_the_program_s_block():
+async def test_agent_failure_ends_the_block():
     async def program():
         async with gossip.open_agent(settings("a", "127.1.33.6")) as agent:
             agent.abort()
@@ -104,7 +105,7 @@ async def test_an_agent_that_must_stop_ends_the_program_s_block():
         await program()
 
 
-async def test_a_program_that_reads_too_late_is_told_so(monkeypatch):
+async def test_slow_event_reader_gets_an_error(monkeypatch):
     monkeypatch.setattr(events_module, "MAX_UNREAD_EVENTS", 2)
     async with gossip.open_agent(settings("a", "127.1.33.7")) as agent:
         with agent.events() as events:
@@ -114,3 +115,8 @@ async def test_a_program_that_reads_too_late_is_told_so(monkeypatch):
                 agent.send_event("more", coalesce=False)
             with pytest.raises(LocalProtocolError, match="2 events were lost"):
                 await anext(events)
+
+
+def test_dir_and_help_show_the_lazy_public_names():
+    assert set(gossip.__all__) <= set(dir(gossip))
+    assert "open_agent(config" in pydoc.plain(pydoc.render_doc(gossip))

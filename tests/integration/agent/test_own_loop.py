@@ -1,4 +1,4 @@
-"""The loop of an agent's own process: datagrams and timers without Trio, tasks with it; neither starves."""
+"""The host loop handles datagrams and timers without Trio, and neither side starves the other."""
 
 import socket
 from math import inf
@@ -47,8 +47,8 @@ def run(program):
     return OwnLoop().run(main)
 
 
-class Turns(trio.abc.Instrument):
-    """Counts how often Trio looks for something to do."""
+class SchedulerRuns(trio.abc.Instrument):
+    """Counts the iterations of Trio's scheduler."""
 
     count = 0
 
@@ -56,7 +56,7 @@ class Turns(trio.abc.Instrument):
         self.count += 1
 
 
-def test_the_result_of_the_program_is_returned_and_nothing_of_the_loop_stays():
+def test_run_returns_the_result_and_cleans_up():
     async def program(_loop, _nursery):
         await trio.sleep(0.01)
         return await trio.to_thread.run_sync(lambda: 7)
@@ -65,7 +65,7 @@ def test_the_result_of_the_program_is_returned_and_nothing_of_the_loop_stays():
     assert own_loop.get() is None
 
 
-def test_an_exception_of_the_program_comes_out():
+def test_exception_in_the_program_propagates():
     async def fail():
         raise ZeroDivisionError
 
@@ -75,7 +75,7 @@ def test_an_exception_of_the_program_comes_out():
 
 def test_datagrams_do_not_wake_trio(pair):
     ours, theirs = pair
-    got, turns = [], Turns()
+    got, turns = [], SchedulerRuns()
 
     async def program(loop, nursery):
         done = trio.Event()
@@ -98,7 +98,7 @@ def test_datagrams_do_not_wake_trio(pair):
     assert got[-1][1] - got[0][1] <= 1
 
 
-def test_timers_fire_when_they_are_due_and_after_the_datagrams_that_wait(pair):
+def test_due_timers_fire_after_pending_datagrams(pair):
     ours, theirs = pair
     log = []
 
@@ -122,7 +122,7 @@ def test_timers_fire_when_they_are_due_and_after_the_datagrams_that_wait(pair):
     assert log == [b"a", b"b", True]
 
 
-def test_tasks_and_timers_get_their_turns_in_a_flood(pair):
+def test_tasks_and_timers_run_during_a_flood(pair):
     ours, theirs = pair
     woken = []
 
@@ -141,7 +141,7 @@ def test_tasks_and_timers_get_their_turns_in_a_flood(pair):
     assert woken
 
 
-def test_the_rest_of_a_long_datagram_is_handled_in_turns_with_tasks(pair):
+def test_large_datagram_is_interleaved_with_tasks(pair):
     ours, theirs = pair
     log = []
 
@@ -166,7 +166,7 @@ def test_the_rest_of_a_long_datagram_is_handled_in_turns_with_tasks(pair):
     assert log == [0, 1, 2, b"next"]
 
 
-def test_what_the_served_part_raises_comes_out_of_the_task_that_serves_it(pair):
+def test_callback_exception_is_raised_in_the_serving_task(pair):
     ours, theirs = pair
 
     async def program(loop, _nursery):

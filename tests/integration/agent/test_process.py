@@ -1,4 +1,4 @@
-"""The agent as a process of its own: exit codes, signals, supervisors, what it imports."""
+"""The agent as a separate process: exit codes, signals, supervisors and imports."""
 
 import os
 import select
@@ -22,7 +22,7 @@ def command(host, *flags):
 
 @pytest.fixture
 def start():
-    """Start agents that announce their readiness; kill what is left of them."""
+    """Start agents that report readiness, and kill any that are still running at the end."""
     started = []
 
     def start_agent(host, *flags, env=None):
@@ -87,7 +87,7 @@ def test_sighup_reloads_the_configuration_file(start, tmp_path):
     assert process.returncode == 0
 
 
-def test_a_supervisor_hears_of_the_start_and_of_the_end(start, tmp_path):
+def test_supervisor_is_notified_of_startup_and_shutdown(start, tmp_path):
     path = str(tmp_path / "notify")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as supervisor:
         supervisor.bind(path)
@@ -114,7 +114,7 @@ def test_a_supervisor_hears_of_the_start_and_of_the_end(start, tmp_path):
         (["--ready-fd=5"], 2, "ready_fd 5 is not an open descriptor: the supervisor has to open it"),
     ],
 )
-def test_what_is_wrong_is_one_line_and_an_exit_code(flags, code, text):
+def test_startup_error_is_one_line_and_an_exit_code(flags, code, text):
     done = subprocess.run(
         command(HOST.format(4), *flags), capture_output=True, text=True, timeout=PATIENCE, check=False
     )
@@ -165,7 +165,7 @@ trio.run(main)
 """
 
 
-def test_an_agent_without_clients_and_handlers_does_not_load_what_these_need():
+def test_agent_without_clients_or_handlers_does_not_import_their_modules():
     script = AT_REST.replace("{host}", HOST.format(10))
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
     loaded = set(done.stdout.split())
@@ -178,7 +178,7 @@ def test_an_agent_without_clients_and_handlers_does_not_load_what_these_need():
     ("number", "flag"),
     [(signal.SIGTERM, "--no-leave-on-terminate"), (signal.SIGINT, "--skip-leave-on-interrupt")],
 )
-def test_a_signal_that_is_not_to_leave_stops_at_once_with_exit_code_one(start, number, flag):
+def test_signal_configured_not_to_leave_stops_with_exit_code_one(start, number, flag):
     process = start(HOST.format(9), flag)
     process.send_signal(number)
     output, _ = process.communicate(timeout=PATIENCE)
@@ -187,7 +187,7 @@ def test_a_signal_that_is_not_to_leave_stops_at_once_with_exit_code_one(start, n
     assert "leaving gracefully" not in output
 
 
-def test_a_setting_for_one_signal_leaves_the_other_as_it_was(start):
+def test_setting_for_one_signal_does_not_affect_the_other(start):
     process = start(HOST.format(9), "--no-leave-on-terminate")
     process.send_signal(signal.SIGINT)
     output, _ = process.communicate(timeout=PATIENCE)
@@ -195,7 +195,7 @@ def test_a_setting_for_one_signal_leaves_the_other_as_it_was(start):
     assert "leaving gracefully" in output
 
 
-def test_a_reload_of_a_bad_file_of_serf_leaves_the_agent_unharmed(start, tmp_path):
+def test_reloading_an_invalid_serf_file_is_harmless(start, tmp_path):
     file = tmp_path / "serf.json"
     file.write_text('{"tags": {"v": "1"}}')
     process = start(HOST.format(9), f"--config-dir={tmp_path}")

@@ -1,3 +1,5 @@
+"""Readiness notifications for s6 and systemd."""
+
 import logging
 import os
 import socket
@@ -8,7 +10,7 @@ from gossip.agent.readiness import STOPPING, announce_ready, check_ready_fd, not
 from gossip.errors import ConfigError
 
 
-def test_readiness_is_a_newline_and_then_the_end_of_the_file():
+def test_readiness_writes_a_newline_and_closes_the_descriptor():
     reading, writing = os.pipe()
     announce_ready(writing, {})
     assert os.read(reading, 10) == b"\n"
@@ -24,7 +26,7 @@ def test_a_closed_descriptor_is_a_warning(caplog):
     assert caplog.records[0].getMessage() == "cannot announce readiness"
 
 
-def test_the_supervisor_is_told_over_its_socket(tmp_path):
+def test_supervisor_is_notified_over_its_socket(tmp_path):
     path = str(tmp_path / "notify")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as supervisor:
         supervisor.bind(path)
@@ -50,13 +52,13 @@ def test_a_supervisor_that_is_gone_is_a_warning(caplog, tmp_path):
     assert caplog.records[0].getMessage() == "cannot notify the supervisor"
 
 
-def test_without_a_supervisor_nothing_is_said(caplog):
+def test_nothing_is_sent_without_a_supervisor(caplog):
     notify(b"READY=1", {})
     announce_ready(None, {})
     assert not caplog.records
 
 
-def test_a_descriptor_has_to_be_open_before_anything_else_is():
+def test_ready_fd_must_be_open_at_startup():
     reading, writing = os.pipe()
     check_ready_fd(writing)
     check_ready_fd(None)

@@ -1,4 +1,4 @@
-"""The real Serf: its command line against our agent, its agent as our peer."""
+"""Interoperability with the real Serf: its CLI against our agent, and its agent as our peer."""
 
 import os
 import signal
@@ -51,7 +51,7 @@ async def serf_agent(name, host, *options):
             process.kill()
 
 
-async def says(rpc, name, status):
+async def wait_for_serf_status(rpc, name, status):
     """Wait until the real agent says that `name` has `status`."""
     out = ""
     with trio.move_on_after(PATIENCE):
@@ -63,7 +63,7 @@ async def says(rpc, name, status):
     raise AssertionError(f"waited for {name} to be {status}: {out}")
 
 
-async def test_its_command_line_works_on_our_agent():
+async def test_serf_cli_works_with_our_agent():
     async with (
         running("ours", "127.1.40.1", tags={"role": "web"}) as ours,
         running("other", "127.1.40.2") as other,
@@ -91,7 +91,7 @@ async def test_its_command_line_works_on_our_agent():
         await eventually(lambda: statuses(other)["ours"] == "left", "ours to have left")
 
 
-async def test_its_command_line_reports_our_errors():
+async def test_serf_cli_reports_our_errors():
     async with running("ours", "127.1.40.3", rpc_auth="secret") as ours:
         rpc = ours.rpc_address
         code, out = await serf(rpc, "members")
@@ -102,7 +102,7 @@ async def test_its_command_line_reports_our_errors():
         assert (await serf(rpc, "tags", "-rpc-auth=secret", "-set", "k=" + "v" * 600))[0] == 1
 
 
-async def test_its_monitor_shows_our_log_and_our_events():
+async def test_serf_monitor_shows_our_log_and_events():
     async with running("ours", "127.1.40.4") as ours, running("other", "127.1.40.5") as other:
         command = ["serf", "monitor", f"-rpc-addr={ours.rpc_address}", "-log-level=debug"]
         seen = b""
@@ -124,14 +124,14 @@ async def test_its_monitor_shows_our_log_and_our_events():
         assert process.returncode == 0
 
 
-async def test_its_agent_is_our_equal_whoever_joins():
+async def test_serf_agent_interoperates_whichever_side_joins():
     async with (
         running("ours", "127.1.40.6", tags={"role": "web"}) as ours,
         serf_agent("serf", "127.1.40.7", "-tag=role=db") as (process, rpc),
     ):
         assert (await serf(rpc, "join", str(where(ours))))[0] == 0
         await eventually(lambda: statuses(ours) == {"ours": "alive", "serf": "alive"}, "both")
-        await says(rpc, "ours", "alive")
+        await wait_for_serf_status(rpc, "ours", "alive")
         assert ours.driver.node.member("serf").tags == {"role": "db"}
         assert (await serf(rpc, "tags", "-set", "v=9"))[0] == 0
         await eventually(lambda: ours.driver.node.member("serf").tags == {"role": "db", "v": "9"}, "tags")
@@ -141,27 +141,27 @@ async def test_its_agent_is_our_equal_whoever_joins():
             while "ours" not in out:
                 _, out = await serf(rpc, "members", "-tag", "v=7")
         await ours.leave()
-        await says(rpc, "ours", "left")
+        await wait_for_serf_status(rpc, "ours", "left")
         process.send_signal(signal.SIGKILL)
 
 
-async def test_we_join_its_agent_and_see_it_leave():
+async def test_we_join_a_serf_agent_and_see_it_leave():
     async with running("ours", "127.1.40.8") as ours, serf_agent("serf", "127.1.40.9") as (_, rpc):
         result = await ours.driver.join(["127.1.40.9:7946"])
         assert (result.contacted, result.others) == (1, 1)
-        await says(rpc, "ours", "alive")
+        await wait_for_serf_status(rpc, "ours", "alive")
         assert (await serf(rpc, "leave"))[0] == 0
         await eventually(lambda: statuses(ours)["serf"] == "left", "serf to have left")
 
 
 @pytest.mark.parametrize("option", ["-disable-compression", "-encrypt=AAECAwQFBgcICQoLDA0ODw=="])
-async def test_we_see_its_agent_die_and_it_sees_us_vanish(option):
+async def test_serf_and_our_agent_detect_each_others_failure(option):
     key = option.removeprefix("-encrypt=") if "encrypt" in option else ""
     async with serf_agent("serf", f"127.1.41.{len(option)}", option) as (process, rpc):
         async with running("gone", f"127.1.42.{len(option)}", encrypt_key=key) as gone:
             assert (await gone.driver.join([rpc.replace("7373", "7946")])).contacted == 1
-            await says(rpc, "gone", "alive")
-        await says(rpc, "gone", "failed")
+            await wait_for_serf_status(rpc, "gone", "alive")
+        await wait_for_serf_status(rpc, "gone", "failed")
         async with running("ours", f"127.1.43.{len(option)}", encrypt_key=key) as ours:
             assert (await ours.driver.join([rpc.replace("7373", "7946")])).contacted == 1
             await eventually(lambda: statuses(ours).get("serf") == "alive", "serf to be alive")

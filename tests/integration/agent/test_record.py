@@ -1,4 +1,4 @@
-"""The agent's flight recorder: on request, on a signal, before the end; and the driver's every call."""
+"""The flight recorder records every driver call, and dumps on request, on a signal or after a bug."""
 
 import base64
 import logging
@@ -108,7 +108,7 @@ async def test_an_agent_that_does_not_record_says_so(tmp_path, caplog):
         await eventually(lambda: "does not record" in caplog.text, "a complaint")
 
 
-async def test_a_request_writes_a_file_of_its_owner(tmp_path, caplog):
+async def test_dump_file_is_readable_only_by_its_owner(tmp_path, caplog):
     caplog.set_level(logging.INFO)
     async with running("a/b", "127.133.2.5", record=True, record_dir=str(tmp_path)) as a:
         a.flight_recorder.request_dump()
@@ -118,7 +118,7 @@ async def test_a_request_writes_a_file_of_its_owner(tmp_path, caplog):
         assert replayed(path.read_bytes()).node.name == "a/b"
 
 
-async def test_a_file_that_cannot_be_written_is_a_line_in_the_log(tmp_path, caplog):
+async def test_unwritable_dump_file_is_logged(tmp_path, caplog):
     folder = tmp_path / "gone"
     folder.mkdir()
     async with running("a", "127.133.2.6", record=True, record_dir=str(folder)) as a:
@@ -129,7 +129,7 @@ async def test_a_file_that_cannot_be_written_is_a_line_in_the_log(tmp_path, capl
         assert caplog.text.count("cannot write the recording") == 2
 
 
-async def test_usr1_dumps_and_the_agent_goes_on(tmp_path, caplog):
+async def test_usr1_dumps_and_the_agent_continues(tmp_path, caplog):
     caplog.set_level(logging.INFO)
     settings = AgentConfig(
         node_name="a", bind="127.133.2.7:0", rpc_addr="", record=True, record_dir=str(tmp_path)
@@ -143,7 +143,7 @@ async def test_usr1_dumps_and_the_agent_goes_on(tmp_path, caplog):
     assert len(list(tmp_path.glob("*.recording"))) == 1
 
 
-async def test_a_bug_of_the_core_behind_a_panel_leaves_one_recording_and_the_agent_lives_on(
+async def test_core_bug_in_a_background_task_dumps_once_and_the_agent_continues(
     tmp_path, monkeypatch, caplog
 ):
     caplog.set_level(logging.INFO)
@@ -191,7 +191,7 @@ async def test_an_agent_that_ends_with_a_bug_leaves_a_recording_that_shows_it(tm
     assert "begin_leave" in [step.verb for step in fixed.run()]
 
 
-async def test_recording_changes_nothing_of_the_node(tmp_path):
+async def test_recording_does_not_change_the_node(tmp_path):
     async with running("a", "127.133.2.9", record=True, record_dir=str(tmp_path)) as a:
         recorder = a.flight_recorder.recorder
         before = dump_state(recorder._node)

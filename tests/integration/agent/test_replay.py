@@ -1,4 +1,4 @@
-"""Recorded ciphertext sent again to a real agent: only a counter moves."""
+"""Replayed ciphertext only increments a counter in a real agent."""
 
 import socket
 
@@ -13,7 +13,7 @@ KEY = "AAECAwQFBgcICQoLDA0ODw=="
 ADDR = socket.inet_aton("127.1.81.99")
 
 
-async def test_a_packet_that_is_sent_again_is_counted_and_not_heard():
+async def test_replayed_packet_is_counted_and_ignored():
     async with running("a", "127.1.81.1", encrypt_key=KEY) as a:
         alive = Alive(1, "ghost", ADDR, 7946, b"", PROTOCOL_VERSIONS)
         datagram = a.driver.envelope.packet([encode(alive)], crc=False)
@@ -28,7 +28,7 @@ async def test_a_packet_that_is_sent_again_is_counted_and_not_heard():
         assert "ghost" in statuses(a)
 
 
-async def test_a_state_that_is_sent_again_is_counted_and_not_merged():
+async def test_replayed_state_is_counted_and_not_merged():
     async with running("a", "127.1.81.2", encrypt_key=KEY) as a:
         row = NodeState("ghost", ADDR, 7946, b"", 1, MemberState.ALIVE, PROTOCOL_VERSIONS)
         data = a.driver.envelope.stream(encode_push_pull(PushPull(True, (row,), b"")), reply=False)

@@ -1,3 +1,5 @@
+"""Host name resolution."""
+
 import socket
 import subprocess
 import sys
@@ -13,7 +15,7 @@ from gossip.wire.address import Address
 
 @pytest.fixture
 def names(monkeypatch):
-    """Install answers for names; addresses are read as ever."""
+    """Install fake DNS results for names. IP addresses are parsed as usual."""
     real = socket.getaddrinfo
 
     def install(answer):
@@ -32,7 +34,7 @@ def names(monkeypatch):
 
 @pytest.fixture
 def stuck(names, monkeypatch):
-    """Let every look-up hang until the end of the test; return a list with one entry for each."""
+    """Make every lookup hang until the test ends, and return a list with one entry per lookup."""
     ended = threading.Event()
     begun = []
 
@@ -47,7 +49,7 @@ def stuck(names, monkeypatch):
     ended.set()
 
 
-def test_looking_up_a_host_of_ascii_letters_loads_no_codec_for_others():
+def test_ascii_host_name_does_not_load_the_idna_codec():
     script = (
         "import sys, trio; from gossip.agent.node.resolve import resolve\n"
         "assert trio.run(resolve, 'localhost', 5)\n"
@@ -57,7 +59,7 @@ def test_looking_up_a_host_of_ascii_letters_loads_no_codec_for_others():
     assert done.stdout == "False\n"
 
 
-async def test_an_address_is_itself():
+async def test_ip_address_resolves_to_itself():
     assert await resolve("127.0.0.1", 5) == [Address("127.0.0.1", 5)]
     assert await resolve("::1", 5) == [Address("::1", 5)]
 
@@ -67,7 +69,7 @@ async def test_a_name_with_both_families_is_ipv4_first_as_in_go(names):
     assert [address.host for address in await resolve("web", 5)] == ["10.0.0.2", "10.0.0.1", "::2", "::1"]
 
 
-async def test_all_addresses_of_a_name_count_once(names):
+async def test_duplicate_addresses_are_removed(names):
     names(["10.0.0.2", "10.0.0.1", "10.0.0.2"])
     assert await resolve("web", 5) == [Address("10.0.0.2", 5), Address("10.0.0.1", 5)]
 
@@ -89,24 +91,24 @@ async def test_addresses_of_a_name_are_bounded(names, extra):
         (UnicodeError("label too long"), "lookup 'web': not a host name"),
     ],
 )
-async def test_a_name_without_an_answer_says_why(names, answer, text):
+async def test_failed_lookup_gives_the_reason(names, answer, text):
     names(answer)
     with pytest.raises(OSError, match=text):
         await resolve("web", 5)
 
 
 @pytest.mark.parametrize(("letter", "reason"), [("a", "no such host"), ("ä", "not a host name")])
-async def test_what_is_no_name_is_an_error(letter, reason):
+async def test_invalid_name_is_an_error(letter, reason):
     with pytest.raises(OSError, match=reason):
         await resolve(letter * 64 + ".example", 5)
 
 
-async def test_a_resolver_that_does_not_answer_is_given_up(stuck):
+async def test_unresponsive_resolver_times_out(stuck):
     with pytest.raises(OSError, match=r"lookup web: no answer within 0\.2s"):
         await resolve("web", 5)
 
 
-async def test_stuck_lookups_hold_only_threads_of_their_own(stuck):
+async def test_stuck_lookups_block_only_their_own_threads(stuck):
     errors = []
 
     async def look_up():

@@ -1,3 +1,5 @@
+"""The TCP and Unix socket listeners for RPC."""
+
 import os
 import socket
 import stat
@@ -11,7 +13,7 @@ from gossip.agent.ipc.listener import open_rpc_listener
 from gossip.errors import ConfigError, StartError
 
 
-async def test_a_tcp_listener_takes_a_free_port_and_clients():
+async def test_tcp_listener_binds_a_free_port_and_accepts_clients():
     listener = await open_rpc_listener(Endpoint("127.1.2.1", 0))
     host, _, port = listener.address.rpartition(":")
     async with await trio.open_tcp_stream(host, int(port)), await listener.accept() as served:
@@ -29,7 +31,7 @@ async def test_a_port_in_use_is_one_clear_line():
     listener.close()
 
 
-async def test_a_foreign_address_is_one_clear_line():
+async def test_non_local_address_is_one_clear_line():
     with pytest.raises(StartError, match=r"cannot bind rpc tcp 192\.0\.2\.99:1: cannot assign requested"):
         await open_rpc_listener(Endpoint("192.0.2.99", 1))
 
@@ -53,7 +55,7 @@ async def test_an_ipv6_listener_shows_brackets():
     listener.close()
 
 
-async def test_a_unix_socket_is_for_its_owner_only_and_goes_away(tmp_path):
+async def test_unix_socket_is_owner_only_and_removed_on_close(tmp_path):
     path = tmp_path / "rpc.sock"
     listener = await open_rpc_listener(path)
     assert listener.address == str(path)
@@ -80,7 +82,7 @@ async def test_a_stale_socket_is_replaced(tmp_path):
     listener.close()
 
 
-async def test_a_socket_that_somebody_serves_stays(tmp_path):
+async def test_socket_in_use_is_not_removed(tmp_path):
     path = tmp_path / "rpc.sock"
     listener = await open_rpc_listener(path)
     with pytest.raises(StartError, match=r"address already in use \(another agent\? try --rpc-addr\)"):
@@ -114,7 +116,7 @@ async def test_a_path_that_cannot_be_used_is_one_clear_line(tmp_path, name):
         await open_rpc_listener(tmp_path / name)
 
 
-async def test_closing_leaves_the_socket_of_a_successor(tmp_path):
+async def test_close_keeps_a_newer_agents_socket(tmp_path):
     path = tmp_path / "rpc.sock"
     first = await open_rpc_listener(path)
     path.rename(tmp_path / "moved.sock")

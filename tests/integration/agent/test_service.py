@@ -1,3 +1,5 @@
+"""An agent's lifecycle: startup, joining, leaving, background tasks, signals and reloads."""
+
 import itertools
 import logging
 import os
@@ -32,7 +34,7 @@ def config(name, host, **settings):
     )
 
 
-async def result_of(settings, **options):
+async def exit_code_of(settings, **options):
     """Run an agent to its end and return its exit code."""
     with trio.fail_after(PATIENCE):
         return await run(settings, handle_signals=False, **options)
@@ -45,7 +47,7 @@ def messages(caplog, level=logging.INFO):
 # --- starting ---------------------------------------------------------------------------------------------
 
 
-async def test_the_advertised_address_is_told_to_peers():
+async def test_peers_learn_the_advertised_address():
     async with running("a", "127.1.30.1", advertise="127.1.30.99") as a:
         assert str(a.driver.node.members()[0].address) == "127.1.30.99:7946"  # as by Serf
     async with running("a", "127.1.30.1", advertise="127.1.30.99:0") as a:
@@ -64,13 +66,13 @@ async def test_listening_everywhere_advertises_an_address_of_this_machine(monkey
     assert any("no private address found" in text for text in messages(caplog, logging.WARNING))
 
 
-async def test_a_link_local_address_is_not_announced_without_a_word(caplog):
+async def test_advertising_a_link_local_address_causes_a_warning(caplog):
     async with running("a", "127.1.30.3", advertise="fe80::1"):
         pass
     assert any("a link-local address is announced" in text for text in messages(caplog, logging.WARNING))
 
 
-async def test_a_seed_without_a_port_is_asked_at_our_own_and_the_log_says_so(caplog):
+async def test_seed_without_a_port_uses_the_bind_port_and_logs_a_hint(caplog):
     async with running("a", "127.1.30.4", retry_join=("127.1.30.5",)) as a:
         await eventually(lambda: "join failed: retrying" in messages(caplog), "the attempt to fail")
         port = where(a).port
@@ -81,7 +83,7 @@ async def test_a_seed_without_a_port_is_asked_at_our_own_and_the_log_says_so(cap
 
 
 async def test_a_ready_agent_knows_the_cluster_of_its_seed():
-    """So a script that restarts agents one after the other does not go on too early."""
+    """Otherwise a script that restarts agents one at a time would continue too early."""
     async with (
         running("a", "127.1.30.60") as a,
         running("b", "127.1.30.61", retry_join=(str(where(a)),)) as b,
@@ -103,8 +105,8 @@ async def test_a_seed_that_does_not_answer_delays_readiness_by_a_second_at_most(
         nursery.cancel_scope.cancel()
 
 
-async def test_a_member_behind_a_translated_address_is_named_with_the_remedy(caplog):
-    """As an agent in a container on another host: it joins, but nobody reaches it."""
+async def test_member_behind_nat_is_logged_with_the_remedy(caplog):
+    """This is like an agent in a container on another host: it joins, but is unreachable."""
     text = "member does not answer at the address that it announces"
     async with running("a", "127.1.30.6") as a, running("b", "127.1.30.7", advertise="127.1.30.8:5") as b:
         await join(b, a)
@@ -117,14 +119,14 @@ async def test_a_member_behind_a_translated_address_is_named_with_the_remedy(cap
 @pytest.mark.parametrize(
     ("settings", "warned"), [({}, True), ({"encrypt_key": KEY}, False), ({"bind": "127.1.30.2:0"}, False)]
 )
-async def test_gossip_in_the_clear_beyond_loopback_is_a_warning(caplog, settings, warned):
+async def test_unencrypted_gossip_beyond_loopback_is_a_warning(caplog, settings, warned):
     async with running("a", "127.1.30.2", **{"bind": "0.0.0.0:0"} | settings):
         pass
     lines = messages(caplog, logging.WARNING)
     assert any(line.startswith("gossip is not encrypted") for line in lines) is warned
 
 
-async def test_a_drain_that_fails_is_logged_and_the_leave_goes_on(caplog):
+async def test_failing_drain_is_logged_and_the_leave_continues(caplog):
     async def fail():
         raise ZeroDivisionError
 
@@ -155,7 +157,7 @@ async def test_an_rpc_open_to_other_machines_is_a_warning(monkeypatch, caplog):
         ({"rpc_addr": "192.0.2.99:1"}, "cannot bind rpc tcp 192.0.2.99:1"),
     ],
 )
-async def test_what_cannot_start_is_one_clear_line(monkeypatch, settings, reason):
+async def test_startup_failure_is_one_clear_line(monkeypatch, settings, reason):
     async def lookup_fails(host, _port):
         await trio.lowlevel.checkpoint()
         raise OSError(f"lookup {host}: no such host")
@@ -168,37 +170,37 @@ async def test_what_cannot_start_is_one_clear_line(monkeypatch, settings, reason
             lambda host, port: (lookup_fails if host == "none.invalid" else real)(host, port),
         )
     with pytest.raises(StartError, match=reason.replace(".", r"\.")):
-        await result_of(config("a", "127.1.30.5", **settings))
+        await exit_code_of(config("a", "127.1.30.5", **settings))
 
 
-async def test_an_interface_that_is_down_may_come_up_so_it_is_no_wrong_configuration(monkeypatch):
+async def test_interface_that_is_down_is_not_a_config_error(monkeypatch):
     monkeypatch.setattr(startup, "interface_addresses", list)
     with pytest.raises(StartError, match="interface 'lo' has no address to listen on"):
-        await result_of(config("a", "127.1.30.5", bind="0.0.0.0:0", interface="lo"))
+        await exit_code_of(config("a", "127.1.30.5", bind="0.0.0.0:0", interface="lo"))
 
 
 @pytest.mark.parametrize("bind", ["127.1.30.5:0", "0.0.0.0:0"])
-async def test_an_interface_that_is_not_here_may_appear_so_it_is_no_wrong_configuration(bind):
+async def test_missing_interface_is_not_a_config_error(bind):
     with pytest.raises(StartError, match="interface 'none0' does not exist on this machine"):
-        await result_of(config("a", "127.1.30.5", bind=bind, interface="none0"))
+        await exit_code_of(config("a", "127.1.30.5", bind=bind, interface="none0"))
 
 
-async def test_an_address_that_peers_cannot_reach_is_a_wrong_configuration():
+async def test_unreachable_advertise_address_is_a_config_error():
     with pytest.raises(ConfigError, match=r"cannot advertise 0\.0\.0\.0: peers could not reach it"):
-        await result_of(config("a", "127.1.30.5", advertise="0.0.0.0"))
+        await exit_code_of(config("a", "127.1.30.5", advertise="0.0.0.0"))
 
 
 # --- joining ----------------------------------------------------------------------------------------------
 
 
-async def test_a_join_that_nobody_answers_ends_the_agent(caplog):
+async def test_failed_join_stops_the_agent(caplog):
     seeds = ("127.1.30.6:1", "127.1.30.6:2")
-    assert await result_of(config("a", "127.1.30.7", start_join=seeds)) == EXIT_FAILED
+    assert await exit_code_of(config("a", "127.1.30.7", start_join=seeds)) == EXIT_FAILED
     assert "cannot join the cluster: no seed answered" in messages(caplog, logging.ERROR)
     assert messages(caplog).count("join failed") == 2
 
 
-async def test_a_join_that_somebody_answers_makes_the_agent_ready(caplog):
+async def test_successful_join_makes_the_agent_ready(caplog):
     reading, writing = os.pipe()
     async with running("a", "127.1.30.8") as a:
         seeds = (str(where(a)), "127.1.30.9:1")
@@ -210,7 +212,7 @@ async def test_a_join_that_somebody_answers_makes_the_agent_ready(caplog):
     assert "joined" in messages(caplog)
 
 
-async def test_retrying_goes_on_until_somebody_else_is_there(monkeypatch, caplog):
+async def test_retry_join_continues_until_another_member_responds(monkeypatch, caplog):
     resolved = []
     real = joining.resolve_all
 
@@ -230,18 +232,18 @@ async def test_retrying_goes_on_until_somebody_else_is_there(monkeypatch, caplog
             await eventually(lambda: "joined" in messages(caplog), "the log to say so")
 
 
-async def test_retrying_ends_after_the_most_attempts_without_an_answer(caplog):
+async def test_retry_join_stops_after_the_maximum_attempts(caplog):
     with socket.socket() as free:
         free.bind(("127.1.30.13", 0))
         nobody = f"127.1.30.13:{free.getsockname()[1]}"
         settings = config("a", "127.1.30.12", retry_join=(nobody,), retry_interval=0.01, retry_max_attempts=2)
-        assert await result_of(settings) == EXIT_FAILED
+        assert await exit_code_of(settings) == EXIT_FAILED
     assert "cannot join the cluster: giving up" in messages(caplog, logging.ERROR)
     assert messages(caplog).count("join failed: retrying") == 1
     assert [record.attempts for record in caplog.records if hasattr(record, "attempts")] == [3]
 
 
-async def test_the_first_agent_of_a_list_that_all_have_never_gives_up(caplog):
+async def test_first_agent_in_a_shared_seed_list_never_gives_up(caplog):
     with socket.socket() as free:
         free.bind(("127.1.30.13", 0))
         me = f"127.1.30.13:{free.getsockname()[1]}"
@@ -275,7 +277,7 @@ async def test_a_requested_leave_ends_the_agent_with_success():
         agent.request_leave()
         await trio.lowlevel.checkpoint()
 
-    assert await result_of(config("a", "127.1.30.15"), panels=(leave,)) == EXIT_LEFT
+    assert await exit_code_of(config("a", "127.1.30.15"), panels=(leave,)) == EXIT_LEFT
 
 
 async def test_the_drain_comes_between_the_intent_and_the_leave_broadcast():
@@ -295,7 +297,7 @@ async def test_the_drain_comes_between_the_intent_and_the_leave_broadcast():
     assert steps == ["drained"]
 
 
-async def test_a_leave_has_a_budget_whatever_a_drain_does(autojump_clock):
+async def test_leave_stays_within_its_budget_despite_a_slow_drain(autojump_clock):
     async with running("a", "127.1.30.18") as a:
         a.before_finish_leave = trio.sleep_forever
         start = trio.current_time()
@@ -304,7 +306,7 @@ async def test_a_leave_has_a_budget_whatever_a_drain_does(autojump_clock):
         assert a.driver.leave_finished.is_set()
 
 
-async def test_a_leave_that_hangs_is_given_up(autojump_clock, monkeypatch, caplog):
+async def test_hung_leave_times_out(autojump_clock, monkeypatch, caplog):
     monkeypatch.setattr("gossip.serf.node.SerfNode.finish_leave", lambda _node, _now: None)
     async with running("a", "127.1.30.19") as a:
         a.request_leave()
@@ -312,7 +314,7 @@ async def test_a_leave_that_hangs_is_given_up(autojump_clock, monkeypatch, caplo
     assert "leave timed out: stopping anyway" in messages(caplog)
 
 
-async def test_panels_run_as_long_as_the_agent():
+async def test_background_tasks_run_as_long_as_the_agent():
     ended = []
 
     async def panel(agent):
@@ -322,11 +324,11 @@ async def test_panels_run_as_long_as_the_agent():
         finally:
             ended.append(agent.driver.node.name)
 
-    assert await result_of(config("a", "127.1.30.20"), panels=(panel,)) == EXIT_LEFT
+    assert await exit_code_of(config("a", "127.1.30.20"), panels=(panel,)) == EXIT_LEFT
     assert ended == ["a"]
 
 
-async def test_a_panel_that_fails_is_started_again_and_the_agent_lives_on(caplog, monkeypatch):
+async def test_failed_background_task_is_restarted(caplog, monkeypatch):
     monkeypatch.setattr(panels, "FIRST_BACKOFF", 0.001)
     starts = []
 
@@ -345,7 +347,7 @@ async def test_a_panel_that_fails_is_started_again_and_the_agent_lives_on(caplog
     assert line.place.endswith("fragile")
 
 
-async def test_a_panel_waits_longer_each_time_up_to_a_bound(autojump_clock):
+async def test_background_task_restarts_back_off_up_to_a_maximum(autojump_clock):
     starts = []
 
     async def broken(_host):
@@ -360,7 +362,7 @@ async def test_a_panel_waits_longer_each_time_up_to_a_bound(autojump_clock):
     assert max(waits) == pytest.approx(panels.MAX_BACKOFF)
 
 
-async def test_a_panel_that_ran_long_starts_again_soon(autojump_clock):
+async def test_backoff_is_reset_after_a_long_run(autojump_clock):
     starts = []
 
     async def steady(_host):
@@ -375,16 +377,16 @@ async def test_a_panel_that_ran_long_starts_again_soon(autojump_clock):
 
 
 @pytest.mark.parametrize("error", [ConfigError("no template"), StartError("no haproxy")])
-async def test_a_panel_that_a_person_must_mend_ends_the_agent_with_its_error(error):
+async def test_config_error_in_a_background_task_stops_the_agent(error):
     async def refuse(_agent):
         async with trio.open_nursery():
             raise error
 
     with pytest.raises(type(error), match=str(error)):
-        await result_of(config("a", "127.1.30.24"), panels=(refuse,))
+        await exit_code_of(config("a", "127.1.30.24"), panels=(refuse,))
 
 
-async def test_an_observer_that_raises_is_logged_and_the_agent_goes_on(caplog):
+async def test_exception_in_an_observer_is_logged_and_the_agent_continues(caplog):
     seen = []
 
     def broken(_effects, _now):
@@ -427,7 +429,7 @@ async def test_a_signal_leaves_gracefully(number, caplog):
 
 
 async def hold_and_signal(agent, *numbers):
-    """Let the agent's leave take its whole budget, and send signals meanwhile."""
+    """Make the agent's leave take its whole budget, and send signals during it."""
     agent.before_finish_leave = trio.sleep_forever
     for number in numbers:
         os.kill(os.getpid(), number)
@@ -480,7 +482,7 @@ async def test_sighup_reloads_tags_and_log_level():
     assert await signalled(signal.SIGHUP, reload=lambda: fresh, panel=look, tags={"v": "1"}) == EXIT_LEFT
 
 
-async def test_a_service_that_is_out_for_a_deploy_stays_so_through_a_reload():
+async def test_drained_service_stays_drained_after_a_reload():
     fresh = config("a", "127.1.30.21", tags={"svc.web": "1", "v": "2"})
 
     async def look(agent):
@@ -491,7 +493,7 @@ async def test_a_service_that_is_out_for_a_deploy_stays_so_through_a_reload():
     assert await signalled(signal.SIGHUP, reload=lambda: fresh, panel=look, tags=tags) == EXIT_LEFT
 
 
-async def test_a_reload_may_bring_the_first_event_handlers(tmp_path):
+async def test_reload_can_add_the_first_event_handlers(tmp_path):
     ran = tmp_path / "ran"
     handlers = (f"user=touch {ran}", "query:load=echo 1")
     fresh = config("a", "127.1.30.21", event_handlers=handlers)
@@ -539,7 +541,7 @@ async def test_a_reload_says_what_changed_and_what_needs_a_restart(caplog):
     assert restart.keys == "profile,rpc_auth"
 
 
-async def test_a_reload_whose_disk_hangs_neither_stops_the_agent_nor_its_end():
+async def test_hung_disk_during_a_reload_blocks_neither_the_agent_nor_its_shutdown():
     hangs, ends = threading.Event(), threading.Event()
 
     def reload():
@@ -559,13 +561,13 @@ async def test_a_reload_whose_disk_hangs_neither_stops_the_agent_nor_its_end():
 
 
 @contextmanager
-def signals_after(said, signals):
-    """Send this process each of `signals` once `said` has its words; an early SIGHUP would be ignored."""
+def signals_after(logged, signals):
+    """Send this process each of `signals` once the expected text is logged. An earlier SIGHUP is ignored."""
 
     def send():
         deadline = time.monotonic() + PATIENCE
         for words, number in signals.items():
-            while words not in said() and time.monotonic() < deadline:
+            while words not in logged() and time.monotonic() < deadline:
                 time.sleep(0.02)
             os.kill(os.getpid(), number)
 
@@ -626,7 +628,7 @@ def test_main_refuses_a_variable_that_sets_nothing(tmp_path, capsys, monkeypatch
         ),
     ],
 )
-def test_main_says_in_one_line_what_is_wrong(tmp_path, capsys, settings, code, line):
+def test_main_reports_an_error_in_one_line(tmp_path, capsys, settings, code, line):
     assert main(overrides(tmp_path, **settings)) == code
     assert capsys.readouterr().err == line
 
@@ -640,7 +642,7 @@ def test_an_interrupt_before_the_agent_runs_is_a_failure_without_a_traceback(tmp
     assert capsys.readouterr().err == ""
 
 
-def test_a_bug_says_that_it_is_one(tmp_path, monkeypatch, capsys):
+def test_bug_is_reported_as_a_bug(tmp_path, monkeypatch, capsys):
     def fail(*_args):
         raise ZeroDivisionError
 

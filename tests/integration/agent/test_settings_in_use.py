@@ -1,4 +1,4 @@
-"""Settings that came with Serf's files reach what they are for."""
+"""Settings that come from Serf's configuration files take effect."""
 
 import json
 
@@ -11,7 +11,7 @@ from tests.integration.agent.harness import PATIENCE, eventually, running, statu
 from tests.integration.agent.test_real_serf import serf, serf_agent
 
 
-async def test_the_limits_of_events_and_queries_are_the_cores():
+async def test_event_and_query_size_limits_reach_the_core():
     limits = {"user_event_size_limit": 30, "query_size_limit": 40, "query_response_size_limit": 50}
     async with running("a", "127.1.78.1", **limits) as a:
         config = a.driver.node.config
@@ -21,7 +21,7 @@ async def test_the_limits_of_events_and_queries_are_the_cores():
 
 
 @pytest.mark.parametrize("version", [3, 4, 5])
-async def test_the_protocol_version_chosen_is_announced(version):
+async def test_configured_protocol_version_is_advertised(version):
     async with running("a", "127.1.78.2", protocol=version) as a:
         (me,) = a.driver.node.members()
         assert me.alive.versions == bytes((*PROTOCOL_VERSIONS[:-1], version))
@@ -43,7 +43,7 @@ async def test_a_real_serf_shows_the_protocol_version_that_we_chose():
         assert versions == {"ours": 4, "s": 5}
 
 
-async def test_no_vote_is_held_on_a_name_when_it_is_switched_off():
+async def test_no_vote_is_held_when_name_resolution_is_disabled():
     async with running("a", "127.1.78.5", disable_name_resolution=True) as a:
         assert not any("NameConflictVote" in str(observer) for observer in a.driver.observers)
     async with running("a", "127.1.78.5") as a:

@@ -1,4 +1,4 @@
-"""The snapshot file of a running agent: on a real disk, one that is full, and one that is somebody else's."""
+"""The snapshot file of a running agent, on a normal disk, a full disk, and without permissions."""
 
 import errno
 import os
@@ -28,7 +28,7 @@ def settings(path: Path, **more: object) -> dict[str, object]:
     return {"snapshot_path": str(path), **more}
 
 
-def said(path: Path) -> list[str]:
+def logged(path: Path) -> list[str]:
     return path.read_text().splitlines()
 
 
@@ -48,12 +48,12 @@ async def test_members_and_clocks_are_written_while_the_agent_runs(path):
     async with running("a", "127.1.40.1", **settings(path)) as a, running("b", "127.1.40.2") as b:
         await join(b, a)
         b.driver.apply(lambda node, now: node.user_event("deploy", b"", coalesce=False, now=now))
-        await eventually(lambda: f"alive: b {where(b)}" in said(path), "the other in the file")
-        await eventually(lambda: "event-clock: 1" in said(path), "the event's time in the file")
-        assert f"alive: a {where(a)}" in said(path)
+        await eventually(lambda: f"alive: b {where(b)}" in logged(path), "the other in the file")
+        await eventually(lambda: "event-clock: 1" in logged(path), "the event's time in the file")
+        assert f"alive: a {where(a)}" in logged(path)
 
 
-async def test_an_agent_that_was_killed_finds_its_cluster_again_and_hears_what_it_missed(path):
+async def test_killed_agent_rejoins_and_receives_missed_events(path):
     heard = []
 
     def note(effects, _now):
@@ -82,13 +82,13 @@ async def test_an_agent_that_was_killed_finds_its_cluster_again_and_hears_what_i
     assert "before" not in heard
 
 
-async def test_an_agent_that_left_stays_alone_unless_it_is_told_to_rejoin(path):
+async def test_agent_that_left_does_not_rejoin_unless_configured_to(path):
     async with running("b", "127.1.40.6") as b:
         async with running("a", "127.1.40.5", **settings(path)) as a:
             await join(a, b)
             await eventually(lambda: len(statuses(a)) == 2, "two members")
             await a.leave()
-        assert "leave" in said(path)
+        assert "leave" in logged(path)
         async with running("a", "127.1.40.5", **settings(path)) as a:
             assert a.driver.node.saved_state() == FIRST_START  # nobody is looked for
             assert set(statuses(a)) == {"a"}
@@ -97,14 +97,14 @@ async def test_an_agent_that_left_stays_alone_unless_it_is_told_to_rejoin(path):
             await eventually(lambda: len(statuses(a)) == 2, "the cluster again")
 
 
-async def test_members_that_failed_are_asked_as_well(path):
+async def test_failed_members_are_contacted_too(path):
     async with running("b", "127.1.40.8") as b:
         begins(path, b"alive: a 127.1.40.7:1\nnot-alive: b\n# failed: b " + str(where(b)).encode() + b"\n")
         async with running("a", "127.1.40.7", **settings(path)) as a:
             await eventually(lambda: len(statuses(a)) == 2, "the failed one to answer")
 
 
-async def test_an_agent_that_no_member_of_its_last_life_answers_says_so_once(path, monkeypatch, caplog):
+async def test_failed_rejoin_is_logged_once(path, monkeypatch, caplog):
     monkeypatch.setattr(startup_join, "REJOIN_WARN_AFTER", 0.1)
     begins(path, b"alive: a 127.1.40.17:1\nalive: b 127.1.40.18:1\n# failed: c 127.1.40.18:2\n")
     with caplog.at_level("INFO", "gossip.agent"):
@@ -117,15 +117,15 @@ async def test_an_agent_that_no_member_of_its_last_life_answers_says_so_once(pat
     ]
 
 
-async def test_an_agent_without_an_earlier_life_says_nothing_of_rejoining(path, monkeypatch, caplog):
+async def test_first_run_logs_nothing_about_rejoining(path, monkeypatch, caplog):
     monkeypatch.setattr(startup_join, "REJOIN_WARN_AFTER", 0.0)
     with caplog.at_level("INFO", "gossip.agent"):
         async with running("a", "127.1.40.19", **settings(path)) as a:
-            await eventually(lambda: path.exists() and f"alive: a {where(a)}" in said(path), "the file")
+            await eventually(lambda: path.exists() and f"alive: a {where(a)}" in logged(path), "the file")
     assert "rejoin" not in caplog.text
 
 
-async def test_an_agent_under_a_new_name_neither_looks_for_the_old_one_nor_accuses_itself(path, caplog):
+async def test_renamed_agent_neither_contacts_its_old_name_nor_accuses_itself(path, caplog):
     async with running("b", "127.1.40.28") as b:
         port = where(b).port
         here = Address("127.1.40.29", port)
@@ -136,7 +136,7 @@ async def test_an_agent_under_a_new_name_neither_looks_for_the_old_one_nor_accus
         own = settings(path, bind=str(here), retry_join=(str(where(b)),))
         async with running("new", str(here.host), **own) as a:
             await eventually(lambda: a.driver.misdirected, "a ping of the old name")
-            await eventually(lambda: "not-alive: old" in said(path), "the old name gone from the file")
+            await eventually(lambda: "not-alive: old" in logged(path), "the old name gone from the file")
     assert "violated the protocol" not in caplog.text
     (rejoining,) = (each for each in caplog.records if each.msg.startswith("rejoining"))
     assert rejoining.members == 1
@@ -144,8 +144,8 @@ async def test_an_agent_under_a_new_name_neither_looks_for_the_old_one_nor_accus
     assert (told.member, told.addr) == ("old", here)
 
 
-async def test_members_of_the_last_life_are_asked_by_one_rule_alone(path):
-    """The rounds of the core ask them; no join command runs beside."""
+async def test_previous_members_are_contacted_only_by_the_core(path):
+    """The core's rejoin rounds contact them, and no separate join command runs."""
     asked = []
 
     def note(effects, _now):
@@ -159,31 +159,33 @@ async def test_members_of_the_last_life_are_asked_by_one_rule_alone(path):
     assert {(type(e).__name__, e.node, e.join) for e in asked} == {("OpenPushPull", "b", True)}
 
 
-async def test_what_a_failed_or_gone_member_leaves_in_the_file(path):
+async def test_records_of_failed_and_departed_members(path):
     async with running("a", "127.1.40.9", **settings(path)) as a:
         async with running("b", "127.1.40.10") as b:
             await join(b, a)
             gone = where(b)
-        await eventually(lambda: f"# failed: b {gone}" in said(path), "the failure in the file")
-        assert "not-alive: b" in said(path)
+        await eventually(lambda: f"# failed: b {gone}" in logged(path), "the failure in the file")
+        assert "not-alive: b" in logged(path)
         a.driver.apply(lambda node, now: node.force_leave("b", prune=True, now=now))
-        await eventually(lambda: said(path)[-2:] != [] and said(path).count("not-alive: b") == 2, "the end")
+        await eventually(
+            lambda: logged(path)[-2:] != [] and logged(path).count("not-alive: b") == 2, "the end"
+        )
     snapshot = read_snapshot(path.read_bytes(), rejoin=False)
     assert [peer.name for peer in snapshot.alive + snapshot.failed] == ["a"]
 
 
-async def test_half_a_line_is_cut_off_before_the_next_is_written(path):
+async def test_incomplete_line_is_truncated_before_appending(path):
     begins(path, b"alive: x 10.0.0.1:7946\nclock: 7\nevent-cl")
     async with running("a", "127.1.40.11", **settings(path)) as a:
         assert a.driver.node.clocks == (7, 0, 0)
-        await eventually(lambda: f"alive: a {where(a)}" in said(path), "the agent itself in the file")
-    assert not [line for line in said(path) if line.startswith("event-cl")]
+        await eventually(lambda: f"alive: a {where(a)}" in logged(path), "the agent itself in the file")
+    assert not [line for line in logged(path) if line.startswith("event-cl")]
 
 
 # --- replacing --------------------------------------------------------------------------------------------
 
 
-async def test_a_file_that_has_grown_is_replaced_and_says_the_same(path):
+async def test_large_file_is_compacted_to_the_same_state(path):
     line = b"alive: x 127.1.40.99:7946\n"
     begins(path, line + b"clock: 7\n" + b"alive: gone 10.0.0.2:7946\nnot-alive: gone\n" * 4000)
     path.chmod(0o640)
@@ -192,7 +194,7 @@ async def test_a_file_that_has_grown_is_replaced_and_says_the_same(path):
     async with running("a", "127.1.40.12", **settings(path)) as a:
         await eventually(lambda: path.stat().st_size < 200, "a short file")
         # Nobody has heard of that member yet, and it is still asked.
-        assert set(said(path)) >= {line.decode().rstrip(), f"alive: a {where(a)}", "clock: 7"}
+        assert set(logged(path)) >= {line.decode().rstrip(), f"alive: a {where(a)}", "clock: 7"}
         assert path.stat().st_ino != before.st_ino
         assert stat.S_IMODE(path.stat().st_mode) == 0o640
         with pytest.raises(StartError, match="another agent"):
@@ -200,7 +202,7 @@ async def test_a_file_that_has_grown_is_replaced_and_says_the_same(path):
     assert [p.name for p in path.parent.iterdir()] == [path.name]
 
 
-async def test_a_member_that_left_meanwhile_is_not_in_a_replaced_file(path, monkeypatch):
+async def test_member_that_left_is_not_in_the_compacted_file(path, monkeypatch):
     monkeypatch.setattr(module, "MIN_REPLACED_BYTES", 0)
     monkeypatch.setattr(module, "BYTES_PER_MEMBER", 0)
     async with running("b", "127.1.40.22") as b:
@@ -213,31 +215,31 @@ async def test_a_member_that_left_meanwhile_is_not_in_a_replaced_file(path, monk
             await eventually(lambda: len(statuses(a)) == 2, "the cluster again")
             await eventually(lambda: not a.driver.node.saved_state().failed, "the leave at the agent")
             a.driver.apply(lambda node, now: node.user_event("deploy", b"", coalesce=False, now=now))
-            await eventually(lambda: "event-clock: 1" in said(path), "a file of now")
-            assert f"alive: b {where(b)}" in said(path)
-            assert not [line for line in said(path) if line.startswith("alive: x")]
+            await eventually(lambda: "event-clock: 1" in logged(path), "a file of now")
+            assert f"alive: b {where(b)}" in logged(path)
+            assert not [line for line in logged(path) if line.startswith("alive: x")]
 
 
-async def test_a_file_that_was_removed_is_written_anew(path, monkeypatch):
+async def test_removed_file_is_recreated(path, monkeypatch):
     monkeypatch.setattr(module, "REWRITE_INTERVAL", 0.1)
     async with running("a", "127.1.40.13", **settings(path)) as a, running("b", "127.1.40.14") as b:
-        await eventually(lambda: path.exists() and said(path), "a file")
+        await eventually(lambda: path.exists() and logged(path), "a file")
         path.unlink()
         await join(b, a)
-        await eventually(lambda: path.exists() and f"alive: b {where(b)}" in said(path), "the file again")
-        assert f"alive: a {where(a)}" in said(path)
+        await eventually(lambda: path.exists() and f"alive: b {where(b)}" in logged(path), "the file again")
+        assert f"alive: a {where(a)}" in logged(path)
 
 
-async def test_a_file_that_was_cut_off_meanwhile_is_whole_again_at_the_end(path):
+async def test_externally_truncated_file_is_rewritten_at_shutdown(path):
     async with running("a", "127.1.40.26", **settings(path)) as a, running("b", "127.1.40.27") as b:
         await join(b, a)
-        await eventually(lambda: path.exists() and f"alive: b {where(b)}" in said(path), "both in the file")
+        await eventually(lambda: path.exists() and f"alive: b {where(b)}" in logged(path), "both in the file")
         os.truncate(path, path.read_bytes().index(b"\n") + 1)
         a.stop()
-        await eventually(lambda: f"alive: b {where(b)}" in said(path), "the file whole again")
+        await eventually(lambda: f"alive: b {where(b)}" in logged(path), "the file whole again")
 
 
-async def test_a_full_disk_is_said_once_and_the_agent_goes_on(path, monkeypatch, caplog):
+async def test_full_disk_is_logged_once_and_the_agent_continues(path, monkeypatch, caplog):
     monkeypatch.setattr(module, "REWRITE_INTERVAL", 0.1)
     real, full, tries = os.write, [], []
 
@@ -254,7 +256,7 @@ async def test_a_full_disk_is_said_once_and_the_agent_goes_on(path, monkeypatch,
         patches.setattr(module.os, "write", write)
         patches.setattr(module, "replace_file", no_room)
         async with running("a", "127.1.40.15", **settings(path)) as a, running("b", "127.1.40.16") as b:
-            await eventually(lambda: path.exists() and said(path), "a file")
+            await eventually(lambda: path.exists() and logged(path), "a file")
             full.append(True)
             await join(b, a)
             await eventually(lambda: "cannot write the snapshot" in caplog.text, "a line in the log")
@@ -264,15 +266,15 @@ async def test_a_full_disk_is_said_once_and_the_agent_goes_on(path, monkeypatch,
             full.clear()
             patches.undo()
             monkeypatch.setattr(module, "REWRITE_INTERVAL", 0.1)
-            await eventually(lambda: f"alive: b {where(b)}" in said(path), "the file whole again")
+            await eventually(lambda: f"alive: b {where(b)}" in logged(path), "the file whole again")
             await eventually(lambda: "snapshot written again" in caplog.text, "a line in the log")
 
 
 # --- refusals at the start --------------------------------------------------------------------------------
 
 
-def refusal(path: Path, kind: type[GossipError] = ConfigError) -> str:
-    """Return why a snapshot is refused: a person's mistake, unless it is said to be another `kind`."""
+def rejection(path: Path, kind: type[GossipError] = ConfigError) -> str:
+    """Return the error that rejects a snapshot. It must be a `ConfigError` unless `kind` says otherwise."""
     with pytest.raises(kind) as caught:
         open_snapshot(path, "a", rejoin=False)
     text = str(caught.value)
@@ -281,9 +283,9 @@ def refusal(path: Path, kind: type[GossipError] = ConfigError) -> str:
     return text
 
 
-def test_a_file_that_is_something_else_is_refused_and_stays_as_it_is(path):
+def test_other_kind_of_file_is_rejected_and_left_unchanged(path):
     begins(path, b"root:x:0:0\n")
-    assert "not a snapshot of Serf or gossip, it begins with 'root:x:0:0'" in refusal(path)
+    assert "not a snapshot of Serf or gossip, it begins with 'root:x:0:0'" in rejection(path)
     assert path.read_bytes() == b"root:x:0:0\n"
 
 
@@ -293,21 +295,21 @@ async def test_a_link_stays_and_its_target_is_written(path, tmp_path, monkeypatc
     target = begins(tmp_path / "target")
     path.symlink_to(target)
     async with running("a", "127.1.40.20", **settings(path)) as a:
-        await eventually(lambda: f"alive: a {where(a)}" in said(target), "the record of the agent itself")
+        await eventually(lambda: f"alive: a {where(a)}" in logged(target), "the record of the agent itself")
     assert path.is_symlink()
 
 
-def test_a_directory_and_a_pipe_are_refused(path, tmp_path):
-    assert "is a directory" in refusal(tmp_path)
+def test_a_directory_and_a_pipe_are_rejected(path, tmp_path):
+    assert "is a directory" in rejection(tmp_path)
     os.mkfifo(path)
-    assert "not a regular file" in refusal(path)
+    assert "not a regular file" in rejection(path)
 
 
 def test_a_directory_that_does_not_exist_is_named(tmp_path):
-    assert "no such file or directory" in refusal(tmp_path / "missing" / "agent.snap")
+    assert "no such file or directory" in rejection(tmp_path / "missing" / "agent.snap")
 
 
-def test_of_a_very_long_file_the_end_is_read(path, monkeypatch):
+def test_only_the_end_of_a_very_long_file_is_read(path, monkeypatch):
     monkeypatch.setattr(module, "MAX_SNAPSHOT_BYTES", 60)
     begins(path, b"alive: old 10.0.0.1:7946\n" * 3 + b"alive: x 10.0.0.2:7946\nalive: y 10.0.0.3:7946\n")
     file = open_snapshot(path, "a", rejoin=False)
@@ -316,9 +318,7 @@ def test_of_a_very_long_file_the_end_is_read(path, monkeypatch):
 
 
 @pytest.mark.parametrize("number", [errno.EACCES, errno.EROFS, errno.ENOSPC])
-async def test_an_agent_whose_snapshot_cannot_be_written_runs_with_what_it_reads(
-    path, monkeypatch, caplog, number
-):
+async def test_unwritable_snapshot_is_still_read(path, monkeypatch, caplog, number):
     begins(path, b"alive: x 10.0.0.1:7946\n")
     real = os.open
 
@@ -334,11 +334,11 @@ async def test_an_agent_whose_snapshot_cannot_be_written_runs_with_what_it_reads
             await eventually(lambda: "cannot write the snapshot" in caplog.text, "a line in the log")
             assert [peer.name for peer in a.driver.node.saved_state().failed] == ["x"]
             patches.undo()
-            await eventually(lambda: f"alive: a {where(a)}" in said(path), "the file to be written")
+            await eventually(lambda: f"alive: a {where(a)}" in logged(path), "the file to be written")
     assert caplog.text.count("cannot write the snapshot") == 1
 
 
-async def test_in_a_directory_without_permission_the_file_itself_is_written_anew(path, monkeypatch):
+async def test_file_in_a_read_only_directory_is_overwritten_in_place(path, monkeypatch):
     def refused(*_args, **_kwargs):
         raise PermissionError(errno.EACCES, "Permission denied")
 
@@ -348,7 +348,7 @@ async def test_in_a_directory_without_permission_the_file_itself_is_written_anew
     begins(path, b"# a comment\nalive: x 10.0.0.1:7946\n")
     async with running("a", "127.1.40.22", **settings(path)) as a:
         await eventually(
-            lambda: "comment" not in said(path) and f"alive: a {where(a)}" in said(path), "a new file"
+            lambda: "comment" not in logged(path) and f"alive: a {where(a)}" in logged(path), "a new file"
         )
 
 
@@ -362,7 +362,7 @@ async def test_in_a_directory_without_permission_the_file_itself_is_written_anew
         b"0.0.9:7946\nalive: x 10.0.0.1:7946\n",
     ],
 )
-def test_what_a_crash_of_the_machine_left_is_passed_over(path, text):
+def test_damage_from_a_machine_crash_is_skipped(path, text):
     file = open_snapshot(begins(path, text), "a", rejoin=False)
     file.close()
     assert [peer.name for peer in file.snapshot.alive] == ["x"]
@@ -370,7 +370,7 @@ def test_what_a_crash_of_the_machine_left_is_passed_over(path, text):
 
 def test_two_agents_do_not_share_a_file(path):
     first = open_snapshot(path, "a", rejoin=False)
-    assert "another agent writes to it" in refusal(path, StartError)
+    assert "another agent writes to it" in rejection(path, StartError)
     first.close()
     open_snapshot(path, "a", rejoin=False).close()
     assert stat.S_IMODE(path.stat().st_mode) & 0o777 == 0o644 & ~_umask()
@@ -382,6 +382,6 @@ def _umask() -> int:
     return mask
 
 
-def test_lines_that_are_no_records_are_counted_in_the_log(path, caplog):
+def test_invalid_lines_are_counted_in_the_log(path, caplog):
     open_snapshot(begins(path, b"alive: x 10.0.0.1:7946\n?\n!\n"), "a", rejoin=False).close()
     assert "invalid lines" in caplog.text

@@ -1,4 +1,4 @@
-"""The text of a snapshot: Serf's is read, ours can be read by Serf, and half a line does no harm."""
+"""The snapshot format is compatible with Serf in both directions and tolerates an incomplete line."""
 
 import pytest
 from hypothesis import given
@@ -79,12 +79,12 @@ def test_an_empty_file_is_a_first_start():
     assert read(b"") == Snapshot()
 
 
-def test_a_leave_forgets_what_was_before_it():
+def test_leave_discards_earlier_records():
     snapshot = read(SERFS + b"leave\nclock: 11\n")
     assert snapshot == Snapshot(clocks=(11, 0, 0), has_left=True, length=len(SERFS) + 16)
 
 
-def test_a_leave_does_not_count_for_who_will_rejoin():
+def test_leave_is_ignored_with_rejoin():
     snapshot = read(SERFS + b"leave\nclock: 11\n", rejoin=True)
     assert snapshot.clocks == (11, 1, 4)
     assert len(snapshot.alive) == 2
@@ -116,7 +116,7 @@ def test_a_leave_does_not_count_for_who_will_rejoin():
         b"",
     ],
 )
-def test_a_line_that_makes_no_sense_is_skipped_and_counted(line):
+def test_invalid_line_is_skipped_and_counted(line):
     whole = SERFS + line + b"\nclock: 12\n"
     snapshot = read(whole)
     assert snapshot.skipped == 1
@@ -138,31 +138,31 @@ def test_a_line_that_makes_no_sense_is_skipped_and_counted(line):
         b"#!/bin/sh\n",
     ],
 )
-def test_what_is_no_snapshot_is_refused(text):
+def test_non_snapshot_text_is_rejected(text):
     with pytest.raises(NotASnapshotError):
         read(text)
 
 
-def test_names_that_no_line_can_hold_are_not_written():
+def test_names_with_newlines_are_not_written():
     forged = member("x\nleave\nalive: y", Address("10.0.0.1", 1))
     assert member_record(forged) == b""
     assert gone_record(forged.name) == b""
     assert whole_snapshot([forged], [KnownPeer(forged.name, forged.address)], (0, 0, 0)) == b""
 
 
-def test_only_the_clocks_that_moved_are_written():
+def test_only_changed_clocks_are_written():
     assert clock_records((1, 2, 3), (1, 5, 3)) == b"event-clock: 5\n"
     assert clock_records((1, 2, 3), (1, 2, 3)) == b""
     assert clock_records((0, 0, 0), (7, 8, 9)) == b"clock: 7\nevent-clock: 8\nquery-clock: 9\n"
 
 
-def test_serf_takes_a_failed_member_for_one_that_is_not_alive():
+def test_serf_reads_a_failed_member_as_not_alive():
     record = member_record(member("x", Address("10.0.0.1", 7946), MemberStatus.FAILED))
     assert record == b"not-alive: x\n# failed: x 10.0.0.1:7946\n"
 
 
 @given(rows, clocks)
-def test_what_is_written_whole_is_read_again(members, times):
+def test_compacted_snapshot_round_trips(members, times):
     snapshot = read(whole_snapshot(members, [], times))
     alive = {m.name: m.address for m in members if m.status in (MemberStatus.ALIVE, MemberStatus.LEAVING)}
     failed = {m.name: m.address for m in members if m.status is MemberStatus.FAILED}
@@ -175,7 +175,7 @@ def test_what_is_written_whole_is_read_again(members, times):
 
 
 @given(st.lists(st.tuples(names, addresses, statuses), min_size=1, max_size=8), clocks)
-def test_of_appended_records_the_last_one_of_a_member_counts(told, times):
+def test_last_record_of_a_member_wins(told, times):
     text = b"".join(member_record(member(*each)) for each in told) + clock_records((0, 0, 0), times)
     if text.startswith(b"#") or not text:
         return
@@ -192,7 +192,7 @@ def test_of_appended_records_the_last_one_of_a_member_counts(told, times):
 
 
 @given(rows, clocks, st.booleans(), st.data())
-def test_killed_at_any_byte_a_member_keeps_all_whole_records(members, times, leaves, data):
+def test_truncation_at_any_byte_keeps_all_complete_records(members, times, leaves, data):
     me = member("me", Address("10.9.9.9", 7946))
     text = whole_snapshot([me, *members], [], times) + (LEAVE + b"\n" if leaves else b"")
     cut = data.draw(st.integers(0, len(text)))
@@ -203,7 +203,7 @@ def test_killed_at_any_byte_a_member_keeps_all_whole_records(members, times, lea
 
 
 @given(st.binary(max_size=300), st.booleans())
-def test_no_bytes_raise_anything_but_a_refusal(text, rejoin):
+def test_arbitrary_bytes_raise_only_not_a_snapshot_error(text, rejoin):
     for whole in (text, SERFS + text, b"alive: " + text):
         try:
             snapshot = read(whole, rejoin=rejoin)
@@ -213,7 +213,7 @@ def test_no_bytes_raise_anything_but_a_refusal(text, rejoin):
         assert all(0 <= time <= MAX_U64 for time in snapshot.clocks)
 
 
-def test_zeros_that_a_crash_left_at_the_end_are_no_record():
+def test_trailing_zeros_from_a_crash_are_ignored():
     snapshot = read(SERFS + b"clo" + bytes(100))
     assert snapshot.length == len(SERFS)
     assert read(bytes(4096)) == Snapshot()
@@ -223,7 +223,7 @@ def test_zeros_that_a_crash_left_at_the_end_are_no_record():
     "first", [b"# a comment\n", b"# failed: x 10.0.0.1:7946\n", b"not-alive: x\n", b"clock: 1\n"]
 )
 @pytest.mark.parametrize("crash", [b"", bytes(9), bytes(9) + b"\n"])
-def test_cut_off_at_any_byte_a_snapshot_is_still_one_whatever_its_first_line_is(first, crash):
+def test_snapshot_truncated_at_any_byte_is_still_recognized(first, crash):
     text = first + SERFS
     for cut in range(len(text)):
         read(text[:cut] + crash)

@@ -1,3 +1,5 @@
+"""Inbound TCP streams: pings, push/pull, user messages, and resource limits."""
+
 import json
 import logging
 import threading
@@ -24,8 +26,8 @@ VECTORS = ROOT / "tests" / "vectors"
 PLAIN = Envelope(compress=False, keyring=None)
 
 
-async def say(agent, data, *, eof=True, keyring=None):
-    """Send `data` over a stream of its own and return the message that comes back, or None."""
+async def exchange(agent, data, *, eof=True, keyring=None):
+    """Send `data` over a new stream and return the reply, or None."""
     reader = StreamReader(encryption=keyring)
     with trio.fail_after(PATIENCE), suppress(trio.BrokenResourceError):
         async with await connect(where(agent)) as stream:
@@ -48,76 +50,78 @@ def row(name, versions=b"\x01\x05\x02\x02\x05\x05"):
 
 async def test_a_ping_over_a_stream_is_answered():
     async with running("a", "127.1.11.1") as a:
-        assert await say(a, encode(Ping(7, "a"))) == Ack(7)
-        assert await say(a, encode(Ping(8))) == Ack(8)
+        assert await exchange(a, encode(Ping(7, "a"))) == Ack(7)
+        assert await exchange(a, encode(Ping(8))) == Ack(8)
 
 
-async def test_a_ping_for_somebody_else_is_not_answered():
+async def test_ping_for_another_member_is_not_acked():
     async with running("a", "127.1.11.2") as a:
-        assert await say(a, encode(Ping(7, "b"))) is None
+        assert await exchange(a, encode(Ping(7, "b"))) is None
 
 
 async def test_a_push_pull_is_answered_with_our_state_before_theirs_is_merged():
     async with running("a", "127.1.11.3") as a:
-        reply = await say(a, encode_push_pull(PushPull(True, (row("x"),), b"")))
+        reply = await exchange(a, encode_push_pull(PushPull(True, (row("x"),), b"")))
         assert isinstance(reply, PushPull)
         assert ([node.name for node in reply.nodes], reply.join) == (["a"], True)
         await eventually(lambda: "x" in statuses(a), "x to be merged")
 
 
-async def test_a_push_pull_with_unfit_versions_is_answered_and_not_merged(caplog):
+async def test_push_pull_with_incompatible_versions_is_answered_but_not_merged(caplog):
     async with running("a", "127.1.11.4") as a:
-        reply = await say(a, encode_push_pull(PushPull(True, (row("x", b"\x01\x05\x09\x02\x05\x05"),), b"")))
+        reply = await exchange(
+            a, encode_push_pull(PushPull(True, (row("x", b"\x01\x05\x09\x02\x05\x05"),), b""))
+        )
         assert isinstance(reply, PushPull)
-        await eventually(lambda: bool(complaints(caplog)), "a complaint")
+        await eventually(lambda: bool(violations(caplog)), "a complaint")
         assert statuses(a) == {"a": "alive"}
 
 
-async def test_a_user_message_over_a_stream_is_taken_without_an_answer():
+async def test_user_message_over_a_stream_is_accepted_without_a_reply():
     async with running("a", "127.1.11.5") as a:
         event = b"\x03\x84\xa5LTime2\xa4Name\xa9tcp-event\xa7Payload\xa3xyz\xa2CC\xc2"
-        assert await say(a, b"\x08\x81\xaaUserMsgLen" + bytes((len(event),)) + event) is None
+        assert await exchange(a, b"\x08\x81\xaaUserMsgLen" + bytes((len(event),)) + event) is None
         await eventually(lambda: a.driver.node.stats()["event_time"] == "51", "the event")
 
 
-async def test_a_broken_user_message_is_a_complaint(caplog):
+async def test_malformed_user_message_is_logged(caplog):
     async with running("a", "127.1.11.6") as a:
-        await say(a, b"\x08\x81\xaaUserMsgLen\x02\x03\xc1")
-        await eventually(lambda: bool(complaints(caplog)), "a complaint")
+        await exchange(a, b"\x08\x81\xaaUserMsgLen\x02\x03\xc1")
+        await eventually(lambda: bool(violations(caplog)), "a complaint")
 
 
 @pytest.mark.parametrize("opening", [Ack(1), ErrorMessage("no")])
-async def test_an_answer_opens_no_conversation(caplog, opening):
+async def test_stream_cannot_start_with_a_reply(caplog, opening):
     async with running("a", "127.1.11.7") as a:
-        assert await say(a, encode(opening)) is None
-        await eventually(lambda: "cannot start a stream" in complaints(caplog)[0], "a complaint")
+        assert await exchange(a, encode(opening)) is None
+        await eventually(lambda: "cannot start a stream" in violations(caplog)[0], "a complaint")
 
 
-async def test_silence_is_no_offence(caplog):
+async def test_empty_stream_is_not_a_protocol_violation(caplog):
     async with running("a", "127.1.11.8") as a:
-        assert await say(a, b"") is None
-    assert not complaints(caplog)
+        assert await exchange(a, b"") is None
+    assert not violations(caplog)
 
 
-async def test_nonsense_is_answered_with_an_error():
+async def test_invalid_data_gets_an_error_reply():
     async with running("a", "127.1.11.9") as a:
-        reply = await say(a, b"\x06\xc1")
+        reply = await exchange(a, b"\x06\xc1")
         assert isinstance(reply, ErrorMessage)
 
 
-async def test_encryption_that_only_one_side_has_is_named():
+async def test_one_sided_encryption_is_reported():
     keyring = Keyring([bytes(16)])
     async with running("a", "127.1.11.10", encrypt_key="AAAAAAAAAAAAAAAAAAAAAA==") as a:
-        reply = await say(a, encode(Ping(7, "a")), keyring=keyring)
+        reply = await exchange(a, encode(Ping(7, "a")), keyring=keyring)
         assert reply == ErrorMessage("Encryption is configured but remote state is not encrypted")
         sealed = Envelope(compress=False, keyring=keyring).stream(encode(Ping(7, "a")), reply=False)
-        assert await say(a, sealed, keyring=keyring) == Ack(7)
+        assert await exchange(a, sealed, keyring=keyring) == Ack(7)
     async with running("b", "127.1.11.11") as b:
-        reply = await say(b, sealed)
+        reply = await exchange(b, sealed)
         assert reply == ErrorMessage("Remote state is encrypted and encryption is not configured")
 
 
-async def test_a_state_larger_than_peers_take_is_not_sent_and_no_crash(monkeypatch, caplog):
+async def test_oversized_state_is_not_sent_and_does_not_crash(monkeypatch, caplog):
     keyring = Keyring([bytes(16)])
     settings = {"encrypt_key": "AAAAAAAAAAAAAAAAAAAAAA=="}
     sealed = Envelope(compress=False, keyring=keyring).stream(
@@ -125,12 +129,12 @@ async def test_a_state_larger_than_peers_take_is_not_sent_and_no_crash(monkeypat
     )
     async with running("a", "127.1.11.18", **settings) as a, running("b", "127.1.11.19", **settings) as b:
         monkeypatch.setattr("gossip.wire.stream.MAX_FRAME_BYTES", len(sealed))
-        assert await say(a, sealed, keyring=keyring) is None
-        assert "cannot send a frame" in complaints(caplog)[0]
+        assert await exchange(a, sealed, keyring=keyring) is None
+        assert "cannot send a frame" in violations(caplog)[0]
         assert "Failed to join" in (await b.driver.join([str(where(a))])).errors[0]
 
 
-async def test_a_stream_has_a_deadline_as_a_whole():
+async def test_stream_has_an_overall_deadline():
     async with running("a", "127.1.11.12") as a, await connect(where(a)) as stream:
         with trio.fail_after(PATIENCE):
             assert await stream.receive_some(1) == b""
@@ -153,7 +157,7 @@ async def is_open(stream):
 
 
 @pytest.mark.parametrize("extra", [0, 1])
-async def test_one_source_gets_a_bounded_number_of_streams_and_then_loses_its_oldest(monkeypatch, extra):
+async def test_source_over_its_stream_limit_loses_its_oldest_stream(monkeypatch, extra):
     monkeypatch.setattr(streams_module, "MAX_STREAMS_PER_SOURCE", 4)
     async with running("a", "127.1.11.13", profile="lan") as a, AsyncExitStack() as stack:
         held = []
@@ -166,7 +170,7 @@ async def test_one_source_gets_a_bounded_number_of_streams_and_then_loses_its_ol
         assert await is_open(held[1])
 
 
-async def test_who_opens_most_streams_makes_room_for_others(monkeypatch):
+async def test_source_with_the_most_streams_is_evicted_first(monkeypatch):
     monkeypatch.setattr(streams_module, "MAX_INCOMING_STREAMS", 6)
     async with running("a", "127.1.11.20", profile="lan") as a, AsyncExitStack() as stack:
         places = a.driver.streams.places
@@ -175,11 +179,11 @@ async def test_who_opens_most_streams_makes_room_for_others(monkeypatch):
         for _ in range(20):
             await connected(stack, a, "127.1.11.202")
         await eventually(lambda: places.evicted == 15, "the greedy one to lose its own")
-        assert await say(a, encode(Ping(7, "a"))) == Ack(7)
+        assert await exchange(a, encode(Ping(7, "a"))) == Ack(7)
         assert await is_open(lone)
 
 
-async def test_a_thousand_silent_connections_do_not_stop_a_join():
+async def test_thousand_idle_connections_do_not_block_a_join():
     async with running("a", "127.1.11.21", profile="lan") as a, AsyncExitStack() as stack:
         for _ in range(1000 // 4):
             await connected(stack, a, "127.1.11.203")
@@ -194,7 +198,7 @@ async def test_sixty_four_joins_from_one_address_at_once_all_succeed():
     async with running("a", "127.1.11.23") as a, trio.open_nursery() as nursery:
 
         async def join_from_the_same_address():
-            replies.append(await say(a, state))
+            replies.append(await exchange(a, state))
 
         for _ in range(64):
             nursery.start_soon(join_from_the_same_address)
@@ -205,7 +209,7 @@ OPENING = b"\x06" + b"\x83\xa5Nodes\x00\xacUserStateLen\xcd\xff\xff\xa4Join\xc2"
 
 
 @pytest.mark.parametrize("extra", [0, 1])
-async def test_bytes_of_unfinished_streams_of_one_source_are_bounded(monkeypatch, caplog, extra):
+async def test_buffered_bytes_per_source_are_limited(monkeypatch, caplog, extra):
     monkeypatch.setattr(streams_module, "MAX_HELD_BYTES_PER_SOURCE", 1000)
     async with running("a", "127.1.11.14", profile="lan") as a, AsyncExitStack() as stack:
         for size in (500, 500 + extra):
@@ -213,10 +217,10 @@ async def test_bytes_of_unfinished_streams_of_one_source_are_bounded(monkeypatch
             await stream.send_all(OPENING + bytes(size - len(OPENING)))
         expected = 1000 if not extra else 500
         await eventually(lambda: a.driver.streams.places.held == expected, "the bytes to be counted")
-        await eventually(lambda: bool(complaints(caplog)) is bool(extra), "a complaint")
+        await eventually(lambda: bool(violations(caplog)) is bool(extra), "a complaint")
 
 
-async def test_who_holds_most_bytes_makes_room_for_others(monkeypatch):
+async def test_source_with_the_most_bytes_is_evicted_first(monkeypatch):
     monkeypatch.setattr(streams_module, "MAX_HELD_BYTES", 1000)
     async with running("a", "127.1.11.24", profile="lan") as a, AsyncExitStack() as stack:
         places = a.driver.streams.places
@@ -230,7 +234,7 @@ async def test_who_holds_most_bytes_makes_room_for_others(monkeypatch):
         assert await is_open(other)
 
 
-async def test_rows_are_counted_by_their_memory_not_by_their_bytes(monkeypatch):
+async def test_rows_are_charged_by_memory_use_not_wire_size(monkeypatch):
     async with running("a", "127.1.11.25", profile="lan") as a, AsyncExitStack() as stack:
         stream = await connected(stack, a)
         whole = encode_push_pull(PushPull(False, (row("x"),) * 51, b""))
@@ -240,12 +244,12 @@ async def test_rows_are_counted_by_their_memory_not_by_their_bytes(monkeypatch):
         await eventually(lambda: a.driver.streams.places.held == expected, "the rows to be counted")
 
 
-async def test_replies_that_nobody_reads_are_bounded(monkeypatch, caplog):
+async def test_unread_replies_are_limited(monkeypatch, caplog):
     monkeypatch.setattr(streams_module, "MAX_HELD_BYTES_PER_SOURCE", 600)
     state = encode_push_pull(PushPull(True, (row("x"),), b""))
     async with running("a", "127.1.11.26", tags={"t": "x" * 480}, disable_compression=True) as a:
-        assert await say(a, state) is None
-        await eventually(lambda: "unfinished connections" in complaints(caplog)[0], "a complaint")
+        assert await exchange(a, state) is None
+        await eventually(lambda: "unfinished connections" in violations(caplog)[0], "a complaint")
         assert a.driver.streams.places.held == 0
 
 
@@ -268,14 +272,14 @@ async def test_large_states_are_handled_outside_of_the_event_loop(monkeypatch):
 
 @pytest.mark.parametrize("name", ["tcp_streams.json", "tcp_probe_replies.json"])
 @pytest.mark.usefixtures("kept_here")
-async def test_recorded_conversations_with_serf_get_an_answer_of_the_same_kind(name):
+async def test_recorded_serf_streams_get_the_same_kind_of_reply(name):
     recorded = json.loads((VECTORS / name).read_text())
     async with running("d1", "127.1.11.17") as a:
         for vector in recorded:
             request = bytes.fromhex(vector.get("request_hex") or vector["hex"])
             if request[:1] == b"\x0a" or "aes" in vector["name"]:
                 continue  # encrypted with keys of their own: see the vectors' own tests
-            reply = await say(a, request, eof=False)
+            reply = await exchange(a, request, eof=False)
             expected = bytes.fromhex(vector["reply_hex"])
             if not expected:
                 assert reply is None or isinstance(reply, ErrorMessage), vector["name"]
@@ -283,15 +287,15 @@ async def test_recorded_conversations_with_serf_get_an_answer_of_the_same_kind(n
                 assert isinstance(reply, Ack | None), vector["name"]
             elif expected[0] == 6:
                 assert isinstance(reply, PushPull), vector["name"]
-        assert await say(a, encode(Ping(7, "d1"))) == Ack(7)
+        assert await exchange(a, encode(Ping(7, "d1"))) == Ack(7)
 
 
-def complaints(caplog):
+def violations(caplog):
     return [record.reason for record in caplog.records if record.levelno >= logging.WARNING]
 
 
 @pytest.mark.parametrize(("events", "in_a_thread"), [(1, False), (200, True)])
-async def test_only_a_large_own_state_is_encoded_in_a_thread(monkeypatch, events, in_a_thread):
+async def test_local_state_is_encoded_in_a_thread_only_if_large(monkeypatch, events, in_a_thread):
     threads = []
 
     def encode_and_tell(state):
@@ -304,6 +308,6 @@ async def test_only_a_large_own_state_is_encoded_in_a_thread(monkeypatch, events
             a.driver.apply(
                 lambda node, now, n=number: node.user_event(f"event {n}", b"", coalesce=False, now=now)
             )
-        reply = await say(a, encode_push_pull(PushPull(False, (row("x"),), b"")))
+        reply = await exchange(a, encode_push_pull(PushPull(False, (row("x"),), b"")))
     assert len(read_state(reply.user_state).events) == events
     assert [thread is not threading.main_thread() for thread in threads] == [in_a_thread]

@@ -1,3 +1,5 @@
+"""The symptoms that the agent collects for ``gossip doctor``."""
+
 import pytest
 
 from gossip.agent.node.symptoms import (
@@ -13,7 +15,7 @@ from gossip.wire.address import Address
 from tests.unit.swim.harness import address_of
 
 
-def test_symptoms_of_one_peer_are_summed_up():
+def test_symptoms_are_aggregated_per_peer():
     symptoms = Symptoms(0.0)
     symptoms.complaint("10.0.0.1:7946", "first", 1.0)
     symptoms.complaint("10.0.0.1:50000", "second", 2.0)
@@ -33,7 +35,7 @@ def test_effects_of_the_node_become_symptoms():
 
 
 @pytest.mark.parametrize("kept", ["complaints", "streams", "conflicts", "elsewhere"])
-def test_of_one_symptom_too_many_the_oldest_is_dropped(kept):
+def test_oldest_symptom_is_dropped_at_the_limit(kept):
     symptoms = Symptoms(0.0)
 
     def add(number: int) -> None:
@@ -64,7 +66,7 @@ def test_addresses_of_members_are_remembered_within_a_bound():
     assert Address("10.0.0.1", 0) not in symptoms.datagrams
 
 
-def test_only_late_wake_ups_are_remembered_and_few():
+def test_only_a_limited_number_of_late_wakeups_is_kept():
     symptoms = Symptoms(0.0)
     symptoms.woke(NOTEWORTHY_DELAY / 2, 1.0)
     assert not symptoms.delays
@@ -74,7 +76,7 @@ def test_only_late_wake_ups_are_remembered_and_few():
     assert symptoms.delays[0].at == 1.0
 
 
-def test_what_is_long_ago_is_forgotten():
+def test_old_symptoms_expire():
     symptoms = Symptoms(0.0)
     for now in (0.0, 1.0):
         symptoms.complaint(f"h{now}:1", "broken", now)

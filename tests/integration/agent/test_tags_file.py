@@ -1,4 +1,4 @@
-"""The tags file: Serf's format, kept up to date, and never half-written."""
+"""The tags file uses Serf's format, is kept up to date, and is written atomically."""
 
 import json
 import stat
@@ -35,7 +35,7 @@ def test_the_tags_of_an_agent_are_those_in_the_file(tmp_path):
     assert load(tags_file=str(path)).tags == {"role": "web"}
 
 
-def test_a_service_that_was_out_when_its_host_went_down_is_in_when_it_is_back(tmp_path):
+def test_drained_service_is_undrained_after_a_restart(tmp_path):
     path = tmp_path / "tags.json"
     path.write_text('{"out.web": "8001", "out:role": "backend", "out.dc": "eu", "svc.api": "8002"}')
     tags = {"svc.web": "8001", "role": "backend", "out.dc": "eu", "svc.api": "8002"}
@@ -60,7 +60,7 @@ def test_a_tags_file_excludes_other_tags(tmp_path, flags):
         ("[" * 100_000, "tags_file {} is not valid JSON: nested too deeply"),
     ],
 )
-def test_a_file_that_is_no_object_of_texts_is_refused(tmp_path, text, reason):
+def test_file_that_is_not_an_object_of_strings_is_rejected(tmp_path, text, reason):
     path = tmp_path / "tags.json"
     path.write_text(text)
     with pytest.raises(ConfigError) as caught:
@@ -74,7 +74,7 @@ def test_a_tag_that_is_null_is_empty_as_under_serf(tmp_path):
     assert load(tags_file=str(path)).tags == {"a": ""}
 
 
-def test_tags_in_the_file_that_are_too_long_are_refused(tmp_path):
+def test_tags_in_the_file_that_are_too_long_are_rejected(tmp_path):
     path = tmp_path / "tags.json"
     path.write_text(json.dumps({"k": "v" * 600}))
     with pytest.raises(ConfigError, match="exceeds limit of 512 bytes"):
@@ -96,7 +96,7 @@ async def test_tags_that_are_too_long_change_neither_the_file_nor_the_agent(tmp_
         assert read_tags_file(path) == a.driver.node.tags == {"a": "1"}
 
 
-async def test_tags_that_cannot_be_kept_are_not_announced(tmp_path):
+async def test_tags_that_cannot_be_saved_are_not_advertised(tmp_path):
     path = tmp_path / "none" / "tags.json"
     async with running("a", "127.1.77.3", tags={"a": "1"}, tags_file=str(path)) as a, ipc(a) as client:
         error = await client.ask("tags", 2, {"Tags": {"b": "2"}})

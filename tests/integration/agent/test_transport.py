@@ -1,3 +1,5 @@
+"""The UDP and TCP gossip sockets."""
+
 import errno
 import socket
 
@@ -61,7 +63,7 @@ async def test_traffic_is_counted(pair):
 
 
 class Steps(trio.abc.Instrument):
-    """Counts what is handled between two turns of a task."""
+    """Counts the datagrams that are handled between two runs of another task."""
 
     def __init__(self):
         self.handled = self.before = 0
@@ -76,7 +78,7 @@ class Steps(trio.abc.Instrument):
 
 
 async def batches(transport, count, handle=lambda: None):
-    """Return how many of `count` waiting datagrams were handled in each turn."""
+    """Return how many of `count` pending datagrams were handled in each batch."""
     steps = Steps()
 
     def handle_one(_data, _source):
@@ -96,13 +98,13 @@ async def batches(transport, count, handle=lambda: None):
     return steps.batches
 
 
-async def test_a_flood_is_read_in_batches_with_turns_for_others(pair, mock_clock):
+async def test_flood_is_read_in_batches_that_yield_to_other_tasks(pair, mock_clock):
     for _ in range(RECEIVE_BATCH + 1):
         pair[1].send(b"x", pair[0].address)
     assert await batches(pair[0], RECEIVE_BATCH + 1) == [RECEIVE_BATCH, 1]
 
 
-async def test_a_batch_that_takes_its_time_ends_early(pair, mock_clock):
+async def test_slow_batch_ends_early(pair, mock_clock):
     for _ in range(7):
         pair[1].send(b"x", pair[0].address)
     # The third of each batch exceeds its time.
@@ -118,7 +120,7 @@ async def test_a_batch_that_takes_its_time_ends_early(pair, mock_clock):
         (b"x", Address("127.1.1.2", 0)),
     ],
 )
-async def test_what_cannot_be_sent_is_dropped_and_counted(pair, data, to):
+async def test_unsendable_datagram_is_dropped_and_counted(pair, data, to):
     assert not pair[0].send(data, to)
     assert pair[0].traffic.packets_dropped == 1
     assert pair[0].traffic.packets_sent == 0
@@ -132,7 +134,7 @@ async def test_a_port_in_use_is_one_clear_line(pair):
     assert str(caught.value) == expected
 
 
-def test_a_tcp_port_in_use_gives_the_udp_one_back():
+def test_udp_port_is_released_if_the_tcp_port_is_in_use():
     with socket.socket() as blocker:
         blocker.bind(("127.1.1.3", 0))
         blocker.listen()
@@ -146,7 +148,7 @@ def test_a_tcp_port_in_use_gives_the_udp_one_back():
     ("host", "reason"),
     [("192.0.2.99", "not an address of this machine"), ("2001:db8::1", "not an address of this machine")],
 )
-def test_a_foreign_address_is_one_clear_line(host, reason):
+def test_non_local_address_is_one_clear_line(host, reason):
     if ":" in host and not has_ipv6():
         pytest.skip("this machine has no IPv6 loopback")
     with pytest.raises(StartError, match=reason):
@@ -170,7 +172,7 @@ def test_port_zero_is_tried_a_bounded_number_of_times(monkeypatch):
     ("number", "remedy"),
     [(errno.EACCES, "a port below 1024 needs privileges"), (errno.EIO, "input/output error")],
 )
-def test_other_refusals_name_their_reason(monkeypatch, number, remedy):
+def test_other_bind_errors_give_their_reason(monkeypatch, number, remedy):
     class Refusing(socket.socket):
         def bind(self, _address):
             raise OSError(number, "input/output error")
@@ -180,7 +182,7 @@ def test_other_refusals_name_their_reason(monkeypatch, number, remedy):
         open_transport("127.1.1.5", 1)
 
 
-def test_no_socket_at_all_is_one_clear_line(monkeypatch):
+def test_socket_creation_failure_is_one_clear_line(monkeypatch):
     def refuse(*_args):
         raise OSError(errno.EAFNOSUPPORT, "Address family not supported")
 
@@ -215,16 +217,14 @@ async def test_listening_on_all_ipv6_addresses_serves_ipv4_too(pair):
         dual.close()
 
 
-async def test_a_connection_to_nobody_is_refused(pair):
+async def test_connection_to_a_closed_port_is_refused(pair):
     free = pair[0].address
     pair[0].close()
     with pytest.raises(ConnectionRefusedError):
         await connect(free)
 
 
-async def test_accepting_goes_on_after_the_process_ran_out_of_descriptors(
-    pair, monkeypatch, autojump_clock, caplog
-):
+async def test_accept_resumes_after_descriptor_exhaustion(pair, monkeypatch, autojump_clock, caplog):
     first = pair[0]
     failures = [OSError(errno.EMFILE, "too many"), OSError(errno.ECONNABORTED, "aborted")]
     ours, theirs = trio.socket.socketpair()

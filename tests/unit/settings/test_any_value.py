@@ -27,7 +27,7 @@ ANYTHING = st.recursive(
 )
 
 
-def take_or_refuse(load):
+def accept_or_reject(load):
     """Anything but a configuration or a `ConfigError` is a bug."""
     with suppress(ConfigError):
         load()
@@ -35,12 +35,12 @@ def take_or_refuse(load):
 
 @given(st.sampled_from(sorted(AGENT)), TYPED)
 def test_any_agent_variable_is_accepted_or_rejected_in_one_line(name, text):
-    take_or_refuse(lambda: load_config(environ={f"GOSSIP_{name.upper()}": text}))
+    accept_or_reject(lambda: load_config(environ={f"GOSSIP_{name.upper()}": text}))
 
 
 @given(st.sampled_from(sorted(BALANCER.keys() - {"haproxy"})), TYPED)
 def test_any_lb_variable_is_accepted_or_rejected_in_one_line(name, text):
-    take_or_refuse(lambda: load_lb_config(environ={f"GOSSIP_LB_{name.upper()}": text}))
+    accept_or_reject(lambda: load_lb_config(environ={f"GOSSIP_LB_{name.upper()}": text}))
 
 
 @given(value=ANYTHING)
@@ -49,13 +49,13 @@ def test_any_value_in_an_agent_file_is_accepted_or_rejected_in_one_line(tmp_path
     for name, item in AGENT.items():
         if item.serf_key:
             (folder / "a.json").write_text(json.dumps({item.serf_key: value}))
-            take_or_refuse(lambda: load_config({}, [folder / "a.json"], {}))
+            accept_or_reject(lambda: load_config({}, [folder / "a.json"], {}))
         try:
             text = toml_text({name: value})
         except ValueError:  # TOML has no null
             continue
         (folder / "a.toml").write_text(text, "utf-8", "surrogatepass")
-        take_or_refuse(lambda: load_config({}, [folder / "a.toml"], {}))
+        accept_or_reject(lambda: load_config({}, [folder / "a.toml"], {}))
 
 
 @given(value=ANYTHING)
@@ -66,4 +66,4 @@ def test_any_value_in_an_lb_file_is_accepted_or_rejected_in_one_line(tmp_path_fa
         table, _, key = f"lb.{name}".rpartition(".")
         with suppress(ValueError):  # TOML has no null
             path.write_text(f"[{table}]\n{toml_text({key: value})}", "utf-8", "surrogatepass")
-            take_or_refuse(lambda: load_lb_config({}, path, {}))
+            accept_or_reject(lambda: load_lb_config({}, path, {}))

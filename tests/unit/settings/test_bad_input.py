@@ -89,7 +89,7 @@ ANY_TEXT = {
 
 
 def bad(item):
-    """Return a bad value of a setting, and what is to be said of it."""
+    """Return an invalid value for a setting, and the expected error text."""
     if item.is_switch:
         return SWITCH
     return BAD.get(item.name, DURATION if item.is_duration else NUMBER)
@@ -126,7 +126,7 @@ def check(capsys, program, words, *expected):
         assert text in lines[0]
 
 
-def test_every_setting_has_a_bad_value_here_or_takes_any_text():
+def test_every_setting_has_an_invalid_example_or_accepts_any_text():
     assert (BAD.keys() | ANY_TEXT) - {"role_tag"} <= AGENT.keys() | BALANCER.keys()
     for items in (AGENT, BALANCER):
         for name, item in items.items():
@@ -135,7 +135,7 @@ def test_every_setting_has_a_bad_value_here_or_takes_any_text():
 
 
 def everywhere(wanted=lambda item: True):
-    """Return each setting of the agent and of the load balancer of which `wanted` holds."""
+    """Return each agent and load balancer setting that satisfies `wanted`."""
     agent = [("gossip", name) for name in agent_names(wanted)]
     return pytest.mark.parametrize(
         ("program", "name"), [*agent, *(("gossip-lb", name) for name in balancer_names(wanted))]
@@ -168,7 +168,7 @@ def test_wrong_type_in_toml_is_rejected_in_one_line(name, capsys, tmp_path):
 
 
 @pytest.mark.parametrize("name", agent_names(lambda item: item.setting.serf is not Serf.NOT))
-def test_a_bad_value_in_a_file_of_serf(name, capsys, tmp_path):
+def test_invalid_value_in_a_serf_file_is_rejected_in_one_line(name, capsys, tmp_path):
     item = AGENT[name]
     path = tmp_path / "a.json"
     value, problem = bad(item)
@@ -190,7 +190,7 @@ def test_wrong_type_in_the_lb_table_is_rejected_in_one_line(name, capsys, tmp_pa
 
 @pytest.mark.parametrize("flag", ["--nod", "-nod=x", "--retry", "-x", "--config"])
 @pytest.mark.parametrize(("program", "command"), [(gossip, "agent"), (gossip_lb, "run")])
-def test_an_unknown_flag_is_named_and_no_other_is_guessed(program, command, flag, capsys):
+def test_unknown_flag_is_reported_and_not_guessed(program, command, flag, capsys):
     check(capsys, program, [command, flag], "unknown flag -", "--help')")
     program([command, flag])
     err = capsys.readouterr().err

@@ -1,4 +1,4 @@
-"""Serf's own configuration files, as they are, in one file, several, or a directory."""
+"""Serf's configuration files work unchanged, as one file, several files or a directory."""
 
 import json
 import re
@@ -105,7 +105,7 @@ def load(tmp_path, *contents, **flags):
     return load_config({"node_name": "a"} | flags, files, {})
 
 
-def refusal(tmp_path, *contents, **flags):
+def error_of(tmp_path, *contents, **flags):
     with pytest.raises(ConfigError) as caught:
         load(tmp_path, *contents, **flags)
     assert "\n" not in str(caught.value)
@@ -172,7 +172,7 @@ def test_every_serf_key_is_supported_or_has_an_alternative(tmp_path, key):
         return
     assert load(tmp_path, {key: ""})
     if key != "syslog_facility":  # it means nothing while syslog is off
-        text = refusal(tmp_path, {key: "x"})
+        text = error_of(tmp_path, {key: "x"})
         assert text == f"{tmp_path}/0.json: {key} is left out on purpose: {absent_key(key)}"
 
 
@@ -190,7 +190,7 @@ def test_every_serf_agent_flag_is_supported_or_has_an_alternative(flag):
     assert (f"--{flag}" in ours) != bool(absent_flag(f"--{flag}"))
 
 
-def test_the_keys_of_serf_0_10_are_taken(tmp_path):
+def test_keys_of_serf_0_10_are_accepted(tmp_path):
     pytest.importorskip("zeroconf")
     mdns = {"interface": "lo", "Disable_IPv4": True, "disable_ipv6": False}
     config = load(tmp_path, {"discover": "web", "mdns": mdns, "MsgpackUseNewTimeFormat": True})
@@ -198,22 +198,22 @@ def test_the_keys_of_serf_0_10_are_taken(tmp_path):
     assert config_warnings({}, config, {}) == [
         "msgpack_use_new_time_format has no effect: no gossip message contains a timestamp"
     ]
-    assert refusal(tmp_path, {"mdns": {"iface": "lo"}}).startswith(
+    assert error_of(tmp_path, {"mdns": {"iface": "lo"}}).startswith(
         f"{tmp_path}/0.json: unknown key 'mdns.iface'"
     )
     assert (
-        refusal(tmp_path, {"mdns": "lo"})
+        error_of(tmp_path, {"mdns": "lo"})
         == f"{tmp_path}/0.json: mdns: expected an object in braces, got 'lo'"
     )
 
 
 def test_unusable_mdns_settings_are_rejected_as_in_serf(tmp_path):
     pytest.importorskip("zeroconf")
-    assert refusal(tmp_path, {"mdns": {"interface": "lo"}}).startswith(
+    assert error_of(tmp_path, {"mdns": {"interface": "lo"}}).startswith(
         "mdns_interface is given without discover"
     )
     off = {"disable_ipv4": True, "disable_ipv6": True}
-    assert "discover needs one of them" in refusal(tmp_path, {"discover": "web", "mdns": off})
+    assert "discover needs one of them" in error_of(tmp_path, {"discover": "web", "mdns": off})
 
 
 def test_names_are_validated_if_asked_for(tmp_path):
@@ -224,7 +224,7 @@ def test_names_are_validated_if_asked_for(tmp_path):
     message = (
         "node_name 'web_1' has characters other than letters, digits, dots and dashes: validate_node_names"
     )
-    assert refusal(tmp_path, {"validate_node_names": True}, node_name="web_1").startswith(message)
+    assert error_of(tmp_path, {"validate_node_names": True}, node_name="web_1").startswith(message)
 
 
 def test_later_files_extend_lists_and_tables_and_override_other_values(tmp_path):
@@ -305,8 +305,8 @@ def test_number_of_files_in_a_directory_is_limited(tmp_path):
         ({"start_join": "a"}, "start_join: expected a list of strings, got 'a'"),
     ],
 )
-def test_a_wrong_key_or_value_is_named_as_the_file_spells_it(tmp_path, content, problem):
-    assert refusal(tmp_path, content) == f"{tmp_path}/0.json: {problem}"
+def test_error_names_the_key_or_value_as_spelled_in_the_file(tmp_path, content, problem):
+    assert error_of(tmp_path, content) == f"{tmp_path}/0.json: {problem}"
 
 
 @pytest.mark.parametrize(
@@ -322,7 +322,7 @@ def test_a_wrong_key_or_value_is_named_as_the_file_spells_it(tmp_path, content, 
     ],
 )
 def test_file_without_a_json_object_is_rejected_in_one_line(tmp_path, text, problem):
-    assert refusal(tmp_path, text) == f"{tmp_path}/0.json {problem}"
+    assert error_of(tmp_path, text) == f"{tmp_path}/0.json {problem}"
 
 
 def ask_serf(*words):
@@ -359,13 +359,13 @@ def ask_serf(*words):
         ('{"a":', False),
     ],
 )
-def test_a_real_serf_takes_and_refuses_the_same_files(tmp_path, content, is_taken):
+def test_real_serf_accepts_and_rejects_the_same_files(tmp_path, content, is_taken):
     file = write(tmp_path / "0.json", content)
     assert ask_serf(f"-config-file={file}")[0] is is_taken
     if is_taken:
         load(tmp_path, content)
     else:
-        refusal(tmp_path, content)
+        error_of(tmp_path, content)
 
 
 @pytest.mark.serf

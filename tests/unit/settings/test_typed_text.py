@@ -39,7 +39,7 @@ def agent(env, text=None, tmp_path=None, **flags):
     return load_config({"node_name": "a"} | flags, files, env)
 
 
-def refusal(*args, **kwargs):
+def error_of(*args, **kwargs):
     with pytest.raises(ConfigError) as caught:
         agent(*args, **kwargs)
     return str(caught.value)
@@ -83,7 +83,7 @@ def test_tags_without_a_comma_between_them_are_rejected(text):
     value = text.removeprefix("role=")
     reason = f"the value of 'role' would be {value!r}: separate entries with commas"
     expected = f"environment variable GOSSIP_TAGS: {reason}"
-    assert refusal({"GOSSIP_TAGS": text}) == expected
+    assert error_of({"GOSSIP_TAGS": text}) == expected
 
 
 @pytest.mark.parametrize(
@@ -108,10 +108,10 @@ def test_seed_may_begin_with_a_name_that_contains_spaces():
 
 def test_unmatched_quote_is_reported_without_showing_the_secret():
     reason = 'a quote (") is unmatched: remove it, or add the matching quote'
-    assert refusal({"GOSSIP_LABEL": '"blue'}) == f"environment variable GOSSIP_LABEL: {reason}"
-    assert refusal({"GOSSIP_TAGS": 'role=backend"'}) == f"environment variable GOSSIP_TAGS: {reason}"
-    assert refusal({"GOSSIP_RETRY_JOIN": 'a,"b'}) == f"environment variable GOSSIP_RETRY_JOIN: {reason}"
-    assert refusal({"GOSSIP_RPC_AUTH": 'hush"'}) == f"environment variable GOSSIP_RPC_AUTH: {reason}"
+    assert error_of({"GOSSIP_LABEL": '"blue'}) == f"environment variable GOSSIP_LABEL: {reason}"
+    assert error_of({"GOSSIP_TAGS": 'role=backend"'}) == f"environment variable GOSSIP_TAGS: {reason}"
+    assert error_of({"GOSSIP_RETRY_JOIN": 'a,"b'}) == f"environment variable GOSSIP_RETRY_JOIN: {reason}"
+    assert error_of({"GOSSIP_RPC_AUTH": 'hush"'}) == f"environment variable GOSSIP_RPC_AUTH: {reason}"
 
 
 @pytest.mark.parametrize("empty", ["", " ", '""', "''", "\r"])
@@ -182,7 +182,7 @@ def test_tag_that_is_not_utf_8_is_rejected():
 )
 def test_setting_below_the_tags_header_is_rejected(tmp_path, key):
     text = f'[tags]\nrole = "web"\n{key} = "AAECAwQFBgcICQoLDA0ODw=="'
-    message = refusal({}, text, tmp_path)
+    message = error_of({}, text, tmp_path)
     assert message.startswith(f"{tmp_path}/a.toml: {key} is below [tags], where it does not set ")
     assert message.endswith(": move it above [tags]")
     assert "AAEC" not in message

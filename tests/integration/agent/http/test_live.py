@@ -1,4 +1,4 @@
-"""The stream behind the page: all sections as soon as they change, for a limited number of readers."""
+"""The dashboard's event stream sends each section when it changes, to a limited number of readers."""
 
 import json
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -14,7 +14,7 @@ HTTP = {"http": "127.0.0.1:0"}
 
 @asynccontextmanager
 async def reading(agent):
-    """Open the stream; yield a function that waits for a state in which something holds."""
+    """Open the stream, and yield a function that waits until a condition holds for the streamed state."""
     host, _, port = agent.site.address.rpartition(":")
     async with await trio.open_tcp_stream(host, int(port)) as stream:
         await stream.send_all(b"GET /v1/events HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
@@ -37,7 +37,7 @@ def has(name, status):
     return lambda state: any((m["name"], m["status"]) == (name, status) for m in state["members"])
 
 
-async def test_a_change_is_sent_without_being_asked_for():
+async def test_change_is_pushed_to_readers():
     async with running("a", "127.135.1.1", **HTTP) as a, reading(a) as until:
         await until(has("a", "alive"))
         async with running("b", "127.135.1.2") as b:
@@ -46,7 +46,7 @@ async def test_a_change_is_sent_without_being_asked_for():
         await until(has("b", "failed"))
 
 
-async def test_nothing_is_computed_while_nobody_reads():
+async def test_no_snapshot_is_taken_without_readers():
     async with running("a", "127.135.1.3", **HTTP) as agent:
         async with reading(agent) as until:
             await until(has("a", "alive"))
@@ -55,7 +55,7 @@ async def test_nothing_is_computed_while_nobody_reads():
         assert not agent.site._live._latest
 
 
-async def test_so_many_pages_can_be_open_and_no_more(monkeypatch):
+async def test_number_of_readers_is_limited(monkeypatch):
     monkeypatch.setattr(sse, "MAX_READERS", 2)
     async with running("a", "127.135.1.4", **HTTP) as agent, AsyncExitStack() as pages:
         for _ in range(2):
@@ -64,7 +64,7 @@ async def test_so_many_pages_can_be_open_and_no_more(monkeypatch):
     assert (status, json.loads(body)) == (503, {"error": "2 pages are open already"})
 
 
-async def test_a_section_that_breaks_leaves_the_others_alive(caplog):
+async def test_failing_section_does_not_affect_the_others(caplog):
     async def broken():
         raise ZeroDivisionError
 

@@ -1,4 +1,4 @@
-"""Prometheus gets the names that people graph, and no stranger can add a series."""
+"""The metrics use the names that Serf users graph, and a peer cannot add a time series."""
 
 import re
 from itertools import product
@@ -19,7 +19,7 @@ async def scrape(agent) -> dict[str, float]:
     return {name: float(value) for name, _, value in (line.rpartition(" ") for line in lines)}
 
 
-async def test_what_happens_to_members_is_counted():
+async def test_member_events_are_counted():
     async with running("a", "127.137.1.1", **HTTP) as a:
         async with running("b", "127.137.1.2") as b:
             await join(a, b)
@@ -49,7 +49,7 @@ def test_labels_are_escaped():
 
 
 def documented() -> set[str]:
-    """Return the names on the page; ``a_{b,c}`` stands for two."""
+    """Return the metric names in the documentation. ``a_{b,c}`` expands to two names."""
     names: set[str] = set()
     for word in re.findall(r"`((?:gossip|serf|memberlist|process)_[\w{},]*)`", PAGE.read_text()):
         parts = [part.split(",") for part in re.split(r"[{}]", word)]
@@ -57,7 +57,7 @@ def documented() -> set[str]:
     return names
 
 
-async def test_every_metric_is_on_the_page():
+async def test_every_metric_is_documented():
     async with running("a", "127.137.1.5", **HTTP) as agent:
         found = {name.partition("{")[0] for name in await scrape(agent)}
     assert found <= documented()

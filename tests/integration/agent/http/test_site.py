@@ -1,4 +1,4 @@
-"""What the agent shows on its HTTP address, and to whom."""
+"""The agent's HTTP endpoints and their access control."""
 
 import json
 import subprocess
@@ -17,7 +17,7 @@ from tests.integration.agent.http.web import ask, ask_json
 HTTP = {"http": "127.0.0.1:0"}
 
 
-async def test_members_are_told_with_state_round_trip_and_tags():
+async def test_members_are_listed_with_state_round_trip_and_tags():
     async with running("a", "127.134.1.1", **HTTP) as a, running("b", "127.134.1.2", tags={"k": "v"}) as b:
         await join(a, b)
         await eventually(lambda: bool(a.driver.node.member("b").rtts), "a round trip")
@@ -28,7 +28,7 @@ async def test_members_are_told_with_state_round_trip_and_tags():
     assert 0 < row["round_trip"] < 10**6
 
 
-async def test_a_suspicion_tells_who_began_it_and_what_is_missing():
+async def test_suspicion_shows_its_accuser_and_missing_confirmations():
     async with running("a", "127.134.1.3", **HTTP) as a, running("b", "127.134.1.4") as b:
         async with running("c", "127.134.1.5") as c:
             await join(a, b, c)
@@ -43,7 +43,7 @@ async def test_a_suspicion_tells_who_began_it_and_what_is_missing():
     assert [entry["kind"] for entry in case["entries"]][-1] == "failed"
 
 
-async def test_any_name_is_told_as_it_is_and_an_unknown_one_is_not_found():
+async def test_member_names_are_returned_verbatim_and_unknown_names_are_404():
     name = "<b>ü/x?</b>"
     async with running(name, "127.134.1.6", **HTTP) as a:
         told = await ask_json(a, "/v1/members/%3Cb%3E%C3%BC%2Fx%3F%3C%2Fb%3E")
@@ -82,14 +82,14 @@ async def test_any_name_is_told_as_it_is_and_an_unknown_one_is_not_found():
         ),
     ],
 )
-async def test_a_page_of_somebody_else_gets_nothing(path, headers, status):
+async def test_cross_site_requests_are_rejected(path, headers, status):
     async with running("web-1", "127.134.1.7", **HTTP, http_names=("watch.example.com",)) as agent:
         got, _, body = await ask(agent, path, **headers)
     assert got == status
     assert status == 200 or b"members" not in body
 
 
-async def test_over_tcp_nothing_can_be_changed(tmp_path):
+async def test_tcp_server_is_read_only(tmp_path):
     places = {**HTTP, "control": str(tmp_path / "c"), "record": True, "record_dir": str(tmp_path)}
     async with running("a", "127.134.1.8", **places) as agent:
         for method, path in (
@@ -101,7 +101,7 @@ async def test_over_tcp_nothing_can_be_changed(tmp_path):
             assert status in (404, 405)
 
 
-async def test_the_page_may_use_its_own_script_and_reach_its_own_agent_alone():
+async def test_csp_allows_only_the_dashboards_script_and_agent():
     async with running("a", "127.134.1.9", **HTTP) as agent:
         status, head, body = await ask(agent, "/")
     assert status == 200
@@ -111,7 +111,7 @@ async def test_the_page_may_use_its_own_script_and_reach_its_own_agent_alone():
     assert b"https://" not in body
 
 
-async def test_readiness_ends_with_the_leave():
+async def test_agent_is_not_ready_while_leaving():
     async with running("a", "127.134.1.10", **HTTP) as agent:
         assert await ask_json(agent, "/readyz") == {"status": "ready"}
         agent._leave_requested.set()
@@ -120,7 +120,7 @@ async def test_readiness_ends_with_the_leave():
         assert await ask_json(agent, "/healthz") == {"status": "alive"}
 
 
-async def test_silent_clients_make_room_for_one_that_asks():
+async def test_idle_clients_are_evicted_for_an_active_one():
     async with running("a", "127.134.1.11", **HTTP) as agent, AsyncExitStack() as silent:
         host, _, port = agent.site.address.rpartition(":")
         for _ in range(2 * app.MAX_CONNECTIONS):
@@ -130,13 +130,13 @@ async def test_silent_clients_make_room_for_one_that_asks():
         assert len(agent.site._server.places) in (most - 1, most)  # the one that asked may have gone
 
 
-def test_without_the_setting_nothing_of_it_is_imported():
+def test_http_modules_are_not_imported_without_the_setting():
     script = "import sys, gossip.agent.service; print([m for m in sys.modules if 'agent.http' in m])"
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
     assert done.stdout == "[]\n"
 
 
-async def test_with_a_password_only_the_health_is_open():
+async def test_only_health_endpoints_work_without_the_password():
     right, wrong = (
         {"authorization": "Basic " + b64encode(word).decode()} for word in (b"me:s3cret", b"me:guess")
     )

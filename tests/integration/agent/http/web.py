@@ -1,4 +1,4 @@
-"""A client of the agent's HTTP side that says exactly what a test wants."""
+"""A minimal HTTP client that sends exactly the request that a test specifies."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.integration.agent.harness import PATIENCE
 
 
 async def ask(agent: Agent, path: str, *, method: str = "GET", **headers: str) -> tuple[int, str, bytes]:
-    """Return status, head and body of the answer; `host=""` sends an old request without a host."""
+    """Return the response's status, headers and body. `host=""` omits the Host header."""
     host, _, port = agent.site.address.rpartition(":")
     sent = {"Host": f"{host}:{port}", "Connection": "close"}
     sent |= {name.replace("_", "-").title(): value for name, value in headers.items()}
@@ -29,7 +29,7 @@ async def ask(agent: Agent, path: str, *, method: str = "GET", **headers: str) -
 
 
 async def ask_json(agent: Agent, path: str) -> Any:
-    """Return the value that the agent answers with."""
+    """Return the decoded JSON response."""
     status, _, body = await ask(agent, path)
     assert status == 200, body
     return json.loads(body)
