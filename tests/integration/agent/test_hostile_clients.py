@@ -10,7 +10,7 @@ import trio
 
 from gossip.agent.service import Agent
 from tests.integration.agent.harness import PATIENCE, ipc, running
-from tests.integration.agent.test_control import say
+from tests.integration.agent.test_control import exchange
 
 COMMANDS: list[tuple[str, dict[str, object] | None]] = [
     ("handshake", {"Version": 1}),
@@ -80,7 +80,9 @@ async def converse(rng: Random, agent: Agent, control: Path) -> None:
     """Run one client session, which may disconnect at any moment."""
     try:
         if rng.random() < 0.3:
-            await say(control, b"".join(mutated(rng, rng.choice(REQUESTS)) for _ in range(rng.randint(1, 3))))
+            await exchange(
+                control, b"".join(mutated(rng, rng.choice(REQUESTS)) for _ in range(rng.randint(1, 3)))
+            )
             return
         async with ipc(agent) as client:
             for _ in range(rng.randint(1, 6)):

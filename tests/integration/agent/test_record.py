@@ -23,7 +23,7 @@ from gossip.serf.effects import JoinEnded
 from gossip.serf.node import SerfNode
 from gossip.settings.duration import Seconds
 from tests.integration.agent.harness import PATIENCE, eventually, join, running, statuses, where
-from tests.integration.agent.test_control import say
+from tests.integration.agent.test_control import exchange
 
 POST = f"POST {DUMP_PATH} HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n\r\n".encode()
 
@@ -42,7 +42,7 @@ def table(node: SerfNode) -> list[tuple[object, ...]]:
 
 
 async def dump(path: str) -> bytes:
-    head, _, body = (await say(path, POST)).partition(b"\r\n\r\n")
+    head, _, body = (await exchange(path, POST)).partition(b"\r\n\r\n")
     assert head.startswith(b"HTTP/1.1 200"), head
     return body
 
@@ -100,7 +100,7 @@ async def test_a_dump_replays_to_the_agents_own_table(window, tmp_path, monkeypa
 
 async def test_an_agent_that_does_not_record_says_so(tmp_path, caplog):
     async with running("a", "127.133.2.4", control=str(tmp_path / "c")) as a:
-        answer = await say(str(tmp_path / "c"), POST)
+        answer = await exchange(str(tmp_path / "c"), POST)
         assert answer.startswith(b"HTTP/1.1 409 Conflict")
         assert b"start it with --record" in answer
         assert type(a.driver.node) is SerfNode  # nothing in between
