@@ -1,4 +1,4 @@
-"""Requests to an agent's control socket: HTTP on a Unix socket."""
+"""The client for a control socket, which speaks HTTP over a Unix socket."""
 
 import json
 import socket
@@ -8,12 +8,12 @@ from gossip.errors import CommandFailedError
 from gossip.escape import one_line
 
 TIMEOUT = 90.0
-"""Seconds of silence after which the agent counts as stuck; it gives up on a request after 60."""
-ADVICE = "start one with 'gossip agent --control PATH', or name another with --control"
+"""Seconds to wait for a response. The agent itself gives up on a request after 60 s."""
+ADVICE = "Is the agent running with the same --control path?"
 
 
-class RefusedError(CommandFailedError):
-    """The agent has answered, and does not do it."""
+class RequestRejectedError(CommandFailedError):
+    """The server responded with an HTTP error `status`."""
 
     def __init__(self, reason: str, status: int) -> None:
         super().__init__(reason)
@@ -32,33 +32,43 @@ class _UnixConnection(HTTPConnection):
         self.sock.connect(self._path)
 
 
-def ask_control(socket_path: str, method: str, path: str, *, most: int, advice: str = ADVICE) -> bytes:
-    """Return the body of the agent's answer, at most `most` bytes; `advice` is for when nothing answers.
+def request_control(
+    socket_path: str, method: str, path: str, *, max_bytes: int, peer: str = "the agent", advice: str = ADVICE
+) -> bytes:
+    """Send a request and return the response body.
+
+    `peer` names the server in error messages. `advice` ends the message if the server cannot be reached.
 
     Raises:
-        CommandFailedError: nothing answers; the text is one line.
-        RefusedError: the agent refuses.
+        CommandFailedError: the server cannot be reached, or the body is larger than `max_bytes`.
+        RequestRejectedError: the server responded with an error.
     """
     connection = _UnixConnection(socket_path)
     try:
         connection.request(method, path)
         response = connection.getresponse()
-        body = response.read(most + 1)
+        body = response.read(max_bytes + 1)
+    except PermissionError:
+        raise CommandFailedError(
+            f"Permission denied on {socket_path}. Run this command as root, or as the user that runs {peer}."
+        ) from None
     except (OSError, HTTPException) as error:
         reason = one_line((getattr(error, "strerror", None) or str(error) or type(error).__name__).lower())
-        raise CommandFailedError(f"cannot ask the agent at {socket_path}: {reason}; {advice}") from None
+        raise CommandFailedError(f"Cannot reach {peer} at {socket_path}: {reason}. {advice}") from None
     finally:
         connection.close()
     if response.status >= 300:
-        raise RefusedError(f"the agent at {socket_path} refuses: {_reason(body)}", response.status)
-    if len(body) > most:
-        raise CommandFailedError(f"the agent at {socket_path} answers with more than {most} bytes")
+        raise RequestRejectedError(
+            f"{peer} at {socket_path} rejected the request: {_reason(body)}", response.status
+        )
+    if len(body) > max_bytes:
+        raise CommandFailedError(f"the response of {peer} at {socket_path} is larger than {max_bytes} bytes")
     return body
 
 
 def _reason(body: bytes) -> str:
     try:
-        answer = json.loads(body)
+        decoded = json.loads(body)
     except ValueError:
-        answer = None
-    return one_line(str(answer["error"] if isinstance(answer, dict) and "error" in answer else body[:200]))
+        decoded = None
+    return one_line(str(decoded["error"] if isinstance(decoded, dict) and "error" in decoded else body[:200]))

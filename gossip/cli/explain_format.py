@@ -1,4 +1,4 @@
-"""A member's case as a short story in plain English, and as data with times in seconds and ISO 8601."""
+"""Formats a member's failure history for ``gossip explain``, as text or as JSON."""
 
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -11,45 +11,46 @@ LATEST = 253_402_300_799_000
 DETAIL = "    "
 
 
-def tell(case: Explanation) -> Iterator[str]:
-    """Yield the lines of the story, oldest event first."""
+def format_explanation(case: Explanation) -> Iterator[str]:
+    """Yield the lines of the explanation, oldest event first."""
     yield _headline(case)
     if not case.entries:
-        yield f"Nothing is known against it: {case.observer} has not heard of any suspicion since it started."
+        yield f"{case.observer} has not seen any suspicion of {case.node} since {case.observer} started."
         return
     if case.forgotten:
-        yield f"{case.forgotten} older events are forgotten."
-    told: set[int] = set()  # start times of the probes that were already mentioned
+        yield f"{case.forgotten} older events were discarded."
+    seen_probes: set[int] = set()  # start times of the probes that were already mentioned
     for entry in case.entries:
         yield f"{moment(entry.at)}  ({ago(case.now - entry.at)})  {_event(case, entry)}"
         evidence = entry.evidence
         if evidence is None:
             continue
-        if evidence.probe is not None and evidence.probe.started not in told:
-            told.add(evidence.probe.started)
+        if evidence.probe is not None and evidence.probe.started not in seen_probes:
+            seen_probes.add(evidence.probe.started)
             yield from (DETAIL + line for line in _probe(case, evidence.probe))
-        yield from (DETAIL + line for line in _terms(case, entry.kind, evidence))
+        yield from (DETAIL + line for line in _suspicion_timeouts(case, entry.kind, evidence))
 
 
 def _headline(case: Explanation) -> str:
     if not case.is_known:
-        status = "not in the member list any more"
+        status = "no longer in the member list"
     elif case.is_suspect:
-        status = f"{case.status}, and suspected"
+        status = f"{case.status} but suspected"
     else:
         status = case.status
-    return f"{case.node} is {status}, says {case.observer}."
+    verb = "has" if status in ("failed", "left") else "is"
+    return f"{case.node} {verb} {status}, according to {case.observer}."
 
 
 def _event(case: Explanation, entry: HistoryEntryBody) -> str:
     evidence = entry.evidence
-    if evidence is not None and entry.kind in _IN_WORDS:
-        return _IN_WORDS[entry.kind](case, evidence)
+    if evidence is not None and entry.kind in _FORMATTERS:
+        return _FORMATTERS[entry.kind](case, evidence)
     texts = {
         "refuted": f"refuted by {case.node} itself, with incarnation {entry.incarnation}",
         "returned": f"returned at {entry.address}, with incarnation {entry.incarnation}",
-        "leaving": "said that it is about to leave",
-        "reaped": "erased from the member list",
+        "leaving": "announced that it is leaving",
+        "reaped": "removed from the member list",
     }
     return texts.get(entry.kind, entry.kind)
 
@@ -57,30 +58,30 @@ def _event(case: Explanation, entry: HistoryEntryBody) -> str:
 def _suspected(case: Explanation, evidence: EvidenceBody) -> str:
     sender = evidence.sender or "a peer"
     if evidence.channel == "own probe":
-        return f"suspected by {_who(case, evidence.accuser)}, whose probe got no answer"
+        return f"suspected by {_member_label(case, evidence.accuser)}, whose probe got no answer"
     if evidence.channel == "push/pull":
         by = f" by {evidence.accuser}" if evidence.accuser not in ("", case.observer) else ""
         return f"suspected{by}: the state of {sender} (push/pull) listed it as suspected or failed"
-    passed_on = "" if sender == evidence.accuser else f", as gossip from {sender} says"
-    return f"suspected by {_who(case, evidence.accuser)}{passed_on}"
+    relayed = "" if sender == evidence.accuser else f", reported through gossip from {sender}"
+    return f"suspected by {_member_label(case, evidence.accuser)}{relayed}"
 
 
 def _confirmed(case: Explanation, evidence: EvidenceBody) -> str:
-    left = f": now {seconds(evidence.timeout)} to refute, from the suspicion on" if evidence.timeout else ""
-    return f"confirmed by {_who(case, evidence.reporter)}{left}"
+    left = f": suspicion timeout is now {seconds(evidence.timeout)}" if evidence.timeout else ""
+    return f"confirmed by {_member_label(case, evidence.reporter)}{left}"
 
 
 def _failed(case: Explanation, evidence: EvidenceBody) -> str:
-    declared = f"declared failed by {_who(case, evidence.reporter)}"
+    declared = f"declared failed by {_member_label(case, evidence.reporter)}"
     if not evidence.timeout and not evidence.accuser:
-        return f"{declared}; {case.observer} had heard of no suspicion before"
-    said = [f"suspected by {evidence.accuser}"] if evidence.accuser else []
+        return f"{declared}; {case.observer} had not seen a suspicion"
+    details = [f"suspected by {evidence.accuser}"] if evidence.accuser else []
     if evidence.witnesses:
-        said.append(f"confirmed by {_list(evidence.witnesses)}")
-    return f"{declared}, and not refuted" + (f" ({'; '.join(said)})" if said else "")
+        details.append(f"confirmed by {_join_names(evidence.witnesses)}")
+    return f"{declared} without a refutation" + (f" ({'; '.join(details)})" if details else "")
 
 
-_IN_WORDS: Mapping[str, Callable[[Explanation, EvidenceBody], str]] = {
+_FORMATTERS: Mapping[str, Callable[[Explanation, EvidenceBody], str]] = {
     "suspected": _suspected,
     "confirmed": _confirmed,
     "failed": _failed,
@@ -89,36 +90,36 @@ _IN_WORDS: Mapping[str, Callable[[Explanation, EvidenceBody], str]] = {
 
 def _probe(case: Explanation, probe: ProbeBody) -> Iterator[str]:
     waited = seconds(probe.duration)
-    yield f"direct ping of {case.observer}, sent {moment(probe.started)}: no answer in {waited}"
+    yield f"direct ping from {case.observer}, sent {moment(probe.started)}: no answer in {waited}"
     if probe.relays:
         silent = [relay for relay in probe.relays if relay not in probe.nacked]
-        found = [f"{_list(probe.nacked)} got no answer either"] if probe.nacked else []
+        results = [f"{_join_names(probe.nacked)} got no answer either"] if probe.nacked else []
         if silent:
-            found.append(f"{_list(silent)} stayed silent")
-        yield f"indirect pings through {_list(probe.relays)}: {'; '.join(found)}"
+            results.append(f"{_join_names(silent)} did not respond")
+        yield f"indirect pings through {_join_names(probe.relays)}: {'; '.join(results)}"
     else:
-        yield "indirect pings: there was nobody to ask"
+        yield "indirect pings: no other member was available"
     if probe.is_stream_tried:
         yield f"ping over TCP: {probe.stream or 'no answer'}"
 
 
-def _terms(case: Explanation, kind: str, evidence: EvidenceBody) -> Iterator[str]:
-    """Yield the conditions under which the member was suspected; some recordings do not have them."""
+def _suspicion_timeouts(case: Explanation, kind: str, evidence: EvidenceBody) -> Iterator[str]:
+    """Yield the suspicion timeout and the observer's local health. Some recordings do not have them."""
     if kind != "suspected" or not evidence.timeout:
         return
-    terms = f"time to refute: {seconds(evidence.timeout)}"
+    text = f"suspicion timeout: {seconds(evidence.timeout)}"
     if evidence.confirmations:
         count = evidence.confirmations
-        terms += f", {seconds(evidence.minimum)} after {count} confirmation{'s' * (count > 1)}"
-    doubt = "healthy" if not evidence.health else "it doubted itself, and probed more patiently"
-    yield f"{terms}; local health of {case.observer}: {evidence.health} ({doubt})"
+        text += f", {seconds(evidence.minimum)} after {count} confirmation{'s' * (count > 1)}"
+    health = "healthy" if not evidence.health else "degraded, so it used longer probe timeouts"
+    yield f"{text}; local health of {case.observer}: {evidence.health} ({health})"
 
 
-def _who(case: Explanation, name: str) -> str:
-    return f"{name} (the agent asked)" if name == case.observer else name or "somebody"
+def _member_label(case: Explanation, name: str) -> str:
+    return f"{name} (this agent)" if name == case.observer else name or "an unknown member"
 
 
-def _list(names: Sequence[str]) -> str:
+def _join_names(names: Sequence[str]) -> str:
     return " and ".join([", ".join(names[:-1]), names[-1]] if len(names) > 1 else names)
 
 
@@ -140,13 +141,13 @@ def ago(milliseconds: int) -> str:
 
 
 def moment(milliseconds: int) -> str:
-    """Return a moment in UTC: ``2026-11-24T21:30:05.120Z``."""
+    """Format milliseconds since 1970 as UTC, such as ``2026-11-24T21:30:05.120Z``."""
     whole, rest = divmod(min(milliseconds, LATEST), 1000)
     return f"{time.strftime('%Y-%m-%dT%H:%M:%S', time.gmtime(whole))}.{rest:03d}Z"
 
 
 def as_json(case: Explanation) -> dict[str, object]:
-    """Return the case as data: moments as ISO 8601, durations in seconds."""
+    """Return the explanation as JSON data, with times in ISO 8601 and durations in seconds."""
     return {
         "node": case.node,
         "observer": case.observer,

@@ -1,6 +1,6 @@
-"""Reads the usual command lines of ``gossip agent`` without click, which an agent would carry all its life.
+"""Parses ordinary ``gossip agent`` command lines without click, which would stay in the agent's memory.
 
-What is unusual goes to `gossip.cli.commands.agent`: a request for help, or a mistake.
+Anything else, such as ``--help`` or an invalid flag, is left to `gossip.cli.commands.agent`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -15,45 +15,43 @@ from gossip.settings.setting import settings_of
 CONFIG_FILES = ("--config-file", "--config-dir")
 
 
-class Takes(Enum):
-    """What a flag takes."""
+class FlagKind(Enum):
+    """Whether a flag is a switch or takes a value."""
 
-    NOTHING = auto()
-    """It switches something on."""
-    NOTHING_OFF = auto()
-    """It switches something off."""
-    TEXT = auto()
-    TEXTS = auto()
-    """A text, and one more each time it is repeated."""
+    SWITCH_ON = auto()
+    SWITCH_OFF = auto()
+    VALUE = auto()
+    REPEATED_VALUE = auto()
+    """Each repetition of the flag adds a value."""
 
 
 class Given(NamedTuple):
-    """What a command line gives: the values of settings, and configuration files."""
+    """The setting values and configuration files from a command line."""
 
     flags: Mapping[str, object]
     config_files: tuple[Path, ...]
 
 
-def read_flags(words: Sequence[str]) -> Given | None:
-    """Return what `words` give; None if it takes the complete parser to tell."""
+def read_flags(args: Sequence[str]) -> Given | None:
+    """Parse `args`. Return None if they need the full parser."""
     known = _known_flags()
     single: dict[str, object] = {}
     repeated: dict[str, tuple[str, ...]] = {}
-    rest = iter(words)
-    for word in rest:
-        flag, equals, text = long_flag(word).partition("=")
+    rest = iter(args)
+    for arg in rest:
+        flag, equals, text = long_flag(arg).partition("=")
         if flag not in known:
             return None
-        name, takes = known[flag]
-        if takes in (Takes.NOTHING, Takes.NOTHING_OFF):
+        name, kind = known[flag]
+        if kind in (FlagKind.SWITCH_ON, FlagKind.SWITCH_OFF):
             if equals:
                 return None
-            single[name] = takes is Takes.NOTHING
+            single[name] = kind is FlagKind.SWITCH_ON
             continue
         value = text if equals else next(rest, None)
         if value is None:
             return None
-        if takes is Takes.TEXT:
+        if kind is FlagKind.VALUE:
             single[name] = value
         else:
             repeated[name] = (*repeated.get(name, ()), value)
@@ -61,14 +59,14 @@ def read_flags(words: Sequence[str]) -> Given | None:
     return Given(single | repeated, tuple(map(Path, files)))
 
 
-def _known_flags() -> dict[str, tuple[str, Takes]]:
-    """Return the setting of each flag, and what the flag takes."""
-    known = dict.fromkeys(CONFIG_FILES, ("config_files", Takes.TEXTS))
+def _known_flags() -> dict[str, tuple[str, FlagKind]]:
+    """Return the setting name and the kind of each flag."""
+    known = dict.fromkeys(CONFIG_FILES, ("config_files", FlagKind.REPEATED_VALUE))
     for name, item in settings_of(AgentConfig).items():
         flag = item.setting.flag
         if item.is_switch:
-            known |= {flag: (name, Takes.NOTHING), item.off_flag: (name, Takes.NOTHING_OFF)}
+            known |= {flag: (name, FlagKind.SWITCH_ON), item.off_flag: (name, FlagKind.SWITCH_OFF)}
         else:
-            known[flag] = name, Takes.TEXTS if item.is_repeatable else Takes.TEXT
+            known[flag] = name, FlagKind.REPEATED_VALUE if item.is_repeatable else FlagKind.VALUE
     known.pop("", None)
     return known

@@ -1,4 +1,7 @@
-"""A number on the command line: click's own range lets NaN through, which is neither too low nor too high."""
+"""A click parameter type for finite numbers.
+
+click's own range accepts NaN, because NaN is neither below nor above a bound.
+"""
 
 from math import isfinite
 
@@ -10,7 +13,7 @@ class FiniteRange(click.FloatRange):
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> float:
         """Return `value` as a number."""
-        number: float = super().convert(value, param, ctx)  # type: ignore[arg-type]  # click says float, and hands over text
+        number: float = super().convert(value, param, ctx)  # type: ignore[arg-type]  # click declares float but passes a string
         if not isfinite(number):
             self.fail(f"{value} is not a finite number.", param, ctx)
         return number

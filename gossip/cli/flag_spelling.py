@@ -1,6 +1,6 @@
-"""How Go's flag package spells flags, for both parsers (docs/protocol 8.1). Knows no click."""
+"""Go's spelling of flags (docs/protocol 8.1). Both parsers use this module, so it must not import click."""
 
 
-def long_flag(word: str) -> str:
-    """Return a flag of more than one letter with two dashes."""
-    return f"-{word}" if len(word) > 2 and word[1] != "-" else word
+def long_flag(arg: str) -> str:
+    """Turn ``-name`` into ``--name``. One-letter flags and flags with two dashes are unchanged."""
+    return f"-{arg}" if len(arg) > 2 and arg[1] != "-" else arg

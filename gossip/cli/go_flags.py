@@ -1,8 +1,8 @@
-"""Two spellings of one flag: GNU's ``--rpc-addr X`` and Serf's ``-rpc-addr=X`` (docs/protocol 8.1).
+"""Accepts flags in GNU's spelling, ``--rpc-addr X``, and in Serf's, ``-rpc-addr=X`` (docs/protocol 8.1).
 
 Go's flag package accepts one dash or two, ``-flag value`` or ``-flag=value``, and ``-flag=true`` for a
-boolean. The words of a command line are rewritten into GNU's spelling before click sees them; everything else
-about a flag is declared once, at its command.
+boolean. The arguments are rewritten to GNU's spelling before click parses them, so each flag is declared only
+once.
 """
 
 from collections.abc import Iterable, Sequence
@@ -17,7 +17,7 @@ FALSE_WORDS = frozenset(("0", "f", "F", "FALSE", "false", "False"))
 
 
 class SerfCommand(DocumentedCommand):
-    """A command that understands both spellings, and flags after arguments."""
+    """A command that accepts both spellings of its flags, before or after its arguments."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse `args` in either spelling."""
@@ -30,25 +30,25 @@ class SerfCommand(DocumentedCommand):
             # click would suggest flags that look similar, regardless of their meaning.
             raise click.NoSuchOption(flag, f"unknown flag {flag}", ctx=ctx) from None
         except click.UsageError as error:
-            # click leaves it out of some errors, and a person wants to know the command
+            # click omits the context from some errors, but the message must name the command.
             error.ctx = error.ctx or ctx
             raise
 
     def advice(self, flag: str) -> str:
-        """Return the alternative to the unknown `flag` if it is deliberately unsupported, else nothing."""
+        """Return what to use instead of `flag` if it is deliberately unsupported, or an empty string."""
         del flag
         return ""
 
 
 class SerfGroup(SerfCommand, DocumentedGroup):
-    """A command with sub-commands."""
+    """A `SerfCommand` with subcommands."""
 
 
 def to_gnu(args: Sequence[str], params: Iterable[click.Parameter], ctx: click.Context) -> list[str]:
     """Return `args` in GNU's spelling, for a command that takes `params`.
 
-    A word after a flag that takes a value is that value, whatever it looks like. After ``--`` no word is a
-    flag, nor is any word after the name of a sub-command.
+    The argument after a flag that takes a value is always that value, even if it starts with a dash.
+    Arguments after ``--`` or after the name of a subcommand are left unchanged.
     """
     switches, valued = _flags(params)
     words = iter(args)
@@ -74,7 +74,7 @@ def to_gnu(args: Sequence[str], params: Iterable[click.Parameter], ctx: click.Co
 
 
 def _flags(params: Iterable[click.Parameter]) -> tuple[dict[str, str], set[str]]:
-    """Return the flags without a value, each with its opposite if it has one, and those with a value."""
+    """Return the switches, each mapped to its opposite or to an empty string, and the flags with values."""
     switches: dict[str, str] = {}
     valued: set[str] = set()
     for param in params:

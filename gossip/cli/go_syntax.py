@@ -1,9 +1,9 @@
-"""Values in the form of Go's ``%#v``, in which ``serf monitor`` shows an event's fields."""
+"""Formats values like Go's ``%#v``, which ``serf monitor`` uses for the fields of an event."""
 
 from gossip.escape import printable
 
 MAX_SMALL_INTEGER = 127
-"""Up to this value msgpack has a special form, which Go reads as a signed integer and writes in decimal."""
+"""The largest msgpack fixint. Go decodes a fixint as a signed integer, and prints it in decimal."""
 
 
 def go_syntax(value: object, *, nested: bool = False) -> str:

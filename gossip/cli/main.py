@@ -1,4 +1,7 @@
-"""The program ``gossip``: an agent starts without click, all other commands in `gossip.cli.commands`."""
+"""The entry point of ``gossip``.
+
+The agent starts without click. All other commands are in `gossip.cli.commands`.
+"""
 
 import sys
 from collections.abc import Sequence
@@ -37,7 +40,7 @@ def _run_command() -> int:
 
 
 def _run_agent() -> int:
-    """Run an agent at once if its flags are the usual ones."""
+    """Start the agent directly if the fast parser understands its flags, and otherwise through click."""
     try:
         from gossip.agent.process_tuning import import_trio, postpone_collections
 

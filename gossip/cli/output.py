@@ -1,7 +1,7 @@
-"""Results for a person or a pipe: escaped text, Serf's columns, a table in a terminal, JSON.
+"""Prints results as Serf-style columns, as a table in a terminal, or as JSON.
 
-Names, tags and errors come from the network and count as hostile: nothing that could move a cursor, forge a
-line or reorder text reaches the output unescaped.
+Names, tags and errors come from the network and are untrusted. Every character that could move the cursor,
+forge a line or reorder text is escaped.
 """
 
 import os
@@ -24,17 +24,17 @@ format_option = click.option(
     show_default=True,
     help="Output format.",
 )
-"""The flag of every command that prints for people or programs; its value is passed as `output_format`."""
+"""The ``--format`` flag. The command receives its value as `output_format`."""
 
 
 def tell(text: str) -> None:
-    """Write a line to standard error for a person, who may have gone: the work goes on without him."""
+    """Write a progress line to standard error. Ignore write errors: the terminal may have closed."""
     with suppress(OSError):
         click.echo(text, err=True)
 
 
 def columns(rows: Sequence[Sequence[str]]) -> str:
-    """Return `rows` in Serf's format: cells padded to the widest, except the last one."""
+    """Return `rows` in Serf's format: each column except the last is padded to its widest cell."""
     cells = [[printable(cell) for cell in row] for row in rows]
     widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
     lines = (COLUMN_GAP.join(map(str.ljust, row, widths)).rstrip() for row in cells)
@@ -42,7 +42,7 @@ def columns(rows: Sequence[Sequence[str]]) -> str:
 
 
 def wants_table() -> bool:
-    """Whether the output is a terminal and can have a table (the `pretty` extra is installed)."""
+    """Return whether the output is a terminal and the `pretty` extra is installed."""
     if not sys.stdout.isatty():
         return False
     from importlib.util import find_spec
@@ -51,7 +51,7 @@ def wants_table() -> bool:
 
 
 def show_table(titles: Sequence[str], rows: Sequence[Sequence[str]], *, status: int) -> None:
-    """Show a coloured table; `status` is the index of the column that holds a member's status."""
+    """Print a coloured table. `status` is the index of the column with the member status."""
     from rich.console import Console
     from rich.table import Table
     from rich.text import Text
@@ -68,7 +68,7 @@ def show_table(titles: Sequence[str], rows: Sequence[Sequence[str]], *, status: 
 
 
 def show_json(value: Mapping[str, object]) -> None:
-    """Show `value` as Serf's JSON, indented by two; ``<>&`` and invisible characters are escaped."""
+    """Print `value` as Serf prints JSON: indented by two, with ``<>&`` and invisible characters escaped."""
     import json
 
     text = json.dumps(value, indent=2, ensure_ascii=False)
@@ -80,7 +80,7 @@ def _is_plain(char: str) -> bool:
 
 
 def _json_escape(char: str) -> str:
-    """Escape a character; a byte that is not UTF-8 becomes the replacement character, as in Go."""
+    """Escape a character. As in Go, a byte that is not valid UTF-8 becomes the replacement character."""
     code = ord(char)
     if 0xD800 <= code <= 0xDFFF:
         return "\ufffd"

@@ -1,4 +1,4 @@
-"""A file to be written, as a parameter of a command: an obstacle shows before the work, not after it."""
+"""A click parameter type for an output file, which reports an unwritable path before the command starts."""
 
 import os
 from pathlib import Path
@@ -9,7 +9,7 @@ from gossip.atomic_file import path_exists
 
 
 class OutputFile(click.Path):
-    """The path of a file that can be written: it is there and may be changed, or may be made."""
+    """The path of a file that is writable or can be created."""
 
     def __init__(self) -> None:
         super().__init__(dir_okay=False, writable=True, path_type=Path)

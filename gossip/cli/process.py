@@ -1,4 +1,4 @@
-"""A process that runs a command line: its descriptors, its output, and a quick end."""
+"""Prepares the process for a command: its standard descriptors, its output encoding and a fast exit."""
 
 import errno
 import gc
@@ -11,24 +11,24 @@ from io import TextIOWrapper
 INTERRUPTED = 130
 """Exit code after Ctrl-C."""
 UNSUPPORTED_SYSTEM = 2
-"""Exit code on a system that cannot run the program. As after a wrong setting, a restart does not help."""
+"""Exit code on an unsupported system. As with an invalid setting, restarting the program does not help."""
 
 
 def run_in_process(run: Callable[[], int]) -> int:
-    """Call `run` in a process of its own and return its exit code."""
+    """Call `run` as the main function of this process, and return its exit code."""
     _fill_closed_descriptors()
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, TextIOWrapper):
-            # An old locale must not turn a member's name into a traceback.
+            # In a non-UTF-8 locale, printing a member's name must not raise an exception.
             stream.reconfigure(errors="backslashreplace")
     code = run()
-    # Otherwise the interpreter's last collections walk every module: an eighth of a short command's time.
+    # Skip the garbage collections at exit. They take an eighth of a short command's run time.
     gc.freeze()
     return code
 
 
 def run_on_linux(program: str, run: Callable[[], int]) -> int:
-    """Call `run` and return its exit code; on a system without epoll or eventfd, print one line instead."""
+    """Call `run` and return its exit code. On a system without epoll or eventfd, print an error instead."""
     if _has_linux_calls():
         return run()
     sys.stderr.write(
@@ -45,20 +45,21 @@ def _has_linux_calls() -> bool:
     except AttributeError:
         return False
     except OSError as error:
-        return error.errno != errno.ENOSYS  # other errors are reported where they matter
+        return error.errno != errno.ENOSYS  # other errors are reported when the call is really used
     return True
 
 
 def _fill_closed_descriptors() -> None:
-    """Open descriptors 0 to 2 if they are closed: otherwise a socket could be mistaken for the output.
+    """Open /dev/null on each of the descriptors 0 to 2 that is closed.
 
-    Writing to a closed standard output fails, as it should; writing to standard error is ignored.
+    Otherwise a socket could get that number and receive the output. Writing to a closed standard output still
+    fails. Writes to a closed standard error are discarded.
     """
     for fd in (0, 1, 2):
         try:
             os.fstat(fd)
         except OSError:
-            # The lowest free number is `fd`.
+            # open() returns the lowest free descriptor, which is `fd`.
             os.open(os.devnull, os.O_WRONLY if fd == 2 else os.O_RDONLY)
     if sys.stdout is None:
         sys.stdout = os.fdopen(1, "w", closefd=False)

@@ -1,7 +1,7 @@
-"""A program: runs one command line, and turns every outcome into an exit code.
+"""Runs a command line of `gossip` or `gossip-lb`, and turns its outcome into an exit code.
 
-Exit codes: 0 done; 1 failed, or the agent is unreachable; 2 wrong usage or configuration; 130 interrupted.
-Both `gossip` and `gossip-lb` end here.
+The codes are 0 for success, 1 for a failure or an unreachable agent, 2 for invalid usage or configuration,
+and 130 for Ctrl-C.
 """
 
 import errno
@@ -29,15 +29,15 @@ from gossip.journald import format_fatal_error
 
 DONE, FAILED, MISUSED = 0, 1, 2
 OUTPUT_ERRORS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO, errno.EBADF, errno.EPIPE)
-"""Errors caused by the output, unless they name a file."""
+"""Errors that are attributed to standard output, unless they name a file."""
 MAX_COMPLAINT = 2000
-"""Characters of an error that are shown."""
+"""The maximum length of an error message, in characters."""
 
 _Decorated = TypeVar("_Decorated", bound=Callable[..., object])
 
 
 def version_option(show: Callable[[], None]) -> Callable[[_Decorated], _Decorated]:
-    """Return the flag ``--version`` of a program, which calls `show` and does nothing else."""
+    """Return a ``--version`` flag that calls `show` and exits."""
 
     def show_and_exit(ctx: click.Context, _param: click.Parameter, wanted: bool) -> None:
         if wanted and not ctx.resilient_parsing:
@@ -61,14 +61,14 @@ def run_process(command: click.Command, name: str) -> int:
 
 
 def run_program(command: click.Command, name: str, args: Sequence[str]) -> int:
-    """Run the command line `args` of the program `name` and return its exit code.
+    """Run the command line `args` of the program `name`, and return its exit code.
 
-    If a reader of the output has gone away, such as `head`, there is no error message, but the exit code is
-    1. (While the command runs, click notices first and raises SystemExit.)
+    If the reader of the output has exited, as `head` does, the exit code is 1 and no error is printed. If
+    that happens while the command is still running, click notices first and raises SystemExit.
     """
     try:
         result = command.main(args, name, standalone_mode=False)
-        sys.stdout.flush()  # write errors appear here, not while the interpreter ends
+        sys.stdout.flush()  # raise write errors here rather than at interpreter exit
     except click.UsageError as error:
         path = error.ctx.command_path if error.ctx else name
         reason = error.format_message().rstrip(".")
@@ -76,34 +76,34 @@ def run_program(command: click.Command, name: str, args: Sequence[str]) -> int:
     except click.Abort:
         return INTERRUPTED
     except Exception as error:
-        code = _explain(name, error)
+        code = _report_error(name, error)
         if code is None:
             raise
         return code
     return result if isinstance(result, int) else DONE
 
 
-def _explain(name: str, error: Exception) -> int | None:
-    """Report what a person or the system is the cause of, and return the exit code; None for a bug."""
+def _report_error(name: str, error: Exception) -> int | None:
+    """Print an error caused by the user or the system, and return the exit code. Return None for a bug."""
     while isinstance(error, ExceptionGroup) and len(error.exceptions) == 1:
         error = error.exceptions[0]
     if isinstance(error, OSError):
         if error.errno in OUTPUT_ERRORS and error.filename is None:
-            return _give_up_output(name, error)
+            return _discard_output(name, error)
         if error.filename is None and not is_transient(error):
             return None
-        return _fail(FAILED, f"{name}: the system refuses: {error}")
+        return _fail(FAILED, f"{name}: operating system error: {error}")
     if not isinstance(error, GossipError) or isinstance(error, LocalProtocolError):
         return None
     text = str(error) if isinstance(error, CommandFailedError) else f"{name}: {error}"
     return _fail(MISUSED if isinstance(error, ConfigError) else FAILED, text)
 
 
-def _give_up_output(name: str, error: OSError) -> int:
-    """Discard the buffered output: otherwise the interpreter would try once more, and complain."""
-    # A captured output has no file behind it, and is not flushed at the end.
-    with suppress(UnsupportedOperation), Path(os.devnull).open("wb") as nowhere:
-        os.dup2(nowhere.fileno(), sys.stdout.fileno())
+def _discard_output(name: str, error: OSError) -> int:
+    """Discard the buffered output, so that the interpreter does not retry the write at exit."""
+    # Output captured by a test has no descriptor, and is not flushed at exit.
+    with suppress(UnsupportedOperation), Path(os.devnull).open("wb") as devnull:
+        os.dup2(devnull.fileno(), sys.stdout.fileno())
     if error.errno == errno.EPIPE:
         return FAILED
     reason = "it is closed" if error.errno == errno.EBADF else os_reason(error)
@@ -112,7 +112,7 @@ def _give_up_output(name: str, error: OSError) -> int:
 
 def _fail(code: int, text: str) -> int:
     line = one_line(text)
-    if len(line) > MAX_COMPLAINT:  # it repeats the input
+    if len(line) > MAX_COMPLAINT:  # the message may quote a huge input
         half = MAX_COMPLAINT // 2
         line = f"{line[:half]}…{line[-half:]}"
     click.echo(format_fatal_error(line), err=True)

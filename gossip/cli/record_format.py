@@ -1,4 +1,4 @@
-"""Recordings in words: the steps of a file or of its replay, with the times of the agent's log."""
+"""Formats the steps of a recording or of its replay, with the same timestamps as the agent's log."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ if TYPE_CHECKING:
     from gossip.serf.members import SerfMember
 
 INDENT = 30
-SILENT = (VERBS[EFFECTS], VERBS[NEXT_DEADLINE])
-"""Calls that are part of the others."""
+INTERNAL_CALLS = (VERBS[EFFECTS], VERBS[NEXT_DEADLINE])
+"""Calls that the driver makes after every other call. Their effects are shown under that other call."""
 
 
 def open_recording(file: Path) -> Recording:
-    """Return the recording in `file`; ConfigError if there is none."""
+    """Return the recording in `file`. Raise ConfigError if the file is not a valid recording."""
     data = read_recording(file)
     try:
         return decode_recording(data)
@@ -43,7 +43,7 @@ def open_recording(file: Path) -> Recording:
 
 @contextmanager
 def reading(file: Path) -> Iterator[Recording]:
-    """Give the recording in `file`; ConfigError if it is broken, wherever that is found."""
+    """Yield the recording in `file`. Raise ConfigError if damage is found now or inside the block."""
     try:
         yield open_recording(file)
     except RecordingError as error:
@@ -51,22 +51,22 @@ def reading(file: Path) -> Iterator[Recording]:
 
 
 def headline(recording: Recording) -> str:
-    """Return who wrote the recording, and when."""
+    """Return which agent wrote the recording, and when."""
     return printable(
         f"{recording.node}, {recording.writer} on Python {recording.python}, dumped {recording.at}"
     )
 
 
 def rows_of(members: Iterable[SerfMember]) -> list[Member]:
-    """Return members for `gossip.cli.commands.members`, by name."""
+    """Return `members` sorted by name, in the form that `gossip.cli.commands.members` prints."""
     from gossip.ipc.events import describe as row_of
 
     with as_recording_error("the member table is broken"):
         return sorted(map(row_of, members), key=lambda member: member.name)
 
 
-def case_of(name: str, recording: Recording) -> Explanation:
-    """Return what the recording tells about a member."""
+def explanation_of(name: str, recording: Recording) -> Explanation:
+    """Return the failure history of the member `name` in the recording."""
     from gossip.agent.diagnosis.explain import WallClock, explain_case
     from gossip.agent.diagnosis.member_history import MemberHistory
 
@@ -76,38 +76,44 @@ def case_of(name: str, recording: Recording) -> Explanation:
         history.observe(step.effects, step.now or 0.0)
     dumped = dumped_at(recording)
     case = history.case(name)
-    with as_recording_error("the story is broken"):
+    with as_recording_error("the member history is broken"):
         clock = WallClock(recording.now, dumped.timestamp() if dumped else 0.0)
-        told = explain_case(name, table.get(name), case, clock)
+        result = explain_case(name, table.get(name), case, clock)
     is_suspect = case is not None and case.entries[-1].kind in ("suspected", "confirmed")
-    return told._replace(observer=recording.node, is_suspect=is_suspect)
+    return result._replace(observer=recording.node, is_suspect=is_suspect)
 
 
 def dumped_at(recording: Recording) -> datetime | None:
-    """Return when the recording was dumped, None if the file holds no valid time."""
+    """Return when the recording was dumped, or None if its timestamp is invalid."""
     try:
         return datetime.fromisoformat(recording.at).astimezone(UTC)
     except (ValueError, OverflowError):
         return None
 
 
-class Narrator:
-    """Prints steps: calls with their times, and below each what came of it."""
+class StepPrinter:
+    """Prints each recorded call with its time, followed by its effects."""
 
     def __init__(self, recording: Recording, member: str | None = None) -> None:
-        """Print what happened to `member` and the calls that led to it; None: everything."""
+        """If `member` is given, print only that member's events and the calls that caused them."""
         self._dumped = dumped_at(recording)
         self._dumped_now = recording.now
         self._member = member
         self._began: float | None = None
-        self._call = ""  # the last one, if it is not printed yet
+        self._call = ""  # the latest call, until it is printed
 
     def show(self, step: RecordedCall) -> None:
-        """Print a step, or keep it until something comes of it; RecordingError if it makes no sense."""
+        """Print a step, or hold it back until it has a relevant effect.
+
+        Raises:
+            RecordingError: the step is invalid.
+        """
         self._began = step.now if self._began is None else self._began
         with as_recording_error(f"input {step.number} is broken"):
-            if step.verb not in SILENT:
-                self._call = f"{self._when(step.now):<{INDENT}} {step.number:>6} {printable(_words(step))}"
+            if step.verb not in INTERNAL_CALLS:
+                self._call = (
+                    f"{self._when(step.now):<{INDENT}} {step.number:>6} {printable(_describe_call(step))}"
+                )
             effects = [effect for effect in step.effects if self._is_wanted(effect)]
             if self._call and (effects or self._member is None):
                 click.echo(self._call)
@@ -130,19 +136,23 @@ class Narrator:
             return f"? {since}"
 
 
-def _words(step: RecordedCall) -> str:
+def _describe_call(step: RecordedCall) -> str:
     if step.verb == VERBS[0]:
         parts = cast(Sequence[bytes], step.arguments["parts"])
         source = cast(dict[str, object], step.arguments["source"])
         kinds = ", ".join(map(_kind, parts))
-        words = f"receives {len(parts)} messages from {source['host']}:{source['port']}: {kinds}"
+        text = f"receives {len(parts)} messages from {source['host']}:{source['port']}: {kinds}"
     else:
-        told = [f"{name}={_shown(name, value)}" for name, value in step.arguments.items() if name != "now"]
-        words = " ".join([step.verb, *told])
-    return f"{words} -- {step.error}" if step.error else words
+        result = [
+            f"{name}={_format_argument(name, value)}"
+            for name, value in step.arguments.items()
+            if name != "now"
+        ]
+        text = " ".join([step.verb, *result])
+    return f"{text} -- {step.error}" if step.error else text
 
 
-def _shown(name: str, value: object) -> str:
+def _format_argument(name: str, value: object) -> str:
     if name == "remote":
         return f"{len(cast(dict[str, list[object]], value)['nodes'])} rows"
     return reprlib.repr(value)

@@ -1,4 +1,4 @@
-"""The common part of all commands that contact an agent: two flags, and one line for each failure."""
+"""What all commands that contact an agent share: the connection flags, and one-line error messages."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -16,7 +16,24 @@ from gossip.settings.lenient import bare
 P = ParamSpec("P")
 R = TypeVar("R")
 
-ADVICE = "start one with 'gossip agent', or name another with --rpc-addr"
+ADVICE = "Is it running? Try 'systemctl status gossip-agent', or give its address with --rpc-addr."
+SERF_COMMANDS = frozenset(
+    (
+        "event",
+        "force-leave",
+        "info",
+        "join",
+        "keys",
+        "leave",
+        "members",
+        "monitor",
+        "query",
+        "reachability",
+        "rtt",
+        "tags",
+    )
+)
+"""Commands that Serf has too. Their connection errors start as Serf's do, because scripts match that text."""
 
 
 def agent_options(command: Callable[P, R]) -> Callable[P, R]:
@@ -27,7 +44,7 @@ def agent_options(command: Callable[P, R]) -> Callable[P, R]:
         default=DEFAULT_ADDRESS,
         show_default=True,
         envvar=["GOSSIP_RPC_ADDR", "SERF_RPC_ADDR"],
-        callback=_as_meant,
+        callback=_normalize,
         show_envvar=True,
         help="Address of the agent: HOST:PORT or unix:PATH.",
     )
@@ -36,39 +53,40 @@ def agent_options(command: Callable[P, R]) -> Callable[P, R]:
         metavar="TOKEN",
         default="",
         envvar=["GOSSIP_RPC_AUTH", "SERF_RPC_AUTH"],
-        callback=_as_meant,
+        callback=_normalize,
         show_envvar=True,
         help="The agent's RPC token, if it requires one.",
     )
     return addr(auth(command))
 
 
-def _as_meant(_ctx: click.Context, _param: click.Parameter, value: str) -> str:
-    """Return the value as an agent would read it from the same variable."""
+def _normalize(_ctx: click.Context, _param: click.Parameter, value: str) -> str:
+    """Clean up the value in the same way as an agent that reads the same environment variable."""
     return bare(value)
 
 
 @contextmanager
 def connected(rpc_addr: str, rpc_auth: str, *, doing: str, unsupported: str = "") -> Iterator[Client]:
-    """Yield a connection to the agent; a failure ends as ``Error <doing>: <reason>``, Serf's wording.
+    """Yield a connection to the agent, and report failures in Serf's format, ``Error <doing>: <reason>``.
 
-    For a command that Serf lacks, `unsupported` says what is the matter with an agent that does not know it.
+    If the agent does not know the request, the reason is ``the agent at ADDRESS <unsupported>``.
 
     Raises:
         ConfigError: `rpc_addr` is malformed.
-        CommandFailedError: the agent is not running, refuses, or does not speak Serf's IPC.
+        CommandFailedError: the agent is not running, rejects the request, or does not speak Serf's IPC.
     """
+    ctx = click.get_current_context(silent=True)
+    is_serf_command = ctx is not None and ctx.command.name in SERF_COMMANDS
+    prefix = "Error connecting to Serf agent" if is_serf_command else "Error connecting to the agent"
     try:
         client = Client(rpc_addr, auth_key=rpc_auth)
     except ConfigError:
         raise
     except AgentUnreachableError as error:
-        raise CommandFailedError(
-            f"Error connecting to Serf agent: {one_line(str(error))}; {ADVICE}"
-        ) from None
+        raise CommandFailedError(f"{prefix}: {one_line(str(error))}. {ADVICE}") from None
     except GossipError as error:
         reason = one_line(str(error))
-        raise CommandFailedError(f"Error connecting to Serf agent at {rpc_addr}: {reason}") from None
+        raise CommandFailedError(f"{prefix} at {rpc_addr}: {reason}") from None
     with client:
         try:
             yield client

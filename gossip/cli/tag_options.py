@@ -1,4 +1,4 @@
-"""Tags as flags: ``key=value``."""
+"""Parses tags given as ``KEY=VALUE`` flags."""
 
 from collections.abc import Iterable
 
@@ -6,10 +6,10 @@ import click
 
 
 def parse_tags(texts: Iterable[str]) -> dict[str, str]:
-    """Split each ``key=value`` at its first ``=``; later ones win.
+    """Split each text at its first ``=``. If a key is repeated, the last value wins.
 
     Raises:
-        click.UsageError: one has no ``=`` or no key.
+        click.UsageError: a text has no ``=`` or an empty key.
     """
     tags: dict[str, str] = {}
     for text in texts:

@@ -1,4 +1,4 @@
-"""Asks the balancer that writes a configuration file, over the socket beside that file."""
+"""Sends requests to the running load balancer, through the control socket next to its haproxy.cfg."""
 
 from __future__ import annotations
 
@@ -8,27 +8,29 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 
-from gossip.cli.control_client import RefusedError, ask_control
+from gossip.cli.control_client import RequestRejectedError, request_control
 from gossip.errors import ConfigError
 from lb.api.server import SOCKET_NAME
 from lb.config_loader import load_surroundings
 
-MAX_ANSWER_BYTES = 16 * 1024 * 1024
-"""Above the difference of two files of the greatest size."""
-ADVICE = "does 'gossip-lb run' run, as this user and with this --config-path?"
+MAX_RESPONSE_BYTES = 16 * 1024 * 1024
+"""More than the diff of two configuration files of the maximum size."""
+ADVICE = "Is it running with this --config-path? Try 'systemctl status gossip-lb'."
 
 
 def ask(flags: dict[str, object], lb_config_file: Path | None, path: str, method: str = "GET") -> Any:  # noqa: ANN401 - JSON
-    """Return the answer of the balancer whose configuration file the settings name.
+    """Send a request to the load balancer that the settings identify, and return the decoded response.
 
     Raises:
-        ConfigError: a setting is wrong, or the balancer does not know what is named in `path`.
-        CommandFailedError: it does not answer, or cannot do it.
+        ConfigError: a setting is invalid, or `path` names an unknown member or change.
+        CommandFailedError: the load balancer cannot be reached, or cannot carry out the request.
     """
     socket = str(load_surroundings(flags, lb_config_file, os.environ).target.with_name(SOCKET_NAME))
     try:
-        body = ask_control(socket, method, path, most=MAX_ANSWER_BYTES, advice=ADVICE)
-    except RefusedError as error:
+        body = request_control(
+            socket, method, path, max_bytes=MAX_RESPONSE_BYTES, peer="gossip-lb", advice=ADVICE
+        )
+    except RequestRejectedError as error:
         if error.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND):
             raise ConfigError(str(error)) from None
         raise

@@ -1,8 +1,8 @@
-"""``gossip-lb check``: checks the prerequisites of a load balancer one by one.
+"""``gossip-lb check``: check each prerequisite for running a load balancer.
 
-The configuration and HAProxy stay unchanged. The directory is locked during the check, as in a run: the lock
-file stays, and half-written files of a killed run are removed. If a gossip-lb is running, it has the lock,
-and the check reports that it is running.
+The check does not modify haproxy.cfg or HAProxy. It locks the directory as a run does, which leaves the lock
+file behind and removes the half-written files of a killed run. If gossip-lb is running, it holds the lock,
+and the check reports that instead.
 """
 
 import os
@@ -43,121 +43,127 @@ from lb.haproxy.takeover.import_settings import Adoption, adopt
 from lb.haproxy.takeover.take_over import keep_accepted, refusal
 
 PASSED, FAILED = 0, 1
-Answer = TypeVar("Answer")
+Response = TypeVar("Response")
 
 
 class CheckResult(Struct, frozen=True):
-    """The result of one check; `problem` is "" if it passed, `notes` are worth knowing in any case.
+    """The result of one check.
 
-    One that `is_doubtful` works, but hardly as it was meant.
+    `problem` is empty if the check passed. `notes` are printed in either case. `is_warning` marks a setup
+    that works but is probably not what the operator intended.
     """
 
     what: str
     problem: str = ""
     notes: tuple[str, ...] = ()
-    is_doubtful: bool = False
+    is_warning: bool = False
 
 
 def check_all(
     overrides: Mapping[str, object], config_file: Path | None, echo: Callable[[str], object]
 ) -> int:
-    """Print a line per finding; return 1 if there is a problem.
+    """Print a line for each check. Return 1 if any check failed.
 
     Raises:
-        ConfigError: the configuration itself is wrong.
+        ConfigError: the settings are invalid.
     """
     config = load_lb_config(overrides, config_file)
     code = PASSED
     conflicts = [
-        CheckResult(warning, is_doubtful=True) for warning in conflict_warnings(overrides, config_file)
+        CheckResult(warning, is_warning=True) for warning in conflict_warnings(overrides, config_file)
     ]
-    for finding in chain(conflicts, _look(config)):
-        if finding.problem:
+    for result in chain(conflicts, _run_checks(config)):
+        if result.problem:
             code = FAILED
-            echo(f"FAIL  {finding.what}: {finding.problem}")
+            echo(f"FAIL  {result.what}: {result.problem}")
         else:
-            echo(f"{'WARN' if finding.is_doubtful else 'ok':<4}  {finding.what}")
-        for note in finding.notes:
+            echo(f"{'WARN' if result.is_warning else 'ok':<4}  {result.what}")
+        for note in result.notes:
             echo(f"      {note}")
     return code
 
 
-def _look(config: LbConfig) -> Iterator[CheckResult]:
+def _run_checks(config: LbConfig) -> Iterator[CheckResult]:
     file = ConfigFile(config.target, config.validator)
     has_binary = shutil.which(config.haproxy_binary) is not None
-    missing = f"no such program (apt-get install {config.haproxy_binary}, or see --haproxy-binary)"
+    missing = "program not found (run 'apt-get install haproxy', or set --haproxy-binary)"
     yield CheckResult(f"{config.haproxy_binary} is installed", "" if has_binary else missing)
-    swapping = _look_at_directory(file)
-    yield swapping
-    found = _find(file)
+    directory = _check_directory(file)
+    yield directory
+    found = _read_file(file)
     adoption = None
     if found.is_somebodys and found.content is not None and not shares_file(config, found):
         adoption = keep_accepted(adopt(found.content, str(config.sockets.admin)), refuser(file, config))
     renderer, rendered, problem = _render_sample(config, found, adoption)
-    yield _look_at_file(file, found, adoption, config)
+    yield _check_file_origin(file, found, adoption, config)
     if isinstance(renderer, MarkedRenderer):
         origin = config.template or file.target
-        yield CheckResult(f"{origin} can get servers, and every line of it stays", notes=advise(renderer))
+        yield CheckResult(
+            f"{origin} can take a managed block, and all your lines are kept", notes=advise(renderer)
+        )
     if len(config.backends) > 1:
-        yield _look_at_tags(config)
+        yield _check_backend_choice(config)
     yield CheckResult("the template renders, and only its server lines depend on members", problem)
     haproxy = HAProxy(config.sockets, runtime_timeout=config.runtime_timeout)
-    running, silence = trio.run(_ask, haproxy.master.processes)
+    running, master_error = trio.run(_try_request, haproxy.master.processes)
     if rendered is not None:
-        yield from _look_at_health(renderer, config)
-        if has_binary and not swapping.problem:
+        yield from _check_health_checks(renderer, config)
+        if has_binary and not directory.problem:
             yield _validate(file, rendered, config, renderer)
-            yield _look_at_joins(rendered, config)
+            yield _check_runtime_updates(rendered, config)
             process = "self" if running is None else running.master
             if running is not None or config.start_haproxy:
-                lack = find_missing_descriptors(rendered, process)
-                yield CheckResult("haproxy can open enough files", lack)
+                shortage = find_missing_descriptors(rendered, process)
+                yield CheckResult("haproxy can open enough files", shortage)
         before = found.content if running is not None else None
         if has_our_network(config.sockets.present_master()):
             problem = find_unbindable(before, rendered, variables_of(config))
             yield CheckResult("haproxy can listen on the configured addresses", problem)
-    yield from _look_at_sockets(config)
+    yield from _check_socket_directories(config)
     if running is None and not config.start_haproxy:
-        yield CheckResult("haproxy's master answers", silence)
+        yield CheckResult("haproxy's master answers", master_error)
     elif running is not None:
         yield CheckResult("haproxy's master answers")
-        yield _look_at_files(config)
-        yield _look_at_worker(config, haproxy, will_have_socket=rendered is not None)
+        yield _check_files_read(config)
+        yield _check_worker(config, haproxy, will_have_socket=rendered is not None)
 
 
-def _look_at_tags(config: LbConfig) -> CheckResult:
-    """Report which backend members get into."""
+def _check_backend_choice(config: LbConfig) -> CheckResult:
+    """Report how members are assigned to backends."""
     others, do = backends_by_service(config)
     if others:
-        return CheckResult(f"only services are in backend {', '.join(others)}", notes=(do,))
-    note = f"a member without the tag {config.backend_tag} serves in {config.backends[0]}"
-    return CheckResult(f"the tag {config.backend_tag} names the backend of a member", notes=(note,))
+        subject = f"backends {', '.join(others)} take" if others[1:] else f"backend {others[0]} takes"
+        return CheckResult(f"{subject} servers only from --service", notes=(do,))
+    note = f"members without the tag {config.backend_tag} go into {config.backends[0]}"
+    return CheckResult(f"the tag {config.backend_tag} selects each member's backend", notes=(note,))
 
 
-def _look_at_health(renderer: ConfigRenderer | None, config: LbConfig) -> Iterator[CheckResult]:
-    """Report backends in which an application that only answers errors goes on getting requests."""
+def _check_health_checks(renderer: ConfigRenderer | None, config: LbConfig) -> Iterator[CheckResult]:
+    """Warn about backends where an application that returns only errors would stay in rotation."""
     if renderer is not None and (note := about_checks(renderer, sample(config.plan()))):
-        yield CheckResult(note, is_doubtful=True)
+        yield CheckResult(note, is_warning=True)
 
 
-def _look_at_joins(rendered: bytes, config: LbConfig) -> CheckResult:
-    """Report what takes the way by commands away."""
+def _check_runtime_updates(rendered: bytes, config: LbConfig) -> CheckResult:
+    """Report whether servers can be added through the runtime API, and what prevents that."""
     if config.mode is Mode.RELOAD:
-        return CheckResult("each server that joins costs a reload, as --mode=reload says")
+        return CheckResult("every new server needs a reload (--mode=reload)")
     notes = tuple(explain_reloads(rendered, version_of(config.haproxy_binary)))
-    return CheckResult("servers join by reloads" if notes else "servers join without a reload", notes=notes)
+    return CheckResult(
+        "new servers need a reload" if notes else "new servers are added without a reload", notes=notes
+    )
 
 
-def _look_at_worker(config: LbConfig, haproxy: HAProxy, *, will_have_socket: bool) -> CheckResult:
-    """Ask the worker; a socket that it does not have yet is made by the first reload of a run."""
+def _check_worker(config: LbConfig, haproxy: HAProxy, *, will_have_socket: bool) -> CheckResult:
+    """Check that the worker responds. A missing admin socket passes if the first reload will create it."""
     path = config.sockets.admin
-    obstacle, _ = trio.run(_ask, partial(find_obstacle, haproxy))
+    obstacle, _ = trio.run(_try_request, partial(find_obstacle, haproxy))
     notes = (f"requests at a frozen host may fail: {obstacle}",) if obstacle else ()
     try:
         trio.run(haproxy.runtime.digest)
     except AbsentError as error:
         if will_have_socket and path.parent.is_dir():
-            what = f"haproxy gets a socket for commands, {path}, by the first reload"
+            what = f"the first reload will create haproxy's admin socket {path}"
             return CheckResult(what, notes=notes)
         missing = "" if path.parent.is_dir() else f"; create the directory {path.parent}"
         return CheckResult("haproxy's worker answers", f"{error}{missing}")
@@ -169,11 +175,11 @@ def _look_at_worker(config: LbConfig, haproxy: HAProxy, *, will_have_socket: boo
 def _validate(
     file: ConfigFile, rendered: bytes, config: LbConfig, renderer: ConfigRenderer | None
 ) -> CheckResult:
-    """Let HAProxy judge the file; its warnings are worth knowing, too."""
-    what = "haproxy accepts the result"
+    """Validate the generated configuration with HAProxy, and report HAProxy's warnings as notes."""
+    what = "haproxy accepts the generated configuration"
     try:
         if config.template and isinstance(renderer, MarkedRenderer):
-            try:  # alone, so that HAProxy names the lines as their owner sees them
+            try:  # Validate the user's file alone first, so that errors have its line numbers.
                 validate(file, renderer.base, config)
             except GossipError as error:
                 return CheckResult(what, str(error).replace(str(file.target), config.template))
@@ -185,8 +191,8 @@ def _validate(
     return CheckResult(what, notes=notes)
 
 
-def _look_at_directory(file: ConfigFile) -> CheckResult:
-    what = f"files can be swapped in {file.directory}"
+def _check_directory(file: ConfigFile) -> CheckResult:
+    what = f"files can be replaced in {file.directory}"
     try:
         trouble = file.open()
     except LockedError as error:
@@ -197,45 +203,50 @@ def _look_at_directory(file: ConfigFile) -> CheckResult:
     return CheckResult(what, trouble)
 
 
-def _look_at_file(
+def _check_file_origin(
     file: ConfigFile, found: FileOnDisk, adoption: Adoption | None, config: LbConfig
 ) -> CheckResult:
-    """Report whose file it is and, before a take-over, what that would carry over and lose."""
+    """Report who manages haproxy.cfg, and what ``--take-over`` would keep and drop."""
     if adoption is not None:
         carried = adoption.carried
         kept = len(carried.settings) + len(carried.global_lines) + len(carried.defaults_lines)
-        notes = [f"a take-over carries over {kept} lines of global and defaults"]
-        notes += [f"a take-over loses {loss}" for loss in adoption.lost]
+        notes = [f"--take-over keeps {kept} lines of the global and defaults sections"]
+        notes += [f"--take-over drops {loss}" for loss in adoption.lost]
         if found.content is not None and (backends := UserConfig(found.content).backends):
-            notes.append(f"--backend {backends[0]} loses nothing: it only adds servers to that backend")
+            notes.append(
+                f"--backend {backends[0]} keeps the whole file, and only adds servers to that backend"
+            )
         if config.take_over:
-            return CheckResult(f"{file.target} may be taken over", notes=tuple(notes))
-        return CheckResult(f"{file.target} is a file of gossip-lb", refusal(file), tuple(notes))
+            return CheckResult(f"{file.target} will be replaced (--take-over)", notes=tuple(notes))
+        return CheckResult(f"{file.target} is generated by gossip-lb", refusal(file), tuple(notes))
     if shares_file(config, found):
-        return CheckResult(f"{file.target} is yours, except for marked lines")
+        return CheckResult(f"{file.target} is user-managed: gossip-lb changes only its managed blocks")
     if found.content is None or found.origin is FileOrigin.OURS:
-        is_there = "not there yet" if found.content is None else "a file of gossip-lb"
-        return CheckResult(f"{file.target} is {is_there}")
-    fate = (
-        "the edit stays, so nothing is swapped"
+        state = "does not exist yet" if found.content is None else "is generated by gossip-lb"
+        return CheckResult(f"{file.target} {state}")
+    consequence = (
+        "updates will stop to preserve the edit"
         if config.on_foreign_edit is OnForeignEdit.HOLD
-        else "our version is restored"
+        else "the generated version will be restored"
     )
-    note = f"somebody else edited it: a copy will be kept, and {fate} (--on-foreign-edit)"
-    return CheckResult(f"{file.target} is a file of gossip-lb", notes=(note,))
+    note = f"the file was edited: a copy will be kept, and {consequence} (--on-foreign-edit)"
+    return CheckResult(f"{file.target} is generated by gossip-lb", notes=(note,))
 
 
-def _find(file: ConfigFile) -> FileOnDisk:
+def _read_file(file: ConfigFile) -> FileOnDisk:
     try:
         return read_from_disk(file)
     except GossipError:
-        return FileOnDisk(None, None)  # the finding about the directory has the reason
+        return FileOnDisk(None, None)  # the directory check reports the reason
 
 
 def _render_sample(
     config: LbConfig, found: FileOnDisk, adoption: Adoption | None
 ) -> tuple[ConfigRenderer | None, bytes | None, str]:
-    """Render made-up servers into each backend; return renderer and file, or why there is none."""
+    """Render the configuration with sample servers in each backend.
+
+    Return the renderer, the rendered file and an error message. The file is None if rendering failed.
+    """
     renderer: ConfigRenderer | None = None
     try:
         if adoption is None or config.read_plain() is not None:
@@ -247,12 +258,15 @@ def _render_sample(
         return renderer, None, str(error)
 
 
-def _look_at_sockets(config: LbConfig) -> Iterator[CheckResult]:
-    """Check the directories in which HAProxy and we create files; a running HAProxy has created its own."""
+def _check_socket_directories(config: LbConfig) -> Iterator[CheckResult]:
+    """Check the directories for the sockets and the state file.
+
+    The socket directories are checked only if gossip-lb starts HAProxy.
+    """
     sockets = config.sockets
-    made_by_us = (sockets.state_file.parent,)
-    made_by_child = (sockets.master.parent, sockets.admin.parent) if config.start_haproxy else ()
-    for directory in dict.fromkeys((*made_by_child, *made_by_us)):
+    for_gossip_lb = (sockets.state_file.parent,)
+    for_haproxy = (sockets.master.parent, sockets.admin.parent) if config.start_haproxy else ()
+    for directory in dict.fromkeys((*for_haproxy, *for_gossip_lb)):
         problem = ""
         if not directory.is_dir():
             problem = "no such directory (create it)"
@@ -261,19 +275,21 @@ def _look_at_sockets(config: LbConfig) -> Iterator[CheckResult]:
         yield CheckResult(f"sockets and state can be created in {directory}", problem)
 
 
-def _look_at_files(config: LbConfig) -> CheckResult:
-    """Report whether the running HAProxy reads our file, and what it reads besides."""
+def _check_files_read(config: LbConfig) -> CheckResult:
+    """Check that the running HAProxy reads the managed file, and list the other files that it reads."""
     what = f"haproxy reads {config.target}"
     found = files_read_by(config.sockets.present_master(), config.target)
     names = ", ".join(str(path) for path in found if path != config.target)
     if found and config.target not in found:
         return CheckResult(what, f"it reads {names} (see --config-path and --master-socket)")
-    return CheckResult(what, notes=(f"it also reads {names}: what they say counts, too",) if names else ())
+    return CheckResult(
+        what, notes=(f"haproxy also reads {names}, whose settings apply too",) if names else ()
+    )
 
 
-async def _ask(question: Callable[[], Awaitable[Answer]]) -> tuple[Answer | None, str]:
-    """Return the answer of a running HAProxy, or why there is none."""
+async def _try_request(request: Callable[[], Awaitable[Response]]) -> tuple[Response | None, str]:
+    """Return HAProxy's response and an empty string, or None and the error message."""
     try:
-        return await question(), ""
+        return await request(), ""
     except GossipError as error:
         return None, str(error)

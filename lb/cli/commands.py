@@ -18,7 +18,7 @@ from gossip.cli.settings_flags import SettingsCommand, setting_flags
 from lb.cli.help import CLIENT_OPTIONS, ENVIRONMENT_PREFIX
 
 HELD, BROKEN = 3, 4
-_CODES = {"held": HELD, "broken": BROKEN}
+_STATUS_EXIT_CODES = {"held": HELD, "broken": BROKEN}
 NOT_REACHED = {1: "gossip-lb cannot be reached, or cannot carry out the request."}
 UNKNOWN_CHANGE = {**NOT_REACHED, 2: "The ID is not in the history, or a flag or setting is invalid."}
 DRAIN_EXIT_CODES = {
@@ -60,10 +60,16 @@ def _socket_flags() -> Iterable[click.Parameter]:
 @lb_config_option
 def status(output_format: str, lb_config_file: Path | None, **flags: object) -> int:
     """Show each server's state in the cluster and in HAProxy, and what gossip-lb is doing."""
-    from lb.cli.format_status import tell
+    from lb.cli.format_status import format_status
 
-    told = _show("/v1/status", lambda told: tell(told, time.time()), output_format, lb_config_file, flags)
-    return _CODES.get(told["verdict"], DONE)
+    response = _show(
+        "/v1/status",
+        lambda response: format_status(response, time.time()),
+        output_format,
+        lb_config_file,
+        flags,
+    )
+    return _STATUS_EXIT_CODES.get(response["verdict"], DONE)
 
 
 @documented("gossip-lb plan", exit_codes=NOT_REACHED, option_groups=CLIENT_OPTIONS)
@@ -72,9 +78,9 @@ def status(output_format: str, lb_config_file: Path | None, **flags: object) -> 
 @lb_config_option
 def plan(output_format: str, lb_config_file: Path | None, **flags: object) -> None:
     """Preview the next change to haproxy.cfg and its reason. Nothing is modified."""
-    from lb.cli.format_changes import tell_plan
+    from lb.cli.format_changes import format_plan
 
-    _show("/v1/plan", tell_plan, output_format, lb_config_file, flags)
+    _show("/v1/plan", format_plan, output_format, lb_config_file, flags)
 
 
 @documented("gossip-lb history", exit_codes=NOT_REACHED, option_groups=CLIENT_OPTIONS)
@@ -83,9 +89,9 @@ def plan(output_format: str, lb_config_file: Path | None, **flags: object) -> No
 @lb_config_option
 def history(output_format: str, lb_config_file: Path | None, **flags: object) -> None:
     """List past changes to haproxy.cfg with their IDs and reasons, newest last."""
-    from lb.cli.format_changes import tell_history
+    from lb.cli.format_changes import format_history
 
-    _show("/v1/history", tell_history, output_format, lb_config_file, flags)
+    _show("/v1/history", format_history, output_format, lb_config_file, flags)
 
 
 @documented(
@@ -103,10 +109,10 @@ def diff(
 
     'gossip-lb history' lists the IDs.
     """
-    from lb.cli.format_changes import tell_diff
+    from lb.cli.format_changes import format_diff
 
     path = f"/v1/diff/{change}" if other is None else f"/v1/diff/{change}-{other}"
-    _show(path, tell_diff, output_format, lb_config_file, flags)
+    _show(path, format_diff, output_format, lb_config_file, flags)
 
 
 @documented("gossip-lb freeze", exit_codes=NOT_REACHED, option_groups=CLIENT_OPTIONS)
@@ -193,13 +199,13 @@ def _set_drained(
     from lb.cli.format_outcome import format_drain
 
     path = f"/v1/{verb}/{quote(os.fsencode(name), safe='')}"
-    told = _show(path, format_drain, output_format, lb_config_file, flags, "POST")
-    return HELD if told["silent"] else DONE
+    response = _show(path, format_drain, output_format, lb_config_file, flags, "POST")
+    return HELD if response["silent"] else DONE
 
 
 def _show(
     path: str,
-    tell: Callable[[dict[str, Any]], str],
+    format_text: Callable[[dict[str, Any]], str],
     output_format: str,
     lb_config_file: Path | None,
     flags: dict[str, object],
@@ -208,12 +214,12 @@ def _show(
     """Send a request to the load balancer, print the response, and return it."""
     from lb.cli.api_client import ask
 
-    told: dict[str, Any] = ask(flags, lb_config_file, path, method)
+    response: dict[str, Any] = ask(flags, lb_config_file, path, method)
     if output_format == "json":
-        show_json(told)
-    elif text := tell(told):
+        show_json(response)
+    elif text := format_text(response):
         click.echo(text)
-    return told
+    return response
 
 
 COMMANDS = (status, plan, history, diff, freeze, release, rollback, drain, undrain)

@@ -1,6 +1,6 @@
-"""The text of commands that change something: what HAProxy does afterwards, and what would help.
+"""Formats the output of the commands that change something: HAProxy's resulting state, and what to do next.
 
-A balancer that has not been restarted since an upgrade responds without the newer keys.
+A load balancer that has not been restarted since an upgrade responds without the newer keys.
 """
 
 from __future__ import annotations
@@ -8,31 +8,31 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import Any
 
-from lb.cli.format_status import backend_warnings, clock, paragraph
+from lb.cli.format_status import backend_warnings, clock, paragraph, without_repeats
 
-GO_ON = "'gossip-lb release' goes on with the members as they are then"
+RELEASE_HINT = "run 'gossip-lb release' to resume updates"
 MAX_NAMES = 5
-"""Servers named in one paragraph; the others are counted."""
+"""The number of servers that a paragraph names. Further servers are only counted."""
 NOT_REPORTED = "the running gossip-lb is too old to report the result; check with 'gossip-lb status'"
 
 
 def format_freeze(response: dict[str, Any]) -> str:
     """Return how to end the freeze, and which servers get no requests."""
-    return "\n".join([*paragraph(f"frozen: {GO_ON}"), *_aftermath(response)])
+    return "\n".join([*paragraph(f"frozen: {RELEASE_HINT}"), *_traffic_warnings(response)])
 
 
 def format_release(response: dict[str, Any]) -> str:
     """Return whether a freeze has ended, and whether HAProxy runs the desired configuration now."""
-    text = "released" if response["was_frozen"] else "it was not frozen"
+    text = "released" if response["was_frozen"] else "not frozen, so there is nothing to release"
     if problem := response.get("problem"):
         text += f", but HAProxy does not run the desired configuration: {problem}; see 'gossip-lb status'"
-    return "\n".join([*paragraph(text), *_aftermath(response)])
+    return "\n".join([*paragraph(text), *_traffic_warnings(response)])
 
 
 def format_rollback(response: dict[str, Any]) -> str:
     """Return which configuration HAProxy runs again, and which of its servers get no requests."""
-    about = f"{clock(response['at'])}, {response['reason']}"
-    lines = paragraph(f"HAProxy runs the file of change {response['id']} again ({about})")
+    about = f"{clock(response['at'])}, {without_repeats(response['reason'])}"
+    lines = paragraph(f"rolled back to change {response['id']} ({about})")
     return "\n".join([*lines, format_freeze(response)])
 
 
@@ -50,9 +50,12 @@ def format_drain(response: dict[str, Any]) -> str:
     ]
     rejected = response.get("rejected", [])
     for title, names in (
-        ("no answer, told when they are back", [name for name in response["silent"] if name not in rejected]),
+        (
+            "no response, will get the command when back",
+            [name for name in response["silent"] if name not in rejected],
+        ),
         ("rejected the command, see 'drain refused' in their logs", rejected),
-        ("failed balancers whose HAProxy may still run, told when they are back", response.get("failed")),
+        ("failed, but HAProxy may still run there; will get the command when back", response.get("failed")),
     ):
         texts += [f"{title}: {', '.join(names)}"] if names else []
     return "\n".join(line for text in texts for line in paragraph(text))
@@ -77,7 +80,7 @@ def _results(member: str, outcome: dict[str, Any], *, is_drain: bool) -> list[tu
     ]
 
 
-def _aftermath(response: dict[str, Any]) -> list[str]:
+def _traffic_warnings(response: dict[str, Any]) -> list[str]:
     texts = [f"no requests for {_names(group)}: {_reason(group)}" for group in response.get("idle", ())]
     return [*(line for text in texts for line in paragraph(text)), *backend_warnings(response)]
 

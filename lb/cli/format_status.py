@@ -1,7 +1,8 @@
-"""The text of ``gossip-lb status``: lines of at most 80 columns, unless a name alone is longer."""
+"""Formats the output of ``gossip-lb status``. Lines fit 80 columns, unless a single name is longer."""
 
 from __future__ import annotations
 
+import re
 from itertools import groupby
 from textwrap import TextWrapper
 from time import localtime, strftime
@@ -11,20 +12,20 @@ from gossip.escape import one_line, printable
 
 WIDTH = 80
 MAX_NAME = 24
-"""A longer name has a line of its own, so that it can be copied."""
+"""A longer name is printed on its own line rather than cut, so that it can be copied."""
 MAX_CHANGES = 10
 TITLES = ("MEMBER", "GOSSIP", "HAPROXY", "SESSIONS", "SINCE")
 MILLISECONDS = 1000
 
 
-def tell(told: dict[str, Any], now: float) -> str:
-    """Return the answer of the balancer for a person; `now` is in seconds since 1970."""
-    lines = [*_state(told, now)]
-    for backend, servers in groupby(told["servers"], lambda server: server["backend"]):
+def format_status(response: dict[str, Any], now: float) -> str:
+    """Return the load balancer's status as text. `now` is in seconds since 1970."""
+    lines = [*_state(response, now)]
+    for backend, servers in groupby(response["servers"], lambda server: server["backend"]):
         lines += ["", f"backend {printable(backend)}", *_table(list(servers), now)]
-    if not told["servers"]:
+    if not response["servers"]:
         lines += ["", "no servers"]
-    if changes := told["changes"][:MAX_CHANGES]:
+    if changes := response["changes"][:MAX_CHANGES]:
         lines += ["", "last changes", *(line for change in changes for line in _change(change))]
     return "\n".join(lines)
 
@@ -44,42 +45,52 @@ def clock(moment: int) -> str:
 
 
 def paragraph(text: str, first: str = "", rest: str = "  ") -> list[str]:
-    """Return hostile `text` in lines that fit, after `first` on the first one and `rest` on the others."""
-    words = TextWrapper(
+    """Escape and wrap untrusted `text`. The first line starts with `first`, and the others with `rest`."""
+    wrapper = TextWrapper(
         WIDTH,
         initial_indent=first,
         subsequent_indent=rest,
         break_long_words=False,
         break_on_hyphens=False,
     )
-    return words.wrap(one_line(text)) or [first.rstrip()]
+    return wrapper.wrap(one_line(text)) or [first.rstrip()]
 
 
-def _state(told: dict[str, Any], now: float) -> list[str]:
-    phase = told["phase"] or "starting"
-    lines = [f"{phase} for {age(told['since'], now)}"]
-    if frozen := told["frozen"]:
-        words = f"FROZEN for {age(frozen['since'], now)}: {frozen['reason']}; 'gossip-lb release' goes on"
-        lines = [*paragraph(words), *lines]
+def without_repeats(reason: str) -> str:
+    """Return the reason for a change with each event once. The stored reason has one event per service."""
+    events = re.split(r"[,;] ", reason)
+    unique = dict.fromkeys(events)
+    return reason if len(unique) == len(events) else ", ".join(unique)
+
+
+def _state(response: dict[str, Any], now: float) -> list[str]:
+    phase = response["phase"] or "starting"
+    lines = [f"{phase} for {age(response['since'], now)}"]
+    if frozen := response["frozen"]:
+        text = (
+            f"FROZEN for {age(frozen['since'], now)}: {frozen['reason']}; run 'gossip-lb release' to resume"
+        )
+        lines = [*paragraph(text), *lines]
     for title, text in (
-        ("waits for", told["waits_for"]),
-        ("do", told["remedy"]),
-        ("problem", told["problem"]),
-        ("requests at a frozen host may fail", told.get("obstacle", "")),
-        ("advice", told.get("advice", "")),
+        ("waiting for", response["waits_for"]),
+        ("what to do", response["remedy"]),
+        ("problem", response["problem"]),
+        ("requests at a frozen host may fail", response.get("obstacle", "")),
+        ("advice", response.get("advice", "")),
     ):
         lines += paragraph(f"{title}: {text}") if text else []
-    lines += backend_warnings(told)
-    for name, reason in told.get("refused", {}).items():
+    lines += backend_warnings(response)
+    for name, reason in response.get("refused", {}).items():
         lines += paragraph(f"no server: {name}, because {reason}")
-    for name, since in told.get("drifted", {}).items():
+    for name, since in response.get("drifted", {}).items():
         lines += paragraph(
-            f"DRIFT: {name} has other servers for {age(since, now)}; run 'gossip-lb status' there"
+            f"DRIFT: {name} has had a different server list for {age(since, now)}; "
+            f"run 'gossip-lb status' on {name}"
         )
-    present = {server["member"] for server in told["servers"]}
-    if absent := [name for name in told["drained"] if name not in present]:
-        lines += paragraph(f"drained by a person, and not in HAProxy now: {', '.join(absent)}")
-    return [*lines, *_agreement(told["digests"])]
+    present = {server["member"] for server in response["servers"]}
+    if absent := [name for name in response["drained"] if name not in present]:
+        lines += paragraph(f"drained by an operator, and currently not in HAProxy: {', '.join(absent)}")
+    return [*lines, *_digest_comparison(response["digests"])]
 
 
 def backend_warnings(response: dict[str, Any]) -> list[str]:
@@ -96,16 +107,18 @@ def backend_warnings(response: dict[str, Any]) -> list[str]:
     return [line for warning in warnings for line in paragraph(warning)]
 
 
-def _agreement(digests: dict[str, str]) -> list[str]:
+def _digest_comparison(digests: dict[str, str]) -> list[str]:
     if len(set(digests.values())) == 1 and digests["plan"]:
-        return [f"file, worker and plan agree ({digests['plan'][:12]})"]
+        return [f"HAProxy runs the desired configuration ({digests['plan'][:12]})"]
     shown = ", ".join(f"{name} {digest[:12] or 'none'}" for name, digest in digests.items())
-    return [f"DIFFERS: {shown}"]
+    return [f"CONFIGURATION DIFFERS: {shown}"]
 
 
 def _table(servers: list[dict[str, Any]], now: float) -> list[str]:
     rows = [TITLES, *(_cells(server, now) for server in servers)]
-    widths = [max(len(row[place]) for row in rows if len(row[0]) <= MAX_NAME) for place in range(len(TITLES))]
+    widths = [
+        max(len(row[column]) for row in rows if len(row[0]) <= MAX_NAME) for column in range(len(TITLES))
+    ]
     notes = ["NOTE", *("; ".join(server["notes"]) for server in servers)]
     return [line for row, note in zip(rows, notes, strict=True) for line in _row(row, widths, note)]
 
@@ -131,6 +144,6 @@ def _row(cells: tuple[str, ...], widths: list[int], note: str) -> list[str]:
 
 def _change(change: dict[str, Any]) -> list[str]:
     successor = f" by {change['successor']}" if change["successor"] else ""
-    said = f", said by {', '.join(change['said_by'])}" if change["said_by"] else ""
-    text = f"{change['server']} {change['what']}: {change['reason']}{successor}{said}"
+    reporters = f", reported by {', '.join(change['said_by'])}" if change["said_by"] else ""
+    text = f"{change['server']} {change['what']}: {change['reason']}{successor}{reporters}"
     return paragraph(f"{clock(change['at'])} {text}", "  ", "    ")

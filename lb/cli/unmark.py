@@ -1,4 +1,4 @@
-"""``gossip-lb unmark``: gives a person's haproxy.cfg back to him, with the servers that it has."""
+"""``gossip-lb unmark``: remove the markers from a user-managed haproxy.cfg, and keep its current servers."""
 
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -8,15 +8,15 @@ from lb.config_loader import load_surroundings
 from lb.haproxy.config.managed_block import has_marks, unmarked
 from lb.haproxy.files.config_file import ConfigFile, RejectedError
 
-DONE, NOTHING = 0, 1
+DONE, NO_MARKERS = 0, 1
 
 
 def unmark(overrides: Mapping[str, object], config_file: Path | None, echo: Callable[[str], object]) -> int:
-    """Remove the marks, and the lines that only gossip-lb needs; return 1 if there are none.
+    """Remove the markers and the lines that only gossip-lb needs. Return 1 if the file has no markers.
 
     Raises:
-        ConfigError: the configuration is wrong, or a gossip-lb is running.
-        SwapError: the file cannot be written, or HAProxy refuses the result.
+        ConfigError: the settings or the markers are invalid, or gossip-lb is running.
+        SwapError: the file cannot be written, or HAProxy rejects the result.
     """
     config = load_surroundings(overrides, config_file)
     file = ConfigFile(config.target, config.validator)
@@ -24,30 +24,34 @@ def unmark(overrides: Mapping[str, object], config_file: Path | None, echo: Call
     try:
         content = file.read()
         if content is None or not has_marks(content):
-            echo(f"{file.target} has no marked lines")
-            return NOTHING
+            echo(f"{file.target} has no gossip-lb markers")
+            return NO_MARKERS
         try:
-            wanted = unmarked(content)
+            new_content = unmarked(content)
         except ConfigError as error:
-            raise ConfigError(f"cannot tell which lines of {file.target} are yours: {error}") from error
-        trouble = _give_back(file, content, wanted)
+            raise ConfigError(f"cannot find the managed blocks in {file.target}: {error}") from error
+        rejection = _replace(file, content, new_content)
     finally:
         file.close()
-    echo(f"{file.target} is all yours: its servers stay, and nothing changes them any more")
-    if trouble:
-        echo(f"haproxy refuses it, as before: {trouble}")
+    echo(f"{file.target} is no longer managed by gossip-lb. Its current servers were kept.")
+    if rejection:
+        echo(f"haproxy rejects the file, as it did before: {rejection}")
     return DONE
 
 
-def _give_back(file: ConfigFile, content: bytes, wanted: bytes) -> str:
-    """Replace `content` by `wanted`; return why HAProxy refuses both, "" if it accepts the new one."""
+def _replace(file: ConfigFile, content: bytes, new_content: bytes) -> str:
+    """Replace `content` with `new_content`, and return an empty string if HAProxy accepts the new file.
+
+    If HAProxy rejects both versions, the error is not caused by this change. The file is then replaced
+    anyway, and HAProxy's error is returned.
+    """
     try:
-        file.swap(wanted, may_replace=[content])
+        file.swap(new_content, may_replace=[content])
     except RejectedError as error:
         try:
             file.validate(content)
         except RejectedError:
-            file.swap(wanted, may_replace=[content], is_tested=False)
+            file.swap(new_content, may_replace=[content], is_tested=False)
             return str(error)
         raise
     return ""

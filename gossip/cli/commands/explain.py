@@ -25,10 +25,10 @@ def explain(name: str, output_format: str, rpc_addr: str, rpc_auth: str) -> None
     The output is the view of one agent: what it observed, and what other members told it. Another agent may
     have seen different events.
     """
-    from gossip.cli.explain_format import as_json, tell
+    from gossip.cli.explain_format import as_json, format_explanation
 
     doing = f"explaining {one_line(name)}"
-    unsupported = "keeps no evidence: it is Serf's, or an older gossip agent"
+    unsupported = "does not support 'explain': it is a Serf agent or an older gossip agent"
     with connected(rpc_addr, rpc_auth, doing=doing, unsupported=unsupported) as client:
         explanation = client.explain(name)
     if not explanation.is_known and not explanation.entries:
@@ -36,5 +36,5 @@ def explain(name: str, output_format: str, rpc_addr: str, rpc_auth: str) -> None
     if output_format == "json":
         show_json(as_json(explanation))
     else:
-        for line in tell(explanation):
+        for line in format_explanation(explanation):
             click.echo(printable(line))

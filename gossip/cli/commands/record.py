@@ -52,7 +52,7 @@ def dump(*, file: Path | None, control: str | None) -> None:
     Read the file with the other 'gossip record' commands or with 'gossip sim replay-recording'. The default
     file name consists of the agent's name and the time. An existing file is overwritten.
     """
-    from gossip.cli.control_client import ask_control
+    from gossip.cli.control_client import request_control
     from gossip.recording.framing import RecordingError
     from gossip.recording.recording import (
         MAX_RECORDING_BYTES,
@@ -62,15 +62,13 @@ def dump(*, file: Path | None, control: str | None) -> None:
     )
 
     if not control:
-        raise ConfigError(
-            "the path of the agent's control socket is unknown: give --control PATH, or GOSSIP_CONTROL"
-        )
-    data = ask_control(control, "POST", DUMP_PATH, most=MAX_RECORDING_BYTES)
+        raise ConfigError("the agent's control socket is not set: pass --control PATH or set GOSSIP_CONTROL")
+    data = request_control(control, "POST", DUMP_PATH, max_bytes=MAX_RECORDING_BYTES)
     try:
         recording = decode_recording(data)
     except RecordingError as error:
         reason = one_line(str(error))
-        raise CommandFailedError(f"the agent at {control} sent no recording: {reason}") from None
+        raise CommandFailedError(f"the agent at {control} did not send a valid recording: {reason}") from None
     path = file or Path(recording_name(recording.node, recording.at))
     try:
         write_recording(path, data)
@@ -95,13 +93,13 @@ until_option = click.option(
 @click.option("--member", metavar="NAME", help="Show only this member's events and their causes.")
 def show(*, file: Path, until: float | None, member: str | None) -> None:
     """List the inputs in the recording FILE, and the member events that they caused."""
-    from gossip.cli.record_format import Narrator, headline, reading
+    from gossip.cli.record_format import StepPrinter, headline, reading
 
     with reading(file) as recording:
         click.echo(headline(recording))
-        narrator = Narrator(recording, member)
+        printer = StepPrinter(recording, member)
         for step in recording.steps(until):
-            narrator.show(step)
+            printer.show(step)
 
 
 @documented("gossip record members web-1.rec --until 30")
@@ -136,15 +134,15 @@ def members(*, file: Path, start: bool, until: float | None, output_format: str)
 @format_option
 def explain(*, file: Path, name: str, output_format: str) -> None:
     """Show why the member NAME was suspected, failed or recovered in the recording FILE."""
-    from gossip.cli.explain_format import as_json, tell
-    from gossip.cli.record_format import case_of, reading
+    from gossip.cli.explain_format import as_json, format_explanation
+    from gossip.cli.record_format import explanation_of, reading
 
     with reading(file) as recording:
-        case = case_of(name, recording)
+        case = explanation_of(name, recording)
     if not case.is_known and not case.entries:
         raise CommandFailedError(f"{file} has no member {one_line(name)} (see 'gossip record members')")
     if output_format == "json":
         show_json(as_json(case))
     else:
-        for line in tell(case):
+        for line in format_explanation(case):
             click.echo(printable(line))

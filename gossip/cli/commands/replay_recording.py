@@ -45,17 +45,17 @@ def replay_recording(*, file: Path, until: float | None, trace: bool, output_for
     Prints the members and the counters at the end. An exact replay may need the version of gossip that wrote
     the file. 'gossip record show' reads recordings from all earlier versions.
     """
-    from gossip.cli.record_format import Narrator, open_recording, rows_of
+    from gossip.cli.record_format import StepPrinter, open_recording, rows_of
     from gossip.recording.framing import RecordingError, as_recording_error
     from gossip.recording.replay import Replay
 
     recording = open_recording(file)
     try:
         replay = Replay(recording)
-        narrator = Narrator(recording)
+        printer = StepPrinter(recording)
         for step in replay.run(float("inf") if until is None else until):
             if trace:
-                narrator.show(step)
+                printer.show(step)
         members = rows_of(replay.node.members())
         with as_recording_error("the state is broken"):
             counters = _counters(replay)

@@ -33,10 +33,10 @@ def rtt(node: str, other: str | None, rpc_addr: str, rpc_auth: str) -> None:
 
 
 def _estimate_ms(*found: FoundCoordinate) -> float:
-    from gossip.serf.coordinate import estimate  # it imports msgspec, which no other command needs
+    from gossip.serf.coordinate import estimate  # imported late: it loads msgspec
     from gossip.wire.coordinate_codec import Coordinate
 
     a, b = (Coordinate(each.vec, each.error, each.adjustment, each.height) for each in found)
     if not a.is_possible or not b.is_possible:
-        raise CommandFailedError("Error getting coordinates: the agent's coordinates do not fit together")
+        raise CommandFailedError("Error getting coordinates: the agent's coordinates are invalid")
     return estimate(a, b) * 1000.0

@@ -18,6 +18,8 @@ def top(rpc_addr: str, rpc_auth: str) -> None:
     """
     from gossip.cli.tui.watch import watch
 
-    unsupported = "is Serf's, or an older gossip agent (see 'gossip members --watch')"
+    unsupported = (
+        "does not support 'top': it is a Serf agent or an older gossip agent. Use 'gossip members --watch'"
+    )
     with connected(rpc_addr, rpc_auth, doing="watching the cluster", unsupported=unsupported) as client:
         watch(client.overview)

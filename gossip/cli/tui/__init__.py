@@ -1,1 +1,1 @@
-"""The cluster in a terminal, live: `gossip top` and `gossip members --watch`."""
+"""The live terminal view of `gossip top` and `gossip members --watch`."""

@@ -1,4 +1,4 @@
-"""A terminal that a program draws on and reads single keys from; restored whatever happens."""
+"""Draws on the terminal and reads single keys from it. The terminal's state is always restored."""
 
 import os
 import select
@@ -9,7 +9,7 @@ import tty
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
-OTHER_SCREEN, THIS_SCREEN = "\x1b[?1049h\x1b[?25l", "\x1b[?25h\x1b[?1049l"
+ENTER_ALTERNATE_SCREEN, LEAVE_ALTERNATE_SCREEN = "\x1b[?1049h\x1b[?25l", "\x1b[?25h\x1b[?1049l"
 HOME, CLEAR_LINE, CLEAR_BELOW = "\x1b[H", "\x1b[K", "\x1b[J"
 KEYS = {
     "\x1b[A": "up",
@@ -27,11 +27,11 @@ KEYS = {
     "\x04": "q",  # Ctrl-D
 }
 MAX_KEY_BYTES = 64
-"""Bytes read at once; nobody types that fast, and pasted text is read in parts."""
+"""Bytes per read. This is more than typing produces, and pasted text takes several reads."""
 
 
 def is_usable() -> bool:
-    """Tell whether a person sits at both ends."""
+    """Return whether standard input and output are both an interactive terminal."""
     return sys.stdin.isatty() and sys.stdout.isatty() and os.environ.get("TERM", "dumb") != "dumb"
 
 
@@ -45,14 +45,14 @@ class Keyboard:
 
     @staticmethod
     def draw(lines: Sequence[str]) -> None:
-        """Show `lines` from the top; overwriting does not flicker, clearing would."""
+        """Draw `lines` from the top. Old lines are overwritten, because clearing would flicker."""
         body = f"{CLEAR_LINE}\r\n".join(lines)
         sys.stdout.write(f"{HOME}{body}{CLEAR_LINE}{CLEAR_BELOW}")
         sys.stdout.flush()
 
     @staticmethod
     def keys(seconds: float) -> list[str]:
-        """Wait at most `seconds` for keys; return their names, or the characters themselves."""
+        """Wait up to `seconds` for input. Return special keys by name, and characters unchanged."""
         if not select.select([sys.stdin], [], [], seconds)[0]:
             return []
         data = os.read(sys.stdin.fileno(), MAX_KEY_BYTES)
@@ -64,13 +64,13 @@ class Keyboard:
 
 @contextmanager
 def keyboard() -> Iterator[Keyboard]:
-    """Take the terminal for as long as the context lasts."""
+    """Switch the terminal to raw mode and the alternate screen until the context exits."""
     before = termios.tcgetattr(sys.stdin)
     try:
         tty.setraw(sys.stdin, termios.TCSANOW)
-        sys.stdout.write(OTHER_SCREEN)
+        sys.stdout.write(ENTER_ALTERNATE_SCREEN)
         yield Keyboard()
     finally:
         termios.tcsetattr(sys.stdin, termios.TCSANOW, before)
-        sys.stdout.write(THIS_SCREEN)
+        sys.stdout.write(LEAVE_ALTERNATE_SCREEN)
         sys.stdout.flush()

@@ -1,4 +1,4 @@
-"""The cluster as lines of a terminal; pure. Every text from the network is escaped and cut to its column."""
+"""Renders the cluster as terminal lines, without I/O. Text from the network is escaped and cut to fit."""
 
 from collections import Counter
 from collections.abc import Callable
@@ -10,38 +10,38 @@ from gossip.escape import printable
 from gossip.ipc.overview_bodies import ActiveSuspicion, Agreement, MemberOverview, Overview, TimelineEvent
 
 STYLES = {"suspected": "33", "leaving": "33", "failed": "1;31", "left": "2", "alive": "32", "title": "1"}
-"""Colours by state, which is always written as well."""
+"""ANSI colours by state. The state is also written as text, so colour is never the only signal."""
 ORDER = ("suspected", "failed", "leaving", "alive", "left", "none")
 NAME_SHARE = 4
-"""One part in this many of the width is for names at most, and never less than `MIN_NAME` columns."""
+"""Names take at most 1/`NAME_SHARE` of the width, but at least `MIN_NAME` columns."""
 MIN_NAME = 12
 STATE, SINCE, TRIP = 9, 6, 8
 EVENT_SHARE = 4
-"""One part in this many of the lines is for events."""
+"""Events take at most 1/`EVENT_SHARE` of the lines."""
 VERBS = {
     "joined": "joined",
     "returned": "came back",
     "suspected": "suspected",
     "confirmed": "suspicion confirmed",
-    "refuted": "answered after all",
+    "refuted": "refuted suspicion",
     "failed": "failed",
     "leaving": "is leaving",
     "left": "left",
-    "reaped": "forgotten",
+    "reaped": "removed from list",
 }
 
 
-class Wish(NamedTuple):
-    """What a person wants to see."""
+class ViewOptions(NamedTuple):
+    """The user's sort order, filter and scroll position."""
 
     sort: str = "state"
     filter: str = ""
-    first: int = 0  # of the members, on the screen
+    first: int = 0  # index of the first member on the screen
     is_typing: bool = False
 
 
 def state_of(member: MemberOverview) -> str:
-    """Return the state as people say it."""
+    """Return the member's status, or "suspected" while there is a suspicion."""
     return "suspected" if member.suspicion else member.status
 
 
@@ -71,38 +71,42 @@ def natural(name: str) -> tuple[tuple[int, str], ...]:
     return (*parts, (0, text))
 
 
-def chosen(cluster: Overview, wish: Wish) -> list[MemberOverview]:
-    """Return the members that match, in order."""
-    wanted = wish.filter.lower()
-    return sorted((m for m in cluster.members if wanted in _all_text(m)), key=SORTS[wish.sort])
+def matching_members(cluster: Overview, view: ViewOptions) -> list[MemberOverview]:
+    """Return the members that match the filter, sorted."""
+    wanted = view.filter.lower()
+    return sorted((m for m in cluster.members if wanted in _all_text(m)), key=SORTS[view.sort])
 
 
-def picture(cluster: Overview, wish: Wish, size: tuple[int, int], *, coloured: bool) -> list[str]:
-    """Return at most as many lines as the screen of `size` has, none of them wider."""
+def render_screen(
+    cluster: Overview, view: ViewOptions, size: tuple[int, int], *, coloured: bool
+) -> list[str]:
+    """Return the lines of one screen. They fit into `size`, which is (columns, lines)."""
     width, height = size
     paint = _painted if coloured else _plain
-    rows = chosen(cluster, wish)
+    rows = matching_members(cluster, view)
     events = cluster.events[: height // EVENT_SHARE]
     longest = max((len(printable(member.name)) for member in cluster.members), default=0)
     name = max(MIN_NAME, min(longest, width // NAME_SHARE))
     above = [_summary(cluster, width, paint), *_agreement(cluster.agreement, width), ""]
     below = ["", *(_event(each, name, width, paint) for each in events)] if events else []
     room = max(1, height - len(above) - len(below) - 2)
-    shown = rows[wish.first : wish.first + room]
+    shown = rows[view.first : view.first + room]
     table = [
         _titles(name, width, paint),
         *(_row(member, cluster.now, name, width, paint) for member in shown),
     ]
     table += [""] * (room + 1 - len(table))
     lines = [*above, *table, *below]
-    return [*lines[: height - 1], _footer(wish, len(shown), len(rows), width)]
+    return [*lines[: height - 1], _footer(view, len(shown), len(rows), width)]
 
 
-def plain(cluster: Overview, width: int) -> list[str]:
-    """Return the whole cluster for a pipe or a file."""
-    rows = chosen(cluster, Wish())
+def render_plain(cluster: Overview, width: int) -> list[str]:
+    """Return all members and events without colours, for a pipe or a file."""
+    rows = matching_members(cluster, ViewOptions())
     height = (len(rows) + 8) * EVENT_SHARE
-    return [line for line in picture(cluster, Wish(), (width, height), coloured=False)[:-1] if line]
+    return [
+        line for line in render_screen(cluster, ViewOptions(), (width, height), coloured=False)[:-1] if line
+    ]
 
 
 def _summary(cluster: Overview, width: int, paint: Callable[[str, str], str]) -> str:
@@ -145,13 +149,13 @@ def _row(member: MemberOverview, now: int, name: int, width: int, paint: Callabl
     age = age_text(now - since) if since else ""
     trip = "" if member.round_trip is None else f"{member.round_trip / 1000:.1f} ms"
     tags = " ".join(f"{key}={value}" for key, value in sorted(member.tags.items()))
-    details = _doubt(member.suspicion, now) if member.suspicion else printable(tags)
+    details = _suspicion_details(member.suspicion, now) if member.suspicion else printable(tags)
     rest = width - name - STATE - SINCE - TRIP - 8
     cells = f"  {age:>{SINCE}}  {trip:>{TRIP}}  {fit(details, max(0, rest)).rstrip()}"
     return f"{fit(printable(member.name), name)}  {paint(state, f'{state:{STATE}}')}{cells}".rstrip()
 
 
-def _doubt(suspicion: ActiveSuspicion, now: int) -> str:
+def _suspicion_details(suspicion: ActiveSuspicion, now: int) -> str:
     missing = suspicion.needed - len(suspicion.witnesses)
     accuser = printable(suspicion.accuser) or "?"
     left = max(0, suspicion.deadline - now) // 1000
@@ -162,19 +166,19 @@ def _event(event: TimelineEvent, name: int, width: int, paint: Callable[[str, st
     entry, evidence = event.entry, event.entry.evidence
     state = {"confirmed": "suspected", "refuted": "alive", "returned": "alive"}.get(entry.kind, entry.kind)
     by = printable(evidence.reporter) if evidence else ""
-    words = f"by {by}" if by and entry.kind in ("suspected", "confirmed", "failed") else ""
+    reporter = f"by {by}" if by and entry.kind in ("suspected", "confirmed", "failed") else ""
     member, verb = fit(printable(event.member), name), VERBS.get(entry.kind, entry.kind)
     when = strftime("%H:%M:%S", localtime(entry.at / 1000))
-    rest = fit(words, max(0, width - len(when) - name - len(verb) - 4)).rstrip()
+    rest = fit(reporter, max(0, width - len(when) - name - len(verb) - 4)).rstrip()
     return f"{when}  {member}  {paint(state, verb)} {rest}".rstrip()
 
 
-def _footer(wish: Wish, shown: int, matching: int, width: int) -> str:
-    if wish.is_typing:
-        return fit(f"filter: {printable(wish.filter)}_", width)
-    place = f"{wish.first + 1}-{wish.first + shown} of {matching}" if shown else "no member matches"
-    filtered = f" matching {printable(wish.filter)!r}" if wish.filter else ""
-    return fit(f"{place}{filtered}, by {wish.sort}    s: sort  /: filter  arrows: scroll  q: quit", width)
+def _footer(view: ViewOptions, shown: int, matching: int, width: int) -> str:
+    if view.is_typing:
+        return fit(f"filter: {printable(view.filter)}_", width)
+    position = f"{view.first + 1}-{view.first + shown} of {matching}" if shown else "no member matches"
+    filtered = f" matching {printable(view.filter)!r}" if view.filter else ""
+    return fit(f"{position}{filtered}, by {view.sort}    s: sort  /: filter  arrows: scroll  q: quit", width)
 
 
 def age_text(milliseconds: int) -> str:
@@ -187,11 +191,11 @@ def age_text(milliseconds: int) -> str:
 
 
 def fit(text: str, width: int, *, right: bool = False) -> str:
-    """Return `text` in exactly `width` columns; characters of East Asia take two."""
+    """Pad or cut `text` to exactly `width` columns. Wide East Asian characters take two columns."""
     taken, kept = 0, ""
-    for place, char in enumerate(text):
+    for position, char in enumerate(text):
         wide = 1 + (east_asian_width(char) in "WF")
-        if taken + wide > width - (place < len(text) - 1 and taken + wide == width):
+        if taken + wide > width - (position < len(text) - 1 and taken + wide == width):
             kept, taken = (f"{kept}…", taken + 1) if taken < width else (kept, taken)
             break
         kept, taken = kept + char, taken + wide

@@ -1,4 +1,4 @@
-"""An agent's flags are read without click; whatever is read means the same to the complete parser."""
+"""The fast parser for the agent's flags gives the same result as click."""
 
 import subprocess
 import sys
@@ -34,7 +34,7 @@ def written(draw):
 
 
 def by_click(words):
-    """Return what the complete parser finds, None if it refuses."""
+    """Return the result of parsing with click, or None if click rejects the arguments."""
     try:
         found = dict(agent.make_context("agent", list(words)).params)
     except (click.UsageError, click.exceptions.Exit):
@@ -45,7 +45,7 @@ def by_click(words):
 
 
 @given(st.lists(written(), max_size=5).map(lambda parts: [word for part in parts for word in part]))
-def test_what_is_read_is_what_the_complete_parser_reads(words):
+def test_fast_parser_agrees_with_click(words):
     found = read_flags(words)
     assert found is None or found == by_click(words)
 
@@ -59,17 +59,17 @@ def test_what_is_read_is_what_the_complete_parser_reads(words):
         (["--replay", "--no-record"], {"replay_on_join": True, "record": False}),
     ],
 )
-def test_usual_command_lines_are_read(words, flags):
+def test_fast_parser_reads_ordinary_command_lines(words, flags):
     assert read_flags(words) == Given(flags, ())
 
 
 @pytest.mark.parametrize("words", [["--help"], ["--node"], ["web-1"], ["--replay=maybe"], ["--"]])
-def test_the_unusual_is_left_to_the_complete_parser(words):
+def test_fast_parser_leaves_help_and_errors_to_click(words):
     assert read_flags(words) is None
 
 
 def test_an_agent_runs_without_click():
-    """It starts, finds its address unusable, and has not imported the parser."""
+    """The agent starts, fails to bind its address, and exits without having imported click."""
     probe = (
         "import sys; from gossip.cli.main import main\n"
         "code = main(); print(code, 'click' in sys.modules, 'trio' in sys.modules)"

@@ -32,7 +32,7 @@ COMMAND = {"deploy": ["true"]}
 
 
 def commands(command, context, path=()):
-    """Yield the words of every command, its context and itself."""
+    """Yield every command with its path and its context."""
     yield path, context, command
     if isinstance(command, click.Group):
         for word in command.list_commands(context):
@@ -52,12 +52,12 @@ def is_number(param):
 
 
 def is_address_of_agent(param):
-    """Whether it is the flag of a command that asks an agent; what an agent is told is a setting."""
+    """Return whether this is a client command's flag, rather than a setting of the agent."""
     return param.name == "rpc_addr" and bool(param.envvar)
 
 
 def flags(wanted):
-    """Return every flag of which `wanted` holds, behind the words of its command and what that needs."""
+    """Return every flag that matches `wanted`, preceded by its command and required arguments."""
     return [
         (name, [*path, *ARGUMENTS.get(" ".join(path), [])], param.opts[-1])
         for name, path, context, command in COMMANDS
@@ -68,7 +68,7 @@ def flags(wanted):
 
 @pytest.fixture
 def refused(capsys):
-    """Run a command line that must be refused; return the one line that says why."""
+    """Run a command line that must be rejected, and return its one-line error."""
 
     def refuse(name, words):
         code = PROGRAMS[name].run([*words, *COMMAND.get("".join(words[:1]), [])])
@@ -84,14 +84,14 @@ def refused(capsys):
 
 @pytest.mark.parametrize(("name", "path"), [(name, path) for name, path, _, _ in COMMANDS])
 @pytest.mark.parametrize("flag", ["--bogus", "-bogus=x", "--\udcff", "--" + "b" * 5000])
-def test_an_unknown_flag(name, path, flag, refused):
+def test_unknown_flag_is_rejected(name, path, flag, refused):
     line = refused(name, [*path, *ARGUMENTS.get(" ".join(path), []), flag])
     assert line.startswith(f"{' '.join((name, *path))}: unknown flag --")
 
 
 @pytest.mark.parametrize("name", PROGRAMS)
 @pytest.mark.parametrize("word", ["", "bogus", "\x1b[2J\n", "\udcff", "b" * 100_000])
-def test_an_unknown_command(name, word, refused):
+def test_unknown_command_is_rejected(name, word, refused):
     line = refused(name, [word])
     assert "no such command" in line
     assert len(line) <= MAX_COMPLAINT + 1
@@ -99,29 +99,29 @@ def test_an_unknown_command(name, word, refused):
 
 @pytest.mark.parametrize("value", NO_NUMBERS)
 @pytest.mark.parametrize(("name", "words", "flag"), flags(is_number))
-def test_a_number(name, words, flag, value, refused):
+def test_invalid_number_is_rejected(name, words, flag, value, refused):
     assert flag in refused(name, [*words, f"{flag}={value}"])
 
 
 @pytest.mark.parametrize(("name", "words", "flag"), flags(lambda param: isinstance(param.type, click.Choice)))
-def test_a_choice(name, words, flag, refused):
+def test_invalid_choice_is_rejected(name, words, flag, refused):
     assert "is not one of" in refused(name, [*words, f"{flag}=x"])
 
 
 @pytest.mark.parametrize("value", ["maybe", "", "\udcff"])
 @pytest.mark.parametrize(("name", "words", "flag"), flags(lambda param: param.is_flag))
-def test_a_switch(name, words, flag, value, refused):
+def test_invalid_switch_value_is_rejected(name, words, flag, value, refused):
     assert "is neither true nor false" in refused(name, [*words, f"{flag}={value}"])
 
 
 @pytest.mark.parametrize(("name", "words", "flag"), flags(is_address_of_agent))
 @pytest.mark.parametrize("value", ["", "x:y", "h:" + DIGITS, "\udcff:1", "unix:", "[::1"])
-def test_the_address_of_an_agent(name, words, flag, value, refused):
+def test_invalid_agent_address_is_rejected(name, words, flag, value, refused):
     assert "is not HOST:PORT" in refused(name, [*words, f"{flag}={value}"])
 
 
 @pytest.mark.parametrize("value", NO_DURATIONS)
-def test_the_time_of_a_query(value, refused):
+def test_invalid_query_timeout_is_rejected(value, refused):
     line = refused("gossip", ["query", "n", f"--timeout={value}"])
     assert line.startswith("gossip query: --timeout: ")
 
@@ -142,7 +142,7 @@ def test_the_time_of_a_query(value, refused):
         (["replay", "0", "--about=n999"], "there is no node 'n999'"),
     ],
 )
-def test_a_simulation(name, words, complaint, refused):
+def test_invalid_simulation_argument_is_rejected(name, words, complaint, refused):
     assert complaint in refused(name, ["sim", *words])
 
 
@@ -172,7 +172,7 @@ def files(tmp_path):
         ("gossip-lb", ["sim", "run"]),
     ],
 )
-def test_a_file_to_read(name, words, file, files, refused):
+def test_invalid_input_file_is_rejected(name, words, file, files, refused):
     assert FILES[file] in refused(name, [*words, str(files / file)])
 
 
@@ -194,11 +194,11 @@ def test_a_file_to_read(name, words, file, files, refused):
         ("", "is a directory"),
     ],
 )
-def test_a_file_to_write(name, words, file, complaint, files, refused):
+def test_invalid_output_file_is_rejected(name, words, file, complaint, files, refused):
     assert complaint in refused(name, [word.format(files / file) for word in words])
 
 
-def test_a_directory_that_must_not_be_changed_is_named_before_the_work(files, refused, monkeypatch):
+def test_read_only_output_directory_is_reported_before_the_command_runs(files, refused, monkeypatch):
     monkeypatch.setattr("os.access", lambda _path, _mode: False)
     assert "is not writable" in refused("gossip", ["sim", "replay", "0", f"--svg={files / 'x'}"])
 
@@ -213,5 +213,5 @@ def test_a_directory_that_must_not_be_changed_is_named_before_the_work(files, re
     ],
 )
 @pytest.mark.parametrize(("name", "command"), [("gossip", "agent"), ("gossip-lb", "run")])
-def test_a_file_of_the_agent_with_an_odd_name_is_shown_escaped(name, command, flag, file, refused):
+def test_unprintable_file_name_is_escaped_in_agent_errors(name, command, flag, file, refused):
     assert "cannot read" in refused(name, [command, f"{flag}=/none/{file}"])

@@ -1,4 +1,4 @@
-"""Each command against an agent that follows a script; what real agents do is in test_real_serf."""
+"""Tests each command against a scripted agent. test_real_serf.py tests them against real agents."""
 
 import os
 import signal
@@ -40,6 +40,7 @@ MEMBERS = MemberList(
     (member("n2", {"role": "web", "b": "2", "a": "1"}), member("n1", {}, bytes(15) + b"\1", "left"))
 )
 BODIES = {
+    "members": MEMBERS,
     "members-filtered": MEMBERS,
     "join": JoinCount(1),
     "stats": Stats({"serf": {"b": "2", "a": "1"}, "agent": {"name": "n\n1"}, "tags": {}}),
@@ -59,7 +60,7 @@ def asked():
 
 @pytest.fixture
 def agent(asked, monkeypatch):
-    """An agent that does everything and notes what it was asked; the commands find it by themselves."""
+    """Run a scripted agent that accepts and records every request. SERF_RPC_ADDR points to it."""
 
     def answer(request):
         asked.append(request)
@@ -136,19 +137,26 @@ def test_members_in_a_terminal_are_a_table(agent, capsys, monkeypatch):
     assert [row.split()[-1] for row in rows] == ["2-5", "2-5"]
 
 
-def test_join_says_how_many_answered(agent, asked, capsys):
+def test_join_prints_the_number_of_members_contacted(agent, asked, capsys):
     assert run(["join", "-replay", "a", "b:1"]) == 0
     assert body(asked) == JoinRequest(("a", "b:1"), True)
     assert capsys.readouterr().out == "Successfully joined cluster by contacting 1 nodes.\n"
 
 
-def test_leave_says_that_it_is_done(agent, asked, capsys):
+def test_leave_prints_a_confirmation(agent, asked, capsys):
     assert run(["leave"]) == 0
     assert asked[-1].command == "leave"
     assert capsys.readouterr().out == "Graceful leave complete\n"
 
 
-def test_force_leave_says_nothing(agent, asked, capsys):
+@pytest.mark.parametrize(("name", "is_known"), [("n1", True), ("n9", False)])
+def test_force_leave_warns_about_an_unknown_name(name, is_known, agent, capsys):
+    assert run(["force-leave", name]) == 0
+    warning = f"Warning: no member is named '{name}' (see 'gossip members').\n"
+    assert capsys.readouterr().err == ("" if is_known else warning)
+
+
+def test_force_leave_prints_nothing(agent, asked, capsys):
     assert run(["force-leave", "n1", "-prune"]) == 0
     assert body(asked) == ForceLeave("n1", True)
     assert capsys.readouterr().out == ""
@@ -299,7 +307,7 @@ def test_what_the_agent_refuses_is_one_line_and_exit_code_1(words, doing, capsys
     assert (out, err) == ("", f"Error {doing}: 1 error occurred: * no\\x1b[2J\n")
 
 
-def test_an_agent_that_wants_a_token_says_so(capsys):
+def test_missing_token_is_reported(capsys):
     with scripted_agent(refusing(AUTHENTICATION_REQUIRED)) as address:
         assert run(["members", f"-rpc-addr={address}"]) == 1
     assert capsys.readouterr().err == "Error retrieving members: Authentication required\n"
@@ -313,19 +321,25 @@ def test_a_wrong_token_is_refused(capsys):
 
 
 @pytest.mark.parametrize("words", [["members"], ["join", "x"], ["leave"], ["info"], ["monitor"]])
-def test_no_agent_is_one_line_with_the_address_and_what_to_do(words, capsys):
+def test_unreachable_agent_is_reported_with_its_address_and_advice(words, capsys):
     assert run([*words, "-rpc-addr=127.2.1.1:1"]) == 1
     assert capsys.readouterr().err == (
-        "Error connecting to Serf agent: cannot reach an agent at 127.2.1.1:1: connection refused; "
-        "start one with 'gossip agent', or name another with --rpc-addr\n"
+        "Error connecting to Serf agent: cannot reach an agent at 127.2.1.1:1: connection refused. "
+        "Is it running? Try 'systemctl status gossip-agent', or give its address with --rpc-addr.\n"
     )
+
+
+@pytest.mark.parametrize("words", [["deploy", "true"], ["doctor"], ["top"]])
+def test_commands_that_serf_lacks_do_not_mention_serf_in_connection_errors(words, capsys):
+    assert run([words[0], "-rpc-addr=127.2.1.1:1", *words[1:]]) == 1
+    assert capsys.readouterr().err.startswith("Error connecting to the agent: ")
 
 
 @pytest.mark.parametrize(
     ("first", "second"),
     [("GOSSIP_RPC_ADDR", "SERF_RPC_ADDR"), ("SERF_RPC_ADDR", None)],
 )
-def test_the_environment_names_the_agent_ours_before_serfs(first, second, monkeypatch, capsys):
+def test_gossip_rpc_addr_overrides_serf_rpc_addr(first, second, monkeypatch, capsys):
     monkeypatch.setenv(first, "127.2.1.1:2")
     if second:
         monkeypatch.setenv(second, "127.2.1.1:3")
@@ -383,13 +397,13 @@ SHOWN = f"line\\x1b[2J\n{EVENT}last\n"
 
 
 def interrupt_after(text, output):
-    """Interrupt this process once `text` stands in `output`."""
+    """Interrupt this process once `text` appears in `output`."""
     eventually(lambda: text in output.getvalue(), 20, f"{text!r} to be shown")
     os.kill(os.getpid(), signal.SIGINT)
 
 
 def interrupting(seen, then):
-    """Send the records, interrupt this process when they are shown, answer what follows with `then`."""
+    """Send the records, interrupt this process once they are shown, then respond with `then`."""
     output = sys.stdout
 
     def answer(request):
@@ -416,7 +430,7 @@ def test_a_monitor_shows_lines_and_events_until_interrupted_and_stops_both(capsy
     assert [request.body.seq for request in seen[-2:]] == [3, 2]
 
 
-def test_an_interrupted_monitor_is_done_even_if_the_agent_hangs_up(capsys):
+def test_interrupted_monitor_succeeds_even_if_the_agent_disconnects(capsys):
     with scripted_agent(interrupting([], lambda _request: None)) as address:
         assert run(["monitor", f"-rpc-addr={address}"]) == 0
     assert capsys.readouterr() == (SHOWN, "")
@@ -429,7 +443,7 @@ def test_an_interrupted_monitor_is_done_even_if_the_agent_hangs_up(capsys):
         (b"\x82\xa3Seq\x03\xa5Error\xa0\x90", "expected a map, got list"),
     ],
 )
-def test_a_monitor_that_gets_rubbish_says_so(tail, reason, capsys):
+def test_monitor_reports_invalid_data(tail, reason, capsys):
     def answer(request):
         return encode_response(request) + (RECORDS + tail if request.command == "monitor" else b"")
 
@@ -440,7 +454,7 @@ def test_a_monitor_that_gets_rubbish_says_so(tail, reason, capsys):
     assert err.startswith(f"Error monitoring: {reason}")
 
 
-def test_a_monitor_whose_agent_hangs_up_has_failed(capsys):
+def test_monitor_fails_when_the_agent_disconnects(capsys):
     def answer(request):
         return (
             FinalResponse(encode_response(request) + RECORDS)
@@ -470,7 +484,7 @@ def test_flags_of_an_agent_that_are_zero_or_false_reach_its_configuration(monkey
     assert given == {"retry_max_attempts": "0", "disable_compression": False, "record": False}
 
 
-def test_no_socket_takes_the_place_of_a_closed_output(agent):
+def test_socket_does_not_reuse_the_descriptor_of_closed_stdout(agent):
     command = ["bash", "-c", 'exec "$0" -m gossip members >&-', sys.executable]
     done = subprocess.run(command, stderr=subprocess.PIPE, timeout=30, check=False)
     assert (done.returncode, done.stderr) == (1, b"gossip: cannot write the output: it is closed\n")

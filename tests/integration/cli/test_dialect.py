@@ -64,7 +64,7 @@ def test_a_switch_with_an_opposite_may_be_off_on_and_not_given(words, value):
     assert parsed(*words)["record"] is value
 
 
-def test_a_switch_is_on_or_off_and_nothing_else():
+def test_switch_rejects_a_non_boolean_value():
     with pytest.raises(click.UsageError, match="--detailed=maybe is neither true nor false"):
         parsed("-detailed=maybe")
 
@@ -88,7 +88,7 @@ def test_an_unknown_flag_is_named_in_full():
         parsed("-bogus=1")
 
 
-def test_flags_of_one_letter_stay_what_they_are():
+def test_one_letter_flags_are_unchanged():
     assert parsed("-v")["verbose"]
 
 
@@ -112,7 +112,7 @@ WORDS = st.text(alphabet="-=rpcadtg detailed", max_size=12) | st.sampled_from(
 
 
 @given(st.lists(WORDS, max_size=6))
-def test_nothing_but_a_usage_error_escapes(words):
+def test_parser_raises_only_usage_errors(words):
     try:
         values = parsed(*words)
     except click.UsageError:

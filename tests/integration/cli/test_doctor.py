@@ -1,4 +1,4 @@
-"""``gossip doctor``: what it prints; the faults themselves are made in tests/integration/doctor."""
+"""The output of ``gossip doctor``. tests/integration/doctor tests the detection of real faults."""
 
 import pytest
 
@@ -16,7 +16,7 @@ def test_a_finding_is_one_line():
     assert doctor._line(FINDING._replace(peer="", direction="")).startswith("error: udp: 0 of 3")
 
 
-def test_the_summary_counts():
+def test_summary_counts_findings_and_peers():
     assert doctor._summary(Diagnosis("n1", 2, 3)) == (
         "healthy: n1 examined 2 of 3 live peers; UDP, full datagrams and TCP get through"
     )
@@ -24,7 +24,7 @@ def test_the_summary_counts():
     assert doctor._summary(Diagnosis("n1", 2, 3, (FINDING,) * 2)).startswith("2 findings: ")
 
 
-def test_bodies_survive_the_wire():
+def test_ipc_bodies_round_trip():
     diagnosis = Diagnosis("n1", 2, 3, (FINDING,))
     assert Diagnosis.from_fields(diagnosis.to_fields()) == diagnosis
     (told,) = doctor._as_json(diagnosis)["findings"]
@@ -41,8 +41,8 @@ def test_an_agent_alone_is_healthy(tmp_path):
 
 
 @pytest.mark.serf
-def test_an_agent_of_serf_cannot_examine_itself(tmp_path):
+def test_doctor_reports_that_a_serf_agent_is_unsupported(tmp_path):
     with agents(tmp_path) as started:
         done = started.start(SERF, "s1").run("doctor", client=OURS)
         assert (done.returncode, done.stdout) == (1, "")
-        assert "cannot examine itself" in done.stderr
+        assert "does not support 'doctor'" in done.stderr

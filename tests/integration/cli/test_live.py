@@ -1,4 +1,4 @@
-"""The cluster in a terminal: what fits on a screen, and what keys do."""
+"""The live terminal view: its layout and its keys."""
 
 from __future__ import annotations
 
@@ -16,8 +16,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.cli.tui.render import SORTS, Wish, age_text, chosen, fit, picture, plain
-from gossip.cli.tui.watch import after_key, within
+from gossip.cli.tui.render import (
+    SORTS,
+    ViewOptions,
+    age_text,
+    fit,
+    matching_members,
+    render_plain,
+    render_screen,
+)
+from gossip.cli.tui.watch import after_key, clamp_scroll
 from gossip.ipc.case_bodies import HistoryEntryBody
 from gossip.ipc.overview_bodies import (
     ActiveSuspicion,
@@ -50,13 +58,13 @@ def cluster(*members: MemberOverview, agreement: Agreement = ALL_AGREE) -> Overv
 SUSPICION = ActiveSuspicion("web-9", ("web-8",), 2, NOW - 3000, NOW + 9000)
 
 
-def test_trouble_comes_first_and_numbers_sort_as_numbers():
+def test_unhealthy_members_sort_first_and_names_sort_naturally():
     seen = cluster(member("web-10"), member("web-2"), member("z", "failed"), member("y", suspicion=SUSPICION))
-    assert [row.name for row in chosen(seen, Wish())] == ["y", "z", "web-2", "web-10"]
+    assert [row.name for row in matching_members(seen, ViewOptions())] == ["y", "z", "web-2", "web-10"]
 
 
-def test_a_suspicion_says_by_whom_and_what_is_missing():
-    lines = picture(cluster(member("a", suspicion=SUSPICION)), Wish(), (80, 24), coloured=False)
+def test_suspicion_shows_its_accuser_and_missing_confirmations():
+    lines = render_screen(cluster(member("a", suspicion=SUSPICION)), ViewOptions(), (80, 24), coloured=False)
     assert "9 s left, by web-9, 1 to confirm" in lines[4]
 
 
@@ -70,8 +78,8 @@ def test_a_suspicion_says_by_whom_and_what_is_missing():
         (Agreement(True, 3, (Disagreement("b", "c", "none"),)), "no: b does not know c"),
     ],
 )
-def test_agreement_is_told_in_one_line(agreement, text):
-    lines = picture(cluster(member("a"), agreement=agreement), Wish(), (80, 24), coloured=False)
+def test_agreement_is_shown_in_one_line(agreement, text):
+    lines = render_screen(cluster(member("a"), agreement=agreement), ViewOptions(), (80, 24), coloured=False)
     assert lines[1] == f"All views agree: {text}"
 
 
@@ -81,8 +89,8 @@ def test_agreement_is_told_in_one_line(agreement, text):
     st.integers(10, 60),
     st.sampled_from(list(SORTS)),
 )
-def test_whatever_members_are_called_the_picture_fits(members, width, height, sort):
-    lines = picture(cluster(*members), Wish(sort=sort), (width, height), coloured=False)
+def test_screen_fits_the_terminal_for_any_member_names(members, width, height, sort):
+    lines = render_screen(cluster(*members), ViewOptions(sort=sort), (width, height), coloured=False)
     assert len(lines) <= height
     assert all(line.isprintable() and len(line) <= width for line in lines)
 
@@ -95,23 +103,23 @@ def test_text_takes_exactly_its_column(text, width):
     assert sum(1 + (east_asian_width(char) in "WF") for char in fitted) == width
 
 
-def test_colour_is_only_an_addition():
+def test_colour_does_not_change_the_text():
     seen = cluster(member("a", "failed"), member("b"))
-    coloured, bare = (picture(seen, Wish(), (80, 24), coloured=each) for each in (True, False))
+    coloured, bare = (render_screen(seen, ViewOptions(), (80, 24), coloured=each) for each in (True, False))
     assert [re.sub(r"\x1b\[[0-9;]*m", "", line) for line in coloured] == bare
-    assert "failed" in plain(seen, 80)[0]
+    assert "failed" in render_plain(seen, 80)[0]
 
 
 def test_keys_sort_filter_and_scroll():
     seen = cluster(*(member(f"web-{number}") for number in range(40)))
-    wish = after_key(Wish(), "s", 24)
-    assert wish.sort == "name"
+    view = after_key(ViewOptions(), "s", 24)
+    assert view.sort == "name"
     for key in ("/", "w", "x", "backspace", "3", "enter"):
-        wish = after_key(wish, key, 24)
-    assert (wish.filter, wish.is_typing) == ("w3", False)
-    assert after_key(wish, "escape", 24).filter == ""
-    assert within(after_key(Wish(), "end", 24), seen, 24).first == 28
-    assert within(after_key(Wish(), "up", 24), seen, 24).first == 0
+        view = after_key(view, key, 24)
+    assert (view.filter, view.is_typing) == ("w3", False)
+    assert after_key(view, "escape", 24).filter == ""
+    assert clamp_scroll(after_key(ViewOptions(), "end", 24), seen, 24).first == 28
+    assert clamp_scroll(after_key(ViewOptions(), "up", 24), seen, 24).first == 0
 
 
 @pytest.mark.parametrize(("ms", "text"), [(-5, "0 s"), (59_999, "59 s"), (60_000, "1 min"), (10**9, "11 d")])
@@ -139,7 +147,7 @@ def screen_of(*command: str, until: str, keys: bytes = b"q") -> str:
 
 
 @pytest.mark.parametrize("words", [("top",), ("members", "--watch")])
-def test_both_commands_are_live_in_a_terminal_and_end_by_a_key(cluster: Agents, words):
+def test_top_and_watch_run_in_a_terminal_until_q_is_pressed(cluster: Agents, words):
     agent = cluster.start(OURS, "web-1", "-tag", "role=backend")
     command, *flags = words
     shown = screen_of(*OURS, command, f"--rpc-addr={agent.rpc}", *flags, until="q: quit")
@@ -157,10 +165,10 @@ def test_without_a_terminal_the_cluster_is_shown_once(cluster: Agents):
 
 
 @pytest.mark.serf
-def test_a_serf_agent_can_be_watched_by_its_list_alone(cluster: Agents):
+def test_members_watch_works_with_a_serf_agent(cluster: Agents):
     agent = cluster.start(SERF, "s1")
     refused = agent.run("top", client=OURS)
     assert (refused.returncode, refused.stdout) == (1, "")
-    assert "see 'gossip members --watch'" in refused.stderr
+    assert "Use 'gossip members --watch'" in refused.stderr
     shown = screen_of(*OURS, "members", f"--rpc-addr={agent.rpc}", "--watch", until="q: quit")
     assert "1 member, all alive" in shown

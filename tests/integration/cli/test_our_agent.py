@@ -1,4 +1,4 @@
-"""Our command line against our agent: the same words, whoever answers."""
+"""Tests the commands against a gossip agent, and compares their output with that of Serf's CLI."""
 
 import base64
 import re
@@ -16,12 +16,12 @@ START = (OURS, "o1", "-tag=role=web", "-log-level=debug")
 
 @pytest.fixture(scope="module")
 def agent(tmp_path_factory):
-    """An agent that all tests share: none depends on its tags, and none ends it."""
+    """Start an agent for all tests to share. No test may depend on its tags or stop it."""
     with agents(tmp_path_factory.mktemp("agent")) as started:
         yield started.start(*START)
 
 
-def test_the_agent_of_the_command_line_answers_all_of_its_commands(cluster):
+def test_gossip_agent_responds_to_every_command(cluster):
     agent = cluster.start(*START)
     assert agent.run("members").stdout == f"o1  {agent.host}:7946  alive  role=web\n"
     assert "agent:\n\tname = o1\n" in agent.run("info").stdout
@@ -36,7 +36,7 @@ def test_the_agent_of_the_command_line_answers_all_of_its_commands(cluster):
 
 @pytest.mark.serf
 @pytest.mark.parametrize("words", [("members",), ("members", "-detailed"), ("members", "-name=x")])
-def test_serfs_command_line_prints_the_same_of_our_agent(agent, words):
+def test_serf_cli_prints_the_same_output_for_a_gossip_agent(agent, words):
     ours, serfs = (agent.run(*words, client=client) for client in (OURS, SERF))
     assert (ours.returncode, ours.stdout) == (serfs.returncode, serfs.stdout)
 

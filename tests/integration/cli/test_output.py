@@ -80,14 +80,14 @@ def test_json_reads_back_as_what_was_shown(values):
 
 @contextmanager
 def terminal(monkeypatch, **environment):
-    """Make stdout a terminal for a while; what was written stands in the list afterwards."""
+    """Redirect stdout to a terminal. The yielded list holds the output afterwards."""
     for name, value in {"TERM": "xterm", "COLUMNS": "100", "NO_COLOR": "", **environment}.items():
         monkeypatch.setenv(name, value)
     ours, theirs = pty.openpty()
     written = []
     with os.fdopen(theirs, "w", encoding="utf-8") as stdout, redirect_stdout(stdout):
         yield written
-    with suppress(OSError):  # the end of a terminal
+    with suppress(OSError):  # reading a closed terminal raises EIO
         while data := os.read(ours, 65536):
             written.append(data.decode())
     os.close(ours)

@@ -1,4 +1,4 @@
-"""Both programs turn the outcome of a command line into an exit code, and what is wrong into one line."""
+"""Both programs turn the outcome of a command into an exit code, and each error into one line."""
 
 import errno
 import gc
@@ -30,7 +30,7 @@ def name(request):
 
 
 def outcome(name, words, stdout):
-    """Run a program with the file `stdout` as its output; return its exit code and complaint."""
+    """Run a program with the file `stdout` as its output; return its exit code and stderr."""
     command = [sys.executable, "-m", MODULES[name], *words.split()]
     done = subprocess.run(command, stdout=stdout, stderr=subprocess.PIPE, timeout=30, check=False)
     return done.returncode, done.stderr
@@ -43,7 +43,7 @@ def shell_outcome(name, words, redirection):
 
 
 @each_command_line
-def test_a_reader_that_went_away_is_no_traceback(name, words):
+def test_broken_pipe_exits_1_without_a_traceback(name, words):
     reader, writer = os.pipe()
     os.close(reader)
     try:
@@ -65,14 +65,14 @@ def test_a_closed_output_is_one_line(name, words):
     assert (done.returncode, done.stderr.decode()) == (1, f"{name}: cannot write the output: it is closed\n")
 
 
-def test_closed_errors_leave_the_output_alone(name):
+def test_closed_stderr_does_not_affect_stdout(name):
     done = shell_outcome(name, "--version", "2>&- <&-")
     assert done.returncode == 0
     assert done.stdout.startswith(gossip.__version__.encode())
 
 
 class Broken(io.StringIO):
-    """An output that takes nothing, at once or when it is flushed."""
+    """An output stream that fails on write or on flush."""
 
     def __init__(self, number, method):
         super().__init__()
@@ -83,14 +83,14 @@ class Broken(io.StringIO):
         raise OSError(self.number, os.strerror(self.number))
 
 
-def test_a_reader_that_went_away_before_the_last_flush_is_told_nothing(capsys):
+def test_broken_pipe_at_the_final_flush_prints_no_error(capsys):
     command = click.Command("write", callback=lambda: sys.stdout.write("unflushed"))
     with redirect_stdout(Broken(errno.EPIPE, "flush")):
         assert run_program(command, "gossip", []) == 1
     assert capsys.readouterr().err == ""
 
 
-def test_a_broken_disk_is_told_from_a_bug(name, capsys):
+def test_io_error_is_reported_but_an_unexpected_error_is_raised(name, capsys):
     run = PROGRAMS[name].run
     with redirect_stdout(Broken(errno.EIO, "write")):
         assert run(["--version"]) == 1

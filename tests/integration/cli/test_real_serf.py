@@ -30,14 +30,14 @@ def start_pair(cluster):
 
 @pytest.fixture(scope="module")
 def pair(tmp_path_factory):
-    """Two members that all tests share which only ask."""
+    """Two members, shared by the tests that change nothing."""
     with agents(tmp_path_factory.mktemp("pair")) as started:
         yield start_pair(started)
 
 
 @pytest.fixture
 def own_pair(cluster):
-    """Two members that a test may change or end."""
+    """Two members that a test may change or stop."""
     return start_pair(cluster)
 
 
@@ -185,7 +185,7 @@ def events(text):
 
 
 def same_events(ours, serfs):
-    """Tell whether the later of the two monitors, ours, shows the last events of the other."""
+    """Return whether gossip's monitor, which started later, shows the last events of Serf's."""
     count = len(events(ours))
     return events(ours) == events(serfs)[-count:]
 
@@ -213,13 +213,13 @@ def test_a_monitor_prints_lines_and_events_as_serf_does(own_pair, tmp_path):
         assert process.wait(PATIENCE) == 0
 
 
-def test_a_monitor_of_an_unknown_level_fails_with_serfs_words(pair):
+def test_monitor_rejects_an_unknown_level_with_serfs_message(pair):
     ours, serfs = both(pair[0], "monitor", "-log-level=loud")
     assert ours.returncode == serfs.returncode == 1
     assert ours.stderr == serfs.stdout == "Error starting monitor: Unknown log level: LOUD\n"
 
 
-def test_a_monitor_says_when_the_agent_has_gone(own_pair, tmp_path):
+def test_monitor_reports_that_the_agent_has_exited(own_pair, tmp_path):
     first, _ = own_pair
     log = tmp_path / "ours"
     with monitoring(first, OURS, log) as process:

@@ -1,4 +1,4 @@
-"""``gossip record dump`` and ``gossip sim replay-recording``: what they show, and one line for what fails."""
+"""The output and the errors of ``gossip record`` and ``gossip sim replay-recording``."""
 
 import json
 import os
@@ -61,7 +61,7 @@ def file(tmp_path: Path, data: bytes) -> Path:
 
 @contextmanager
 def control(path: Path, answer: bytes) -> Iterator[list[bytes]]:
-    """Answer one client on a Unix socket at `path`; collect what it asked."""
+    """Respond to one client on the Unix socket `path`, and record its request."""
     asked: list[bytes] = []
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(path))
@@ -95,7 +95,7 @@ def test_a_dump_is_written_to_the_file_named(tmp_path, data, capsys):
     assert capsys.readouterr().out == f"{tmp_path}/out: {len(data)} bytes\n"
 
 
-def test_without_a_name_the_file_is_called_after_node_and_time(tmp_path, data, monkeypatch):
+def test_default_dump_name_has_the_node_and_the_time(tmp_path, data, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("GOSSIP_CONTROL", "c")
     with control(tmp_path / "c", http(data)):
@@ -108,16 +108,16 @@ def test_without_a_name_the_file_is_called_after_node_and_time(tmp_path, data, m
     [
         (
             http(b'{"error": "this agent does not record: x\\u001b"}', "409 Conflict"),
-            "refuses: this agent does not",
+            "rejected the request: this agent does not",
         ),
-        (http(b"<html>", "404 Not Found"), "refuses: b'<html>'"),
-        (http(b"[]", "404 Not Found"), "refuses: b'[]'"),
-        (http(b"no recording"), "sent no recording: it is not a flight recording"),
-        (b"", "cannot ask the agent at"),
-        (b"what?\r\n\r\n", "cannot ask the agent at"),
+        (http(b"<html>", "404 Not Found"), "rejected the request: b'<html>'"),
+        (http(b"[]", "404 Not Found"), "rejected the request: b'[]'"),
+        (http(b"no recording"), "did not send a valid recording: it is not a flight recording"),
+        (b"", "Cannot reach the agent at"),
+        (b"what?\r\n\r\n", "Cannot reach the agent at"),
     ],
 )
-def test_what_an_agent_does_not_give_is_one_line(tmp_path, capsys, answer, complaint):
+def test_failed_dump_request_is_a_one_line_error(tmp_path, capsys, answer, complaint):
     with control(tmp_path / "c", answer):
         assert run(["record", "dump", "--control", f"{tmp_path}/c", f"{tmp_path}/out"]) == 1
     err = capsys.readouterr().err
@@ -127,18 +127,18 @@ def test_what_an_agent_does_not_give_is_one_line(tmp_path, capsys, answer, compl
     assert not (tmp_path / "out").exists()
 
 
-def test_an_agent_that_is_not_there_is_one_line(tmp_path, capsys):
+def test_missing_control_socket_is_a_one_line_error(tmp_path, capsys):
     assert run(["record", "dump", "--control", f"{tmp_path}/none"]) == 1
     assert capsys.readouterr().err == (
-        f"cannot ask the agent at {tmp_path}/none: no such file or directory; "
-        "start one with 'gossip agent --control PATH', or name another with --control\n"
+        f"Cannot reach the agent at {tmp_path}/none: no such file or directory. "
+        "Is the agent running with the same --control path?\n"
     )
 
 
-def test_a_socket_must_be_named(capsys, monkeypatch):
+def test_dump_requires_a_control_socket(capsys, monkeypatch):
     monkeypatch.delenv("GOSSIP_CONTROL", raising=False)
     assert run(["record", "dump"]) == 2
-    assert "control socket is unknown" in capsys.readouterr().err
+    assert "control socket is not set" in capsys.readouterr().err
 
 
 def test_a_file_that_cannot_be_written_is_one_line(tmp_path, data, capsys):
@@ -151,7 +151,7 @@ def test_a_file_that_cannot_be_written_is_one_line(tmp_path, data, capsys):
 # --- gossip sim replay-recording ------------------------------------------------------------------------
 
 
-def test_a_replay_shows_members_counters_and_that_it_is_the_same(file, capsys):
+def test_replay_shows_members_and_counters_and_confirms_the_match(file, capsys):
     assert run(["sim", "replay-recording", str(file)]) == 0
     out = capsys.readouterr().out
     assert "me, gossip " in out
@@ -172,7 +172,7 @@ def test_a_replay_as_json(file, capsys):
     assert said["counters"]["packets"] == 1
 
 
-def test_a_trace_shows_inputs_and_what_came_of_them(file, capsys):
+def test_trace_shows_inputs_and_their_effects(file, capsys):
     assert run(["sim", "replay-recording", "--trace", str(file)]) == 0
     out = capsys.readouterr().out
     assert "17:45:00.000000 +0.000000" in out
@@ -186,14 +186,14 @@ def test_a_trace_shows_inputs_and_what_came_of_them(file, capsys):
 
 
 @pytest.mark.parametrize("at", ["yesterday", "2024-11-22T17:45:00", "9999-12-31T23:59:59Z"])
-def test_a_trace_of_a_recording_without_a_proper_time_is_a_trace_still(tmp_path, at, capsys):
+def test_trace_works_without_a_valid_dump_time(tmp_path, at, capsys):
     path = tmp_path / "x"
     path.write_bytes(encode_recording(recorded().recorder.snapshot(), at, START))
     assert run(["sim", "replay-recording", "--trace", str(path)]) == 0
     assert "+0.000000" in capsys.readouterr().out
 
 
-def test_a_replay_may_stop_on_the_way(file, capsys):
+def test_replay_stops_early_with_until(file, capsys):
     assert run(["sim", "replay-recording", "--until", "1.5", str(file)]) == 0
     assert "stopped early: the end was not compared" in capsys.readouterr().out
 
@@ -212,7 +212,7 @@ def test_a_replay_that_differs_fails_with_the_first_difference(tmp_path, data, c
 
 
 @pytest.mark.parametrize("content", [b"", b"junk", b"\x80\x04\x95cos\nsystem\n"])
-def test_a_file_that_is_no_recording_is_one_line(tmp_path, capsys, content):
+def test_invalid_recording_is_a_one_line_error(tmp_path, capsys, content):
     path = tmp_path / "x"
     path.write_bytes(content)
     assert run(["sim", "replay-recording", str(path)]) == 2
@@ -250,7 +250,7 @@ def test_a_recording_is_listed_with_what_happened_to_members(file, capsys):
     assert "+7." not in said(capsys, "show", "--until", "5", str(file))
 
 
-def test_a_member_can_be_followed_alone(file, capsys):
+def test_show_filters_by_member(file, capsys):
     _, call, *events = said(capsys, "show", "--member", "n1", str(file)).splitlines()
     assert "receives 2 messages" in call
     assert events[0].strip() == "sees n1 alive"
@@ -264,10 +264,10 @@ def test_the_members_are_shown_as_they_were_at_any_time(file, capsys):
     assert [row["name"] for row in rows] == ["evil\x1b[2J", "me", "n1"]
 
 
-def test_the_story_of_a_member_is_that_of_gossip_explain(file, capsys):
+def test_record_explain_has_the_format_of_gossip_explain(file, capsys):
     out = said(capsys, "explain", str(file), "n1")
-    assert out.startswith("n1 is failed, says me.\n2024-11-22T17:45:0")
-    assert "suspected by me (the agent asked), whose probe got no answer" in out
+    assert out.startswith("n1 has failed, according to me.\n2024-11-22T17:45:0")
+    assert "suspected by me (this agent), whose probe got no answer" in out
     events = json.loads(said(capsys, "explain", "--format=json", str(file), "n1"))["events"]
     assert [event["event"] for event in events] == ["suspected", "failed"]
     assert run(["record", "explain", str(file), "nobody"]) == 1
@@ -293,7 +293,7 @@ COMMANDS = (
 
 @given(st.data())
 def test_a_broken_file_is_one_line_for_every_command(data):
-    """Bytes are changed, or the end is missing."""
+    """The file has corrupted bytes, or is truncated."""
     content = bytearray(written())
     for _ in range(data.draw(st.integers(0, 3))):
         content[data.draw(st.integers(0, len(content) - 1))] = data.draw(st.integers(0, 255))

@@ -1,4 +1,4 @@
-"""`gossip rtt` against an agent that follows a script, with coordinates recorded from a real one."""
+"""Tests `gossip rtt` against a scripted agent, with coordinates recorded from a real agent."""
 
 import json
 
@@ -57,17 +57,17 @@ def test_a_member_without_a_coordinate_is_named(agent, capsys, words, missing):
 def test_coordinates_that_cannot_be_compared_are_an_error(agent, capsys, vec):
     agent["n2"] = FoundCoordinate(True, vec, 1.0, 0.0, 1e-5)
     assert run(["rtt", "n1", "n2"]) == 1
-    assert "do not fit together" in capsys.readouterr().err
+    assert "are invalid" in capsys.readouterr().err
 
 
 def test_coordinates_of_another_number_of_dimensions_are_an_error(agent, capsys):
     for name in agent:
         agent[name] = FoundCoordinate(True, (0.0,), 1.0, 0.0, 1e-5)
     assert run(["rtt", "n1", "n2"]) == 1
-    assert "do not fit together" in capsys.readouterr().err
+    assert "are invalid" in capsys.readouterr().err
 
 
-def test_an_agent_that_does_not_say_its_name_is_an_error(capsys):
+def test_rtt_fails_if_the_agent_reports_no_name(capsys):
     def answer(request):
         is_stats = request.command == "stats"
         return encode_response(request, body=Stats({}) if is_stats else FoundCoordinate(is_known=False))
@@ -77,7 +77,7 @@ def test_an_agent_that_does_not_say_its_name_is_an_error(capsys):
     assert capsys.readouterr().err == 'Could not find a coordinate for node "n1"\n'
 
 
-def test_one_or_two_names_are_wanted(capsys):
+def test_rtt_requires_one_or_two_names(capsys):
     assert run(["rtt"]) == 2
     assert run(["rtt", "a", "b", "c"]) == 2
     assert "NODE1" in capsys.readouterr().err

@@ -1,4 +1,4 @@
-"""What a short command costs, in modules; the time itself is in `make bench`."""
+"""Short commands do not import slow modules. `make bench` measures the start-up time itself."""
 
 import subprocess
 import sys
@@ -44,7 +44,7 @@ def test_members_imports_neither_trio_nor_anything_else_that_is_heavy():
 
 
 @pytest.mark.parametrize("words", [("members", "--help"), ("--help",), ("version",)])
-def test_help_and_version_import_neither(words):
+def test_help_and_version_import_no_heavy_module(words):
     assert heavy_modules(*words) == []
 
 
@@ -59,7 +59,7 @@ def test_python_m_gossip_is_gossip():
     assert (done.returncode, done.stderr) == (2, "gossip: no such command 'bogus' (see 'gossip --help')\n")
 
 
-def test_names_reach_a_pipe_in_an_old_locale():
+def test_names_are_escaped_in_a_non_utf8_locale():
     from tests.integration.cli.test_commands import member
 
     odd = with_handshake(lambda request: encode_response(request, body=MemberList((member("日本", {}),))))

@@ -1,4 +1,4 @@
-"""`gossip-lb check`: one line for everything that must be right."""
+"""`gossip-lb check` prints one line for each prerequisite."""
 
 import os
 import socket
@@ -14,7 +14,7 @@ import trio
 from lb.api.server import SOCKET_NAME
 from lb.cli import run as gossip_lb
 from lb.cli.api_client import ask
-from lb.cli.format_status import tell
+from lb.cli.format_status import format_status
 from lb.config_loader import load_lb_config
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
@@ -40,7 +40,7 @@ def failures(lines: list[str]) -> list[str]:
     return [line.removeprefix("FAIL  ") for line in lines if line.startswith("FAIL")]
 
 
-def test_nothing_is_wrong_before_haproxy_is_started(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_check_passes_before_haproxy_is_started(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     code, lines = check(site, capsys, "--start-haproxy")
     assert (code, failures(lines)) == (0, [])
     assert lines[0] == "ok    haproxy is installed"
@@ -49,11 +49,11 @@ def test_nothing_is_wrong_before_haproxy_is_started(site: Site, capsys: pytest.C
         for line in lines
     )
     assert "WARN" not in " ".join(check(site, capsys, "--start-haproxy", "--health-check", "GET /health")[1])
-    assert f"ok    {site.config} is not there yet" in lines
+    assert f"ok    {site.config} does not exist yet" in lines
     assert not site.config.exists()
 
 
-def test_silent_haproxy_is_named(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_check_fails_if_haproxy_is_not_running(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     code, lines = check(site, capsys)
     assert code == 1
     [problem] = failures(lines)
@@ -61,21 +61,21 @@ def test_silent_haproxy_is_named(site: Site, capsys: pytest.CaptureFixture[str])
     assert "no such socket" in problem
 
 
-def test_directory_that_does_not_exist_is_named(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_directory_that_does_not_exist_is_reported(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     code, lines = check(site, capsys, "--config-path", "/no/such/haproxy.cfg", "--start-haproxy")
     assert code == 1
-    assert failures(lines)[0].startswith("files can be swapped in /no/such: cannot write")
+    assert failures(lines)[0].startswith("files can be replaced in /no/such: cannot write")
 
 
-def test_missing_haproxy_is_named(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_missing_haproxy_is_reported(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     code, lines = check(site, capsys, "--start-haproxy", "--haproxy-binary", "haproxie")
     assert code == 1
     assert failures(lines) == [
-        "haproxie is installed: no such program (apt-get install haproxie, or see --haproxy-binary)"
+        "haproxie is installed: program not found (run 'apt-get install haproxy', or set --haproxy-binary)"
     ]
 
 
-def test_port_that_is_taken_is_named(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_port_that_is_taken_is_reported(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     with socket.socket() as taken:
         taken.bind((HOST, site.port))
         taken.listen()
@@ -87,13 +87,13 @@ def test_port_that_is_taken_is_named(site: Site, capsys: pytest.CaptureFixture[s
     ]
 
 
-def test_run_directory_that_is_missing_is_named(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_run_directory_that_is_missing_is_reported(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     code, lines = check(site, capsys, "--start-haproxy", "--master-socket", "/no/such/m.sock")
     assert code == 1
     assert failures(lines) == ["sockets and state can be created in /no/such: no such directory (create it)"]
 
 
-def test_run_directory_without_permission_is_named(
+def test_run_directory_without_permission_is_reported(
     site: Site, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     run = site.directory / "run"
@@ -110,7 +110,7 @@ def test_run_directory_without_permission_is_named(
     ("template", "words"),
     [("{{ nonsense }}", "is undefined"), (default_template() + "{{ backends[0].servers | length }}", "line")],
 )
-def test_template_that_does_not_work_is_named(
+def test_template_that_does_not_work_is_reported(
     site: Site, capsys: pytest.CaptureFixture[str], template: str, words: str
 ) -> None:
     path = site.directory / "t.j2"
@@ -131,19 +131,17 @@ def test_backend_tag_is_used(site: Site, capsys: pytest.CaptureFixture[str]) -> 
 FOREIGN = "global\n    user www-data\n    daemon\ndefaults\n    timeout client 9s\nfrontend f\n    bind :80\n"
 
 
-def test_foreign_file_is_named_with_what_a_take_over_would_lose(
-    site: Site, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_check_lists_what_take_over_would_drop(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     site.config.write_text(FOREIGN)
     code, lines = check(site, capsys, "--start-haproxy")
     assert code == 1
-    assert failures(lines)[0].startswith(f"{site.config} is a file of gossip-lb: cannot use {site.config}")
+    assert failures(lines)[0].startswith(f"{site.config} is generated by gossip-lb: cannot use {site.config}")
     notes = [line.strip() for line in lines if line.startswith("      ")]
     assert notes == [
-        "a take-over carries over 2 lines of global and defaults",
-        "a take-over loses line 3: daemon "
+        "--take-over keeps 2 lines of the global and defaults sections",
+        "--take-over drops line 3: daemon "
         "(HAProxy stays in the foreground, or it would outlive its supervisor)",
-        "a take-over loses frontend f, 1 line (write it into a template of your own: --template)",
+        "--take-over drops frontend f, 1 line (write it into a template of your own: --template)",
     ]
     code, lines = check(site, capsys, "--start-haproxy", "--take-over")
     assert (code, failures(lines)) == (0, [])
@@ -153,9 +151,12 @@ def test_foreign_file_is_named_with_what_a_take_over_would_lose(
 
 @pytest.mark.parametrize(
     ("policy", "fate"),
-    [("restore", "our version is restored"), ("hold", "the edit stays, so nothing is swapped")],
+    [
+        ("restore", "the generated version will be restored"),
+        ("hold", "updates will stop to preserve the edit"),
+    ],
 )
-def test_edited_file_is_no_failure_but_its_fate_is_told(
+def test_check_passes_on_an_edited_config_and_reports_the_consequence(
     site: Site, capsys: pytest.CaptureFixture[str], policy: str, fate: str
 ) -> None:
     site.config.write_bytes(site.content({}) + b"# edited\n")
@@ -176,7 +177,7 @@ def haproxy(site: Site, *configs: Path, prefix: Sequence[str] = ()) -> Iterator[
             running.terminate()
 
 
-def test_running_haproxy_is_asked(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_check_queries_a_running_haproxy(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     site.config.write_bytes(site.content({}))
     site.haproxy.forget_state()
     with haproxy(site, site.config):
@@ -186,7 +187,7 @@ def test_running_haproxy_is_asked(site: Site, capsys: pytest.CaptureFixture[str]
     assert "frozen host" not in "".join(lines)
 
 
-def test_haproxy_in_another_network_namespace_is_named(
+def test_haproxy_in_another_network_namespace_is_reported(
     site: Site, capsys: pytest.CaptureFixture[str], caplog: pytest.LogCaptureFixture
 ) -> None:
     elsewhere = ("unshare", "-n", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
@@ -199,8 +200,10 @@ def test_haproxy_in_another_network_namespace_is_named(
         async with balancing(site, start_haproxy=False):
             await eventually(lambda: "requests at a frozen host may fail" in caplog.text)
             await eventually(site.config.with_name(SOCKET_NAME).exists)
-            told = await trio.to_thread.run_sync(ask, {"config_path": str(site.config)}, None, "/v1/status")
-            return tell(told, time.time())
+            response = await trio.to_thread.run_sync(
+                ask, {"config_path": str(site.config)}, None, "/v1/status"
+            )
+            return format_status(response, time.time())
 
     with haproxy(site, site.config, prefix=elsewhere):
         code, lines = check(site, capsys)
@@ -212,7 +215,7 @@ def test_haproxy_in_another_network_namespace_is_named(
         )
 
 
-def test_haproxy_that_reads_another_file_is_named(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_haproxy_that_reads_another_file_is_reported(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     other = site.directory / "other.cfg"
     other.write_bytes(site.content({}))
     site.haproxy.forget_state()
@@ -223,7 +226,7 @@ def test_haproxy_that_reads_another_file_is_named(site: Site, capsys: pytest.Cap
     assert problem in failures(lines)
 
 
-def test_beside_a_running_load_balancer_it_says_that_one_runs(
+def test_check_reports_that_gossip_lb_is_already_running(
     site: Site, capsys: pytest.CaptureFixture[str]
 ) -> None:
     site.config.write_bytes(site.content({}))

@@ -1,4 +1,7 @@
-"""`gossip-lb check` on a person's file: it fails only for what a run does not mend, and names his lines."""
+"""Tests `gossip-lb check` with a user-managed haproxy.cfg.
+
+The check fails only for problems that a run would not fix, and errors have the user's line numbers.
+"""
 
 from pathlib import Path
 
@@ -27,20 +30,20 @@ def write(site: Site, text: str = OWN) -> Path:
     return site.config
 
 
-def test_a_socket_that_the_first_reload_makes_is_no_failure(
+def test_missing_admin_socket_passes_if_the_first_reload_creates_it(
     site: Site, capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
     with haproxy(site, write(site)):
         code, lines = check(site, capsys)
         assert (code, failures(lines)) == (0, [])
-        assert f"ok    haproxy gets a socket for commands, {site.sockets.admin}, by the first reload" in lines
+        assert f"ok    the first reload will create haproxy's admin socket {site.sockets.admin}" in lines
         code, lines = check(site, capsys, "--admin-socket", str(tmp_path / "none" / "a.sock"))
         assert code == 1
         assert f"create the directory {tmp_path / 'none'}" in failures(lines)[0]
 
 
 @pytest.mark.parametrize("has_marks", [False, True])
-def test_an_error_is_named_with_its_line_in_the_owners_file(
+def test_error_has_the_line_number_in_the_user_config(
     site: Site, capsys: pytest.CaptureFixture[str], has_marks: bool
 ) -> None:
     path = write(site, f"{OWN}backend old\n    balance roundrobn\n")
@@ -51,15 +54,13 @@ def test_an_error_is_named_with_its_line_in_the_owners_file(
     assert any(f"{path}:{line}]" in failure for failure in failures(check(site, capsys)[1]))
 
 
-def test_an_error_of_a_template_is_named_with_its_line_there(
-    site: Site, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_error_has_the_line_number_in_the_template(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     theirs = write(site, OWN.replace("roundrobin", "roundrobn")).rename(site.directory / "theirs.cfg")
     _, lines = check(site, capsys, "--template", str(theirs), "--start-haproxy")
     assert any(f"{theirs}:13]" in failure for failure in failures(lines))
 
 
-def test_a_line_that_the_owner_does_not_have_is_named_by_its_text() -> None:
+def test_generated_line_is_identified_by_its_text() -> None:
     content = MarkedRenderer(ORDINARY.encode(), ("nodes",), RenderConfig()).render(plan("a")).content
     numbers = {line: number for number, line in enumerate(content.decode().splitlines(), 1)}
     assert find_line(numbers["# the end"], content, ORDINARY.encode()) == ORDINARY.count("\n")
@@ -68,11 +69,11 @@ def test_a_line_that_the_owner_does_not_have_is_named_by_its_text() -> None:
     assert find_line(9999, content, ORDINARY.encode()) == 9999
 
 
-def test_several_backends_without_a_tag_are_named(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_several_backends_without_a_tag_are_reported(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     write(site, f"{OWN}backend api\n    option httpchk GET /\n")
     code, lines = check(site, capsys, "--backend", "api", "--start-haproxy")
     assert code == 0
-    at = lines.index("ok    only services are in backend api")
+    at = lines.index("ok    backend api takes servers only from --service")
     told = " ".join(line.strip() for line in lines[at + 1 : at + 4])
     assert "members with the tags role and port serve in nodes" in told
     assert "--service api=PORT" in told
@@ -80,11 +81,11 @@ def test_several_backends_without_a_tag_are_named(site: Site, capsys: pytest.Cap
     lines = check(
         site, capsys, "--backend", "api", "--start-haproxy", "--lb-config", f"{site.directory}/lb.toml"
     )[1]
-    assert "      a member without the tag pool serves in nodes" in lines
+    assert "      members without the tag pool go into nodes" in lines
     assert not [line for line in lines if line.startswith("WARN")]
 
 
-def test_all_files_of_haproxy_count_also_from_a_directory(
+def test_check_considers_all_files_of_a_config_directory(
     site: Site, capsys: pytest.CaptureFixture[str]
 ) -> None:
     folder = site.directory / "conf.d"
@@ -98,13 +99,15 @@ def test_all_files_of_haproxy_count_also_from_a_directory(
     with haproxy(site, folder):
         code, lines = check(site, capsys)
         assert (code, failures(lines)) == (0, [])
-        assert f"      it also reads {first}: what they say counts, too" in lines
+        assert f"      haproxy also reads {first}, whose settings apply too" in lines
         site.config = folder / "new.cfg"  # a template's result, which is not there yet
         code, lines = check(site, capsys, "--template", str(folder / "nodes.cfg"))
         assert f"ok    haproxy reads {site.config}" in lines
 
 
-def test_files_that_a_check_moves_are_named(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_check_warns_about_ring_files_that_validation_renames(
+    site: Site, capsys: pytest.CaptureFixture[str]
+) -> None:
     write(site, f"{OWN}ring events\n    size 16384\n    backing-file {site.directory}/events\n")
     _, lines = check(site, capsys, "--start-haproxy")
     assert any(f"moves {site.directory}/events to {site.directory}/events.bak" in line for line in lines)

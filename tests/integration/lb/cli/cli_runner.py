@@ -1,4 +1,4 @@
-"""A person at a balancer, who types commands of ``gossip-lb``."""
+"""Runs ``gossip-lb`` commands against a load balancer in tests."""
 
 import json
 from pathlib import Path
@@ -9,27 +9,27 @@ import pytest
 from lb.cli import run
 
 
-class Person:
-    """Types commands, for the balancer of one file, and reads what they say."""
+class CliRunner:
+    """Runs commands against the load balancer that manages `file`, and returns their output."""
 
     def __init__(self, file: Path, capsys: pytest.CaptureFixture[str]) -> None:
         self.file = file
         self._capsys = capsys
 
-    def say(self, *words: str, code: int = 0) -> str:
-        """Return the output of a command, which must end with `code`."""
+    def run_command(self, *words: str, code: int = 0) -> str:
+        """Run a command, assert that it exits with `code`, and return its output or its error message."""
         found = run([*words, f"--config-path={self.file}"])
         output = self._capsys.readouterr()
         assert found == code, output.err
         return output.err if code in (1, 2) else output.out
 
-    def glance(self) -> str:
-        """Return the status as text, whatever its code: it may still change."""
+    def status_text(self) -> str:
+        """Return the status as text. The exit code is ignored, because the state may still be changing."""
         run(["status", f"--config-path={self.file}"])
         return self._capsys.readouterr().out
 
     def status(self) -> dict[str, Any]:
-        """Return the status, "" for HAProxy's state of each server that it does not have."""
+        """Return the status as JSON data, without servers if the load balancer does not respond."""
         run(["status", "--format=json", f"--config-path={self.file}"])
         text = self._capsys.readouterr().out
         return json.loads(text) if text else {"servers": []}

@@ -5,13 +5,13 @@ import json
 import pytest
 
 from lb.cli import run
-from lb.cli.format_changes import tell_diff, tell_history, tell_plan
+from lb.cli.format_changes import format_diff, format_history, format_plan
 from tests.support.agents import eventually
 from tests.support.lb_cluster import PATIENCE, balanced_site
 
 
 @pytest.mark.haproxy
-def test_changes_are_told_with_their_reasons_and_files(tmp_path, capsys):
+def test_history_and_diff_show_each_change_with_its_reason(tmp_path, capsys):
     def said(*words: str, code: int = 0) -> str:
         assert run([*words, f"--config-path={tmp_path / 'haproxy.cfg'}"]) == code
         output = capsys.readouterr()
@@ -31,15 +31,21 @@ def test_changes_are_told_with_their_reasons_and_files(tmp_path, capsys):
         backwards = said("diff", str(last["id"]), "1")
         assert "\n-    server web-2 " in backwards
         assert "\n+    server" not in backwards
-        nothing = "no change is due: 'gossip-lb status' names what is waited for\n"
+        nothing = "No changes pending.\n"
         eventually(lambda: said("plan") == nothing, PATIENCE, "the last change in effect")
         assert "there is no change '99': see 'gossip-lb history'" in said("diff", "99", code=2)
 
 
-def test_what_comes_from_members_or_files_stays_text():
+def test_history_names_a_member_with_several_services_once():
+    reason = "web-3 arrived, web-3 arrived; web-1 arrived, web-1 arrived"
+    text = format_history({"changes": [{"id": 1, "at": 0, "reason": reason}]})
+    assert text.endswith("  web-3 arrived, web-1 arrived")
+
+
+def test_untrusted_names_and_file_contents_are_escaped():
     change = {"id": 1, "at": 0, "reason": "web-\udcff\x1b[2J arrived\n2 forged", "digest": ""}
-    assert len(tell_history({"changes": [change]}).splitlines()) == 1
-    assert tell_diff({"diff": "+\tlog \x1b[2J\r"}) == "+\tlog \\x1b[2J\\r"
+    assert len(format_history({"changes": [change]}).splitlines()) == 1
+    assert format_diff({"diff": "+\tlog \x1b[2J\r"}) == "+\tlog \\x1b[2J\\r"
     coming = {"member": "a\nb", "reason": "failed", "successor": ""}
-    told = {"decided": "", "problem": "", "changes": [coming], "seconds": 2.5, "diff": ""}
-    assert tell_plan(told).splitlines()[0] == "in about 2.5 s: a b failed"
+    response = {"decided": "", "problem": "", "changes": [coming], "seconds": 2.5, "diff": ""}
+    assert format_plan(response).splitlines()[0] == "in about 2.5 s: a b failed"

@@ -1,26 +1,26 @@
-"""``gossip-lb drain`` and ``undrain``: at all balancers, and over restarts of everything."""
+"""``gossip-lb drain`` and ``undrain`` apply to all load balancers and survive restarts."""
 
 import socket
 from pathlib import Path
 
 import pytest
 
-from tests.integration.lb.cli.cli_runner import Person
+from tests.integration.lb.cli.cli_runner import CliRunner
 from tests.support.agents import eventually
 from tests.support.lb_cluster import PATIENCE, balanced_site
 
 
 @pytest.mark.haproxy
-def test_a_drained_server_stays_so_at_all_balancers_until_a_person_ends_it(tmp_path, capsys):
+def test_drain_persists_on_all_balancers_until_undrain(tmp_path, capsys):
     with balanced_site(tmp_path) as site:
-        first = Person(tmp_path / "haproxy.cfg", capsys)
+        first = CliRunner(tmp_path / "haproxy.cfg", capsys)
         site.add("web-1")
         site.add("web-2")
-        assert first.say("drain", "web-1") == "web-1 gets no new requests at lb-1\n"
+        assert first.run_command("drain", "web-1") == "web-1 gets no new requests at lb-1\n"
         eventually(lambda: first.in_haproxy() == {"web-1": "DRAIN", "web-2": "UP"}, PATIENCE, "the drain")
-        assert "drained by a person" in first.say("status")
+        assert "drained by a person" in first.run_command("status")
 
-        second = Person(site.add_balancer(), capsys)
+        second = CliRunner(site.add_balancer(), capsys)
         eventually(
             lambda: second.in_haproxy() == {"web-1": "DRAIN", "web-2": "UP"}, PATIENCE, "the newcomer's drain"
         )
@@ -29,26 +29,26 @@ def test_a_drained_server_stays_so_at_all_balancers_until_a_person_ends_it(tmp_p
         assert first.in_haproxy()["web-1"] == "DRAIN"
 
         site.kill("web-1")
-        absent = "drained by a person, and not in HAProxy now: web-1"
-        eventually(lambda: absent in first.glance(), PATIENCE, "the failed server is out")
+        absent = "drained by an operator, and currently not in HAProxy: web-1"
+        eventually(lambda: absent in first.status_text(), PATIENCE, "the failed server is out")
         site.start("web-1")
         eventually(
             lambda: first.in_haproxy().get("web-1") == "DRAIN", PATIENCE, "the server is back, drained"
         )
 
         eventually(lambda: len(first.status()["servers"]) == 2, PATIENCE, "both servers")
-        assert "web-1 gets requests again at lb-2, lb-1" in second.say("undrain", "web-1")
-        for person in (first, second):
+        assert "web-1 gets requests again at lb-2, lb-1" in second.run_command("undrain", "web-1")
+        for operator in (first, second):
             eventually(
-                lambda person=person: person.in_haproxy().get("web-1") == "UP", PATIENCE, "web-1 serves"
+                lambda operator=operator: operator.in_haproxy().get("web-1") == "UP", PATIENCE, "web-1 serves"
             )
 
-        first.say("drain", "web-2")
+        first.run_command("drain", "web-2")
         site.kill_balancer()
-        assert "told when they are back: lb-1" in second.say("undrain", "web-2", code=3)
+        assert "will get the command when back: lb-1" in second.run_command("undrain", "web-2", code=3)
         site.restart_balancer()
         eventually(lambda: first.in_haproxy().get("web-2") == "UP", PATIENCE, "the word that lb-1 missed")
-        assert "no member is called 'web-9'" in first.say("drain", "web-9", code=2)
+        assert "no member is called 'web-9'" in first.run_command("drain", "web-9", code=2)
 
 
 def send(admin_socket: Path, command: str) -> None:
@@ -61,29 +61,29 @@ def send(admin_socket: Path, command: str) -> None:
 @pytest.mark.haproxy
 def test_commands_report_what_haproxy_does_at_each_balancer(tmp_path, capsys):
     with balanced_site(tmp_path) as site:
-        first, second = Person(tmp_path / "haproxy.cfg", capsys), Person(site.add_balancer(), capsys)
+        first, second = CliRunner(tmp_path / "haproxy.cfg", capsys), CliRunner(site.add_balancer(), capsys)
         site.add("web-1")
         site.add("web-2")
         both_up = {"web-1": "UP", "web-2": "UP"}
         eventually(lambda: first.in_haproxy() == second.in_haproxy() == both_up, PATIENCE, "both servers")
 
-        def say(*words: str, code: int = 0) -> str:
-            return " ".join(first.say(*words, code=code).split())
+        def run_command(*words: str, code: int = 0) -> str:
+            return " ".join(first.run_command(*words, code=code).split())
 
         send(tmp_path / "lb-2" / "a", "set weight web/web-2 0")
-        assert say("drain", "web-1").startswith(
+        assert run_command("drain", "web-1").startswith(
             "web-1 gets no new requests at lb-1 web-1 still gets requests at lb-2: its backend"
         )
         assert (first.in_haproxy()["web-1"], second.in_haproxy()["web-1"]) == ("DRAIN", "UP")
-        say("drain", "web-2")
+        run_command("drain", "web-2")
         assert second.in_haproxy()["web-1"] == "UP", "web-2 cannot be the last server there"
-        assert "at lb-1 web-2 gets no requests at lb-2: its weight is 0" in say("undrain", "web-2")
+        assert "at lb-1 web-2 gets no requests at lb-2: its weight is 0" in run_command("undrain", "web-2")
 
         send(tmp_path / "a", "set server web/web-1 state maint")
-        assert "send 'set server web/web-1 state ready'" in say("undrain", "web-1")
+        assert "send 'set server web/web-1 state ready'" in run_command("undrain", "web-1")
         send(tmp_path / "a", "set weight web/web-2 0")
-        assert "NO SERVER" in say("status", code=3)
-        frozen = say("freeze")
+        assert "NO SERVER" in run_command("status", code=3)
+        frozen = run_command("freeze")
         assert "no requests for web/web-1: it is in maintenance" in frozen
         assert "NO SERVER" in frozen
-        assert say("drain", "lb-2").startswith("lb-2 has no server at lb-1, lb-2")
+        assert run_command("drain", "lb-2").startswith("lb-2 has no server at lb-1, lb-2")

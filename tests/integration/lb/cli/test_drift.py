@@ -1,10 +1,10 @@
-"""Two balancers of one cluster, one of them frozen: the other one says so."""
+"""If one of two load balancers is frozen, the other reports that their server lists differ."""
 
 import sys
 
 import pytest
 
-from tests.integration.lb.cli.cli_runner import Person
+from tests.integration.lb.cli.cli_runner import CliRunner
 from tests.support.agents import eventually
 from tests.support.lb_cluster import PATIENCE, balanced_site
 
@@ -21,19 +21,19 @@ QUICK_TO_ASK = (
 
 
 @pytest.mark.haproxy
-def test_balancer_that_stands_still_is_named_until_it_goes_on(tmp_path, capsys, monkeypatch):
+def test_frozen_balancer_is_reported_as_drifted_until_released(tmp_path, capsys, monkeypatch):
     monkeypatch.setenv("GOSSIP_LB_SETTLE_MAX", "2s")  # a change may take this long, and ten seconds
     with balanced_site(tmp_path, QUICK_TO_ASK) as site:
-        first, second = Person(tmp_path / "haproxy.cfg", capsys), Person(site.add_balancer(), capsys)
+        first, second = CliRunner(tmp_path / "haproxy.cfg", capsys), CliRunner(site.add_balancer(), capsys)
         site.add("web-1")
         eventually(lambda: second.in_haproxy().get("web-1") == "UP", PATIENCE, "web-1 at both")
-        second.say("freeze")
+        second.run_command("freeze")
         site.add("web-2")
         eventually(lambda: list(first.status()["drifted"]) == ["lb-2"], PATIENCE, "the drift")
-        assert "DRIFT: lb-2 has other servers for" in first.say("status")
+        assert "DRIFT: lb-2 has had a different server list for" in first.run_command("status")
         assert site.metric("gossip_lb_config_drift") == 1
         assert list(site.ask("/v1/lb")["drifted"]) == ["lb-2"]
 
-        second.say("release")
+        second.run_command("release")
         eventually(lambda: not first.status()["drifted"], PATIENCE, "the end of the drift")
         assert "web-2" in second.servers()

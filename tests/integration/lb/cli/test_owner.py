@@ -1,10 +1,10 @@
-"""The commands beside a person's own haproxy.cfg, of which only marked lines are ours."""
+"""Tests the commands with a user-managed haproxy.cfg, in which gossip-lb changes only managed blocks."""
 
 import pytest
 import trio
 
 from lb.cli import run
-from tests.integration.lb.cli.cli_runner import Person
+from tests.integration.lb.cli.cli_runner import CliRunner
 from tests.integration.lb.test_run import balancing
 from tests.integration.lb.test_user_config import FLAGS, write
 from tests.support.real_haproxy import Site, eventually, web_servers
@@ -12,40 +12,42 @@ from tests.support.real_haproxy import Site, eventually, web_servers
 
 @pytest.mark.haproxy
 @pytest.mark.trio
-async def test_his_file_is_compared_frozen_and_never_rolled_back(site: Site, capsys) -> None:
+async def test_user_config_supports_plan_and_freeze_but_not_rollback(site: Site, capsys) -> None:
     write(site)
-    person = Person(site.config, capsys)
+    operator = CliRunner(site.config, capsys)
 
-    async def say(*words: str, code: int = 0) -> str:
-        return await trio.to_thread.run_sync(lambda: person.say(*words, code=code))
+    async def run_command(*words: str, code: int = 0) -> str:
+        return await trio.to_thread.run_sync(lambda: operator.run_command(*words, code=code))
 
     async with web_servers("a", "b") as ports, balancing(site, **FLAGS) as scene:
         await scene.join_server("a", ports["a"])
         await scene.runs("a")
 
         async def agrees() -> bool:
-            return "file, worker and plan agree" in await trio.to_thread.run_sync(person.glance)
+            return "HAProxy runs the desired configuration" in await trio.to_thread.run_sync(
+                operator.status_text
+            )
 
         await eventually(agrees)
-        await say("freeze")
+        await run_command("freeze")
         frozen = site.config.read_bytes()
         await scene.join_server("b", ports["b"])
 
         async def is_planned() -> bool:
-            return "+    server b " in await say("plan")
+            return "+    server b " in await run_command("plan")
 
         await eventually(is_planned)
-        assert "undo the edit in the file" in await say("rollback", code=1)
+        assert "undo the edit in the file" in await run_command("rollback", code=1)
         assert site.config.read_bytes() == frozen
-        await say("release")
+        await run_command("release")
         await scene.runs("a", "b")
 
 
 @pytest.mark.haproxy
 @pytest.mark.trio
-async def test_the_status_tells_of_a_refused_edit_and_of_a_backend_that_answers_nothing(site, capsys) -> None:
+async def test_status_reports_a_rejected_edit_and_a_backend_without_healthy_servers(site, capsys) -> None:
     write(site)
-    person = Person(site.config, capsys)
+    operator = CliRunner(site.config, capsys)
 
     async def says(code: int, words: str) -> bool:
         found = await trio.to_thread.run_sync(run, ["status", f"--config-path={site.config}"])
@@ -55,12 +57,12 @@ async def test_the_status_tells_of_a_refused_edit_and_of_a_backend_that_answers_
         async with web_servers("a") as ports:
             await scene.join_server("a", ports["a"])
             await scene.runs("a")
-            await eventually(lambda: says(0, "file, worker and plan agree"))
+            await eventually(lambda: says(0, "HAProxy runs the desired configuration"))
             edited = write(site, lambda text: text.replace("balance", "balnce"))
             await eventually(lambda: says(4, "unknown keyword 'balnce'"))
-            plan = await trio.to_thread.run_sync(lambda: person.say("plan"))
-            assert "no change is due" in plan
+            plan = await trio.to_thread.run_sync(lambda: operator.run_command("plan"))
+            assert "No changes pending" in plan
             assert site.config.read_bytes() == edited
             write(site)
-            await eventually(lambda: says(0, "file, worker and plan agree"))
+            await eventually(lambda: says(0, "HAProxy runs the desired configuration"))
         await eventually(lambda: says(3, "DOWN"))

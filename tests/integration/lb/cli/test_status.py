@@ -1,11 +1,11 @@
-"""``gossip-lb status``: a real HAProxy and a real cluster, and hostile words."""
+"""Tests ``gossip-lb status`` with a real HAProxy and cluster, and with malicious member names."""
 
 import json
 
 import pytest
 
 from lb.cli import run
-from lb.cli.format_status import WIDTH, age, tell
+from lb.cli.format_status import WIDTH, age, format_status
 from tests.support.agents import eventually, free_block
 from tests.support.forked import Forked
 from tests.support.lb_cluster import BALANCER, PATIENCE, balanced_site
@@ -22,7 +22,7 @@ SERVER = {
     "since": int((NOW - 90) * 1000),
     "notes": [],
 }
-TOLD = {
+RESPONSE = {
     "phase": "observing",
     "since": int((NOW - 7200) * 1000),
     "waits_for": "",
@@ -37,12 +37,12 @@ TOLD = {
 
 
 @pytest.mark.haproxy
-def test_status_tells_what_gossip_and_haproxy_see_and_its_code_whether_it_is_held(tmp_path, capsys):
+def test_status_shows_both_server_states_and_exits_3_when_held(tmp_path, capsys):
     def status(*flags: str) -> int:
         return run(["status", f"--config-path={tmp_path / 'haproxy.cfg'}", *flags])
 
     assert status() == 1
-    assert "cannot ask the agent" in capsys.readouterr().err
+    assert "Cannot reach gossip-lb" in capsys.readouterr().err
     with balanced_site(tmp_path) as site:
         site.add("web-1")
         site.add("web-2")
@@ -51,7 +51,9 @@ def test_status_tells_what_gossip_and_haproxy_see_and_its_code_whether_it_is_hel
         def is_at_rest() -> bool:
             code = status()
             texts.append(capsys.readouterr().out)
-            return code == 0 and "web-2" in texts[-1] and "file, worker and plan agree" in texts[-1]
+            return (
+                code == 0 and "web-2" in texts[-1] and "HAProxy runs the desired configuration" in texts[-1]
+            )
 
         eventually(is_at_rest, PATIENCE, "the balancer at rest")
         assert (tmp_path / ".lb.control").stat().st_mode & 0o777 == 0o600
@@ -59,16 +61,16 @@ def test_status_tells_what_gossip_and_haproxy_see_and_its_code_whether_it_is_hel
         eventually(lambda: status() == 3, PATIENCE, "the hold")
         capsys.readouterr()
         assert status("--format=json") == 3
-        told = json.loads(capsys.readouterr().out)
-        assert {key: told[key] for key in ("phase", "waits_for")} == {
+        response = json.loads(capsys.readouterr().out)
+        assert {key: response[key] for key in ("phase", "waits_for")} == {
             key: site.ask("/v1/lb")[key] for key in ("phase", "waits_for")
         }
-    assert "web/web-1 added: arrived, said by web-1" in texts[-1]
+    assert "web/web-1 added: arrived, reported by web-1" in texts[-1]
     advice = (
         "advice: no HTTP check in backend web: set --health-check or GOSSIP_LB_HEALTH_CHECK to 'GET PATH'"
     )
     assert advice in " ".join(texts[-1].split())  # it is wrapped
-    assert {row["member"]: (row["gossip"], row["haproxy"]) for row in told["servers"]} == {
+    assert {row["member"]: (row["gossip"], row["haproxy"]) for row in response["servers"]} == {
         "web-1": ("alive", "UP"),
         "web-2": ("failed", "UP"),
     }
@@ -76,14 +78,12 @@ def test_status_tells_what_gossip_and_haproxy_see_and_its_code_whether_it_is_hel
 
 @pytest.mark.parametrize(
     ("command", "said"),
-    [("status", ".lb.control"), ("stop-haproxy", "no haproxy that"), ("unmark", "has no marked lines")],
+    [("status", ".lb.control"), ("stop-haproxy", "no haproxy that"), ("unmark", "has no gossip-lb markers")],
 )
 @pytest.mark.parametrize(
     "line", ['template = "/none"', '[[lb.haproxy.frontends]]\nname = "in"\nbackend = "nodes"']
 )
-def test_settings_of_run_that_do_not_fit_without_its_flags_are_no_obstacle(
-    tmp_path, capsys, command, said, line
-):
+def test_other_commands_ignore_settings_that_only_run_validates(tmp_path, capsys, command, said, line):
     (tmp_path / "lb.toml").write_text(f'[lb]\nconfig_path = "{tmp_path}/h.cfg"\n{line}\n')
     assert run([command, f"--lb-config={tmp_path}/lb.toml"]) == 1
     assert said in "".join(capsys.readouterr())
@@ -105,18 +105,18 @@ def test_without_haproxy_the_status_is_broken(tmp_path, capsys):
 def test_a_hostile_or_long_name_forges_no_line_and_moves_no_column():
     forged = {**SERVER, "member": "a\n\x1b[2Jweb-2  alive", "notes": ["disputed: \x1b[31m" + "x y " * 30]}
     long = {**SERVER, "member": "n" * 100}
-    lines = tell({**TOLD, "servers": [SERVER, forged, long]}, NOW).splitlines()
+    lines = format_status({**RESPONSE, "servers": [SERVER, forged, long]}, NOW).splitlines()
     assert "\x1b" not in "".join(lines)
     assert [line for line in lines if len(line) > WIDTH] == ["  " + "n" * 100]
     (column,) = {line.index("alive   UP") for line in lines if "alive   UP" in line}
     assert column == lines[4].index("GOSSIP")
 
 
-def test_a_difference_between_file_worker_and_plan_is_named():
-    told = {**TOLD, "digests": {"file": "a" * 64, "worker": "", "plan": "b" * 64}, "servers": []}
-    assert f"DIFFERS: file {'a' * 12}, worker none, plan {'b' * 12}" in tell(told, NOW)
+def test_status_reports_differing_configuration_digests():
+    response = {**RESPONSE, "digests": {"file": "a" * 64, "worker": "", "plan": "b" * 64}, "servers": []}
+    assert f"DIFFERS: file {'a' * 12}, worker none, plan {'b' * 12}" in format_status(response, NOW)
 
 
 def test_ages_have_one_unit():
-    told = [age(int((NOW - seconds) * 1000), NOW) for seconds in (-5, 119, 120, 7200, 200_000)]
-    assert told == ["0s", "119s", "2m", "2h", "2d"]
+    response = [age(int((NOW - seconds) * 1000), NOW) for seconds in (-5, 119, 120, 7200, 200_000)]
+    assert response == ["0s", "119s", "2m", "2h", "2d"]
