@@ -30,7 +30,7 @@ from gossip.journald import format_fatal_error
 DONE, FAILED, MISUSED = 0, 1, 2
 OUTPUT_ERRORS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO, errno.EBADF, errno.EPIPE)
 """Errors that are attributed to standard output, unless they name a file."""
-MAX_COMPLAINT = 2000
+MAX_ERROR_LENGTH = 2000
 """The maximum length of an error message, in characters."""
 
 _Decorated = TypeVar("_Decorated", bound=Callable[..., object])
@@ -112,8 +112,8 @@ def _discard_output(name: str, error: OSError) -> int:
 
 def _fail(code: int, text: str) -> int:
     line = one_line(text)
-    if len(line) > MAX_COMPLAINT:  # the message may quote a huge input
-        half = MAX_COMPLAINT // 2
+    if len(line) > MAX_ERROR_LENGTH:  # the message may quote a huge input
+        half = MAX_ERROR_LENGTH // 2
         line = f"{line[:half]}…{line[-half:]}"
     click.echo(format_fatal_error(line), err=True)
     return code

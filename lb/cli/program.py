@@ -103,7 +103,7 @@ def run_balancer(
 
     Each setting can also be given as the environment variable shown, or in a file: GOSSIP_LB_* settings in
     the --lb-config file, the others in a --config-file. The key in a file is the variable's name in lower
-    case, without the prefix. The table [lb.haproxy] can be set only in the --lb-config file.
+    case, without the prefix. The [lb.haproxy] table has no flags or variables.
     """
     overrides, lb_overrides = _split(flags)
     if print_config:

@@ -8,7 +8,7 @@ import os
 import click
 import pytest
 
-from gossip.cli.program import MAX_COMPLAINT
+from gossip.cli.program import MAX_ERROR_LENGTH
 from tests.integration.cli.programs import PROGRAMS
 
 DIGITS = "9" * 5000
@@ -94,7 +94,7 @@ def test_unknown_flag_is_rejected(name, path, flag, refused):
 def test_unknown_command_is_rejected(name, word, refused):
     line = refused(name, [word])
     assert "no such command" in line
-    assert len(line) <= MAX_COMPLAINT + 1
+    assert len(line) <= MAX_ERROR_LENGTH + 1
 
 
 @pytest.mark.parametrize("value", NO_NUMBERS)
