@@ -86,6 +86,7 @@ TYPICAL: Mapping[str, Values] = {
     "agent.query_size_limit": (200, 60_000),
     "agent.query_response_size_limit": (200, 60_000),
     "lb.default_port": (8000,),
+    "lb.min_servers": (1,),
     "lb.validate_timeout": ("30s",),
     "lb.runtime_timeout": ("5s",),
     "lb.reload_timeout": ("20s",),
@@ -146,5 +147,5 @@ def _values_beside(name: str, default: object) -> Values:
 
 def _unknown(name: str) -> LookupError:
     return LookupError(
-        f"{name}: its type does not tell typical values: add some in tests/e2e/pairwise_config/values.py"
+        f"{name}: cannot derive test values from its type; add them to tests/e2e/pairwise_config/values.py"
     )
