@@ -19,7 +19,7 @@ from tests.support.paths import ROOT
 VECTORS = ROOT / "tests" / "vectors"
 MIB = 1 << 20
 
-pytestmark = pytest.mark.usefixtures("kept_here")
+pytestmark = pytest.mark.usefixtures("restrict_destinations")
 
 
 def recorded(name, key="hex"):

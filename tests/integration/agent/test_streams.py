@@ -271,7 +271,7 @@ async def test_large_states_are_handled_outside_of_the_event_loop(monkeypatch):
 
 
 @pytest.mark.parametrize("name", ["tcp_streams.json", "tcp_probe_replies.json"])
-@pytest.mark.usefixtures("kept_here")
+@pytest.mark.usefixtures("restrict_destinations")
 async def test_recorded_serf_streams_get_the_same_kind_of_reply(name):
     recorded = json.loads((VECTORS / name).read_text())
     async with running("d1", "127.1.11.17") as a:
