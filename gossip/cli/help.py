@@ -43,7 +43,8 @@ class DocumentedCommand(click.Command):
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the options under their headings. An option that two groups name goes into the first."""
-        rows = {param.name: row for param in self.get_params(ctx) if (row := param.get_help_record(ctx))}
+        options = [param for param in self.get_params(ctx) if isinstance(param, click.Option)]
+        rows = {option.name: row for option in options if (row := option.get_help_record(ctx))}
         listed = {name for names in self.option_groups.values() for name in names}
         unlisted = [name for name in rows if name not in listed]
         for heading, names in self.option_groups.items():

@@ -84,6 +84,10 @@ def test_irrelevant_flags_are_hidden_but_accepted(command, help_of, tmp_path):
     assert PROGRAMS["gossip-lb"].run(words) == 1  # nothing to do; a rejected flag would give 2
 
 
+def test_arguments_are_not_listed_as_options(help_of):
+    assert "\nOptions:\n  --format " in help_of("gossip-lb drain")
+
+
 def test_balancer_has_version_and_completion(capsys, monkeypatch):
     run = PROGRAMS["gossip-lb"].run
     assert run(["version"]) == run(["--version"]) == 0
