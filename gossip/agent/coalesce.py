@@ -42,7 +42,7 @@ class MemberChanges(Struct, frozen=True):
     members: tuple[Member, ...]
 
 
-Told = MemberChanges | UserEvent
+CoalescedEvent = MemberChanges | UserEvent
 
 
 class _Buffer:
@@ -131,7 +131,7 @@ class HeldUserEvents(_Buffer):
 class CoalescedEvents:
     """A driver observer that delivers the same events as Serf would, with the same timing."""
 
-    def __init__(self, deliver: Callable[[Told], None], members: Iterable[SerfMember] = ()) -> None:
+    def __init__(self, deliver: Callable[[CoalescedEvent], None], members: Iterable[SerfMember] = ()) -> None:
         """Call `deliver` with each event. No join events are delivered for the existing `members`."""
         self._deliver = deliver
         self._changes = HeldChanges(members)

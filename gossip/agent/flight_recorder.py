@@ -47,7 +47,7 @@ class FlightRecorder:
         """Schedule a dump and return immediately. Requests that arrive before it starts are merged."""
         self._requested.set()
 
-    def show_bug(self) -> None:
+    def dump_after_bug(self) -> None:
         """Schedule a dump after a bug, once per run, so that a repeated bug cannot fill the disk."""
         if self.recorder is not None and not self._has_dumped_bug:
             self._has_dumped_bug = True
@@ -60,7 +60,7 @@ class FlightRecorder:
             self._requested = trio.Event()
             await self._write()
 
-    def write_last(self) -> None:
+    def dump_before_exit(self) -> None:
         """Write a dump synchronously. Call this when the agent is about to exit because of a bug."""
         if self.recorder is None:
             return

@@ -54,7 +54,7 @@ class Keys:
         self._encrypt_file = config.encrypt_file
         self._saved_keyring = saved_keyring
         self._configured = configured_keys(config)  # the keys that the settings will give the next run
-        queries.agents_own.append(self._handle_query)
+        queries.internal_respondents.append(self._handle_query)
 
     def _handle_query(self, query: IncomingQuery) -> None:
         """Apply a key query to the keyring, and respond with the result."""

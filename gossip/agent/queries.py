@@ -22,7 +22,7 @@ class QueryRouter:
 
     def __init__(self, driver: Driver) -> None:
         self.respondents: list[Respondent] = []  # for queries from users
-        self.agents_own: list[Respondent] = []  # for queries whose names begin with ``_serf_``
+        self.internal_respondents: list[Respondent] = []  # for queries whose names begin with ``_serf_``
         self._driver = driver
         self._listeners: dict[int, Listener] = {}
         self._early: list[QueryAcked | QueryAnswered] | None = None  # local responses during `ask`
@@ -83,7 +83,7 @@ class QueryRouter:
         """Process a batch of the node's effects."""
         for effect in effects:
             if isinstance(effect, QueryReceived):
-                for respondent in self.agents_own if effect.query.is_internal else self.respondents:
+                for respondent in self.internal_respondents if effect.query.is_internal else self.respondents:
                     respondent(effect.query)
             elif isinstance(effect, QueryAcked | QueryAnswered):
                 self._deliver(effect)

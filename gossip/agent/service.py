@@ -31,7 +31,7 @@ from gossip.agent.node.driver import Observer
 from gossip.agent.node.host_loop import OwnLoop
 from gossip.agent.process_tuning import own_process
 from gossip.agent.readiness import check_ready_fd
-from gossip.agent.startup import Opened, open_agent_parts
+from gossip.agent.startup import AgentResources, open_agent_parts
 from gossip.agent.supervise import keep_running
 from gossip.agent.tasks.address_watch import watch_address
 from gossip.agent.tasks.name_conflict import NameConflictVote
@@ -157,7 +157,7 @@ async def open_agent(config: AgentConfig) -> AsyncIterator[Agent]:
             raise error from error.__cause__
 
 
-async def _serve_embedded(agent: Agent, opened: Opened, task_status: trio.TaskStatus[Agent]) -> None:
+async def _serve_embedded(agent: Agent, opened: AgentResources, task_status: trio.TaskStatus[Agent]) -> None:
     """Run an embedded agent. Raise `StartError` if it fails, so that the host program notices."""
     if await _serve(agent, opened, (), None, task_status) != EXIT_LEFT:
         raise StartError(f"agent {agent.name} stopped: see the last error in its log for the reason")
@@ -165,7 +165,7 @@ async def _serve_embedded(agent: Agent, opened: Opened, task_status: trio.TaskSt
 
 async def _serve(
     agent: Agent,
-    opened: Opened,
+    opened: AgentResources,
     panels: Sequence[BackgroundTask],
     signals: Callable[..., Awaitable[None]] | None,
     task_status: trio.TaskStatus[Agent],
@@ -194,7 +194,7 @@ async def _serve(
         if isinstance(sole(error), ConfigError | StartError):
             raise sole(error) from None
         if opened.flight_recorder is not None:
-            opened.flight_recorder.write_last()
+            opened.flight_recorder.dump_before_exit()
         raise
     finally:
         if opened.snapshot is not None:
@@ -202,7 +202,7 @@ async def _serve(
     return agent.exit_code
 
 
-def _builtin_tasks(agent: Agent, opened: Opened) -> Sequence[BackgroundTask]:
+def _builtin_tasks(agent: Agent, opened: AgentResources) -> Sequence[BackgroundTask]:
     """Return the background tasks that every agent runs, plus those that its settings enable."""
     tasks: list[BackgroundTask] = [Agent.run_event_scripts, watch_address]
     if (snapshot := opened.snapshot) is not None:
@@ -227,7 +227,7 @@ async def _watch_containers(agent: Agent, nursery: trio.Nursery, *, is_standalon
     await announce_containers(agent, nursery)
 
 
-async def _start_servers(agent: Agent, opened: Opened, nursery: trio.Nursery) -> None:
+async def _start_servers(agent: Agent, opened: AgentResources, nursery: trio.Nursery) -> None:
     """Start the gossip protocol, and then the servers that accept commands."""
     await nursery.start(opened.driver.run)
     if (recorder := opened.flight_recorder) is not None:

@@ -49,7 +49,7 @@ if TYPE_CHECKING:
     from gossip.agent.state.snapshot import SnapshotFile
 
 
-class Opened(NamedTuple):
+class AgentResources(NamedTuple):
     """The resources of an agent that has been opened but is not running yet."""
 
     driver: Driver
@@ -60,7 +60,7 @@ class Opened(NamedTuple):
     snapshot: "SnapshotFile | None"
 
 
-async def open_agent_parts(config: AgentConfig, environ: Mapping[str, str] = {}) -> Opened:
+async def open_agent_parts(config: AgentConfig, environ: Mapping[str, str] = {}) -> AgentResources:
     """Open all files and sockets, and create the node.
 
     Under the systemd unit, `environ` names the file that holds the saved keyring.
@@ -100,10 +100,10 @@ async def open_agent_parts(config: AgentConfig, environ: Mapping[str, str] = {})
             node = flight_recorder.record(node)
     driver = Driver(node, transport, envelope, rpc.port if rpc is not None else 0)
     if flight_recorder is not None:
-        driver.on_bug = flight_recorder.show_bug
+        driver.on_bug = flight_recorder.dump_after_bug
     if snapshot is not None:
         driver.observers.append(snapshot.observe)
-    return Opened(driver, flight_recorder, rpc, control, http, snapshot)
+    return AgentResources(driver, flight_recorder, rpc, control, http, snapshot)
 
 
 def serf_config(config: AgentConfig, packet_overhead: int) -> SerfConfig:

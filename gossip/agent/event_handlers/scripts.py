@@ -11,7 +11,7 @@ from time import monotonic
 
 import trio
 
-from gossip.agent.coalesce import CoalescedEvents, Told
+from gossip.agent.coalesce import CoalescedEvent, CoalescedEvents
 from gossip.agent.event_handlers.invocation import (
     Invocation,
     about_event,
@@ -127,7 +127,7 @@ class EventScripts:
                     nursery.start_soon(self._serve, node, queue)
                 await self._replaced.wait()
 
-    def _on_event(self, event: Told) -> None:
+    def _on_event(self, event: CoalescedEvent) -> None:
         self._dispatch(about_event(event) if isinstance(event, UserEvent) else about_members(event))
 
     def _dispatch(self, invocation: Invocation) -> None:

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 import trio
 
 from gossip.agent.http.api import Api
-from gossip.agent.http.auth import Guard
+from gossip.agent.http.auth import AccessControl
 from gossip.agent.http.dashboard import FOLDER, show_page
 from gossip.agent.http.message import JSON, Response, as_json
 from gossip.agent.http.metrics import Metrics
 from gossip.agent.http.server import HttpServer
-from gossip.agent.http.sse import Live
+from gossip.agent.http.sse import EventBroadcaster
 from gossip.agent.node.connection_limits import ConnectionLimits
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ class HttpApp:
             return api.overview()
 
         self._sections: dict[str, Callable[[], Awaitable[object]]] = {"cluster": cluster}
-        self._live = Live(self._sections)
+        self._live = EventBroadcaster(self._sections)
         self._observers = (self._live.observe, self.metrics.observe)
         self._driver = agent.driver
         agent.agreement.on_news = self._live.wake
@@ -56,7 +56,7 @@ class HttpApp:
             listener,
             routes,
             ConnectionLimits(MAX_CONNECTIONS, MAX_CONNECTIONS_PER_SOURCE),
-            Guard(names, agent.config.http_auth).refuse,
+            AccessControl(names, agent.config.http_auth).refuse,
         )
 
     def add(

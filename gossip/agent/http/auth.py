@@ -30,7 +30,7 @@ OPEN = ("/healthz", "/readyz")
 """Paths that need no password. Supervisors poll them, and the responses reveal nothing about the cluster."""
 
 
-class Guard:
+class AccessControl:
     """Accepts only requests whose Host is an IP address, ``localhost`` or one of this agent's names."""
 
     def __init__(self, names: Iterable[str], auth: str = "") -> None:

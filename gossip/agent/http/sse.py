@@ -36,7 +36,7 @@ KEEPALIVE_INTERVAL = 15.0
 """Idle seconds after which a keepalive comment is sent, so that neither side drops the connection."""
 
 
-class Live:
+class EventBroadcaster:
     """Sends the `sections`, by name, to all readers."""
 
     def __init__(self, sections: dict[str, Callable[[], Awaitable[object]]]) -> None:

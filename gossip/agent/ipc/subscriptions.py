@@ -12,7 +12,7 @@ from contextlib import suppress
 import trio
 
 from gossip.agent.agent import Agent
-from gossip.agent.coalesce import CoalescedEvents, Told
+from gossip.agent.coalesce import CoalescedEvent, CoalescedEvents
 from gossip.agent.log.handlers import LEVELS, LogRing
 from gossip.agent.supervise import keep_running
 from gossip.ipc.bodies import LogLine, Record, StreamEvent
@@ -106,7 +106,7 @@ class EventFeed:
             self._agent.driver.observers.remove(self._events.observe)
             self._agent.queries.respondents.remove(self._on_query)
 
-    def _on_event(self, event: Told) -> None:
+    def _on_event(self, event: CoalescedEvent) -> None:
         if isinstance(event, UserEvent):
             self._publish("user", event.name, _user_record(event))
         else:

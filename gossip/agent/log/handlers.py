@@ -99,15 +99,15 @@ class LogRing(logging.Handler):
     listener wants a more verbose level than the configured one, the logger uses that level.
     """
 
-    def __init__(self, level: str, guest_of: logging.Logger | None = None) -> None:
-        """Attach to the root logger and control its level. With `guest_of`, only attach to that logger."""
+    def __init__(self, level: str, attach_to: logging.Logger | None = None) -> None:
+        """Attach to the root logger and control its level. With `attach_to`, only attach to that logger."""
         super().__init__(TRACE)
         self.setFormatter(SerfLines())
         self._lines: deque[tuple[int, str]] = deque(maxlen=REMEMBERED_LINES)
         self._listeners: dict[Listener, int] = {}
         self._base = LEVELS[level]
-        self._logger = guest_of or logging.getLogger()
-        self._sets_level = guest_of is None
+        self._logger = attach_to or logging.getLogger()
+        self._sets_level = attach_to is None
         self._before = logging.NOTSET
 
     def __enter__(self) -> Self:

@@ -56,7 +56,7 @@ def announcement(cluster: str, name: str, address: Address) -> "ServiceInfo":
     )
 
 
-class Finds:
+class DiscoveredAddresses:
     """The discovered addresses that have not been joined yet. The zeroconf threads add to them."""
 
     def __init__(self, cluster: str, own_name: str, token: trio.lowlevel.TrioToken) -> None:
@@ -112,7 +112,7 @@ async def discover(agent: "Agent") -> None:
     me = driver.node.members()[0]
     zeroconf = await trio.to_thread.run_sync(_open, config, driver.transport.address.host)
     try:
-        finds = Finds(config.discover, me.name, trio.lowlevel.current_trio_token())
+        finds = DiscoveredAddresses(config.discover, me.name, trio.lowlevel.current_trio_token())
         info = announcement(config.discover, me.name, me.address)
 
         def announce() -> None:

@@ -3,13 +3,13 @@
 import trio
 
 from gossip.agent.log.rate_limit import Complaints
-from gossip.agent.tasks.mdns import MAX_FOUND, QUIET, Finds, _join, announcement
+from gossip.agent.tasks.mdns import MAX_FOUND, QUIET, DiscoveredAddresses, _join, announcement
 from gossip.wire.address import Address
 from tests.integration.agent.harness import eventually, join, running, statuses, where
 
 
 def finds():
-    return Finds("web", "a", trio.lowlevel.current_trio_token())
+    return DiscoveredAddresses("web", "a", trio.lowlevel.current_trio_token())
 
 
 async def test_discovered_addresses_are_joined_in_one_batch(autojump_clock):

@@ -125,7 +125,7 @@ async def test_unwritable_dump_file_is_logged(tmp_path, caplog):
         folder.rmdir()
         a.flight_recorder.request_dump()
         await eventually(lambda: "cannot write the recording" in caplog.text, "a complaint")
-        a.flight_recorder.write_last()
+        a.flight_recorder.dump_before_exit()
         assert caplog.text.count("cannot write the recording") == 2
 
 
