@@ -1,7 +1,7 @@
-"""The loop that connects the parts: gossip's events to decisions, and decisions to a balancer of any kind.
+"""The loop that connects gossip to a load balancer of any kind.
 
-The agent's driver calls `observe` with every batch of effects, synchronously; `run` runs beside the agent.
-`lb.policy.reconciler` makes every decision; this module has it carried out and describes it.
+The agent calls `Controller.observe` with each batch of membership events. `Controller.run` is a task next to
+the agent. It asks `lb.policy.reconciler` for a decision, logs that decision, and passes it to the `Balancer`.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -22,102 +22,127 @@ from lb.probes import MAX_CONNECTS, find_answering
 MAX_REASON_CHANGES = 5
 
 
+class DecisionTrigger:
+    """Requests decisions from a `Controller`. A balancer can hold it without depending on the controller."""
+
+    def __init__(self) -> None:
+        self._requested = trio.Event()
+        self._completed = trio.Event()
+
+    def request(self) -> None:
+        """Request a decision as soon as possible."""
+        self._requested.set()
+
+    async def review(self) -> None:
+        """Request a decision that uses the balancer's current state, and wait until it has been passed on."""
+        for _ in range(2):  # the decision in progress may be based on older health checks
+            self.request()
+            await self._completed.wait()
+
+    def begin_decision(self) -> None:
+        """Forget the earlier requests, because the decision that begins now serves them."""
+        self._requested = trio.Event()
+
+    async def end_decision(self, next_at: float) -> None:
+        """Release the callers of `review`, then wait for a request or until `next_at`."""
+        self._completed.set()
+        self._completed = trio.Event()
+        with trio.move_on_at(next_at):
+            await self._requested.wait()
+
+
 class Controller:
     """Keeps the servers of `balancer` in step with the members."""
 
-    def __init__(self, settle: SettleConfig, plan_config: PlanConfig, balancer: Balancer) -> None:
+    def __init__(
+        self, settle: SettleConfig, plan_config: PlanConfig, balancer: Balancer, trigger: DecisionTrigger
+    ) -> None:
         self.state = ""
         self._events = DecisionLog()
         self._reconciler = Reconciler(ServerSet(settle), plan_config, self._events.complain)
         self._balancer = balancer
-        self._wake = trio.Event()
-        self._decided = trio.Event()
-        self._drained: frozenset[Server] = frozenset()  # what the balancer was told
-        self._applied: Plan | None = self._reconciler.plan  # what it has stays until there is a server
+        self._trigger = trigger
+        self._drained: frozenset[Server] = frozenset()  # as last passed to the balancer
+        self._applied: Plan | None = self._reconciler.plan  # so an empty first plan is not applied
         self._reason = "start"
         self._settled_in = 0.0
-        self._tried = 0
+        self._probe_offset = 0
         self.state_since = 0.0
         self.on_decision: list[Callable[[PlanStep, float], None]] = []
 
-    def start_from(self, claims: Iterable[Registration], *, is_replacing: bool) -> None:
-        """Begin with these servers of an old file, before gossip has reported anything.
+    def start_from(self, registrations: Iterable[Registration], *, is_replacing: bool) -> None:
+        """Start with the servers of an existing configuration, before gossip has reported anything.
 
-        If `is_replacing`, the balancer has somebody else's configuration: it stays until there is a server.
+        If `is_replacing`, that configuration is not gossip-lb's, and it stays until there is a server.
         """
-        self._reconciler.start_from(claims, trio.current_time())
+        self._reconciler.start_from(registrations, trio.current_time())
         self._applied = self._reconciler.plan if is_replacing else None
 
     @property
     def decisions(self) -> Reconciler:
-        """What was decided, for those who report it."""
+        """The current decisions, for status reports."""
         return self._reconciler
 
     def replanned(self, config: PlanConfig) -> Plan:
-        """Return the present plan as it would be under other rules."""
+        """Return the current plan as it would be with other settings."""
         return self._reconciler.replanned(config)
 
     def reconfigure(self, config: PlanConfig) -> None:
-        """Use other rules from now on; the caller gives the balancer the plan that they make."""
+        """Use other settings from now on. The caller passes the resulting plan to the balancer."""
         self._reconciler.reconfigure(config)
         self._applied = self._reconciler.plan
-        self._wake.set()
+        self._trigger.request()
 
     def observe(self, effects: Sequence[Effect], now: float) -> None:
         """Process a batch of the node's effects."""
         if self._reconciler.observe(effects, now):
-            self._wake.set()
+            self._trigger.request()
 
     def drain(self, members: Mapping[str, int]) -> None:
-        """Send no new requests to the servers of these members, whatever happens to them; by a time each."""
+        """Drain the servers of `members` for an operator. Each value is the time of that command."""
         self._reconciler.drained = members
-        self._wake.set()
+        self._trigger.request()
 
     def avoid(self, silent: frozenset[ServerKey]) -> None:
-        """Send no new requests to servers that answer none, although the balancer's checks pass."""
+        """Drain servers that respond to no request although their health checks pass."""
         if self._reconciler.silent != silent:
             self._reconciler.silent = silent
-            self._wake.set()
+            self._trigger.request()
 
     async def review(self) -> None:
-        """Decide again, with what the balancer says from now on, and return once that is carried out."""
-        for _ in range(2):  # the decision that is under way may know less
-            self._wake.set()
-            await self._decided.wait()
+        """Decide again with the balancer's current state, and return once the balancer has the decision."""
+        await self._trigger.review()
 
     async def run(self, agent: Agent) -> None:
-        """Decide until cancelled; after an exception it can be run again."""
+        """Make decisions until cancelled. After an exception, this method can be called again."""
         self.state_since = trio.current_time()
         self._reconciler.begin(agent.driver.node, trio.current_time())
         while True:
-            self._wake = trio.Event()
+            self._trigger.begin_decision()
             healths: HealthByServer = {}
             answering: frozenset[tuple[str, int]] = frozenset()
             if self._reconciler.needs_health(trio.current_time()):
                 healths = {server.key: health for server, health in (await self._balancer.healths()).items()}
-                answering = await find_answering(self._some(self._reconciler.moves))
+                answering = await find_answering(self._addresses_to_probe(self._reconciler.moves))
             self._decide(healths, answering, trio.current_time())
-            await self._carry_out()
-            self._decided.set()
-            self._decided = trio.Event()
-            with trio.move_on_at(self._reconciler.next_deadline()):
-                await self._wake.wait()
+            await self._pass_on()
+            await self._trigger.end_decision(self._reconciler.next_deadline())
 
-    def _some(self, claims: Sequence[Registration]) -> list[tuple[str, int]]:
-        """Return the places to try, different ones each time."""
-        places = [(claim.host, claim.port) for claim in claims]
-        self._tried += MAX_CONNECTS
-        first = self._tried % len(places) if places else 0
-        return places[first:] + places[:first]
+    def _addresses_to_probe(self, registrations: Sequence[Registration]) -> list[tuple[str, int]]:
+        """Return the addresses to probe. The order rotates, because only the first few are probed."""
+        addresses = [(each.host, each.port) for each in registrations]
+        self._probe_offset += MAX_CONNECTS
+        first = self._probe_offset % len(addresses) if addresses else 0
+        return addresses[first:] + addresses[:first]
 
     def _decide(self, healths: HealthByServer, answering: frozenset[tuple[str, int]], now: float) -> None:
         step = self._reconciler.handle_timeout(healths, now, answering)
         if step is not None:
             self._events.tell_changes(step)
-            for tell in self.on_decision:
-                tell(step, now)
+            for listener in self.on_decision:
+                listener(step, now)
             if step.decision.changes:
-                self._reason = _words(step.decision.changes)
+                self._reason = _describe(step.decision.changes)
                 self._settled_in = step.decision.settled_in
         self._events.tell_room(self._reconciler.full)
         state = self._reconciler.state
@@ -125,8 +150,8 @@ class Controller:
             self._events.tell_state(state, self.state, now - self.state_since, self._reconciler.kept)
             self.state, self.state_since = str(state), now
 
-    async def _carry_out(self) -> None:
-        """Tell the balancer what differs. Drain first: a new plan may take a while."""
+    async def _pass_on(self) -> None:
+        """Pass the changes to the balancer. Drains go first, because applying a plan can take a while."""
         plan, draining = self._reconciler.plan, self._reconciler.draining
         drained = frozenset(server for server in plan.servers if server.key in draining)
         if drained != self._drained:
@@ -137,11 +162,11 @@ class Controller:
             self._applied = plan
 
 
-def _words(changes: Sequence[Change]) -> str:
-    """Return the reason for a change of the file, for the log."""
-    words = [
+def _describe(changes: Sequence[Change]) -> str:
+    """Return the reason for a configuration change, for the log and the history."""
+    parts = [
         f"{c.member} {c.reason}" + (f" by {c.successor}" if c.successor else "")
         for c in changes[:MAX_REASON_CHANGES]
     ]
     more = len(changes) - MAX_REASON_CHANGES
-    return ", ".join(words) + (f" and {more} more" if more > 0 else "")
+    return ", ".join(parts) + (f" and {more} more" if more > 0 else "")

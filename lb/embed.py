@@ -15,7 +15,7 @@ from gossip.agent.config.settings import AgentConfig
 from gossip.errors import ConfigError
 from gossip.settings.duration import Seconds
 from lb.balancer import Balancer
-from lb.controller import Controller
+from lb.controller import Controller, DecisionTrigger
 from lb.local_addresses import local_addresses
 from lb.policy.health import Health
 from lb.policy.plan import PlanConfig, Server
@@ -62,7 +62,7 @@ async def run_balancer(
     """
     await agent.ready.wait()  # the first plan has all present members: it replaces that of an earlier run
     controller = Controller(
-        settle, with_agent_listeners(agent.config, plan), RefusalProbingBalancer(balancer)
+        settle, with_agent_listeners(agent.config, plan), RefusalProbingBalancer(balancer), DecisionTrigger()
     )
     agent.driver.observers.append(controller.observe)
     delay = RETRY_DELAY

@@ -1,4 +1,4 @@
-"""Carries out what a person tells the balancer: freeze, release, roll back, drain a server."""
+"""The POST handlers of the control socket: freeze, release, rollback, drain and undrain."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ from msgspec import to_builtins
 from gossip.agent.http.message import Request, Response, as_json, refusal
 from gossip.errors import LocalProtocolError, os_reason
 from lb.haproxy.files.directory import SwapError
-from lb.haproxy.sync.desired import DesiredConfig
+from lb.haproxy.sync.applier import DesiredConfig
+from lb.haproxy.sync.next_action import Blocker
 from lb.operator_drain.store import FullError
 from lb.status.reporter import GRACE
 
@@ -21,9 +22,9 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from gossip.agent.http.message import Routes
-    from lb.haproxy.balancer import HAProxyBalancer
     from lb.haproxy.files.history import History, HistoryEntry
     from lb.haproxy.sync.applier import ConfigApplier
+    from lb.haproxy.sync.change_detector import ChangeDetector
     from lb.operator_drain.replication import DrainReplication
     from lb.operator_drain.store import DrainStore
     from lb.status.outcome import Outcomes
@@ -33,19 +34,21 @@ log = logging.getLogger("lb")
 FREEZE, RELEASE, ROLLBACK = "/v1/freeze", "/v1/release", "/v1/rollback/"
 DRAIN, UNDRAIN = "/v1/drain/", "/v1/undrain/"
 LAST = "last"
-"""Stands for the latest file that differs from the present one."""
+"""Stands for the newest configuration in the history that differs from the current one."""
 EVENT = {"event": "lb.command"}
-PATIENCE = 45.0
-"""Seconds that a person waits for an earlier file; then it is still wanted, and he is told why it waits."""
+ROLLBACK_TIMEOUT = 45.0
+"""Seconds that ``gossip-lb rollback`` waits. After that, the rollback stays requested."""
+NEEDS_OPERATOR = (Blocker.UNREACHABLE, Blocker.EXTERNAL_CHANGE)
+"""Blockers that waiting does not remove."""
 
 
 class CommandHandlers:
-    """Handlers for the socket of one balancer."""
+    """Executes an operator's commands on one load balancer, and reports what is true afterwards."""
 
     def __init__(
         self,
-        balancer: HAProxyBalancer,
-        deployment: ConfigApplier,
+        changes: ChangeDetector,
+        applier: ConfigApplier,
         history: History,
         drains: DrainStore,
         exchange: DrainReplication,
@@ -54,13 +57,13 @@ class CommandHandlers:
         self._outcomes = outcomes
         self._drains = drains
         self._exchange = exchange
-        self._balancer = balancer
-        self._deployment = deployment
+        self._changes = changes
+        self._applier = applier
         self._history = history
 
     @property
     def routes(self) -> Routes:
-        """What is asked for where."""
+        """The handler for each method and path."""
         return {
             ("POST", FREEZE): self._freeze,
             ("POST", RELEASE): self._release,
@@ -71,23 +74,21 @@ class CommandHandlers:
 
     async def _freeze(self, _request: Request) -> Response:
         try:
-            await self._deployment.pause.begin("a person froze it")
+            await self._applier.begin_freeze("a person froze it")
         except SwapError as error:
             return refusal(HTTPStatus.CONFLICT, f"cannot freeze: {error}")
-        self._deployment.retry()
         log.warning("frozen by a person", extra=EVENT)
         return as_json({"frozen": True, **await self._outcomes.of_backends()})
 
     async def _release(self, _request: Request) -> Response:
-        was_frozen = self._deployment.pause.freeze is not None
+        was_frozen = self._applier.freeze is not None
         try:
-            await self._deployment.pause.end()
+            await self._applier.end_freeze()
         except OSError as error:
             return refusal(HTTPStatus.CONFLICT, f"cannot release: {os_reason(error)}")
-        self._deployment.retry()
         if was_frozen:
             log.warning("released by a person", extra=EVENT)
-        problem = await self._wait_for_goal()
+        problem = await self._wait_until_applied()
         return as_json(
             {
                 "frozen": False,
@@ -97,24 +98,24 @@ class CommandHandlers:
             }
         )
 
-    async def _wait_for_goal(self) -> str:
-        """Wait until HAProxy runs the desired configuration; return why it does not, "" if it does."""
-        deployment = self._deployment
-        earlier_refusal = deployment.refusal  # `retry` gives that configuration another attempt
+    async def _wait_until_applied(self) -> str:
+        """Wait until HAProxy runs the desired configuration. Return why it does not, or "" if it does."""
+        applier = self._applier
+        earlier_rejection = applier.rejected  # the release gives that configuration another attempt
         with trio.move_on_after(GRACE):
             while True:
-                await deployment.pause.wait_turn()
-                is_blocked = deployment.is_degraded or deployment.is_held or deployment.refused_edit
-                if not deployment.problem or is_blocked or deployment.refusal not in (None, earlier_refusal):
+                await applier.wait_for_round()
+                is_blocked = applier.blocker in NEEDS_OPERATOR or self._changes.rejected_edit
+                if not applier.problem or is_blocked or applier.rejected not in (None, earlier_rejection):
                     break
-        return deployment.refused_edit or deployment.problem
+        return self._changes.rejected_edit or applier.problem
 
     async def _roll_back(self, request: Request) -> Response:
-        if self._deployment.custody.is_shared:
+        if self._changes.is_user_managed:
             reason = "the file has an owner besides this balancer: undo the edit in the file"
             return refusal(HTTPStatus.CONFLICT, reason)
         wanted = request.path.removeprefix(ROLLBACK)
-        await self._deployment.pause.wait_calm()  # what is being changed belongs to the history as well
+        await self._applier.wait_until_idle()  # a change in progress belongs in the history
         entries = await trio.to_thread.run_sync(self._history.entries)
         entry = _find(entries, wanted)
         if entry is None:
@@ -126,20 +127,20 @@ class CommandHandlers:
         reason = f"a person went back to change {entry.id}"
         log.warning("rolled back by a person", extra={**EVENT, "id": entry.id})
         try:
-            problem = await self._put_back(DesiredConfig(content, reason))
+            problem = await self._restore(DesiredConfig(content, reason))
         except SwapError as error:
             return refusal(HTTPStatus.CONFLICT, f"cannot roll back, and nothing has changed: {error}")
         if problem:
-            words = f"change {entry.id} is not in effect: {problem} (everything is frozen now)"
-            return refusal(HTTPStatus.CONFLICT, words)
+            message = f"change {entry.id} is not in effect: {problem} (everything is frozen now)"
+            return refusal(HTTPStatus.CONFLICT, message)
         change = {"id": entry.id, "at": entry.at, "reason": entry.reason}
         return as_json({"frozen": True, **change, **await self._outcomes.of_backends()})
 
     async def _drain(self, request: Request) -> Response:
-        """Take a member's server out of service at all balancers, or bring it back."""
+        """Drain or undrain a member's servers on all load balancers."""
         is_on = request.path.startswith(DRAIN)
-        word = request.path.removeprefix(DRAIN if is_on else UNDRAIN)
-        member = unquote_to_bytes(word).decode("utf-8", "surrogateescape")
+        quoted_name = request.path.removeprefix(DRAIN if is_on else UNDRAIN)
+        member = unquote_to_bytes(quoted_name).decode("utf-8", "surrogateescape")
         if not self._exchange.knows(member):
             reason = f"no member is called {member!r}: see the first column of 'gossip-lb status'"
             return refusal(HTTPStatus.NOT_FOUND, reason)
@@ -165,27 +166,23 @@ class CommandHandlers:
             }
         )
 
-    async def _put_back(self, earlier: DesiredConfig) -> str:
-        """Freeze, and bring an earlier file into effect; return why it is not, "" if it is.
+    async def _restore(self, earlier: DesiredConfig) -> str | None:
+        """Freeze, and apply an earlier configuration. Return why it is not in effect, or None if it is.
 
         Raises:
-            SwapError: there is no freeze, and nothing has changed.
+            SwapError: the freeze cannot be stored, and nothing has changed.
         """
-        deployment, pause = self._deployment, self._deployment.pause
-        await pause.begin(earlier.reason)
-        self._balancer.forget_leavers()
-        pause.earlier = earlier
-        deployment.retry()
-        known = deployment.refusal
-        with trio.move_on_after(PATIENCE):
-            while pause.earlier is earlier:
-                await pause.wait_turn()
-                if deployment.refusal is not None and deployment.refusal is not known:
-                    pause.earlier = None  # HAProxy has the last file that worked
-                    return deployment.refusal.reason
-                if deployment.is_degraded or deployment.is_held:
-                    return deployment.problem
-        return deployment.problem if pause.earlier is earlier else ""
+        applier = self._applier
+        await applier.begin_freeze(earlier.reason, roll_back_to=earlier)
+        earlier_rejection = applier.rejected
+        with trio.move_on_after(ROLLBACK_TIMEOUT):
+            while applier.is_rolling_back:
+                await applier.wait_for_round()
+                if applier.rejected is not None and applier.rejected is not earlier_rejection:
+                    return applier.rejected.reason  # HAProxy keeps the last configuration that worked
+                if applier.blocker in NEEDS_OPERATOR:
+                    break
+        return applier.problem if applier.is_rolling_back else None
 
 
 def _find(entries: Sequence[HistoryEntry], wanted: str) -> HistoryEntry | None:

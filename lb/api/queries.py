@@ -1,4 +1,4 @@
-"""Answers a person's questions about the balancer; nothing here changes anything."""
+"""The GET handlers of the control socket: ``gossip-lb status``, ``plan``, ``history`` and ``diff``."""
 
 from __future__ import annotations
 
@@ -14,44 +14,45 @@ from lb.api.diff import unified
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.config.parser import digest_variable, file_digest
 from lb.haproxy.files.directory import SwapError
+from lb.haproxy.sync.next_action import Blocker
 from lb.policy.decision import PolicyPhase
 
 if TYPE_CHECKING:
     from gossip.agent.http.message import Routes
     from lb.controller import Controller
-    from lb.haproxy.api.runtime import RuntimeApi
     from lb.haproxy.balancer import HAProxyBalancer
     from lb.haproxy.files.history import History, HistoryEntry
     from lb.haproxy.sync.applier import ConfigApplier
+    from lb.haproxy.sync.target import SyncTarget
     from lb.status.reporter import StatusReporter
 
 STATUS, PLAN, HISTORY, DIFF = "/v1/status", "/v1/plan", "/v1/history", "/v1/diff/"
 OK, HELD, BROKEN = "ok", "held", "broken"
-"""Verdicts, for the exit code of ``gossip-lb status``."""
+"""The values of ``verdict``, which determines the exit code of ``gossip-lb status``."""
 
 
 class QueryHandlers:
-    """Handlers for the socket of one balancer."""
+    """Reports on one load balancer. No handler changes anything."""
 
     def __init__(
         self,
-        overview: StatusReporter,
+        reporter: StatusReporter,
         controller: Controller,
         balancer: HAProxyBalancer,
-        deployment: ConfigApplier,
-        runtime: RuntimeApi,
+        applier: ConfigApplier,
+        target: SyncTarget,
         history: History,
     ) -> None:
-        self._overview = overview
+        self._reporter = reporter
         self._controller = controller
         self._balancer = balancer
-        self._deployment = deployment
-        self._runtime = runtime
+        self._applier = applier
+        self._target = target
         self._history = history
 
     @property
     def routes(self) -> Routes:
-        """What is asked for where."""
+        """The handler for each method and path."""
         return {
             ("GET", STATUS): self._status,
             ("GET", PLAN): self._plan,
@@ -60,75 +61,80 @@ class QueryHandlers:
         }
 
     async def _status(self, _request: Request) -> Response:
-        """Tell what ``/v1/lb`` tells, and the digests of file, worker and plan."""
-        told = await self._overview.read()
+        """Return the content of ``/v1/lb``, and the digests of haproxy.cfg, the worker and the plan."""
+        status = await self._reporter.read()
         digests = await self._digests()
-        frozen = to_builtins(self._deployment.pause.freeze)
-        verdict = self._verdict(told, digests)
-        drained = sorted(self._overview.drained())
-        return as_json({**told, "verdict": verdict, "digests": digests, "frozen": frozen, "drained": drained})
+        frozen = to_builtins(self._applier.freeze)
+        verdict = self._verdict(status, digests)
+        drained = sorted(self._controller.decisions.drained)
+        return as_json(
+            {**status, "verdict": verdict, "digests": digests, "frozen": frozen, "drained": drained}
+        )
 
     async def _digests(self) -> dict[str, str]:
-        """Return the digest of each, "" if there is none."""
-        content, goal = await self._read_file(), self._deployment.goal
+        """Return the three digests. A digest that is not available is ""."""
+        content, desired = await self._read_file(), self._applier.desired
         return {
             "file": file_digest(content) if content else "",
-            "worker": await self._running(goal.content if goal else b""),
-            "plan": file_digest(goal.content) if goal else "",
+            "worker": await self._running(desired.content if desired else b""),
+            "plan": file_digest(desired.content) if desired else "",
         }
 
     async def _read_file(self) -> bytes:
         try:
-            return await trio.to_thread.run_sync(self._deployment.custody.file.read) or b""
+            return await trio.to_thread.run_sync(self._target.file.read) or b""
         except SwapError:
             return b""
 
     async def _running(self, content: bytes) -> str:
         try:
-            return await self._runtime.digest(digest_variable(content)) or ""
+            return await self._target.haproxy.runtime.digest(digest_variable(content)) or ""
         except HAProxyError:
             return ""
 
     async def _runs(self, content: bytes) -> bool:
-        """Return whether the worker runs `content`; the file has it earlier, while a reload is delayed."""
+        """Return whether the worker runs `content`. haproxy.cfg has it earlier if the reload is delayed."""
         return await self._running(content) == file_digest(content)
 
-    def _verdict(self, told: dict[str, object], digests: dict[str, str]) -> str:
-        if self._deployment.pause.freeze is not None:
+    def _verdict(self, status: dict[str, object], digests: dict[str, str]) -> str:
+        if self._applier.freeze is not None:
             return HELD
-        if told["phase"] in (PolicyPhase.HELD, PolicyPhase.DEGRADED) or self._deployment.is_held:
+        is_held = self._applier.blocker is Blocker.EXTERNAL_CHANGE
+        if status["phase"] in (PolicyPhase.HELD, PolicyPhase.DEGRADED) or is_held:
             return HELD
-        if told["problem"] or not digests["worker"]:
+        if status["problem"] or not digests["worker"]:
             return BROKEN
-        return HELD if told["unserved"] else OK
+        return HELD if status["unserved"] else OK
 
     async def _plan(self, _request: Request) -> Response:
-        """Tell what the next change of the file would be if nothing else happened, and why."""
+        """Return the next change of haproxy.cfg if nothing else happens, and the reason for it."""
         decisions = self._controller.decisions
         if not decisions.has_begun:
-            return refusal(HTTPStatus.SERVICE_UNAVAILABLE, "the balancer is starting: ask again in a moment")
+            return refusal(HTTPStatus.SERVICE_UNAVAILABLE, "gossip-lb is starting: try again in a moment")
         healths = {server.key: health for server, health in (await self._balancer.healths()).items()}
         rehearsal = decisions.rehearsal(healths, trio.current_time())
-        coming = await trio.to_thread.run_sync(rehearsal)
+        forecast = await trio.to_thread.run_sync(rehearsal)
         plan, changes, seconds = decisions.plan, list[object](), 0.0
-        if coming is not None:
-            plan, seconds = decisions.plan_for(coming.decision.members), coming.seconds
-            changes = [to_builtins(change) for change in coming.decision.changes]
-        present, goal = await self._read_file(), self._deployment.goal
-        if self._deployment.refused_edit:  # it is the owner's to mend: nothing here undoes it
-            present = self._deployment.custody.left or present
+        if forecast is not None:
+            plan, seconds = decisions.plan_for(forecast.decision.members), forecast.seconds
+            changes = [to_builtins(change) for change in forecast.decision.changes]
+        present, desired = await self._read_file(), self._applier.desired
+        if self._target.changes.rejected_edit:  # the operator must correct it; gossip-lb never undoes it
+            present = self._target.changes.expected or present
         try:
             content = self._balancer.preview(plan)
         except ConfigError as error:
             return refusal(HTTPStatus.CONFLICT, f"cannot render the next file: {error}")
-        is_undone = goal is not None and (goal.content != present or not await self._runs(goal.content))
+        is_pending = desired is not None and (
+            desired.content != present or not await self._runs(desired.content)
+        )
         return as_json(
             {
                 "changes": changes,
                 "seconds": round(seconds, 1),
-                "frozen": self._deployment.pause.freeze is not None,
-                "decided": goal.reason if goal is not None and is_undone else "",
-                "problem": self._deployment.pause.words or self._overview.lasting_problem(),
+                "frozen": self._applier.freeze is not None,
+                "decided": desired.reason if desired is not None and is_pending else "",
+                "problem": str(self._applier.freeze or self._reporter.lasting_problem()),
                 "diff": await trio.to_thread.run_sync(unified, present, content, ("now", "next")),
             }
         )
@@ -139,17 +145,19 @@ class QueryHandlers:
         return as_json({"changes": to_builtins(entries)})
 
     async def _difference(self, request: Request) -> Response:
-        """Compare two files of the history, or one with the file before it: `."""
-        words = request.path.removeprefix(DIFF).split("-")
+        """Compare two configurations of the history (``ID-ID``), or one with its predecessor (``ID``)."""
+        ids = request.path.removeprefix(DIFF).split("-")
         entries = await trio.to_thread.run_sync(self._history.entries)
-        by_id = {str(entry.id): place for place, entry in enumerate(entries)}
-        if unknown := [word for word in words if word not in by_id] or words[2:]:
+        by_id = {str(entry.id): position for position, entry in enumerate(entries)}
+        if unknown := [history_id for history_id in ids if history_id not in by_id] or ids[2:]:
             return refusal(
                 HTTPStatus.NOT_FOUND, f"there is no change {unknown[0]!r}: see 'gossip-lb history'"
             )
-        places = [by_id[word] for word in words]
-        first, last = (places[0] - 1, places[0]) if len(places) == 1 else places
-        contents = [await self._content(entries[place]) if place >= 0 else b"" for place in (first, last)]
+        positions = [by_id[history_id] for history_id in ids]
+        first, last = (positions[0] - 1, positions[0]) if len(positions) == 1 else positions
+        contents = [
+            await self._content(entries[position]) if position >= 0 else b"" for position in (first, last)
+        ]
         if None in contents:
             lost = entries[first if contents[0] is None else last]
             return refusal(HTTPStatus.GONE, f"the file of change {lost.id} is no longer kept")

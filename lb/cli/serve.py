@@ -149,10 +149,12 @@ async def _serve(
     agent_config: AgentConfig, balancer: Daemon, reload: Callable[[], AgentConfig] | None
 ) -> int:
     with trio.open_signal_receiver(signal.SIGUSR2) as signals:
-        balancer.signals = signals
-        return await service.run(
-            agent_config, observers=[balancer.observe], panels=balancer.panels, reload=reload
-        )
+
+        async def handle_signals(agent: service.Agent) -> None:
+            await balancer.handle_signals(signals, agent)
+
+        tasks = (*balancer.tasks, handle_signals)
+        return await service.run(agent_config, observers=[balancer.observe], panels=tasks, reload=reload)
 
 
 def stop(

@@ -1,8 +1,9 @@
-"""Follows a person's haproxy.cfg: an edit is tried, and then in force without a signal; nothing undoes it.
+"""Applies an operator's edits of a user-managed haproxy.cfg or template, without a signal.
 
-So are edits of other files that HAProxy reads, as far as they change what our lines should say. An edit that
-does not work changes nothing but the log: HAProxy goes on with what it has, and the file stays as its owner
-left it. It is tried again: the cause may be elsewhere, such as a missing certificate.
+The watcher also follows the other files that HAProxy reads, because they can change what the managed blocks
+must contain. HAProxy validates each edit first. If it rejects the edit, it keeps its current configuration,
+and the file stays as the operator left it. The watcher retries a rejected edit, because the cause may be
+elsewhere, such as a missing certificate.
 """
 
 import logging
@@ -27,13 +28,14 @@ from lb.haproxy.files.external_edit import OnForeignEdit, keep_edit
 from lb.haproxy.process.inspection import files_read_by, has_our_network
 from lb.haproxy.process.port_check import find_unbindable
 from lb.haproxy.sync.applier import ConfigApplier
-from lb.haproxy.sync.change_detector import OWNERS_EDIT, owned
+from lb.haproxy.sync.change_detector import has_same_user_lines
+from lb.haproxy.sync.target import SyncTarget
 from lb.policy.plan import Plan, PlanConfig
 
 log = logging.getLogger("lb")
 
-LOOK_INTERVAL = 0.5
-"""Seconds between two looks. An edit counts when two in a row find the same: an editor may be writing."""
+POLL_INTERVAL = 0.5
+"""Seconds between two polls. An edit counts when two polls agree, because an editor may still be writing."""
 RETRY_INTERVAL = 30.0
 _EDITED = "its owner edited the file"
 
@@ -41,9 +43,10 @@ Stamp = tuple[str, int, int, int]
 
 
 class ConfigWatcher:
-    """Brings the edits of the file behind `source` into effect.
+    """Watches the file from which `source` was read.
 
-    `plan_config` is without what the file itself has; `config` returns the settings in force.
+    `plan_config` does not include the servers and listeners of that file. `config` returns the current
+    settings.
     """
 
     def __init__(
@@ -51,68 +54,68 @@ class ConfigWatcher:
         source: BaseConfig,
         plan_config: PlanConfig,
         config: Callable[[], LbConfig],
-        deployment: ConfigApplier,
+        sync: tuple[SyncTarget, ConfigApplier],
         controller: Controller,
         balancer: HAProxyBalancer,
     ) -> None:
         self.source = source
         self._plan_config = plan_config
         self._config = config
-        self._file = deployment.custody.file
-        self._custody = deployment.custody
-        self._deployment = deployment
+        target, self._applier = sync
+        self._file, self._changes, self._haproxy = target.file, target.changes, target.haproxy
         self._controller = controller
         self._balancer = balancer
-        self._files: tuple[Path, ...] = ()  # all that HAProxy reads, as far as it was seen
+        self._files: tuple[Path, ...] = ()  # the files that HAProxy was last seen to read
 
     async def run(self) -> None:
-        """Look until cancelled; without a person's file, there is nothing to do."""
+        """Poll until cancelled. With the built-in template, return at once."""
         if self.source.followed is None:
             return
-        seen = await trio.to_thread.run_sync(self._look)
+        seen = await trio.to_thread.run_sync(self._poll)
         done = seen if self.source.files.is_known or not self._files else ()
         retry_at = math.inf
         while True:
-            await trio.sleep(LOOK_INTERVAL)
-            before, seen = seen, await trio.to_thread.run_sync(self._look)
-            if seen != done and self._custody.cause == OWNERS_EDIT:
-                # If he has taken his edit back, he may reload next: our servers there are from before it.
-                self._deployment.look_again()
+            await trio.sleep(POLL_INTERVAL)
+            before, seen = seen, await trio.to_thread.run_sync(self._poll)
+            if seen != done and self._changes.has_pending_edit:
+                # An operator who has undone the edit may reload next, and the file has outdated servers.
+                self._applier.check_now()
             if seen == before and (seen != done or trio.current_time() >= retry_at):
                 done = seen
-                works = await self._take()
+                works = await self._apply_edit()
                 retry_at = math.inf if works else trio.current_time() + RETRY_INTERVAL
 
-    async def _take(self) -> bool:
-        """Bring the present content into effect; return whether it works."""
+    async def _apply_edit(self) -> bool:
+        """Apply the file's current content, and return whether it works."""
         try:
             content, files = await trio.to_thread.run_sync(self._read)
             before = self.source.files
-            has_news = (files.others, files.is_known) != (before.others, before.is_known)
-            if self.source.is_shared and not has_news and self._has_only_our_changes(content):
-                self._deployment.refused_edit = ""  # he has taken it back
+            others_changed = (files.others, files.is_known) != (before.others, before.is_known)
+            if self.source.is_shared and not others_changed and self._has_unchanged_user_lines(content):
+                self._changes.note_edit_result(None)  # the operator has undone the edit
                 return True
             source = self.source.renewed(self._config(), content, files)
             plan_config = source.with_own(self._plan_config)
             plan = self._controller.replanned(plan_config)
-            await trio.to_thread.run_sync(self._try, source, plan, content)
+            await trio.to_thread.run_sync(self._validate, source, plan, content)
         except GossipError as error:
-            self._refuse(str(error))
+            self._reject(str(error))
             return False
         if source.is_shared:
-            self._custody.accept(content, self._config().sockets.state_file)
+            self._changes.accept_edit(content)
+            self._haproxy.keep_state_in(self._config().sockets.state_file)  # a symbolic link may have changed
         self.source = source
-        self._deployment.refused_edit = ""
+        self._changes.note_edit_result(None)
         self._controller.reconfigure(plan_config)
-        # Not `plan`: servers may have come and gone while HAProxy judged the edit.
+        # Not `plan`: servers may have come and gone while HAProxy validated the edit.
         self._balancer.use_renderer(source.renderer, _EDITED, self._controller.decisions.plan)
         return True
 
-    def _look(self) -> tuple[Stamp, ...]:
-        """Return what changes with the person's file, and with those that HAProxy reads besides ours."""
+    def _poll(self) -> tuple[Stamp, ...]:
+        """Return a value that changes whenever the operator's file or another file of HAProxy changes."""
         assert self.source.followed is not None
         config = self._config()
-        # While HAProxy is away, it counts as one that will read the same files again.
+        # While HAProxy is not running, assume that it will read the same files again.
         self._files = files_read_by(config.sockets.present_master(), config.target) or self._files
         others = [_stamp(path) for path in self._files if path != config.target]
         return (_stamp(self.source.followed), ("", len(self._files), 0, 0), *others)
@@ -126,23 +129,23 @@ class ConfigWatcher:
         variables = variables_of(config) or self.source.files.variables
         return content, read_file_set(self._files, config.target, variables, is_alone=config.start_haproxy)
 
-    def _has_only_our_changes(self, content: bytes) -> bool:
-        """Return whether the owner's lines are as before; other changes are undone as in a file of ours."""
-        if content == self._custody.left:
+    def _has_unchanged_user_lines(self, content: bytes) -> bool:
+        """Return whether the operator's lines are unchanged. The applier undoes changes to managed blocks."""
+        if content == self._changes.expected:
             return True
-        if owned(content) is None or owned(content) != owned(self._custody.left):
+        if not has_same_user_lines(content, self._changes.expected):
             return False
-        self._deployment.look_again()
+        self._applier.check_now()
         return True
 
-    def _try(self, source: BaseConfig, plan: Plan, content: bytes) -> None:
-        """Let HAProxy judge the edit, and keep a copy of what would be lost; blocks.
+    def _validate(self, source: BaseConfig, plan: Plan, content: bytes) -> None:
+        """Have HAProxy validate the edit, and save a copy of edited managed blocks. This method blocks.
 
         Raises:
-            GossipError: it does not work.
+            GossipError: the edit does not work.
         """
         try:
-            self._file.validate(content)  # alone, so that HAProxy names the lines as the owner sees them
+            self._file.validate(content)  # unchanged, so that errors have the operator's line numbers
         except SwapError as error:
             reason = str(error).replace(str(self._file.target), str(source.followed))
             raise ConfigError(reason) from error
@@ -152,22 +155,22 @@ class ConfigWatcher:
         if can_try and (problem := find_unbindable(before, wanted, source.files.variables)):
             raise ConfigError(problem)
         self._file.validate(wanted)
-        left = self._custody.left
+        left = self._changes.expected
         if source.is_shared and left and has_marks(content) and only_marked(content) != only_marked(left):
             if self._config().on_foreign_edit is OnForeignEdit.HOLD:
                 raise ConfigError("marked lines were edited, too (see --on-foreign-edit)")
             keep_edit(self._file, left, content)
 
-    def _refuse(self, reason: str) -> None:
-        if reason != self._deployment.refused_edit:
-            self._deployment.refused_edit = reason
+    def _reject(self, reason: str) -> None:
+        if reason != self._changes.rejected_edit:
+            self._changes.note_edit_result(reason)
             extra = {"event": "lb.refused", "file": self.source.followed, "reason": reason}
-            do = "correct the file: until then haproxy goes on as before, but could not be started again"
+            do = "correct the file; until then HAProxy keeps its configuration, but cannot be restarted"
             log.error("the edited configuration does not work: nothing changes", extra={**extra, "do": do})
 
 
 def _stamp(path: Path) -> Stamp:
-    """Return what changes with the file at the end of all links."""
+    """Return a value that changes with the file, following symbolic links."""
     target = os.path.realpath(path)
     try:
         status = Path(target).stat()

@@ -1,4 +1,11 @@
-"""The parts of one load balancer, wired together: file, HAProxy, supervisor, decisions, and their tasks."""
+"""Builds the components of gossip-lb, and provides the tasks that run them.
+
+A membership change takes this path to HAProxy::
+
+    agent -> lb.controller -> lb.policy -> lb.haproxy.balancer -> lb.haproxy.sync.applier -> HAProxy
+
+Each task runs next to the agent. A task that fails is restarted, and does not disturb the others.
+"""
 
 import logging
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -8,22 +15,18 @@ from pathlib import Path
 import msgspec
 import trio
 
-from gossip.agent.service import EXIT_LEFT, Agent, Panel
+from gossip.agent.agent import BackgroundTask
+from gossip.agent.service import EXIT_LEFT, Agent
 from gossip.errors import ConfigError
 from gossip.settings.setting import live_settings
-from lb.api.commands import CommandHandlers
-from lb.api.queries import QueryHandlers
-from lb.api.server import SOCKET_NAME, serve
 from lb.config import LbConfig
-from lb.controller import Controller
+from lb.controller import Controller, DecisionTrigger
 from lb.daemon.base_config import find_base_config
 from lb.daemon.config_watcher import ConfigWatcher
+from lb.daemon.control_plane import ControlPlane, Core
 from lb.daemon.fast_start import Start
-from lb.drain.drain_query import DrainReport
-from lb.drain.ready_query import UseReport
-from lb.drift.monitor import DriftMonitor
 from lb.haproxy.api.client import HAProxy
-from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
+from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.balancer import HAProxyBalancer
 from lb.haproxy.failover.hung_servers import HungServerFailover
 from lb.haproxy.files.config_file import ConfigFile, RejectedError
@@ -43,13 +46,11 @@ from lb.haproxy.render.renderer import ConfigRenderer
 from lb.haproxy.render.template_check import rehearse
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.haproxy.sync.restore import RestoredServers, restore_servers
-from lb.operator_drain.replication import DrainReplication
+from lb.haproxy.sync.target import SyncTarget
 from lb.operator_drain.store import DrainStore, FullError
 from lb.peer_cache import keep_view
 from lb.policy.plan import PlanConfig, Registration, make_plan
 from lb.state_files import DamagedError
-from lb.status.outcome import Outcomes
-from lb.status.reporter import GRACE, StatusReporter
 
 log = logging.getLogger("lb")
 
@@ -58,9 +59,9 @@ LIVE_SETTINGS = live_settings(LbConfig)
 
 
 class Daemon:
-    """All parts of one load balancer, wired together.
+    """One load balancer.
 
-    `open` it before the agent starts, pass `observe` and `panels` to the agent, `close` it at the end.
+    Call `open` before the agent starts, pass `observe` and `tasks` to the agent, and call `close` at the end.
     """
 
     def __init__(self, config: LbConfig, plan_config: PlanConfig) -> None:
@@ -68,89 +69,91 @@ class Daemon:
         self._file = ConfigFile(config.target, config.validator)
         source = find_base_config(config, read_from_disk(self._file))
         self._renderer = source.renderer
-        without_file, plan_config = plan_config, source.with_own(plan_config)
-        self._plan_config = plan_config
-        self._haproxy = HAProxy(
+        self._plan_config = source.with_own(plan_config)
+        self._haproxy = haproxy = HAProxy(
             config.sockets, runtime_timeout=config.runtime_timeout, reload_timeout=config.reload_timeout
         )
-        self._stand_in = FallbackConfig(self._file)
-        self._supervisor = make_supervisor(config, self._haproxy, self._prepare_start)
-        self._deployment = ConfigApplier(
-            self._file, self._haproxy, config.deployment, lambda: self._supervisor.last_alert
+        self._fallback = FallbackConfig(self._file)
+        self._outages = OutageMonitor(haproxy.runtime, haproxy.master, self._note_start)
+        self._supervisor = make_supervisor(config, haproxy, self._prepare_start)
+        self._supervisor.on_exit = self._outages.note_exit
+        trigger = DecisionTrigger()
+        target = SyncTarget(self._file, haproxy, is_user_managed=source.is_shared, review=trigger.review)
+        self._applier = ConfigApplier(
+            target, config.deployment, self._record_applied, lambda: self._supervisor.last_alert
         )
-        self._balancer = HAProxyBalancer(self._renderer, self._deployment, self._haproxy.runtime)
-        self._controller = Controller(config.settle, plan_config, self._balancer)
-        self._deployment.worker.review = self._controller.review
-        self._rescue = HungServerFailover(self._balancer, self._haproxy, self._controller.avoid)
-        self._overview: StatusReporter | None = None
-        self._drains = DrainStore(self._file)
-        self._history = History(config.target.with_name(FOLDER_NAME))
-        self._deployment.witness = self._witness
-        self._drift: DriftMonitor | None = None
-        self._deployment.custody.is_shared = source.is_shared
-        self._edits = ConfigWatcher(
+        self._balancer = HAProxyBalancer(self._renderer, self._applier, target)
+        self._controller = Controller(config.settle, self._plan_config, self._balancer, trigger)
+        self._core = Core(
+            target,
+            self._applier,
+            self._balancer,
+            self._controller,
+            HungServerFailover(self._balancer, haproxy, self._controller.avoid),
+            DrainStore(self._file),
+            History(config.target.with_name(FOLDER_NAME)),
+        )
+        self._watcher = ConfigWatcher(
             source,
-            without_file,
+            plan_config,
             lambda: self._config,
-            self._deployment,
+            (target, self._applier),
             self._controller,
             self._balancer,
         )
-        self._advice: tuple[ConfigRenderer | None, str] = None, ""  # and the renderer that it is about
+        self._control_plane: ControlPlane | None = None  # needs the agent
+        self._advice: tuple[ConfigRenderer | None, str] = None, ""  # cached for one renderer
         self._origin = FileOrigin.NOWHERE
-        self._settled = trio.Event()  # HAProxy answers, or is not under our supervision
-        self._outages = OutageMonitor(self._haproxy.runtime, self._haproxy.master, self._note_start)
-        self.signals: AsyncIterator[int] | None = None  # SIGUSR2, if it is handled
-        self._supervisor.on_exit = self._outages.note_exit
+        self._haproxy_ready = trio.Event()  # HAProxy responds, or another process supervises it
         self.observe = self._controller.observe
 
     def open(self) -> RestoredServers:
-        """Lock the file and make sure that it exists; blocks.
+        """Lock haproxy.cfg, make sure that it exists, and return its servers. This method blocks.
 
         Raises:
             ConfigError: the directory cannot be used, or the template cannot be rendered.
-            SwapError: HAProxy refuses the starter configuration, or it cannot be written.
+            SwapError: HAProxy rejects the initial configuration, or it cannot be written.
         """
-        is_persons = self._edits.source.followed is not None
+        has_user_file = self._watcher.source.followed is not None
         sockets = self._config.sockets
         if self._config.start_haproxy:
             _check_directories(sockets.master, sockets.admin)
-        elif is_persons:  # which may get the line that makes HAProxy create the second one
+        elif has_user_file:  # a managed block may add the admin socket to that file
             _check_directories(sockets.admin)
         self._file.open()
         try:
-            if is_persons and not sockets.state_file.is_file():
+            if has_user_file and not sockets.state_file.is_file():
                 _make_state(self._haproxy)
             self._haproxy.end_handover()
-            self._deployment.pause.load()
+            self._applier.restore_freeze()
             self._load_drains()
-            inheritance = restore_servers(self._file, self._plan_config)
+            restored = restore_servers(self._file, self._plan_config)
             if self._must_write():
-                # HAProxy may be started with it at any time, by us or by somebody else.
-                self._file.swap(self._render(inheritance.claims))
-            elif self._edits.source.is_shared:
-                self._look_at_shared(self._render(inheritance.claims))
+                # Any process may start HAProxy with this file at any time.
+                self._file.swap(self._render(restored.claims))
+            elif self._watcher.source.is_shared:
+                self._check_user_managed(self._render(restored.claims))
             else:
                 self._render(())  # a broken template should be reported now
         except BaseException:
             self._file.close()
             raise
-        return inheritance
+        return restored
 
     def _load_drains(self) -> None:
         try:
-            self._drains.load()
+            self._core.drains.load()
         except (SwapError, DamagedError, FullError) as error:
             log.warning("cannot read the drained servers", extra={"reason": str(error)})
-        self._controller.drain(self._drains.members)
+        self._controller.drain(self._core.drains.members)
 
-    def _look_at_shared(self, wanted: bytes) -> None:
-        """Report a file that does not work; otherwise let the HAProxy that we start begin with `wanted`.
+    def _check_user_managed(self, wanted: bytes) -> None:
+        """Validate a user-managed haproxy.cfg. If gossip-lb starts HAProxy, write `wanted` to the file.
 
         Raises:
             ConfigError: the file does not work, and there is nothing else to start HAProxy with.
         """
-        if self._edits.source.is_part(wanted):
+        if self._watcher.source.is_part(wanted):
             return
         try:
             if self._config.start_haproxy:
@@ -169,45 +172,50 @@ class Daemon:
     def _prepare_start(self) -> None:
         try:
             self._haproxy.forget_state()
-            if self._edits.source.is_shared:
-                self._stand_in.lend()
-        except (HAProxyError, SwapError) as error:  # requests wait for it, whatever is wrong with our files
+            if self._watcher.source.is_shared:
+                self._fallback.lend()
+        except (HAProxyError, SwapError) as error:  # HAProxy must start even if the state files are unusable
             log.warning("cannot prepare haproxy's start", extra={"reason": str(error)})
 
     def _note_start(self) -> None:
-        self._stand_in.give_back()
-        self._deployment.look_again()
+        self._fallback.give_back()
+        self._applier.check_now()
 
     def _must_write(self) -> bool:
-        """Tell whether the file must be written before HAProxy reads it; keep a copy of lost content."""
+        """Return whether haproxy.cfg must be written before HAProxy reads it.
+
+        Save a copy of damaged content.
+        """
         found = read_from_disk(self._file)
         if found.origin is not FileOrigin.REPAIRED or found.content is None:
             return found.content is None
-        if self._config.on_foreign_edit is OnForeignEdit.HOLD or self._deployment.pause.freeze:
+        if self._config.on_foreign_edit is OnForeignEdit.HOLD or self._applier.freeze:
             return False
         keep_edit(self._file, found.good, found.content)
         return True
 
     def close(self) -> None:
-        """Unlock the file."""
+        """Unlock haproxy.cfg."""
         self._file.close()
 
-    def begin(self, inheritance: RestoredServers) -> None:
-        """Start from the inheritance of an earlier life; call it once Trio's clock is running."""
-        self._origin = inheritance.origin
-        self._controller.start_from(inheritance.claims, is_replacing=inheritance.origin is FileOrigin.FOREIGN)
+    def begin(self, restored: RestoredServers) -> None:
+        """Start with the servers of the previous run. Call this method once Trio's clock is running."""
+        self._origin = restored.origin
+        self._controller.start_from(restored.claims, is_replacing=restored.origin is FileOrigin.FOREIGN)
 
     @property
-    def panels(self) -> Sequence[Panel]:
-        """The tasks to run beside the agent; a panel that fails is restarted, and disturbs no other."""
-        pieces = (self.supervise, self.deploy, self.decide, self.watch, self.remember, self.obey, self.show)
-        return (*pieces, self.follow, self.answer, self._rescue.run)
+    def tasks(self) -> Sequence[BackgroundTask]:
+        """The tasks to run next to the agent, apart from `handle_signals`."""
+        return (
+            *(self.supervise, self.apply_configs, self.decide, self.monitor_outages, self.cache_peers),
+            *(self.extend_dashboard, self.watch_edits, self.serve_commands, self._core.failover.run),
+        )
 
     async def check(self) -> None:
-        """Check whether HAProxy can be run at all, before gossip begins.
+        """Check that HAProxy can be started, before the agent joins the cluster.
 
         Raises:
-            ConfigError: another HAProxy is in the way, or there is none to start.
+            ConfigError: another HAProxy is already running, or the program is missing.
         """
         if self._config.start_haproxy:
             try:
@@ -216,116 +224,79 @@ class Daemon:
                 raise ConfigError(str(error)) from error
 
     async def supervise(self, _agent: Agent) -> None:
-        """Keep HAProxy running, if configured; if cancelled, leave HAProxy as it is."""
+        """Keep HAProxy running, with ``--start-haproxy``. HAProxy continues when this task is cancelled."""
         log.info(
             "configuration file inspected", extra={"file": self._config.target, "origin": self._origin.value}
         )
         if not self._config.start_haproxy:
-            self._settled.set()
+            self._haproxy_ready.set()
             return
         async with trio.open_nursery() as nursery:
             await nursery.start(self._supervisor.run)
-            # Before any comparison: HAProxy needs a moment until it can report what it runs.
+            # HAProxy needs a moment before it can report which configuration it runs.
             is_ready = await self._haproxy.wait_ready()
-            await trio.to_thread.run_sync(self._stand_in.give_back)
+            await trio.to_thread.run_sync(self._fallback.give_back)
             found = {"adopted": self._supervisor.is_adopted, "answers": is_ready}
             log.info("haproxy supervised", extra={"pid": self._supervisor.pid, **found})
-            self._settled.set()
+            self._haproxy_ready.set()
 
-    async def deploy(self, _agent: Agent) -> None:
-        """Bring decisions into effect."""
-        await self._settled.wait()
-        await self._deployment.run()
+    async def apply_configs(self, _agent: Agent) -> None:
+        """Make HAProxy run the desired configuration."""
+        await self._haproxy_ready.wait()
+        await self._applier.run()
 
     async def decide(self, agent: Agent) -> None:
-        """Turn members into decisions."""
-        await self._settled.wait()
+        """Turn membership changes into plans and drains."""
+        await self._haproxy_ready.wait()
         await self._controller.run(agent)
 
-    async def remember(self, agent: Agent) -> None:
-        """Keep the members' addresses for the next start."""
+    async def cache_peers(self, agent: Agent) -> None:
+        """Store the members' addresses, so that the next start can rejoin them."""
         await keep_view(agent.driver.node, self._config.view_file)
 
-    async def follow(self, _agent: Agent) -> None:
-        """Bring a person's edits of his own file into effect."""
-        await self._settled.wait()
-        await self._edits.run()
+    async def watch_edits(self, _agent: Agent) -> None:
+        """Apply the operator's edits of haproxy.cfg or the template."""
+        await self._haproxy_ready.wait()
+        await self._watcher.run()
 
-    async def watch(self, _agent: Agent) -> None:
-        """Report when HAProxy does not serve."""
-        await self._settled.wait()
+    async def monitor_outages(self, _agent: Agent) -> None:
+        """Log when HAProxy stops serving, and when it is back."""
+        await self._haproxy_ready.wait()
         await self._outages.run()
 
-    async def show(self, agent: Agent) -> None:
-        """Add the balancer to the agent's page, API and metrics, if it has them."""
+    async def extend_dashboard(self, agent: Agent) -> None:
+        """Add the load balancer to the agent's dashboard, API and metrics, if the agent serves them."""
         if agent.site is not None:
-            overview = self._overview_beside(agent)
-            agent.site.add("lb", overview.read, overview.collect)
+            reporter = self._control_plane_of(agent).reporter
+            agent.site.add("lb", reporter.read, reporter.collect)
 
-    async def answer(self, agent: Agent) -> None:
-        """Answer the commands of a person on this machine."""
-        overview = self._overview_beside(agent)
-        runtime = self._haproxy.runtime
-        desk = QueryHandlers(
-            overview, self._controller, self._balancer, self._deployment, runtime, self._history
-        )
-        overview.drained = lambda: self._drains.members
-        overview.obstacle = lambda: self._rescue.obstacle
-        overview.advice = self._advise
-        outcomes = Outcomes(agent, self._controller, self._deployment, runtime, overview)
-        exchange = DrainReplication(agent, self._drains, self._controller, outcomes)
-        orders = CommandHandlers(
-            self._balancer, self._deployment, self._history, self._drains, exchange, outcomes
-        )
-        self._drift = self._watch_drift(agent, exchange.peers)
-        if (running := await trio.to_thread.run_sync(self._file.read_good)) is not None:
-            self._drift.note(running)
-        drains = DrainReport(agent, self._controller, self._haproxy, self._obstacle)
-        agent.before_finish_leave = drains.finish
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(exchange.run)
-            nursery.start_soon(drains.run)
-            nursery.start_soon(UseReport(agent, self._controller, self._haproxy, self._obstacle).run)
-            nursery.start_soon(self._drift.run)
-            await serve(self._config.target.with_name(SOCKET_NAME), desk.routes | orders.routes)
+    async def serve_commands(self, agent: Agent) -> None:
+        """Answer operators on the control socket, and other members by gossip."""
+        await self._control_plane_of(agent).run()
 
-    def _obstacle(self) -> str:
-        return self._deployment.pause.words
-
-    def _watch_drift(self, agent: Agent, peers: Callable[[], Sequence[str]]) -> DriftMonitor:
-        config = self._config
-        watch = DriftMonitor(
-            agent, peers, f"{config.role_tag}={config.role}", config.backends, config.settle_max + GRACE
-        )
-        self._overview_beside(agent).drifted = lambda: watch.drifted
-        return watch
+    def _control_plane_of(self, agent: Agent) -> ControlPlane:
+        if self._control_plane is None:
+            self._control_plane = ControlPlane(agent, self._config, self._core, self._advise)
+        return self._control_plane
 
     def _advise(self) -> str:
-        source = self._edits.source
+        source = self._watcher.source
         renderer = self._renderer if source.followed is None else source.renderer
-        if self._advice[0] is not renderer:  # `status` and the page ask often
+        if self._advice[0] is not renderer:  # the dashboard asks often
             self._advice = renderer, about_checks(renderer, self._controller.decisions.plan)
         return self._advice[1]
 
-    async def _witness(self, content: bytes, reason: str, is_new: bool) -> int:
-        """Record what HAProxy runs; return the ID of the change in the history."""
-        if self._drift is not None:
-            self._drift.note(content)
-        return await self._history.witness(content, reason, is_new)
+    async def _record_applied(self, content: bytes, reason: str, is_new: bool) -> int:
+        """Record the configuration that HAProxy runs, and return its ID in the history."""
+        if self._control_plane is not None:
+            self._control_plane.drift.note(content)
+        return await self._core.history.witness(content, reason, is_new)
 
-    def _overview_beside(self, agent: Agent) -> StatusReporter:
-        if self._overview is None:
-            wake = agent.site.wake if agent.site is not None else lambda: None
-            socket = CommandSocket(self._config.sockets.admin, self._config.runtime_timeout)
-            self._overview = StatusReporter(agent, wake, self._controller, self._deployment, socket)
-        return self._overview
-
-    async def obey(self, _agent: Agent) -> None:
+    async def handle_signals(self, signals: AsyncIterator[int], _agent: Agent) -> None:
         """Treat SIGUSR2, which is meant for HAProxy's master, as a request to check everything."""
-        if self.signals is not None:
-            async for _ in self.signals:
-                log.warning("SIGUSR2: checking file and worker; haproxy is reloaded when its file changes")
-                self._deployment.look_again()
+        async for _ in signals:
+            log.warning("SIGUSR2: checking file and worker; haproxy is reloaded when its file changes")
+            self._applier.check_now()
 
     def reconfigure(self, fresh: LbConfig, renderer: ConfigRenderer) -> None:
         """Apply the settings that may change at run time, and name those that need a restart."""
@@ -333,7 +304,7 @@ class Daemon:
         changed = [key for key in LbConfig.__struct_fields__ if getattr(before, key) != getattr(fresh, key)]
         live = {key: getattr(fresh, key) for key in LIVE_SETTINGS}
         self._config = msgspec.structs.replace(before, **live)
-        self._deployment.reconfigure(self._config.deployment)
+        self._applier.reconfigure(self._config.deployment)
         self._renderer = renderer
         self._balancer.use_renderer(renderer)
         applied = ",".join(key for key in changed if key in LIVE_SETTINGS)
@@ -342,7 +313,7 @@ class Daemon:
             log.warning("configuration changed: restart to apply", extra={"keys": ",".join(needs_restart)})
 
     def renderer_for(self, fresh: LbConfig) -> ConfigRenderer:
-        """Return a tested renderer for the live part of `fresh`; blocks.
+        """Return a validated renderer for the reloadable settings of `fresh`. This method blocks.
 
         Raises:
             ConfigError: the template cannot be read or rendered, or HAProxy refuses the result.
@@ -360,7 +331,10 @@ class Daemon:
         return renderer
 
     async def end(self, exit_code: int) -> None:
-        """Stop HAProxy if configured and the leave was clean, otherwise log that it continues to serve."""
+        """Stop HAProxy after a clean leave with ``--stop-haproxy-on-exit``.
+
+        Otherwise log that it keeps serving.
+        """
         if not self._config.start_haproxy:
             return
         if self._config.stop_haproxy_on_exit and exit_code == EXIT_LEFT:
@@ -377,7 +351,7 @@ class Daemon:
 
 
 def _make_state(haproxy: HAProxy) -> None:
-    """Make an empty state file: a missing one is a warning, which a person's ``zero-warning`` makes an error.
+    """Create an empty server state file. A missing one is a warning, which ``zero-warning`` makes an error.
 
     Raises:
         ConfigError: it cannot be written.
@@ -389,7 +363,7 @@ def _make_state(haproxy: HAProxy) -> None:
 
 
 def _check_directories(*sockets: Path) -> None:
-    """Check the directories of sockets; HAProxy would only report that it cannot bind a socket.
+    """Check that the sockets' directories exist. HAProxy would only say that it cannot bind a socket.
 
     Raises:
         ConfigError: the directory of one of the sockets does not exist.
@@ -402,18 +376,18 @@ def _check_directories(*sockets: Path) -> None:
 
 
 async def stop_haproxy(supervisor: Supervisor, config: LbConfig) -> int | None:
-    """End the HAProxy that `supervisor` may stop; return its process id, None if there is none."""
+    """Stop the HAProxy that gossip-lb has started, and return its process ID, or None if there is none."""
     recorded, master = Record(config.beside(RECORD_NAME)).find(), config.sockets.master
     if recorded is not None:
         await trio.to_thread.run_sync(wait_for_worker, master)
     async with trio.open_nursery() as nursery:
-        if recorded is not None:  # waits for its end, which `stop` begins
+        if recorded is not None:  # returns when the stop below has completed
             nursery.start_soon(
                 trio.to_thread.run_sync, end_when_answered, master, recorded.pid, config.stop_timeout
             )
         stopped = await supervisor.stop()
     if stopped is not None:
-        with suppress(OSError):  # the next run would wait for an answer
+        with suppress(OSError):  # otherwise the next run would wait for a response on this socket
             master.unlink(missing_ok=True)
     return stopped
 
@@ -421,7 +395,10 @@ async def stop_haproxy(supervisor: Supervisor, config: LbConfig) -> int | None:
 def make_supervisor(
     config: LbConfig, haproxy: HAProxy, prepare: Callable[[], object] | None = None
 ) -> Supervisor:
-    """Return the supervisor of the HAProxy that `config` describes; it has not looked for one yet."""
+    """Return a supervisor for the HAProxy that `config` describes.
+
+    It has not searched for that process yet.
+    """
     start = start_of(config)
     record = Record(Path(start.record))
     return Supervisor(
@@ -435,7 +412,7 @@ def make_supervisor(
 
 
 def start_of(config: LbConfig, settings: str = "") -> Start:
-    """Return how HAProxy is started; `settings` is the digest of where `config` comes from."""
+    """Return how HAProxy is started. `settings` is the digest of the sources of `config`."""
     path = Path(config.config_path).absolute()  # a symbolic link may lead elsewhere at the next reload
     sockets = config.sockets
     return Start(

@@ -28,9 +28,9 @@ if TYPE_CHECKING:
 
     from gossip.agent.agent import Agent
     from lb.controller import Controller
-    from lb.haproxy.api.runtime import RuntimeApi
     from lb.haproxy.api.statistics import ServerStatistics
     from lb.haproxy.sync.applier import ConfigApplier
+    from lb.haproxy.sync.target import SyncTarget
     from lb.policy.plan import Server
     from lb.status.reporter import StatusReporter
 
@@ -116,14 +116,15 @@ class Outcomes:
         self,
         agent: Agent,
         controller: Controller,
-        deployment: ConfigApplier,
-        runtime: RuntimeApi,
+        applier: ConfigApplier,
+        target: SyncTarget,
         overview: StatusReporter,
     ) -> None:
         self._agent = agent
         self._controller = controller
-        self._deployment = deployment
-        self._runtime = runtime
+        self._applier = applier
+        self._admin_states = target.admin_states
+        self._runtime = target.haproxy.runtime
         self._overview = overview
 
     async def of_member(self, member: str) -> CommandOutcome:
@@ -206,17 +207,16 @@ class Outcomes:
     async def _is_settled(
         self, rows: Mapping[ServerName, ServerStatistics], backends: Collection[str]
     ) -> bool:
-        worker = self._deployment.worker
-        record = await worker.known()
-        manual, drained_by_us = dict(record.manual), set(record.drained)
+        manual = await self._admin_states.set_by_operator()
+        drained_by_us, wanted = await self._admin_states.set_by_policy(), self._admin_states.drained
         missing = (name for name in self._planned() if name.backend in backends and name not in rows)
-        if self._deployment.pause.freeze is None and any(missing):
+        if self._applier.freeze is None and any(missing):
             return False
         for name, row in rows.items():
             if name.backend not in backends or name in manual:
                 continue
             is_drained = row.status.startswith("DRAIN") and name in drained_by_us
-            is_pending = row.is_up if name in worker.drained else is_drained
+            is_pending = row.is_up if name in wanted else is_drained
             if is_pending or _awaits_check(row):
                 return False
         return self._awaited_handovers(rows).isdisjoint(backends)
@@ -252,13 +252,13 @@ class Outcomes:
         return "it offers no service for this balancer's backends"
 
     def _why_absent(self) -> str:
-        problem = self._deployment.pause.words or self._deployment.problem
+        problem = self._applier.freeze or self._applier.problem
         return f"HAProxy does not have it ({problem})" if problem else NOT_APPLIED
 
     def _why_serving(self, server: Server | None) -> str:
         """Return why a server that the operator has drained gets requests."""
         if server is None:
-            remedy = self._deployment.pause.words or "see 'gossip-lb status'"
+            remedy = self._applier.freeze or "see 'gossip-lb status'"
             return f"it is in HAProxy but not in the plan, so gossip-lb does not drain it ({remedy})"
         decisions = self._controller.decisions
         is_kept = server.key not in decisions.draining and server.member in decisions.kept

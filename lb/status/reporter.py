@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections import Counter, defaultdict
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import trio
 
@@ -38,33 +38,41 @@ GRACE = 10.0
 """Seconds that a new decision may take until HAProxy runs it: reloads are some seconds apart."""
 
 
+class StatusSources(NamedTuple):
+    """Functions that return the parts of the status which other components own."""
+
+    drained: Callable[[], Mapping[str, int]]  # members that an operator has drained, and since when
+    drifted: Callable[[], Mapping[str, float]]  # load balancers with another server list, and since when
+    failover_blocker: Callable[[], str | None]  # why requests at a hung host cannot be retried
+    advice: Callable[[], str]  # how to improve the configuration
+    rejected_edit: Callable[[], str | None]  # why HAProxy rejects the operator's edit of haproxy.cfg
+
+
 class StatusReporter:
-    """Shows one balancer beside `agent`; `wake` is called after each decision."""
+    """Reports on the load balancer next to `agent`, and wakes the dashboard after each decision."""
 
     def __init__(
         self,
         agent: Agent,
-        wake: Callable[[], None],
         controller: Controller,
-        deployment: ConfigApplier,
+        applier: ConfigApplier,
         socket: CommandSocket,
+        sources: StatusSources,
     ) -> None:
         self._node = agent.driver.node
         self._controller = controller
-        self._deployment = deployment
+        self._applier = applier
         self._socket = socket
         self._history = ChangeHistory()
         self._sound_at = trio.current_time()  # when HAProxy was last seen to run what was decided
-        self._wake = wake
-        self.drained: Callable[[], Mapping[str, int]] = dict  # by a person, and since when
-        self.drifted: Callable[[], Mapping[str, float]] = dict  # balancers with other servers, and since when
-        self.obstacle: Callable[[], str | None] = str  # to the rescue of requests at a frozen host
-        self.advice: Callable[[], str] = str  # for the owner of the configuration
+        self._dashboard = agent.site
+        self._sources = sources
         controller.on_decision.append(self._note)
 
     def _note(self, step: PlanStep, now: float) -> None:
         self._history.note(step, now)
-        self._wake()
+        if self._dashboard is not None:
+            self._dashboard.wake()
 
     async def read(self) -> dict[str, object]:
         """Return everything for the page and for programs."""
@@ -82,7 +90,7 @@ class StatusReporter:
         strays = self._strays(known)
         servers = (*controller.decisions.plan.servers, *strays)
         for server in servers:
-            notes[server.key] += ["drained by a person"] if server.member in self.drained() else []
+            notes[server.key] += ["drained by a person"] if server.member in self._sources.drained() else []
             notes[server.key] += ["not in the plan"] if server in strays else []
         return {
             "phase": str(state.phase) if controller.state else "",
@@ -94,9 +102,9 @@ class StatusReporter:
             "on_backup": sorted({name.backend for name, state in states.items() if state is Traffic.BACKUP}),
             "statistics_error": error,
             "refused": controller.decisions.refused(),
-            "obstacle": self.obstacle() or "",
-            "advice": self.advice(),
-            "drifted": {name: clock.moment(since) for name, since in sorted(self.drifted().items())},
+            "obstacle": self._sources.failover_blocker() or "",
+            "advice": self._sources.advice(),
+            "drifted": {name: clock.moment(since) for name, since in sorted(self._sources.drifted().items())},
             "servers": [
                 self._row(server, known, states, notes[server.key], clock)
                 for server in sorted(servers, key=lambda each: (each.backend, each.name))
@@ -158,9 +166,9 @@ class StatusReporter:
                 "gossip_lb_config_drift",
                 "gauge",
                 "Other balancers that have other servers for longer than a change takes.",
-                len(self.drifted()),
+                len(self._sources.drifted()),
             ),
-            single("gossip_lb_swaps_total", "counter", "Files replaced.", self._deployment.swaps),
+            single("gossip_lb_swaps_total", "counter", "Files replaced.", self._applier.swaps),
             single("gossip_lb_decisions_total", "counter", "Decisions to change servers.", history.decisions),
             single(
                 "gossip_lb_settle_seconds_total",
@@ -177,12 +185,12 @@ class StatusReporter:
 
     def lasting_problem(self) -> str:
         """Return why HAProxy does not run what was decided, unless that is only about to change."""
-        if self._deployment.refused_edit:
-            return f"the file was edited, and haproxy refuses it: {self._deployment.refused_edit}"
+        if error := self._sources.rejected_edit():
+            return f"the file was edited, and haproxy refuses it: {error}"
         now = trio.current_time()
-        if not self._deployment.problem:
+        if not self._applier.problem:
             self._sound_at = now
-        return self._deployment.problem if now - self._sound_at > GRACE else ""
+        return self._applier.problem if now - self._sound_at > GRACE else ""
 
     async def _statistics(self) -> tuple[Mapping[ServerName, ServerStatistics], str]:
         """Return HAProxy's statistics, or no statistics and the reason."""

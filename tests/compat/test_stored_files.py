@@ -29,7 +29,7 @@ from lb.haproxy.files.origin import FileOrigin
 from lb.haproxy.process.discovery import Record, identify
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.render.renderer import RenderConfig, Renderer
-from lb.haproxy.sync.freeze import Pause
+from lb.haproxy.sync.freeze import read_freeze
 from lb.haproxy.sync.restore import restore_servers
 from lb.haproxy.sync.worker_record import read_record
 from lb.haproxy.takeover.take_over import read_carried, with_carried
@@ -202,11 +202,9 @@ def test_members_of_the_previous_run_are_contacted_again(site):
 
 @of("cc6e4a4", "81c6da5", "432d58f")
 def test_stored_operator_commands_still_apply(site):
-    pause, drains = Pause(site), DrainStore(site)
-    pause.load()
+    drains = DrainStore(site)
     drains.load()
-    assert pause.freeze is not None
-    assert pause.freeze.reason == "a person froze it"
+    assert read_freeze(site).reason == "a person froze it"
     assert list(drains.members) == ["web-3"]
     assert read_record(site).manual == ((ServerName("web", "web-5"), AdminState.MAINT),)
 

@@ -1,8 +1,8 @@
-"""Who gave each server of the worker its state, we or a person, and which states have to change. Pure.
+"""Decides which administrative state each server should have, and who has set it. This module does no I/O.
 
-What a person sets at HAProxy itself (``set server … state maint`` or ``drain``) comes first, and lasts until
-he ends it. HAProxy forgets it when the server leaves its configuration, as one does whose host reboots, and
-when somebody else reloads or restarts it: then the server gets it again.
+A state that an operator sets in HAProxy (``set server … state maint`` or ``drain``) takes precedence, and
+lasts until the operator ends it. HAProxy forgets that state when the server is removed, for example while its
+host reboots, and when another process reloads or restarts HAProxy. gossip-lb then sets the state again.
 """
 
 from collections.abc import Collection, Mapping
@@ -14,71 +14,77 @@ from lb.haproxy.config.parser import ServerName
 from lb.haproxy.sync.worker_record import MAX_STATES, WorkerRecord
 
 
-def compare(
+def required_commands(
     record: WorkerRecord,
-    seen: Mapping[ServerName, AdminState | None],
-    wanted: Collection[ServerName],
-    back: Collection[ServerName],
+    observed: Mapping[ServerName, AdminState | None],
+    to_drain: Collection[ServerName],
+    appeared: Collection[ServerName],
 ) -> tuple[dict[ServerName, AdminState], WorkerRecord]:
-    """Return the states to set in a worker that has those `seen`, and who has given states then.
-
-    Drained are the servers `wanted` so, and those that left the file but may have requests. Those that are
-    `back` may have lost what a person had set.
+    """Return the states to set, and the record that describes the worker once they are set.
 
     HAProxy adds and deletes a server through the MAINT state. If those commands were cut short, the server is
-    still `in_transition`, and its MAINT state is ended instead of being stored as an operator's.
+    still ``in_transition``, and its MAINT state is ended instead of being recorded as an operator's.
+
+    Args:
+        record: who has set which state so far.
+        observed: the worker's states. None stands for a server that haproxy.cfg disables.
+        to_drain: the servers that should get no new requests. Servers that await deletion are drained too.
+        appeared: the servers that HAProxy has just created, and which have therefore lost their states.
     """
     ours, manual, retired = set(record.drained), dict(record.manual), set(record.retired)
-    away = {name: state for name, state in manual.items() if name not in seen or name in retired}
-    # Those that are away may be back drained, as a reload that has begun gives them their states.
-    ended = [name for name in record.drained if name not in seen and name not in wanted][-MAX_STATES:]
-    drained = [name for name in (*ended, *wanted) if name not in seen and name not in manual]
-    there: dict[ServerName, AdminState] = {}
+    absent_manual = {name: state for name, state in manual.items() if name not in observed or name in retired}
+    # An absent server may come back drained, because a reload in progress restores its state.
+    ended = [name for name in record.drained if name not in observed and name not in to_drain][-MAX_STATES:]
+    drained = [name for name in (*ended, *to_drain) if name not in observed and name not in manual]
+    present_manual: dict[ServerName, AdminState] = {}
     commands: dict[ServerName, AdminState] = {}
-    stuck = set(interrupted(record, seen))
-    for name, state in seen.items():
-        if state is None:  # disabled in the file
+    stuck = set(interrupted(record, observed))
+    for name, state in observed.items():
+        if state is None:
             continue
-        wish: AdminState
-        if (state is AdminState.MAINT and name not in stuck) or (
-            state is AdminState.DRAIN and name not in ours
-        ):
-            wish, is_ours = state, False
-        elif name in manual and name not in retired and (name in back or name in stuck):
-            wish, is_ours = manual[name], False
+        wanted: AdminState
+        is_manual_drain = state is AdminState.DRAIN and name not in ours
+        if is_manual_drain or (state is AdminState.MAINT and name not in stuck):
+            wanted, is_ours = state, False
+        elif name in manual and name not in retired and (name in appeared or name in stuck):
+            wanted, is_ours = manual[name], False
         else:
-            wish = AdminState.DRAIN if name in wanted or name in retired else AdminState.READY
-            is_ours = AdminState.DRAIN in (state, wish)
+            wanted = AdminState.DRAIN if name in to_drain or name in retired else AdminState.READY
+            is_ours = AdminState.DRAIN in (state, wanted)
         if is_ours:
             drained.append(name)
-        elif wish is not AdminState.READY and name not in retired:
-            there[name] = wish
-        if wish is not state:
-            commands[name] = wish
-    remembered = list(away.items())[-MAX_STATES:]
+        elif wanted is not AdminState.READY and name not in retired:
+            present_manual[name] = wanted
+        if wanted is not state:
+            commands[name] = wanted
+    remembered = list(absent_manual.items())[-MAX_STATES:]
     in_transition = tuple(n for n in record.in_transition if n in retired or (n in stuck and n in commands))
     return commands, replace(
-        record, in_transition=in_transition, drained=tuple(drained), manual=(*remembered, *there.items())
+        record,
+        in_transition=in_transition,
+        drained=tuple(drained),
+        manual=(*remembered, *present_manual.items()),
     )
 
 
-def interrupted(record: WorkerRecord, seen: Mapping[ServerName, AdminState | None]) -> list[ServerName]:
-    """Return the servers that are still wanted, and that our unfinished commands left in maintenance."""
+def interrupted(record: WorkerRecord, observed: Mapping[ServerName, AdminState | None]) -> list[ServerName]:
+    """Return the servers that are still wanted, and that unfinished commands have left in maintenance."""
     retired = set(record.retired)
     return [
-        name for name in record.in_transition if seen.get(name) is AdminState.MAINT and name not in retired
+        name
+        for name in record.in_transition
+        if observed.get(name) is AdminState.MAINT and name not in retired
     ]
 
 
-def begin(
-    record: WorkerRecord, wanted: Collection[ServerName], present: Collection[ServerName]
+def initial_states(
+    record: WorkerRecord, to_drain: Collection[ServerName], present: Collection[ServerName]
 ) -> tuple[dict[ServerName, AdminState], WorkerRecord]:
-    """Return the states with which servers begin that HAProxy lacks, and who has given them.
+    """Return the states of servers that HAProxy is about to get, and the record that includes those states.
 
-    All others begin as ready. One that is `present` in maintenance, but not in the file yet, was being added
-    when this program died.
+    All other servers start ready. An operator's state is restored only for a server that is not `present`.
     """
     manual = {name: state for name, state in record.manual if name not in present}
-    ours = [name for name in wanted if name not in manual]
+    ours = [name for name in to_drain if name not in manual]
     states = dict.fromkeys(ours, AdminState.DRAIN) | manual
     return states, replace(record, drained=tuple(dict.fromkeys((*record.drained, *ours))))

@@ -1,13 +1,29 @@
-"""From a finished file to a worker that runs it: swap, reload, verify, and roll back if it does not work.
+"""Makes HAProxy run the desired configuration, and rolls back if that fails.
 
-One task, one take-over at a time; a newer goal replaces one that waits. There are three reasons to wait: a
-recent reload (`min_reload_interval`), too many old workers that are still busy, or an earlier refusal of the
-same content. Drained servers do not wait: they are set at once, and again whenever a new worker appears.
+One task repeats three steps:
+
+1. `SyncTarget.observe` reads haproxy.cfg and queries the worker.
+2. The pure function `lb.haproxy.sync.next_action.next_action` picks one action.
+3. `ConfigApplier` executes that action.
+
+A *round* repeats these steps for one desired configuration, until HAProxy runs it or the next action is to
+wait. A new server takes two actions: `UpdateServers` adds it through the Runtime API, and `WriteFile` brings
+haproxy.cfg up to date. Any other change takes `WriteFile` and then `Reload`.
+
+If HAProxy rejects the file, haproxy.cfg and the worker stay as they are. If the reload fails, `Rollback`
+restores the last configuration that worked, unless haproxy.cfg is user-managed. In both cases the rejected
+configuration is retried with exponential backoff, and a different configuration is tried at once.
+
+A round starts when the desired configuration changes, when a new worker appears, and every
+``reconcile_interval``. So the same loop repairs a crash, a manual edit, and a reload by another process.
+Drains do not wait for a round: `lb.haproxy.sync.worker_monitor` applies them in a second task.
 """
 
 import logging
 import math
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import assert_never
 
 import trio
 from msgspec import Struct
@@ -15,439 +31,426 @@ from msgspec.structs import replace
 
 from gossip.backoff import Backoff
 from gossip.settings.duration import Seconds
-from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError, UnreachableError
-from lb.haproxy.api.runtime import WorkerIdentity
-from lb.haproxy.config.parser import ServerName, configured_servers, embedded_digest
-from lb.haproxy.files.config_file import ChangedError, ConfigFile, RejectedError, Swapped
+from lb.haproxy.config.parser import configured_servers, embedded_digest
+from lb.haproxy.files.config_file import ChangedError, RejectedError, content_digest
 from lb.haproxy.files.directory import SwapError
-from lb.haproxy.files.external_edit import OnForeignEdit
 from lb.haproxy.process.port_check import find_unbindable
-from lb.haproxy.sync.change_detector import OWNERS_EDIT, Custody
-from lb.haproxy.sync.desired import DesiredConfig
-from lb.haproxy.sync.freeze import Pause
-from lb.haproxy.sync.runtime_update import ChangeError, Mode, RuntimePath
+from lb.haproxy.sync.freeze import Freeze, read_freeze, remove_freeze, write_freeze
+from lb.haproxy.sync.next_action import (
+    Action,
+    ApplierSettings,
+    ApplierState,
+    Blocker,
+    Confirm,
+    Observation,
+    RejectedConfig,
+    Reload,
+    Rollback,
+    UpdateServers,
+    Wait,
+    WriteFile,
+    next_action,
+)
+from lb.haproxy.sync.runtime_update import ServerUpdate
+from lb.haproxy.sync.target import SyncTarget
+from lb.haproxy.sync.worker_monitor import WorkerMonitor
 
-log = logging.getLogger("lb.deploy.deployer")
+__all__ = ["ApplierSettings", "ConfigApplier", "DesiredConfig"]
+
+log = logging.getLogger("lb.deploy.deployer")  # the released name
 
 MAX_REASON_LENGTH = 500
-WATCH_INTERVAL = 1.0
-"""Seconds until a new worker, from any reload, is noticed,"""
-EXPOSED_INTERVAL = 0.1
-"""and the same while it would fail requests: it knows of no drain, and reads a file that may lack servers."""
-OLD_WORKERS_POLL = 0.5
-NEW_SERVERS_WAIT = 2.0
-"""Longest wait for old workers, in seconds, if new servers need the reload. A WebSocket can last hours."""
+
+OnApplied = Callable[[bytes, str, bool], Awaitable[int]]
+"""Receives the configuration that HAProxy runs, the reason, and whether it is new. Returns its history ID."""
 
 
-Witness = Callable[[bytes, str, bool], Awaitable[int]]
-"""Records which file HAProxy runs, why, and whether it is new; returns the change's ID in the history."""
-
-
-async def _nobody(_content: bytes, _reason: str, _is_new: bool) -> int:
-    """Keep no history."""
-    return 0
-
-
-class ApplierSettings(Struct, frozen=True, kw_only=True):
-    """The limits of waiting. Times in seconds."""
-
-    min_reload_interval: float = 5.0
-    max_old_workers: int = 4
-    max_old_workers_wait: float = 30.0
-    reconcile_interval: float = 30.0
-    retry_delay: float = 60.0
-    max_retry_delay: float = 600.0
-    on_foreign_edit: OnForeignEdit = OnForeignEdit.RESTORE
-    mode: Mode = Mode.AUTO
-
-
-class RejectedConfig(Struct, frozen=True):
-    """Content that did not work: not tried again before `retry_at`, unless it changes."""
+class DesiredConfig(Struct, frozen=True):
+    """The text of the haproxy.cfg that HAProxy should run, and why it has changed."""
 
     content: bytes
     reason: str
-    attempts: int
-    retry_at: float
+    settled_in: float = 0.0  # seconds from the oldest membership change to the decision
+
+
+@dataclass(slots=True)
+class _Round:
+    """What one round has done so far, for the log and the history."""
+
+    desired: DesiredConfig
+    started_at: float
+    previous_file: bytes | None = None
+    reason: str | None = None  # set by the first action that changes something
+    reload_seconds: float | None = None
 
 
 class ConfigApplier:
-    """Brings the newest goal into effect. Keep `run` running; call `want` and `want_drained` at any time."""
+    """Applies the newest desired configuration to `target`. Keep `run` running, and call `want` at any time.
+
+    `last_alert` returns the newest error in HAProxy's log, or "" if that log is not available.
+    """
 
     def __init__(
         self,
-        file: ConfigFile,
-        haproxy: HAProxy,
-        config: ApplierSettings,
-        explain: Callable[[], str] = str,
+        target: SyncTarget,
+        settings: ApplierSettings,
+        on_applied: OnApplied,
+        last_alert: Callable[[], str],
     ) -> None:
-        """Use `file` and `haproxy`; `explain` returns the newest error in HAProxy's log, if known."""
-        self.swaps = 0  # files replaced since the start, including rollbacks
-        self.refusal: RejectedConfig | None = None
-        self.problem = ""  # why file and worker are not in the desired state, for a person
-        self.refused_edit = ""  # why the owner's last edit of his file is not in effect
-        self._file = file
-        self._haproxy = haproxy
-        self._config = config
-        self._explain = explain
-        self._goal: DesiredConfig | None = None
-        self._is_waiting = False  # for its turn: work on the goal has not begun
+        self.desired: DesiredConfig | None = None
+        self.blocker: Blocker | None = None
+        self.problem = ""  # tells operators why HAProxy does not run the desired configuration
+        self.freeze: Freeze | None = None
+        self.swaps = 0  # how often haproxy.cfg has been replaced, including rollbacks
+        self._target = target
+        self._settings = settings
+        self._on_applied = on_applied
+        self._last_alert = last_alert
+        self._state = ApplierState()
+        self._is_queued = (
+            False  # work on `desired` has not begun, so a newer configuration inherits its reason
+        )
+        self._confirmed: DesiredConfig | None = None  # only for the reason and the counts in the log
+        self._requested_rollback: DesiredConfig | None = None
         self._wake = trio.Event()
-        self._wake_states = trio.Event()
-        self._reloaded_at = -math.inf
-        self._is_degraded = False
-        self._holds = False  # whether somebody else's change holds the deployment
-        self._crowded_since: float | None = None
-        self.custody = Custody(file, haproxy)
-        self.worker = self.custody.worker
-        self.witness: Witness = _nobody
-        self.pause = Pause(file)
-        self._runtime_path = RuntimePath(self.custody, haproxy)
-        self._achieved: DesiredConfig | None = None  # the goal that file and worker last agreed with
+        self._round_lock = trio.Lock()
+        self._round_ended = trio.Event()
 
     @property
-    def goal(self) -> DesiredConfig | None:
-        """The file that HAProxy should run, None before the first decision."""
-        return self._goal
+    def rejected(self) -> RejectedConfig | None:
+        """The last configuration that did not work, until another one does."""
+        return self._state.rejected
 
     @property
-    def is_held(self) -> bool:
-        """Whether somebody else's change holds the deployment."""
-        return self._holds
+    def is_rolling_back(self) -> bool:
+        """Whether an operator's rollback is not in effect yet."""
+        return self._requested_rollback is not None
 
-    @property
-    def is_degraded(self) -> bool:
-        """Whether the file is right but HAProxy does not answer."""
-        return self._is_degraded
-
-    def want(self, goal: DesiredConfig) -> None:
-        """Replace the previous goal; if work on it has not begun, its reason is kept as well."""
-        if self._goal is not None and self._is_waiting:
-            reasons = f"{self._goal.reason}; {goal.reason}"[:MAX_REASON_LENGTH]
-            goal = replace(goal, reason=reasons, settled_in=max(goal.settled_in, self._goal.settled_in))
-        self._goal = goal
-        self._is_waiting = True
+    def want(self, desired: DesiredConfig) -> None:
+        """Replace the desired configuration."""
+        if self.desired is not None and self._is_queued:
+            reason = f"{self.desired.reason}; {desired.reason}"[:MAX_REASON_LENGTH]
+            desired = DesiredConfig(desired.content, reason, max(desired.settled_in, self.desired.settled_in))
+        self.desired, self._is_queued = desired, True
         self._wake.set()
 
-    def reconfigure(self, config: ApplierSettings) -> None:
-        """Use other limits from now on."""
-        self._config = config
-        self.retry()
+    def reconfigure(self, settings: ApplierSettings) -> None:
+        """Use other settings from now on."""
+        self._settings = settings
+        self._retry_now()
 
-    def retry(self) -> None:
-        """Look now, and try again what was refused: its cause may be repaired."""
-        if self.refusal is not None:
-            self.refusal = replace(self.refusal, retry_at=-math.inf)
+    def check_now(self) -> None:
+        """Compare haproxy.cfg, the worker and the server states with what they should be, without delay."""
+        self._wake.set()
+        self._target.admin_states.invalidate()
+
+    def _start_round(self) -> None:
         self._wake.set()
 
-    def want_drained(self, servers: Collection[ServerName]) -> None:
-        """Replace the set of servers that get no new requests."""
-        if self.worker.drained != frozenset(servers):
-            self.worker.drained = frozenset(servers)
-            self._wake_states.set()
-
-    def look_again(self) -> None:
-        """Compare goal, file and worker now, because HAProxy was started or restarted."""
+    def _retry_now(self) -> None:
+        """Start a round that ignores the backoff, because the operator may have removed the cause."""
+        if self.rejected is not None:
+            self._state = replace(self._state, rejected=replace(self.rejected, retry_at=-math.inf))
         self._wake.set()
-        self._wake_states.set()
+
+    # --- operator commands
+
+    def restore_freeze(self) -> None:
+        """Continue the freeze of a previous run. This method blocks."""
+        self.freeze = read_freeze(self._target.file)
+
+    async def begin_freeze(self, reason: str, roll_back_to: DesiredConfig | None = None) -> None:
+        """After the current round, apply no configuration other than `roll_back_to`.
+
+        Raises:
+            SwapError: the freeze cannot be stored, and nothing has changed.
+        """
+        async with self._round_lock:
+            self.freeze = await trio.to_thread.run_sync(write_freeze, self._target.file, reason)
+            if roll_back_to is not None:
+                self._requested_rollback = roll_back_to
+                self._target.admin_states.forget_removed()
+        self._retry_now()
+
+    async def end_freeze(self) -> None:
+        """Apply the desired configuration again.
+
+        Raises:
+            OSError: the stored freeze cannot be deleted, and nothing has changed.
+        """
+        async with self._round_lock:
+            remove_freeze(self._target.file)
+            self.freeze = self._requested_rollback = None
+        self._retry_now()
+
+    async def wait_until_idle(self) -> None:
+        """Wait for the end of the current round, if there is one."""
+        async with self._round_lock:
+            pass
+
+    async def wait_for_round(self) -> None:
+        """Wait for the end of the current round, or else of the next one."""
+        await self._round_ended.wait()
+
+    # --- the loop
 
     async def run(self) -> None:
-        """Work until cancelled; the system calls of a take-over in progress are finished."""
+        """Apply configurations until cancelled. A reload or a runtime update in progress is completed."""
+        target = self._target
+        monitor = WorkerMonitor(
+            target.haproxy, target.admin_states, self._start_round, lambda: not self.problem
+        )
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._keep_states)
+            nursery.start_soon(monitor.run)
             while True:
                 self._wake = trio.Event()
-                async with self.pause.turn():
-                    pause = await self._advance()
-                with trio.move_on_after(pause):
+                async with self._round_lock:
+                    delay = await self._run_round()
+                self._round_ended.set()
+                self._round_ended = trio.Event()
+                with trio.move_on_after(delay):
                     await self._wake.wait()
 
-    async def _advance(self) -> float:
-        """Do what can be done now; return the seconds until the next check."""
-        goal = self.pause.earlier or self._goal
-        if goal is None or self._is_frozen() or await self._is_held(goal):
-            return self._config.reconcile_interval
-        if await self._is_fulfilled(goal):
-            self._is_waiting = self._is_waiting and self._goal is not goal
-            await self._recall(goal.content)
-            return self._config.reconcile_interval
-        must_reload = await self._change_servers(goal)
-        if self.custody.cause == OWNERS_EDIT:
-            return self._config.reconcile_interval  # `lb.daemon.config_watcher` tries it
-        now = trio.current_time()
-        if self.refusal is not None and self.refusal.content == goal.content and now < self.refusal.retry_at:
-            return min(self.refusal.retry_at - now, self._config.reconcile_interval)
-        if pause := await self._take_over(goal, must_reload=must_reload):
-            return pause
-        return 0.0 if self._goal is not goal else self._config.reconcile_interval
+    async def _run_round(self) -> float:
+        """Act until nothing more can be done now, and return the seconds until the next round."""
+        if self.freeze is not None and self._requested_rollback is None:
+            self.blocker, self.problem = Blocker.FROZEN, str(self.freeze)
+            return self._settings.reconcile_interval
+        desired = self._requested_rollback or self.desired
+        if desired is None:
+            return self._settings.reconcile_interval
+        this_round = _Round(desired, trio.current_time())
+        self._state = replace(self._state, updates=0)
+        while True:
+            observed = await self._target.observe(desired.content, self._settings)
+            action = next_action(desired.content, observed, self._state, self._settings)
+            if (delay := await self._execute(action, observed, this_round)) is not None:
+                return delay
 
-    async def _reload_waits(self, content: bytes) -> float:
-        """Return the seconds until the next look if a reload has to wait, 0 if not."""
-        is_crowded = await self._is_crowded(content)
-        wait = self._reloaded_at + self._config.min_reload_interval - trio.current_time()
-        return max(wait, OLD_WORKERS_POLL if is_crowded else 0.0)
+    async def _execute(self, action: Action, observed: Observation, this_round: _Round) -> float | None:
+        """Execute `action`. Return the seconds until the next round, or None if this round continues."""
+        if isinstance(action, UpdateServers | WriteFile | Reload):
+            self._note_difference(observed, this_round.desired)
+            self._begin_change(observed, this_round)
+        match action:
+            case Wait():
+                await self._wait(action.blocker, observed, this_round.desired)
+                return action.seconds
+            case Confirm():
+                return await self._confirm(this_round)
+            case UpdateServers():
+                await self._update_servers(action.update, this_round)
+                return None
+            case WriteFile():
+                return await self._write_file(observed.file, this_round, needs_reload=action.needs_reload)
+            case Reload():
+                return await self._reload(this_round)
+            case Rollback():
+                return await self._roll_back(this_round)
+            case _:
+                assert_never(action)
 
-    async def _recall(self, content: bytes) -> None:
-        """Let servers of `content` stay that were to be deleted; they are still drained."""
-        if await self.worker.recall(content):
-            self._wake_states.set()
+    # --- the actions
 
-    async def _change_servers(self, goal: DesiredConfig) -> bool:
-        """Do what commands can do, which waits for nothing; return whether the rest needs a reload."""
-        found = await self._runtime_path.find(goal.content) if self._config.mode is Mode.AUTO else None
-        if found is None:
-            return True
-        if found.is_there:
-            await self._recall(found.content)
+    async def _wait(self, blocker: Blocker, observed: Observation, desired: DesiredConfig) -> None:
+        change = observed.external_change
+        if blocker is Blocker.UNREADABLE_FILE and change is not None:
+            if (self.blocker, self.problem) != (blocker, change.detail):
+                extra = {"event": "lb.refused", "reason": change.detail}
+                log.error("cannot inspect the configuration file: replacing nothing", extra=extra)
+            self.problem = change.detail
+        elif blocker is Blocker.EXTERNAL_CHANGE:
+            file = self._target.file
+            remedy = f"copy {file.good_path} to {file.target}, or restart with --on-foreign-edit=restore"
+            self.problem = f"held: {change}; {remedy}"
+            if self.blocker is not blocker:
+                extra = {"event": "lb.held", "reason": self.problem}
+                log.error("held: keeping somebody else's change", extra=extra)
         else:
-            try:
-                await self._runtime_path.take(found)
-            except ChangeError:
-                return True
-            self._wake_states.set()  # a server that is back may have been drained before it left
-            # At once: the file may follow late, or never, and the next change begins with this content.
-            if found.is_certain:
-                await self._keep(found.content, await self._reason(goal))
-        return found.content != goal.content or not found.is_certain
+            self._note_difference(observed, desired)
+            await self._keep_returned_servers(observed, desired)
+        if blocker is Blocker.OLD_WORKERS and self._state.crowded_since is None:
+            self._state = replace(self._state, crowded_since=observed.now)
+            log.warning("reload waits for old workers", extra={"old_workers": observed.old_workers})
+        # HAProxy stays unreachable while the next attempt to reload it is waiting.
+        if not (self.blocker is Blocker.UNREACHABLE and blocker is Blocker.RECENT_RELOAD):
+            self.blocker = blocker
 
-    def _is_frozen(self) -> bool:
-        if self.pause.is_complete:
-            self.problem = self.pause.words
-        return self.pause.is_complete
+    async def _keep_returned_servers(self, observed: Observation, desired: DesiredConfig) -> None:
+        """Cancel the deletion of servers that are wanted again, if the worker has all wanted servers."""
+        if observed.mismatch is None:
+            await self._target.admin_states.cancel_removals(desired.content)
+        elif observed.update is not None and observed.update.is_done:
+            await self._target.admin_states.cancel_removals(observed.update.content)
 
-    async def _is_fulfilled(self, goal: DesiredConfig) -> bool:
-        if self.custody.is_verified:  # verified just now: a table of a thousand servers takes a second
-            await self._accept(goal)
-            return True
+    async def _update_servers(self, update: ServerUpdate, this_round: _Round) -> None:
+        self._state = replace(self._state, updates=self._state.updates + 1)
+        if update.is_trusted and update.content == this_round.desired.content:
+            self._dequeue(this_round.desired)
+        if await self._target.updater.perform(update):
+            self._target.admin_states.invalidate()  # a returning server may have been drained when it left
+            if update.is_trusted:
+                # Save it now: haproxy.cfg may follow late or never, and the next update starts from it.
+                await self._save(update.content, this_round.reason or "", is_new=True)
+
+    async def _write_file(
+        self, present: bytes | None, this_round: _Round, *, needs_reload: bool
+    ) -> float | None:
+        desired = this_round.desired
         try:
-            present = await trio.to_thread.run_sync(self._file.read)
-        except SwapError as error:
-            problem = str(error)
-        else:
-            if present == goal.content:
-                problem = await self._haproxy.find_problem(goal.content)
-                problem = problem or await self.worker.doubt(goal.content)
-            else:
-                problem = "the file is not the desired one"
-        if not problem:
-            await self._accept(goal)
-            return True
-        if self.refusal is None:
-            self.problem = problem
-        return False
-
-    async def _is_crowded(self, content: bytes) -> bool:
-        """Tell whether to let old workers finish first, for at most `max_old_workers_wait`."""
-        processes = await self._haproxy.processes()
-        if processes is None or len(processes.old_workers) < self._config.max_old_workers:
-            self._crowded_since = None
-            return False
-        now = trio.current_time()
-        if self._crowded_since is None:
-            self._crowded_since = now
-            log.warning("reload waits for old workers", extra={"old_workers": len(processes.old_workers)})
-        if now - self._crowded_since >= NEW_SERVERS_WAIT and await self._haproxy.lacks_servers(content):
-            return False
-        return now - self._crowded_since < self._config.max_old_workers_wait
-
-    async def _take_over(self, goal: DesiredConfig, *, must_reload: bool) -> float:
-        """Bring `goal` into effect; return the seconds until the next look if its reload has to wait."""
-        start, last = trio.current_time(), self._achieved
-        reason = await self._reason(goal)
-        before: bytes | None = None
-        try:
-            before = await trio.to_thread.run_sync(self._file.read)
-            if must_reload and (problem := find_unbindable(before, goal.content)):
-                raise RejectedError(problem)
-            done = await self._swap(goal.content)
-            # The file does not wait: somebody else may reload HAProxy, and its newest servers must be there.
-            if must_reload and (pause := await self._reload_waits(goal.content)):
-                return pause
-            self._is_waiting = False
-            took = await self._reload(goal.content) if must_reload else 0.0
+            if needs_reload:
+                _check_ports(present, desired.content)
+            await self._swap(desired.content)
         except ChangedError:
-            self._wake.set()  # handle the edit first, at once
+            return 0.0  # the next round saves a copy of the external change first
+        except SwapError as error:
+            failure = "configuration rejected" if isinstance(error, RejectedError) else "swap failed"
+            return self._reject(desired, f"{failure}: {error}")
+        return None if needs_reload else await self._confirm(this_round)
+
+    async def _reload(self, this_round: _Round) -> float | None:
+        desired, target = this_round.desired, self._target
+        self._dequeue(desired)
+        self._state = replace(self._state, reloaded_at=trio.current_time(), crowded_since=None)
+        try:
+            this_round.reload_seconds = await target.reload(desired.content)
         except UnreachableError as error:
-            # The file is right: HAProxy reads it when it comes back. There is nothing to undo.
-            self._degrade(str(error))
+            if self.blocker is not Blocker.UNREACHABLE:
+                log.warning(
+                    "degraded: the file is correct but haproxy does not answer", extra={"reason": str(error)}
+                )
+            self.blocker, self.problem = Blocker.UNREACHABLE, str(error)
+            return self._settings.reconcile_interval
         except SwapError as error:
-            words = "configuration rejected" if isinstance(error, RejectedError) else "swap failed"
-            self._refuse(goal, f"{words}: {error}")
+            return self._reject(desired, f"swap failed: {error}")
         except HAProxyError as error:
-            await self._give_up(goal, before, error)
-        else:
-            change = await self._accept(goal, reason, is_new=must_reload)
-            extra: dict[str, object] = {"event": "lb.swap", "id": change}
-            extra |= {"path": "reload" if must_reload else "runtime"}
-            extra |= _changes(last.content if last else before, goal.content)
-            extra |= {"digest": embedded_digest(goal.content) or done.digest}
-            extra |= {"settle": Seconds(goal.settled_in), "reload": Seconds(took)}
-            extra |= {"took": Seconds(trio.current_time() - start), "reason": reason}
-            log.info("configuration deployed", extra=extra)
-        return 0.0
+            is_user_managed = target.changes.is_user_managed
+            if is_user_managed and (await target.changes.inspect_file(desired.content))[0] != desired.content:
+                return 0.0  # HAProxy has read the operator's newest edit instead
+            alert = self._last_alert()
+            delay = self._reject(desired, f"{error}; haproxy says: {alert}" if alert else str(error))
+            self._state = replace(self._state, needs_rollback=not is_user_managed)
+            return delay if is_user_managed else None
+        return await self._confirm(this_round)
 
-    async def _give_up(self, goal: DesiredConfig, before: bytes | None, error: HAProxyError) -> None:
-        """Refuse a goal that HAProxy did not load, unless it has read its owner's newest edit instead."""
-        if self.custody.is_shared and await trio.to_thread.run_sync(self._file.read) != goal.content:
-            self._wake.set()
-            return
-        said = f"; haproxy says: {alert}" if (alert := self._explain()) else ""
-        self._refuse(goal, f"{error}{said}")
-        await self._roll_back(goal.content, before)
-
-    async def _reason(self, goal: DesiredConfig) -> str:
-        """Return the reason to act now; a goal that was reached and then lost was undone by another cause."""
-        cause = self.custody.cause or (self.problem if self._achieved is goal else "")
-        if self._achieved is goal:
-            return f"restored: {cause}"
-        return f"{goal.reason}; {cause}" if cause else goal.reason
-
-    async def _is_held(self, goal: DesiredConfig) -> bool:
-        """Keep a copy of somebody else's change to file or worker; tell whether it holds the deployment."""
+    async def _roll_back(self, this_round: _Round) -> float:
+        self._state = replace(self._state, needs_rollback=False)
+        target = self._target
+        good = await target.running.last_good() or this_round.previous_file
+        if good is None or good == this_round.desired.content:
+            log.error("nothing to roll back to", extra={"event": "lb.alarm"})
+            return self._settings.reconcile_interval
         try:
-            edit = await self.custody.inspect(goal.content)
-        except SwapError as error:
-            if self.problem != str(error):
-                self.problem = str(error)
-                extra = {"event": "lb.refused", "reason": self.problem}
-                log.error("cannot inspect the configuration file: replacing nothing", extra=extra)  # noqa: TRY400
-            return True
-        if edit == OWNERS_EDIT:
-            self.problem = self.refused_edit or edit
-        if edit in ("", OWNERS_EDIT) or self._config.on_foreign_edit is OnForeignEdit.RESTORE:
-            self._holds = False
-            return False
-        self.problem = f"held: {edit}; {self.custody.way_out}"
-        if not self._holds:
-            log.error(
-                "held: keeping somebody else's change", extra={"event": "lb.held", "reason": self.problem}
-            )
-        self._holds = True
-        return True
-
-    async def _swap(self, content: bytes) -> Swapped:
-        done = await self.custody.swap(content)
-        self.swaps += done.changed
-        return done
-
-    async def _reload(self, content: bytes) -> float:
-        self._reloaded_at = trio.current_time()
-        try:
-            # Limited by the reload timeout; if cancelled here, it would continue in HAProxy anyway.
-            with trio.CancelScope(shield=True):
-                took = await self.worker.take(content)
-        finally:
-            self._wake_states.set()
-        return took
-
-    async def _accept(self, goal: DesiredConfig, reason: str = "", *, is_new: bool = False) -> int:
-        """Record that this goal works, and the reason if it is new; return the ID of its change."""
-        content = goal.content
-        if self._is_degraded or self.refusal is not None:
-            extra = {"digest": embedded_digest(content)}
-            log.info("haproxy is running the desired configuration", extra=extra)
-        if self._achieved is not goal:
-            self._achieved = goal
-            self._wake_states.set()
-        self.custody.settle()
-        self.problem = ""
-        if self.pause.earlier is goal:
-            self.pause.earlier = None
-        self.refusal = None
-        self._is_degraded = False
-        return await self._keep(content, reason or goal.reason, is_new=is_new)
-
-    async def _keep(self, content: bytes, reason: str, *, is_new: bool = True) -> int:
-        """Keep what HAProxy runs, for its next start and for the next life of this program."""
-        try:
-            await trio.to_thread.run_sync(self._file.keep_good, content)
-        except SwapError as error:
-            log.warning("cannot save the last known good configuration", extra={"reason": str(error)})
-        return await self.witness(content, reason, is_new)
-
-    def _degrade(self, reason: str) -> None:
-        if not self._is_degraded:
-            log.warning("degraded: the file is correct but haproxy does not answer", extra={"reason": reason})
-        self._is_degraded = True
-        self.problem = reason
-
-    def _refuse(self, goal: DesiredConfig, reason: str) -> None:
-        same = self.refusal is not None and self.refusal.content == goal.content
-        attempts = 1 + (self.refusal.attempts if same and self.refusal is not None else 0)
-        delay = Backoff(self._config.retry_delay, self._config.max_retry_delay).delay(attempts)
-        self.refusal = RejectedConfig(goal.content, reason, attempts, trio.current_time() + delay)
-        self.problem = reason
-        digest = embedded_digest(goal.content)
-        extra = {"event": "lb.refused", "reason": reason, "digest": digest, "retry_in": Seconds(delay)}
-        log.error("configuration rejected", extra={**extra, "attempt": attempts})
-
-    async def _roll_back(self, failed: bytes, before: bytes | None) -> None:
-        """Return to the last known good configuration, by the same procedure; a file with an owner stays."""
-        if self.custody.is_shared:
-            return
-        try:
-            good = await trio.to_thread.run_sync(self._file.read_good) or before
-            if good is None or good == failed:
-                log.error("nothing to roll back to", extra={"event": "lb.alarm"})
-                return
             await self._swap(good)
-            if await self._haproxy.find_problem(good):
-                await self._reload(good)
+            if await target.haproxy.find_problem(good):
+                self._state = replace(self._state, reloaded_at=trio.current_time())
+                await target.reload(good)
         except (SwapError, HAProxyError) as error:
             log.error("rollback failed", extra={"event": "lb.alarm", "reason": str(error)})  # noqa: TRY400
+        else:
+            history_id = await self._on_applied(good, f"rolled back: {self.problem}", True)
+            extra = {"event": "lb.rollback", "id": history_id, "digest": embedded_digest(good)}
+            log.warning("rolled back to the last known good configuration", extra=extra)
+        return self._settings.reconcile_interval
+
+    async def _confirm(self, this_round: _Round) -> float:
+        desired, previous = this_round.desired, self._confirmed
+        digest = embedded_digest(desired.content)
+        if self.blocker is Blocker.UNREACHABLE or self.rejected is not None:
+            log.info("haproxy is running the desired configuration", extra={"digest": digest})
+        self._dequeue(desired)
+        self._confirmed, self.blocker, self.problem = desired, None, ""
+        self._state = replace(self._state, rejected=None, crowded_since=None)
+        self._target.changes.forget_changes()
+        if self._requested_rollback is desired:
+            self._requested_rollback = None
+        if previous is not desired:
+            self._target.admin_states.invalidate()
+        was_reloaded = this_round.reload_seconds is not None
+        history_id = await self._save(
+            desired.content, this_round.reason or desired.reason, is_new=was_reloaded
+        )
+        await self._target.admin_states.cancel_removals(desired.content)
+        if this_round.reason is not None:
+            _log_applied(this_round, history_id, previous.content if previous else this_round.previous_file)
+        return self._settings.reconcile_interval
+
+    # --- steps that several actions share
+
+    def _note_difference(self, observed: Observation, desired: DesiredConfig) -> None:
+        """Tell operators how haproxy.cfg or the worker differs, unless a rejection explains it better."""
+        if self.rejected is not None:
             return
-        why = self.refusal.reason if self.refusal else ""
-        change = await self.witness(good, f"rolled back: {why}", True)
-        extra = {"event": "lb.rollback", "id": change, "digest": embedded_digest(good)}
-        log.warning("rolled back to the last known good configuration", extra=extra)
+        if observed.external_change is not None:
+            self.problem = str(observed.external_change)
+        elif observed.file != desired.content or observed.mismatch is None:
+            self.problem = "the file is not the desired one"
+        else:
+            self.problem = observed.mismatch.description
 
-    async def _keep_states(self) -> None:
-        """Keep the states of servers right: after each change, in each new worker, after an error."""
-        worker: WorkerIdentity | None = None
-        steered: object = None  # the situation in which old workers know where to send their last requests
-        complaint = ""
-        while True:
-            self._wake_states = trio.Event()
-            # The one that obeys, not the master's newest: that may still be starting.
-            before, worker = worker, await self._haproxy.identity()
-            if worker not in (None, before):
-                self._wake.set()  # HAProxy was reloaded or restarted: does it run our goal?
-            complaint = await self._correct_states(complaint)
-            situation = (worker, self.worker.drained, self._achieved)
-            if worker is not None and situation != steered and await self._haproxy.steer_old_workers():
-                steered = situation
-            with trio.move_on_after(WATCH_INTERVAL):
-                await self._wait_for_news(worker)
+    def _begin_change(self, observed: Observation, this_round: _Round) -> None:
+        if this_round.reason is not None:
+            return
+        desired, change = this_round.desired, observed.external_change
+        this_round.previous_file = observed.file
+        if self._confirmed is desired:
+            this_round.reason = f"restored: {change or self.problem}"
+        else:
+            this_round.reason = f"{desired.reason}; {change}" if change else desired.reason
 
-    async def _wait_for_news(self, worker: WorkerIdentity | None) -> None:
-        """Return when states may have to change; asking who answers costs far less than comparing them."""
-        while not self._wake_states.is_set():
-            is_exposed = self.worker.has_drains or bool(self.problem)
-            with trio.move_on_after(EXPOSED_INTERVAL if is_exposed else math.inf):
-                await self._wake_states.wait()
-                return
-            if await self._haproxy.identity() not in (None, worker):
-                return
+    def _dequeue(self, desired: DesiredConfig) -> None:
+        self._is_queued &= self.desired is not desired
 
-    async def _correct_states(self, complaint: str) -> str:
-        """Correct the states of servers; return why that is impossible, which the log says once."""
-        try:
-            for name, state in (await self.worker.correct_states()).items():
-                extra = {"event": "lb.server", "server": str(name), "state": state}
-                log.info("server state set", extra=extra)
-            await self.worker.delete_retired()
-        except HAProxyError as error:
-            if not self.worker.drained or await self._haproxy.processes() is None:
-                return ""  # nobody waits for it
-            if str(error) != complaint:
-                log.warning("cannot set drained servers", extra={"reason": str(error)})
-            return str(error)
-        return ""
+    async def _swap(self, content: bytes) -> None:
+        self.swaps += (await self._target.changes.swap(content)).changed
+        self._target.running.note_file(content)
+
+    async def _save(self, content: bytes, reason: str, *, is_new: bool) -> int:
+        await self._target.running.save_as_good(content)
+        return await self._on_applied(content, reason, is_new)
+
+    def _reject(self, desired: DesiredConfig, reason: str) -> float:
+        """Record that `desired` does not work, and return the seconds until the next round."""
+        previous = self.rejected
+        attempts = 1 + (
+            previous.attempts if previous is not None and previous.content == desired.content else 0
+        )
+        delay = Backoff(self._settings.retry_delay, self._settings.max_retry_delay).delay(attempts)
+        rejected = RejectedConfig(desired.content, reason, attempts, trio.current_time() + delay)
+        self._state = replace(self._state, rejected=rejected)
+        self.blocker, self.problem = Blocker.REJECTED, reason
+        if self._requested_rollback is desired:
+            self._requested_rollback = None
+        extra = {"event": "lb.refused", "reason": reason, "digest": embedded_digest(desired.content)}
+        log.error("configuration rejected", extra={**extra, "retry_in": Seconds(delay), "attempt": attempts})
+        return min(delay, self._settings.reconcile_interval)
 
 
-def _changes(before: bytes | None, after: bytes) -> dict[str, int]:
-    """Count the servers that were added, removed and moved."""
-    old = {place.name: place for place in configured_servers(before or b"")}
-    new = {place.name: place for place in configured_servers(after)}
-    moved = sum(new[name] != old[name] for name in new.keys() & old.keys())
-    return {"added": len(new.keys() - old.keys()), "removed": len(old.keys() - new.keys()), "changed": moved}
+def _check_ports(present: bytes | None, desired: bytes) -> None:
+    """Raise `RejectedError` if a new listener cannot be bound.
+
+    The reload would fail, and disturb the others.
+    """
+    if problem := find_unbindable(present, desired):
+        raise RejectedError(problem)
+
+
+def _log_applied(this_round: _Round, history_id: int, previous: bytes | None) -> None:
+    desired = this_round.desired
+    old = {server.name: server for server in configured_servers(previous or b"")}
+    new = {server.name: server for server in configured_servers(desired.content)}
+    extra = {
+        "event": "lb.swap",
+        "id": history_id,
+        "path": "runtime" if this_round.reload_seconds is None else "reload",
+        "added": len(new.keys() - old.keys()),
+        "removed": len(old.keys() - new.keys()),
+        "changed": sum(new[name] != old[name] for name in new.keys() & old.keys()),
+        "digest": embedded_digest(desired.content) or content_digest(desired.content),
+        "settle": Seconds(desired.settled_in),
+        "reload": Seconds(this_round.reload_seconds or 0.0),
+        "took": Seconds(trio.current_time() - this_round.started_at),
+        "reason": this_round.reason,
+    }
+    log.info("configuration deployed", extra=extra)

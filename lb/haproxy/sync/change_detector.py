@@ -1,188 +1,178 @@
-"""What belongs to us on this machine: the file as we left it, and the servers of the worker that reads it.
+"""Detects changes that another process or an operator makes to haproxy.cfg or to the worker's servers.
 
-`Deployment` makes its changes through it, so they are known to be ours. Any other change is somebody else's:
-a copy of it is kept before anything is replaced, and `inspect` names it.
+gossip-lb writes haproxy.cfg only through `ChangeDetector.swap`, so the detector always knows which content to
+expect. Any other content is an external change. The detector saves a copy of that content before gossip-lb
+may replace it. In a user-managed haproxy.cfg, an edit outside the managed blocks is legitimate, and is never
+undone.
 """
 
 import logging
-from collections import deque
-from contextlib import suppress
-from pathlib import Path
+from enum import Enum
 
 import trio
+from msgspec import Struct
 
 from gossip.errors import ConfigError
-from lb.haproxy.api.client import HAProxy
-from lb.haproxy.api.command_socket import HAProxyError
-from lb.haproxy.api.servers_state import parse_servers
 from lb.haproxy.config.managed_block import has_marks, without_marked
-from lb.haproxy.config.parser import digest_variable, embedded_digest
 from lb.haproxy.files.config_file import ConfigFile, Swapped
+from lb.haproxy.files.directory import SwapError
 from lb.haproxy.files.external_edit import RUNTIME, keep_edit
 from lb.haproxy.files.origin import read_from_disk
-from lb.haproxy.sync.admin_states import Worker
 
-log = logging.getLogger("lb.deploy.custody")
+log = logging.getLogger("lb.deploy.custody")  # the released name
 
-OWNERS_EDIT = "its owner has changed it"
-"""What `Custody.inspect` says of an edit that is not undone: `lb.daemon.config_watcher` applies it."""
-TOOLS_LOSSES = 2
-"""How often the marked lines disappear until somebody's tool must be the cause."""
+TOOL_SUSPECTED_AFTER = 2
+"""How often the managed blocks must disappear before the log blames a configuration management tool."""
 
 
-class Custody:
-    """Our part of one configuration file and one HAProxy. One task at a time may call it, `worker` aside."""
+class ChangeKind(Enum):
+    """The kinds of external change. Each value is a description for operators."""
+
+    USER_EDIT = "the operator has edited haproxy.cfg"
+    BLOCKS_REMOVED = "the marked lines were removed"
+    EDITED = "hand edit"
+    EMPTIED = "file was emptied"
+    REMOVED = "file was removed"
+    SERVERS = "servers changed at runtime"
+    UNREADABLE = "cannot inspect haproxy.cfg"  # or cannot save a copy of the change
+
+
+class ExternalChange(Struct, frozen=True):
+    """A change that gossip-lb did not make."""
+
+    kind: ChangeKind
+    detail: str = ""
+
+    def __str__(self) -> str:
+        """Return a description for operators."""
+        return f"{self.kind.value}: {self.detail}" if self.detail else self.kind.value
+
+
+class ChangeDetector:
+    """Watches one haproxy.cfg. If the file `is_user_managed`, only its managed blocks are gossip-lb's."""
 
     __slots__ = (
-        "_earlier",
-        "_haproxy",
-        "_kept",
-        "_left",
-        "_losses",
-        "_servers_seen",
-        "cause",
-        "file",
-        "is_shared",
-        "is_verified",
-        "worker",
+        "_block_losses",
+        "_expected",
+        "_file",
+        "_last_change",
+        "_logged_difference",
+        "_rejected_edit",
+        "_saved",
+        "is_user_managed",
     )
 
-    def __init__(self, file: ConfigFile, haproxy: HAProxy) -> None:
-        self.is_verified = False  # whether the last `inspect` found file, worker and servers as in the goal
-        self.cause = ""  # somebody else's change, in words; "" once it was undone
-        self.is_shared = False  # whether only the marked lines of the file are ours
-        self.file = file
-        self._haproxy = haproxy
-        self._left: bytes | None = None  # the file as we left it
-        # What the file had before, which others may have reloaded while our reload waited; last used first.
-        self._earlier: deque[bytes | None] = deque(maxlen=3)
-        self._kept: tuple[bytes | None, ...] = ()  # foreign contents of which there is a copy
-        self._losses = 0  # how often the marked lines were gone
-        self.worker = Worker(file, haproxy)
-        self._servers_seen = ""
+    def __init__(self, file: ConfigFile, *, is_user_managed: bool) -> None:
+        self.is_user_managed = is_user_managed
+        self._file = file
+        self._expected: bytes | None = None
+        self._saved: tuple[bytes | None, ...] = ()  # external contents that may be replaced without loss
+        self._last_change: ExternalChange | None = None
+        self._logged_difference = ""
+        self._block_losses = 0
+        self._rejected_edit: str | None = None
 
     @property
-    def way_out(self) -> str:
-        """The remedy for a person while this is held."""
-        good, target = self.file.good_path, self.file.target
-        return f"copy {good} to {target}, or restart with --on-foreign-edit=restore"
+    def expected(self) -> bytes | None:
+        """The content that haproxy.cfg should have, or None before the first inspection."""
+        return self._expected
 
-    async def inspect(self, goal: bytes) -> str:
-        """Return somebody else's change in words, "" if there is none; a copy of it is kept.
+    @property
+    def has_pending_edit(self) -> bool:
+        """Whether the last inspection found an operator's edit that has not been accepted."""
+        return self._last_change == ExternalChange(ChangeKind.USER_EDIT)
 
-        Raises:
-            SwapError: it cannot be read, or a copy cannot be written.
-        """
-        self.is_verified = False
-        self.cause = await trio.to_thread.run_sync(self._inspect_file, goal)
-        if not self.cause and self._left == goal:
-            self.cause = await self._inspect_servers(goal)
-        return self.cause
+    @property
+    def rejected_edit(self) -> str | None:
+        """Why the operator's last edit of haproxy.cfg is not in effect, if HAProxy has rejected it."""
+        return self._rejected_edit
+
+    async def inspect_file(self, desired: bytes) -> tuple[bytes | None, ExternalChange | None]:
+        """Return the content of haproxy.cfg, and the external change in it. Save a copy of that change."""
+        try:
+            content, self._last_change = await trio.to_thread.run_sync(self._inspect_file, desired)
+        except SwapError as error:
+            content, self._last_change = None, ExternalChange(ChangeKind.UNREADABLE, str(error))
+        return content, self._last_change
+
+    async def note_changed_servers(self, difference: str, table: str) -> ExternalChange:
+        """Save and log the server `table` of a worker whose servers another process has changed."""
+        if difference != self._logged_difference:
+            try:
+                copy = await trio.to_thread.run_sync(self._file.keep_copy, table.encode(), RUNTIME)
+            except SwapError as error:
+                return ExternalChange(ChangeKind.UNREADABLE, str(error))
+            self._logged_difference = difference
+            extra = {"event": "lb.foreign_edit", "copy": copy, "diff": difference}
+            log.warning("servers changed at run time by somebody else", extra=extra)
+        return ExternalChange(ChangeKind.SERVERS, difference)
 
     async def swap(self, content: bytes) -> Swapped:
-        """Swap the file, but only if we left its content there or have a copy of it.
+        """Replace haproxy.cfg, unless it has external content of which no copy exists.
 
         Raises:
-            ChangedError: somebody else has just changed it.
-            SwapError: as `ConfigFile.swap`.
+            ChangedError: another process has just changed the file.
+            SwapError: HAProxy rejects `content`, or it cannot be written.
         """
-        may_replace = (self._left, *self._kept)
-        done = await trio.to_thread.run_sync(lambda: self.file.swap(content, may_replace=may_replace))
-        if self._left != content:
-            self._earlier.appendleft(self._left)
-        self._left = content
-        return done
+        may_replace = (self._expected, *self._saved)
+        swapped = await trio.to_thread.run_sync(lambda: self._file.swap(content, may_replace=may_replace))
+        self._expected = content
+        return swapped
 
-    async def running(self) -> bytes | None:
-        """Return the content that the worker says it runs, None if that is none of ours."""
-        good = await trio.to_thread.run_sync(self.file.read_good)
-        shown = [each for each in dict.fromkeys((self._left, good)) if each and await self.worker.shows(each)]
-        # The owner's edit has the digest of the file that he began with: the record tells them apart.
-        if len(shown) > 1 and not await self.worker.doubt(shown[1]):
-            return good
-        return shown[0] if shown else await self._running_earlier()
+    def accept_edit(self, content: bytes) -> None:
+        """Allow `content` to be replaced, because the next configuration includes the operator's edit."""
+        self._expected = content
 
-    async def _running_earlier(self) -> bytes | None:
-        for content in tuple(self._earlier):
-            if content and await self.worker.shows(content):
-                with suppress(ValueError):  # an edit may have pushed it out meanwhile
-                    self._earlier.remove(content)
-                self._earlier.appendleft(content)
-                return content
-        return None
+    def note_edit_result(self, error: str | None) -> None:
+        """Record why HAProxy has rejected the operator's edit. None means that no rejected edit is left."""
+        self._rejected_edit = error
 
-    def accept(self, content: bytes, state_file: Path) -> None:
-        """Permit that the file's present `content` is replaced: its owner's edit is in the next one.
+    def forget_changes(self) -> None:
+        """Forget the external changes, because they have been undone."""
+        self._last_change, self._logged_difference, self._saved = None, "", ()
 
-        The next one names `state_file`, which is elsewhere if a symbolic link was changed.
-        """
-        self._earlier.appendleft(self._left)
-        self._left = content
-        self._haproxy.keep_state_in(state_file)
+    def _inspect_file(self, desired: bytes) -> tuple[bytes | None, ExternalChange | None]:
+        on_disk = read_from_disk(self._file)
+        content = on_disk.content
+        if self._expected is None:
+            self._expected = on_disk.left
+        if content in (self._expected, desired):
+            self._expected = content
+            return content, None
+        return content, ExternalChange(self._classify(content))
 
-    @property
-    def left(self) -> bytes | None:
-        """The file as we left it, None if that is not known yet."""
-        return self._left
+    def _classify(self, content: bytes | None) -> ChangeKind:
+        if self.is_user_managed:
+            if not has_same_user_lines(content, self._expected):
+                return ChangeKind.USER_EDIT
+            if content is not None and not has_marks(content):
+                self._note_removed_blocks(content)
+                return ChangeKind.BLOCKS_REMOVED
+        if content not in self._saved:
+            keep_edit(self._file, self._expected, content)
+            self._saved = (content,)
+        if content is None:
+            return ChangeKind.REMOVED
+        return ChangeKind.EDITED if content else ChangeKind.EMPTIED
 
-    def settle(self) -> None:
-        """Forget the changes that were undone."""
-        self.cause = ""
-        self._servers_seen = ""
-        self._kept = ()
-
-    def _inspect_file(self, goal: bytes) -> str:
-        found = read_from_disk(self.file)
-        present = found.content
-        if self._left is None:
-            self._left = found.left
-        if present in (self._left, goal):
-            self._left = present
-            return ""
-        if self.is_shared:
-            if owned(present) is None or owned(present) != owned(self._left):
-                return OWNERS_EDIT
-            if present is not None and not has_marks(present):
-                self._note_loss(present)
-                return "the marked lines were removed"
-        if present not in self._kept:
-            keep_edit(self.file, self._left, present)
-            self._kept = (present,)
-        return "hand edit" if present else "file was emptied" if present == b"" else "file was removed"
-
-    def _note_loss(self, present: bytes) -> None:
-        """Permit that the marked lines are added again: no line is lost, so there is no copy."""
-        if present in self._kept:
+    def _note_removed_blocks(self, content: bytes) -> None:
+        """Allow the managed blocks to be added again. That loses no line, so no copy is saved."""
+        if content in self._saved:
             return
-        self._kept = (present,)
-        self._losses += 1
-        if self._losses == TOOLS_LOSSES:
-            do = "let it write another file, and give that one as --template"
-            extra = {"file": self.file.target, "do": do}
+        self._saved = (content,)
+        self._block_losses += 1
+        if self._block_losses == TOOL_SUSPECTED_AFTER:
+            do = "make the tool write another file, and pass that file as --template"
+            extra = {"file": self._file.target, "do": do}
             log.warning("the marked lines were removed again: a tool seems to write this file", extra=extra)
 
-    async def _inspect_servers(self, goal: bytes) -> str:
-        """Look for servers that were added, removed or moved in a worker that is otherwise ours."""
-        try:
-            digest = await self._haproxy.runtime.digest(digest_variable(goal))
-            if digest is None or digest != embedded_digest(goal) or await self.worker.doubt(goal):
-                return ""
-            table = await self._haproxy.runtime.servers_table()
-            changed = self._haproxy.compare(goal, parse_servers(table))
-        except HAProxyError:
-            return ""
-        self.is_verified = not changed
-        if changed and changed != self._servers_seen:
-            self._servers_seen = changed
-            copy = await trio.to_thread.run_sync(self.file.keep_copy, table.encode(), RUNTIME)
-            extra = {"event": "lb.foreign_edit", "copy": copy, "diff": changed}
-            log.warning("servers changed at run time by somebody else", extra=extra)
-        return f"servers changed at runtime: {changed}" if changed else ""
 
+def has_same_user_lines(first: bytes | None, second: bytes | None) -> bool:
+    """Return whether two files differ only in their managed blocks.
 
-def owned(content: bytes | None) -> bytes | None:
-    """Return the owner's lines of a shared file; None if nobody can tell which those are."""
+    A damaged block counts as a difference.
+    """
     try:
-        return None if content is None else without_marked(content)
+        return first is not None and second is not None and without_marked(first) == without_marked(second)
     except ConfigError:
-        return None
+        return False

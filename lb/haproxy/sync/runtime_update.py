@@ -1,8 +1,12 @@
-"""Brings the worker to a new file by commands, without a reload.
+"""Adds, moves and removes the worker's servers through the Runtime API, so that no reload is needed.
 
-The order makes every step safe to be the last one. First a record says what is coming, so that the next life
-trusts this worker with the old file, the new one, and anything between; then the servers change; at last the
-worker notes the new digest. Whatever goes wrong, a reload of the same file mends it.
+gossip-lb may crash after any step, so the steps have this order:
+
+1. Record the new configuration, and the servers that are about to change.
+2. Send the commands.
+3. Make the worker report the new digest.
+
+If anything fails, the worker is no longer trusted, and a reload of the same configuration repairs it.
 """
 
 import logging
@@ -15,120 +19,97 @@ from msgspec.structs import replace
 from gossip.errors import ConfigError
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError
-from lb.haproxy.api.runtime import free_among
+from lb.haproxy.api.runtime import WorkerIdentity
 from lb.haproxy.api.server_commands import ServerChange
 from lb.haproxy.api.servers_state import AdminState
-from lb.haproxy.config.parser import digest_variable, embedded_digest, renew_digest
-from lb.haproxy.files.config_file import content_digest
-from lb.haproxy.sync.change_detector import Custody
+from lb.haproxy.config.parser import renew_digest
+from lb.haproxy.sync.admin_states import AdminStates
+from lb.haproxy.sync.running_config import RunningConfig, WorkerSnapshot
 from lb.haproxy.sync.server_diff import find_change, with_servers_of
 
-log = logging.getLogger("lb.deploy.runtime_path")
-
-
-class ChangeError(HAProxyError):
-    """Commands did not bring the worker to the new file: it has to be reloaded."""
+log = logging.getLogger("lb.deploy.runtime_path")  # the released name
 
 
 class Mode(StrEnum):
-    """How HAProxy gets other servers."""
+    """How HAProxy gets a new server list."""
 
     AUTO = "auto"
     RELOAD = "reload"
 
 
-class Found(Struct, frozen=True):
-    """The servers to change, and the file that the worker then runs, or runs already.
+class ServerUpdate(Struct, frozen=True):
+    """The commands that bring one worker as close to the desired configuration as commands can."""
 
-    It does not, but has the same servers, if somebody else has reloaded HAProxy, perhaps with an edited file.
-    """
-
+    worker: WorkerIdentity
     change: ServerChange
-    content: bytes
-    is_there: bool
-    is_certain: bool
+    content: bytes  # the desired configuration, or else the running one with the desired servers
+    is_done: bool  # the worker has nothing to change
+    is_trusted: bool  # otherwise only its servers are known, and it needs a reload in any case
 
 
-class RuntimePath:
-    """The commands for one HAProxy; `custody` knows what its worker runs."""
+class RuntimeUpdater:
+    """Plans and performs runtime updates of the worker behind `haproxy`."""
 
-    __slots__ = ("_custody", "_haproxy", "_worker")
+    __slots__ = ("_admin_states", "_haproxy", "_running")
 
-    def __init__(self, custody: Custody, haproxy: HAProxy) -> None:
-        self._custody = custody
-        self._worker = custody.worker
+    def __init__(self, haproxy: HAProxy, running: RunningConfig, admin_states: AdminStates) -> None:
         self._haproxy = haproxy
+        self._running = running
+        self._admin_states = admin_states
 
-    async def find(self, wanted: bytes) -> Found | None:
-        """Return how far commands can bring the worker on its way to `wanted`, None if not at all."""
-        worker = await self._haproxy.identity()
-        if worker is None or worker == self._worker.needs_reload:
+    async def plan(self, desired: bytes, worker: WorkerSnapshot) -> ServerUpdate | None:
+        """Return the update that brings `worker` closest to `desired`, or None if commands cannot help."""
+        identified = await self._running.identify(worker)
+        if identified is None:
             return None
-        running = await self._custody.running()
-        if running is None:
-            return None
+        running, is_trusted = identified
+        present = {row.place.name: row.place for row in worker.servers}
         try:
-            is_certain = not await self._worker.doubt(running)
-            present = {row.place.name: row.place for row in await self._haproxy.runtime.servers()}
-            version = await self._haproxy.runtime.version()
-            for content in (wanted, with_servers_of(wanted, running, version)):
-                if (
-                    change := find_change(running, content, present, version, is_certain=is_certain)
-                ) is not None:
-                    is_same = not is_certain or content in (running, renew_digest(running))
-                    is_there = change == ServerChange() and is_same and not self._custody.cause
-                    return Found(change, content, is_there, is_certain)
-        except (ConfigError, HAProxyError):
-            pass  # damaged marks, or no answer: a reload mends both
+            for content in (desired, with_servers_of(desired, running, worker.version)):
+                change = find_change(running, content, present, worker.version, is_certain=is_trusted)
+                if change is not None:
+                    is_same = content == running or (content != desired and content == renew_digest(running))
+                    is_done = change == ServerChange() and (is_same or not is_trusted)
+                    return ServerUpdate(worker.identity, change, content, is_done, is_trusted)
+        except ConfigError:
+            pass  # a managed block is damaged, which a reload repairs
         return None
 
-    async def take(self, found: Found) -> float:
-        """Make the worker run the content of `found`; return the seconds it took.
+    async def perform(self, update: ServerUpdate) -> bool:
+        """Send the commands of `update`, and return whether they worked.
 
-        Raises:
-            ChangeError: it does not; no other change is tried until it was reloaded.
+        If not, the worker needs a reload.
         """
-        start = trio.current_time()
-        worker = await self._haproxy.identity()
         try:
             with trio.CancelScope(shield=True):
-                async with self._worker.changing:
-                    # A server that returns may have been deleted since `found`: then it has to be added.
-                    found = await self.find(found.content) or found
-                    if not found.is_certain:
-                        await self._worker.recall(found.content)  # those that are still there count as known
-                    await self._take(found)
-                await self._worker.delete_retired()
+                async with self._admin_states.lock:
+                    # A returning server may have been deleted since the plan was made. It then has to be
+                    # added.
+                    worker = await self._running.snapshot(update.content)
+                    update = await self.plan(update.content, worker) or update
+                    await self._send(update)
+                await self._admin_states.delete_removed()
         except HAProxyError as error:
-            self._worker.needs_reload = worker
+            self._running.distrust(update.worker)
             log.warning("cannot change servers by commands: reloading", extra={"reason": str(error)})
-            raise ChangeError(str(error)) from error
-        return trio.current_time() - start
+            return False
+        return True
 
-    async def _take(self, found: Found) -> None:
-        change, content = found.change, found.content
-        await self._worker.correct_now()  # what a person has just set is known from here on
-        first = await self._worker.first_states()
-        record = await self._worker.known()
-        new = {server.place.name: first.get(server.place.name, AdminState.READY) for server in change.added}
-        change = replace(
-            change, added=tuple(replace(each, state=new[each.place.name]) for each in change.added)
-        )
-        rows = await self._haproxy.runtime.servers()
-        await self._worker.amend(
-            coming=content_digest(content) if found.is_certain else record.coming,
-            retired=tuple(
-                name for name in dict.fromkeys((*record.retired, *change.removed)) if name not in new
-            ),
-            drained=(*record.drained, *free_among(change.removed, rows)),
-            in_transition=tuple(dict.fromkeys((*record.in_transition, *new, *change.removed))),
-        )
-        runtime = self._haproxy.runtime
-        with self._worker.commanding((*new, *change.removed)):
-            await runtime.change_servers(change, rows)
-        if problem := await self._haproxy.find_difference(content):
-            raise HAProxyError(f"its servers are not those of the file: {problem}")
-        await self._worker.correct_now()
-        if found.is_certain:
-            await runtime.set_digest(digest_variable(content), embedded_digest(content) or "")
-            await self._worker.amend(content=content_digest(content), coming="")
+    async def _send(self, update: ServerUpdate) -> None:
+        states, runtime = self._admin_states, self._haproxy.runtime
+        if not update.is_trusted:
+            await states.cancel_removals(update.content)  # the plan counts these servers as present
+        await states.reconcile_locked()  # learns the states that an operator has just set
+        initial = await states.initial_states()
+        added = (replace(s, state=initial.get(s.place.name, AdminState.READY)) for s in update.change.added)
+        change = replace(update.change, added=tuple(added))
+        servers = await runtime.servers()
+        if update.is_trusted:
+            await self._running.begin_update(update.content)
+        async with states.changing_servers(change, servers):
+            await runtime.change_servers(change, servers)
+        if difference := await self._haproxy.find_difference(update.content):
+            raise HAProxyError(f"its servers are not those of the file: {difference}")
+        await states.reconcile_locked()
+        if update.is_trusted:
+            await self._running.finish_update(update.content)

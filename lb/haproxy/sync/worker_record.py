@@ -1,8 +1,8 @@
-"""Which content a worker was made from, and who gave its servers their states: kept beside the file.
+"""What gossip-lb knows about the HAProxy worker, stored next to haproxy.cfg so that it survives a restart.
 
-A digest in the worker's environment proves nothing: an edited file still has its old digest line. A worker is
-trusted if a reload of ours made it while the file had this content, or if it was started after the last
-change of the file. It is identified by its process id and the second of its start.
+``.lb.worker`` has the worker's identity, its configuration, and the server states that gossip-lb has set.
+``.lb.manual`` has the server states that an operator has set. `lb.haproxy.sync.running_config` and
+`lb.haproxy.sync.admin_states` explain how these facts are used.
 """
 
 import logging
@@ -21,39 +21,39 @@ from lb.haproxy.files.config_file import ConfigFile, content_digest
 from lb.haproxy.files.directory import SwapError
 from lb.state_files import DamagedError, decode
 
-log = logging.getLogger("lb.deploy.manual_states")  # by which earlier versions are filtered
+log = logging.getLogger("lb.deploy.manual_states")  # the released name
 
 RECORD_NAME = ".lb.worker"
 MANUAL_NAME = ".lb.manual"
 MAX_STATES = 1000
-"""Servers that HAProxy no longer has and whose states are remembered. Its present servers have no limit."""
+"""How many servers that HAProxy no longer has are remembered with their states. The newest are kept."""
 PROCESS_NAME = "haproxy"
 START_MARGIN = 2.0
-"""Seconds between a change of the file and the start of a worker that has certainly read it: HAProxy tells
-that start in whole seconds."""
+"""Seconds by which a worker's start must follow a change of haproxy.cfg to prove that the worker has read the
+change. HAProxy reports its start time in whole seconds."""
 States = tuple[tuple[ServerName, AdminState], ...]
 
 
 class WorkerRecord(Struct, frozen=True):
-    """The content of the last worker, and the states of its servers."""
+    """The last trusted worker, and the states of its servers. The field names are a stored format."""
 
     worker: WorkerIdentity | None = None
-    content: str = ""  # sha256 of the file, in hex
-    drained: tuple[ServerName, ...] = ()  # by us
-    coming: str = ""  # the content to which commands are changing it
-    retired: tuple[ServerName, ...] = ()  # no longer in the file, but perhaps with requests
-    seen: WorkerIdentity | None = None  # the last one that had the states that a person set
-    manual: States = ()  # set by a person, also of servers that left; in a file of its own
-    in_transition: tuple[ServerName, ...] = ()  # being added or deleted, so their MAINT state is ours
+    content: str = ""  # the SHA-256 of the configuration that it runs
+    drained: tuple[ServerName, ...] = ()  # by gossip-lb
+    coming: str = ""  # the SHA-256 of the configuration that a runtime update is changing it to
+    retired: tuple[ServerName, ...] = ()  # removed from the configuration, but not deleted yet
+    seen: WorkerIdentity | None = None  # the last worker that had all the states in `manual`
+    manual: States = ()  # set by an operator, also for servers that HAProxy no longer has
+    in_transition: tuple[ServerName, ...] = ()  # being added or deleted, so their MAINT state is gossip-lb's
 
     def is_about(self, worker: WorkerIdentity | None, content: bytes) -> bool:
-        """Return whether this worker was made from this content."""
+        """Return whether the record says that `worker` runs `content`."""
         is_same = worker is not None and worker == self.worker
         return is_same and content_digest(content) in (self.content, self.coming)
 
 
 def read_record(file: ConfigFile) -> WorkerRecord:
-    """Return the last record; if it cannot be read, an empty one, which trusts no worker."""
+    """Return the stored record. If it cannot be read, return an empty record, which trusts no worker."""
     try:
         content = file.read_beside(RECORD_NAME)
         record = WorkerRecord() if content is None else decode(content, WorkerRecord)
@@ -69,10 +69,10 @@ def read_record(file: ConfigFile) -> WorkerRecord:
 
 
 def write_record(file: ConfigFile, record: WorkerRecord) -> None:
-    """Write `record` beside the file.
+    """Store `record` next to haproxy.cfg.
 
     Raises:
-        SwapError: it could not be written.
+        SwapError: the record cannot be written.
     """
     manual = msgspec.json.encode(record.manual)
     if manual != (file.read_beside(MANUAL_NAME) or b"[]"):
@@ -85,7 +85,7 @@ def write_record(file: ConfigFile, record: WorkerRecord) -> None:
 
 
 def has_read(worker: WorkerIdentity, content: bytes, file: ConfigFile) -> bool:
-    """Return whether `worker` was started after the file got this `content`, by whomever."""
+    """Return whether `worker` was started after haproxy.cfg last changed, and the file has `content`."""
     try:
         changed = file.target.stat().st_ctime
         return worker.started > changed + START_MARGIN and file.read() == content
@@ -93,10 +93,18 @@ def has_read(worker: WorkerIdentity, content: bytes, file: ConfigFile) -> bool:
         return False
 
 
+def first_worker_has_read(master: int, content: bytes, file: ConfigFile) -> bool:
+    """Return whether the process `master` was started after haproxy.cfg got its current `content`."""
+    try:
+        return started_after_change(master, file.target) and file.read() == content
+    except SwapError:
+        return False
+
+
 def started_after_change(master: int, target: Path) -> bool:
     """Return whether the process `master` was started after `target` was last changed.
 
-    False if that cannot be determined: the process is in another namespace, or is not HAProxy.
+    Return False if that is unknown, because the process is in another namespace or is not HAProxy.
     """
     try:
         name, _, rest = Path(f"/proc/{master}/stat").read_text("utf-8", "replace").rpartition(")")
@@ -104,7 +112,7 @@ def started_after_change(master: int, target: Path) -> bool:
         changed = target.stat().st_ctime
     except (OSError, ValueError, IndexError):
         return False
-    # A tick is 10 ms; within the tick of its start, HAProxy is far from reading its file.
+    # A tick is 10 ms, and HAProxy does not read its configuration within its first tick.
     since_boot = (ticks + 1) / os.sysconf("SC_CLK_TCK")
     started = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME) + since_boot
     return name.partition("(")[2] == PROCESS_NAME and started > changed

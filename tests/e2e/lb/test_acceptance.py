@@ -16,8 +16,9 @@ import trio
 from lb.demo.load import Load, Target
 from lb.haproxy.files.config_file import ConfigFile, content_digest
 from lb.haproxy.process.validate import Validator
-from lb.haproxy.sync.applier import ApplierSettings, ConfigApplier, DesiredConfig
+from lb.haproxy.sync.applier import ApplierSettings, DesiredConfig
 from lb.haproxy.sync.runtime_update import Mode
+from tests.integration.lb.sync.test_applier import make_applier, sync_target
 from tests.support.crash_loop import kill_at_random, victim
 from tests.support.real_haproxy import HOST, Site, eventually, free_port
 
@@ -117,8 +118,8 @@ async def test_50_swaps_by_reload_under_50_000_requests_lose_none(
         async with site.running(site.content(ports)):
             file = ConfigFile(site.config, Validator(timeout=60))
             file.open()
-            deployment = ConfigApplier(
-                file, site.haproxy, ApplierSettings(min_reload_interval=0.0, mode=Mode.RELOAD)
+            applier = make_applier(
+                sync_target(site, file), ApplierSettings(min_reload_interval=0.0, mode=Mode.RELOAD)
             )
             load = Load(Target(HOST, site.port))
             reloads: list[float] = []
@@ -129,13 +130,13 @@ async def test_50_swaps_by_reload_under_50_000_requests_lose_none(
                 for _ in range(60):
                     thinking = partial(load.run_client, keep_alive=True, think=lambda: rng.uniform(0.0, 0.2))
                     nursery.start_soon(thinking)
-                nursery.start_soon(deployment.run)
+                nursery.start_soon(applier.run)
                 for number in range(1, 51):
                     # Servers come and go: `a` stays, the others alternate.
                     some = {name: ports[name] for name in ("a", "b" if number % 2 else "c")}
                     content = site.content(some)
                     start = trio.current_time()
-                    deployment.want(DesiredConfig(content, f"swap {number}"))
+                    applier.want(DesiredConfig(content, f"swap {number}"))
                     good = site.directory / ".lb.good"
                     await eventually(lambda c=content, g=good: g.exists() and g.read_bytes() == c, 60)
                     reloads.append(trio.current_time() - start)
@@ -147,9 +148,9 @@ async def test_50_swaps_by_reload_under_50_000_requests_lose_none(
     tally = load.tally
     show(
         capsys,
-        f"{deployment.swaps} swaps by reload, {tally.sent} requests, {tally.failed} failed; from wish to "
+        f"{applier.swaps} swaps by reload, {tally.sent} requests, {tally.failed} failed; from wish to "
         f"verified worker median {1000 * median(reloads):.0f} ms, slowest {1000 * max(reloads):.0f} ms",
     )
-    assert deployment.swaps == 50
+    assert applier.swaps == 50
     assert tally.sent >= 50_000
     assert tally.failures == {}

@@ -13,10 +13,10 @@ from lb.demo.load import Load, Target
 from lb.demo.web import WebServer
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
-from lb.haproxy.sync.applier import ApplierSettings, ConfigApplier
-from lb.haproxy.sync.desired import DesiredConfig
+from lb.haproxy.sync.applier import ApplierSettings, ConfigApplier, DesiredConfig
 from lb.haproxy.sync.runtime_update import Mode
 from tests.e2e.lb.test_acceptance import show
+from tests.integration.lb.sync.test_applier import make_applier, sync_target
 from tests.support.real_haproxy import HOST, Site, eventually, free_port, web_servers
 
 pytestmark = [pytest.mark.soak, pytest.mark.haproxy, pytest.mark.trio]
@@ -29,23 +29,23 @@ MEGABYTE = 1024
 
 
 @asynccontextmanager
-async def deploying(site: Site, content: bytes, **config: object) -> AsyncIterator[ConfigApplier]:
-    """Run HAProxy with `content`, and a deployment that has found it so."""
+async def applying(site: Site, content: bytes, **config: object) -> AsyncIterator[ConfigApplier]:
+    """Run HAProxy with `content`, and a applier that has found it so."""
     file = ConfigFile(site.config, Validator(timeout=60))
     async with site.running(content), trio.open_nursery() as nursery:
         file.open()
-        deployment = ConfigApplier(file, site.haproxy, ApplierSettings(min_reload_interval=0.0, **config))
-        nursery.start_soon(deployment.run)
-        await deploy(site, deployment, content)
-        yield deployment
+        applier = make_applier(sync_target(site, file), ApplierSettings(min_reload_interval=0.0, **config))
+        nursery.start_soon(applier.run)
+        await deploy(site, applier, content)
+        yield applier
         nursery.cancel_scope.cancel()
     file.close()
 
 
-async def deploy(site: Site, deployment: ConfigApplier, content: bytes) -> None:
+async def deploy(site: Site, applier: ConfigApplier, content: bytes) -> None:
     """Wait until HAProxy runs `content`."""
     good = site.directory / ".lb.good"
-    deployment.want(DesiredConfig(content, "a test"))
+    applier.want(DesiredConfig(content, "a test"))
     await eventually(lambda: good.exists() and good.read_bytes() == content, 60)
 
 
@@ -74,13 +74,13 @@ async def test_a_server_beside_a_thousand_others_serves_soon(
     load = Load(Target(HOST, site.port))
     async with (
         web_servers("new") as ports,
-        deploying(site, site.content(many), mode=mode) as deployment,
+        applying(site, site.content(many), mode=mode) as applier,
         trio.open_nursery() as nursery,
     ):
         await all_down(site)  # or else requests are tried there first
         nursery.start_soon(load.run_open_loop, 100.0, 1.0, Random(1))
         start = trio.current_time()
-        deployment.want(DesiredConfig(site.content(many | ports), "new joined"))
+        applier.want(DesiredConfig(site.content(many | ports), "new joined"))
         await eventually(lambda: load.tally.by_server["new"], 60)
         took = trio.current_time() - start
         nursery.cancel_scope.cancel()
@@ -95,13 +95,13 @@ async def test_reloads_cut_no_long_request_and_leave_nothing_behind(
     load = Load(Target(HOST, site.port))
     async with web_servers("slow", delay=1.0) as slow, web_servers("quick") as quick:
         contents = [site.content(slow), site.content(slow | quick)]
-        async with deploying(site, contents[0], mode=Mode.RELOAD) as deployment:
+        async with applying(site, contents[0], mode=Mode.RELOAD) as applier:
             async with trio.open_nursery() as nursery:
                 for _ in range(LONG_REQUESTS):
                     nursery.start_soon(partial(load.run_client, keep_alive=True))
                 most, before = 0, 0
                 for number in range(1, RELOADS + 1):
-                    await deploy(site, deployment, contents[number % 2])
+                    await deploy(site, applier, contents[number % 2])
                     found = await site.haproxy.master.processes()
                     most = max(most, 1 + len(found.old_workers))
                     if number == RELOADS // 10:  # the allocator has its size
@@ -111,7 +111,7 @@ async def test_reloads_cut_no_long_request_and_leave_nothing_behind(
     tally = load.tally
     show(
         capsys,
-        f"{deployment.swaps} reloads, {tally.sent} requests of a second or none, {tally.failed} failed; "
+        f"{applier.swaps} reloads, {tally.sent} requests of a second or none, {tally.failed} failed; "
         f"at most {most} workers; the master grew by {growth} kB",
     )
     assert tally.failures == {}
@@ -126,12 +126,12 @@ async def test_a_member_that_is_announced_before_its_server_listens_fails_no_req
     load = Load(Target(HOST, site.port))
     async with (
         web_servers("a") as ports,
-        deploying(site, site.content(ports)) as deployment,
+        applying(site, site.content(ports)) as applier,
         trio.open_nursery() as nursery,
     ):
         nursery.start_soon(load.run_open_loop, 100.0, 1.0, Random(1))
         port = free_port()
-        deployment.want(DesiredConfig(site.content(ports | {"late": port}), "late joined"))
+        applier.want(DesiredConfig(site.content(ports | {"late": port}), "late joined"))
         await trio.sleep(EARLY)
         await nursery.start(late.run, HOST, port)
         start = trio.current_time()

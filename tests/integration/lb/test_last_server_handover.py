@@ -17,7 +17,7 @@ async def assert_b_serves_on(site: Site, scene: Balanced) -> None:
     """Drain it as a person does."""
     scene.balancer._controller.drain({"b": 0})
     await scene.balancer._controller.review()
-    await scene.balancer._deployment.worker.correct_states()
+    await scene.balancer._core.target.admin_states.reconcile()
     assert await answers(site) == {"b"}
 
 

@@ -18,12 +18,11 @@ from lb.cli import run as gossip_lb
 from lb.cli.serve import prepare, run
 from lb.config import LbConfig
 from lb.config_loader import DEFAULT_TAGS, load_lb_config
-from lb.controller import _words
+from lb.controller import _describe
 from lb.daemon.daemon import Daemon
 from lb.embed import with_agent_listeners
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.master import Processes
-from lb.haproxy.balancer import MAX_REMEMBERED_DRAINS
 from lb.haproxy.config.parser import configured_servers
 from lb.haproxy.files.origin import FileOrigin
 from lb.haproxy.render.renderer import default_template
@@ -121,7 +120,7 @@ async def balancing(site: Site, **more: object) -> AsyncIterator[Balanced]:
                     service.run,
                     agent_config("lb", DEFAULT_TAGS),
                     observers=[balancer.observe],
-                    panels=balancer.panels,
+                    panels=balancer.tasks,
                     handle_signals=False,
                 )
             )
@@ -373,7 +372,7 @@ async def test_outage_is_logged_counted_and_logged_when_it_is_over(
 
 
 @pytest.mark.trio
-@pytest.mark.parametrize("panel", ["_supervisor", "_deployment", "_controller", "_outages"])
+@pytest.mark.parametrize("panel", ["_supervisor", "_applier", "_controller", "_outages"])
 async def test_bug_in_one_task_ends_neither_haproxy_nor_the_others(
     site: Site, caplog: pytest.LogCaptureFixture, panel: str
 ) -> None:
@@ -389,8 +388,8 @@ async def test_bug_in_one_task_ends_neither_haproxy_nor_the_others(
 
         with pytest.MonkeyPatch.context() as patched:
             patched.setattr(part, STEPS[panel], fail)
-            scene.balancer._deployment.look_again()
-            scene.balancer._controller._wake.set()
+            scene.balancer._applier.check_now()
+            scene.balancer._controller._trigger.request()
             if panel == "_supervisor":
                 os.kill(before.master, signal.SIGKILL)  # its next step is a start
             await failing.wait()
@@ -403,8 +402,8 @@ async def test_bug_in_one_task_ends_neither_haproxy_nor_the_others(
 
 STEPS = {
     "_supervisor": "_find_or_start",
-    "_deployment": "_advance",
-    "_controller": "_carry_out",
+    "_applier": "_run_round",
+    "_controller": "_pass_on",
     "_outages": "_look",
 }
 
@@ -445,9 +444,8 @@ def test_nothing_is_left_locked_when_the_start_fails(site: Site) -> None:
 
 def test_reasons_stay_short() -> None:
     changes = [Change(f"m{number}", Reason.ARRIVED) for number in range(7)]
-    assert _words(changes) == "m0 arrived, m1 arrived, m2 arrived, m3 arrived, m4 arrived and 2 more"
-    assert _words([Change("a", Reason.REPLACED, "b")]) == "a replaced by b"
-    assert MAX_REMEMBERED_DRAINS >= 1000
+    assert _describe(changes) == "m0 arrived, m1 arrived, m2 arrived, m3 arrived, m4 arrived and 2 more"
+    assert _describe([Change("a", Reason.REPLACED, "b")]) == "a replaced by b"
 
 
 # --- as a process -------------------------------------------------------------------------------------------

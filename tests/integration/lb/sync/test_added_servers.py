@@ -11,7 +11,12 @@ from lb.haproxy.api.client import HAProxy
 from lb.haproxy.config.parser import ServerName, renew_digest
 from lb.haproxy.sync.applier import DesiredConfig
 from lb.policy.health import Health
-from tests.integration.lb.sync.test_applier import QUICK, deploying, runs
+from tests.integration.lb.sync.test_applier import (
+    QUICK,
+    applying,
+    delay_reloads,
+    runs,
+)
 from tests.integration.lb.sync.test_external_changes import reloads
 from tests.integration.lb.sync.test_runtime_update import serve, start
 from tests.support.real_haproxy import HOST, Site, eventually, free_port, web_servers
@@ -56,13 +61,13 @@ async def test_server_serves_although_the_commands_that_add_it_are_cut_short(
             site.haproxy = HAProxy(msgspec.structs.replace(site.sockets, admin=path), runtime_timeout=1.0)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(trio.serve_listeners, relay, [trio.SocketListener(listener)])
-                async with deploying(site, config) as deployment:
-                    await start(site, deployment, old)
-                    deployment._reloaded_at = trio.current_time()
-                    deployment.want(DesiredConfig(site.content(ports), "b joined"))
+                async with applying(site, config) as applier:
+                    await start(site, applier, old)
+                    delay_reloads(applier)
+                    applier.want(DesiredConfig(site.content(ports), "b joined"))
                     await serve(site, "a", "b")
                     await eventually(is_checked)
-                    assert (await deployment.worker.known()).manual == ()
+                    assert await applier._target.admin_states.set_by_operator() == {}
                 nursery.cancel_scope.cancel()
 
 
@@ -79,9 +84,9 @@ async def test_agent_check_that_reports_only_a_weight_lets_an_added_server_serve
             with_options(site.content(servers), f"agent-check agent-port {port}")
             for servers in ({"a": ports["a"]}, ports)
         )
-        async with site.running(old), deploying(site) as deployment:
-            await start(site, deployment, old)
-            deployment.want(DesiredConfig(new, "b joined"))
+        async with site.running(old), applying(site) as applier:
+            await start(site, applier, old)
+            applier.want(DesiredConfig(new, "b joined"))
             await serve(site, "a", "b")
             assert await reloads(site) == 0
         nursery.cancel_scope.cancel()
@@ -99,10 +104,10 @@ async def test_unhealthy_added_server_is_checked_at_the_configured_interval(site
         renew_digest(site.content(servers).replace(b"backend web\n", b"backend web\n    option httpchk\n"))
         for servers in ({}, {"b": port})
     )
-    async with trio.open_nursery() as nursery, site.running(old), deploying(site) as deployment:
+    async with trio.open_nursery() as nursery, site.running(old), applying(site) as applier:
         await nursery.start(partial(trio.serve_tcp, fail, port, host=HOST))
-        await start(site, deployment, old)
-        deployment.want(DesiredConfig(new, "b joined"))
+        await start(site, applier, old)
+        applier.want(DesiredConfig(new, "b joined"))
         await eventually(lambda: len(checks) >= 5)
         assert await reloads(site) == 0
         assert checks[4] - checks[2] > 0.5, "two intervals of 500 ms"
@@ -118,12 +123,12 @@ async def test_reload_that_adds_a_server_does_not_wait_for_long_connections(site
     async with (
         web_servers("a", "b", "c") as ports,
         site.running(content("a")),
-        deploying(site, config) as deployment,
+        applying(site, config) as applier,
     ):
-        await start(site, deployment, content("a"))
+        await start(site, applier, content("a"))
         async with await trio.open_tcp_stream(HOST, site.port) as stream:
             await stream.send_all(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n")
             for names in ("ab", "abc"):
-                deployment.want(DesiredConfig(content(names), names))
+                applier.want(DesiredConfig(content(names), names))
                 await runs(site, content(names))
             assert "reload waits for old workers" in caplog.messages

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.config.parser import ServerName
-from lb.haproxy.sync.admin_state_rules import begin, compare
+from lb.haproxy.sync.admin_state_rules import initial_states, required_commands
 from lb.haproxy.sync.worker_record import WorkerRecord
 
 A, B, C = NAMES = tuple(ServerName("web", name) for name in "abc")
@@ -27,36 +27,36 @@ records = st.builds(
 
 def test_our_drains_end_and_those_of_a_person_stay():
     record = WorkerRecord(drained=(A,))
-    commands, known = compare(record, {A: DRAIN, B: DRAIN, C: MAINT}, (), ())
+    commands, known = required_commands(record, {A: DRAIN, B: DRAIN, C: MAINT}, (), ())
     assert commands == {A: READY}
     assert known.manual == ((B, DRAIN), (C, MAINT))
     assert known.drained == (A,), "until it was seen to be ready"
-    assert compare(known, {A: READY, B: DRAIN, C: MAINT}, (), ())[1].drained == ()
+    assert required_commands(known, {A: READY, B: DRAIN, C: MAINT}, (), ())[1].drained == ()
 
 
 def test_what_a_person_set_is_set_again_only_where_it_may_be_forgotten():
     record = WorkerRecord(manual=((A, MAINT),))
-    assert compare(record, {A: READY}, (), back={A}) == ({A: MAINT}, record)
-    assert compare(record, {A: READY}, (), back=()) == ({}, WorkerRecord())
-    assert compare(record, {}, {A}, back=()) == ({}, record), "and comes before ours"
+    assert required_commands(record, {A: READY}, (), appeared={A}) == ({A: MAINT}, record)
+    assert required_commands(record, {A: READY}, (), appeared=()) == ({}, WorkerRecord())
+    assert required_commands(record, {}, {A}, appeared=()) == ({}, record), "and comes before ours"
 
 
 def test_maintenance_from_an_interrupted_deletion_ends_when_the_server_returns():
-    commands, record = compare(WorkerRecord(retired=(A,), in_transition=(A,)), {A: MAINT}, (), ())
+    commands, record = required_commands(WorkerRecord(retired=(A,), in_transition=(A,)), {A: MAINT}, (), ())
     assert commands == {}
-    commands, record = compare(replace(record, retired=()), {A: MAINT}, (), ())
+    commands, record = required_commands(replace(record, retired=()), {A: MAINT}, (), ())
     assert (commands, record.manual) == ({A: READY}, ())
-    assert compare(record, {A: READY}, (), ())[1] == WorkerRecord()
+    assert required_commands(record, {A: READY}, (), ())[1] == WorkerRecord()
 
 
 def test_a_server_that_is_disabled_in_the_file_gets_no_command():
-    assert compare(WorkerRecord(), {A: None}, {A}, ()) == ({}, WorkerRecord())
+    assert required_commands(WorkerRecord(), {A: None}, {A}, ()) == ({}, WorkerRecord())
 
 
 @given(records, states, some, some)
 def test_once_obeyed_nothing_is_left_to_do_and_nobody_changes_his_mind(record, seen, wanted, back):
-    commands, known = compare(record, seen, wanted, back)
-    later, same = compare(known, seen | commands, wanted, back)
+    commands, known = required_commands(record, seen, wanted, back)
+    later, same = required_commands(known, seen | commands, wanted, back)
     assert later == {}
     assert dict(same.manual) == dict(known.manual)
     for name, state in (seen | commands).items():
@@ -68,7 +68,7 @@ def test_once_obeyed_nothing_is_left_to_do_and_nobody_changes_his_mind(record, s
 
 @given(records, states, some, some)
 def test_a_wanted_server_takes_no_new_requests(record, seen, wanted, back):
-    commands, _ = compare(record, seen, wanted, back)
+    commands, _ = required_commands(record, seen, wanted, back)
     assert all((seen | commands)[name] is not READY for name in wanted & seen.keys())
 
 
@@ -87,14 +87,14 @@ class Site(RuleBasedStateMachine):
     @rule()
     def look(self):
         back = self.worker.keys() if self.is_new else self.worker.keys() - self.present
-        commands, self.record = compare(self.record, self.worker, self.wanted, back)
+        commands, self.record = required_commands(self.record, self.worker, self.wanted, back)
         self.worker |= commands
         if not commands:
             self.present, self.is_new = set(self.worker), False
 
     @rule(names=some, later=some)
     def add(self, names, later):
-        states, self.record = begin(self.record, self.wanted, self.present)
+        states, self.record = initial_states(self.record, self.wanted, self.present)
         self.wanted = later
         self.worker |= {name: states.get(name, READY) for name in names - self.worker.keys()}
 
@@ -104,7 +104,7 @@ class Site(RuleBasedStateMachine):
 
     @rule(names=some, later=some)
     def reload(self, names, later):
-        states, self.record = begin(self.record, self.wanted, self.present)
+        states, self.record = initial_states(self.record, self.wanted, self.present)
         self.wanted = later
         self.look()  # at the old worker, which still answers
         self.worker = {name: self.worker.get(name, states.get(name, READY)) for name in names}

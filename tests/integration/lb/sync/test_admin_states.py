@@ -18,12 +18,12 @@ from lb.haproxy.config.parser import ServerName
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync import worker_record
-from lb.haproxy.sync.admin_state_rules import compare
-from lb.haproxy.sync.admin_states import Worker
-from lb.haproxy.sync.change_detector import Custody
-from lb.haproxy.sync.desired import DesiredConfig
+from lb.haproxy.sync.admin_state_rules import required_commands
+from lb.haproxy.sync.admin_states import AdminStates
+from lb.haproxy.sync.applier import DesiredConfig
+from lb.haproxy.sync.record_store import WorkerRecordStore
 from lb.haproxy.sync.worker_record import WorkerRecord, read_record, write_record
-from tests.integration.lb.sync.test_applier import deploying, runs
+from tests.integration.lb.sync.test_applier import applying, runs, sync_target
 from tests.support.real_haproxy import HOST, Site, eventually, web_servers
 
 A, B, C = (ServerName("web", name) for name in "abc")
@@ -45,29 +45,29 @@ async def test_what_a_person_set_is_there_when_the_server_is_back_until_he_ends_
     async with web_servers("a", "b") as ports:
         both, alone = site.content(ports), site.content({"a": ports["a"]})
 
-        async def reboot(deployment) -> None:
-            deployment.want_drained({B})  # as for each server that leaves the plan
-            deployment.want(DesiredConfig(alone, "b failed"))
+        async def reboot(applier) -> None:
+            applier._target.admin_states.drain({B})  # as for each server that leaves the plan
+            applier.want(DesiredConfig(alone, "b failed"))
             await runs(site, alone)
-            deployment.want_drained(())
-            deployment.want(DesiredConfig(both, "b arrived"))
+            applier._target.admin_states.drain(())
+            applier.want(DesiredConfig(both, "b arrived"))
             await runs(site, both)
 
         async with site.running(both):
-            async with deploying(site) as deployment:
-                deployment.want(DesiredConfig(both, "start"))
+            async with applying(site) as applier:
+                applier.want(DesiredConfig(both, "start"))
                 await site.haproxy.runtime.set_states([B], state)
-                await reboot(deployment)
+                await reboot(applier)
                 assert await state_of(site, B) is state
-            async with deploying(site) as deployment:
-                deployment.want(DesiredConfig(both, "start"))
-                await reboot(deployment)
+            async with applying(site) as applier:
+                applier.want(DesiredConfig(both, "start"))
+                await reboot(applier)
                 assert await state_of(site, B) is state
                 await eventually(
-                    lambda: B in (deployment.worker._present or ())
+                    lambda: B in (applier._target.admin_states._present or ())
                 )  # it is known to have its state
                 await site.haproxy.runtime.set_states([B], AdminState.READY)
-                await reboot(deployment)
+                await reboot(applier)
                 assert await state_of(site, B) is AdminState.READY
 
 
@@ -76,14 +76,14 @@ async def knows(site: Site, *states: tuple[ServerName, AdminState]) -> None:
     await eventually(lambda: read_record(ConfigFile(site.config, Validator())).manual == states)
 
 
-async def reload_by_somebody(site: Site, custody: Custody) -> None:
+async def reload_by_somebody(site: Site) -> None:
     """Reload as certbot does, and wait until the newest worker is known: a reload of ours may follow."""
     before = await site.haproxy.identity()
     await site.haproxy.master.reload(trio.current_time() + 20)
 
     async def is_seen() -> bool:
         worker = await site.haproxy.identity()
-        record = read_record(custody.file)
+        record = read_record(ConfigFile(site.config, Validator()))
         return worker != before and record.seen == record.worker == worker
 
     await eventually(is_seen)
@@ -93,19 +93,19 @@ async def reload_by_somebody(site: Site, custody: Custody) -> None:
 @pytest.mark.trio
 async def test_what_a_person_set_outlasts_reloads_by_others_until_he_ends_it(site):
     content = site.content({"a": 1, "b": 2, "c": 3})
-    async with site.running(content), deploying(site) as deployment:
-        deployment.want(DesiredConfig(content, "start"))
-        deployment.want_drained({C})
+    async with site.running(content), applying(site) as applier:
+        applier.want(DesiredConfig(content, "start"))
+        applier._target.admin_states.drain({C})
         await site.haproxy.runtime.set_states([A], AdminState.MAINT)
         await site.haproxy.runtime.set_states([B], AdminState.DRAIN)
         await knows(site, (A, AdminState.MAINT), (B, AdminState.DRAIN))
-        await reload_by_somebody(site, deployment.custody)
+        await reload_by_somebody(site)
         assert await state_of(site, A) is AdminState.MAINT
         assert await state_of(site, B) is AdminState.DRAIN
         await eventually(partial(has_state, site, C, AdminState.DRAIN))
         await site.haproxy.runtime.set_states([A, B], AdminState.READY)
         await knows(site)
-        await reload_by_somebody(site, deployment.custody)
+        await reload_by_somebody(site)
         assert await state_of(site, A) is await state_of(site, B) is AdminState.READY
 
 
@@ -114,18 +114,18 @@ async def test_what_a_person_set_outlasts_reloads_by_others_until_he_ends_it(sit
 async def test_a_state_that_ended_while_nobody_looked_comes_back_only_in_another_worker(site):
     content = site.content({"a": 1, "b": 2})
     async with site.running(content):
-        async with deploying(site) as deployment:
-            deployment.want(DesiredConfig(content, "start"))
+        async with applying(site) as applier:
+            applier.want(DesiredConfig(content, "start"))
             await site.haproxy.runtime.set_states([A, B], AdminState.MAINT)
             await knows(site, (A, AdminState.MAINT), (B, AdminState.MAINT))
         await site.haproxy.runtime.set_states([A], AdminState.READY)
-        async with deploying(site) as deployment:
-            deployment.want(DesiredConfig(content, "start"))
+        async with applying(site) as applier:
+            applier.want(DesiredConfig(content, "start"))
             await knows(site, (B, AdminState.MAINT))
             assert await state_of(site, A) is AdminState.READY
         await site.haproxy.master.reload(trio.current_time() + 20)
-        async with deploying(site) as deployment:
-            deployment.want(DesiredConfig(content, "start"))
+        async with applying(site) as applier:
+            applier.want(DesiredConfig(content, "start"))
             await eventually(partial(has_state, site, B, AdminState.MAINT))
             assert await state_of(site, A) is AdminState.READY
 
@@ -145,18 +145,18 @@ async def test_a_server_that_left_with_a_request_in_flight_has_its_state_when_it
             known = await statistics.ask(CommandSocket(site.sockets.admin))
             return known[B].sessions > 0
 
-        async with site.running(both), deploying(site) as deployment:
-            deployment.want(DesiredConfig(both, "start"))
+        async with site.running(both), applying(site) as applier:
+            applier.want(DesiredConfig(both, "start"))
             for _ in range(2):  # one for each server
                 nursery.start_soon(request)
             await eventually(b_is_busy)
             await site.haproxy.runtime.set_states([B], AdminState.DRAIN)
-            deployment.want_drained({B})
-            deployment.want(DesiredConfig(alone, "b failed"))
+            applier._target.admin_states.drain({B})
+            applier.want(DesiredConfig(alone, "b failed"))
             await runs(site, alone)
-            await eventually(lambda: B not in (deployment.worker._present or ()))
-            deployment.want_drained(())
-            deployment.want(DesiredConfig(both, "b arrived"))
+            await eventually(lambda: B not in (applier._target.admin_states._present or ()))
+            applier._target.admin_states.drain(())
+            applier.want(DesiredConfig(both, "b arrived"))
             await runs(site, both)
             assert await state_of(site, B) is AdminState.DRAIN
             nursery.cancel_scope.cancel()
@@ -167,13 +167,13 @@ async def test_a_server_that_left_with_a_request_in_flight_has_its_state_when_it
 async def test_a_server_that_comes_drained_is_so_at_once_and_can_be_made_ready(site):
     async with web_servers("a", "b") as ports:
         both, alone = site.content(ports), site.content({"a": ports["a"]})
-        async with site.running(alone), deploying(site) as deployment:
-            deployment.want(DesiredConfig(alone, "start"))
-            deployment.want_drained({B})
-            deployment.want(DesiredConfig(both, "b arrived"))
+        async with site.running(alone), applying(site) as applier:
+            applier.want(DesiredConfig(alone, "start"))
+            applier._target.admin_states.drain({B})
+            applier.want(DesiredConfig(both, "b arrived"))
             await runs(site, both)
             assert await state_of(site, B) is AdminState.DRAIN
-            deployment.want_drained(())
+            applier._target.admin_states.drain(())
 
             async def is_ready() -> bool:
                 return await state_of(site, B) is AdminState.READY
@@ -185,14 +185,14 @@ async def test_a_server_that_comes_drained_is_so_at_once_and_can_be_made_ready(s
 @pytest.mark.trio
 async def test_one_server_serves_while_two_take_turns(site):
     async with web_servers("a", "b") as ports, site.running(site.content(ports)):
-        load, worker = (
+        load, states = (
             Load(Target(HOST, site.port)),
-            Worker(ConfigFile(site.config, Validator()), site.haproxy),
+            sync_target(site).admin_states,
         )
         async with trio.open_nursery() as nursery:
             for turn in range(60):
-                worker.drained = frozenset([(A, B)[turn % 2]])
-                await worker.correct_states()
+                states.drain(frozenset([(A, B)[turn % 2]]))
+                await states.reconcile()
                 if turn == 0:
                     for _ in range(8):
                         nursery.start_soon(partial(load.run_client, keep_alive=True))
@@ -206,9 +206,11 @@ def test_the_limit_applies_only_to_states_of_servers_that_haproxy_no_longer_has(
     states = tuple((name, AdminState.MAINT) for name in names)
     write_record(file, WorkerRecord(manual=states, drained=names))
     assert read_record(file) == WorkerRecord(manual=states, drained=names)
-    assert compare(WorkerRecord(manual=states), dict(states), (), ())[1].manual == states
-    assert compare(WorkerRecord(manual=states), {}, (), ())[1].manual == states[1:]
-    assert compare(WorkerRecord(), {}, names, ())[1].drained == names, "a reload is about to add them"
+    assert required_commands(WorkerRecord(manual=states), dict(states), (), ())[1].manual == states
+    assert required_commands(WorkerRecord(manual=states), {}, (), ())[1].manual == states[1:]
+    assert required_commands(WorkerRecord(), {}, names, ())[1].drained == names, (
+        "a reload is about to add them"
+    )
 
 
 def test_damaged_states_are_reported_and_none_is_awaited(tmp_path, caplog):
@@ -240,12 +242,14 @@ async def test_a_drain_is_known_as_ours_after_a_crash_in_the_middle_of_it(site):
         listener.listen()
         passed = partial(relay_without_answers_to_orders, admin=site.sockets.admin)
         nursery.start_soon(trio.serve_listeners, passed, [trio.SocketListener(listener)])
-        dying = Worker(file, HAProxy(replace(site.sockets, admin=relay)))
-        dying.drained = frozenset({A})
+        dying = AdminStates(
+            HAProxy(replace(site.sockets, admin=relay)), WorkerRecordStore(file), trio.lowlevel.checkpoint
+        )
+        dying.drain(frozenset({A}))
         with trio.move_on_after(0.5):
-            await dying.correct_states()
+            await dying.reconcile()
         assert await state_of(site, A) is AdminState.DRAIN
-        await Worker(file, site.haproxy).correct_states()
+        await sync_target(site).admin_states.reconcile()
         assert await state_of(site, A) is AdminState.READY
         nursery.cancel_scope.cancel()
 
@@ -254,15 +258,15 @@ async def test_a_drain_is_known_as_ours_after_a_crash_in_the_middle_of_it(site):
 @pytest.mark.trio
 async def test_who_is_drained_is_decided_anew_for_the_worker_of_somebody_else(site):
     async with site.running(site.content({"a": 1, "b": 2})):
-        worker = Worker(ConfigFile(site.config, Validator()), site.haproxy)
-        worker.drained = frozenset({A})
-        assert await worker.correct_states() == {A: AdminState.DRAIN}
+        decisions = iter([{A}, {B}])
 
         async def review() -> None:
-            worker.drained = frozenset({B})
+            states.drain(next(decisions))
 
-        worker.review = review
-        assert await worker.correct_states() == {}
+        states = sync_target(site, review=review).admin_states
+        states.drain(frozenset({A}))
+        assert await states.reconcile() == {A: AdminState.DRAIN}
+        assert await states.reconcile() == {}
         before = await site.haproxy.identity()
         await site.haproxy.master.reload(trio.current_time() + 20)
 
@@ -270,30 +274,31 @@ async def test_who_is_drained_is_decided_anew_for_the_worker_of_somebody_else(si
             return await site.haproxy.identity() not in (None, before)
 
         await eventually(is_there)
-        assert await worker.correct_states() == {B: AdminState.DRAIN}
+        assert await states.reconcile() == {B: AdminState.DRAIN}
 
 
 @pytest.mark.haproxy
 @pytest.mark.trio
 async def test_a_drain_that_ends_while_we_reload_is_no_persons_in_the_new_worker(site, monkeypatch):
     async with site.running(site.content({"a": 1, "b": 2})):
-        worker = Worker(ConfigFile(site.config, Validator()), site.haproxy)
-        worker.drained = frozenset({A})
-        await worker.correct_states()
+        target = sync_target(site)
+        states = target.admin_states
+        states.drain(frozenset({A}))
+        await states.reconcile()
         reload = Master.reload
 
         async def reload_later(master, deadline):
             """Begin when the states for the new worker are written, and A is needed again."""
-            worker.drained = frozenset()
-            assert await worker.correct_states() == {A: AdminState.READY}
+            states.drain(frozenset())
+            assert await states.reconcile() == {A: AdminState.READY}
             return await reload(master, deadline)
 
         monkeypatch.setattr(Master, "reload", reload_later)
         other = site.content({"a": 1, "b": 2, "c": 3})
         site.config.write_bytes(other)
-        await worker.take(other)
+        await target.reload(other)
         assert await state_of(site, A) is AdminState.DRAIN
-        await worker.correct_states()
+        await states.reconcile()
         assert await state_of(site, A) is AdminState.READY
 
 
@@ -302,14 +307,15 @@ async def test_a_drain_that_ends_while_we_reload_is_no_persons_in_the_new_worker
 async def test_a_server_that_left_and_is_back_before_the_file_changed_stays_and_serves(site):
     content = site.content({"a": 1, "b": 2})
     async with site.running(content):
-        worker = Worker(ConfigFile(site.config, Validator()), site.haproxy)
-        await worker.correct_states()
-        await worker.amend(retired=(B,))  # it left while HAProxy refused the file, and has connections
-        assert await worker.correct_states() == {B: AdminState.DRAIN}
-        assert await worker.recall(content)
-        assert await worker.correct_states() == {B: AdminState.READY}
-        assert (await worker.known()).retired == ()
-        assert not await worker.recall(content)
+        states = sync_target(site).admin_states
+        await states.reconcile()
+        await states._store.update(
+            retired=(B,)
+        )  # it left while HAProxy refused the file, and has connections
+        assert await states.reconcile() == {B: AdminState.DRAIN}
+        await states.cancel_removals(content)
+        assert await states.reconcile() == {B: AdminState.READY}
+        assert (await states._store.read()).retired == ()
 
 
 @pytest.mark.trio
@@ -324,14 +330,14 @@ async def test_a_slow_reading_of_the_record_undoes_nothing_that_was_noted_meanwh
             is_noted.wait(20)
         return WorkerRecord()
 
-    monkeypatch.setattr("lb.haproxy.sync.admin_states.read_record", read_slowly_at_first)
+    monkeypatch.setattr("lb.haproxy.sync.record_store.read_record", read_slowly_at_first)
     file = ConfigFile(site.config, Validator())
     file.open()
     with closing(file):
-        worker = Worker(file, site.haproxy)
+        store = WorkerRecordStore(file)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(worker.known)
+            nursery.start_soon(store.read)
             await eventually(began.is_set)
-            await worker.amend(content="noted")
+            await store.update(content="noted")
             is_noted.set()
-        assert (await worker.known()).content == "noted"
+        assert (await store.read()).content == "noted"

@@ -19,6 +19,7 @@ from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync.applier import MAX_REASON_LENGTH, ApplierSettings, ConfigApplier, DesiredConfig
 from lb.haproxy.sync.runtime_update import Mode
+from lb.haproxy.sync.target import SyncTarget
 from tests.integration.lb.log_events import logged, messages, reasons
 from tests.support.real_haproxy import HOST, Site, eventually, web_servers
 
@@ -26,17 +27,35 @@ pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 QUICK = ApplierSettings(min_reload_interval=0.05, reconcile_interval=0.1, retry_delay=300.0)
 
 
+async def no_history(_content: bytes, _reason: str, _is_new: bool) -> int:
+    return 0
+
+
+def sync_target(site: Site, file: ConfigFile | None = None, review=trio.lowlevel.checkpoint) -> SyncTarget:
+    file = file or ConfigFile(site.config, Validator())
+    return SyncTarget(file, site.haproxy, is_user_managed=False, review=review)
+
+
+def make_applier(target: SyncTarget, settings: ApplierSettings = QUICK, last_alert=str) -> ConfigApplier:
+    return ConfigApplier(target, settings, no_history, last_alert)
+
+
+def delay_reloads(applier: ConfigApplier) -> None:
+    """Make the next reload wait for the whole ``min_reload_interval``."""
+    applier._state = msgspec.structs.replace(applier._state, reloaded_at=trio.current_time())
+
+
 @asynccontextmanager
-async def deploying(
+async def applying(
     site: Site, config: ApplierSettings = QUICK, validator: Validator | None = None, explain=str
 ) -> AsyncIterator[ConfigApplier]:
     file = ConfigFile(site.config, validator or Validator(timeout=60))
     file.open()
-    deployment = ConfigApplier(file, site.haproxy, config, explain)
+    applier = make_applier(sync_target(site, file), config, explain)
     try:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(deployment.run)
-            yield deployment
+            nursery.start_soon(applier.run)
+            yield applier
             nursery.cancel_scope.cancel()
     finally:
         file.close()
@@ -56,25 +75,25 @@ async def test_goal_is_swapped_in_reloaded_and_kept_as_good(
 ) -> None:
     caplog.set_level("INFO")
     old, new = site.content({"a": 1}), site.content({"a": 2, "b": 3})
-    async with site.running(old), deploying(site) as deployment:
-        deployment.want(DesiredConfig(new, "b joined", 0.5))
+    async with site.running(old), applying(site) as applier:
+        applier.want(DesiredConfig(new, "b joined", 0.5))
         await runs(site, new)
         await eventually(lambda: logged(caplog, "lb.swap"))
         assert (site.directory / ".lb.good").read_bytes() == new
     swap = logged(caplog, "lb.swap")[0]
     assert (swap.added, swap.removed, swap.changed, swap.reason) == (1, 0, 1, "b joined")
-    assert deployment.swaps == 1
-    assert deployment.problem == ""
+    assert applier.swaps == 1
+    assert applier.problem == ""
 
 
 async def test_goal_that_is_fulfilled_already_changes_nothing(site: Site) -> None:
     content = site.content({"a": 1})
-    async with site.running(content), deploying(site) as deployment:
+    async with site.running(content), applying(site) as applier:
         before = await site.haproxy.master.processes()
-        deployment.want(DesiredConfig(content, "start"))
+        applier.want(DesiredConfig(content, "start"))
         await eventually(lambda: (site.directory / ".lb.good").exists())
         assert await site.haproxy.master.processes() == before
-        assert deployment.swaps == 0
+        assert applier.swaps == 0
 
 
 async def test_newer_goal_replaces_one_that_waits_and_keeps_its_reason(
@@ -84,12 +103,12 @@ async def test_newer_goal_replaces_one_that_waits_and_keeps_its_reason(
     old = site.content({})
     contents = [site.content({"a": port}) for port in range(1, 6)]
     config = msgspec.structs.replace(QUICK, min_reload_interval=1.0, mode=Mode.RELOAD)
-    async with site.running(old), deploying(site, config) as deployment:
+    async with site.running(old), applying(site, config) as applier:
         began = trio.current_time()
-        deployment.want(DesiredConfig(contents[0], "first"))
+        applier.want(DesiredConfig(contents[0], "first"))
         await runs(site, contents[0])
         for number, content in enumerate(contents[1:]):
-            deployment.want(DesiredConfig(content, f"more {number}"))
+            applier.want(DesiredConfig(content, f"more {number}"))
             await trio.sleep(0.01)
         await runs(site, contents[-1])
         assert trio.current_time() >= began + config.min_reload_interval
@@ -99,31 +118,31 @@ async def test_newer_goal_replaces_one_that_waits_and_keeps_its_reason(
 
 @pytest.mark.parametrize("excess", [0, 1])
 async def test_reasons_of_goals_that_wait_are_bounded(site: Site, excess: int) -> None:
-    deployment = ConfigApplier(ConfigFile(site.config, Validator()), site.haproxy, QUICK)
-    deployment.want(DesiredConfig(b"", "x" * (MAX_REASON_LENGTH - 3 + excess)))
-    deployment.want(DesiredConfig(b"", "y"))
-    assert deployment._goal is not None
-    assert len(deployment._goal.reason) == MAX_REASON_LENGTH
-    assert deployment._goal.reason.endswith("y") is (excess == 0)
+    applier = make_applier(sync_target(site))
+    applier.want(DesiredConfig(b"", "x" * (MAX_REASON_LENGTH - 3 + excess)))
+    applier.want(DesiredConfig(b"", "y"))
+    assert applier.desired is not None
+    assert len(applier.desired.reason) == MAX_REASON_LENGTH
+    assert applier.desired.reason.endswith("y") is (excess == 0)
 
 
 async def test_invalid_configuration_leaves_file_and_worker_and_says_why(
     site: Site, caplog: pytest.LogCaptureFixture
 ) -> None:
     old = site.content({"a": 1})
-    async with site.running(old), deploying(site) as deployment:
+    async with site.running(old), applying(site) as applier:
         worker = (await site.haproxy.master.processes()).worker
-        deployment.want(DesiredConfig(site.content({"b": 1}).replace(b"mode http", b"mode htpp"), "typo"))
-        await eventually(lambda: deployment.refusal is not None)
-        assert "unknown proxy mode 'htpp'" in deployment.problem
+        applier.want(DesiredConfig(site.content({"b": 1}).replace(b"mode http", b"mode htpp"), "typo"))
+        await eventually(lambda: applier.rejected is not None)
+        assert "unknown proxy mode 'htpp'" in applier.problem
         assert site.config.read_bytes() == old
         await trio.sleep(0.5)  # several reconciliations later it was not tried again
         assert (await site.haproxy.master.processes()).worker == worker
         assert len(logged(caplog, "lb.refused")) == 1
         good = site.content({"c": 1})
-        deployment.want(DesiredConfig(good, "corrected"))
+        applier.want(DesiredConfig(good, "corrected"))
         await runs(site, good)
-        await eventually(lambda: deployment.refusal is None and deployment.problem == "")
+        await eventually(lambda: applier.rejected is None and applier.problem == "")
 
 
 async def test_refused_content_is_tried_again_with_growing_pauses(site: Site) -> None:
@@ -133,13 +152,13 @@ async def test_refused_content_is_tried_again_with_growing_pauses(site: Site) ->
         ("sh", "-c", f'test -e {accepts} || {{ echo "[ALERT] not yet"; exit 1; }}', "{file}")
     )
     old, new = site.content({}), site.content({"a": 1})
-    async with site.running(old), deploying(site, config, validator) as deployment:
+    async with site.running(old), applying(site, config, validator) as applier:
         began = trio.current_time()
-        deployment.want(DesiredConfig(new, "try"))
-        await eventually(lambda: deployment.refusal is not None and deployment.refusal.attempts == 3)
+        applier.want(DesiredConfig(new, "try"))
+        await eventually(lambda: applier.rejected is not None and applier.rejected.attempts == 3)
         assert trio.current_time() >= began + 0.2 + 0.4
-        assert deployment.refusal is not None
-        assert deployment.refusal.retry_at <= trio.current_time() + 0.4
+        assert applier.rejected is not None
+        assert applier.rejected.retry_at <= trio.current_time() + 0.4
         accepts.touch()
         await runs(site, new)
 
@@ -157,10 +176,10 @@ FAILS_CHECK = {
 async def test_content_that_haproxy_refuses_changes_nothing(site: Site, case: str) -> None:
     old, new = site.content({"a": 1}), site.content({"a": 1, "b": 2})
     bad = new.replace(*FAILS_CHECK[case]) if any(FAILS_CHECK[case]) else b""
-    async with site.running(old), deploying(site) as deployment:
+    async with site.running(old), applying(site) as applier:
         before = await site.haproxy.master.processes()
-        deployment.want(DesiredConfig(bad, case))
-        await eventually(lambda: deployment.problem.startswith("configuration rejected: "))
+        applier.want(DesiredConfig(bad, case))
+        await eventually(lambda: applier.problem.startswith("configuration rejected: "))
         assert site.config.read_bytes() == old
         assert await site.haproxy.master.processes() == before
 
@@ -171,7 +190,7 @@ async def test_listener_that_cannot_be_had_costs_no_reload(site: Site) -> None:
         taken.bind((HOST, 0))
         taken.listen()
         busy = f"bind {HOST}:{taken.getsockname()[1]}".encode()
-        async with site.running(old), deploying(site) as deployment:
+        async with site.running(old), applying(site) as applier:
             before = await site.haproxy.master.processes()
             for addition, words in (
                 (busy, "address already in use"),
@@ -179,22 +198,22 @@ async def test_listener_that_cannot_be_had_costs_no_reload(site: Site) -> None:
             ):
                 bad = old.replace(b"    bind", b"    " + addition + b"\n    bind")
                 assert Validator().check(_written(site, bad), shown_as=site.config) is None
-                deployment.want(DesiredConfig(bad, "listen"))
-                await eventually(lambda words=words: words in deployment.problem)
+                applier.want(DesiredConfig(bad, "listen"))
+                await eventually(lambda words=words: words in applier.problem)
             assert site.config.read_bytes() == old
             assert await site.haproxy.master.processes() == before
 
 
 async def test_repaired_cause_is_tried_at_once_when_the_settings_are_reloaded(site: Site) -> None:
     old = site.content({"a": 1})
-    async with site.running(old), deploying(site) as deployment:
+    async with site.running(old), applying(site) as applier:
         with socket.socket() as taken:
             taken.bind((HOST, 0))
             taken.listen()
             new = f"    bind {HOST}:{taken.getsockname()[1]}\n    bind".encode()
-            deployment.want(DesiredConfig(wanted := old.replace(b"    bind", new), "listen"))
-            await eventually(lambda: deployment.refusal is not None)
-        deployment.reconfigure(QUICK)  # by itself it would wait for five minutes
+            applier.want(DesiredConfig(wanted := old.replace(b"    bind", new), "listen"))
+            await eventually(lambda: applier.rejected is not None)
+        applier.reconfigure(QUICK)  # by itself it would wait for five minutes
         await runs(site, wanted)
 
 
@@ -214,14 +233,14 @@ async def test_configuration_that_only_fails_at_reload_is_rolled_back(
     assert Validator().check(_written(site, bad), shown_as=site.config) is None
     async with AsyncExitStack() as stack:
         supervisor = await stack.enter_async_context(site.running(old))
-        deployment = await stack.enter_async_context(deploying(site, explain=lambda: supervisor.last_alert))
-        deployment.want(DesiredConfig(old, "start"))
+        applier = await stack.enter_async_context(applying(site, explain=lambda: supervisor.last_alert))
+        applier.want(DesiredConfig(old, "start"))
         await eventually(lambda: (site.directory / ".lb.good").exists())
         worker = (await site.haproxy.master.processes()).worker
-        deployment.want(DesiredConfig(bad, case))
+        applier.want(DesiredConfig(bad, case))
         await eventually(lambda: logged(caplog, "lb.rollback"))
-        assert re.search(r"could not start a worker|refused to reload", deployment.problem)
-        assert "haproxy says:" in deployment.problem
+        assert re.search(r"could not start a worker|refused to reload", applier.problem)
+        assert "haproxy says:" in applier.problem
         assert site.config.read_text().replace(PASSES_CHECK[case][1].decode(), "") == site.config.read_text()
         assert [p.name.server for p in configured_servers(site.config.read_bytes())] == ["a", "b"], (
             "by commands"
@@ -240,8 +259,8 @@ async def test_first_file_that_does_not_work_goes_back_to_what_was_there(
 ) -> None:
     old = site.content({})
     bad = site.content({"a": 1}).replace(*PASSES_CHECK["too many connections"])
-    async with site.running(old), deploying(site) as deployment:
-        deployment.want(DesiredConfig(bad, "first"))
+    async with site.running(old), applying(site) as applier:
+        applier.want(DesiredConfig(bad, "first"))
         await eventually(lambda: logged(caplog, "lb.rollback"))
         assert b"maxconn" not in site.config.read_bytes()
         assert [p.name.server for p in configured_servers(site.config.read_bytes())] == ["a"], "by commands"
@@ -252,9 +271,9 @@ async def test_rollback_that_is_impossible_raises_an_alarm(
 ) -> None:
     old = site.content({})
     bad = site.content({"a": 1}).replace(*PASSES_CHECK["too many connections"])
-    async with site.running(old), deploying(site) as deployment:
+    async with site.running(old), applying(site) as applier:
         site.config.write_bytes(bad)
-        deployment.want(DesiredConfig(bad, "found"))
+        applier.want(DesiredConfig(bad, "found"))
         await eventually(lambda: messages(caplog, "lb.alarm") == ["nothing to roll back to"])
         assert await site.haproxy.find_problem(old) == ""
 
@@ -265,8 +284,8 @@ async def test_last_known_good_that_became_invalid_raises_an_alarm(
     old = site.content({})
     bad = old.replace(*PASSES_CHECK["too many connections"])
     (site.directory / ".lb.good").write_bytes(b"nonsense\n")
-    async with site.running(old), deploying(site) as deployment:
-        deployment.want(DesiredConfig(bad, "first"))
+    async with site.running(old), applying(site) as applier:
+        applier.want(DesiredConfig(bad, "first"))
         await eventually(lambda: messages(caplog, "lb.alarm") == ["rollback failed"])
 
 
@@ -274,29 +293,29 @@ async def test_without_haproxy_the_file_is_kept_right_and_a_late_haproxy_gets_it
     site: Site, caplog: pytest.LogCaptureFixture
 ) -> None:
     content, newer = site.content({"a": 1}), site.content({"a": 2})
-    async with deploying(site) as deployment:
-        deployment.want(DesiredConfig(content, "start"))
+    async with applying(site) as applier:
+        applier.want(DesiredConfig(content, "start"))
         await eventually(site.config.exists)
         assert site.config.read_bytes() == content
-        await eventually(lambda: "no such socket" in deployment.problem)
+        await eventually(lambda: "no such socket" in applier.problem)
         async with site.running(content):
-            await eventually(lambda: deployment.problem == "")
-            deployment.want(DesiredConfig(newer, "change"))
+            await eventually(lambda: applier.problem == "")
+            applier.want(DesiredConfig(newer, "change"))
             await runs(site, newer)
 
 
 async def test_file_that_cannot_be_written_is_reported(site: Site) -> None:
-    async with site.running(site.content({})), deploying(site) as deployment:
+    async with site.running(site.content({})), applying(site) as applier:
         site.config.unlink()
         site.config.mkdir()
-        deployment.want(DesiredConfig(site.content({"a": 1}), "change"))
-        await eventually(lambda: "cannot read" in deployment.problem)
+        applier.want(DesiredConfig(site.content({"a": 1}), "change"))
+        await eventually(lambda: "cannot read" in applier.problem)
 
 
 async def test_file_changed_by_hand_is_put_right(site: Site) -> None:
     content = site.content({"a": 1})
-    async with site.running(content), deploying(site) as deployment:
-        deployment.want(DesiredConfig(content, "start"))
+    async with site.running(content), applying(site) as applier:
+        applier.want(DesiredConfig(content, "start"))
         await eventually(lambda: (site.directory / ".lb.good").exists())
         site.config.write_bytes(b"# edited\n" + content)
         await eventually(lambda: site.config.read_bytes() == content)
@@ -304,8 +323,8 @@ async def test_file_changed_by_hand_is_put_right(site: Site) -> None:
 
 async def test_worker_with_something_else_is_reloaded(site: Site) -> None:
     content = site.content({"a": 1})
-    async with site.running(content), deploying(site) as deployment:
-        deployment.want(DesiredConfig(content, "start"))
+    async with site.running(content), applying(site) as applier:
+        applier.want(DesiredConfig(content, "start"))
         await eventually(lambda: (site.directory / ".lb.good").exists())
         await site.haproxy.runtime._socket.ask("set server web/a state maint")
         await site.haproxy.runtime._socket.ask("del server web/a")
@@ -316,11 +335,11 @@ async def test_drained_servers_are_set_at_once_and_again_in_a_new_worker(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # Slow goals and rounds, so that nothing but the drain itself can be at work.
-    monkeypatch.setattr("lb.haproxy.sync.applier.WATCH_INTERVAL", 300.0)
+    monkeypatch.setattr("lb.haproxy.sync.worker_monitor.POLL_INTERVAL", 300.0)
     slow = ApplierSettings()
     old = site.content({"a": 1, "b": 2})
-    async with site.running(old), deploying(site, slow) as deployment:
-        deployment.want_drained({ServerName("web", "a")})
+    async with site.running(old), applying(site, slow) as applier:
+        applier._target.admin_states.drain({ServerName("web", "a")})
 
         async def drained() -> list[str]:
             return [r.place.name.server for r in await site.haproxy.runtime.servers() if r.is_drained]
@@ -332,7 +351,7 @@ async def test_drained_servers_are_set_at_once_and_again_in_a_new_worker(
         site.haproxy.forget_state()
         await site.haproxy.master.reload(trio.current_time() + 20)
         await eventually(only_a)
-        deployment.want_drained(set())
+        applier._target.admin_states.drain(set())
 
         async def nobody() -> bool:
             return await drained() == []
@@ -342,10 +361,10 @@ async def test_drained_servers_are_set_at_once_and_again_in_a_new_worker(
 
 async def test_drain_is_tried_again_after_an_error(site: Site, caplog: pytest.LogCaptureFixture) -> None:
     content = site.content({"a": 1})
-    async with site.running(content), deploying(site) as deployment:
+    async with site.running(content), applying(site) as applier:
         hidden = site.directory / "hidden"
         site.sockets.admin.rename(hidden)
-        deployment.want_drained({ServerName("web", "a")})
+        applier._target.admin_states.drain({ServerName("web", "a")})
         await eventually(lambda: "cannot set drained servers" in caplog.text)
         hidden.rename(site.sockets.admin)
         await eventually(lambda: _is_drained(site))
@@ -361,14 +380,14 @@ async def test_reload_waits_for_old_workers_but_not_for_ever(
     config = msgspec.structs.replace(QUICK, max_old_workers=1, max_old_workers_wait=1.0, mode=Mode.RELOAD)
     async with web_servers("a", delay=5.0) as ports, site.running(site.content(ports)):
         load = Load(Target(HOST, site.port))
-        async with trio.open_nursery() as nursery, deploying(site, config) as deployment:
+        async with trio.open_nursery() as nursery, applying(site, config) as applier:
             nursery.start_soon(partial(load.run_client, keep_alive=True))
             await eventually(lambda: load.tally.sent == 1)
             await trio.sleep(0.2)  # the request is in HAProxy: its worker will grow old with it
             load.stop()
             for port in (1, 2):
                 content, began = site.content({**ports, "b": port}), trio.current_time()
-                deployment.want(DesiredConfig(content, "change"))
+                applier.want(DesiredConfig(content, "change"))
                 await runs(site, content)
             assert trio.current_time() >= began + config.max_old_workers_wait
             assert "reload waits for old workers" in caplog.text
@@ -377,11 +396,11 @@ async def test_reload_waits_for_old_workers_but_not_for_ever(
 
 async def test_crash_of_haproxy_is_survived(site: Site) -> None:
     content = site.content({"a": 1})
-    async with site.running(content), deploying(site) as deployment:
-        deployment.want(DesiredConfig(content, "start"))
+    async with site.running(content), applying(site) as applier:
+        applier.want(DesiredConfig(content, "start"))
         await eventually(lambda: (site.directory / ".lb.good").exists())
         os.kill((await site.haproxy.master.processes()).master, signal.SIGKILL)
-        await eventually(lambda: deployment.problem)
-        await eventually(lambda: deployment.problem == "")
-        deployment.look_again()
+        await eventually(lambda: applier.problem)
+        await eventually(lambda: applier.problem == "")
+        applier.check_now()
         await runs(site, content)

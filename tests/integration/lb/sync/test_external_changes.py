@@ -11,7 +11,11 @@ from lb.haproxy.files.external_edit import MAX_DIFF_LINE, MAX_DIFF_LINES, OnFore
 from lb.haproxy.sync.applier import ApplierSettings, DesiredConfig
 from lb.haproxy.sync.worker_record import RECORD_NAME, START_MARGIN, read_record, started_after_change
 from tests.integration.lb.log_events import logged
-from tests.integration.lb.sync.test_applier import QUICK, deploying, runs
+from tests.integration.lb.sync.test_applier import (
+    QUICK,
+    applying,
+    runs,
+)
 from tests.support.real_haproxy import HOST, Site, eventually
 
 pytestmark = pytest.mark.haproxy
@@ -63,8 +67,8 @@ async def test_edit_that_keeps_the_digest_line_is_undone_in_the_running_worker(
     edited = content.replace(
         b"    default_backend", b"    http-request deny deny_status 403\n    default_backend"
     )
-    async with site.running(content), deploying(site) as deployment:
-        deployment.want(DesiredConfig(content, "a joined"))
+    async with site.running(content), applying(site) as applier:
+        applier.want(DesiredConfig(content, "a joined"))
         await settled(site)
         site.config.write_bytes(edited)
         before = await reload_by_hand(site)
@@ -85,8 +89,8 @@ async def test_edit_that_keeps_the_digest_line_is_undone_in_the_running_worker(
 @pytest.mark.trio
 async def test_worker_that_somebody_else_made_from_the_right_file_is_replaced(site: Site) -> None:
     content = site.content({"a": 1})
-    async with site.running(content), deploying(site) as deployment:
-        deployment.want(DesiredConfig(content, "start"))
+    async with site.running(content), applying(site) as applier:
+        applier.want(DesiredConfig(content, "start"))
         await settled(site)
         site.config.touch()
         before = await reload_by_hand(site)  # of what file, nobody can know
@@ -102,13 +106,13 @@ async def test_worker_that_somebody_else_made_from_the_right_file_is_replaced(si
 @pytest.mark.trio
 async def test_worker_that_has_certainly_read_the_file_is_believed_whoever_made_it(site: Site) -> None:
     content = site.content({"a": 1})
-    async with site.running(content), deploying(site) as deployment:
-        deployment.want(DesiredConfig(content, "start"))
+    async with site.running(content), applying(site) as applier:
+        applier.want(DesiredConfig(content, "start"))
         await settled(site)
         await trio.sleep(START_MARGIN + 1)
         before = await reload_by_hand(site)
         worker = await site.haproxy.identity()
-        await eventually(lambda: read_record(deployment.custody.file).worker == worker)
+        await eventually(lambda: read_record(applier._target.file).worker == worker)
         assert await reloads(site) == before + 1
 
 
@@ -116,15 +120,15 @@ async def test_worker_that_has_certainly_read_the_file_is_believed_whoever_made_
 async def test_worker_of_a_former_life_is_believed_without_a_reload(site: Site) -> None:
     content, newer = site.content({"a": 1}), site.content({"a": 2})
     async with site.running(content):
-        async with deploying(site) as deployment:
-            deployment.want(DesiredConfig(newer, "change"))
+        async with applying(site) as applier:
+            applier.want(DesiredConfig(newer, "change"))
             await runs(site, newer)
             await settled(site)
-            await eventually(lambda: deployment.problem == "" and deployment._achieved is not None)
+            await eventually(lambda: applier.problem == "" and applier._confirmed is not None)
         before = await site.haproxy.processes()
-        async with deploying(site) as deployment:
-            deployment.want(DesiredConfig(newer, "start"))
-            await eventually(lambda: deployment._achieved is not None)
+        async with applying(site) as applier:
+            applier.want(DesiredConfig(newer, "start"))
+            await eventually(lambda: applier._confirmed is not None)
         assert await site.haproxy.processes() == before
 
 
@@ -145,12 +149,12 @@ async def test_held_edit_stays_and_stops_our_swaps_until_it_is_gone(
 ) -> None:
     content, newer = site.content({"a": 1}), site.content({"a": 1, "b": 2})
     edited = content.replace(b"timeout server 30s", b"timeout server 90s")
-    async with site.running(content), deploying(site, HOLD) as deployment:
-        deployment.want(DesiredConfig(content, "start"))
+    async with site.running(content), applying(site, HOLD) as applier:
+        applier.want(DesiredConfig(content, "start"))
         await settled(site)
         site.config.write_bytes(edited)
-        deployment.want(DesiredConfig(newer, "b joined"))
-        await eventually(lambda: deployment.problem.startswith("held: hand edit; copy "))
+        applier.want(DesiredConfig(newer, "b joined"))
+        await eventually(lambda: applier.problem.startswith("held: hand edit; copy "))
         await trio.sleep(0.5)  # several looks later
         assert site.config.read_bytes() == edited
         assert copies(site) == [edited]
@@ -166,8 +170,8 @@ async def test_emptied_or_removed_file_is_restored_and_called_so(
 ) -> None:
     caplog.set_level("INFO")
     content = site.content({"a": 1})
-    async with site.running(content), deploying(site) as deployment:
-        deployment.want(DesiredConfig(content, "a joined"))
+    async with site.running(content), applying(site) as applier:
+        applier.want(DesiredConfig(content, "a joined"))
         await settled(site)
         site.config.unlink()
         if found is not None:
@@ -185,8 +189,8 @@ async def test_edit_made_while_nobody_watched_is_kept_and_undone(site: Site) -> 
     async with site.running(content):
         (site.directory / ".lb.good").write_bytes(content)
         site.config.write_bytes(edited)
-        async with deploying(site) as deployment:
-            deployment.want(DesiredConfig(content, "start"))
+        async with applying(site) as applier:
+            applier.want(DesiredConfig(content, "start"))
             await eventually(lambda: site.config.read_bytes() == content)
     assert copies(site) == [edited]
 
@@ -197,8 +201,8 @@ async def test_server_added_at_runtime_is_kept_on_record_and_goes(
 ) -> None:
     caplog.set_level("INFO")
     content = site.content({"a": 1})
-    async with site.running(content), deploying(site) as deployment:
-        deployment.want(DesiredConfig(content, "a joined"))
+    async with site.running(content), applying(site) as applier:
+        applier.want(DesiredConfig(content, "a joined"))
         await settled(site)
         await command(site, f"add server web/foreign {HOST}:9")
         await eventually(lambda: logged(caplog, "lb.swap"))
@@ -211,14 +215,14 @@ async def test_server_added_at_runtime_is_kept_on_record_and_goes(
 @pytest.mark.trio
 async def test_server_added_at_runtime_stays_under_hold(site: Site) -> None:
     content = site.content({"a": 1})
-    async with site.running(content), deploying(site, HOLD) as deployment:
-        deployment.want(DesiredConfig(content, "start"))
+    async with site.running(content), applying(site, HOLD) as applier:
+        applier.want(DesiredConfig(content, "start"))
         await settled(site)
         await command(site, f"add server web/foreign {HOST}:9")
-        await eventually(lambda: "held: servers changed at runtime" in deployment.problem)
+        await eventually(lambda: "held: servers changed at runtime" in applier.problem)
         assert "foreign" in await site.haproxy.runtime.servers_table()
         await command(site, "del server web/foreign")
-        await eventually(lambda: deployment.problem == "")
+        await eventually(lambda: applier.problem == "")
 
 
 async def drained(site: Site) -> list[str]:
@@ -228,20 +232,20 @@ async def drained(site: Site) -> list[str]:
 @pytest.mark.trio
 async def test_drains_and_weights_of_a_person_survive_our_drains_and_reloads(site: Site) -> None:
     content, newer = site.content({"a": 1, "b": 2}), site.content({"a": 1, "b": 2, "c": 3})
-    async with site.running(content), deploying(site) as deployment:
-        deployment.want(DesiredConfig(content, "start"))
+    async with site.running(content), applying(site) as applier:
+        applier.want(DesiredConfig(content, "start"))
         await settled(site)
         await command(site, "set server web/a state drain; set server web/a weight 7")
-        deployment.want_drained({ServerName("web", "b")})
+        applier._target.admin_states.drain({ServerName("web", "b")})
 
         async def both() -> bool:
             return await drained(site) == ["a", "b"]
 
         await eventually(both)
-        deployment.want(DesiredConfig(newer, "c joined"))
+        applier.want(DesiredConfig(newer, "c joined"))
         await runs(site, newer)
         await eventually(both)
-        deployment.want_drained(set())
+        applier._target.admin_states.drain(set())
 
         async def only_a() -> bool:
             return await drained(site) == ["a"]
@@ -258,10 +262,10 @@ async def test_drain_of_a_former_life_is_known_as_ours(site: Site) -> None:
     content = site.content({"a": 1})
     slow = ApplierSettings()
     async with site.running(content):
-        async with deploying(site, slow) as deployment:
-            deployment.want_drained({ServerName("web", "a")})
+        async with applying(site, slow) as applier:
+            applier._target.admin_states.drain({ServerName("web", "a")})
             await eventually(lambda: b'"a"' in _read(site.directory / RECORD_NAME))
-        async with deploying(site, slow):
+        async with applying(site, slow):
 
             async def nobody() -> bool:
                 return await drained(site) == []
@@ -276,9 +280,9 @@ def _read(path: Path) -> bytes:
 @pytest.mark.trio
 async def test_servers_with_names_that_we_would_never_write_are_left_alone(site: Site) -> None:
     content = site.content({"a": 1}).replace(b"server a", b"server odd:name")
-    async with site.running(content), deploying(site) as deployment:
+    async with site.running(content), applying(site) as applier:
         await command(site, "set server web/odd:name state drain")
-        deployment.want_drained({ServerName("web", "other")})
+        applier._target.admin_states.drain({ServerName("web", "other")})
         await trio.sleep(0.3)
         assert await drained(site) == ["odd:name"]
 

@@ -1,30 +1,22 @@
-"""A person's stop outlasts the program, whatever has happened to its file."""
+"""A freeze survives a restart of gossip-lb, whatever has happened to its file."""
 
 import pytest
 
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
-from lb.haproxy.sync.freeze import PAUSE_NAME, Pause
+from lb.haproxy.sync.freeze import FREEZE_NAME, read_freeze, remove_freeze, write_freeze
 
 
-@pytest.mark.trio
-async def test_a_stop_is_found_by_the_next_run_until_it_is_ended(tmp_path):
+def test_a_freeze_is_restored_until_it_is_released(tmp_path):
     file = ConfigFile(tmp_path / "haproxy.cfg", Validator())
-    await Pause(file).begin("a person froze it")
-    later = Pause(file)
-    later.load()
-    assert later.is_complete
-    assert later.words == "frozen: a person froze it; 'gossip-lb release' goes on"
-    await later.end()
-    latest = Pause(file)
-    latest.load()
-    assert not latest.is_complete
+    freeze = write_freeze(file, "an operator froze it")
+    assert read_freeze(file) == freeze
+    assert str(freeze) == "frozen: an operator froze it; run 'gossip-lb release' to resume"
+    remove_freeze(file)
+    assert read_freeze(file) is None
 
 
 @pytest.mark.parametrize("content", [b"", b"{", b"\xff", b"[]"])
-def test_a_damaged_stop_is_still_one(tmp_path, content):
-    (tmp_path / PAUSE_NAME).write_bytes(content)
-    pause = Pause(ConfigFile(tmp_path / "haproxy.cfg", Validator()))
-    pause.load()
-    assert pause.is_complete
-    assert "cannot read" in pause.words
+def test_a_damaged_freeze_file_still_freezes(tmp_path, content):
+    (tmp_path / FREEZE_NAME).write_bytes(content)
+    assert "cannot read" in read_freeze(ConfigFile(tmp_path / "haproxy.cfg", Validator())).reason

@@ -8,12 +8,9 @@ import pytest
 
 from gossip.serf.members import MemberStatus
 from lb.haproxy.balancer import HAProxyBalancer
-from lb.haproxy.files.config_file import ConfigFile
-from lb.haproxy.process.validate import Validator
-from lb.haproxy.sync.applier import ConfigApplier
 from lb.policy.health import Health
 from lb.policy.plan import MemberFact, PlanConfig, plan_members
-from tests.integration.lb.sync.test_applier import QUICK
+from tests.integration.lb.sync.test_applier import make_applier, sync_target
 from tests.support.real_haproxy import HOST, Site, eventually, web_servers
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
@@ -28,8 +25,8 @@ async def test_a_server_that_was_down_is_so_while_haproxy_restarts(site: Site) -
             MemberFact(name, MemberStatus.ALIVE, HOST, {"role": "backend", "port": str(port)})
             for name, port in ports.items()
         ]
-        deployment = ConfigApplier(ConfigFile(site.config, Validator()), site.haproxy, QUICK)
-        balancer = HAProxyBalancer(site.renderer, deployment, site.haproxy.runtime)
+        target = sync_target(site)
+        balancer = HAProxyBalancer(site.renderer, make_applier(target), target)
         await balancer.apply(plan_members(facts, PlanConfig(allow_loopback=True)).plan)
 
         async def verdicts() -> dict[str, Health]:
@@ -64,8 +61,8 @@ async def test_a_server_that_haproxy_still_has_at_a_dead_place_is_down(
             [MemberFact("a", MemberStatus.ALIVE, HOST, {"role": "backend", "port": str(ports[name])})]
             for name in (former, "new")
         )
-        deployment = ConfigApplier(ConfigFile(site.config, Validator()), site.haproxy, QUICK)
-        balancer = HAProxyBalancer(site.renderer, deployment, site.haproxy.runtime)
+        target = sync_target(site)
+        balancer = HAProxyBalancer(site.renderer, make_applier(target), target)
         await balancer.apply(plan_members(new, PlanConfig(allow_loopback=True)).plan)  # as if it were frozen
 
         async def is_said() -> bool:

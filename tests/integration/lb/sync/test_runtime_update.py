@@ -14,10 +14,15 @@ from lb.haproxy.config.parser import ServerName, renew_digest
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync import server_diff
 from lb.haproxy.sync.applier import ConfigApplier, DesiredConfig
-from lb.haproxy.sync.runtime_update import Mode
+from lb.haproxy.sync.runtime_update import Mode, ServerUpdate
 from lb.haproxy.sync.worker_record import RECORD_NAME
 from tests.integration.lb.log_events import logged
-from tests.integration.lb.sync.test_applier import QUICK, deploying, runs
+from tests.integration.lb.sync.test_applier import (
+    QUICK,
+    applying,
+    delay_reloads,
+    runs,
+)
 from tests.integration.lb.sync.test_external_changes import command, reload_by_hand, reloads, settled
 from tests.support.real_haproxy import HOST, Site, eventually, web_servers
 
@@ -51,8 +56,8 @@ async def names(site: Site) -> set[str]:
     return {row.place.name.server for row in await site.haproxy.runtime.servers()}
 
 
-async def start(site: Site, deployment: ConfigApplier, content: bytes) -> None:
-    deployment.want(DesiredConfig(content, "start"))
+async def start(site: Site, applier: ConfigApplier, content: bytes) -> None:
+    applier.want(DesiredConfig(content, "start"))
     await settled(site)
 
 
@@ -62,14 +67,14 @@ async def test_server_comes_moves_and_goes_without_a_reload(
     caplog.set_level("INFO")
     async with web_servers("a", "b", "c") as ports:
         a, b, c = (ports[name] for name in "abc")
-        async with site.running(site.content({"a": a})), deploying(site) as deployment:
-            await start(site, deployment, site.content({"a": a}))
-            deployment.want(DesiredConfig(site.content({"a": a, "b": b}), "b joined"))
+        async with site.running(site.content({"a": a})), applying(site) as applier:
+            await start(site, applier, site.content({"a": a}))
+            applier.want(DesiredConfig(site.content({"a": a, "b": b}), "b joined"))
             await serve(site, "a", "b")
-            deployment.want(DesiredConfig(site.content({"a": a, "b": c}), "b moved"))
+            applier.want(DesiredConfig(site.content({"a": a, "b": c}), "b moved"))
             await serve(site, "a", "c")
             last = site.content({"b": c})
-            deployment.want(DesiredConfig(last, "a left"))
+            applier.want(DesiredConfig(last, "a left"))
             await serve(site, "c")
             await runs(site, last)
             await eventually(lambda: _has_only(site, "b"))
@@ -106,16 +111,16 @@ async def replaced_under_a_request(
     """Replace a server by another while it still answers a request."""
     old, new = site.content(slow), site.content(quick)
     load = Load(Target(HOST, site.port))
-    async with site.running(old), trio.open_nursery() as nursery, deploying(site) as deployment:
-        await start(site, deployment, old)
+    async with site.running(old), trio.open_nursery() as nursery, applying(site) as applier:
+        await start(site, applier, old)
         nursery.start_soon(partial(load.run_client, keep_alive=True))
         await eventually(lambda: load.tally.sent == 1)
         await trio.sleep(0.2)  # the request is in HAProxy
         load.stop()
-        deployment.want(DesiredConfig(new, "replaced"))
+        applier.want(DesiredConfig(new, "replaced"))
         await runs(site, new)
         assert await names(site) == {"slow", "b"}
-        yield deployment, load
+        yield applier, load
 
 
 async def test_removed_server_finishes_its_request_before_it_is_deleted(site: Site) -> None:
@@ -129,22 +134,22 @@ async def test_removed_server_finishes_its_request_before_it_is_deleted(site: Si
 async def test_server_that_returns_takes_requests_again(site: Site) -> None:
     async with web_servers("a", "b") as ports:
         both, one = site.content(ports), site.content({"a": ports["a"]})
-        async with site.running(both), deploying(site) as deployment:
-            await start(site, deployment, both)
+        async with site.running(both), applying(site) as applier:
+            await start(site, applier, both)
             for _ in range(3):
-                deployment.want_drained({ServerName("web", "b")})
-                deployment.want(DesiredConfig(one, "b left"))
+                applier._target.admin_states.drain({ServerName("web", "b")})
+                applier.want(DesiredConfig(one, "b left"))
                 await runs(site, one)
-                deployment.want_drained(())
-                deployment.want(DesiredConfig(both, "b returned"))
+                applier._target.admin_states.drain(())
+                applier.want(DesiredConfig(both, "b returned"))
                 await runs(site, both)
                 await serve(site, "a", "b")
 
 
 async def test_server_that_returns_to_its_open_connections_needs_no_reload(site: Site) -> None:
     async with web_servers("slow", delay=3.0) as slow, web_servers("b") as quick:
-        async with replaced_under_a_request(site, slow, quick) as (deployment, load):
-            deployment.want(DesiredConfig(site.content({**slow, **quick}), "slow returned"))
+        async with replaced_under_a_request(site, slow, quick) as (applier, load):
+            applier.want(DesiredConfig(site.content({**slow, **quick}), "slow returned"))
             await runs(site, site.content({**slow, **quick}))
             rows = {row.place.name.server: row for row in await site.haproxy.runtime.servers()}
             assert rows["slow"].is_serving
@@ -158,11 +163,11 @@ async def test_servers_change_again_and_again_while_haproxy_refuses_the_file(sit
     async with web_servers("a", "b", "c") as ports:
         old = site.content({"a": ports["a"]})
         accepts.touch()
-        async with site.running(old), deploying(site, validator=validator) as deployment:
-            await start(site, deployment, old)
+        async with site.running(old), applying(site, validator=validator) as applier:
+            await start(site, applier, old)
             accepts.unlink()
             for names in ("ab", "abc", "bc"):
-                deployment.want(DesiredConfig(site.content({name: ports[name] for name in names}), names))
+                applier.want(DesiredConfig(site.content({name: ports[name] for name in names}), names))
                 await serve(site, *names)
             assert site.config.read_bytes() == old
             assert await reloads(site) == 0
@@ -173,12 +178,12 @@ async def test_a_newcomer_serves_although_its_file_cannot_be_in_force(site: Site
     config = msgspec.structs.replace(QUICK, min_reload_interval=300.0)
     async with web_servers("a", "b", "c") as ports:
         old = site.content({"a": ports["a"]})
-        async with site.running(old), deploying(site, config) as deployment:
-            await start(site, deployment, old)
-            deployment._reloaded_at = trio.current_time()
+        async with site.running(old), applying(site, config) as applier:
+            await start(site, applier, old)
+            delay_reloads(applier)
             for names in ("ab", "abc", "bc"):
                 content = site.content({name: ports[name] for name in names})
-                deployment.want(
+                applier.want(
                     DesiredConfig(content.replace(b"mode http", b"mode http\n    " + edit, 1), names)
                 )
                 await serve(site, *names)
@@ -197,15 +202,15 @@ async def test_servers_change_although_the_worker_of_somebody_else_awaits_its_re
     validator = Validator(("sh", "-c", f"test -e {accepts} || exit 1", "{file}"))
     async with web_servers("a", "b", "c") as ports:
         old = site.content({"a": ports["a"]})
-        async with site.running(old), deploying(site, config, validator) as deployment:
-            await start(site, deployment, old)
-            deployment._reloaded_at = trio.current_time()
+        async with site.running(old), applying(site, config, validator) as applier:
+            await start(site, applier, old)
+            delay_reloads(applier)
             site.config.touch()  # so nobody can know what the next worker reads
             before = await reload_by_hand(site)
             if is_refused:
                 accepts.unlink()
             for names in ("ab", "b", "bc", "abc"):
-                deployment.want(DesiredConfig(site.content({name: ports[name] for name in names}), names))
+                applier.want(DesiredConfig(site.content({name: ports[name] for name in names}), names))
                 await serve(site, *names)
             assert await reloads(site) == before + 1
 
@@ -219,15 +224,17 @@ async def test_servers_change_in_a_worker_that_somebody_else_made_from_a_file_th
         async def want_edited(names: str) -> None:
             content = site.content({name: ports[name] for name in names})
             content = renew_digest(content.replace(b"defaults\n", b"defaults\n    option dontlognull\n"))
-            deployment.want_drained([ServerName("web", name) for name in ports if name not in names])
-            deployment.want(DesiredConfig(content, names))
+            applier._target.admin_states.drain(
+                [ServerName("web", name) for name in ports if name not in names]
+            )
+            applier.want(DesiredConfig(content, names))
             await serve(site, *names)
             await eventually(lambda: site.config.read_bytes() == content)
 
         old = site.content({"a": ports["a"]})
-        async with site.running(old), deploying(site, config) as deployment:
-            await start(site, deployment, old)
-            deployment._reloaded_at = trio.current_time()
+        async with site.running(old), applying(site, config) as applier:
+            await start(site, applier, old)
+            delay_reloads(applier)
             await want_edited("a")
             await reload_by_hand(site)
             for names in ("ab", "bc", "cd", "ad", "ab"):
@@ -240,18 +247,18 @@ async def test_a_server_that_returns_to_its_open_connections_serves_in_the_worke
     config = msgspec.structs.replace(QUICK, min_reload_interval=300.0)
     async with web_servers("a", "b") as ports:
         both = site.content(ports)
-        async with site.running(both), deploying(site, config) as deployment, AsyncExitStack() as stack:
-            await start(site, deployment, both)
-            deployment._reloaded_at = trio.current_time()
+        async with site.running(both), applying(site, config) as applier, AsyncExitStack() as stack:
+            await start(site, applier, both)
+            delay_reloads(applier)
             site.config.touch()
             await reload_by_hand(site)
             for _ in ports:  # a request at each that does not end
                 stream = await stack.enter_async_context(await trio.open_tcp_stream(HOST, site.port))
                 await stream.send_all(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n")
-            deployment.want(DesiredConfig(site.content({"b": ports["b"]}), "a left"))
+            applier.want(DesiredConfig(site.content({"b": ports["b"]}), "a left"))
             await serve(site, "b")
             assert await names(site) == {"a", "b"}
-            deployment.want(DesiredConfig(both, "a returned"))
+            applier.want(DesiredConfig(both, "a returned"))
             await serve(site, "a", "b")
 
 
@@ -264,9 +271,13 @@ async def test_a_server_that_returns_serves_even_if_it_was_deleted_a_moment_ago(
         both, one = site.content({**slow, **quick}), site.content(quick)
         load = Load(Target(HOST, site.port))
         async with site.running(both), trio.open_nursery() as nursery:
-            async with deploying(site) as deployment:
-                await start(site, deployment, both)
-            path, worker = deployment._runtime_path, deployment.worker
+            async with applying(site) as applier:
+                await start(site, applier, both)
+            target = applier._target
+
+            async def plan(content: bytes) -> ServerUpdate | None:
+                return await target.updater.plan(content, await target.running.snapshot(content))
+
             if not is_certain:
                 site.config.touch()
                 await reload_by_hand(site)
@@ -275,23 +286,23 @@ async def test_a_server_that_returns_serves_even_if_it_was_deleted_a_moment_ago(
             await eventually(lambda: load.tally.sent >= 2)
             await trio.sleep(0.2)  # the requests are in HAProxy
             load.stop()
-            leaving = await path.find(one)
+            leaving = await plan(one)
             assert leaving is not None
-            assert leaving.is_certain is is_certain
-            await path.take(leaving)
+            assert leaving.is_trusted is is_certain
+            assert await target.updater.perform(leaving)
             if is_certain:
-                await deployment._keep(one, "slow left")
+                await target.running.save_as_good(one)
             assert await names(site) == {"slow", "b"}
-            returning = await path.find(both)
+            returning = await plan(both)
             assert returning is not None
 
             async def is_deleted() -> bool:
-                await worker.delete_retired()
+                await target.admin_states.delete_removed()
                 return await names(site) == {"b"}
 
             if was_deleted:
                 await eventually(is_deleted)
-            await path.take(returning)
+            assert await target.updater.perform(returning)
             await serve(site, "slow", "b")
 
 
@@ -303,9 +314,9 @@ async def test_change_that_haproxy_refuses_is_reloaded(
         old = site.content({"a": ports["a"]})
         new = site.content(ports).replace(b" check\n", b" check redir http://x\n")
         old = old.replace(b" check\n", b" check redir http://x\n")
-        async with site.running(old), deploying(site) as deployment:
-            await start(site, deployment, old)
-            deployment.want(DesiredConfig(new, "b joined"))
+        async with site.running(old), applying(site) as applier:
+            await start(site, applier, old)
+            applier.want(DesiredConfig(new, "b joined"))
             await runs(site, new)
             await eventually(lambda: _was_reloaded(site))
     assert (
@@ -321,14 +332,14 @@ async def test_option_that_no_command_accepts_causes_no_reload(site: Site) -> No
         servers = {f"s{number}": number for number in range(1, count + 1)}
         return site.content(servers).replace(b" check\n", b" check tcp-ut 2s\n")
 
-    async with site.running(content(0)), deploying(site) as deployment:
-        await start(site, deployment, content(0))
+    async with site.running(content(0)), applying(site) as applier:
+        await start(site, applier, content(0))
         for count in range(1, 6):
-            deployment.want(DesiredConfig(content(count), "joined"))
+            applier.want(DesiredConfig(content(count), "joined"))
             await runs(site, content(count))
         await trio.sleep(3 * QUICK.reconcile_interval)
         assert await reloads(site) == 0
-        assert deployment.swaps == 5
+        assert applier.swaps == 5
 
 
 async def test_server_that_joins_gets_a_cookie_from_haproxy(site: Site) -> None:
@@ -340,9 +351,9 @@ async def test_server_that_joins_gets_a_cookie_from_haproxy(site: Site) -> None:
             )
             for servers in ({}, ports)
         )
-        async with site.running(old), deploying(site) as deployment:
-            await start(site, deployment, old)
-            deployment.want(DesiredConfig(new, "a joined"))
+        async with site.running(old), applying(site) as applier:
+            await start(site, applier, old)
+            applier.want(DesiredConfig(new, "a joined"))
             await runs(site, new)
             await serve(site, "a")
             stream = await trio.open_tcp_stream(HOST, site.port)
@@ -360,9 +371,9 @@ async def _was_reloaded(site: Site) -> bool:
 async def test_servers_added_at_run_time_survive_a_foreign_reload(site: Site) -> None:
     async with web_servers("a", "b") as ports:
         old, new = site.content({"a": ports["a"]}), site.content(ports)
-        async with site.running(old), deploying(site) as deployment:
-            await start(site, deployment, old)
-            deployment.want(DesiredConfig(new, "b joined"))
+        async with site.running(old), applying(site) as applier:
+            await start(site, applier, old)
+            applier.want(DesiredConfig(new, "b joined"))
             await runs(site, new)
             await site.haproxy.master.reload(trio.current_time() + 20)
             await site.haproxy.confirm(new, trio.current_time() + 20)
@@ -375,10 +386,10 @@ async def test_next_life_adopts_a_worker_that_was_being_changed(site: Site, mome
     async with web_servers("a", "b") as ports:
         old, new = site.content({"a": ports["a"]}), site.content(ports)
         async with site.running(old):
-            async with deploying(site) as deployment:
-                await start(site, deployment, old)
+            async with applying(site) as applier:
+                await start(site, applier, old)
                 before = (site.directory / RECORD_NAME).read_bytes()
-                deployment.want(DesiredConfig(new, "b joined"))
+                applier.want(DesiredConfig(new, "b joined"))
                 await runs(site, new)
                 await eventually(lambda: (site.directory / ".lb.good").read_bytes() == new)
             if moment != "done":
@@ -394,8 +405,8 @@ async def test_next_life_adopts_a_worker_that_was_being_changed(site: Site, mome
             if moment == "swapped":
                 await command(site, "set server web/b state maint;del server web/b")
                 (site.directory / RECORD_NAME).write_bytes(before)
-            async with deploying(site) as deployment:
-                deployment.want(DesiredConfig(new, "start"))
+            async with applying(site) as applier:
+                applier.want(DesiredConfig(new, "start"))
                 await runs(site, new)
                 await serve(site, "a", "b")
                 await eventually(lambda: (site.directory / ".lb.good").read_bytes() == new)
@@ -407,16 +418,16 @@ async def test_drain_reaches_the_clients_of_an_old_worker(site: Site) -> None:
     async with AsyncExitStack() as stack:
         ports = await stack.enter_async_context(web_servers("a", "b"))
         await stack.enter_async_context(site.running(site.content(ports)))
-        deployment = await stack.enter_async_context(deploying(site, config))
-        await start(site, deployment, site.content(ports))
+        applier = await stack.enter_async_context(applying(site, config))
+        await start(site, applier, site.content(ports))
         clients = [ClientConnection(Target(HOST, site.port)) for _ in range(12)]
         for client in clients:
             stack.callback(client.close)
         assert {await _name(client) for client in clients} == {"a", "b"}
         more = site.content({**ports, "c": 1})
-        deployment.want(DesiredConfig(more, "a reload"))
+        applier.want(DesiredConfig(more, "a reload"))
         await runs(site, more)
-        deployment.want_drained({ServerName("web", "a")})
+        applier._target.admin_states.drain({ServerName("web", "a")})
         await eventually(lambda: _steers(site))
         assert {await _name(client) for client in clients} == {"b"}
 

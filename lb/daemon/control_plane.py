@@ -1,0 +1,81 @@
+"""The components of gossip-lb that need a running agent: status, commands, and queries from other members."""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+import trio
+
+from gossip.agent.agent import Agent
+from lb.api.commands import CommandHandlers
+from lb.api.queries import QueryHandlers
+from lb.api.server import SOCKET_NAME, serve
+from lb.config import LbConfig
+from lb.controller import Controller
+from lb.drain.drain_query import DrainReport
+from lb.drain.ready_query import UseReport
+from lb.drift.monitor import DriftMonitor
+from lb.haproxy.api.command_socket import CommandSocket
+from lb.haproxy.balancer import HAProxyBalancer
+from lb.haproxy.failover.hung_servers import HungServerFailover
+from lb.haproxy.files.history import History
+from lb.haproxy.sync.applier import ConfigApplier
+from lb.haproxy.sync.target import SyncTarget
+from lb.operator_drain.replication import DrainReplication
+from lb.operator_drain.store import DrainStore
+from lb.status.outcome import Outcomes
+from lb.status.reporter import GRACE, StatusReporter, StatusSources
+
+
+class Core(NamedTuple):
+    """The components of gossip-lb that exist before the agent starts."""
+
+    target: SyncTarget
+    applier: ConfigApplier
+    balancer: HAProxyBalancer
+    controller: Controller
+    failover: HungServerFailover
+    drains: DrainStore
+    history: History
+
+
+class ControlPlane:
+    """Connects `core` to operators and to other members. `advice` returns hints about the configuration."""
+
+    def __init__(self, agent: Agent, config: LbConfig, core: Core, advice: Callable[[], str]) -> None:
+        target, applier, balancer, controller, failover, drains, history = core
+        sources = StatusSources(
+            drained=lambda: drains.members,
+            drifted=lambda: self.drift.drifted,
+            failover_blocker=lambda: failover.obstacle,
+            advice=advice,
+            rejected_edit=lambda: target.changes.rejected_edit,
+        )
+        socket = CommandSocket(config.sockets.admin, config.runtime_timeout)
+        self.reporter = StatusReporter(agent, controller, applier, socket, sources)
+        outcomes = Outcomes(agent, controller, applier, target, self.reporter)
+        self._replication = DrainReplication(agent, drains, controller, outcomes)
+        role = f"{config.role_tag}={config.role}"
+        self.drift: DriftMonitor = DriftMonitor(
+            agent, self._replication.peers, role, config.backends, config.settle_max + GRACE
+        )
+        queries = QueryHandlers(self.reporter, controller, balancer, applier, target, history)
+        commands = CommandHandlers(target.changes, applier, history, drains, self._replication, outcomes)
+        self._routes = queries.routes | commands.routes
+        self._socket_path = config.target.with_name(SOCKET_NAME)
+        self._agent = agent
+        self._core = core
+
+    async def run(self) -> None:
+        """Serve the control socket and answer other members, until cancelled."""
+        agent, core = self._agent, self._core
+        if (running := await core.target.running.last_good()) is not None:
+            self.drift.note(running)
+        arguments = (agent, core.controller, core.target.haproxy, lambda: str(core.applier.freeze or ""))
+        drains = DrainReport(*arguments)
+        agent.before_finish_leave = drains.finish
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._replication.run)
+            nursery.start_soon(drains.run)
+            nursery.start_soon(UseReport(*arguments).run)
+            nursery.start_soon(self.drift.run)
+            await serve(self._socket_path, self._routes)
