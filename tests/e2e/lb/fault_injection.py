@@ -20,16 +20,17 @@ from lb.daemon.daemon import Daemon
 from lb.haproxy.process.outage_monitor import OutageMonitor
 from lb.haproxy.process.supervisor import Supervisor
 from lb.haproxy.sync.applier import ConfigApplier
+from lb.haproxy.sync.worker_monitor import WorkerMonitor
 
 TASKS = {
     "supervisor": (Supervisor, "run"),
     "log_relay": (Supervisor, "_relay_log"),
     "deployment": (ConfigApplier, "run"),
-    "drains": (ConfigApplier, "_keep_drained"),
+    "drains": (WorkerMonitor, "run"),
     "balancer": (Controller, "run"),
     "outages": (OutageMonitor, "run"),
-    "signals": (Daemon, "obey"),
-    "remembered_view": (Daemon, "remember"),
+    "signals": (Daemon, "handle_signals"),
+    "remembered_view": (Daemon, "cache_peers"),
     "reloader": (Reloader, "run"),
 }
 """The load balancer's tasks and the configuration reload. Their failure must not end the process."""

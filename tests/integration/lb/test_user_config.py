@@ -14,7 +14,7 @@ from gossip.errors import ConfigError
 from lb.cli import run as gossip_lb
 from lb.cli.serve import prepare
 from lb.daemon.base_config import shares_file
-from lb.daemon.config_watcher import LOOK_INTERVAL
+from lb.daemon.config_watcher import POLL_INTERVAL
 from lb.haproxy.config.managed_block import BEGIN, END, has_marks, without_marked
 from lb.haproxy.config.parser import is_ours
 from lb.haproxy.files.config_file import ConfigFile
@@ -166,7 +166,7 @@ async def test_reverting_an_invalid_edit_adds_the_servers_that_joined_meanwhile(
         await eventually(lambda: logged(caplog, "lb.refused"))
         await scene.join_server("b", ports["b"])
         await serve(site, "a", "b")
-        await trio.sleep(2 * LOOK_INTERVAL)  # until no update is in progress
+        await trio.sleep(2 * POLL_INTERVAL)  # until no update is in progress
         site.config.write_bytes(good)
         await eventually(lambda: b"server b " in site.config.read_bytes())
 
