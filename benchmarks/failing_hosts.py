@@ -8,7 +8,7 @@ import argparse
 import tempfile
 from pathlib import Path
 
-from tests.e2e.lb.host_failures import Case, Fault, Victims, run_alone
+from tests.e2e.lb.host_failures import Case, FailingHosts, Fault, run_alone
 
 SIZES = {50: 10, 100: 20}
 """Maps the number of hosts to the number of them that fail."""
@@ -29,7 +29,11 @@ def main() -> None:
     )
     parser.add_argument("--after", type=float, default=60.0, help="seconds of load after the fault")
     parser.add_argument(
-        "--victims", type=Victims, choices=Victims, default=Victims.ANY, help="[default: %(default)s]"
+        "--victims",
+        type=FailingHosts,
+        choices=FailingHosts,
+        default=FailingHosts.ANY,
+        help="[default: %(default)s]",
     )
     parser.add_argument("--version", default="", help="the commit of an earlier gossip-lb")
     options = parser.parse_args()

@@ -6,7 +6,7 @@ HAProxy. Only the names exported here are public. The submodules may change.
 
 from typing import TYPE_CHECKING
 
-from gossip._lazy import forward
+from gossip._lazy import forward, listing
 
 if TYPE_CHECKING:
     from lb.balancer import Balancer
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 __all__ = ["Backend", "Balancer", "Health", "Plan", "PlanConfig", "Server", "SettleConfig", "run_balancer"]
 
+__dir__ = listing(globals(), __all__)
 __getattr__ = forward(
     __name__,
     {

@@ -23,8 +23,8 @@ from lb.haproxy.files.external_edit import OnForeignEdit
 from lb.haproxy.process.inspection import (
     environment,
     files_read_by,
-    options_of,
-    unprivileged,
+    validation_options,
+    worker_user_and_group,
     working_directory,
 )
 from lb.haproxy.process.validate import FILE_PLACEHOLDER, Validator
@@ -34,7 +34,7 @@ from lb.haproxy.sync.applier import ApplierSettings
 from lb.haproxy.sync.runtime_update import Mode
 from lb.haproxy.takeover.import_settings import Carried
 from lb.haproxy.takeover.take_over import read_carried, with_carried
-from lb.peer_cache import VIEW_NAME
+from lb.peer_cache import PEER_CACHE_NAME
 from lb.policy.plan import PlanConfig
 from lb.policy.server_set import SettleConfig
 from lb.policy.validation import parse_networks
@@ -334,9 +334,9 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
         return Sockets(masters[0], Path(self.admin_socket), state, masters[1:])
 
     @property
-    def view_file(self) -> Path:
+    def peer_cache_file(self) -> Path:
         """The peer cache: the file with member addresses to join at the next start."""
-        return self.sockets.state_file.parent / VIEW_NAME
+        return self.sockets.state_file.parent / PEER_CACHE_NAME
 
     @property
     def render(self) -> RenderConfig:
@@ -355,7 +355,7 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
             config = msgspec.structs.replace(config, frontends=(frontend,))
         return with_routes(config, parse_routes(self.routes, self.backends)) if self.routes else config
 
-    def render_here(self, carried: Carried | None = None) -> RenderConfig:
+    def render_for_host(self, carried: Carried | None = None) -> RenderConfig:
         """Return `render` plus the host-specific values: imported settings and an unprivileged user.
 
         `carried` holds the settings that a take-over would import. The default is what a previous take-over
@@ -369,7 +369,9 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
             line.split()[0] in ("uid", "gid", "user", "group") for line in config.global_lines
         )
         if config.user is None and config.group is None and not sets_identity:
-            identity = unprivileged(self.sockets.present_master(), is_started_by_us=self.start_haproxy)
+            identity = worker_user_and_group(
+                self.sockets.existing_master(), is_started_by_us=self.start_haproxy
+            )
             user, group = identity or (None, None)
             config = msgspec.structs.replace(config, user=user, group=group)
         return config
@@ -416,16 +418,16 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
         return Validator(
             command,
             self.validate_timeout,
-            lambda: working_directory(self.sockets.present_master()),
+            lambda: working_directory(self.sockets.existing_master()),
             # A custom command may need gossip-lb's environment instead of HAProxy's.
-            lambda: None if self.validate_command else environment(self.sockets.present_master()),
+            lambda: None if self.validate_command else environment(self.sockets.existing_master()),
             lambda: (
-                () if self.validate_command else files_read_by(self.sockets.present_master(), self.target)
+                () if self.validate_command else files_read_by(self.sockets.existing_master(), self.target)
             ),
-            lambda: () if self.validate_command else options_of(self.sockets.present_master()),
+            lambda: () if self.validate_command else validation_options(self.sockets.existing_master()),
         )
 
-    def read_plain(self) -> bytes | None:
+    def read_plain_template(self) -> bytes | None:
         """Return the content of `template` if it is an ordinary haproxy.cfg without Jinja2, otherwise None.
 
         Raises:

@@ -70,7 +70,7 @@ def explained_lb_config(
     return merged
 
 
-def load_surroundings(
+def load_haproxy_access(
     overrides: Mapping[str, object],
     config_file: Path | None = None,
     environ: Mapping[str, str] | None = None,
@@ -159,7 +159,7 @@ def _check(config: LbConfig) -> None:
     if not config.target.name:
         raise ConfigError(f"config_path {config.config_path}: this is a directory: give the path of a file")
     _ = config.render, config.plan()
-    if config.read_plain() is None:
+    if config.read_plain_template() is None:
         config.read_template()
     _check_haproxy_access(config)
     for frontend in config.haproxy.frontends if config.routes else ():

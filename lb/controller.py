@@ -17,7 +17,7 @@ from lb.policy.health import HealthByServer
 from lb.policy.plan import Plan, PlanConfig, Registration, Server, ServerKey
 from lb.policy.reconciler import PlanStep, Reconciler
 from lb.policy.server_set import ServerSet, SettleConfig
-from lb.probes import MAX_CONNECTS, find_answering
+from lb.probes import MAX_CONNECTS, find_accepting
 
 MAX_REASON_CHANGES = 5
 
@@ -123,7 +123,7 @@ class Controller:
             answering: frozenset[tuple[str, int]] = frozenset()
             if self._reconciler.needs_health(trio.current_time()):
                 healths = {server.key: health for server, health in (await self._balancer.healths()).items()}
-                answering = await find_answering(self._addresses_to_probe(self._reconciler.moves))
+                answering = await find_accepting(self._addresses_to_probe(self._reconciler.moves))
             self._decide(healths, answering, trio.current_time())
             await self._pass_on()
             await self._trigger.end_decision(self._reconciler.next_deadline())
@@ -138,16 +138,16 @@ class Controller:
     def _decide(self, healths: HealthByServer, answering: frozenset[tuple[str, int]], now: float) -> None:
         step = self._reconciler.handle_timeout(healths, now, answering)
         if step is not None:
-            self._events.tell_changes(step)
+            self._events.log_changes(step)
             for listener in self.on_decision:
                 listener(step, now)
             if step.decision.changes:
                 self._reason = _describe(step.decision.changes)
                 self._settled_in = step.decision.settled_in
-        self._events.tell_room(self._reconciler.full)
+        self._events.log_capacity(self._reconciler.full)
         state = self._reconciler.state
         if str(state) != self.state:
-            self._events.tell_state(state, self.state, now - self.state_since, self._reconciler.kept)
+            self._events.log_state(state, self.state, now - self.state_since, self._reconciler.kept)
             self.state, self.state_since = str(state), now
 
     async def _pass_on(self) -> None:

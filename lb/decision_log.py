@@ -87,7 +87,7 @@ class DecisionLog:
         else:
             log.warning("member renamed", extra={"member": problem.member, "server": problem.server})
 
-    def tell_changes(self, step: PlanStep) -> None:
+    def log_changes(self, step: PlanStep) -> None:
         """Log each server that `step` adds, changes or removes."""
         before = {server.key: server for server in step.before.servers}
         after = {server.key: server for server in step.after.servers}
@@ -97,7 +97,7 @@ class DecisionLog:
             if server is not None:
                 _log_change(details, server, is_planned=key in after, was_planned=key in before)
 
-    def tell_state(self, state: PolicyState, previous: str, lasted: float, kept: Sequence[str]) -> None:
+    def log_state(self, state: PolicyState, previous: str, lasted: float, kept: Sequence[str]) -> None:
         """Log the new `state` and the servers that it keeps. The `previous` state lasted `lasted` seconds."""
         fields: dict[str, object] = {"event": "lb.state", "state": str(state), "previous": previous}
         fields["for"] = Seconds(lasted)
@@ -112,7 +112,7 @@ class DecisionLog:
         needs_attention = state.phase in (PolicyPhase.HELD, PolicyPhase.DEGRADED)
         log.log(logging.WARNING if needs_attention else logging.INFO, "state changed", extra=fields)
 
-    def tell_room(self, full: Mapping[str, int]) -> None:
+    def log_capacity(self, full: Mapping[str, int]) -> None:
         """Log each backend that has become full, and each backend that has room again."""
         for backend in sorted(full.keys() - self._full):
             fields = {

@@ -22,40 +22,40 @@ from lb.state_files import DamagedError, load
 
 log = logging.getLogger("lb.deploy.last_view")
 
-VIEW_NAME = ".lb.members"
-VIEW_INTERVAL = 5.0
+PEER_CACHE_NAME = ".lb.members"
+SAVE_INTERVAL = 5.0
 """Seconds between checks for changed member addresses."""
-MAX_REMEMBERED = 32
+MAX_CACHED_PEERS = 32
 """Maximum number of cached addresses. The members that have been alive longest are preferred."""
 MAX_SEEDS = 64
 """Maximum number of addresses to join at startup."""
-MAX_VIEW_BYTES = 64 * 1024
+MAX_PEER_CACHE_BYTES = 64 * 1024
 
 
-def read_view(path: Path) -> tuple[str, ...]:
+def read_peer_cache(path: Path) -> tuple[str, ...]:
     """Return the addresses (``host:port``) that the previous run cached, or () if they are unreadable."""
     try:
-        addresses = load(path, list[str], MAX_VIEW_BYTES) or []
+        addresses = load(path, list[str], MAX_PEER_CACHE_BYTES) or []
     except DamagedError as error:
         log.warning("cannot read the members of the last run", extra={"file": path, "reason": str(error)})
         return ()
-    return tuple(address for address in addresses[:MAX_REMEMBERED] if _is_address(address))
+    return tuple(address for address in addresses[:MAX_CACHED_PEERS] if _is_address(address))
 
 
-def write_view(path: Path, addresses: Iterable[str]) -> None:
+def write_peer_cache(path: Path, addresses: Iterable[str]) -> None:
     """Replace the cached addresses atomically. This function blocks.
 
     Raises:
         OSError: the directory cannot be written.
     """
-    replace_file(path, msgspec.json.encode(list(addresses)), prefix=f"{VIEW_NAME}.")
+    replace_file(path, msgspec.json.encode(list(addresses)), prefix=f"{PEER_CACHE_NAME}.")
 
 
 def addresses_of(members: Iterable[SerfMember], me: str) -> tuple[str, ...]:
     """Return the addresses of the other members that are alive, longest alive first."""
     others = [m for m in members if m.status is MemberStatus.ALIVE and m.name != me]
     others.sort(key=lambda m: (m.changed_at, m.name))
-    return tuple(str(m.address) for m in others[:MAX_REMEMBERED])
+    return tuple(str(m.address) for m in others[:MAX_CACHED_PEERS])
 
 
 def seeds(cached: Iterable[str], registrations: Iterable[Registration]) -> tuple[str, ...]:
@@ -67,16 +67,16 @@ def seeds(cached: Iterable[str], registrations: Iterable[Registration]) -> tuple
     return tuple(dict.fromkeys((*cached, *hosts)))[:MAX_SEEDS]
 
 
-async def keep_view(node: SerfNode, path: Path) -> None:
+async def update_peer_cache(node: SerfNode, path: Path) -> None:
     """Update the cache until cancelled. While `node` has no live peers, the cache is left unchanged."""
     saved: frozenset[str] = frozenset()
     while True:
-        await trio.sleep(VIEW_INTERVAL)
+        await trio.sleep(SAVE_INTERVAL)
         addresses = addresses_of(node.members(), node.name)
         if not addresses or saved == frozenset(addresses):
             continue
         try:
-            await trio.to_thread.run_sync(write_view, path, addresses)
+            await trio.to_thread.run_sync(write_peer_cache, path, addresses)
         except OSError as error:
             log.warning("cannot save the members for the next start", extra={"reason": str(error)})
         saved = frozenset(addresses)

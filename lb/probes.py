@@ -7,18 +7,18 @@ import trio
 
 MAX_CONNECTS = 16
 """Maximum connections per call. Members choose the addresses, and must not get a port scanner that way."""
-ANSWER_TIME = 0.5
-REFUSAL_TIME = 0.2
+ACCEPT_TIMEOUT = 0.5
+REFUSAL_TIMEOUT = 0.2
 """Seconds. A refusal takes only one round trip, and an unresponsive server is probed repeatedly."""
 
 SocketAddress = tuple[str, int]
 """IP address and port."""
 
 
-async def find_answering(addresses: Iterable[SocketAddress]) -> frozenset[SocketAddress]:
+async def find_accepting(addresses: Iterable[SocketAddress]) -> frozenset[SocketAddress]:
     """Return the addresses that accept a connection in time. At most `MAX_CONNECTS` are probed."""
     return frozenset(
-        address for address, error in (await _connect_all(addresses, ANSWER_TIME)).items() if error is None
+        address for address, error in (await _connect_all(addresses, ACCEPT_TIMEOUT)).items() if error is None
     )
 
 
@@ -27,7 +27,7 @@ async def find_refusing(addresses: Iterable[SocketAddress]) -> frozenset[SocketA
 
     At most `MAX_CONNECTS` addresses are probed.
     """
-    found = await _connect_all(addresses, REFUSAL_TIME)
+    found = await _connect_all(addresses, REFUSAL_TIMEOUT)
     return frozenset(address for address, error in found.items() if isinstance(error, ConnectionRefusedError))
 
 

@@ -11,6 +11,7 @@ from typing import NamedTuple, Self
 
 from benchmarks.comparison.figures import FIGURES, INSTRUMENT
 from benchmarks.comparison.trial import Sample
+from gossip.version import build
 
 ROOT = Path(__file__).resolve().parents[2]
 HEAD = ("| | agents | ours | {peer} | ratio | goal | samples |", "|---|--:|--:|--:|--:|--:|--:|")
@@ -25,9 +26,9 @@ class Origin(NamedTuple):
 
     @classmethod
     def here(cls) -> Self:
-        """Return the origin for today, the checked-out commit and this machine."""
+        """Return the origin for today, the checked-out version and this machine."""
         changed = "and changes" if _git("status", "--porcelain", "--", "gossip") else ""
-        commit = " ".join(filter(None, (_git("rev-parse", "--short", "HEAD"), changed)))
+        commit = " ".join(filter(None, (build().partition("+")[0], changed)))
         return cls(time.strftime("%Y-%m-%d", time.gmtime()), commit, machine())
 
     def __str__(self) -> str:

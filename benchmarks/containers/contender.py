@@ -2,7 +2,7 @@
 
 from msgspec import Struct
 
-from tests.e2e.containers.engine import Images, Site
+from tests.e2e.containers.engine import ComposeSite, Images
 
 DIRECTORY = "benchmarks/containers"
 
@@ -15,10 +15,10 @@ class Contender(Struct, frozen=True):
     haproxy: str
     files: tuple[str, ...] = ()
 
-    def site(self, project: str, images: Images) -> "Site":
+    def site(self, project: str, images: Images) -> "ComposeSite":
         """Return the Compose project for this setup, without starting it."""
         files = [f"{DIRECTORY}/{name}" for name in ("compose.yaml", *self.files)]
-        site = Site(project, images, files)
+        site = ComposeSite(project, images, files)
         site.environment |= {"WEB_IMAGE": self.web, "HAPROXY_IMAGE": self.haproxy}
         site.environment["AGENT_IMAGE"] = f"{images.prefix}-agent"
         return site

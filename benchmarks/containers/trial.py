@@ -6,9 +6,10 @@ from collections.abc import Callable, Iterator
 
 from msgspec import Struct
 
-from tests.e2e.containers.engine import Container, Site, docker, wait_until
+from tests.e2e.containers.engine import ComposeSite, Container, docker
 from tests.e2e.containers.load import requests
 from tests.e2e.containers.site import is_served_by, names
+from tests.support.waiting import eventually
 
 SETTLE = 2.0
 LIMIT = 90.0
@@ -28,21 +29,23 @@ class Row(Struct, frozen=True):
     reloads: int
 
 
-def reloads(site: Site) -> int:
+def reloads(site: ComposeSite) -> int:
     """Return the number of reloads in HAProxy's log."""
     return site.container("haproxy").logs.count("Reloading HAProxy")
 
 
-def wait_until_serving(site: Site, expected: Callable[[], set[str]]) -> float | None:
+def wait_until_serving(site: ComposeSite, expected: Callable[[], set[str]]) -> float | None:
     """Return the seconds until exactly the `expected` containers serve requests, or None on timeout."""
     try:
-        return wait_until(lambda: is_served_by(site, expected()), "the expected containers serve", LIMIT)
+        return eventually(
+            lambda: is_served_by(site, expected()), LIMIT, "the expected containers serve", interval=0.1
+        )
     except AssertionError:
         return None
 
 
 def measure_change(
-    site: Site, what: str, rate: float, act: Callable[[], object], lost: Callable[[], set[str]] = set
+    site: ComposeSite, what: str, rate: float, act: Callable[[], object], lost: Callable[[], set[str]] = set
 ) -> Row:
     """Call `act` while sending `rate` requests per second, and measure the effect.
 
@@ -60,7 +63,7 @@ def measure_change(
     return Row(what, right, tally.sent, tally.failed, tally.slowest, reloads(site) - before)
 
 
-def rows(site: Site, rate: float) -> Iterator[Row]:
+def rows(site: ComposeSite, rate: float) -> Iterator[Row]:
     """Yield the measurements for each change. `site` must be running with two web containers."""
 
     def scale(count: int) -> Callable[[], object]:

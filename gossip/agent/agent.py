@@ -17,7 +17,7 @@ from gossip.agent.config.systemd_unit import saved_keyring_path
 from gossip.agent.diagnosis.member_history import MemberHistory
 from gossip.agent.keys import Keys
 from gossip.agent.leave_drain import BUDGET, LeaveDrain
-from gossip.agent.log.exceptions import Bugs
+from gossip.agent.log.exceptions import BugReporter
 from gossip.agent.log.handlers import LogRing
 from gossip.agent.node.driver import Driver, Observer
 from gossip.agent.queries import QueryRouter
@@ -103,7 +103,7 @@ class Agent:
         self._left = trio.Event()
         self._stopping = trio.Event()
         self._failure: Exception | None = None
-        self.bugs = Bugs()
+        self.bugs = BugReporter()
         self.found_tags: Mapping[str, str] = {}  # tags of containers, advertised in addition to `own_tags`
         self.find_tags: FindTags = lambda own, drained: {}
 

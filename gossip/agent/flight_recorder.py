@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import trio
 
-from gossip.agent.http.message import BINARY, Request, Response, Routes, refusal
+from gossip.agent.http.message import BINARY, Request, Response, Routes, error_response
 from gossip.errors import os_reason
 from gossip.recording.recorder import Recorder, RecorderSnapshot, record
 from gossip.recording.recording import encode_recording, recording_name, write_recording
@@ -93,7 +93,7 @@ class FlightRecorder:
 
     async def _handle_dump(self, _request: Request) -> Response:
         if self.recorder is None:
-            return refusal(HTTPStatus.CONFLICT, "this agent does not record: start it with --record")
+            return error_response(HTTPStatus.CONFLICT, "this agent does not record: start it with --record")
         async with self._busy:
             capture = _capture(self.recorder)
             data = await trio.to_thread.run_sync(capture.encoded, limiter=self._thread)

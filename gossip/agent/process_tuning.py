@@ -38,7 +38,7 @@ def own_process() -> None:
     sys.setswitchinterval(SWITCH_SECONDS)
 
 
-def tidy_up() -> None:
+def release_memory() -> None:
     """Return freed pages to the system, if the agent owns the process."""
     if _is_own:
         return_freed_pages()

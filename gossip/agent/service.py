@@ -25,17 +25,17 @@ from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.sources import load_config
 from gossip.agent.diagnosis.announced_addresses import AnnouncedAddresses
 from gossip.agent.ipc.server import IpcServer
-from gossip.agent.log.exceptions import sole
+from gossip.agent.log.exceptions import unwrap_group
 from gossip.agent.log.handlers import LEVELS, LogRing, logging_to_stderr
 from gossip.agent.node.driver import Observer
-from gossip.agent.node.host_loop import OwnLoop
+from gossip.agent.node.host_loop import HostLoop
 from gossip.agent.process_tuning import own_process
 from gossip.agent.readiness import check_ready_fd
 from gossip.agent.startup import AgentResources, open_agent_parts
 from gossip.agent.supervise import keep_running
 from gossip.agent.tasks.address_watch import watch_address
 from gossip.agent.tasks.name_conflict import NameConflictVote
-from gossip.agent.tasks.signals import obey_signals, surviving_early_reloads
+from gossip.agent.tasks.signals import receive_signals, surviving_early_reloads
 from gossip.agent.tasks.startup_join import join_at_start, report_rejoin, report_start
 from gossip.errors import ConfigError, StartError
 from gossip.escape import one_line
@@ -78,7 +78,7 @@ def main(overrides: Mapping[str, object], config_files: Sequence[Path] = ()) -> 
 
         # Write errors through the log handler, because a direct write to stderr could block forever.
         try:
-            return OwnLoop().run(partial(run, config, reload=reload))
+            return HostLoop().run(partial(run, config, reload=reload))
         except ConfigError as error:
             handler.say(f"{PROGRAM}: {one_line(str(error))}")
             return EXIT_USAGE
@@ -125,7 +125,7 @@ async def run(
         opened = await open_agent_parts(config, os.environ)
         opened.driver.observers.extend(observers)
         agent = Agent(config, opened.driver, ring, opened.flight_recorder, os.environ)
-        signals = partial(obey_signals, agent, reload) if handle_signals else None
+        signals = partial(receive_signals, agent, reload) if handle_signals else None
         return await _serve(agent, opened, panels, signals, task_status)
 
 
@@ -152,7 +152,7 @@ async def open_agent(config: AgentConfig) -> AsyncIterator[Agent]:
                 yield agent
                 agent.request_leave()
         except BaseExceptionGroup as group:
-            if (error := sole(group)) is group:
+            if (error := unwrap_group(group)) is group:
                 raise
             raise error from error.__cause__
 
@@ -191,8 +191,8 @@ async def _serve(
             await agent.wait_stopped()
             nursery.cancel_scope.cancel()
     except Exception as error:
-        if isinstance(sole(error), ConfigError | StartError):
-            raise sole(error) from None
+        if isinstance(unwrap_group(error), ConfigError | StartError):
+            raise unwrap_group(error) from None
         if opened.flight_recorder is not None:
             opened.flight_recorder.dump_before_exit()
         raise

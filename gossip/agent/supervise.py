@@ -10,7 +10,7 @@ from typing import TypeVar
 
 import trio
 
-from gossip.agent.log.exceptions import Bugs, sole
+from gossip.agent.log.exceptions import BugReporter, unwrap_group
 from gossip.backoff import Backoff
 from gossip.errors import ConfigError, StartError
 
@@ -25,7 +25,7 @@ Host = TypeVar("Host")
 log = logging.getLogger("gossip.agent")
 
 
-async def keep_running(task: Callable[[Host], Awaitable[None]], host: Host, bugs: Bugs) -> None:
+async def keep_running(task: Callable[[Host], Awaitable[None]], host: Host, bugs: BugReporter) -> None:
     """Run `task` until it returns, and restart it after an unexpected exception.
 
     Raises:
@@ -39,7 +39,7 @@ async def keep_running(task: Callable[[Host], Awaitable[None]], host: Host, bugs
         try:
             await task(host)
         except Exception as error:
-            cause = sole(error)
+            cause = unwrap_group(error)
             if isinstance(cause, ConfigError | StartError):
                 raise cause from None
             failures = 1 if trio.current_time() - started >= STEADY_AFTER else failures + 1

@@ -27,7 +27,7 @@ format_option = click.option(
 """The ``--format`` flag. The command receives its value as `output_format`."""
 
 
-def tell(text: str) -> None:
+def report_progress(text: str) -> None:
     """Write a progress line to standard error. Ignore write errors: the terminal may have closed."""
     with suppress(OSError):
         click.echo(text, err=True)

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from gossip.drain.protocol import ALL, BALANCER, in_name, out_name
 from gossip.errors import ConfigError
 from gossip.host_port import MAX_PORT
-from gossip.serf.tags import SERVICE, service_place
+from gossip.serf.tags import SERVICE, split_service_address
 
 PORT = "port"
 
@@ -42,7 +42,7 @@ class Services(NamedTuple):
         for tag in self.tags:
             name = tag if tag.startswith(SERVICE) else PORT
             for word in tags.get(name, tags.get(out_name(name), "")).split():
-                where, port = service_place(word, host)
+                where, port = split_service_address(word, host)
                 if port.isascii() and port.isdigit() and 0 < int(port) <= MAX_PORT:
                     yield where or host, int(port)
 

@@ -27,7 +27,7 @@ from gossip.errors import (
 from gossip.escape import one_line
 from gossip.journald import format_fatal_error
 
-DONE, FAILED, MISUSED = 0, 1, 2
+DONE, FAILED, INVALID_USAGE = 0, 1, 2
 OUTPUT_ERRORS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO, errno.EBADF, errno.EPIPE)
 """Errors that are attributed to standard output, unless they name a file."""
 MAX_ERROR_LENGTH = 2000
@@ -72,7 +72,7 @@ def run_program(command: click.Command, name: str, args: Sequence[str]) -> int:
     except click.UsageError as error:
         path = error.ctx.command_path if error.ctx else name
         reason = error.format_message().rstrip(".")
-        return _fail(MISUSED, f"{path}: {reason[:1].lower()}{reason[1:]} (see '{path} --help')")
+        return _fail(INVALID_USAGE, f"{path}: {reason[:1].lower()}{reason[1:]} (see '{path} --help')")
     except click.Abort:
         return INTERRUPTED
     except Exception as error:
@@ -96,7 +96,7 @@ def _report_error(name: str, error: Exception) -> int | None:
     if not isinstance(error, GossipError) or isinstance(error, LocalProtocolError):
         return None
     text = str(error) if isinstance(error, CommandFailedError) else f"{name}: {error}"
-    return _fail(MISUSED if isinstance(error, ConfigError) else FAILED, text)
+    return _fail(INVALID_USAGE if isinstance(error, ConfigError) else FAILED, text)
 
 
 def _discard_output(name: str, error: OSError) -> int:

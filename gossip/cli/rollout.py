@@ -11,7 +11,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 
 from gossip.cli.balancers import RETURN_TIME, Question, balancers, returning, with_scripts
-from gossip.cli.output import tell
+from gossip.cli.output import report_progress
 from gossip.cli.own_services import Services, choose, named
 from gossip.cli.rpc_options import connected
 from gossip.drain.protocol import (
@@ -81,7 +81,7 @@ class Rollout:
         except ConfigError as error:
             if not is_back:
                 raise
-            tell(f"{error}; waiting for it")
+            report_progress(f"{error}; waiting for it")
             self.services = named(names)
 
     def take_out(self, seconds: float) -> None:
@@ -95,7 +95,7 @@ class Rollout:
         deadline = time.monotonic() + seconds
         with self._connect(doing="taking the services out") as client:
             while (question := self._ask_to_drain(client, deadline)) is None:
-                tell(f"{self.services}: another host is on its way out, too: letting it go first")
+                report_progress(f"{self.services}: another host is on its way out, too: letting it go first")
                 self.announce(client)
                 time.sleep(random.uniform(MIN_YIELD, MAX_YIELD))
             members = client.members()
@@ -153,9 +153,9 @@ class Rollout:
             places = self.services.places(me.tags, unpack_address(me.addr, me.port).host)
             if all(tags.values()) and all(_accepts(place, 0.0) for place in places):
                 self.announce(client)
-                tell(f"{self.services}: announced again")
+                report_progress(f"{self.services}: announced again")
             else:
-                tell(f"{self.services}: still out; 'gossip undrain' brings it back")
+                report_progress(f"{self.services}: still out; 'gossip undrain' brings it back")
 
     def _wait_until_used(self, client: Client, deadline: float) -> None:
         members = client.members()
@@ -211,7 +211,9 @@ def _wait_for_silent(names: Collection[str]) -> None:
     """Give load balancers that answer nothing the time that they need."""
     if names:
         shown = ", ".join(map(printable, sorted(names)))
-        tell(f"{shown}: answers nothing (scripts, or an earlier version): waiting {SCRIPT_TIME:g} s")
+        report_progress(
+            f"{shown}: answers nothing (scripts, or an earlier version): waiting {SCRIPT_TIME:g} s"
+        )
         time.sleep(SCRIPT_TIME)
 
 
@@ -220,7 +222,7 @@ def _is_out(answer: bytes) -> bool:
 
 
 def _tell(balancer: str, answer: bytes) -> None:
-    tell(f"{printable(balancer)}: {_in_words(answer)}")
+    report_progress(f"{printable(balancer)}: {_in_words(answer)}")
 
 
 def _reasons(answers: Mapping[str, bytes]) -> str:

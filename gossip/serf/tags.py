@@ -19,7 +19,7 @@ REMEMBERED_TAGS = 4096
 """Size of the cache of decoded metadata. A cluster with more distinct tag sets just decodes more often."""
 
 
-def service_place(value: str, agents_host: str) -> tuple[str, str]:
+def split_service_address(value: str, agents_host: str) -> tuple[str, str]:
     """Split one address of a service tag into host and port, without validating them.
 
     The host defaults to `agents_host`. A part that is missing or malformed is "".

@@ -1,7 +1,7 @@
 """Serf's flags and keys that are deliberately unsupported, with alternatives (docs/protocol 8.1, 8.2)."""
 
 _SYSLOG = "the log goes to standard error; pipe it into logger(1), or run the agent under systemd"
-_STATS = "no metrics are sent; read the counters with 'gossip info --format json'"
+_STATS = "no metrics are sent; set --http and scrape /metrics with Prometheus"
 
 _KEYS = {
     "enable_syslog": _SYSLOG,

@@ -185,7 +185,9 @@ class Keyring:
             self.opened_with = key
             return _unpad(plaintext) if version == PADDED else plaintext
         installed = ", ".join(map(fingerprint, self._ciphers))
-        raise RemoteProtocolError(f"no installed key could decrypt the payload (installed: {installed})")
+        raise RemoteProtocolError(
+            f"cannot decrypt message: the peer uses a different key (installed: {installed})"
+        )
 
 
 def nonce_of(payload: bytes) -> bytes:

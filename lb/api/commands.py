@@ -10,7 +10,7 @@ from urllib.parse import unquote_to_bytes
 import trio
 from msgspec import to_builtins
 
-from gossip.agent.http.message import Request, Response, as_json, refusal
+from gossip.agent.http.message import Request, Response, as_json, error_response
 from gossip.errors import LocalProtocolError, os_reason
 from lb.haproxy.files.directory import SwapError
 from lb.haproxy.sync.applier import DesiredConfig
@@ -74,9 +74,9 @@ class CommandHandlers:
 
     async def _freeze(self, _request: Request) -> Response:
         try:
-            await self._applier.begin_freeze("a person froze it")
+            await self._applier.begin_freeze("an operator froze it")
         except SwapError as error:
-            return refusal(HTTPStatus.CONFLICT, f"cannot freeze: {error}")
+            return error_response(HTTPStatus.CONFLICT, f"cannot freeze: {error}")
         log.warning("frozen by a person", extra=EVENT)
         return as_json({"frozen": True, **await self._outcomes.of_backends()})
 
@@ -85,7 +85,7 @@ class CommandHandlers:
         try:
             await self._applier.end_freeze()
         except OSError as error:
-            return refusal(HTTPStatus.CONFLICT, f"cannot release: {os_reason(error)}")
+            return error_response(HTTPStatus.CONFLICT, f"cannot release: {os_reason(error)}")
         if was_frozen:
             log.warning("released by a person", extra=EVENT)
         problem = await self._wait_until_applied()
@@ -113,26 +113,26 @@ class CommandHandlers:
     async def _roll_back(self, request: Request) -> Response:
         if self._changes.is_user_managed:
             reason = "the file has an owner besides this balancer: undo the edit in the file"
-            return refusal(HTTPStatus.CONFLICT, reason)
+            return error_response(HTTPStatus.CONFLICT, reason)
         wanted = request.path.removeprefix(ROLLBACK)
         await self._applier.wait_until_idle()  # a change in progress belongs in the history
         entries = await trio.to_thread.run_sync(self._history.entries)
         entry = _find(entries, wanted)
         if entry is None:
             reason = "there is no earlier file" if wanted == LAST else f"there is no change {wanted!r}"
-            return refusal(HTTPStatus.NOT_FOUND, f"{reason}: see 'gossip-lb history'")
+            return error_response(HTTPStatus.NOT_FOUND, f"{reason}: see 'gossip-lb history'")
         content = await trio.to_thread.run_sync(self._history.content, entry)
         if content is None:
-            return refusal(HTTPStatus.GONE, f"the file of change {entry.id} is no longer kept")
-        reason = f"a person went back to change {entry.id}"
+            return error_response(HTTPStatus.GONE, f"the file of change {entry.id} is no longer kept")
+        reason = f"an operator rolled back to change {entry.id}"
         log.warning("rolled back by a person", extra={**EVENT, "id": entry.id})
         try:
             problem = await self._restore(DesiredConfig(content, reason))
         except SwapError as error:
-            return refusal(HTTPStatus.CONFLICT, f"cannot roll back, and nothing has changed: {error}")
+            return error_response(HTTPStatus.CONFLICT, f"cannot roll back, and nothing has changed: {error}")
         if problem:
             message = f"change {entry.id} is not in effect: {problem} (everything is frozen now)"
-            return refusal(HTTPStatus.CONFLICT, message)
+            return error_response(HTTPStatus.CONFLICT, message)
         change = {"id": entry.id, "at": entry.at, "reason": entry.reason}
         return as_json({"frozen": True, **change, **await self._outcomes.of_backends()})
 
@@ -143,16 +143,16 @@ class CommandHandlers:
         member = unquote_to_bytes(quoted_name).decode("utf-8", "surrogateescape")
         if not self._exchange.knows(member):
             reason = f"no member is called {member!r}: see the first column of 'gossip-lb status'"
-            return refusal(HTTPStatus.NOT_FOUND, reason)
-        record = self._drains.say(member, is_on=is_on)
+            return error_response(HTTPStatus.NOT_FOUND, reason)
+        record = self._drains.new_record(member, is_on=is_on)
         try:
-            delivery = await self._exchange.tell(record)
+            delivery = await self._exchange.publish(record)
         except FullError as error:
-            return refusal(HTTPStatus.CONFLICT, f"nothing has changed: {error}")
+            return error_response(HTTPStatus.CONFLICT, f"nothing has changed: {error}")
         except (SwapError, LocalProtocolError) as error:
             until = ", and only until it restarts" if isinstance(error, SwapError) else ""
             reason = f"the command applies only at this balancer{until}: {error}; fix that and repeat it"
-            return refusal(HTTPStatus.CONFLICT, reason)
+            return error_response(HTTPStatus.CONFLICT, reason)
         outcomes = await self._exchange.outcomes(record, delivery.accepted)
         return as_json(
             {

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import trio
 from msgspec import to_builtins
 
-from gossip.agent.http.message import Request, Response, as_json, refusal
+from gossip.agent.http.message import Request, Response, as_json, error_response
 from gossip.errors import ConfigError
 from lb.api.diff import unified
 from lb.haproxy.api.command_socket import HAProxyError
@@ -110,7 +110,9 @@ class QueryHandlers:
         """Return the next change of haproxy.cfg if nothing else happens, and the reason for it."""
         decisions = self._controller.decisions
         if not decisions.has_begun:
-            return refusal(HTTPStatus.SERVICE_UNAVAILABLE, "gossip-lb is starting: try again in a moment")
+            return error_response(
+                HTTPStatus.SERVICE_UNAVAILABLE, "gossip-lb is starting: try again in a moment"
+            )
         healths = {server.key: health for server, health in (await self._balancer.healths()).items()}
         rehearsal = decisions.rehearsal(healths, trio.current_time())
         forecast = await trio.to_thread.run_sync(rehearsal)
@@ -124,7 +126,7 @@ class QueryHandlers:
         try:
             content = self._balancer.preview(plan)
         except ConfigError as error:
-            return refusal(HTTPStatus.CONFLICT, f"cannot render the next file: {error}")
+            return error_response(HTTPStatus.CONFLICT, f"cannot render the next file: {error}")
         is_pending = desired is not None and (
             desired.content != present or not await self._runs(desired.content)
         )
@@ -150,7 +152,7 @@ class QueryHandlers:
         entries = await trio.to_thread.run_sync(self._history.entries)
         by_id = {str(entry.id): position for position, entry in enumerate(entries)}
         if unknown := [history_id for history_id in ids if history_id not in by_id] or ids[2:]:
-            return refusal(
+            return error_response(
                 HTTPStatus.NOT_FOUND, f"there is no change {unknown[0]!r}: see 'gossip-lb history'"
             )
         positions = [by_id[history_id] for history_id in ids]
@@ -160,7 +162,7 @@ class QueryHandlers:
         ]
         if None in contents:
             lost = entries[first if contents[0] is None else last]
-            return refusal(HTTPStatus.GONE, f"the file of change {lost.id} is no longer kept")
+            return error_response(HTTPStatus.GONE, f"the file of change {lost.id} is no longer kept")
         names = (str(entries[first].id) if first >= 0 else "nothing", str(entries[last].id))
         before, after = (content or b"" for content in contents)
         return as_json({"diff": await trio.to_thread.run_sync(unified, before, after, names)})

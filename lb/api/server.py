@@ -1,4 +1,4 @@
-"""The socket for a person's commands: HTTP, beside the configuration file, for this user only."""
+"""The control socket: HTTP on a Unix socket next to haproxy.cfg, accessible only to this user."""
 
 from __future__ import annotations
 

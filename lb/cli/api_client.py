@@ -11,21 +11,23 @@ from typing import Any
 from gossip.cli.control_client import RequestRejectedError, request_control
 from gossip.errors import ConfigError
 from lb.api.server import SOCKET_NAME
-from lb.config_loader import load_surroundings
+from lb.config_loader import load_haproxy_access
 
 MAX_RESPONSE_BYTES = 16 * 1024 * 1024
 """More than the diff of two configuration files of the maximum size."""
 ADVICE = "Is it running with this --config-path? Try 'systemctl status gossip-lb'."
 
 
-def ask(flags: dict[str, object], lb_config_file: Path | None, path: str, method: str = "GET") -> Any:  # noqa: ANN401 - JSON
+def request_balancer(
+    flags: dict[str, object], lb_config_file: Path | None, path: str, method: str = "GET"
+) -> Any:  # noqa: ANN401 - JSON
     """Send a request to the load balancer that the settings identify, and return the decoded response.
 
     Raises:
         ConfigError: a setting is invalid, or `path` names an unknown member or change.
         CommandFailedError: the load balancer cannot be reached, or cannot carry out the request.
     """
-    socket = str(load_surroundings(flags, lb_config_file, os.environ).target.with_name(SOCKET_NAME))
+    socket = str(load_haproxy_access(flags, lb_config_file, os.environ).target.with_name(SOCKET_NAME))
     try:
         body = request_control(
             socket, method, path, max_bytes=MAX_RESPONSE_BYTES, peer="gossip-lb", advice=ADVICE

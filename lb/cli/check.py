@@ -20,27 +20,27 @@ from gossip.errors import GossipError
 from lb.config import LbConfig
 from lb.config_loader import conflict_warnings, load_lb_config
 from lb.daemon.base_config import backends_by_service, find_base_config, find_files, shares_file, variables_of
-from lb.daemon.takeover_check import refuser, validate
+from lb.daemon.takeover_check import carried_lines_validator, validate
 from lb.haproxy.api.client import HAProxy
-from lb.haproxy.api.command_socket import AbsentError
+from lb.haproxy.api.command_socket import NotListeningError
 from lb.haproxy.config.user_config import UserConfig
-from lb.haproxy.failover.hung_servers import find_obstacle
+from lb.haproxy.failover.hung_servers import why_failover_is_limited
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.external_edit import OnForeignEdit
 from lb.haproxy.files.lock import LockedError
 from lb.haproxy.files.origin import FileOnDisk, FileOrigin, read_from_disk
-from lb.haproxy.process.descriptor_limit import find_missing_descriptors
-from lb.haproxy.process.inspection import files_read_by, has_our_network
+from lb.haproxy.process.descriptor_limit import check_descriptor_limit
+from lb.haproxy.process.inspection import files_read_by, shares_network_namespace
 from lb.haproxy.process.master_process import version_of
 from lb.haproxy.process.port_check import find_unbindable
-from lb.haproxy.render.lint import about_checks, about_rings, advise
-from lb.haproxy.render.managed_block_renderer import MarkedRenderer
+from lb.haproxy.render.lint import advise, health_check_note, ring_notes
+from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import ConfigRenderer, Renderer
-from lb.haproxy.render.template_check import rehearse, sample
+from lb.haproxy.render.template_check import check_template, sample
 from lb.haproxy.sync.runtime_update import Mode
 from lb.haproxy.sync.server_diff import explain_reloads
-from lb.haproxy.takeover.import_settings import Adoption, adopt
-from lb.haproxy.takeover.take_over import keep_accepted, refusal
+from lb.haproxy.takeover.import_settings import ImportResult, import_settings
+from lb.haproxy.takeover.take_over import keep_accepted, rejection_message
 
 PASSED, FAILED = 0, 1
 Response = TypeVar("Response")
@@ -92,11 +92,13 @@ def _run_checks(config: LbConfig) -> Iterator[CheckResult]:
     yield directory
     found = _read_file(file)
     adoption = None
-    if found.is_somebodys and found.content is not None and not shares_file(config, found):
-        adoption = keep_accepted(adopt(found.content, str(config.sockets.admin)), refuser(file, config))
+    if found.is_user_managed and found.content is not None and not shares_file(config, found):
+        adoption = keep_accepted(
+            import_settings(found.content, str(config.sockets.admin)), carried_lines_validator(file, config)
+        )
     renderer, rendered, problem = _render_sample(config, found, adoption)
     yield _check_file_origin(file, found, adoption, config)
-    if isinstance(renderer, MarkedRenderer):
+    if isinstance(renderer, ManagedBlockRenderer):
         origin = config.template or file.target
         yield CheckResult(
             f"{origin} can take a managed block, and all your lines are kept", notes=advise(renderer)
@@ -113,10 +115,10 @@ def _run_checks(config: LbConfig) -> Iterator[CheckResult]:
             yield _check_runtime_updates(rendered, config)
             process = "self" if running is None else running.master
             if running is not None or config.start_haproxy:
-                shortage = find_missing_descriptors(rendered, process)
+                shortage = check_descriptor_limit(rendered, process)
                 yield CheckResult("haproxy can open enough files", shortage)
         before = found.content if running is not None else None
-        if has_our_network(config.sockets.present_master()):
+        if shares_network_namespace(config.sockets.existing_master()):
             problem = find_unbindable(before, rendered, variables_of(config))
             yield CheckResult("haproxy can listen on the configured addresses", problem)
     yield from _check_socket_directories(config)
@@ -140,7 +142,7 @@ def _check_backend_choice(config: LbConfig) -> CheckResult:
 
 def _check_health_checks(renderer: ConfigRenderer | None, config: LbConfig) -> Iterator[CheckResult]:
     """Warn about backends where an application that returns only errors would stay in rotation."""
-    if renderer is not None and (note := about_checks(renderer, sample(config.plan()))):
+    if renderer is not None and (note := health_check_note(renderer, sample(config.plan()))):
         yield CheckResult(note, is_warning=True)
 
 
@@ -157,11 +159,11 @@ def _check_runtime_updates(rendered: bytes, config: LbConfig) -> CheckResult:
 def _check_worker(config: LbConfig, haproxy: HAProxy, *, will_have_socket: bool) -> CheckResult:
     """Check that the worker responds. A missing admin socket passes if the first reload will create it."""
     path = config.sockets.admin
-    obstacle, _ = trio.run(_try_request, partial(find_obstacle, haproxy))
+    obstacle, _ = trio.run(_try_request, partial(why_failover_is_limited, haproxy))
     notes = (f"requests at a frozen host may fail: {obstacle}",) if obstacle else ()
     try:
         trio.run(haproxy.runtime.digest)
-    except AbsentError as error:
+    except NotListeningError as error:
         if will_have_socket and path.parent.is_dir():
             what = f"the first reload will create haproxy's admin socket {path}"
             return CheckResult(what, notes=notes)
@@ -178,7 +180,7 @@ def _validate(
     """Validate the generated configuration with HAProxy, and report HAProxy's warnings as notes."""
     what = "haproxy accepts the generated configuration"
     try:
-        if config.template and isinstance(renderer, MarkedRenderer):
+        if config.template and isinstance(renderer, ManagedBlockRenderer):
             try:  # Validate the user's file alone first, so that errors have its line numbers.
                 validate(file, renderer.base, config)
             except GossipError as error:
@@ -187,7 +189,7 @@ def _validate(
         others = [other.content for other in find_files(config).others]
     except GossipError as error:
         return CheckResult(what, str(error))
-    notes = (*(f"haproxy warns: {line}" for line in warnings), *about_rings((rendered, *others)))
+    notes = (*(f"haproxy warns: {line}" for line in warnings), *ring_notes((rendered, *others)))
     return CheckResult(what, notes=notes)
 
 
@@ -204,7 +206,7 @@ def _check_directory(file: ConfigFile) -> CheckResult:
 
 
 def _check_file_origin(
-    file: ConfigFile, found: FileOnDisk, adoption: Adoption | None, config: LbConfig
+    file: ConfigFile, found: FileOnDisk, adoption: ImportResult | None, config: LbConfig
 ) -> CheckResult:
     """Report who manages haproxy.cfg, and what ``--take-over`` would keep and drop."""
     if adoption is not None:
@@ -218,7 +220,7 @@ def _check_file_origin(
             )
         if config.take_over:
             return CheckResult(f"{file.target} will be replaced (--take-over)", notes=tuple(notes))
-        return CheckResult(f"{file.target} is generated by gossip-lb", refusal(file), tuple(notes))
+        return CheckResult(f"{file.target} is generated by gossip-lb", rejection_message(file), tuple(notes))
     if shares_file(config, found):
         return CheckResult(f"{file.target} is user-managed: gossip-lb changes only its managed blocks")
     if found.content is None or found.origin is FileOrigin.OURS:
@@ -241,7 +243,7 @@ def _read_file(file: ConfigFile) -> FileOnDisk:
 
 
 def _render_sample(
-    config: LbConfig, found: FileOnDisk, adoption: Adoption | None
+    config: LbConfig, found: FileOnDisk, adoption: ImportResult | None
 ) -> tuple[ConfigRenderer | None, bytes | None, str]:
     """Render the configuration with sample servers in each backend.
 
@@ -249,11 +251,11 @@ def _render_sample(
     """
     renderer: ConfigRenderer | None = None
     try:
-        if adoption is None or config.read_plain() is not None:
+        if adoption is None or config.read_plain_template() is not None:
             renderer = find_base_config(config, found).renderer
         else:
-            renderer = Renderer(config.render_here(adoption.carried), config.read_template())
-        return renderer, rehearse(renderer, config.plan(), str(config.sockets.admin)), ""
+            renderer = Renderer(config.render_for_host(adoption.carried), config.read_template())
+        return renderer, check_template(renderer, config.plan(), str(config.sockets.admin)), ""
     except GossipError as error:
         return renderer, None, str(error)
 
@@ -278,7 +280,7 @@ def _check_socket_directories(config: LbConfig) -> Iterator[CheckResult]:
 def _check_files_read(config: LbConfig) -> CheckResult:
     """Check that the running HAProxy reads the managed file, and list the other files that it reads."""
     what = f"haproxy reads {config.target}"
-    found = files_read_by(config.sockets.present_master(), config.target)
+    found = files_read_by(config.sockets.existing_master(), config.target)
     names = ", ".join(str(path) for path in found if path != config.target)
     if found and config.target not in found:
         return CheckResult(what, f"it reads {names} (see --config-path and --master-socket)")

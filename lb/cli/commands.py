@@ -212,9 +212,9 @@ def _show(
     method: str = "GET",
 ) -> dict[str, Any]:
     """Send a request to the load balancer, print the response, and return it."""
-    from lb.cli.api_client import ask
+    from lb.cli.api_client import request_balancer
 
-    response: dict[str, Any] = ask(flags, lb_config_file, path, method)
+    response: dict[str, Any] = request_balancer(flags, lb_config_file, path, method)
     if output_format == "json":
         show_json(response)
     elif text := format_text(response):

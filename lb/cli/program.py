@@ -200,9 +200,9 @@ def demo(keep: bool, rate: float, plain: bool) -> int:
 
     Five servers join. Then one server is killed, and another leaves gracefully.
     """
-    from lb.demo.runner import perform
+    from lb.demo.runner import run_demo
 
-    return perform(keep=keep, rate=rate, is_live=sys.stdout.isatty() and not plain)
+    return run_demo(keep=keep, rate=rate, is_live=sys.stdout.isatty() and not plain)
 
 
 @documented("gossip-lb version")

@@ -28,22 +28,22 @@ from lb.config_loader import (
     conflict_warnings,
     explained_agent_config,
     lb_warnings,
+    load_haproxy_access,
     load_lb_config,
-    load_surroundings,
 )
 from lb.daemon.base_config import backends_by_service, lost_frontends, shares_file
 from lb.daemon.daemon import Daemon, make_supervisor, start_of, stop_haproxy
-from lb.daemon.fast_start import digest_settings, remember
-from lb.daemon.takeover_check import refuser
+from lb.daemon.fast_start import digest_settings, save_start
+from lb.daemon.takeover_check import carried_lines_validator
 from lb.embed import with_agent_listeners
 from lb.haproxy.api.client import HAProxy
-from lb.haproxy.config.managed_block import has_marks
+from lb.haproxy.config.managed_block import has_managed_block
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.fallback_config import FallbackConfig
 from lb.haproxy.files.lock import DirectoryLock, LockedError
 from lb.haproxy.files.origin import FileOnDisk, read_from_disk
 from lb.haproxy.takeover.take_over import take_over
-from lb.peer_cache import read_view, seeds
+from lb.peer_cache import read_peer_cache, seeds
 
 log = logging.getLogger("lb")
 
@@ -75,15 +75,25 @@ def prepare(config: LbConfig) -> None:
     if trouble:
         log.error("haproxy's file stays as it is: it cannot be replaced now", extra={"reason": trouble})
     try:
-        FallbackConfig(file).give_back()
+        FallbackConfig(file).restore_original()
         found = read_from_disk(file)
-        if found.content is None and found.good is not None and has_marks(found.good) and not config.template:
+        if (
+            found.content is None
+            and found.good is not None
+            and has_managed_block(found.good)
+            and not config.template
+        ):
             raise ConfigError(
                 f"{config.target} is gone: restore it (haproxy ran {file.good_path}), or remove both"
             )
         if not shares_file(config, found):
             _look_at_frontends(config, found)
-            take_over(file, str(config.sockets.admin), allowed=config.take_over, refuse=refuser(file, config))
+            take_over(
+                file,
+                str(config.sockets.admin),
+                allowed=config.take_over,
+                refuse=carried_lines_validator(file, config),
+            )
     finally:
         file.close()
 
@@ -94,7 +104,7 @@ def _look_at_frontends(config: LbConfig, found: FileOnDisk) -> None:
     Raises:
         ConfigError: that is an ordinary haproxy.cfg, whose lines would all be lost.
     """
-    if has_marks(found.content or b"") and not config.template and not config.take_over:
+    if has_managed_block(found.content or b"") and not config.template and not config.take_over:
         raise ConfigError(
             f"{config.target} was made from a file of its owner: start with that --template again, with "
             "--backend NAME to go on with the lines that are there, or with --take-over to replace them"
@@ -127,9 +137,11 @@ async def run(
     try:
         await balancer.check()
         if config.start_haproxy and settings:
-            await trio.to_thread.run_sync(remember, start_of(config, settings), config.target)
+            await trio.to_thread.run_sync(save_start, start_of(config, settings), config.target)
         balancer.begin(inheritance)
-        extra = seeds(await trio.to_thread.run_sync(read_view, config.view_file), inheritance.claims)
+        extra = seeds(
+            await trio.to_thread.run_sync(read_peer_cache, config.peer_cache_file), inheritance.claims
+        )
         fresh = None if reload is None else lambda: _with_seeds(reload(balancer), extra)
         code = await _serve(_with_seeds(agent_config, extra), balancer, fresh)
         await balancer.end(code)
@@ -165,7 +177,7 @@ def stop(
     Raises:
         ConfigError: the configuration is wrong, or a gossip-lb keeps HAProxy running.
     """
-    config = load_surroundings(lb_overrides, lb_config_file, os.environ)
+    config = load_haproxy_access(lb_overrides, lb_config_file, os.environ)
     lock = DirectoryLock(config.target.parent)
     lock.acquire()
     try:

@@ -4,8 +4,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from gossip.errors import ConfigError
-from lb.config_loader import load_surroundings
-from lb.haproxy.config.managed_block import has_marks, unmarked
+from lb.config_loader import load_haproxy_access
+from lb.haproxy.config.managed_block import has_managed_block, unmark_blocks
 from lb.haproxy.files.config_file import ConfigFile, RejectedError
 
 DONE, NO_MARKERS = 0, 1
@@ -18,16 +18,16 @@ def unmark(overrides: Mapping[str, object], config_file: Path | None, echo: Call
         ConfigError: the settings or the markers are invalid, or gossip-lb is running.
         SwapError: the file cannot be written, or HAProxy rejects the result.
     """
-    config = load_surroundings(overrides, config_file)
+    config = load_haproxy_access(overrides, config_file)
     file = ConfigFile(config.target, config.validator)
     file.open()
     try:
         content = file.read()
-        if content is None or not has_marks(content):
+        if content is None or not has_managed_block(content):
             echo(f"{file.target} has no gossip-lb markers")
             return NO_MARKERS
         try:
-            new_content = unmarked(content)
+            new_content = unmark_blocks(content)
         except ConfigError as error:
             raise ConfigError(f"cannot find the managed blocks in {file.target}: {error}") from error
         rejection = _replace(file, content, new_content)
@@ -51,7 +51,7 @@ def _replace(file: ConfigFile, content: bytes, new_content: bytes) -> str:
         try:
             file.validate(content)
         except RejectedError:
-            file.swap(new_content, may_replace=[content], is_tested=False)
+            file.swap(new_content, may_replace=[content], should_validate=False)
             return str(error)
         raise
     return ""

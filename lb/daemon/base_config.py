@@ -18,11 +18,16 @@ from gossip.errors import ConfigError
 from lb.config import LbConfig
 from lb.haproxy.config.bind import listeners, peers
 from lb.haproxy.config.includes import FileSet, read_file_set
-from lb.haproxy.config.managed_block import has_marks
-from lb.haproxy.config.parser import DIGEST_VARIABLE, MARKS_VARIABLE, configured_servers, sections
+from lb.haproxy.config.managed_block import has_managed_block
+from lb.haproxy.config.parser import (
+    DIGEST_VARIABLE,
+    MANAGED_BLOCK_DIGEST_VARIABLE,
+    configured_servers,
+    sections,
+)
 from lb.haproxy.files.origin import FileOnDisk
 from lb.haproxy.process.inspection import environment, files_read_by
-from lb.haproxy.render.managed_block_renderer import MarkedRenderer
+from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import ConfigRenderer, Renderer
 from lb.haproxy.render.routes import PATH_VARIABLE
 from lb.policy.plan import PlanConfig, make_plan
@@ -53,11 +58,11 @@ class BaseConfig(Struct, frozen=True):
         assert self.followed is not None, "a template is read by `find_base_config`"
         return _from_user_config(config, content, self.followed, files, is_shared=self.is_shared)
 
-    def is_part(self, content: bytes) -> bool:
+    def is_fragment(self, content: bytes) -> bool:
         """Whether `content` may be a fragment: it has no listener, and HAProxy's other files are unknown."""
         return not self.files.is_known and not listeners(content, self.files.variables)
 
-    def with_own(self, config: PlanConfig) -> PlanConfig:
+    def with_static_entries(self, config: PlanConfig) -> PlanConfig:
         """Return `config` extended with the listeners and static servers of the base configuration.
 
         This keeps members from registering one of HAProxy's own listeners, or the name of a static server.
@@ -75,7 +80,7 @@ class BaseConfig(Struct, frozen=True):
         servers = configured_servers(content)
         static = (
             {(p.name.backend, p.host, p.port): p.name.server for p in servers if p.host is not None}
-            if isinstance(self.renderer, MarkedRenderer)
+            if isinstance(self.renderer, ManagedBlockRenderer)
             else {}
         )
         return msgspec.structs.replace(
@@ -92,7 +97,7 @@ def shares_file(config: LbConfig, found: FileOnDisk) -> bool:
     This also applies to a file that was generated from a plain ``--template`` once that flag is omitted,
     because the operator's lines then exist only in that file.
     """
-    has_user_lines = found.is_somebodys or has_marks(found.content or b"")
+    has_user_lines = found.is_user_managed or has_managed_block(found.content or b"")
     return has_user_lines and config.names_backend and not config.take_over and not config.template
 
 
@@ -102,7 +107,7 @@ def lost_frontends(config: LbConfig, found: FileOnDisk) -> tuple[str, ...]:
     Raises:
         ConfigError: the new file cannot be rendered.
     """
-    if found.content is None or found.is_somebodys or config.template:
+    if found.content is None or found.is_user_managed or config.template:
         return ()
     renderer = find_base_config(config, found).renderer
     kept = _frontend_lines(renderer.render(make_plan((), config.plan()).plan).content)
@@ -138,7 +143,7 @@ def find_files(config: LbConfig) -> FileSet:
     Raises:
         ConfigError: one of the files cannot be read.
     """
-    master = config.sockets.present_master()
+    master = config.sockets.existing_master()
     found = files_read_by(master, config.target)
     return read_file_set(found, config.target, variables_of(config), is_alone=config.start_haproxy)
 
@@ -148,10 +153,10 @@ def variables_of(config: LbConfig) -> Mapping[str, str] | None:
 
     An HAProxy that gossip-lb starts inherits the environment of gossip-lb.
     """
-    found = environment(config.sockets.present_master()) or (
+    found = environment(config.sockets.existing_master()) or (
         dict(os.environ) if config.start_haproxy else None
     )
-    digest_variables = (DIGEST_VARIABLE, MARKS_VARIABLE)
+    digest_variables = (DIGEST_VARIABLE, MANAGED_BLOCK_DIGEST_VARIABLE)
     return (
         None
         if found is None
@@ -168,13 +173,13 @@ def find_base_config(config: LbConfig, found: FileOnDisk) -> BaseConfig:
     if shares_file(config, found) and found.content is not None:
         path = Path(config.config_path)
         return _from_user_config(config, found.content, path, find_files(config), is_shared=True)
-    if (content := config.read_plain()) is not None:
+    if (content := config.read_plain_template()) is not None:
         return _from_user_config(config, content, Path(config.template), find_files(config), is_shared=False)
     try:
         files = find_files(config)
     except ConfigError:
         files = FileSet()  # a template's servers do not depend on the other files
-    return BaseConfig(Renderer(config.render_here(), config.read_template()), files=files)
+    return BaseConfig(Renderer(config.render_for_host(), config.read_template()), files=files)
 
 
 def _from_user_config(
@@ -190,9 +195,9 @@ def _from_user_config(
         raise ConfigError(
             f"{ignored[0]} has no effect on {path}: write it into that file, and leave out the flag"
         )
-    variable = MARKS_VARIABLE if is_shared else DIGEST_VARIABLE
+    variable = MANAGED_BLOCK_DIGEST_VARIABLE if is_shared else DIGEST_VARIABLE
     try:
-        renderer = MarkedRenderer(
+        renderer = ManagedBlockRenderer(
             content,
             config.backends,
             config.render,

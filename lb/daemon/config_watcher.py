@@ -21,11 +21,11 @@ from lb.controller import Controller
 from lb.daemon.base_config import BaseConfig, variables_of
 from lb.haproxy.balancer import HAProxyBalancer
 from lb.haproxy.config.includes import FileSet, read_file_set
-from lb.haproxy.config.managed_block import has_marks, only_marked
+from lb.haproxy.config.managed_block import extract_managed_lines, has_managed_block
 from lb.haproxy.files.config_file import MAX_CONFIG_BYTES
 from lb.haproxy.files.directory import SwapError
-from lb.haproxy.files.external_edit import OnForeignEdit, keep_edit
-from lb.haproxy.process.inspection import files_read_by, has_our_network
+from lb.haproxy.files.external_edit import OnForeignEdit, back_up_edit
+from lb.haproxy.process.inspection import files_read_by, shares_network_namespace
 from lb.haproxy.process.port_check import find_unbindable
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.haproxy.sync.change_detector import has_same_user_lines
@@ -95,7 +95,7 @@ class ConfigWatcher:
                 self._changes.note_edit_result(None)  # the operator has undone the edit
                 return True
             source = self.source.renewed(self._config(), content, files)
-            plan_config = source.with_own(self._plan_config)
+            plan_config = source.with_static_entries(self._plan_config)
             plan = self._controller.replanned(plan_config)
             await trio.to_thread.run_sync(self._validate, source, plan, content)
         except GossipError as error:
@@ -103,7 +103,9 @@ class ConfigWatcher:
             return False
         if source.is_shared:
             self._changes.accept_edit(content)
-            self._haproxy.keep_state_in(self._config().sockets.state_file)  # a symbolic link may have changed
+            self._haproxy.use_state_file(
+                self._config().sockets.state_file
+            )  # a symbolic link may have changed
         self.source = source
         self._changes.note_edit_result(None)
         self._controller.reconfigure(plan_config)
@@ -116,7 +118,7 @@ class ConfigWatcher:
         assert self.source.followed is not None
         config = self._config()
         # While HAProxy is not running, assume that it will read the same files again.
-        self._files = files_read_by(config.sockets.present_master(), config.target) or self._files
+        self._files = files_read_by(config.sockets.existing_master(), config.target) or self._files
         others = [_stamp(path) for path in self._files if path != config.target]
         return (_stamp(self.source.followed), ("", len(self._files), 0, 0), *others)
 
@@ -151,15 +153,20 @@ class ConfigWatcher:
             raise ConfigError(reason) from error
         wanted = source.renderer.render(plan).content
         before = self.source.renderer.render(plan.emptied()).content
-        can_try = has_our_network(self._config().sockets.present_master())
+        can_try = shares_network_namespace(self._config().sockets.existing_master())
         if can_try and (problem := find_unbindable(before, wanted, source.files.variables)):
             raise ConfigError(problem)
         self._file.validate(wanted)
         left = self._changes.expected
-        if source.is_shared and left and has_marks(content) and only_marked(content) != only_marked(left):
+        if (
+            source.is_shared
+            and left
+            and has_managed_block(content)
+            and extract_managed_lines(content) != extract_managed_lines(left)
+        ):
             if self._config().on_foreign_edit is OnForeignEdit.HOLD:
                 raise ConfigError("marked lines were edited, too (see --on-foreign-edit)")
-            keep_edit(self._file, left, content)
+            back_up_edit(self._file, left, content)
 
     def _reject(self, reason: str) -> None:
         if reason != self._changes.rejected_edit:

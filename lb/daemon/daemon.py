@@ -31,24 +31,24 @@ from lb.haproxy.balancer import HAProxyBalancer
 from lb.haproxy.failover.hung_servers import HungServerFailover
 from lb.haproxy.files.config_file import ConfigFile, RejectedError
 from lb.haproxy.files.directory import SwapError
-from lb.haproxy.files.external_edit import OnForeignEdit, keep_edit
+from lb.haproxy.files.external_edit import OnForeignEdit, back_up_edit
 from lb.haproxy.files.fallback_config import FallbackConfig
 from lb.haproxy.files.history import FOLDER_NAME, History
 from lb.haproxy.files.origin import FileOrigin, read_from_disk
-from lb.haproxy.process.discovery import RECORD_NAME, Record
-from lb.haproxy.process.graceful_stop import end_when_answered, wait_for_worker
+from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord
+from lb.haproxy.process.graceful_stop import terminate_when_idle, wait_for_worker
 from lb.haproxy.process.inspection import files_read_by
 from lb.haproxy.process.master_process import haproxy_command
 from lb.haproxy.process.outage_monitor import OutageMonitor
 from lb.haproxy.process.supervisor import Supervisor
-from lb.haproxy.render.lint import about_checks
+from lb.haproxy.render.lint import health_check_note
 from lb.haproxy.render.renderer import ConfigRenderer
-from lb.haproxy.render.template_check import rehearse
+from lb.haproxy.render.template_check import check_template
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.haproxy.sync.restore import RestoredServers, restore_servers
 from lb.haproxy.sync.target import SyncTarget
 from lb.operator_drain.store import DrainStore, FullError
-from lb.peer_cache import keep_view
+from lb.peer_cache import update_peer_cache
 from lb.policy.plan import PlanConfig, Registration, make_plan
 from lb.state_files import DamagedError
 
@@ -69,14 +69,13 @@ class Daemon:
         self._file = ConfigFile(config.target, config.validator)
         source = find_base_config(config, read_from_disk(self._file))
         self._renderer = source.renderer
-        self._plan_config = source.with_own(plan_config)
+        self._plan_config = source.with_static_entries(plan_config)
         self._haproxy = haproxy = HAProxy(
             config.sockets, runtime_timeout=config.runtime_timeout, reload_timeout=config.reload_timeout
         )
         self._fallback = FallbackConfig(self._file)
         self._outages = OutageMonitor(haproxy.runtime, haproxy.master, self._note_start)
-        self._supervisor = make_supervisor(config, haproxy, self._prepare_start)
-        self._supervisor.on_exit = self._outages.note_exit
+        self._supervisor = make_supervisor(config, haproxy, self._prepare_start, self._outages.note_exit)
         trigger = DecisionTrigger()
         target = SyncTarget(self._file, haproxy, is_user_managed=source.is_shared, review=trigger.review)
         self._applier = ConfigApplier(
@@ -124,7 +123,7 @@ class Daemon:
         try:
             if has_user_file and not sockets.state_file.is_file():
                 _make_state(self._haproxy)
-            self._haproxy.end_handover()
+            self._haproxy.truncate_state_file()
             self._applier.restore_freeze()
             self._load_drains()
             restored = restore_servers(self._file, self._plan_config)
@@ -153,7 +152,7 @@ class Daemon:
         Raises:
             ConfigError: the file does not work, and there is nothing else to start HAProxy with.
         """
-        if self._watcher.source.is_part(wanted):
+        if self._watcher.source.is_fragment(wanted):
             return
         try:
             if self._config.start_haproxy:
@@ -161,7 +160,7 @@ class Daemon:
             else:
                 self._file.validate(wanted)
         except RejectedError as error:
-            is_running = bool(files_read_by(self._config.sockets.present_master()))
+            is_running = bool(files_read_by(self._config.sockets.existing_master()))
             if self._config.start_haproxy and not is_running and self._file.read_good() is None:
                 raise ConfigError(f"cannot start haproxy with {self._file.target}: {error}") from error
             extra = {"file": self._file.target, "reason": str(error)}
@@ -171,14 +170,14 @@ class Daemon:
 
     def _prepare_start(self) -> None:
         try:
-            self._haproxy.forget_state()
+            self._haproxy.reset_state_file()
             if self._watcher.source.is_shared:
-                self._fallback.lend()
+                self._fallback.install_fallback()
         except (HAProxyError, SwapError) as error:  # HAProxy must start even if the state files are unusable
             log.warning("cannot prepare haproxy's start", extra={"reason": str(error)})
 
     def _note_start(self) -> None:
-        self._fallback.give_back()
+        self._fallback.restore_original()
         self._applier.check_now()
 
     def _must_write(self) -> bool:
@@ -191,7 +190,7 @@ class Daemon:
             return found.content is None
         if self._config.on_foreign_edit is OnForeignEdit.HOLD or self._applier.freeze:
             return False
-        keep_edit(self._file, found.good, found.content)
+        back_up_edit(self._file, found.good, found.content)
         return True
 
     def close(self) -> None:
@@ -235,7 +234,7 @@ class Daemon:
             await nursery.start(self._supervisor.run)
             # HAProxy needs a moment before it can report which configuration it runs.
             is_ready = await self._haproxy.wait_ready()
-            await trio.to_thread.run_sync(self._fallback.give_back)
+            await trio.to_thread.run_sync(self._fallback.restore_original)
             found = {"adopted": self._supervisor.is_adopted, "answers": is_ready}
             log.info("haproxy supervised", extra={"pid": self._supervisor.pid, **found})
             self._haproxy_ready.set()
@@ -252,7 +251,7 @@ class Daemon:
 
     async def cache_peers(self, agent: Agent) -> None:
         """Store the members' addresses, so that the next start can rejoin them."""
-        await keep_view(agent.driver.node, self._config.view_file)
+        await update_peer_cache(agent.driver.node, self._config.peer_cache_file)
 
     async def watch_edits(self, _agent: Agent) -> None:
         """Apply the operator's edits of haproxy.cfg or the template."""
@@ -283,14 +282,14 @@ class Daemon:
         source = self._watcher.source
         renderer = self._renderer if source.followed is None else source.renderer
         if self._advice[0] is not renderer:  # the dashboard asks often
-            self._advice = renderer, about_checks(renderer, self._controller.decisions.plan)
+            self._advice = renderer, health_check_note(renderer, self._controller.decisions.plan)
         return self._advice[1]
 
     async def _record_applied(self, content: bytes, reason: str, is_new: bool) -> int:
         """Record the configuration that HAProxy runs, and return its ID in the history."""
         if self._control_plane is not None:
             self._control_plane.drift.note(content)
-        return await self._core.history.witness(content, reason, is_new)
+        return await self._core.history.record_async(content, reason, is_new)
 
     async def handle_signals(self, signals: AsyncIterator[int], _agent: Agent) -> None:
         """Treat SIGUSR2, which is meant for HAProxy's master, as a request to check everything."""
@@ -323,7 +322,7 @@ class Daemon:
         live = {key: getattr(fresh, key) for key in LIVE_SETTINGS}
         config: LbConfig = msgspec.structs.replace(self._config, **live)
         renderer = find_base_config(config, read_from_disk(self._file)).renderer
-        content = rehearse(renderer, self._plan_config, str(config.sockets.admin))
+        content = check_template(renderer, self._plan_config, str(config.sockets.admin))
         try:
             self._file.validate(content)
         except SwapError as error:
@@ -357,7 +356,7 @@ def _make_state(haproxy: HAProxy) -> None:
         ConfigError: it cannot be written.
     """
     try:
-        haproxy.forget_state()
+        haproxy.reset_state_file()
     except HAProxyError as error:
         raise ConfigError(str(error)) from error
 
@@ -377,13 +376,13 @@ def _check_directories(*sockets: Path) -> None:
 
 async def stop_haproxy(supervisor: Supervisor, config: LbConfig) -> int | None:
     """Stop the HAProxy that gossip-lb has started, and return its process ID, or None if there is none."""
-    recorded, master = Record(config.beside(RECORD_NAME)).find(), config.sockets.master
+    recorded, master = ProcessRecord(config.beside(RECORD_NAME)).find(), config.sockets.master
     if recorded is not None:
         await trio.to_thread.run_sync(wait_for_worker, master)
     async with trio.open_nursery() as nursery:
         if recorded is not None:  # returns when the stop below has completed
             nursery.start_soon(
-                trio.to_thread.run_sync, end_when_answered, master, recorded.pid, config.stop_timeout
+                trio.to_thread.run_sync, terminate_when_idle, master, recorded.pid, config.stop_timeout
             )
         stopped = await supervisor.stop()
     if stopped is not None:
@@ -393,21 +392,25 @@ async def stop_haproxy(supervisor: Supervisor, config: LbConfig) -> int | None:
 
 
 def make_supervisor(
-    config: LbConfig, haproxy: HAProxy, prepare: Callable[[], object] | None = None
+    config: LbConfig,
+    haproxy: HAProxy,
+    prepare: Callable[[], object] | None = None,
+    on_exit: Callable[[], object] = lambda: None,
 ) -> Supervisor:
     """Return a supervisor for the HAProxy that `config` describes.
 
     It has not searched for that process yet.
     """
     start = start_of(config)
-    record = Record(Path(start.record))
+    record = ProcessRecord(Path(start.record))
     return Supervisor(
         start.command,
         Path(start.config),
         haproxy.master,
         record,
         config.stop_timeout,
-        prepare or haproxy.forget_state,
+        prepare or haproxy.reset_state_file,
+        on_exit,
     )
 
 

@@ -23,7 +23,7 @@ from gossip.atomic_file import WRITE_PERMISSION_BITS, replace_file
 from gossip.errors import ConfigError, GossipError
 from gossip.safe_read import read_bounded
 from lb.config import LbConfig
-from lb.config_loader import ENVIRONMENT_PREFIX, load_surroundings
+from lb.config_loader import ENVIRONMENT_PREFIX, load_haproxy_access
 from lb.state_files import load
 
 START_NAME = ".lb.start"
@@ -53,7 +53,7 @@ def digest_settings(flags: Mapping[str, object], config_file: Path | None) -> st
     return sha256(repr(sources).encode("utf-8", "backslashreplace")).hexdigest()
 
 
-def remember(start: Start, target: Path) -> None:
+def save_start(start: Start, target: Path) -> None:
     """Save `start` next to `target`. Errors are ignored: the next run then only starts HAProxy later."""
     with suppress(OSError):
         replace_file(target.with_name(START_NAME), msgspec.json.encode(start), prefix=f"{START_NAME}.")
@@ -66,7 +66,7 @@ def start_early(flags: Mapping[str, object], config_file: Path | None) -> None:
     """
     with suppress(OSError, ValueError, GossipError):
         lb_flags = {name: value for name, value in flags.items() if name in LbConfig.__struct_fields__}
-        target = load_surroundings(lb_flags, config_file).target
+        target = load_haproxy_access(lb_flags, config_file).target
         start = read_start(target.with_name(START_NAME))
         if start is not None and start.settings == digest_settings(flags, config_file):
             logging.disable()
@@ -89,7 +89,7 @@ def _start(start: Start, target: Path) -> None:
     from lb.haproxy.api.client import HAProxy, Sockets
     from lb.haproxy.files.config_file import GOOD_NAME
     from lb.haproxy.files.lock import DirectoryLock
-    from lb.haproxy.process.discovery import Record
+    from lb.haproxy.process.discovery import ProcessRecord
     from lb.haproxy.process.supervisor import Supervisor
 
     if target.read_bytes() != target.with_name(GOOD_NAME).read_bytes():
@@ -100,8 +100,8 @@ def _start(start: Start, target: Path) -> None:
         start.command,
         Path(start.config),
         haproxy.master,
-        Record(Path(start.record)),
-        prepare=haproxy.forget_state,
+        ProcessRecord(Path(start.record)),
+        prepare=haproxy.reset_state_file,
     )
 
     async def begin() -> None:

@@ -30,12 +30,12 @@ def validate(file: ConfigFile, content: bytes, config: LbConfig) -> tuple[str, .
         return file.validate(content.replace(str(config.sockets.state_file).encode(), bytes(state)))
 
 
-def refuser(file: ConfigFile, config: LbConfig) -> Callable[[Carried], str]:
+def carried_lines_validator(file: ConfigFile, config: LbConfig) -> Callable[[Carried], str]:
     """Return a function that validates carried lines. It returns the error message, or "" if they pass."""
 
     def refuse(carried: Carried) -> str:
         try:
-            renderer = Renderer(config.render_here(carried), config.read_template())
+            renderer = Renderer(config.render_for_host(carried), config.read_template())
             validate(file, renderer.render(make_plan((), config.plan()).plan).content, config)
         except GossipError as error:
             return str(error)

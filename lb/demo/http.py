@@ -29,7 +29,7 @@ def make_request(host: str, method: str = "GET", path: str = "/", *, closes: boo
     return f"{method} {path} HTTP/1.1\r\nHost: {host}\r\nContent-Length: 0\r\n{connection}\r\n".encode()
 
 
-def make_answer(body: bytes, server: str, *, closes: bool) -> bytes:
+def make_response(body: bytes, server: str, *, closes: bool) -> bytes:
     """Return a complete response with status 200."""
     connection = "Connection: close\r\n" if closes else ""
     head = (

@@ -28,7 +28,7 @@ MAX_TMPDIR_LENGTH = 50
 FAILED, INTERRUPTED = 1, 130
 
 
-def perform(*, keep: bool, rate: float, is_live: bool) -> int:
+def run_demo(*, keep: bool, rate: float, is_live: bool) -> int:
     """Run the demonstration; return 0 if everything went as expected, 1 if not, 130 after Ctrl-C."""
     if shutil.which("haproxy") is None:
         click.echo("gossip-lb demo: haproxy is not installed (apt-get install haproxy)", err=True)

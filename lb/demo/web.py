@@ -10,7 +10,7 @@ from functools import partial
 import click
 import trio
 
-from lb.demo.http import END_OF_HEAD, MAX_HEAD_BYTES, make_answer
+from lb.demo.http import END_OF_HEAD, MAX_HEAD_BYTES, make_response
 
 STOP_TIMEOUT = 2.0
 
@@ -63,7 +63,9 @@ class WebServer:
                         await trio.sleep(self._delay)
                     closes = self._stopping or b"\r\nConnection: close" in head
                     self.served += 1
-                    await stream.send_all(make_answer(f"{self._name}\n".encode(), self._name, closes=closes))
+                    await stream.send_all(
+                        make_response(f"{self._name}\n".encode(), self._name, closes=closes)
+                    )
                     if closes:
                         return
         except trio.BrokenResourceError:

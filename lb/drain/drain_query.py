@@ -24,7 +24,7 @@ from gossip.wire.address import unpack_address
 from lb.drain.responder import Report
 from lb.haproxy.api import statistics
 from lb.haproxy.api.command_socket import HAProxyError
-from lb.haproxy.api.server_commands import checked
+from lb.haproxy.api.server_commands import require_safe_name
 from lb.haproxy.api.traffic import serving
 from lb.haproxy.config.parser import ServerName
 
@@ -112,7 +112,7 @@ class Leaver:
         left = _count_requests(self._rows(look.newest))
         is_serving = bool(homes)
         if not is_serving:
-            answers = sum(row.answers or 0 for row in self._rows(look.newest))
+            answers = sum(row.responses or 0 for row in self._rows(look.newest))
             if self._last_answer is None:
                 self._last_answer = answers + left
             self.has_sticky_clients |= answers > self._last_answer
@@ -259,7 +259,7 @@ class DrainReport(Report[Leaver]):
         master = self._haproxy.master
         found = await master.processes()
         # Old workers cannot be drained, but they can be led elsewhere; then what they have is the last of it.
-        if found.old_workers and not await self._haproxy.steer_old_workers():
+        if found.old_workers and not await self._haproxy.reroute_old_workers():
             raise HAProxyError("an old worker does not answer")
         tables = [
             statistics.parse(await master.ask(f"@!{worker} {statistics.COMMAND}"))
@@ -275,7 +275,7 @@ class DrainReport(Report[Leaver]):
         this remains; maintenance would, and it is for persons.
         """
         for server in leaver.checked:  # nothing would make another one UP again
-            await self._haproxy.master.ask(f"@!{worker} set server {checked(server)} health down")
+            await self._haproxy.master.ask(f"@!{worker} set server {require_safe_name(server)} health down")
 
     async def _expect_check(self, leaver: Leaver) -> None:
         """Let the checks admit a server that is about to be replaced: the next one may answer nothing."""

@@ -62,7 +62,7 @@ def judge(
         return UNUSED + WORDS + (refusal or "it is not in the file yet").encode()
     stops = {server: decisions.draining.get(server.key) for server in mine}
     if any(why is DrainReason.DRAINED for why in stops.values()):
-        return HELD + WORDS + b"a person has drained it"
+        return HELD + WORDS + b"an operator has drained it"
     return _judge_servers(stops, rows, is_late=is_late)
 
 

@@ -19,13 +19,13 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
 
 DIGEST_BYTES = 8
-CALM = 5.0
+SEND_DELAY = 5.0
 """Seconds from a local change until the digest is sent. By then the peers have made the same change."""
-AT_MOST = 20.0
+MAX_SEND_DELAY = 20.0
 """Maximum seconds until the digest is sent, if the local servers keep changing."""
-REGULAR = 300.0
+RESEND_INTERVAL = 300.0
 """Seconds between periodic resends, which make up for lost messages and network partitions."""
-ASK_INTERVAL = 30.0
+RECHECK_INTERVAL = 30.0
 """Minimum seconds between queries that recheck a difference. A response can be lost, too."""
 
 
@@ -62,7 +62,7 @@ class ServerDigests:
         self._sent_at = math.inf  # the local digest is not known yet
         self._queried_at = -math.inf
 
-    def run(self, digest: bytes, now: float) -> None:
+    def set_local(self, digest: bytes, now: float) -> None:
         """Record the digest of the servers that the local HAProxy runs."""
         if digest == self.ours:
             return
@@ -72,23 +72,23 @@ class ServerDigests:
         self.ours = digest
         self._changed = (self._changed[0] if self._changed else now, now)
 
-    def hear(self, name: str, digest: bytes, now: float) -> None:
+    def set_peer(self, name: str, digest: bytes, now: float) -> None:
         """Record the digest that the balancer `name` has reported."""
         known = self._peers.get(name)
         still_differs = known is not None and known.digest == digest and digest != self.ours
         self._peers[name] = PeerDigest(digest, known.since if known and still_differs else now, now)
 
-    def ask(self, now: float) -> None:
+    def mark_queried(self, now: float) -> None:
         """Record that a query with the local digest was sent to all peers."""
         self._queried_at = now
-        self.tell(now)
+        self.mark_sent(now)
 
-    def tell(self, now: float) -> None:
+    def mark_sent(self, now: float) -> None:
         """Record that all peers have received the local digest, possibly from a peer with the same digest."""
         self._changed = None
         self._sent_at = now
 
-    def keep(self, names: Collection[str]) -> None:
+    def retain(self, names: Collection[str]) -> None:
         """Forget all balancers that are not in `names`."""
         self._peers = {name: peer for name, peer in self._peers.items() if name in names}
 
@@ -102,12 +102,12 @@ class ServerDigests:
     @property
     def ask_at(self) -> float:
         """When to query the peers next. A difference is rechecked once before it counts as drift."""
-        times = [self._sent_at + REGULAR]
+        times = [self._sent_at + RESEND_INTERVAL]
         unconfirmed = [peer for peer in self._differing.values() if peer.at < self._drift_time(peer)]
-        times += [max(self._drift_time(peer), self._queried_at + ASK_INTERVAL) for peer in unconfirmed]
+        times += [max(self._drift_time(peer), self._queried_at + RECHECK_INTERVAL) for peer in unconfirmed]
         if self._changed:
             first, last = self._changed
-            times.append(min(last + CALM, first + AT_MOST))
+            times.append(min(last + SEND_DELAY, first + MAX_SEND_DELAY))
         return min(times)
 
     @property

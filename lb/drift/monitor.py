@@ -22,7 +22,7 @@ from gossip.errors import LocalProtocolError
 from gossip.serf.queries import QueryRequest
 from gossip.settings.duration import Seconds
 from lb.drift.digests import ServerDigests, servers_digest
-from lb.operator_drain.replication import PATIENCE, ROLE
+from lb.operator_drain.replication import QUERY_TIMEOUT, ROLE
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Sequence
@@ -68,14 +68,14 @@ class DriftMonitor:
     @property
     def drifted(self) -> dict[str, float]:
         """The balancers that have drifted, and since when (Trio's time)."""
-        self._digests.keep(self._peers())
+        self._digests.retain(self._peers())
         return self._digests.drifted
 
     def note(self, content: bytes) -> None:
         """HAProxy runs this file."""
         if content != self._content:
             self._content = content
-            self._digests.run(servers_digest(content, self._backends), trio.current_time())
+            self._digests.set_local(servers_digest(content, self._backends), trio.current_time())
             self._wake.set()
 
     async def run(self) -> None:
@@ -100,13 +100,13 @@ class DriftMonitor:
 
     async def _ask(self) -> None:
         ours, peers = self._digests.ours, self._peers()
-        self._digests.ask(trio.current_time())
+        self._digests.mark_queried(trio.current_time())
         if ours is None or not peers:
             return
         role = re.escape(self._agent.members()[0].tags[ROLE])
         payload = msgspec.msgpack.encode(Word(self._role, ours))
         request = QueryRequest(
-            name=QUERY, payload=payload, tags={ROLE: f"^{role}$"}, wants_acks=False, timeout=PATIENCE
+            name=QUERY, payload=payload, tags={ROLE: f"^{role}$"}, wants_acks=False, timeout=QUERY_TIMEOUT
         )
         try:
             answers = await self._agent.queries.collect(request, len(peers))
@@ -133,9 +133,9 @@ class DriftMonitor:
         if word.role != self._role or name not in self._peers():
             return False
         now = trio.current_time()
-        self._digests.hear(name, word.digest, now)
+        self._digests.set_peer(name, word.digest, now)
         if word.digest == self._digests.ours:
-            self._digests.tell(now)
+            self._digests.mark_sent(now)
         self._wake.set()
         return True
 

@@ -25,7 +25,7 @@ from gossip.serf.effects import MemberJoined, QueryAnswered, QueryFinished
 from gossip.serf.members import MemberStatus
 from gossip.serf.queries import QueryRequest
 from lb.haproxy.files.directory import SwapError
-from lb.operator_drain.store import DrainRecord, DrainStore, FullError, read_words
+from lb.operator_drain.store import DrainRecord, DrainStore, FullError, decode_records
 from lb.state_files import DamagedError
 from lb.status.outcome import SEE_STATUS, SETTLE_TIMEOUT, CommandOutcome
 
@@ -44,7 +44,7 @@ log = logging.getLogger("lb")
 QUERY = "lb-word"
 OUTCOME_QUERY = "lb-outcome"
 ROLE = "role"
-PATIENCE = 3.0
+QUERY_TIMEOUT = 3.0
 """Seconds to wait for the responses of peers."""
 MAX_ATTEMPTS = 3
 """Attempts to send a message to a peer. The peer may run an older version, or a message may be lost."""
@@ -90,7 +90,7 @@ class DrainReplication:
         members = self._agent.members()[1:]
         return [member.name for member in members if self._is_peer(member, MemberStatus.FAILED)]
 
-    async def tell(self, record: DrainRecord) -> Delivery:
+    async def publish(self, record: DrainRecord) -> Delivery:
         """Apply a drain or undrain locally, and send it to all other balancers.
 
         Raises:
@@ -101,7 +101,7 @@ class DrainReplication:
         self._merge((record,), self._agent.name)
         await trio.to_thread.run_sync(self._drains.save, self._drains.records)
         peers, me = self.peers(), self._agent.name
-        responses = await self._query_peers(peers, QUERY, msgspec.msgpack.encode((record,)), PATIENCE)
+        responses = await self._query_peers(peers, QUERY, msgspec.msgpack.encode((record,)), QUERY_TIMEOUT)
         unresponsive = [peer for peer in peers if peer not in responses]
         self._peers_to_sync.update(
             unresponsive
@@ -129,7 +129,7 @@ class DrainReplication:
             nursery.start_soon(read_own)
             with suppress(LocalProtocolError):
                 responses = await self._query_peers(
-                    peers, OUTCOME_QUERY, record.name, SETTLE_TIMEOUT + PATIENCE
+                    peers, OUTCOME_QUERY, record.name, SETTLE_TIMEOUT + QUERY_TIMEOUT
                 )
                 found.update(
                     {peer: CommandOutcome.decode(responses[peer]) for peer in peers if peer in responses}
@@ -208,7 +208,7 @@ class DrainReplication:
         if query.name != QUERY:
             return
         try:
-            records = read_words(query.payload)
+            records = decode_records(query.payload)
             self._merge(records, query.source_node)
             if not records and query.source_node in self.peers():
                 self._peers_to_sync.add(query.source_node)
@@ -262,7 +262,7 @@ class DrainReplication:
         for message in messages:
             payload = msgspec.msgpack.encode(message)
             request = QueryRequest(
-                name=QUERY, payload=payload, nodes=(peer,), wants_acks=False, timeout=PATIENCE
+                name=QUERY, payload=payload, nodes=(peer,), wants_acks=False, timeout=QUERY_TIMEOUT
             )
             try:
                 for _ in range(MAX_ATTEMPTS):

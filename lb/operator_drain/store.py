@@ -68,7 +68,7 @@ class DrainStore:
         """Return whether there is a record for `member`."""
         return member.encode("utf-8", "surrogateescape") in self._records
 
-    def say(self, member: str, *, is_on: bool) -> DrainRecord:
+    def new_record(self, member: str, *, is_on: bool) -> DrainRecord:
         """Return a new record for `member`, later than its current record. Pass it to `merge` to apply it."""
         name = member.encode("utf-8", "surrogateescape")
         before = self._records.get(name)
@@ -107,7 +107,7 @@ class DrainStore:
         Raises:
             SwapError, DamagedError: the file cannot be read.
         """
-        content = self._file.read_beside(DRAINS_NAME)
+        content = self._file.read_sibling(DRAINS_NAME)
         if content is not None:
             self.merge(decode(content, tuple[DrainRecord, ...]))
 
@@ -117,7 +117,7 @@ class DrainStore:
         Raises:
             SwapError: the file cannot be written.
         """
-        self._file.write_beside(DRAINS_NAME, msgspec.json.encode(records) + b"\n")
+        self._file.write_sibling(DRAINS_NAME, msgspec.json.encode(records) + b"\n")
 
     def _make_room(self) -> bool:
         """Return whether there is room for another record, if need be after dropping the oldest undrain."""
@@ -131,7 +131,7 @@ class DrainStore:
         return True
 
 
-def read_words(payload: bytes) -> tuple[DrainRecord, ...]:
+def decode_records(payload: bytes) -> tuple[DrainRecord, ...]:
     """Decode the drain records in a message from another balancer.
 
     Raises:

@@ -18,15 +18,15 @@ from gossip.drain.protocol import in_name
 from gossip.errors import ConfigError, LocalProtocolError
 from gossip.host_port import MAX_PORT, host_port
 from gossip.serf.members import MemberStatus
-from gossip.serf.tags import SERVICE, service_place
+from gossip.serf.tags import SERVICE, split_service_address
 from lb.policy.validation import (
     HASH_DIGITS,
     MAX_SERVER_ID,
     MAX_WEIGHT,
     PRIVATE_NETWORKS,
     Network,
-    is_clean,
     is_own_listener,
+    is_safe_name,
     parse_host,
     parse_port,
     parse_weight,
@@ -69,7 +69,7 @@ class PlanConfig(Struct, frozen=True, kw_only=True):
         if not 1 <= len(self.backends) <= MAX_BACKENDS:
             raise ConfigError(f"{len(self.backends)} backends: give 1 to {MAX_BACKENDS}")
         for name in self.backends:
-            if not is_clean(name):
+            if not is_safe_name(name):
                 raise ConfigError(f"backend {name!r}: use 1-63 letters, digits, '_', '.' or '-'")
         if len(set(self.backends)) < len(self.backends):
             raise ConfigError(f"backends {', '.join(self.backends)}: a name is given twice")
@@ -237,7 +237,9 @@ def service_addresses(fact: MemberFact, config: PlanConfig) -> frozenset[tuple[s
     """Return the addresses of all services that a member advertises, also of those without a backend here."""
     values = (value for tag, value in fact.tags.items() if tag.startswith(SERVICE))
     found = (
-        _read_endpoint(*service_place(token, fact.host), config) for text in values for token in text.split()
+        _read_endpoint(*split_service_address(token, fact.host), config)
+        for text in values
+        for token in text.split()
     )
     return frozenset(address for address in found if not isinstance(address, str))
 
@@ -251,14 +253,14 @@ def as_if_undrained(fact: MemberFact) -> MemberFact:
 def _read_service(
     fact: MemberFact, backend: str, tag: str, config: PlanConfig
 ) -> Iterator[Registration | Rejection]:
-    shown = backend if is_clean(backend) else "?"
+    shown = backend if is_safe_name(backend) else "?"
     if backend not in config.backends:
         yield Rejection(fact.name, NO_BACKEND, shown)
         return
     weight = _read_weight(fact, config)
     known: set[str] = set()
     for index, token in enumerate(fact.tags[tag].split(" ")):
-        endpoint = _read_endpoint(*service_place(token, fact.host), config)
+        endpoint = _read_endpoint(*split_service_address(token, fact.host), config)
         if isinstance(endpoint, str) or isinstance(weight, str):
             yield Rejection(fact.name, endpoint if isinstance(endpoint, str) else str(weight), shown)
             continue
@@ -360,13 +362,13 @@ def _make_servers(
     servers: list[Server] = []
     rejected: list[Rejection] = []
     unchanged_names = {
-        registration.label for registration in registrations if is_clean(registration.member)
+        registration.label for registration in registrations if is_safe_name(registration.member)
     } - config.reserved_names
     names = unchanged_names | config.reserved_names
     endpoints: set[tuple[str, str, int]] = set()
     ids: set[int] = set()
     for registration in registrations:
-        is_kept = is_clean(registration.member) and registration.label in unchanged_names
+        is_kept = is_safe_name(registration.member) and registration.label in unchanged_names
         name = registration.label if is_kept else _free_name(registration.label, names)
         # If the operator's own line has this endpoint, that line is drained as needed and none is added.
         name = config.static_servers.get(registration.endpoint, name)

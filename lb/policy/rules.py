@@ -51,7 +51,7 @@ FIRST_CHECK_TIME = 5.0
 
 Right after a reload, no server has a result.
 """
-RETURN_TIME = 1.0
+STALE_CHECK_TIME = 1.0
 """Seconds after a member returns during which UP may still describe the server's previous process.
 
 This is how long the health checks take to notice a change.
@@ -79,8 +79,8 @@ class DrainReason(Enum):
     """Why a server should get no new requests. The values are shown to operators."""
 
     DRAINED = "drained by an operator"
-    LEAVING = "its member leaves"
-    GONE = "its member left"
+    LEAVING = "its member is leaving"
+    GONE = "its member has left"
     SILENT = "it does not respond to requests"
 
 
@@ -165,7 +165,7 @@ def is_responsive(server: TrackedServer, inputs: PolicyInputs, now: float) -> bo
     """Return whether `server` would respond to a request now, as far as is known."""
     match inputs.health(server.key):
         case Health.UP | Health.DRAINED:
-            return now >= server.returned_at + RETURN_TIME
+            return now >= server.returned_at + STALE_CHECK_TIME
         case Health.UNCHECKED:
             is_presumed_healthy = True
         case Health.UNKNOWN | Health.IDLE:

@@ -38,7 +38,7 @@ from lb.policy.rules import (
     unconfirmed_reason,
 )
 from lb.policy.tracked_server import MemberObservation, TrackedServer
-from lb.policy.validation import HASH_DIGITS, is_clean, replaced_name
+from lb.policy.validation import HASH_DIGITS, is_safe_name, replaced_name
 
 POLL_INTERVAL = 0.25
 """Seconds between health polls while a server waits for a replacement, or for a failure to be confirmed."""
@@ -225,7 +225,7 @@ class ServerSet:
         Returns those servers. See `seed`.
         """
         member = observation.member
-        if is_clean(member):
+        if is_safe_name(member):
             return []
         labels = {registration.label: registration.instance for registration in observation.registrations} | {
             member: ""

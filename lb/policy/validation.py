@@ -38,7 +38,7 @@ _UNSAFE = re.compile(r"[^A-Za-z0-9_.-]")
 _NUMBER = re.compile(r"0|[1-9][0-9]{0,4}")
 
 
-def is_clean(name: str) -> bool:
+def is_safe_name(name: str) -> bool:
     """Return whether `name` is safe to use unchanged in a configuration and in a Runtime API command."""
     return _NAME.fullmatch(name) is not None
 

@@ -25,7 +25,7 @@ MAX_LINES = 60
 """How many recent log lines are included in the report of an invariant violation."""
 
 
-class Balancers(Counting):
+class BalancerFleet(Counting):
     """The cluster observer that runs all load balancers. `by_host` has them by host name."""
 
     def __init__(self, cluster: Cluster, settle: SettleConfig = SETTLE) -> None:
@@ -87,4 +87,4 @@ class Balancers(Counting):
         }
 
 
-RIDERS = Riders(observers=(Balancers,), cast=cast, draw=generate)
+RIDERS = Riders(observers=(BalancerFleet,), cast=cast, draw=generate)

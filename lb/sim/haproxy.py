@@ -158,7 +158,7 @@ class WorkerServer:
     def row(self) -> ServerStatistics:
         """Return the server's row in ``show stat``."""
         status = "DOWN" if not self.is_up else "DRAIN" if self.is_drained else "UP"
-        return ServerStatistics(status, self.in_flight, answers=self.responses)
+        return ServerStatistics(status, self.in_flight, responses=self.responses)
 
 
 class SimulatedWorker:

@@ -17,7 +17,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.serf.members import MemberStatus
-from lb.haproxy.api.command_socket import AbsentError, HAProxyError
+from lb.haproxy.api.command_socket import HAProxyError, NotListeningError
 from lb.haproxy.api.statistics import FIRST_CHECK
 from lb.haproxy.api.traffic import Traffic, traffic
 from lb.haproxy.config.parser import ServerName
@@ -196,7 +196,7 @@ class Outcomes:
                     if is_settled and was_settled:
                         return rows
                     was_settled = is_settled
-                except AbsentError:
+                except NotListeningError:
                     raise  # the admin socket stays open during a reload, so HAProxy is not running
                 except HAProxyError:
                     pass  # a reload may be under way

@@ -90,7 +90,7 @@ class StatusReporter:
         strays = self._strays(known)
         servers = (*controller.decisions.plan.servers, *strays)
         for server in servers:
-            notes[server.key] += ["drained by a person"] if server.member in self._sources.drained() else []
+            notes[server.key] += ["drained by an operator"] if server.member in self._sources.drained() else []
             notes[server.key] += ["not in the plan"] if server in strays else []
         return {
             "phase": str(state.phase) if controller.state else "",

@@ -475,17 +475,17 @@ BALANCER_ROUTES = ("/v1/lb", "/v1/members")
 
 def balancer() -> dict[str, object]:
     """Return the keys and types in the JSON output and HTTP API of `gossip-lb`, and its metric names."""
-    from tests.support.lb_cluster import PATIENCE, balanced_site
+    from tests.support.lb_cluster import TIMEOUT, balanced_site
     from tests.support.waiting import eventually
 
     with TemporaryDirectory() as folder, balanced_site(Path(folder)) as site:
         file = f"--config-path={folder}/haproxy.cfg"
         for name in ("web-1", "web-2"):
             site.add(name)
-        eventually(lambda: balancer_here("status", file)[0] == 0, PATIENCE, "the balancer at rest")
+        eventually(lambda: balancer_here("status", file)[0] == 0, TIMEOUT, "the balancer at rest")
         eventually(
             lambda: any(member["round_trip"] for member in site.ask("/v1/members")["members"]),
-            PATIENCE,
+            TIMEOUT,
             "a measured round trip",
         )
         pages = {path: shape(site.ask(path)) for path in BALANCER_ROUTES}

@@ -21,12 +21,12 @@ from gossip.sim.scenario import read_scenario
 from gossip.wire.address import Address
 from lb.daemon.fast_start import START_NAME, read_start
 from lb.haproxy.api.servers_state import AdminState, parse_servers
-from lb.haproxy.config.managed_block import without_marked
+from lb.haproxy.config.managed_block import remove_managed_blocks
 from lb.haproxy.config.parser import ServerName
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.history import FOLDER_NAME, History
 from lb.haproxy.files.origin import FileOrigin
-from lb.haproxy.process.discovery import Record, identify
+from lb.haproxy.process.discovery import ProcessRecord, identify
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.render.renderer import RenderConfig, Renderer
 from lb.haproxy.sync.freeze import read_freeze
@@ -34,7 +34,7 @@ from lb.haproxy.sync.restore import restore_servers
 from lb.haproxy.sync.worker_record import read_record
 from lb.haproxy.takeover.take_over import read_carried, with_carried
 from lb.operator_drain.store import DrainStore
-from lb.peer_cache import read_view
+from lb.peer_cache import read_peer_cache
 from lb.policy.plan import PlanConfig, Registration, make_plan
 
 FILES = Path(__file__).parent / "files"
@@ -133,7 +133,7 @@ def test_managed_block_is_recognized_and_its_servers_are_restored(site):
     assert inherited.origin is FileOrigin.SHARED
     assert {claim.member: claim.host for claim in inherited.claims} == SERVERS
     whole = site.read()
-    site.target.write_bytes(without_marked(whole))
+    site.target.write_bytes(remove_managed_blocks(whole))
     assert b"gossip-lb" not in site.read()
     assert site.read_good() == whole
 
@@ -151,7 +151,7 @@ def test_managed_block_is_recognized_and_its_servers_are_restored(site):
 )
 def test_server_state_file_lists_every_server(site):
     table = (site.directory / ".lb.state").read_text()
-    found = {row.place.name.server: row.place.host for row in parse_servers(table)}
+    found = {row.address.name.server: row.address.host for row in parse_servers(table)}
     assert len(found) == len(table.splitlines()) - 2  # the format version and the column names
     assert found == {name: f"10.0.0.{name[-1]}" for name in found}
 
@@ -182,7 +182,7 @@ def test_the_worker_and_its_drained_servers_are_remembered(site):
 
 @of("843f2da", "2c220ef", "931629c", "cc6e4a4", "81c6da5", "432d58f", "marked-81c6da5")
 def test_haproxy_started_by_the_previous_run_is_found(site):
-    record = Record(site.directory / ".lb.haproxy")
+    record = ProcessRecord(site.directory / ".lb.haproxy")
     stored = json.loads(record.path.read_bytes())
     assert record.find() is None  # that process exited long ago, on another machine
     me = identify(os.getpid())
@@ -196,8 +196,8 @@ def test_haproxy_started_by_the_previous_run_is_found(site):
 @of("2c220ef", "931629c", "cc6e4a4", "81c6da5", "432d58f", "marked-81c6da5")
 def test_members_of_the_previous_run_are_contacted_again(site):
     path = site.directory / ".lb.members"
-    assert list(read_view(path)) == json.loads(path.read_bytes())
-    assert len(read_view(path)) == 3
+    assert list(read_peer_cache(path)) == json.loads(path.read_bytes())
+    assert len(read_peer_cache(path)) == 3
 
 
 @of("cc6e4a4", "81c6da5", "432d58f")

@@ -10,10 +10,10 @@ from typing import Self
 
 import pytest
 
-from tests.compat.versions import GOSSIP, agree, hear_of_events, program_of, replace
+from tests.compat.versions import GOSSIP, agree, change_tags_and_query, program_of, replace
 from tests.support import forked
 from tests.support.agents import OURS, Agent, agents, free_block
-from tests.support.lb_cluster import BALANCER, PATIENCE, BalancedSite, balanced_site
+from tests.support.lb_cluster import BALANCER, TIMEOUT, BalancedSite, balanced_site
 from tests.support.urls import urlopen
 from tests.support.waiting import eventually
 
@@ -54,7 +54,7 @@ def test_a_cluster_agrees_at_every_step_of_an_upgrade_and_of_a_rollback(tmp_path
         steps = [(OURS, 0), (third, 1), (first, 0), (OURS, 1), (OURS, 0), (second, 1)]
         for step, (program, number) in enumerate(steps):
             old, seed = running[number], running[number - 1]
-            hear_of_events(old, running, step)
+            change_tags_and_query(old, running, step)
             ending = signal.SIGKILL if number else signal.SIGTERM
             flags = options(tmp_path, old.name)
             running[number] = replace(cluster, old, program, *flags, ending=ending, seed=seed)
@@ -130,7 +130,7 @@ def settle(site: BalancedSite, **states: str) -> None:
         found = {row["member"]: row["haproxy"] for row in told["servers"]}
         return len(set(told["digests"].values())) == 1 and found == wanted
 
-    eventually(agrees, PATIENCE, f"file, worker and plan to agree on {wanted}")
+    eventually(agrees, TIMEOUT, f"file, worker and plan to agree on {wanted}")
 
 
 @pytest.mark.haproxy
@@ -156,7 +156,7 @@ def test_a_balancer_is_upgraded_and_rolled_back_under_load(
         with Client(f"http://{address}/") as client:
             take_over(site, BALANCER, web_1="UP", web_2="UP", web_3="MAINT")
             site.agents["web-3"].terminate()
-            eventually(lambda: "web-3" not in site.in_haproxy(), PATIENCE, "web-3 to be gone")
+            eventually(lambda: "web-3" not in site.in_haproxy(), TIMEOUT, "web-3 to be gone")
             site.kill("web-3")
             take_over(site, released, web_1="UP", web_2="UP")
             site.start("web-3")
@@ -176,7 +176,7 @@ def test_balancers_of_two_versions_drain_a_server_together(version: str, tmp_pat
             site.start(name)
         site.program = BALANCER
         config = site.add_balancer()
-        eventually(lambda: len(site.in_haproxy()) == 2, PATIENCE, "both servers")
+        eventually(lambda: len(site.in_haproxy()) == 2, TIMEOUT, "both servers")
         drain = [*BALANCER, "drain", "web-2", f"--config-path={config}"]
 
         def is_done_by_both() -> bool:
@@ -184,10 +184,10 @@ def test_balancers_of_two_versions_drain_a_server_together(version: str, tmp_pat
             both = "web-2 gets no new requests at lb-2\nthe result for web-2 is unknown at lb-1: it accepted"
             return done.returncode == 0 and done.stdout.startswith(both)
 
-        eventually(is_done_by_both, PATIENCE, "the newcomer to answer, and to know the other")
-        eventually(lambda: site.in_haproxy() == {"web-1": "UP", "web-2": "DRAIN"}, PATIENCE, "the drain")
+        eventually(is_done_by_both, TIMEOUT, "the newcomer to answer, and to know the other")
+        eventually(lambda: site.in_haproxy() == {"web-1": "UP", "web-2": "DRAIN"}, TIMEOUT, "the drain")
 
         done = forked.run([*released, "undrain", "web-2", f"--config-path={folder / 'haproxy.cfg'}"], 60)
         assert (done.returncode, done.stdout) == (0, "web-2 gets requests again at lb-1, lb-2\n")
         status = [*BALANCER, "status", f"--config-path={config}"]
-        eventually(lambda: "DRAIN" not in forked.run(status, 60).stdout, PATIENCE, "the undrain at lb-2")
+        eventually(lambda: "DRAIN" not in forked.run(status, 60).stdout, TIMEOUT, "the undrain at lb-2")

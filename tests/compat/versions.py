@@ -73,7 +73,7 @@ def replace(
     return new
 
 
-def hear_of_events(sender: Agent, everybody: Sequence[Agent], number: int) -> None:
+def change_tags_and_query(sender: Agent, everybody: Sequence[Agent], number: int) -> None:
     """Make `sender` change its tags and send a query that every version responds to."""
     assert sender.run("tags", "-set", f"step={number}").returncode == 0
     eventually(

@@ -9,23 +9,23 @@ from lb.config_loader import load_lb_config
 from lb.daemon.fast_start import Start
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.api.master import parse_processes
-from lb.haproxy.api.servers_state import difference, parse_servers
-from lb.haproxy.api.state_file import make_state
+from lb.haproxy.api.servers_state import describe_difference, parse_servers
+from lb.haproxy.api.state_file import build_state_file
 from lb.haproxy.config import bind, parser
-from lb.haproxy.config.managed_block import unmarked, with_gaps, without_marked
+from lb.haproxy.config.managed_block import blank_managed_lines, remove_managed_blocks, unmark_blocks
 from lb.haproxy.config.user_config import UserConfig
 from lb.haproxy.files.external_edit import compare
 from lb.haproxy.files.history import LOG_NAME, History
-from lb.haproxy.render.managed_block_renderer import MarkedRenderer
+from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import RenderConfig
 from lb.haproxy.sync.freeze import Freeze
 from lb.haproxy.sync.restore import listed_registrations
 from lb.haproxy.sync.server_diff import find_change
 from lb.haproxy.sync.worker_record import States, WorkerRecord
-from lb.haproxy.takeover.import_settings import adopt
+from lb.haproxy.takeover.import_settings import import_settings
 from lb.haproxy.takeover.take_over import CARRIED_NAME, read_carried
-from lb.operator_drain.store import DrainRecord, read_words
-from lb.peer_cache import VIEW_NAME, read_view
+from lb.operator_drain.store import DrainRecord, decode_records
+from lb.peer_cache import PEER_CACHE_NAME, read_peer_cache
 from lb.policy.plan import Backend, Plan, PlanConfig, Server
 from lb.state_files import DamagedError, decode
 from tests.fuzz.agent import folder, written
@@ -79,22 +79,22 @@ def haproxy_cfg(data: bytes) -> None:
     for read in (parser.configured_servers, parser.weights, bind.listeners):
         read(data)
     parser.embedded_digest(data)
-    parser.is_ours(data)
-    adopt(data, "/run/haproxy.sock")
+    parser.is_unedited_generated(data)
+    import_settings(data, "/run/haproxy.sock")
     compare(b"global\n", data)
 
 
 @target(ConfigError, seeds=lambda: [OWNED, *stored("lb-*/haproxy.cfg")])
 def owned_cfg(data: bytes) -> None:
     """Add managed blocks to a user-managed haproxy.cfg, and remove them again."""
-    backends = tuple(dict.fromkeys(UserConfig(with_gaps(data)).backends))[:MAX_BACKENDS]
+    backends = tuple(dict.fromkeys(UserConfig(blank_managed_lines(data)).backends))[:MAX_BACKENDS]
     listed_registrations(data, PlanConfig(backends=backends or ("web",)))
-    unmarked(data)
-    renderer = MarkedRenderer(data, backends, RenderConfig())
+    unmark_blocks(data)
+    renderer = ManagedBlockRenderer(data, backends, RenderConfig())
     new = (Backend(name, (Server("new", "new", name, "10.9.9.9", 80, 100, 7),)) for name in backends)
     plan = Plan(tuple(new))
     content = renderer.render(plan).content
-    assert without_marked(content) == renderer.base
+    assert remove_managed_blocks(content) == renderer.base
     renderer.inspect(content, plan)
     find_change(data, content)
 
@@ -104,8 +104,8 @@ def server_states(data: bytes) -> None:
     """Parse HAProxy's response to ``show servers state``."""
     table = data.decode(errors="replace")
     rows = parse_servers(table)
-    difference([row.place for row in rows[1:]], rows)
-    make_state(table, data, data)
+    describe_difference([row.address for row in rows[1:]], rows)
+    build_state_file(table, data, data)
 
 
 @target(HAProxyError, seeds=lambda: [PROCESSES])
@@ -124,7 +124,7 @@ def carried_lines(data: bytes) -> None:
 @target(seeds=lambda: stored("lb-*/.lb.members"))
 def last_members(data: bytes) -> None:
     """Parse the member list cached by the previous run."""
-    read_view(written(VIEW_NAME, data))
+    read_peer_cache(written(PEER_CACHE_NAME, data))
 
 
 @target(
@@ -145,7 +145,7 @@ def small_files(data: bytes) -> None:
 @target(DamagedError, seeds=lambda: [msgspec.msgpack.encode((DrainRecord(b"web-1", True, 1),))])
 def drains(data: bytes) -> None:
     """Parse the list of drained servers that another load balancer sends."""
-    read_words(data)
+    decode_records(data)
 
 
 @target(seeds=lambda: [b'{"id": 1, "at": 2, "reason": "web-1 failed", "digest": "' + b"0" * 64 + b'"}\n'])

@@ -18,13 +18,13 @@ from gossip.agent import service
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.service import Agent
 from lb.demo.load import Load, Target
-from lb.haproxy.config.parser import configured_servers, is_ours
+from lb.haproxy.config.parser import configured_servers, is_unedited_generated
 from lb.haproxy.files.config_file import content_digest
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync.worker_record import RECORD_NAME
 from tests.support.forked import Forked
 from tests.support.lb_cluster import BALANCER
-from tests.support.real_haproxy import HOST, Site, end_haproxy, free_port, web_servers
+from tests.support.real_haproxy import HOST, HAProxySite, end_haproxy, free_port, web_servers
 from tests.support.waiting import eventually_async
 
 EAGER = {
@@ -38,10 +38,10 @@ EAGER = {
 }
 
 
-class Victim:
+class CrashingBalancer:
     """The load balancer process that is killed and restarted, together with its cluster."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: HAProxySite) -> None:
         self.site = site
         self.load = Load(Target(HOST, site.port))
         self.ports: dict[str, int] = {}
@@ -91,7 +91,7 @@ class Victim:
     async def assert_intact(self) -> None:
         """Assert that haproxy.cfg is complete and valid, and that HAProxy serves requests."""
         content = self.site.config.read_bytes()
-        assert is_ours(content), content.decode("utf-8", "replace")
+        assert is_unedited_generated(content), content.decode("utf-8", "replace")
         copy = self.site.directory / "copy.cfg"
         copy.write_bytes(content)
         error = await trio.to_thread.run_sync(
@@ -111,7 +111,7 @@ class Victim:
             ports = {place.name.server: place.port for place in configured_servers(content)}
             if ports != {"stay": self.ports["stay"], "mover": wanted}:
                 return False
-            if await self.site.haproxy.find_problem(content):
+            if await self.site.haproxy.describe_mismatch(content):
                 return False
             # Wait until the load balancer has recorded its worker. Otherwise the next run would begin with a
             # reload.
@@ -130,9 +130,9 @@ class Victim:
 
 
 @asynccontextmanager
-async def victim(site: Site) -> AsyncIterator[Victim]:
+async def victim(site: HAProxySite) -> AsyncIterator[CrashingBalancer]:
     """Run the cluster, HAProxy and the load. The load balancer that starts HAProxy is killed at once."""
-    scene = Victim(site)
+    scene = CrashingBalancer(site)
     async with web_servers("stay", "m1", "m2") as scene.ports, trio.open_nursery() as nursery:
         run_peer = partial(service.run, handle_signals=False)
         scene.mover = await nursery.start(run_peer, _peer("mover", scene.ports["m1"]))
@@ -167,7 +167,7 @@ def _peer(name: str, port: int, join: str = "") -> AgentConfig:
     )
 
 
-async def kill_at_random(scene: Victim, kills: int, rng: Random) -> None:
+async def kill_at_random(scene: CrashingBalancer, kills: int, rng: Random) -> None:
     """Restart the load balancer and kill it at random times, mostly during a configuration update."""
     while scene.kills < kills:
         await scene.kill()
@@ -184,9 +184,9 @@ async def kill_at_random(scene: Victim, kills: int, rng: Random) -> None:
 class MasterProxy:
     """A proxy for HAProxy's master socket that kills the load balancer before or after a given command."""
 
-    def __init__(self, site: Site, path: Path) -> None:
+    def __init__(self, site: HAProxySite, path: Path) -> None:
         self.path = path
-        self.target: Victim | None = None
+        self.target: CrashingBalancer | None = None
         self.forward_first = False
         self._upstream = site.sockets.master
 

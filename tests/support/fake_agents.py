@@ -30,7 +30,7 @@ ANNOUNCEMENTS = 8
 """The number of members announced per datagram."""
 
 
-class Puppets:
+class FakeAgents:
     """The sockets of all fake members, by member name."""
 
     def __init__(self, number: int, block: str) -> None:
@@ -102,6 +102,6 @@ class Puppets:
 
 
 if __name__ == "__main__":
-    agents = Puppets(int(sys.argv[1]), sys.argv[2])
+    agents = FakeAgents(int(sys.argv[1]), sys.argv[2])
     agents.announce(Address(sys.argv[3], PORT))
     agents.run()

@@ -18,7 +18,7 @@ from tests.support.waiting import eventually
 
 BALANCER = (sys.executable, "-m", "lb")
 PORT = 8000
-PATIENCE = 60.0
+TIMEOUT = 60.0
 
 
 class BalancedSite:
@@ -49,7 +49,7 @@ class BalancedSite:
         command = [*self.program, "run", "--start-haproxy", "--stop-haproxy-on-exit", *words]
         self.agents[name] = self._run(command, name)
         if place == 1:
-            eventually(lambda: self._answers("/readyz"), PATIENCE, f"the balancer: {self._log('lb-1')}")
+            eventually(lambda: self._answers("/readyz"), TIMEOUT, f"the balancer: {self._log('lb-1')}")
 
     def restart_balancer(self) -> None:
         """Kill gossip-lb and start it again. HAProxy keeps serving in the meantime."""
@@ -70,7 +70,7 @@ class BalancedSite:
     def add(self, name: str, *tags: str) -> None:
         """Start a web server and its agent, and wait until the balancer has added it."""
         self.start(name, *tags)
-        eventually(lambda: name in self.in_haproxy(), PATIENCE, f"{name} in HAProxy")
+        eventually(lambda: name in self.in_haproxy(), TIMEOUT, f"{name} in HAProxy")
 
     def start(self, name: str, *tags: str) -> None:
         """Start a web server and its agent."""

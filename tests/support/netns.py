@@ -24,7 +24,7 @@ SETUP_TIMEOUT = 20.0
 
 
 @cache
-def why_not() -> str:
+def unavailable_reason() -> str:
     """Return why this machine cannot use network namespaces, or "" if it can."""
     if os.geteuid() != 0:
         return "network namespaces need root"
@@ -60,7 +60,7 @@ def run(*words: str) -> None:
     assert done.returncode == 0, f"{' '.join(words)}: {done.stderr}"
 
 
-class HiddenAgent(Agent):
+class NamespacedAgent(Agent):
     """An agent in a namespace. gossip is queried over a Unix socket, Serf from inside the namespace."""
 
     namespace = ""
@@ -89,7 +89,7 @@ class Namespaces:
         self._folder = folder
         self._mark = f"{os.getpid()}-{randrange(1_000_000)}"
         self._names: list[str] = []
-        self.agents: list[HiddenAgent] = []
+        self.agents: list[NamespacedAgent] = []
         self._switch = self._add("sw")
         run("ip", "-n", self._switch, "link", "add", "br0", "type", "bridge")
         run("ip", "-n", self._switch, "link", "set", "br0", "up")
@@ -128,9 +128,9 @@ class Namespaces:
         starter: Sequence[str] = (),
         log: str = "",
         waits: bool = True,
-        after: HiddenAgent | None = None,
+        after: NamespacedAgent | None = None,
         network: Sequence[str] = (),
-    ) -> HiddenAgent:
+    ) -> NamespacedAgent:
         """Start an agent in a new namespace, or in the namespace of a stopped agent.
 
         `starter` replaces the command that starts gossip. `network` lists `ip` commands to run before the
@@ -140,7 +140,7 @@ class Namespaces:
         for command in network:
             run("ip", "-n", space, *command.split())
         path = self._folder / f"{log or name}.log"
-        agent = HiddenAgent(name, host, program, None, path)  # type: ignore[arg-type] # set below
+        agent = NamespacedAgent(name, host, program, None, path)  # type: ignore[arg-type] # set below
         agent.namespace = space
         command = [*(starter or program), "agent", f"-node={name}", f"-bind={host}", f"-rpc-addr={agent.rpc}"]
         agent.process = forked.start([*command, *options], path, space)

@@ -14,7 +14,7 @@ from gossip.serf.members import MemberStatus
 from lb.demo.web import WebServer
 from lb.haproxy.api.client import HAProxy, Sockets
 from lb.haproxy.api.master import Processes
-from lb.haproxy.process.discovery import RECORD_NAME, Record
+from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord
 from lb.haproxy.process.master_process import haproxy_command
 from lb.haproxy.process.supervisor import Supervisor
 from lb.haproxy.render.renderer import Frontend, RenderConfig, Renderer
@@ -31,7 +31,7 @@ def free_port(host: str = HOST) -> int:
         return int(probe.getsockname()[1])
 
 
-class Site:
+class HAProxySite:
     """The directory, sockets and renderer for one HAProxy instance."""
 
     def __init__(self, directory: Path) -> None:
@@ -63,14 +63,14 @@ class Site:
 
     def supervisor(self, command: Sequence[str] | None = None, stop_timeout: float = 1.0) -> Supervisor:
         command = command or haproxy_command("haproxy", self.config, self.sockets.master)
-        record = Record(self.directory / RECORD_NAME)
+        record = ProcessRecord(self.directory / RECORD_NAME)
         return Supervisor(command, self.config, self.haproxy.master, record, stop_timeout)
 
     @asynccontextmanager
     async def running(self, content: bytes) -> AsyncIterator[Supervisor]:
         """Run HAProxy with the configuration `content` until the block exits."""
         self.config.write_bytes(content)
-        self.haproxy.forget_state()
+        self.haproxy.reset_state_file()
         supervisor = self.supervisor()
         async with trio.open_nursery() as nursery:
             await nursery.start(supervisor.run)
@@ -95,9 +95,6 @@ async def web_servers(*names: str, delay: float = 0.0) -> AsyncIterator[dict[str
             ports[name] = await nursery.start(partial(server.run, HOST, 0))
         yield ports
         nursery.cancel_scope.cancel()
-
-
-eventually = eventually_async  # transitional
 
 
 def is_alive(pid: int) -> bool:

@@ -7,7 +7,8 @@ import sys
 
 import pytest
 
-from tests.support.agents import OURS, eventually, free_block
+from tests.support.agents import OURS, free_block
+from tests.support.waiting import eventually
 
 
 def started(command, stderr, *, is_journal):

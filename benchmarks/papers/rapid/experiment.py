@@ -24,7 +24,7 @@ from gossip.sim.network import Conditions
 from gossip.sim.observer import Observer
 from gossip.sim.run import ScenarioRun
 from gossip.sim.scenario import Scenario
-from lb.sim.fleet import Balancers
+from lb.sim.fleet import BalancerFleet
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -144,7 +144,7 @@ def perform(run: Run) -> Measurement:
     trial = ScenarioRun(scenario, checks=False)
     cluster = trial.cluster
     views, handler_calls = Views(cluster, victims, began), HandlerCalls(backends, began)
-    balancers = Balancers(cluster)
+    balancers = BalancerFleet(cluster)
     traffic = Traffic(cluster, began)
     cluster.observers.extend((views, handler_calls, balancers, traffic))
     if boots:

@@ -18,7 +18,7 @@ from gossip.drain.protocol import OUT_OTHER, in_name
 from gossip.errors import ConfigError
 from gossip.host_port import parse_port
 from gossip.safe_read import read_text
-from gossip.serf.tags import SERVICE, service_place
+from gossip.serf.tags import SERVICE, split_service_address
 from gossip.settings.config_files import read_config_files
 from gossip.settings.lenient import bare
 from gossip.settings.merge import Merged, merge
@@ -109,7 +109,7 @@ def _service_tags(services: Mapping[str, str]) -> dict[str, str]:
 
 def _is_address_list(value: str) -> bool:
     """Return whether `value` is a valid address list for a service tag."""
-    addresses = [service_place(address, "this agent's") for address in value.split(" ")]
+    addresses = [split_service_address(address, "this agent's") for address in value.split(" ")]
     return all(host and parse_port(port) for host, port in addresses)
 
 

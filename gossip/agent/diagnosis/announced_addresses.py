@@ -8,7 +8,7 @@ reach the agent, or the server that runs alongside it.
 import logging
 from collections.abc import Sequence
 
-from gossip.agent.log.rate_limit import Complaints
+from gossip.agent.log.rate_limit import LogRateLimiter
 from gossip.agent.node.symptoms import Symptoms
 from gossip.serf.effects import Effect, MemberFailed, MemberSuspected
 
@@ -20,7 +20,7 @@ class AnnouncedAddresses:
 
     def __init__(self, symptoms: Symptoms) -> None:
         self._symptoms = symptoms
-        self._complaints = Complaints()
+        self._complaints = LogRateLimiter()
 
     def observe(self, effects: Sequence[Effect], now: float) -> None:
         """Check the suspicions and failures in a batch of the node's effects."""

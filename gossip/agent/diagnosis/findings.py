@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
 ERROR, WARNING = "error", "warning"
-ENCRYPTION_ERROR_HINTS = ("crypt", "no installed key")
+ENCRYPTION_ERROR_HINTS = ("crypt",)
 """Substrings of a rejection reason which show that the keys differ, or that only one side has a key."""
 MISSED_PUSH_PULLS = 10
 """Number of expected push/pulls from a peer that must be missing before inbound TCP counts as blocked.

@@ -42,7 +42,7 @@ from gossip.agent.docker.containers import Container, Containers, ContainerServe
 from gossip.agent.docker.labels import LabelError, ServiceEndpoint, UnknownNetworkError, endpoints, is_one_off
 from gossip.agent.docker.models import COMPOSE_PROJECT_LABEL, Details
 from gossip.agent.docker.sockets import first_existing, is_stale_mount
-from gossip.agent.log.rate_limit import Complaints
+from gossip.agent.log.rate_limit import LogRateLimiter
 from gossip.errors import StartError
 
 if TYPE_CHECKING:
@@ -86,7 +86,7 @@ class Watcher:
         self._containers = Containers()
         self._refreshes: dict[str, trio.CancelScope] = {}
         self._inspection_slots = trio.CapacityLimiter(MAX_CONCURRENT_INSPECTIONS)
-        self._log_limiter = Complaints()
+        self._log_limiter = LogRateLimiter()
         self._unscanned: set[str] = set()
         self.scanned = trio.Event()
         """Set once each running container has been inspected and probed, or the engine is unreachable."""

@@ -21,8 +21,8 @@ from gossip.agent.event_handlers.invocation import (
 )
 from gossip.agent.event_handlers.process import run_script
 from gossip.agent.event_handlers.specification import EventHandler, parse_handlers
-from gossip.agent.log.exceptions import Bugs
-from gossip.agent.log.rate_limit import Complaints
+from gossip.agent.log.exceptions import BugReporter
+from gossip.agent.log.rate_limit import LogRateLimiter
 from gossip.errors import GossipError, os_reason
 from gossip.serf.effects import Effect
 from gossip.serf.members import SerfMember
@@ -76,8 +76,8 @@ class EventScripts:
         self.dropped = 0
         self.failed = 0
         self._respond = respond
-        self._log_limiter = Complaints()
-        self._bugs = Bugs()
+        self._log_limiter = LogRateLimiter()
+        self._bugs = BugReporter()
         self._time_limit = time_limit
         self._events = CoalescedEvents(self._on_event, known)
         self._replaced = trio.Event()

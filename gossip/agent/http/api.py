@@ -9,7 +9,7 @@ from urllib.parse import unquote_to_bytes
 
 from gossip.agent.diagnosis.explain import WallClock, explain_member
 from gossip.agent.diagnosis.overview import member_row, overview
-from gossip.agent.http.message import Request, Response, as_json, refusal
+from gossip.agent.http.message import Request, Response, as_json, error_response
 from gossip.ipc.schema import Body
 
 if TYPE_CHECKING:
@@ -50,7 +50,7 @@ class Api:
         name = unquote_to_bytes(request.path.removeprefix(MEMBER)).decode("utf-8", "surrogateescape")
         case, member = cases.case(name), driver.node.member(name)
         if case is None and member is None:
-            return refusal(HTTPStatus.NOT_FOUND, f"no member is called {name!r}")
+            return error_response(HTTPStatus.NOT_FOUND, f"no member is called {name!r}")
         explanation = as_fields(explain_member(name, driver, case))
         suspicion = driver.node.swim.view.suspicions.get(name)
         row = None if member is None else member_row(member, suspicion, WallClock(driver.now(), time.time()))
@@ -62,9 +62,9 @@ class Api:
     async def _readiness(self, _request: Request) -> Response:
         """Report whether the agent has joined and is not leaving."""
         if self._agent.is_leaving:
-            return refusal(HTTPStatus.SERVICE_UNAVAILABLE, "the agent is leaving")
+            return error_response(HTTPStatus.SERVICE_UNAVAILABLE, "the agent is leaving")
         if not self._agent.ready.is_set():
-            return refusal(HTTPStatus.SERVICE_UNAVAILABLE, "the agent has not joined yet")
+            return error_response(HTTPStatus.SERVICE_UNAVAILABLE, "the agent has not joined yet")
         return as_json({"status": "ready"})
 
 

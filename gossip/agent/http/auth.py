@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from gossip.agent.http.message import Response, refusal
+from gossip.agent.http.message import Response, error_response
 from gossip.host_port import split_host_port
 
 if TYPE_CHECKING:
@@ -44,12 +44,12 @@ class AccessControl:
         # browsers always send Host; only old clients omit it
         if host is not None and not self._is_allowed_host(host):
             reason = f"this agent is not called {host!r}: use its address, or name it with --http-name"
-            return refusal(HTTPStatus.MISDIRECTED_REQUEST, reason)
+            return error_response(HTTPStatus.MISDIRECTED_REQUEST, reason)
         if _is_cross_site(request, host):
-            return refusal(HTTPStatus.FORBIDDEN, "cross-origin requests are not allowed")
+            return error_response(HTTPStatus.FORBIDDEN, "cross-origin requests are not allowed")
         if self._credentials and request.path not in OPEN and not self._has_password(request):
             challenge = (("WWW-Authenticate", 'Basic realm="gossip", charset="UTF-8"'),)
-            return replace(refusal(HTTPStatus.UNAUTHORIZED, "a password is needed"), headers=challenge)
+            return replace(error_response(HTTPStatus.UNAUTHORIZED, "a password is needed"), headers=challenge)
         return None
 
     def _has_password(self, request: Request) -> bool:

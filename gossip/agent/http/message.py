@@ -49,6 +49,6 @@ def as_json(value: object, status: HTTPStatus = HTTPStatus.OK) -> Response:
     return Response(json.dumps(value).encode() + b"\n", status)
 
 
-def refusal(status: HTTPStatus, reason: str) -> Response:
+def error_response(status: HTTPStatus, reason: str) -> Response:
     """Return an error response with the body ``{"error": reason}``."""
     return as_json({"error": reason}, status)

@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING
 import trio
 from msgspec.structs import replace
 
-from gossip.agent.http.message import Handler, Request, Response, Routes, refusal
+from gossip.agent.http.message import Handler, Request, Response, Routes, error_response
 from gossip.agent.ipc.listener import RpcListener, serve_clients
-from gossip.agent.log.rate_limit import Complaints
+from gossip.agent.log.rate_limit import LogRateLimiter
 from gossip.agent.node.connection_limits import ConnectionLimits, ConnectionSlot
 
 if TYPE_CHECKING:
@@ -77,7 +77,7 @@ class HttpServer:
         self._listener = listener
         self.routes = routes
         self._refuse = refuse
-        self._log_limiter = Complaints()
+        self._log_limiter = LogRateLimiter()
 
     async def run(self) -> None:
         """Accept clients until cancelled, then close the listener."""
@@ -108,14 +108,14 @@ class HttpServer:
             return refused
         handlers = self._handlers(request.path)
         if not handlers:
-            return refusal(HTTPStatus.NOT_FOUND, f"there is no {request.path}")
+            return error_response(HTTPStatus.NOT_FOUND, f"there is no {request.path}")
         handler = handlers.get("GET" if request.method == "HEAD" else request.method)
         if handler is None:
-            refused = refusal(HTTPStatus.METHOD_NOT_ALLOWED, f"{request.path} has no {request.method}")
+            refused = error_response(HTTPStatus.METHOD_NOT_ALLOWED, f"{request.path} has no {request.method}")
             return replace(refused, headers=(("Allow", ", ".join(handlers)),))
         with trio.move_on_after(ANSWER_TIMEOUT):
             return await handler(request)
-        return refusal(HTTPStatus.GATEWAY_TIMEOUT, f"not finished within {ANSWER_TIMEOUT:g} s")
+        return error_response(HTTPStatus.GATEWAY_TIMEOUT, f"not finished within {ANSWER_TIMEOUT:g} s")
 
     def _handlers(self, path: str) -> dict[str, Handler]:
         """Return the handlers for `path` by method, falling back to those of its parent directory."""
@@ -153,7 +153,7 @@ class _Connection:
                 with trio.fail_after(READ_TIMEOUT):
                     request = await self._read()
             except _RefusedError as error:
-                await self._write(refusal(error.status, str(error)), closing=True)
+                await self._write(error_response(error.status, str(error)), closing=True)
                 return
             if request is None:
                 return
@@ -161,7 +161,7 @@ class _Connection:
                 response = await self._handle(request)
             except Exception:
                 reason = "internal error: see the agent's log"
-                await self._write(refusal(HTTPStatus.INTERNAL_SERVER_ERROR, reason), closing=True)
+                await self._write(error_response(HTTPStatus.INTERNAL_SERVER_ERROR, reason), closing=True)
                 raise
             await self._write(response)
             if self._http.our_state is not self._h11.DONE or self._http.their_state is not self._h11.DONE:

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from gossip.agent.http.message import Response, refusal
-from gossip.agent.log.exceptions import Bugs
+from gossip.agent.http.message import Response, error_response
+from gossip.agent.log.exceptions import BugReporter
 from gossip.serf.effects import MemberEvent
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ class EventBroadcaster:
 
     def __init__(self, sections: dict[str, Callable[[], Awaitable[object]]]) -> None:
         self._sections = sections
-        self._bugs = Bugs()
+        self._bugs = BugReporter()
         self._readers = 0
         self._has_readers = trio.Event()
         self._wake = trio.Event()
@@ -71,7 +71,7 @@ class EventBroadcaster:
     async def stream(self, _request: Request) -> Response:
         """Respond with an event stream that lasts until the client disconnects."""
         if self._readers >= MAX_READERS:
-            return refusal(HTTPStatus.SERVICE_UNAVAILABLE, f"{MAX_READERS} pages are open already")
+            return error_response(HTTPStatus.SERVICE_UNAVAILABLE, f"{MAX_READERS} pages are open already")
         unbuffered = (("X-Accel-Buffering", "no"),)  # tells proxies not to buffer
         first = b"retry: 1000\n\n"
         return Response(first, content_type=EVENTS, headers=unbuffered, more=self._events())

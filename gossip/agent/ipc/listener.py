@@ -12,7 +12,7 @@ from typing import NoReturn
 import trio
 
 from gossip.agent.config.endpoint import Endpoint
-from gossip.agent.log.exceptions import Bugs
+from gossip.agent.log.exceptions import BugReporter
 from gossip.agent.node.connection_limits import ConnectionLimits, ConnectionSlot, source_of
 from gossip.agent.node.resolve import resolve
 from gossip.errors import StartError, os_reason, path_error
@@ -64,7 +64,7 @@ async def serve_clients(
 
     Each client gets its own task and connection slot. An exception in `serve` closes only that connection.
     """
-    bugs = Bugs()
+    bugs = BugReporter()
 
     async def serve_one(stream: trio.SocketStream, slot: ConnectionSlot) -> None:
         try:

@@ -13,10 +13,10 @@ import trio
 
 from gossip.agent.agent import Agent
 from gossip.agent.ipc.listener import RpcListener, serve_clients
-from gossip.agent.log.exceptions import sole
-from gossip.agent.log.rate_limit import Complaints
+from gossip.agent.log.exceptions import unwrap_group
+from gossip.agent.log.rate_limit import LogRateLimiter
 from gossip.agent.node.connection_limits import ConnectionLimits, ConnectionSlot
-from gossip.agent.process_tuning import tidy_up
+from gossip.agent.process_tuning import release_memory
 from gossip.errors import RemoteProtocolError, os_reason
 
 if TYPE_CHECKING:
@@ -47,7 +47,7 @@ class IpcServer:
         )
         self._agent = agent
         self._listener = listener
-        self._log_limiter = Complaints()
+        self._log_limiter = LogRateLimiter()
         self._rejection_lock = trio.Lock()  # serializes the delays for wrong tokens
 
     async def run(self) -> None:
@@ -70,7 +70,7 @@ class IpcServer:
             async with stream:
                 await connection.run()
         except* RemoteProtocolError as group:
-            self._log_error(str(sole(group)))
+            self._log_error(str(unwrap_group(group)))
         except* trio.TooSlowError:
             self._log_error("a client does not read its answers")
 
@@ -81,7 +81,7 @@ class IpcServer:
         if self._feed is None:
             assert self._nursery is not None  # clients connect only while `run` is active
             self._feed = EventFeed(self._agent, self._nursery)
-            tidy_up()
+            release_memory()
         return IpcConnection(self._agent, stream, slot, self._limits, self._feed, self._delay_refusal)
 
     async def _delay_refusal(self) -> None:

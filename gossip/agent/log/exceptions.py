@@ -1,31 +1,31 @@
 """Logs unexpected exceptions with a traceback, at a limited rate.
 
 A bug triggered by one client, stream, background task or observer must end only that part, not the agent. The
-code that runs such a part catches `Exception`, stops the part, and calls `Bugs.report`.
+code that runs such a part catches `Exception`, stops the part, and calls `BugReporter.report`.
 """
 
 import logging
 
 import trio
 
-from gossip.agent.log.rate_limit import Complaints
+from gossip.agent.log.rate_limit import LogRateLimiter
 
 log = logging.getLogger("gossip.agent")
 
 
-class Bugs:
+class BugReporter:
     """Counts unexpected exceptions, and logs each kind at most once a minute."""
 
     __slots__ = ("_complaints", "count")
 
     def __init__(self) -> None:
         self.count = 0
-        self._complaints = Complaints()
+        self._complaints = LogRateLimiter()
 
     def report(self, place: str, error: BaseException, consequence: str) -> None:
         """Log `error`, caught in `place`; `consequence` says which part ended because of it."""
         self.count += 1
-        bug = sole(error)
+        bug = unwrap_group(error)
         held = self._complaints.admit(f"{place} {type(bug).__name__}", trio.current_time())
         if held is not None:
             log.error(
@@ -35,7 +35,7 @@ class Bugs:
             )
 
 
-def sole(error: BaseException) -> BaseException:
+def unwrap_group(error: BaseException) -> BaseException:
     """Unwrap exception groups with a single member, at any depth; return other groups unchanged."""
     while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
         error = error.exceptions[0]

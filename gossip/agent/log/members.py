@@ -3,7 +3,7 @@
 import logging
 from collections.abc import Callable
 
-from gossip.agent.log.rate_limit import Complaints, LineBudget
+from gossip.agent.log.rate_limit import LineBudget, LogRateLimiter
 from gossip.serf.effects import (
     MemberEvent,
     MemberFailed,
@@ -33,7 +33,7 @@ class MemberEventLog:
     """Writes the log of one node."""
 
     def __init__(self) -> None:
-        self._log_limiter = Complaints()
+        self._log_limiter = LogRateLimiter()
         self._budget = LineBudget()
 
     @property
@@ -41,7 +41,7 @@ class MemberEventLog:
         """How many lines about members and events were withheld."""
         return self._budget.withheld
 
-    def sum_up(self, now: float) -> None:
+    def report_withheld(self, now: float) -> None:
         """Log the number of lines withheld in the last period, if it is over."""
         for kind, member, lines in self._budget.end_period(now):
             log.warning("log lines withheld", extra={"of": kind, "member": member, "lines": lines})
@@ -54,7 +54,9 @@ class MemberEventLog:
                 "peer violated the protocol", extra={"peer": peer, "reason": reason, "withheld": held}
             )
 
-    def report_double(self, here: Address, members: Callable[[], list[SerfMember]], now: float) -> None:
+    def report_address_reuse(
+        self, here: Address, members: Callable[[], list[SerfMember]], now: float
+    ) -> None:
         """Log which other member is advertised at this agent's address `here`, at most once a minute.
 
         Usually that member is this agent under a former name, which the cluster has not yet marked as failed.
@@ -95,13 +97,13 @@ class MemberEventLog:
         if not log.isEnabledFor(logging.DEBUG):
             return
         event = effect.event
-        self.sum_up(now)
+        self.report_withheld(now)
         if self._budget.admit("user event", event.name):
             log.debug("user event", extra={"event": event.name, "ltime": event.ltime})
 
     def _report_member(self, effect: MemberEvent, now: float) -> None:
         text = _TEXTS[type(effect)]
-        self.sum_up(now)
+        self.report_withheld(now)
         if self._budget.admit(text, effect.member.name):
             log.info(text, extra=_fields(effect))
 

@@ -1,8 +1,8 @@
 """Rate limits for log lines, so that an error that repeats a thousand times a second cannot fill a disk.
 
-`Complaints` limits warnings and errors by key. The first line is logged immediately. The next line with the
-same key is logged at least a minute later and reports how many were withheld. The interval doubles while the
-problem continues.
+`LogRateLimiter` limits warnings and errors by key. The first line is logged immediately. The next line with
+the same key is logged at least a minute later and reports how many were withheld. The interval doubles while
+the problem continues.
 
 `LineBudget` limits member events. Each combination of event kind and member has a budget per fixed period.
 Lines over the budget are counted and reported in one line at the end of the period.
@@ -18,11 +18,11 @@ LINES_PER_MEMBER = 5
 """Maximum lines of one kind about one member per period."""
 LINES_PER_KIND = 2000
 """Maximum lines of one kind per period. It is high enough to log every member of a newly joined cluster."""
-COMPLAINT_PERIOD = 60.0
+MIN_LOG_INTERVAL = 60.0
 """Seconds between the first two lines with the same key. The interval doubles while the problem continues."""
-MAX_COMPLAINT_PERIOD = 3600.0
-_BACKOFF = Backoff(COMPLAINT_PERIOD, MAX_COMPLAINT_PERIOD)
-MAX_COMPLAINT_KEYS = 256
+MAX_LOG_INTERVAL = 3600.0
+_BACKOFF = Backoff(MIN_LOG_INTERVAL, MAX_LOG_INTERVAL)
+MAX_RATE_LIMIT_KEYS = 256
 """Maximum number of keys that are limited separately. All further keys share one limit."""
 
 
@@ -73,7 +73,7 @@ class LineBudget:
         ]
 
 
-class Complaints:
+class LogRateLimiter:
     """Rate-limits repeating warnings and errors by key, with exponential backoff."""
 
     __slots__ = ("_seen",)
@@ -86,9 +86,9 @@ class Complaints:
 
     def admit(self, key: str, now: float) -> int | None:
         """Return None to withhold this line, or else how many were withheld before it."""
-        if key not in self._seen and len(self._seen) >= MAX_COMPLAINT_KEYS:
+        if key not in self._seen and len(self._seen) >= MAX_RATE_LIMIT_KEYS:
             self._drop_expired(now)
-            if len(self._seen) >= MAX_COMPLAINT_KEYS:
+            if len(self._seen) >= MAX_RATE_LIMIT_KEYS:
                 key = ""
         since, logged, held = self._seen.get(key, (now, 0, 0))
         interval = _BACKOFF.delay(logged) if logged else 0.0

@@ -20,7 +20,7 @@ from typing import TypeVar
 
 import trio
 
-from gossip.agent.log.exceptions import Bugs
+from gossip.agent.log.exceptions import BugReporter
 from gossip.agent.log.members import MemberEventLog
 from gossip.agent.node.egress_filter import EgressFilter
 from gossip.agent.node.envelope import Envelope
@@ -91,7 +91,7 @@ class Driver:
         self.event_log = MemberEventLog()
         self.symptoms = Symptoms(self.now())
         self.outgoing = OutgoingStreams(self, self.streams, transport.address.port)
-        self._bugs = Bugs()
+        self._bugs = BugReporter()
         self._timer: trio.CancelScope | None = None
         self._nursery: trio.Nursery | None = None
         self._flushing = False
@@ -253,7 +253,7 @@ class Driver:
         self.symptoms.woke(now - self.node.next_deadline(), now)
         self.node.handle_timeout(now)
         self._flush()
-        self.event_log.sum_up(now)
+        self.event_log.report_withheld(now)
 
     def _receive(self, datagram: bytes, source: Address) -> Iterator[None] | None:
         """Handle a datagram.
@@ -385,7 +385,7 @@ class Driver:
         if refusal:
             self.misdirected += 1
             if self.destinations.is_own(to):
-                self.event_log.report_double(to, self.node.members, self.now())
+                self.event_log.report_address_reuse(to, self.node.members, self.now())
             else:
                 self.event_log.complain(str(to), f"not sending to this peer: {refusal}", self.now())
         return not refusal

@@ -47,7 +47,7 @@ class Served(NamedTuple):
     wake: Callable[[], None]
 
 
-class OwnLoop:
+class HostLoop:
     """Runs one Trio program as a guest, and handles one socket and its timers directly."""
 
     def __init__(self) -> None:
@@ -142,5 +142,5 @@ class OwnLoop:
         self._outcome = outcome
 
 
-own_loop: ContextVar[OwnLoop | None] = ContextVar("own_loop", default=None)
-"""The `OwnLoop` that runs the current Trio program, or None under plain `trio.run`."""
+own_loop: ContextVar[HostLoop | None] = ContextVar("own_loop", default=None)
+"""The `HostLoop` that runs the current Trio program, or None under plain `trio.run`."""

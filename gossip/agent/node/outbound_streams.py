@@ -8,7 +8,7 @@ from typing import Protocol
 
 import trio
 
-from gossip.agent.log.exceptions import Bugs
+from gossip.agent.log.exceptions import BugReporter
 from gossip.agent.node.join import Apply, Joins
 from gossip.agent.node.streams import StreamHost, Streams
 from gossip.agent.node.symptoms import Symptoms
@@ -48,7 +48,7 @@ class OutgoingStreams:
         self.joins = Joins(host.node.name, default_port, self._exchange_for_join, host.apply)
         self._host = host
         self._streams = streams
-        self._bugs = Bugs()
+        self._bugs = BugReporter()
 
     def carry_out(self, effect: OpenPushPull | OpenStreamPing) -> None:
         """Open the stream that `effect` requests, unless too many streams are open."""

@@ -21,7 +21,7 @@ from typing import NamedTuple, Protocol, TypeVar
 
 import trio
 
-from gossip.agent.log.exceptions import Bugs
+from gossip.agent.log.exceptions import BugReporter
 from gossip.agent.node.connection_limits import ConnectionLimits, ConnectionSlot, source_of
 from gossip.agent.node.envelope import Envelope
 from gossip.agent.node.transport import Transport, connect
@@ -91,7 +91,7 @@ class Streams:
         )
         self._state_lock = FairLock()  # held while a full state is encoded, decompressed or merged
         self._decode_lock = FairLock()  # held while a received chunk is decoded
-        self._bugs = Bugs()
+        self._bugs = BugReporter()
 
     async def serve(self, nursery: trio.Nursery, host: StreamHost) -> None:
         """Accept and handle incoming streams until cancelled."""

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator
 import trio
 from msgspec import Struct
 
-from gossip.agent.log.rate_limit import Complaints
+from gossip.agent.log.rate_limit import LogRateLimiter
 from gossip.errors import StartError, os_reason
 from gossip.wire.address import Address
 from gossip.wire.packet import MAX_DATAGRAM_BYTES
@@ -65,7 +65,7 @@ class Transport:
         name = udp.getsockname()
         self.address = Address(name[0], name[1])
         self.traffic = SocketCounters()
-        self._complaints = Complaints()
+        self._complaints = LogRateLimiter()
 
     async def receive(self, handle: Handle) -> None:
         """Pass every datagram and its source address to `handle`, until cancelled.

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from gossip.agent.log.rate_limit import Complaints
+from gossip.agent.log.rate_limit import LogRateLimiter
 from gossip.agent.node.interfaces import UNSPECIFIED, interface_addresses
 from gossip.errors import StartError
 from gossip.host_port import host_port
@@ -120,7 +120,7 @@ async def discover(agent: "Agent") -> None:
             ServiceBrowser(zeroconf, service_type(config.discover), listener=finds)  # type: ignore[arg-type]
 
         await trio.to_thread.run_sync(announce)
-        complaints = Complaints()
+        complaints = LogRateLimiter()
         while True:
             await _join(agent, await finds.batch(), complaints)
     finally:
@@ -167,7 +167,7 @@ def _interface_address(interface: str, host: str, *, ipv6: bool) -> str:
     raise StartError(f"cannot discover by multicast DNS: interface {name!r} has no {family} address")
 
 
-async def _join(agent: "Agent", found: list[str], complaints: Complaints) -> None:
+async def _join(agent: "Agent", found: list[str], complaints: LogRateLimiter) -> None:
     """Join the addresses in `found` that are not members yet. Unresponsive agents get rediscovered later."""
     known = {str(member.address) for member in agent.driver.node.members() if member.status not in GONE}
     fresh = [address for address in found if address not in known]

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from gossip.agent.config.settings import AgentConfig
-from gossip.agent.log.exceptions import Bugs
+from gossip.agent.log.exceptions import BugReporter
 from gossip.agent.supervise import keep_running
 from gossip.agent.tasks.reload import Reloader
 
@@ -28,7 +28,7 @@ log = logging.getLogger("gossip.agent")
 
 @contextmanager
 def surviving_early_reloads() -> Iterator[None]:
-    """Ignore SIGHUP until `obey_signals` runs. A starting agent reads its configuration anyway."""
+    """Ignore SIGHUP until `receive_signals` runs. A starting agent reads its configuration anyway."""
     before = signal.signal(signal.SIGHUP, signal.SIG_IGN)
     try:
         yield
@@ -36,11 +36,11 @@ def surviving_early_reloads() -> Iterator[None]:
         signal.signal(signal.SIGHUP, before)
 
 
-async def obey_signals(
+async def receive_signals(
     agent: "Agent",
     reload: Callable[[], AgentConfig] | None,
     nursery: trio.Nursery,
-    bugs: Bugs,
+    bugs: BugReporter,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Handle SIGTERM and SIGINT (leave or stop), SIGHUP (reload) and SIGUSR1 (dump the recording).

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING
 import trio
 
 from gossip.agent.config.endpoint import GOSSIP_PORT, Endpoint, parse_seed
-from gossip.agent.log.rate_limit import Complaints
+from gossip.agent.log.rate_limit import LogRateLimiter
 from gossip.agent.node.interfaces import UNSPECIFIED
-from gossip.agent.process_tuning import tidy_up
+from gossip.agent.process_tuning import release_memory
 from gossip.agent.readiness import announce_ready
 from gossip.serf.effects import Effect, JoinEnded
 from gossip.settings.duration import Seconds
@@ -118,7 +118,7 @@ async def join_at_start(agent: "Agent") -> None:
             await retries.has_tried.wait()
     announce_ready(config.ready_fd, agent.environ)
     agent.ready.set()
-    tidy_up()
+    release_memory()
 
 
 async def report_rejoin(agent: "Agent") -> None:
@@ -144,7 +144,7 @@ class RetryJoin:
         self._agent = agent
         self._attempts = 0
         self._began = trio.current_time()
-        self._log_limiter = Complaints()  # the first agent of a cluster may retry forever
+        self._log_limiter = LogRateLimiter()  # the first agent of a cluster may retry forever
 
     def observe(self, effects: Sequence[Effect], _now: float) -> None:
         """Process a batch of the node's effects."""

@@ -11,7 +11,7 @@ import click
 from gossip.cli.commands.version import show_version
 from gossip.cli.go_flags import SerfGroup
 from gossip.cli.help import CommandTable, documented
-from gossip.cli.program import MISUSED, version_option
+from gossip.cli.program import INVALID_USAGE, version_option
 
 COMMAND_TABLE: CommandTable = {
     "Run": {
@@ -99,4 +99,4 @@ def cli(ctx: click.Context) -> None:
     """
     if ctx.invoked_subcommand is None:
         click.echo(ctx.get_help(), err=True)
-        ctx.exit(MISUSED)
+        ctx.exit(INVALID_USAGE)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, ParamSpec, TypeVar
 import click
 
 from gossip.cli.go_flags import SerfCommand
-from gossip.cli.output import tell
+from gossip.cli.output import report_progress
 from gossip.cli.process import INTERRUPTED
 from gossip.cli.rpc_options import agent_options
 from gossip.errors import CommandFailedError, os_reason
@@ -144,7 +144,7 @@ def _carry_out(rollout: "Rollout", act: Callable[[], int | None]) -> int:
     try:
         return act() or 0
     except CommandFailedError as error:
-        tell(one_line(str(error)))
+        report_progress(one_line(str(error)))
         code = TIMED_OUT
     except (KeyboardInterrupt, Terminated) as error:
         code = INTERRUPTED if isinstance(error, KeyboardInterrupt) else SIGNALLED + signal.SIGTERM
@@ -163,7 +163,7 @@ def _run(command: Sequence[str]) -> int:
     try:
         process = subprocess.Popen(command)  # noqa: S603 - that is what it is for
     except OSError as error:
-        tell(f"cannot run {one_line(command[0])}: {os_reason(error)}")
+        report_progress(f"cannot run {one_line(command[0])}: {os_reason(error)}")
         return NOT_RUN
     while True:
         try:

@@ -31,10 +31,10 @@ from lb.haproxy.api.server_commands import shutdown_sessions_command
 from lb.haproxy.api.servers_state import (
     AdminState,
     ServerRow,
-    difference,
+    describe_difference,
     servers_to_compare,
 )
-from lb.haproxy.api.state_file import EMPTY_STATE, make_state, new_server_lines
+from lb.haproxy.api.state_file import EMPTY_STATE, build_state_file, new_server_lines
 from lb.haproxy.config.parser import (
     ServerName,
     configured_servers,
@@ -61,7 +61,7 @@ class Sockets(Struct, frozen=True):
     state_file: Path
     other_masters: tuple[Path, ...] = ()
 
-    def present_master(self) -> Path:
+    def existing_master(self) -> Path:
         """Return the first master socket path that exists, or `master` if none exists."""
         return first_existing(self.master, self.other_masters)
 
@@ -127,11 +127,11 @@ class HAProxy:
             await trio.sleep(POLL_INTERVAL)
         return False
 
-    def keep_state_in(self, path: Path) -> None:
+    def use_state_file(self, path: Path) -> None:
         """Use `path` as the state file from now on. Pass the path that the next configuration names."""
         self._state_file = path
 
-    def forget_state(self) -> None:
+    def reset_state_file(self) -> None:
         """Write an empty state file, so that a cold start does not restore stale server state.
 
         Raises:
@@ -153,13 +153,13 @@ class HAProxy:
         except OSError as error:
             raise HAProxyError(f"cannot empty the state file {self._state_file}: {error.strerror}") from error
 
-    def end_handover(self) -> None:
+    def truncate_state_file(self) -> None:
         """Empty the state file after a reload, so that an external reload cannot load stale state."""
         # A missing file is fine. If the file is not writable, the next reload reports the error.
         with suppress(OSError):
             os.truncate(self._state_file, len(EMPTY_STATE))  # truncating works on a full disk
 
-    async def take(
+    async def load_config(
         self,
         content: bytes,
         before: bytes | None = None,
@@ -182,15 +182,15 @@ class HAProxy:
         """
         start = trio.current_time()
         deadline = start + self._reload_timeout
-        await self.master.wait_answer(deadline)
-        if not must_reload and not await self.find_problem(content):
+        await self.master.wait_until_reachable(deadline)
+        if not must_reload and not await self.describe_mismatch(content):
             return LoadResult(trio.current_time() - start)
         self._write_state(await self._build_state_file(content, before, states))
         try:
             worker = (await self.master.reload(deadline)).worker
             await self.confirm(content, deadline)
         finally:
-            self.end_handover()
+            self.truncate_state_file()
         return LoadResult(trio.current_time() - start, worker)
 
     async def confirm(self, content: bytes, deadline: float) -> None:
@@ -200,12 +200,12 @@ class HAProxy:
             ReloadError: the worker still differs at `deadline` (on Trio's clock). The message describes the
                 difference.
         """
-        while mismatch := await self.find_problem(content):
+        while mismatch := await self.describe_mismatch(content):
             if trio.current_time() >= deadline:
                 raise ReloadError(f"the running haproxy does not have the new configuration: {mismatch}")
             await trio.sleep(POLL_INTERVAL)
 
-    async def find_problem(self, content: bytes) -> str:
+    async def describe_mismatch(self, content: bytes) -> str:
         """Describe how the worker differs from `content`. Return "" if the worker runs `content`.
 
         A configuration that gossip-lb did not write has no digest, so only its servers are compared. If the
@@ -216,11 +216,11 @@ class HAProxy:
             running = await self.runtime.digest(digest_variable(content))
             if expected is not None and running != expected:
                 return f"the worker shows digest {_abbreviate(running)} instead of {_abbreviate(expected)}"
-            return await self.find_difference(content)
+            return await self.describe_server_mismatch(content)
         except HAProxyError as error:
             return str(error)
 
-    async def find_difference(self, content: bytes) -> str:
+    async def describe_server_mismatch(self, content: bytes) -> str:
         """Describe how the worker's servers differ from the servers in `content`. Return "" if they match.
 
         Raises:
@@ -237,11 +237,11 @@ class HAProxy:
             expected, rows = servers_to_compare(content, await self.runtime.servers())
         except HAProxyError:
             return False
-        running = {row.place.name: row.place for row in rows}
+        running = {row.address.name: row.address for row in rows}
         moved = {p.name for p in expected if p.host is not None and running.get(p.name) != p}
         unchanged = {server.name for server in expected} - moved
         backends_in_service = {
-            row.place.name.backend for row in rows if row.is_serving and row.place.name in unchanged
+            row.address.name.backend for row in rows if row.is_serving and row.address.name in unchanged
         }
         return any(name not in running or name.backend not in backends_in_service for name in moved)
 
@@ -249,10 +249,10 @@ class HAProxy:
         """Describe how `rows` differ from the servers in `content`. Extra drained servers are ignored."""
         expected, actual = servers_to_compare(content, rows)
         names = {server.name for server in expected}
-        being_removed = {row.place.name for row in actual if row.is_drained} - names
-        return difference(expected, [row for row in actual if row.place.name not in being_removed])
+        being_removed = {row.address.name for row in actual if row.is_drained} - names
+        return describe_difference(expected, [row for row in actual if row.address.name not in being_removed])
 
-    async def cut_in_old_workers(self, servers: Collection[ServerName]) -> None:
+    async def shutdown_old_worker_sessions(self, servers: Collection[ServerName]) -> None:
         """Shut down the sessions that old workers, left over from reloads, still have with `servers`.
 
         Raises:
@@ -262,14 +262,14 @@ class HAProxy:
             for name in servers:
                 await self.master.ask(f"@!{worker} {shutdown_sessions_command(name)}")
 
-    async def steer_old_workers(self) -> bool:
+    async def reroute_old_workers(self) -> bool:
         """Route old workers away from servers that the current worker does not use.
 
         Return False if a command failed. See `lb.haproxy.api.old_worker_routing` for how the routing works.
         """
         try:
             # Rerouting matters most right after a reload, when the master is briefly unreachable.
-            processes = await self.master.wait_answer(trio.current_time() + REROUTE_TIMEOUT)
+            processes = await self.master.wait_until_reachable(trio.current_time() + REROUTE_TIMEOUT)
             current = await self.runtime.statistics() if processes.old_workers else {}
             for worker in processes.old_workers:
                 old = statistics.parse(await self.master.ask(f"@!{worker} {statistics.COMMAND}"))
@@ -286,7 +286,10 @@ class HAProxy:
         with suppress(UnreachableError):
             table = await self.runtime.servers_table()
             new = new_server_lines(table, configured_servers(content), states)
-            return make_state(table, content, before) + "".join(f"{line}\n" for line in new.values()).encode()
+            return (
+                build_state_file(table, content, before)
+                + "".join(f"{line}\n" for line in new.values()).encode()
+            )
         return EMPTY_STATE
 
     def _write_state(self, state: bytes) -> None:

@@ -40,7 +40,7 @@ class UnreachableError(HAProxyError):
     """The socket does not respond: HAProxy is down, is restarting, or uses a different socket."""
 
 
-class AbsentError(UnreachableError):
+class NotListeningError(UnreachableError):
     """No process listens on the socket: HAProxy is not running, or its master is reloading."""
 
 
@@ -102,7 +102,7 @@ class CommandSocket:
 
     @contextmanager
     def _translate_errors(self, timeout: float) -> Iterator[trio.CancelScope]:
-        """Apply `timeout`, and convert socket errors to `UnreachableError` or `AbsentError`."""
+        """Apply `timeout`, and convert socket errors to `UnreachableError` or `NotListeningError`."""
         try:
             with trio.fail_after(timeout) as scope:
                 yield scope
@@ -110,7 +110,7 @@ class CommandSocket:
             raise UnreachableError(f"haproxy at {self.path} did not answer within {timeout:g} s") from None
         except (OSError, trio.BrokenResourceError) as error:
             is_absent = isinstance(error, FileNotFoundError | ConnectionRefusedError)
-            error_type = AbsentError if is_absent else UnreachableError
+            error_type = NotListeningError if is_absent else UnreachableError
             raise error_type(f"cannot ask haproxy at {self.path}: {_describe_error(error)}") from error
 
     async def _exchange(self, command: str, scope: trio.CancelScope) -> str:

@@ -87,7 +87,7 @@ class Master:
         """
         return parse_processes(await self._socket.ask("show proc"))
 
-    async def wait_answer(self, deadline: float) -> Processes:
+    async def wait_until_reachable(self, deadline: float) -> Processes:
         """Poll until the master responds, and return its processes.
 
         The master is briefly unreachable after a start or a reload.
@@ -115,7 +115,7 @@ class Master:
             ReloadError: the master rejected the configuration, or no new worker appeared by `deadline`.
             UnreachableError: the master did not respond before the reload, or was busy until `deadline`.
         """
-        before = await self.wait_answer(deadline)
+        before = await self.wait_until_reachable(deadline)
         response = await self._request_reload(deadline)
         if response.startswith("Success=0"):  # HAProxy 2.7 and later
             raise ReloadError(f"haproxy refused to reload: {_first_alert(response)}")

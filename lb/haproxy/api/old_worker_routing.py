@@ -12,7 +12,7 @@ most one request left.
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
-from lb.haproxy.api.server_commands import checked
+from lb.haproxy.api.server_commands import require_safe_name
 from lb.haproxy.api.statistics import ServerStatistics
 from lb.haproxy.api.traffic import serving
 from lb.haproxy.config.parser import ServerName
@@ -23,7 +23,7 @@ NO_SERVER = "+"
 """An invalid server name. It makes HAProxy ignore the ``use-server`` rule and balance as usual."""
 
 
-def use_server(backend: str) -> str:
+def use_server_rule(backend: str) -> str:
     """Return the ``use-server`` rule for `backend`. Without this rule, old workers cannot be rerouted."""
     return f"use-server %[var({_variable_name(backend)})] if {{ var({_variable_name(backend)}) -m found }}"
 
@@ -48,7 +48,7 @@ def reroute_commands(old: Statistics, current: Statistics, worker: int = 0) -> I
             [] if used_by_old <= set(allowed[backend]) else _targets(allowed[backend], used_by_old, current)
         )
         if targets:
-            target = checked(targets[worker % len(targets)])
+            target = require_safe_name(targets[worker % len(targets)])
             yield f"set var {_variable_name(backend)} str({target.server})"
         elif backend in with_backup:  # the worker may have been routed to a backup server earlier
             yield f"set var {_variable_name(backend)} str({NO_SERVER})"

@@ -14,11 +14,11 @@ from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
 from lb.haproxy.api.server_commands import (
     ServerChange,
     Version,
-    checked,
     commands,
     delete_command,
     enable_checks,
     first_error,
+    require_safe_name,
     update_instead_of_add,
 )
 from lb.haproxy.api.servers_state import AdminState, ServerRow, parse_admin_states, parse_servers
@@ -98,7 +98,7 @@ class RuntimeApi:
         """
         return _parse_identity(await self._socket.ask("show info"))
 
-    async def look(self) -> AdminSnapshot:
+    async def admin_snapshot(self) -> AdminSnapshot:
         """Return the admin states of all servers, together with the identity of the worker.
 
         Both are read in one request, because after a reload a different worker could receive a second
@@ -128,7 +128,7 @@ class RuntimeApi:
         rows = _SESSION.findall(await self._socket.ask("show sess"))
         return [session for session, backend, server in rows if ServerName(backend, server) in servers]
 
-    async def cut(self, sessions: Iterable[str]) -> None:
+    async def shutdown_sessions(self, sessions: Iterable[str]) -> None:
         """Shut down the sessions with these ids. Sessions that have already ended are ignored.
 
         Raises:
@@ -137,7 +137,7 @@ class RuntimeApi:
         for line in _batch_commands(f"shutdown session {session}" for session in sessions):
             await self._socket.ask(line)
 
-    async def repeats_cut_requests(self) -> bool:
+    async def retries_after_shutdown(self) -> bool:
         """Return whether the worker retries a retryable request on another server after ``shutdown session``.
 
         Raises:
@@ -170,7 +170,7 @@ class RuntimeApi:
                 have been set.
             LocalProtocolError: a name is not safe to use in a command. Nothing was sent.
         """
-        commands = [f"set server {checked(name)} state {state}" for name in servers]
+        commands = [f"set server {require_safe_name(name)} state {state}" for name in servers]
         errors: list[str] = []
         for line in _batch_commands(commands):
             response = await self._socket.ask(line)
@@ -196,24 +196,24 @@ class RuntimeApi:
         Raises:
             HAProxyError: the worker rejected a command. The other commands in the same line were executed.
         """
-        present = {row.place.name for row in rows}
-        staying = [row for row in rows if row.place.name not in change.removed]
-        serving = {row.place.name.backend for row in staying if row.is_serving}
-        readded = [new for new in change.added if new.place.name in present]
+        present = {row.address.name for row in rows}
+        staying = [row for row in rows if row.address.name not in change.removed]
+        serving = {row.address.name.backend for row in staying if row.is_serving}
+        readded = [new for new in change.added if new.address.name in present]
         if readded:
             # A server can already be in rotation if an earlier runtime update added it and haproxy.cfg was
             # not written afterwards. Do not delete and re-add that server: it would start as DOWN.
-            in_use = {row.place for row in rows if row.is_serving}
-            await self.delete([new.place.name for new in readded if new.place not in in_use])
-            remaining = {row.place.name for row in await self.servers()}
-            readded = [new for new in readded if new.place.name in remaining]
+            in_use = {row.address for row in rows if row.is_serving}
+            await self.delete([new.address.name for new in readded if new.address not in in_use])
+            remaining = {row.address.name for row in await self.servers()}
+            readded = [new for new in readded if new.address.name in remaining]
             change = update_instead_of_add(readded, change)
-        await self.set_states(free_among(change.removed, rows), AdminState.DRAIN)
+        await self.set_states(ready_servers(change.removed, rows), AdminState.DRAIN)
         for line in _batch_commands(commands(change, serving)):
             if error := first_error(await self._socket.ask(line)):
                 raise HAProxyError(f"haproxy refused to change its servers: {error[:200]}")
         for new in readded:
-            await self.set_states([new.place.name], new.state)
+            await self.set_states([new.address.name], new.state)
 
     async def delete(self, servers: Collection[ServerName]) -> None:
         """Delete the `servers` that have no sessions. Servers that still have sessions stay drained.
@@ -249,6 +249,6 @@ def _batch_commands(commands: Iterable[str]) -> Iterator[str]:
         yield line
 
 
-def free_among(servers: Collection[ServerName], rows: Iterable[ServerRow]) -> list[ServerName]:
+def ready_servers(servers: Collection[ServerName], rows: Iterable[ServerRow]) -> list[ServerName]:
     """Return the `servers` that no command has drained or put into maintenance."""
-    return [r.place.name for r in rows if r.place.name in servers and r.by_command is AdminState.READY]
+    return [r.address.name for r in rows if r.address.name in servers and r.admin_state is AdminState.READY]

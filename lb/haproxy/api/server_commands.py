@@ -22,9 +22,9 @@ from gossip.errors import LocalProtocolError
 from gossip.host_port import host_port
 from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.config.parser import ServerAddress, ServerName
-from lb.policy.validation import is_clean, is_server_name
+from lb.policy.validation import is_safe_name, is_server_name
 
-PLAIN = re.compile(r"[A-Za-z0-9_.:/@+%,=*()\[\]-]+")
+SAFE_TOKEN = re.compile(r"[A-Za-z0-9_.:/@+%,=*()\[\]-]+")
 """Matches a token that has the same meaning in haproxy.cfg and in a Runtime API command."""
 _POOL_DEFAULTS = ("pool-purge-delay", "5s", "pool-max-conn", "-1")
 """HAProxy's own defaults, which it does not apply to added servers. Connection reuse depends on them."""
@@ -40,7 +40,7 @@ Version = tuple[int, int]
 class NewServer(Struct, frozen=True):
     """A server to add: its address, the option tokens of its ``server`` line, and its admin state."""
 
-    place: ServerAddress
+    address: ServerAddress
     options: tuple[str, ...]
     state: AdminState = AdminState.READY
 
@@ -52,7 +52,7 @@ class ServerChange(Struct, frozen=True):
     removed: tuple[ServerName, ...] = ()
     moved: tuple[ServerAddress, ...] = ()
     weighted: tuple[tuple[ServerName, int], ...] = ()
-    with_cookies: frozenset[str] = frozenset()  # the backends that use dynamic cookies
+    dynamic_cookie_backends: frozenset[str] = frozenset()  # the backends that use dynamic cookies
 
 
 def commands(change: ServerChange, serving: Container[str]) -> Iterator[str]:
@@ -65,33 +65,37 @@ def commands(change: ServerChange, serving: Container[str]) -> Iterator[str]:
         LocalProtocolError: a name or an option is not safe to use in a command.
     """
     for new in change.added:
-        name = checked(new.place.name)
-        if not all(map(PLAIN.fullmatch, new.options)):
+        name = require_safe_name(new.address.name)
+        if not all(map(SAFE_TOKEN.fullmatch, new.options)):
             raise LocalProtocolError(
                 f"options of server {name} are not safe to use in a command: {new.options}"
             )
         options = " ".join((*_POOL_DEFAULTS, *new.options))
-        line = f"add server {name} {_format_address(new.place)} {options}"
+        line = f"add server {name} {_format_address(new.address)} {options}"
         # HAProxy 2.6 generates a cookie for a new server only when dynamic cookies are enabled again.
         line += (
-            f";enable dynamic-cookie backend {name.backend}" if name.backend in change.with_cookies else ""
+            f";enable dynamic-cookie backend {name.backend}"
+            if name.backend in change.dynamic_cookie_backends
+            else ""
         )
         line += f";enable health {name}" if "check" in new.options else ""
         line += f";{_enable_agent(name)}" if "agent-check" in new.options else ""
         line += f";set server {name} state {new.state}"
         waits_for_check = "check" in new.options and new.state is AdminState.READY and name.backend in serving
         yield f"{line};set server {name} health down" if waits_for_check else line
-    for backend in sorted(change.with_cookies - {new.place.name.backend for new in change.added}):
+    for backend in sorted(
+        change.dynamic_cookie_backends - {new.address.name.backend for new in change.added}
+    ):
         yield f"enable dynamic-cookie backend {backend}"  # an interrupted line may have omitted it
     for moved in change.moved:
-        yield f"set server {checked(moved.name)} addr {moved.host} port {moved.port}"
+        yield f"set server {require_safe_name(moved.name)} addr {moved.host} port {moved.port}"
     for name, weight in change.weighted:
-        yield f"set server {checked(name)} weight {weight}"
+        yield f"set server {require_safe_name(name)} weight {weight}"
 
 
 def enable_checks(name: ServerName) -> str:
     """Return the line that starts a server's checks. HAProxy rejects the parts that are not configured."""
-    return f"enable health {checked(name)};{_enable_agent(name)}"
+    return f"enable health {require_safe_name(name)};{_enable_agent(name)}"
 
 
 def _enable_agent(name: ServerName) -> str:
@@ -105,29 +109,29 @@ def update_instead_of_add(readded: Collection[NewServer], change: ServerChange) 
     These servers were removed earlier, but the worker still has them because they have open connections. Only
     their address, weight and state can have changed since then: any other change causes a reload.
     """
-    names = {new.place.name for new in readded}
+    names = {new.address.name for new in readded}
     weights = [
-        (new.place.name, int(value))
+        (new.address.name, int(value))
         for new in readded
         for option, value in pairwise(new.options)
         if option == "weight"
     ]
     return replace(
         change,
-        added=tuple(new for new in change.added if new.place.name not in names),
-        moved=(*change.moved, *(new.place for new in readded)),
+        added=tuple(new for new in change.added if new.address.name not in names),
+        moved=(*change.moved, *(new.address for new in readded)),
         weighted=(*change.weighted, *weights),
     )
 
 
 def delete_command(name: ServerName) -> str:
     """Return the command line that deletes a server. A server that still has connections stays drained."""
-    return f"set server {checked(name)} state maint;del server {name};set server {name} state drain"
+    return f"set server {require_safe_name(name)} state maint;del server {name};set server {name} state drain"
 
 
 def shutdown_sessions_command(name: ServerName) -> str:
     """Return the command that shuts down all client sessions of a server."""
-    return f"shutdown sessions server {checked(name)}"
+    return f"shutdown sessions server {require_safe_name(name)}"
 
 
 def first_error(response: str) -> str:
@@ -136,13 +140,13 @@ def first_error(response: str) -> str:
     return next((line for line in lines if line and not _SUCCESS_MESSAGE.fullmatch(line)), "")
 
 
-def checked(name: ServerName) -> ServerName:
+def require_safe_name(name: ServerName) -> ServerName:
     """Return `name` after checking that it is safe in a command, where a ``;`` would start a second command.
 
     Raises:
         LocalProtocolError: the name is not safe.
     """
-    if not (is_clean(name.backend) and is_server_name(name.server)):
+    if not (is_safe_name(name.backend) and is_server_name(name.server)):
         raise LocalProtocolError(f"server name {str(name)!r} is not safe to use in a command")
     return name
 

@@ -6,9 +6,9 @@ from enum import StrEnum
 from msgspec import Struct
 
 from lb.haproxy.api.command_socket import HAProxyError
-from lb.haproxy.config.managed_block import has_marks, only_marked
+from lb.haproxy.config.managed_block import extract_managed_lines, has_managed_block
 from lb.haproxy.config.parser import (
-    WITH_SERVERS,
+    BACKEND_SECTIONS,
     ServerAddress,
     ServerName,
     canonical_host,
@@ -49,7 +49,7 @@ _STATE_BY_BITS = tuple(map(_admin_state, range(_BY_COMMAND + 1)))
 class ServerRow(Struct, frozen=True):
     """One line of ``show servers state``."""
 
-    place: ServerAddress
+    address: ServerAddress
     operation: int  # srv_op_state: 0 stopped, 1 starting, 2 running, 3 stopping softly
     admin_bits: int
     line: str
@@ -76,7 +76,7 @@ class ServerRow(Struct, frozen=True):
         return bool(self.admin_bits & DRAINED_BY_COMMAND)
 
     @property
-    def by_command(self) -> AdminState:
+    def admin_state(self) -> AdminState:
         """The admin state that was set through the Runtime API."""
         if self.admin_bits & MAINTENANCE_BY_COMMAND:
             return AdminState.MAINT
@@ -136,17 +136,17 @@ def servers_to_compare(
     servers are compared. Backends that `content` does not define are ignored, because they come from other
     files that the same HAProxy loads.
     """
-    if not has_marks(content):
-        backends = {section.name for section in sections(content) if section.keyword in WITH_SERVERS}
-        return configured_servers(content), tuple(r for r in rows if r.place.name.backend in backends)
-    managed = configured_servers(only_marked(content))
+    if not has_managed_block(content):
+        backends = {section.name for section in sections(content) if section.keyword in BACKEND_SECTIONS}
+        return configured_servers(content), tuple(r for r in rows if r.address.name.backend in backends)
+    managed = configured_servers(extract_managed_lines(content))
     names = {address.name for address in managed}
-    return managed, tuple(row for row in rows if row.place.name in names)
+    return managed, tuple(row for row in rows if row.address.name in names)
 
 
-def difference(expected: Iterable[ServerAddress], rows: Iterable[ServerRow]) -> str:
+def describe_difference(expected: Iterable[ServerAddress], rows: Iterable[ServerRow]) -> str:
     """Describe how the running servers differ from the `expected` servers. Return "" if they match."""
-    running = {row.place.name: row.place for row in rows}
+    running = {row.address.name: row.address for row in rows}
     configured = {address.name: address for address in expected}
     missing = [str(name) for name in configured if name not in running]
     extra = [str(name) for name in running if name not in configured]

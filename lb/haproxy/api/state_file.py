@@ -21,8 +21,8 @@ from lb.haproxy.api.servers_state import (
     parse_servers,
 )
 from lb.haproxy.config.parser import (
+    BACKEND_SECTIONS,
     DEFAULT_WEIGHT,
-    WITH_SERVERS,
     ServerAddress,
     ServerName,
     configured_servers,
@@ -61,13 +61,13 @@ class _ServerSettings:
         self._backend_lines: dict[str, list[tuple[str, ...]]] = {}  # the other lines of each backend
         self._defaults: list[tuple[str, ...]] = []
         for section in sections(content):
-            others = [] if section.keyword in WITH_SERVERS else self._defaults
+            others = [] if section.keyword in BACKEND_SECTIONS else self._defaults
             for line in section.lines:
-                if section.keyword in WITH_SERVERS and line.words[0] == "server" and len(line.words) > 2:
+                if section.keyword in BACKEND_SECTIONS and line.words[0] == "server" and len(line.words) > 2:
                     self._servers[ServerName(section.name, unquoted(line.words[1]))] = line.words[2:]
-                elif section.keyword in (*WITH_SERVERS, "defaults"):
+                elif section.keyword in (*BACKEND_SECTIONS, "defaults"):
                     others.append(line.words)
-            if section.keyword in WITH_SERVERS:
+            if section.keyword in BACKEND_SECTIONS:
                 self._backend_lines[section.name] = others
 
     def weight(self, name: ServerName) -> str | None:
@@ -94,7 +94,7 @@ class _ServerSettings:
             current = ServerName(backend or current.backend, server) if tracked else None
 
 
-def make_state(table: str, content: bytes, before: bytes | None) -> bytes:
+def build_state_file(table: str, content: bytes, before: bytes | None) -> bytes:
     """Return the state file for a new worker that will load `content`.
 
     `table` is the old worker's response to ``show servers state``, and `before` is the old worker's
@@ -108,9 +108,9 @@ def make_state(table: str, content: bytes, before: bytes | None) -> bytes:
     old, new = (None if before is None else _ServerSettings(before)), _ServerSettings(content)
     lines: list[str] = []
     for row in parse_servers(table):
-        name = row.place.name
-        is_named = ServerAddress(name, None, row.place.port) in wanted  # configured by host name
-        if not row.is_unresolved and (is_named or row.place in wanted):
+        name = row.address.name
+        is_named = ServerAddress(name, None, row.address.port) in wanted  # configured by host name
+        if not row.is_unresolved and (is_named or row.address in wanted):
             fields = _parse_fields(table, row) | {"srv_fqdn": "-"} | ({"srv_addr": "-"} if is_named else {})
             if (
                 old is None
@@ -144,7 +144,7 @@ def new_server_lines(
 
     Without such a line, a new server would receive requests until a command changes its state.
     """
-    present = {row.place.name for row in parse_servers(table)}
+    present = {row.address.name for row in parse_servers(table)}
     lines: dict[ServerName, str] = {}
     for server in servers:
         state = states.get(server.name, AdminState.READY)

@@ -36,7 +36,7 @@ class ServerStatistics(Struct, frozen=True):
     - `status` is HAProxy's status text, such as ``UP 1/3``.
     - `sessions` is the number of current sessions, and `queued` is the number of queued requests.
     - `unchanged_for` is the number of seconds since the server last went UP or DOWN.
-    - `answers` counts the server's HTTP responses since the worker started. It is None in TCP mode.
+    - `responses` counts the server's HTTP responses since the worker started. It is None in TCP mode.
     - `check` is the status of the last health check, such as ``L4TOUT``, and `error` is its description.
     - `address` is the server's address, formatted by HAProxy.
     """
@@ -45,7 +45,7 @@ class ServerStatistics(Struct, frozen=True):
     sessions: int
     unchanged_for: int = 0
     queued: int = 0
-    answers: int | None = None
+    responses: int | None = None
     check: str = ""
     error: str = ""
     address: str = ""

@@ -12,10 +12,10 @@ from msgspec import Struct
 from gossip.errors import ConfigError
 from gossip.safe_read import read_bounded
 
-MAX_COMPANION_BYTES = 4 * 1024 * 1024
+MAX_INCLUDED_FILE_BYTES = 4 * 1024 * 1024
 
 
-class Companion(Struct, frozen=True):
+class IncludedFile(Struct, frozen=True):
     """Another configuration file that the same HAProxy loads."""
 
     path: Path
@@ -25,15 +25,15 @@ class Companion(Struct, frozen=True):
 class FileSet(Struct, frozen=True):
     """The other configuration files in load order: `above` load before the managed file, `below` after."""
 
-    above: tuple[Companion, ...] = ()
-    below: tuple[Companion, ...] = ()
+    above: tuple[IncludedFile, ...] = ()
+    below: tuple[IncludedFile, ...] = ()
     is_known: bool = True
     """Whether the list of files is known to be complete. It may be unknown while HAProxy is not running."""
     variables: Mapping[str, str] | None = None
     """HAProxy's environment, or None if it is unknown."""
 
     @property
-    def others(self) -> tuple[Companion, ...]:
+    def others(self) -> tuple[IncludedFile, ...]:
         """All the other files, in load order."""
         return (*self.above, *self.below)
 
@@ -56,9 +56,9 @@ def read_file_set(
     return FileSet(above, below, variables=variables)
 
 
-def _read(path: Path) -> Companion:
+def _read(path: Path) -> IncludedFile:
     try:
-        return Companion(path, read_bounded(path, "the file", MAX_COMPANION_BYTES))
+        return IncludedFile(path, read_bounded(path, "the file", MAX_INCLUDED_FILE_BYTES))
     except ConfigError as error:
         raise ConfigError(
             f"haproxy also reads {path}, whose settings may affect the managed backends: {error}"

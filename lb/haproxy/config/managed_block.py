@@ -10,7 +10,14 @@ from io import BytesIO
 from itertools import accumulate
 
 from gossip.errors import ConfigError
-from lb.haproxy.config.parser import DIGEST_LINES, SECTIONS, WHITESPACE, WITH_SERVERS, split_words, unquoted
+from lb.haproxy.config.parser import (
+    BACKEND_SECTIONS,
+    DIGEST_LINES,
+    SECTIONS,
+    WHITESPACE,
+    split_words,
+    unquoted,
+)
 
 BEGIN = "# gossip-lb: begin"
 END = "# gossip-lb: end"
@@ -19,12 +26,12 @@ STATE_KEYWORDS = ("load-server-state-from-file", "server-state-file-name")
 """Keywords that refer to the server state file, which only gossip-lb keeps up to date."""
 
 
-def has_marks(content: bytes) -> bool:
+def has_managed_block(content: bytes) -> bool:
     """Return whether `content` contains a managed block."""
     return any(_is_marker(BEGIN, line) for line in BytesIO(content))
 
 
-def without_marked(content: bytes) -> bytes:
+def remove_managed_blocks(content: bytes) -> bytes:
     """Return `content` with all managed blocks removed.
 
     Raises:
@@ -33,7 +40,7 @@ def without_marked(content: bytes) -> bytes:
     return b"".join(line for line, is_managed in _classify_lines(content) if not is_managed)
 
 
-def with_gaps(content: bytes) -> bytes:
+def blank_managed_lines(content: bytes) -> bytes:
     """Return `content` with each managed line replaced by an empty line, which preserves line numbers.
 
     Raises:
@@ -42,7 +49,7 @@ def with_gaps(content: bytes) -> bytes:
     return b"".join(b"\n" if is_managed else line for line, is_managed in _classify_lines(content))
 
 
-def owned_above(content: bytes) -> tuple[int, ...]:
+def count_user_lines_above(content: bytes) -> tuple[int, ...]:
     """Return the number of user lines above each line, followed by the total number of user lines.
 
     Raises:
@@ -51,7 +58,7 @@ def owned_above(content: bytes) -> tuple[int, ...]:
     return tuple(accumulate((not is_managed for _, is_managed in _classify_lines(content)), initial=0))
 
 
-def marked_lines(content: bytes) -> frozenset[int]:
+def managed_line_numbers(content: bytes) -> frozenset[int]:
     """Return the line numbers (starting at 1) of all managed lines, including the markers.
 
     Raises:
@@ -62,7 +69,7 @@ def marked_lines(content: bytes) -> frozenset[int]:
     )
 
 
-def only_marked(content: bytes) -> bytes:
+def extract_managed_lines(content: bytes) -> bytes:
     """Return only the section headers and the managed lines of `content`, without comment lines.
 
     A ``listen`` header is written as ``backend``.
@@ -75,14 +82,16 @@ def only_marked(content: bytes) -> bytes:
         words = _words(line)
         if words and words[0] in SECTIONS:
             kept.append(
-                " ".join(("backend" if words[0] in WITH_SERVERS else words[0], *map(unquoted, words[1:2])))
+                " ".join(
+                    ("backend" if words[0] in BACKEND_SECTIONS else words[0], *map(unquoted, words[1:2]))
+                )
             )
         elif words and is_managed:
             kept.append(line.decode("utf-8", "replace").rstrip("\n"))
     return "".join(f"{line}\n" for line in kept).encode()
 
 
-def with_marked(base: bytes, parts: Mapping[int, Sequence[str]]) -> bytes:
+def insert_managed_blocks(base: bytes, parts: Mapping[int, Sequence[str]]) -> bytes:
     """Return `base` with the blocks in `parts` inserted. Each key is the number of lines above its block.
 
     Raises:
@@ -98,12 +107,12 @@ def with_marked(base: bytes, parts: Mapping[int, Sequence[str]]) -> bytes:
     return b"".join(merged)
 
 
-def marked(lines: Sequence[str], indent: str) -> tuple[str, ...]:
+def make_managed_block(lines: Sequence[str], indent: str) -> tuple[str, ...]:
     """Return `lines`, indented and enclosed in markers. Return an empty tuple if `lines` is empty."""
     return tuple(f"{indent}{line}" for line in (f"{BEGIN} {NOTE}", *lines, END)) if lines else ()
 
 
-def find_line(number: int, content: bytes, present: bytes) -> int | str:
+def locate_line(number: int, content: bytes, present: bytes) -> int | str:
     """Translate line `number` of the candidate `content` to a line number in `present`, the file on disk.
 
     Error messages use the result, so that the operator can find the line. A managed line may not be on disk
@@ -111,7 +120,7 @@ def find_line(number: int, content: bytes, present: bytes) -> int | str:
     returned unchanged.
     """
     try:
-        if not has_marks(content) or without_marked(content) != without_marked(present):
+        if not has_managed_block(content) or remove_managed_blocks(content) != remove_managed_blocks(present):
             return number
         rows, present_rows = list(_classify_lines(content)), list(_classify_lines(present))
     except ConfigError:
@@ -125,7 +134,7 @@ def find_line(number: int, content: bytes, present: bytes) -> int | str:
     return [index for index, (_, managed) in enumerate(present_rows, 1) if not managed][user_line_count - 1]
 
 
-def unmarked(content: bytes) -> bytes:
+def unmark_blocks(content: bytes) -> bytes:
     """Return a configuration that works without gossip-lb, in which managed lines become user lines.
 
     The markers, the digest and the state file settings are removed.

@@ -23,13 +23,13 @@ from gossip.host_port import parse_port
 BLANK_DIGEST = "0" * 64
 DIGEST_VARIABLE = "LB_DIGEST"
 """The environment variable that holds the digest of a fully generated haproxy.cfg."""
-MARKS_VARIABLE = "GOSSIP_LB_MARKS"
+MANAGED_BLOCK_DIGEST_VARIABLE = "GOSSIP_LB_MARKS"
 """The environment variable that holds the digest of a user-managed haproxy.cfg.
 
 It must differ from `DIGEST_VARIABLE`. Releases without managed blocks overwrite a file without making a
 backup if its `DIGEST_VARIABLE` is correct.
 """
-DIGEST_LINES = (("setenv", DIGEST_VARIABLE), ("setenv", MARKS_VARIABLE))
+DIGEST_LINES = (("setenv", DIGEST_VARIABLE), ("setenv", MANAGED_BLOCK_DIGEST_VARIABLE))
 """The first two words of a line that sets the digest."""
 NOT_UTF_8 = "\ufffd"
 """The character that replaces bytes that are not valid UTF-8."""
@@ -43,7 +43,7 @@ SECTIONS = frozenset(
     )
 )
 """The section keywords of HAProxy 2.6 to 3.3. `sections` recognizes newer keywords by indentation."""
-WITH_SERVERS = ("backend", "listen")
+BACKEND_SECTIONS = ("backend", "listen")
 """The keywords of the sections that define backend servers."""
 MAX_TEMPLATE_SERVERS = 10_000
 """The maximum number of servers that one ``server-template`` line is expanded to."""
@@ -111,7 +111,7 @@ class Line(Struct, frozen=True):
     file: str = ""
 
     @property
-    def place(self) -> str:
+    def location(self) -> str:
         """The line's location, formatted for messages."""
         return f"line {self.number} of {self.file}" if self.file else f"line {self.number}"
 
@@ -243,7 +243,7 @@ def embedded_digest(content: bytes) -> str | None:
 
 def digest_variable(content: bytes) -> str:
     """Return the name of the environment variable that holds the digest of `content`."""
-    return MARKS_VARIABLE if _MARKS_DIGEST.search(content) else DIGEST_VARIABLE
+    return MANAGED_BLOCK_DIGEST_VARIABLE if _MARKS_DIGEST.search(content) else DIGEST_VARIABLE
 
 
 def count_digests(content: bytes) -> int:
@@ -251,7 +251,7 @@ def count_digests(content: bytes) -> int:
     return len(_LB_DIGEST.findall(content))
 
 
-def is_ours(content: bytes) -> bool:
+def is_unedited_generated(content: bytes) -> bool:
     """Return whether gossip-lb generated all of `content` and the file has not been edited since."""
     return count_digests(content) > 0 and embedded_digest(content) == file_digest(content)
 
@@ -267,7 +267,7 @@ def canonical_host(text: str) -> str | None:
 def _server_lines(content: bytes, keyword: str = "server") -> Iterator[tuple[Section, tuple[str, ...]]]:
     """Yield the section and words of each `keyword` line. Lines with fewer than three words are skipped."""
     for section in sections(content):
-        if section.keyword in WITH_SERVERS:
+        if section.keyword in BACKEND_SECTIONS:
             for line in section.lines:
                 if line.words[0] == keyword and len(line.words) > 2:
                     yield section, (keyword, *map(unquoted, line.words[1:3]), *line.words[3:])

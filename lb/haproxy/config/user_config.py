@@ -15,10 +15,10 @@ from msgspec import Struct
 
 from gossip.errors import ConfigError
 from lb.haproxy.config.bind import Variables, addresses
-from lb.haproxy.config.includes import Companion, FileSet
+from lb.haproxy.config.includes import FileSet, IncludedFile
 from lb.haproxy.config.parser import (
+    BACKEND_SECTIONS,
     WHITESPACE,
-    WITH_SERVERS,
     Line,
     Section,
     sections,
@@ -34,7 +34,7 @@ rule could also end rule evaluation before the managed rule runs.
 """
 _INDENT = "    "
 _SOCKET_PREFIX = re.compile(r"(unix|uxst)@")
-DEPTH = {".if": 1, ".elif": 0, ".else": 0, ".endif": -1}
+CONDITIONAL_DEPTH = {".if": 1, ".elif": 0, ".else": 0, ".endif": -1}
 """How each directive changes the nesting depth of ``.if`` blocks.
 
 Other directives that start with a dot, such as ``.notice``, are treated as ordinary lines.
@@ -51,33 +51,35 @@ class InsertionPoint(Struct, frozen=True):
 class Proxy(Struct, frozen=True):
     """A ``backend`` or ``listen`` section with its effective settings.
 
-    `said` holds the lines of its ``defaults``, followed by its own lines.
+    `effective_lines` holds the lines of its ``defaults``, followed by its own lines.
     `end` is the end of the section.
     """
 
     section: Section
-    said: tuple[Line, ...]
+    effective_lines: tuple[Line, ...]
     end: InsertionPoint
     rules: InsertionPoint
     """Where to insert an ``http-request`` rule so that it is evaluated before the user's rules."""
     is_known: bool = True
-    """Whether `said` is complete. It is not if the ``defaults`` may be in a file that is still unknown."""
+    """Whether `effective_lines` is complete. Unknown files may hold the ``defaults``."""
 
     @property
     def is_http(self) -> bool:
         """Whether the proxy is in HTTP mode."""
-        return _is_http(self.said)
+        return _is_http(self.effective_lines)
 
     def find(self, *words: str) -> Line | None:
         """Return the last effective line that starts with `words`, or with ``no`` followed by `words`."""
         found = [
-            line for line in self.said if words in (line.words[: len(words)], _negated(line, len(words)))
+            line
+            for line in self.effective_lines
+            if words in (line.words[: len(words)], _negated(line, len(words)))
         ]
         return found[-1] if found else None
 
     def server_keywords(self) -> frozenset[str]:
         """Return the names of all options that the user sets with ``default-server``."""
-        lines = [line.words[1:] for line in self.said if line.words[0] == "default-server"]
+        lines = [line.words[1:] for line in self.effective_lines if line.words[0] == "default-server"]
         return frozenset(option for words in lines for option in server_options(words))
 
 
@@ -103,11 +105,11 @@ class UserConfig:
         Raises:
             ConfigError: the section does not exist, or it starts inside an ``.if`` block.
         """
-        found = [s for s in self.sections if s.keyword in WITH_SERVERS and s.name == name]
+        found = [s for s in self.sections if s.keyword in BACKEND_SECTIONS and s.name == name]
         if not found:
             available = ", ".join(self.backends) or "none"
             others = [
-                s.header.file for s in self._all_sections if s.keyword in WITH_SERVERS and s.name == name
+                s.header.file for s in self._all_sections if s.keyword in BACKEND_SECTIONS and s.name == name
             ]
             hint = f"{others[0]} has it: see --config-path" if others else "see --backend"
             raise ConfigError(f"there is no backend {name!r}: the file has {available} ({hint})")
@@ -130,7 +132,7 @@ class UserConfig:
         listening = [s for s in self._all_sections if s.keyword in ("frontend", "listen")]
         return tuple(s for s in listening if _is_http(self._effective_lines(s)))
 
-    def says(self, section: Section, *words: str) -> bool:
+    def has_setting(self, section: Section, *words: str) -> bool:
         """Return whether `section` or its ``defaults`` has a line that starts with `words`."""
         return any(line.words[: len(words)] == words for line in self._effective_lines(section))
 
@@ -148,7 +150,7 @@ class UserConfig:
         """Whether HAProxy treats warnings as errors."""
         return any(line.words[0] == "zero-warning" for line in self.global_lines())
 
-    def global_place(self) -> InsertionPoint | None:
+    def global_insertion_point(self) -> InsertionPoint | None:
         """Return where to add lines to ``global``, or None if no ``global`` exists outside an ``.if``."""
         found = [s for s in self.sections if s.keyword == "global" and not self._depths[s.header.number][0]]
         return self._end_of(found[0]) if found else None
@@ -188,7 +190,7 @@ class UserConfig:
 
 def has_conditions(section: Section) -> bool:
     """Return whether `section` contains ``.if``, ``.elif``, ``.else`` or ``.endif``."""
-    return any(line.words[0] in DEPTH for line in section.lines)
+    return any(line.words[0] in CONDITIONAL_DEPTH for line in section.lines)
 
 
 def is_socket(line: Line, path: str, variables: Variables | None = None) -> bool:
@@ -198,13 +200,13 @@ def is_socket(line: Line, path: str, variables: Variables | None = None) -> bool
     return path in [_SOCKET_PREFIX.sub("", address) for address in addresses(line.words[2], variables)]
 
 
-def _sections_of(files: tuple[Companion, ...]) -> Iterator[Section]:
+def _sections_of(files: tuple[IncludedFile, ...]) -> Iterator[Section]:
     for file in files:
         yield from sections(file.content, str(file.path))
 
 
 def _backends(found: tuple[Section, ...]) -> tuple[str, ...]:
-    return tuple(s.name for s in found if s.keyword in WITH_SERVERS and s.name)
+    return tuple(s.name for s in found if s.keyword in BACKEND_SECTIONS and s.name)
 
 
 def _depths(found: tuple[Section, ...]) -> Iterator[tuple[int, tuple[int, int]]]:
@@ -215,7 +217,7 @@ def _depths(found: tuple[Section, ...]) -> Iterator[tuple[int, tuple[int, int]]]
             yield section.header.number, (depth, depth)
         for line in section.lines:
             before = depth
-            depth += DEPTH.get(line.words[0], 0)
+            depth += CONDITIONAL_DEPTH.get(line.words[0], 0)
             yield line.number, (before, depth)
 
 

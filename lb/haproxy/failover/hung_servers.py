@@ -50,7 +50,7 @@ from lb.haproxy.failover.sock_destroy import (
     find_connections,
 )
 from lb.haproxy.failover.stall_detector import StallDetector
-from lb.haproxy.process.inspection import has_our_network
+from lb.haproxy.process.inspection import shares_network_namespace
 from lb.policy.plan import Server, ServerKey
 
 log = logging.getLogger("lb")
@@ -138,7 +138,7 @@ class HungServerFailover:
         self._probes: dict[ServerName, _StallProbes] = {}
         self._hung: dict[ServerName, float] = {}  # each hung server, with the start time of its stall
         self._next_recovery_probe = 0.0  # when to probe the hung servers next
-        self.obstacle: str | None = None  # see `find_obstacle`; None until HAProxy has responded
+        self.obstacle: str | None = None  # see `why_failover_is_limited`; None until HAProxy has responded
 
     async def run(self, agent: Agent) -> None:
         """Poll HAProxy's statistics and handle hung servers until cancelled."""
@@ -155,7 +155,7 @@ class HungServerFailover:
             await trio.sleep_until(started + max(interval, INTERVAL_PER_SERVER * rows))
 
     async def _check_prerequisites(self) -> None:
-        self.obstacle = await find_obstacle(self._haproxy)
+        self.obstacle = await why_failover_is_limited(self._haproxy)
         if self.obstacle:
             log.warning("requests at a frozen host may fail", extra={"reason": self.obstacle})
 
@@ -238,17 +238,17 @@ class HungServerFailover:
                 await _end_in_batches(partial(trio.to_thread.run_sync, find_connections, endpoints), _close)
                 return
         runtime = self._haproxy.runtime
-        if not await runtime.repeats_cut_requests():
+        if not await runtime.retries_after_shutdown():
             # This version fails a request on `shutdown session`. Wait for the kernel to time out the
             # connections to a vanished host first, because HAProxy retries those requests.
             waiting = {
                 name: waiting[name] for name in waiting if now >= self._hung[name] + KERNEL_TCP_TIMEOUT
             }
-        await _end_in_batches(partial(runtime.sessions, waiting), runtime.cut)
-        await self._haproxy.cut_in_old_workers(waiting)
+        await _end_in_batches(partial(runtime.sessions, waiting), runtime.shutdown_sessions)
+        await self._haproxy.shutdown_old_worker_sessions(waiting)
 
 
-async def find_obstacle(haproxy: HAProxy) -> str:
+async def why_failover_is_limited(haproxy: HAProxy) -> str:
     """Return why this process cannot close HAProxy's connections, or "" if it can.
 
     CAP_NET_ADMIN is not needed with an HAProxy version that retries requests after ``shutdown session``.
@@ -256,9 +256,9 @@ async def find_obstacle(haproxy: HAProxy) -> str:
     Raises:
         HAProxyError: the worker does not respond.
     """
-    if not await trio.to_thread.run_sync(has_our_network, haproxy.master.path):
+    if not await trio.to_thread.run_sync(shares_network_namespace, haproxy.master.path):
         return "haproxy is in another network namespace (run gossip-lb in the same one)"
-    if can_close_connections() or await haproxy.runtime.repeats_cut_requests():
+    if can_close_connections() or await haproxy.runtime.retries_after_shutdown():
         return ""
     return "gossip-lb may not close connections (give it CAP_NET_ADMIN)"
 

@@ -39,7 +39,7 @@ class StallDetector:
         A server that is DOWN always counts as stalled.
         """
         self.is_idle = not any(row.sessions for row in stats.values()) and all(
-            name in self._progress and self._progress[name].responses == row.answers
+            name in self._progress and self._progress[name].responses == row.responses
             for name, row in stats.items()
         )
         self._progress = {
@@ -54,7 +54,7 @@ class StallDetector:
 
 def _update_progress(before: _Progress | None, row: ServerStatistics, now: float) -> _Progress:
     # HAProxy does not count responses in TCP mode, so only a failed health check reveals a stall.
-    is_waiting = row.is_down or (row.sessions > 0 and row.answers is not None)
-    if is_waiting and before is not None and before.is_waiting and before.responses == row.answers:
+    is_waiting = row.is_down or (row.sessions > 0 and row.responses is not None)
+    if is_waiting and before is not None and before.is_waiting and before.responses == row.responses:
         return before
-    return _Progress(now, row.answers, is_waiting)
+    return _Progress(now, row.responses, is_waiting)

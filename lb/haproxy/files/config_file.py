@@ -23,7 +23,7 @@ from msgspec import Struct
 from gossip.atomic_file import path_exists
 from gossip.errors import ConfigError, is_transient, os_reason
 from lb.haproxy.files.directory import Directory, SwapError
-from lb.haproxy.files.permissions import copy_access
+from lb.haproxy.files.permissions import copy_permissions
 from lb.haproxy.process.validate import Validator
 
 log = logging.getLogger("lb")
@@ -143,7 +143,7 @@ class ConfigFile:
         """Return the last known good configuration, or None if it is missing or unreadable."""
         return self._read_optional(self.good_path.name)
 
-    def read_beside(self, name: str) -> bytes | None:
+    def read_sibling(self, name: str) -> bytes | None:
         """Return the content of the file `name` next to the target, or None if it does not exist.
 
         Raises:
@@ -170,7 +170,7 @@ class ConfigFile:
         content: bytes,
         *,
         may_replace: Collection[bytes | None] | None = None,
-        is_tested: bool = True,
+        should_validate: bool = True,
     ) -> Swapped:
         """Replace the target with `content`, unless the target already has that content.
 
@@ -178,7 +178,7 @@ class ConfigFile:
             content: the new configuration.
             may_replace: the contents that may be overwritten, where an item None stands for a missing file.
                 By default, any content may be overwritten.
-            is_tested: whether to validate `content` with HAProxy first.
+            should_validate: whether to validate `content` with HAProxy first.
 
         Returns:
             The result. `changed` is False if the file already had exactly these bytes.
@@ -197,7 +197,7 @@ class ConfigFile:
         candidate = self._write_candidate(content)
         try:
             validating = perf_counter()
-            if is_tested:
+            if should_validate:
                 self._validate(candidate)
             validated_in = perf_counter() - validating
             if self._read(candidate.name) != content:
@@ -212,7 +212,7 @@ class ConfigFile:
             raise ChangedError(f"{self.target} was changed by another process right after the update")
         return Swapped(True, digest, previous, validated_in, perf_counter() - start)
 
-    def keep_good(self, content: bytes) -> None:
+    def save_good(self, content: bytes) -> None:
         """Save `content` as the last known good configuration. Call this once a worker has loaded it.
 
         Raises:
@@ -220,9 +220,9 @@ class ConfigFile:
         """
         if self.read_good() == content:
             return
-        self.write_beside(self.good_path.name, content)
+        self.write_sibling(self.good_path.name, content)
 
-    def write_beside(self, name: str, content: bytes) -> None:
+    def write_sibling(self, name: str, content: bytes) -> None:
         """Atomically write the file `name` next to the target, with the target's owner and mode.
 
         Raises:
@@ -235,7 +235,7 @@ class ConfigFile:
             self._files.unlink(candidate.name)
             raise SwapError("keep", f"cannot write {self.directory / name}: {error.strerror}") from error
 
-    def keep_copy(self, content: bytes, kind: str) -> Path:
+    def back_up(self, content: bytes, kind: str) -> Path:
         """Back up `content` as ``<file>.<kind>-<UTC time>``, and return the path of the backup.
 
         The backup gets the target's owner and mode. Backups are never overwritten or deleted. If the newest
@@ -299,7 +299,7 @@ class ConfigFile:
             os.fchmod(fd, NEW_FILE_MODE)
             return
         try:
-            self._lost = copy_access(old, fd)
+            self._lost = copy_permissions(old, fd)
         finally:
             os.close(old)
 

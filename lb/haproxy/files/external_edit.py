@@ -34,7 +34,7 @@ class OnForeignEdit(StrEnum):
     HOLD = "hold"
 
 
-class ForeignEdit(Struct, frozen=True):
+class ExternalEdit(Struct, frozen=True):
     """An external edit: the content found (None if the file was deleted), its backup and the diff."""
 
     content: bytes | None
@@ -42,14 +42,14 @@ class ForeignEdit(Struct, frozen=True):
     diff: tuple[str, ...]
 
 
-def keep_edit(file: ConfigFile, expected: bytes | None, found: bytes | None) -> ForeignEdit:
+def back_up_edit(file: ConfigFile, expected: bytes | None, found: bytes | None) -> ExternalEdit:
     """Back up `found`, and log how it differs from `expected`. This function blocks.
 
     Raises:
         SwapError: the backup cannot be written. The caller must then not overwrite the file.
     """
-    copy = file.keep_copy(found, EDITED) if found else None
-    edit = ForeignEdit(found, copy, compare(expected or b"", found or b""))
+    copy = file.back_up(found, EDITED) if found else None
+    edit = ExternalEdit(found, copy, compare(expected or b"", found or b""))
     extra = {
         "change": "emptied" if found == b"" else "removed" if found is None else "edited",
         "event": "lb.foreign_edit",

@@ -30,7 +30,7 @@ class FallbackConfig:
     def __init__(self, file: ConfigFile) -> None:
         self._file = file
 
-    def lend(self) -> None:
+    def install_fallback(self) -> None:
         """Install the last known good configuration, if one exists and HAProxy rejects the current file.
 
         Raises:
@@ -42,23 +42,23 @@ class FallbackConfig:
         try:
             self._file.validate(content)
         except RejectedError as error:
-            backup = self._file.keep_copy(content, INVALID)
-            self._file.write_beside(REPLACED_NAME, content)
-            self._file.write_beside(self._file.target.name, good)
+            backup = self._file.back_up(content, INVALID)
+            self._file.write_sibling(REPLACED_NAME, content)
+            self._file.write_sibling(self._file.target.name, good)
             extra = {"file": self._file.target, "copy": backup, "reason": str(error)}
             log.error("haproxy refuses its file: starting it with the last good one", extra=extra)  # noqa: TRY400
 
-    def give_back(self) -> None:
+    def restore_original(self) -> None:
         """Restore the operator's version, unless the file has been edited since the fallback was installed.
 
         If the file cannot be written, for example on a full disk, the next call tries again.
         """
         try:
-            original = self._file.read_beside(REPLACED_NAME)
+            original = self._file.read_sibling(REPLACED_NAME)
             if original is None:
                 return
             if self._file.read() == self._file.read_good():
-                self._file.write_beside(self._file.target.name, original)
+                self._file.write_sibling(self._file.target.name, original)
             (self._file.directory / REPLACED_NAME).unlink(missing_ok=True)
         except (SwapError, OSError) as error:
             extra = {"file": self._file.target, "reason": str(error)}
@@ -71,7 +71,7 @@ def main(path: str) -> None:
 
     with logging_to_stderr("logfmt", "INFO"):
         try:
-            FallbackConfig(ConfigFile(Path(path), Validator())).lend()
+            FallbackConfig(ConfigFile(Path(path), Validator())).install_fallback()
         except SwapError as error:
             log.error("cannot prepare haproxy's start", extra={"reason": str(error)})  # noqa: TRY400
 

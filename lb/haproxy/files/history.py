@@ -86,7 +86,7 @@ class History:
         self._last = entry
         self._prune()
 
-    async def witness(self, content: bytes, reason: str, is_new: bool) -> int:
+    async def record_async(self, content: bytes, reason: str, is_new: bool) -> int:
         """Record a change in a thread. Return its ID, or 0 if the history cannot be written."""
         try:
             await trio.to_thread.run_sync(lambda: self.record(content, reason, again=is_new))

@@ -8,8 +8,8 @@ from enum import Enum
 
 from msgspec import Struct
 
-from lb.haproxy.config.managed_block import has_marks
-from lb.haproxy.config.parser import count_digests, is_ours
+from lb.haproxy.config.managed_block import has_managed_block
+from lb.haproxy.config.parser import count_digests, is_unedited_generated
 from lb.haproxy.files.config_file import ConfigFile
 
 
@@ -38,17 +38,17 @@ class FileOnDisk(Struct, frozen=True):
         the last known good file also counts as generated.
         """
         content, good = self.content, self.good
-        if content is not None and is_ours(content):
+        if content is not None and is_unedited_generated(content):
             return FileOrigin.OURS
-        has_good = good is not None and is_ours(good)
+        has_good = good is not None and is_unedited_generated(good)
         if content is None or (has_good and good is not None and good.startswith(content)):
             return FileOrigin.REPAIRED if has_good else FileOrigin.NOWHERE
         if count_digests(content):
             return FileOrigin.REPAIRED if has_good else FileOrigin.EDITED
-        return FileOrigin.SHARED if has_marks(content) else FileOrigin.FOREIGN
+        return FileOrigin.SHARED if has_managed_block(content) else FileOrigin.FOREIGN
 
     @property
-    def is_somebodys(self) -> bool:
+    def is_user_managed(self) -> bool:
         """Whether the file is user-managed, with or without managed blocks."""
         return self.origin in (FileOrigin.FOREIGN, FileOrigin.SHARED)
 
@@ -74,7 +74,9 @@ class FileOnDisk(Struct, frozen=True):
             case FileOrigin.REPAIRED:
                 return self.good
             case FileOrigin.OURS | FileOrigin.EDITED | FileOrigin.SHARED:
-                is_good_managed = self.good is not None and (is_ours(self.good) or has_marks(self.good))
+                is_good_managed = self.good is not None and (
+                    is_unedited_generated(self.good) or has_managed_block(self.good)
+                )
                 return self.good if is_good_managed else self.content
             case _:
                 return None

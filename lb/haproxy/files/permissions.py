@@ -22,7 +22,7 @@ _NO_ID = 0xFFFFFFFF  # for entries without a user or group
 _ALL = 0o7
 
 
-def copy_access(old: int, new: int) -> tuple[str, ...]:
+def copy_permissions(old: int, new: int) -> tuple[str, ...]:
     """Copy ownership and permissions from descriptor `old` to `new`, which must be fully written.
 
     Returns:

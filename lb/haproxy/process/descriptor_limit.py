@@ -12,7 +12,7 @@ PER_CONNECTION = 2
 _MAY_RAISE_LIMITS = 1 << 24  # CAP_SYS_RESOURCE
 
 
-def find_missing_descriptors(content: bytes, process: int | str = "self") -> str:
+def check_descriptor_limit(content: bytes, process: int | str = "self") -> str:
     """Return why an HAProxy with the limits of `process` cannot start with `content`.
 
     Return "" if the limit is high enough or cannot be determined.

@@ -99,7 +99,7 @@ def _files_in(path: Path, planned_file: Path | None) -> list[Path]:
     return sorted((file for file in files if not file.name.startswith(".")), key=os.fsencode)
 
 
-class Record:
+class ProcessRecord:
     """The file that records which HAProxy process gossip-lb has started."""
 
     __slots__ = ("path",)

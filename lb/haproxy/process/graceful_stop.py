@@ -50,7 +50,7 @@ def wait_for_worker(master: Path) -> None:
         time.sleep(POLL_INTERVAL)
 
 
-def end_when_answered(master: Path, pid: int, timeout: float) -> None:
+def terminate_when_idle(master: Path, pid: int, timeout: float) -> None:
     """Block until the soft-stopping HAProxy `pid` has no requests left, then send it SIGTERM.
 
     `master` is the path of the master socket. If `timeout` seconds pass or the master stops responding,
@@ -93,4 +93,4 @@ def main(master: str, pid: str, timeout: str, *command: str) -> None:
         wait_for_worker(Path(master))
     os.spawnvp(os.P_NOWAIT, command[0], command)  # noqa: S606 - the command comes from the image
     if process > 0:
-        end_when_answered(Path(master), process, float(timeout))
+        terminate_when_idle(Path(master), process, float(timeout))

@@ -34,7 +34,7 @@ class _Peer(NamedTuple):
     uid: int
 
 
-def unprivileged(master_socket: Path, *, is_started_by_us: bool) -> tuple[str, str] | None:
+def worker_user_and_group(master_socket: Path, *, is_started_by_us: bool) -> tuple[str, str] | None:
     """Return the user and group that HAProxy's workers should switch to.
 
     Return None if they do not exist or if the master does not run as root. Only root can switch users, and
@@ -92,7 +92,7 @@ def files_read_by(master_socket: Path, planned_file: Path | None = None) -> tupl
     return () if found is None else found.files
 
 
-def options_of(master_socket: Path) -> tuple[str, ...]:
+def validation_options(master_socket: Path) -> tuple[str, ...]:
     """Return the running master's options that affect validation.
 
     If they are unknown, return the options that gossip-lb itself starts HAProxy with.
@@ -115,7 +115,7 @@ def running_master(master_socket: Path, planned_file: Path | None = None) -> Run
     return found
 
 
-def has_our_network(master_socket: Path) -> bool:
+def shares_network_namespace(master_socket: Path) -> bool:
     """Return whether the running master is in the network namespace of this process.
 
     Only then does a test bind in this process show what HAProxy can bind. Return True if the namespace is

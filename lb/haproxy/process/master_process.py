@@ -93,7 +93,7 @@ class Process:
             return None
         return result.si_status if result.si_code == os.CLD_EXITED else -result.si_status
 
-    def end_group(self) -> None:
+    def kill_process_group(self) -> None:
         """Kill any remaining workers, because a worker that outlives its master keeps the ports bound."""
         if self.is_ours:  # started in its own session, so the group has no other processes
             with suppress(ProcessLookupError):

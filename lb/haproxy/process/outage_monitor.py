@@ -14,7 +14,7 @@ from collections.abc import Callable
 import trio
 
 from gossip.settings.duration import Seconds
-from lb.haproxy.api.command_socket import AbsentError, HAProxyError, UnreachableError
+from lb.haproxy.api.command_socket import HAProxyError, NotListeningError, UnreachableError
 from lb.haproxy.api.master import Master
 from lb.haproxy.api.runtime import RuntimeApi
 
@@ -77,7 +77,7 @@ class OutageMonitor:
         except UnreachableError as error:
             is_local = isinstance(error.__cause__, OSError) and error.__cause__.errno in _LOCAL_ERRORS
             is_early = self._grace_ends is not None and trio.current_time() < self._grace_ends
-            is_served = isinstance(error, AbsentError) and await self._has_worker()
+            is_served = isinstance(error, NotListeningError) and await self._has_worker()
             return None if is_local or is_early or is_served else str(error)
         self._grace_ends = -math.inf
         return ""

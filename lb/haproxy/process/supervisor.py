@@ -26,10 +26,10 @@ import trio
 
 from gossip.backoff import Backoff
 from gossip.settings.duration import Seconds
-from lb.haproxy.api.command_socket import AbsentError, HAProxyError, UnreachableError
+from lb.haproxy.api.command_socket import HAProxyError, NotListeningError, UnreachableError
 from lb.haproxy.api.master import Master
 from lb.haproxy.process import master_process
-from lb.haproxy.process.discovery import Record, RunningMaster, identify
+from lb.haproxy.process.discovery import ProcessRecord, RunningMaster, identify
 from lb.haproxy.process.master_process import Process
 
 log = logging.getLogger("lb.haproxy.supervisor")
@@ -58,6 +58,7 @@ class Supervisor:
 
     `record` stores which HAProxy process gossip-lb started. `stop_timeout` is the number of seconds that
     requests in flight have to finish when HAProxy is stopped. `prepare` is called before each start.
+    `on_exit` is called each time the supervised master exits unexpectedly.
     """
 
     __slots__ = (
@@ -66,24 +67,25 @@ class Supervisor:
         "_config",
         "_has_searched",
         "_master",
+        "_on_exit",
         "_prepare",
         "_process",
         "_record",
         "_stop_timeout",
         "is_adopted",
         "last_alert",
-        "on_exit",
         "starts",
     )
 
-    def __init__(
+    def __init__(  # noqa: PLR0913, PLR0917 - three are optional
         self,
         command: Sequence[str],
         config: Path,
         master: Master,
-        record: Record,
+        record: ProcessRecord,
         stop_timeout: float = DEFAULT_STOP_TIMEOUT,
-        prepare: Callable[[], object] = bool,
+        prepare: Callable[[], object] = lambda: None,
+        on_exit: Callable[[], object] = lambda: None,
     ) -> None:
         self._command = list(command)
         self._config = config
@@ -91,12 +93,12 @@ class Supervisor:
         self._record = record
         self._stop_timeout = stop_timeout
         self._prepare = prepare
+        self._on_exit = on_exit
         self._process: Process | None = None
         self._has_searched = False
         self.last_alert = ""  # the first alert of the master's latest burst; the later alerts are summaries
         self._alerting = False
         self.is_adopted = False
-        self.on_exit: Callable[[], object] = bool  # called when the watched process is gone
         self.starts = 0
 
     @property
@@ -166,7 +168,7 @@ class Supervisor:
             with trio.move_on_after(timeout):
                 await process.wait()
                 break
-        process.end_group()
+        process.kill_process_group()
         self._release(process)
         self._record.forget()
         return process.pid
@@ -212,10 +214,10 @@ class Supervisor:
             return master_process.attach(recorded, is_ours=True)
         timeout, self._has_searched = self._master_timeout(), True
         try:
-            await self._master.wait_answer(trio.current_time() + timeout)
+            await self._master.wait_until_reachable(trio.current_time() + timeout)
             peer = await self._master.peer()
             reported_pid = (await self._master.processes()).master
-        except AbsentError:
+        except NotListeningError:
             return None
         except UnreachableError as error:
             raise HAProxyError(f"cannot tell whether haproxy is already running: {error}") from error
@@ -247,7 +249,7 @@ class Supervisor:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._relay_log, watched)
             status = await watched.wait()
-            watched.end_group()
+            watched.kill_process_group()
             nursery.cancel_scope.cancel()
         for line in watched.last_lines():
             self._log_line(line, watched.pid)
@@ -256,7 +258,7 @@ class Supervisor:
 
     async def _handle_exit(self, exited: Process, status: int | None, delay: float) -> None:
         """Log the exit. If HAProxy was started externally, wait for its service manager to restart it."""
-        self.on_exit()
+        self._on_exit()
         if exited.is_ours:
             self._record.forget()
             extra = {"status": status, "delay": Seconds(delay), "reason": self.last_alert}
@@ -270,7 +272,7 @@ class Supervisor:
         while trio.current_time() < deadline:
             try:
                 await self._master.peer()
-            except AbsentError:
+            except NotListeningError:
                 await trio.sleep(RESTART_DELAY)
             except UnreachableError:
                 return

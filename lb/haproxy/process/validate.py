@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from time import monotonic
 
-from lb.haproxy.config.managed_block import find_line
+from lb.haproxy.config.managed_block import locate_line
 from lb.haproxy.process.pidfd import open_pidfd
 
 FILE_PLACEHOLDER = "{file}"
@@ -191,7 +191,7 @@ def _with_real_path(text: str, candidate: Path, shown_as: Path) -> str:
     def name(match: re.Match[str]) -> str:
         if match[1] is None:
             return str(shown_as)
-        location = find_line(int(match[1]), content, present)
+        location = locate_line(int(match[1]), content, present)
         return (
             f"{shown_as}:{location}" if isinstance(location, int) else f"{shown_as}, marked line '{location}'"
         )

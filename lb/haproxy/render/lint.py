@@ -6,7 +6,7 @@ from gossip.errors import ConfigError
 from lb.haproxy.config.managed_block import STATE_KEYWORDS
 from lb.haproxy.config.parser import sections, unquoted
 from lb.haproxy.config.user_config import Proxy, UserConfig
-from lb.haproxy.render.managed_block_renderer import MarkedRenderer
+from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import ConfigRenderer
 from lb.haproxy.render.resilience_defaults import has_application_check
 from lb.policy.plan import Plan
@@ -18,15 +18,15 @@ _SPREAD = "close-spread-time"
 _IDLE_CLOSE = ("option", "idle-close-on-response")
 
 
-def advise(renderer: MarkedRenderer) -> tuple[str, ...]:
+def advise(renderer: ManagedBlockRenderer) -> tuple[str, ...]:
     """Return notes about each managed backend, and about settings that make reloads drop requests."""
     notes = [note for name in renderer.protections for note in _backend_notes(renderer, name)]
     return (*notes, *_reload_notes(renderer.file))
 
 
-def about_checks(renderer: ConfigRenderer, plan: Plan) -> str:
+def health_check_note(renderer: ConfigRenderer, plan: Plan) -> str:
     """Return a note that names the HTTP backends of `plan` with only a TCP health check, or ""."""
-    if isinstance(renderer, MarkedRenderer):
+    if isinstance(renderer, ManagedBlockRenderer):
         proxies, advice = renderer.proxies, f"add 'option httpchk GET PATH' for {_ANY_PAGE}"
     else:
         file = UserConfig(renderer.render(plan.emptied()).content)
@@ -39,7 +39,7 @@ def about_checks(renderer: ConfigRenderer, plan: Plan) -> str:
     return f"no HTTP check in backend {', '.join(found)}: {advice}" if found else ""
 
 
-def about_rings(contents: Iterable[bytes]) -> tuple[str, ...]:
+def ring_notes(contents: Iterable[bytes]) -> tuple[str, ...]:
     """Return a note for each ring backing file, which HAProxy renames when it validates a configuration."""
     return tuple(
         f"{section}: from HAProxy 2.8, each validation, which gossip-lb runs before a change, moves "
@@ -52,12 +52,14 @@ def about_rings(contents: Iterable[bytes]) -> tuple[str, ...]:
 
 
 def _has_only_tcp_check(proxy: Proxy) -> bool:
-    tokens = {word for line in proxy.said if line.words[0] == "default-server" for word in line.words}
+    tokens = {
+        word for line in proxy.effective_lines if line.words[0] == "default-server" for word in line.words
+    }
     has_other_check = not _OTHER_CHECKS.isdisjoint(tokens)
     return proxy.is_http and not has_application_check(proxy) and not has_other_check
 
 
-def _backend_notes(renderer: MarkedRenderer, name: str) -> Iterator[str]:
+def _backend_notes(renderer: ManagedBlockRenderer, name: str) -> Iterator[str]:
     protection = renderer.protections[name]
     yield f"backend {name} gets: {'; '.join((*protection.rules, *protection.lines))}"
     if protection.kept:
@@ -65,7 +67,7 @@ def _backend_notes(renderer: MarkedRenderer, name: str) -> Iterator[str]:
     yield from (f"backend {name}: {limitation}" for limitation in protection.lacks)
     if state_line := renderer.proxies[name].find(STATE_KEYWORDS[0]):
         tokens = " ".join(state_line.words)
-        yield f"{state_line.place}: '{tokens}' is overridden: gossip-lb saves this backend's states"
+        yield f"{state_line.location}: '{tokens}' is overridden: gossip-lb saves this backend's states"
     for line in renderer.proxies[name].section.lines:
         if line.words[0] == "server":
             yield (
@@ -77,13 +79,13 @@ def _backend_notes(renderer: MarkedRenderer, name: str) -> Iterator[str]:
 def _reload_notes(file: UserConfig) -> Iterator[str]:
     for line in file.global_lines():
         if line.words[0] == _SPREAD:
-            yield f"{line.place}: {_SPREAD} lets reloads close connections in use: remove it"
+            yield f"{line.location}: {_SPREAD} lets reloads close connections in use: remove it"
     if file.is_strict:
         yield (
             "zero-warning: reloads forget which servers are down, because haproxy would warn about them: "
             "remove this setting to preserve server states"
         )
-    exposed = [str(section) for section in file.clients() if not file.says(section, *_IDLE_CLOSE)]
+    exposed = [str(section) for section in file.clients() if not file.has_setting(section, *_IDLE_CLOSE)]
     if exposed:
         yield (
             f"{', '.join(exposed)}: a client that reuses an idle connection after a reload loses a request: "

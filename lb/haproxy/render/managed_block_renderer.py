@@ -15,17 +15,17 @@ from lb.haproxy.config.bind import Variables
 from lb.haproxy.config.includes import FileSet
 from lb.haproxy.config.managed_block import (
     STATE_KEYWORDS,
-    marked,
-    only_marked,
-    owned_above,
-    with_gaps,
-    with_marked,
-    without_marked,
+    blank_managed_lines,
+    count_user_lines_above,
+    extract_managed_lines,
+    insert_managed_blocks,
+    make_managed_block,
+    remove_managed_blocks,
 )
 from lb.haproxy.config.parser import (
     BLANK_DIGEST,
     DIGEST_VARIABLE,
-    MARKS_VARIABLE,
+    MANAGED_BLOCK_DIGEST_VARIABLE,
     ServerAddress,
     configured_servers,
     count_digests,
@@ -39,7 +39,7 @@ from lb.haproxy.render.verify_output import inspect
 from lb.policy.plan import Backend, Plan, Server
 
 
-class MarkedRenderer:
+class ManagedBlockRenderer:
     """Adds servers to a user-managed haproxy.cfg.
 
     Raises:
@@ -66,7 +66,7 @@ class MarkedRenderer:
         config: RenderConfig,
         *,
         files: FileSet = FileSet(),  # noqa: B008 - frozen
-        variable: str = MARKS_VARIABLE,
+        variable: str = MANAGED_BLOCK_DIGEST_VARIABLE,
         has_weights: bool = False,
     ) -> None:
         """Parse `content`, which may already contain managed blocks.
@@ -74,13 +74,13 @@ class MarkedRenderer:
         `files` are the other files that HAProxy loads. `variable` is the environment variable that holds the
         digest. Without `has_weights`, server lines have no weight, so the operator's default weight applies.
         """
-        self.base = without_marked(content)
+        self.base = remove_managed_blocks(content)
         if count_digests(self.base):
             raise ConfigError(
                 f"it has a line 'setenv {DIGEST_VARIABLE}', which is reserved for generated files: remove it"
             )
-        self.file = file = UserConfig(with_gaps(content), files)
-        self._above = owned_above(content)
+        self.file = file = UserConfig(blank_managed_lines(content), files)
+        self._above = count_user_lines_above(content)
         self.proxies: Mapping[str, Proxy] = {name: file.proxy(name) for name in backends}
         self.protections: Mapping[str, Protection] = {
             name: _protect(proxy, config) for name, proxy in self.proxies.items()
@@ -96,7 +96,11 @@ class MarkedRenderer:
         self._has_weights = has_weights
         # Two sockets with the same path conflict. A file without `global` may be one of several files, and
         # another of them may already define the socket.
-        is_fragment = variable == MARKS_VARIABLE and file.global_place() is None and not file.is_known
+        is_fragment = (
+            variable == MANAGED_BLOCK_DIGEST_VARIABLE
+            and file.global_insertion_point() is None
+            and not file.is_known
+        )
         self._global = _global_part(file, "" if is_fragment else config.admin_socket, files.variables)
 
     def render(self, plan: Plan) -> Rendered:
@@ -107,7 +111,7 @@ class MarkedRenderer:
         """
         point, lines = self._global
         parts = {
-            self._above[point.above]: marked(
+            self._above[point.above]: make_managed_block(
                 (*lines, f"setenv {self._variable} {BLANK_DIGEST}"), point.indent
             )
         }
@@ -118,17 +122,19 @@ class MarkedRenderer:
             if proxy.rules == proxy.end:
                 end = (*protection.rules, *end)
             else:
-                parts[self._above[proxy.rules.above]] = marked(protection.rules, proxy.rules.indent)
-            parts[self._above[proxy.end.above]] = marked(end, proxy.end.indent)
-        content, digest = set_digest(with_marked(self.base, parts))
+                parts[self._above[proxy.rules.above]] = make_managed_block(
+                    protection.rules, proxy.rules.indent
+                )
+            parts[self._above[proxy.end.above]] = make_managed_block(end, proxy.end.indent)
+        content, digest = set_digest(insert_managed_blocks(self.base, parts))
         return Rendered(content, digest, plan.digest)
 
     def inspect(self, content: bytes, plan: Plan) -> tuple[str, ...]:
         """Return the problems in the managed blocks of `content`. The other lines must be unchanged."""
-        if without_marked(content) != self.base:
+        if remove_managed_blocks(content) != self.base:
             return ("the lines outside the managed blocks differ from the user-managed file",)
-        reference = only_marked(self.render(plan.emptied()).content)
-        return inspect(only_marked(content), reference, self._managed_servers(plan))
+        reference = extract_managed_lines(self.render(plan.emptied()).content)
+        return inspect(extract_managed_lines(content), reference, self._managed_servers(plan))
 
     def _managed_servers(self, plan: Plan) -> Plan:
         """Return `plan` without the servers that already have a ``server`` line written by the operator."""
@@ -156,7 +162,7 @@ def _protect(proxy: Proxy, config: RenderConfig) -> Protection:
         )
         steering = tuple(line for line in protection.lines if line.startswith("use-server"))
         return replace(protection, rules=(), lines=steering, lacks=(limitation,))
-    default_servers = [line for line in proxy.said if line.words[0] == "default-server"]
+    default_servers = [line for line in proxy.effective_lines if line.words[0] == "default-server"]
     if not any(line.file for line in default_servers):
         return protection
     # `add server` must repeat the default-server options, and only this file is searched for them. So copy
@@ -169,7 +175,7 @@ def _global_part(
     file: UserConfig, admin_socket: str, variables: Variables | None
 ) -> tuple[InsertionPoint, tuple[str, ...]]:
     """Return where to add lines to ``global``, and which. `admin_socket` is "" if no socket is needed."""
-    point = file.global_place()
+    point = file.global_insertion_point()
     has_socket = not admin_socket or _has_socket(file, admin_socket, variables)
     lines: tuple[str, ...] = () if has_socket else (_socket_line(admin_socket),)
     lines = (*lines, *missing_global_lines(file))
@@ -191,7 +197,8 @@ def _has_socket(file: UserConfig, path: str, variables: Variables | None) -> boo
             if ("level", "admin") in pairwise(map(unquoted, line.words)):
                 return True
             raise ConfigError(
-                f"{line.place}: the socket {path} does not accept admin commands: add 'level admin' to it, "
+                f"{line.location}: the socket {path} does not accept admin commands: add 'level admin' "
+                "to it, "
                 "or choose another socket with --admin-socket"
             )
     return False

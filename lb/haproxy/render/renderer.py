@@ -20,12 +20,12 @@ from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
 from gossip.errors import ConfigError
-from lb.haproxy.api.old_worker_routing import use_server
+from lb.haproxy.api.old_worker_routing import use_server_rule
 from lb.haproxy.config.parser import BLANK_DIGEST, SECTIONS, count_digests, set_digest, split_words
 from lb.haproxy.render.routes import NO_ROUTE, Route, route_rules
 from lb.haproxy.render.verify_output import inspect
 from lb.policy.plan import Plan
-from lb.policy.validation import is_clean, parse_port
+from lb.policy.validation import is_safe_name, parse_port
 
 BALANCE = ("roundrobin", "leastconn", "first", "random")
 """Algorithms under which HAProxy can add and remove servers at runtime."""
@@ -100,7 +100,7 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         if self.health_check and not _HEALTH_CHECK.fullmatch(self.health_check):
             raise ConfigError(f"health_check {self.health_check!a:.80}: write it like 'GET /healthz'")
         for field in ("user", "group", "sticky_cookie"):
-            if (value := getattr(self, field)) and not is_clean(value):
+            if (value := getattr(self, field)) and not is_safe_name(value):
                 raise ConfigError(f"{field} {value!r}: use 1-63 letters, digits, '_', '.' or '-'")
         for field, limit in (("admin_socket", MAX_SOCKET_PATH), ("state_file", MAX_FILE_PATH)):
             path = getattr(self, field)
@@ -201,7 +201,7 @@ class Renderer:
         backends = tuple(
             {
                 "name": backend.name,
-                "use_server": use_server(backend.name),
+                "use_server": use_server_rule(backend.name),
                 "servers": tuple(
                     {"name": s.name, "address": s.address, "id": s.id, "weight": s.weight}
                     for s in backend.servers
@@ -338,7 +338,7 @@ def _check_frontends(frontends: tuple[Frontend, ...]) -> None:
     if len(set(names)) < len(names):
         raise ConfigError(f"frontends {', '.join(names[1:])}: each needs its own name, and not 'stats'")
     for frontend in frontends:
-        if not is_clean(frontend.name):
+        if not is_safe_name(frontend.name):
             raise ConfigError(f"frontend {frontend.name!r}: use 1-63 letters, digits, '_', '.' or '-'")
         for bind in frontend.binds:
             address, _, options = bind.partition(" ")
@@ -351,7 +351,7 @@ def _check_frontends(frontends: tuple[Frontend, ...]) -> None:
 
 def _check_stats(bind: str | None, auth: str) -> None:
     user, _, password = auth.partition(":")
-    if auth and (not is_clean(user) or not password or "'" in password or _UNPRINTABLE.search(password)):
+    if auth and (not is_safe_name(user) or not password or "'" in password or _UNPRINTABLE.search(password)):
         raise ConfigError("stats_auth: write it like USER:PASSWORD, without ' in the password")
     if bind is not None and not (_is_bind(bind) if auth else _is_loopback(bind)):
         advice = (

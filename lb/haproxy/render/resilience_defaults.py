@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from lb.haproxy.api.old_worker_routing import use_server
+from lb.haproxy.api.old_worker_routing import use_server_rule
 from lb.haproxy.config.user_config import Proxy, UserConfig
 
 
@@ -74,10 +74,10 @@ def protect(proxy: Proxy, *, retry_non_idempotent: bool = False) -> Protection:
     keywords = proxy.server_keywords()
     for option in (*_check_timeout(proxy, keywords), *OPTIONS):
         if (existing := proxy.find(*option.words)) is not None:
-            kept.append(f"{' '.join(existing.words)} ({existing.place})")
+            kept.append(f"{' '.join(existing.words)} ({existing.location})")
         elif proxy.is_http or not option.needs_http:
             lines += option.lines
-    lines.append(use_server(proxy.section.name))
+    lines.append(use_server_rule(proxy.section.name))
     # Without health checks, a server that an error has marked DOWN would never come back up.
     is_checked = "no-check" not in keywords
     defaults = [f"{key} {value}" for key, value in SERVER_KEYWORDS.items() if key not in keywords]
@@ -104,7 +104,7 @@ def missing_global_lines(file: UserConfig) -> tuple[str, ...]:
 
 def has_application_check(proxy: Proxy) -> bool:
     """Return whether the backend has an application-level health check rather than only a TCP check."""
-    return any(_APPLICATION_CHECK.fullmatch(" ".join(line.words[:2])) for line in proxy.said)
+    return any(_APPLICATION_CHECK.fullmatch(" ".join(line.words[:2])) for line in proxy.effective_lines)
 
 
 def _repeats_requests(proxy: Proxy) -> bool:

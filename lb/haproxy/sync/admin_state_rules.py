@@ -42,10 +42,9 @@ def required_commands(
     for name, state in observed.items():
         if state is None:
             continue
-        wanted: AdminState
         is_manual_drain = state is AdminState.DRAIN and name not in ours
         if is_manual_drain or (state is AdminState.MAINT and name not in stuck):
-            wanted, is_ours = state, False
+            wanted, is_ours = AdminState(state), False
         elif name in manual and name not in retired and (name in appeared or name in stuck):
             wanted, is_ours = manual[name], False
         else:

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError, UnreachableError
-from lb.haproxy.api.runtime import AdminSnapshot, free_among
+from lb.haproxy.api.runtime import AdminSnapshot, ready_servers
 from lb.haproxy.api.server_commands import ServerChange
 from lb.haproxy.api.servers_state import AdminState, ServerRow
 from lb.haproxy.config.parser import ServerName, configured_servers
@@ -134,7 +134,7 @@ class AdminStates:
         is_reviewed = False
         for _ in range(MAX_PASSES):
             before = await self._store.read()
-            snapshot = await self._haproxy.runtime.look()
+            snapshot = await self._haproxy.runtime.admin_snapshot()
             is_new_worker = snapshot.worker != (before.seen or before.worker)
             commands, after = required_commands(
                 before, snapshot.states, self.drained, self._appeared(snapshot, is_new_worker=is_new_worker)
@@ -183,10 +183,10 @@ class AdminStates:
         self, change: ServerChange, servers: Iterable[ServerRow]
     ) -> AsyncIterator[None]:
         """Wrap the commands that add and remove servers. `servers` are the worker's before the change."""
-        record, added = await self._store.read(), dict.fromkeys(new.place.name for new in change.added)
+        record, added = await self._store.read(), dict.fromkeys(new.address.name for new in change.added)
         await self._store.update(
             retired=tuple(n for n in dict.fromkeys((*record.retired, *change.removed)) if n not in added),
-            drained=(*record.drained, *free_among(change.removed, servers)),
+            drained=(*record.drained, *ready_servers(change.removed, servers)),
             in_transition=tuple(dict.fromkeys((*record.in_transition, *added, *change.removed))),
         )
         with self._commanding((*added, *change.removed)):
@@ -264,6 +264,6 @@ class AdminStates:
             removed = (await self._store.read()).retired
             with self._commanding(removed):
                 await self._haproxy.runtime.delete(removed)
-            present = {row.place.name for row in await self._haproxy.runtime.servers()}
+            present = {row.address.name for row in await self._haproxy.runtime.servers()}
             removed = (await self._store.read()).retired
             await self._store.update(retired=tuple(name for name in removed if name in present))

@@ -343,7 +343,7 @@ class ConfigApplier:
             return self._settings.reconcile_interval
         try:
             await self._swap(good)
-            if await target.haproxy.find_problem(good):
+            if await target.haproxy.describe_mismatch(good):
                 self._state = replace(self._state, reloaded_at=trio.current_time())
                 await target.reload(good)
         except (SwapError, HAProxyError) as error:

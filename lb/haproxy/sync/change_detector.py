@@ -13,10 +13,10 @@ import trio
 from msgspec import Struct
 
 from gossip.errors import ConfigError
-from lb.haproxy.config.managed_block import has_marks, without_marked
+from lb.haproxy.config.managed_block import has_managed_block, remove_managed_blocks
 from lb.haproxy.files.config_file import ConfigFile, Swapped
 from lb.haproxy.files.directory import SwapError
-from lb.haproxy.files.external_edit import RUNTIME, keep_edit
+from lb.haproxy.files.external_edit import RUNTIME, back_up_edit
 from lb.haproxy.files.origin import read_from_disk
 
 log = logging.getLogger("lb.deploy.custody")  # the released name
@@ -99,7 +99,7 @@ class ChangeDetector:
         """Save and log the server `table` of a worker whose servers another process has changed."""
         if difference != self._logged_difference:
             try:
-                copy = await trio.to_thread.run_sync(self._file.keep_copy, table.encode(), RUNTIME)
+                copy = await trio.to_thread.run_sync(self._file.back_up, table.encode(), RUNTIME)
             except SwapError as error:
                 return ExternalChange(ChangeKind.UNREADABLE, str(error))
             self._logged_difference = difference
@@ -145,11 +145,11 @@ class ChangeDetector:
         if self.is_user_managed:
             if not has_same_user_lines(content, self._expected):
                 return ChangeKind.USER_EDIT
-            if content is not None and not has_marks(content):
+            if content is not None and not has_managed_block(content):
                 self._note_removed_blocks(content)
                 return ChangeKind.BLOCKS_REMOVED
         if content not in self._saved:
-            keep_edit(self._file, self._expected, content)
+            back_up_edit(self._file, self._expected, content)
             self._saved = (content,)
         if content is None:
             return ChangeKind.REMOVED
@@ -173,6 +173,10 @@ def has_same_user_lines(first: bytes | None, second: bytes | None) -> bool:
     A damaged block counts as a difference.
     """
     try:
-        return first is not None and second is not None and without_marked(first) == without_marked(second)
+        return (
+            first is not None
+            and second is not None
+            and remove_managed_blocks(first) == remove_managed_blocks(second)
+        )
     except ConfigError:
         return False

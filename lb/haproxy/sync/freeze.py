@@ -29,7 +29,7 @@ class Freeze(Struct, frozen=True):
 def read_freeze(file: ConfigFile) -> Freeze | None:
     """Return the freeze of a previous run. A damaged file counts as a freeze. This function blocks."""
     try:
-        content = file.read_beside(FREEZE_NAME)
+        content = file.read_sibling(FREEZE_NAME)
         return None if content is None else decode(content, Freeze)
     except (SwapError, DamagedError) as error:
         return Freeze(0, f"cannot read {file.directory / FREEZE_NAME}: {error}")
@@ -42,7 +42,7 @@ def write_freeze(file: ConfigFile, reason: str) -> Freeze:
         SwapError: the file cannot be written.
     """
     freeze = Freeze(round(time.time() * 1000), reason)
-    file.write_beside(FREEZE_NAME, msgspec.json.encode(freeze) + b"\n")
+    file.write_sibling(FREEZE_NAME, msgspec.json.encode(freeze) + b"\n")
     return freeze
 
 

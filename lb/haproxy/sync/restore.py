@@ -7,7 +7,7 @@ never wrote to provides no servers.
 
 from msgspec import Struct
 
-from lb.haproxy.config.managed_block import has_marks, only_marked
+from lb.haproxy.config.managed_block import extract_managed_lines, has_managed_block
 from lb.haproxy.config.parser import configured_servers, sections, weights
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.origin import FileOrigin, read_from_disk
@@ -41,7 +41,7 @@ def listed_registrations(content: bytes, config: PlanConfig) -> tuple[Registrati
 
     The servers of a backend that is no longer configured are skipped, unless the backend was renamed.
     """
-    managed = only_marked(content) if has_marks(content) else content
+    managed = extract_managed_lines(content) if has_managed_block(content) else content
     weight_of = weights(managed)
     old_name = _former_name(managed, config)
     registrations: dict[ServerKey, Registration] = {}

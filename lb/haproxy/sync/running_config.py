@@ -184,6 +184,6 @@ class RunningConfig:
     async def save_as_good(self, content: bytes) -> None:
         """Store the configuration that the worker runs, for a rollback and for the next start."""
         try:
-            await trio.to_thread.run_sync(self._file.keep_good, content)
+            await trio.to_thread.run_sync(self._file.save_good, content)
         except SwapError as error:
             log.warning("cannot save the last known good configuration", extra={"reason": str(error)})

@@ -63,7 +63,7 @@ class RuntimeUpdater:
         if identified is None:
             return None
         running, is_trusted = identified
-        present = {row.place.name: row.place for row in worker.servers}
+        present = {row.address.name: row.address for row in worker.servers}
         try:
             for content in (desired, with_servers_of(desired, running, worker.version)):
                 change = find_change(running, content, present, worker.version, is_certain=is_trusted)
@@ -101,14 +101,14 @@ class RuntimeUpdater:
             await states.cancel_removals(update.content)  # the plan counts these servers as present
         await states.reconcile_locked()  # learns the states that an operator has just set
         initial = await states.initial_states()
-        added = (replace(s, state=initial.get(s.place.name, AdminState.READY)) for s in update.change.added)
+        added = (replace(s, state=initial.get(s.address.name, AdminState.READY)) for s in update.change.added)
         change = replace(update.change, added=tuple(added))
         servers = await runtime.servers()
         if update.is_trusted:
             await self._running.begin_update(update.content)
         async with states.changing_servers(change, servers):
             await runtime.change_servers(change, servers)
-        if difference := await self._haproxy.find_difference(update.content):
+        if difference := await self._haproxy.describe_server_mismatch(update.content):
             raise HAProxyError(f"its servers are not those of the file: {difference}")
         await states.reconcile_locked()
         if update.is_trusted:

@@ -15,11 +15,11 @@ from itertools import chain, pairwise
 from msgspec import Struct
 
 from gossip.errors import ConfigError
-from lb.haproxy.api.server_commands import PLAIN, NewServer, ServerChange, Version
-from lb.haproxy.config.managed_block import has_marks, marked_lines
+from lb.haproxy.api.server_commands import SAFE_TOKEN, NewServer, ServerChange, Version
+from lb.haproxy.config.managed_block import has_managed_block, managed_line_numbers
 from lb.haproxy.config.parser import (
+    BACKEND_SECTIONS,
     DIGEST_LINES,
-    WITH_SERVERS,
     Line,
     Section,
     ServerAddress,
@@ -29,7 +29,7 @@ from lb.haproxy.config.parser import (
     sections,
     unquoted,
 )
-from lb.haproxy.config.user_config import DEPTH, Proxy, UserConfig
+from lb.haproxy.config.user_config import CONDITIONAL_DEPTH, Proxy, UserConfig
 from lb.policy.validation import is_server_name, parse_weight
 
 OMITTED = ("tcp-ut",)
@@ -108,7 +108,7 @@ def find_change(
         and not any(_first_rejected(server.options, version) for server in created)
         and all(address.host for address in addresses)  # HAProxy resolves host names only at startup
         and all(map(is_server_name, names))
-        and all(PLAIN.fullmatch(word) for server in created for word in server.options)
+        and all(SAFE_TOKEN.fullmatch(word) for server in created for word in server.options)
         and all(before.can_become(after) for before, after in changed)
     )
     if not is_possible:
@@ -118,7 +118,7 @@ def find_change(
         removed=tuple(server.address.name for server in removed),
         moved=tuple(after.address for before, after in changed if before.address != after.address),
         weighted=weighted,
-        with_cookies=frozenset(name for name in backends if _makes_cookies(proxies[name])),
+        dynamic_cookie_backends=frozenset(name for name in backends if _makes_cookies(proxies[name])),
     )
 
 
@@ -144,10 +144,10 @@ def with_servers_of(wanted: bytes, running: bytes, version: Version = COOKIES_SI
     """
     old, new = _servers(running), _servers(wanted)
     wanted_lines = _managed_lines(wanted)
-    backends = {section.name for section in sections(wanted) if section.keyword in WITH_SERVERS}
+    backends = {section.name for section in sections(wanted) if section.keyword in BACKEND_SECTIONS}
     texts = dict(enumerate(running.decode("utf-8", "surrogateescape").split("\n"), 1))
     for section in sections(running):
-        if section.keyword in WITH_SERVERS and section.name in backends:
+        if section.keyword in BACKEND_SECTIONS and section.name in backends:
             added = [wanted_lines[n].text for n in wanted_lines if n.backend == section.name and n not in old]
             if version < COOKIES_SINCE:
                 added = [COOKIE.sub("", text) for text in added]
@@ -166,7 +166,7 @@ def with_servers_of(wanted: bytes, running: bytes, version: Version = COOKIES_SI
 
 def _managed_lines(content: bytes) -> Mapping[ServerName, Line]:
     """Return the ``server`` lines that gossip-lb manages, as opposed to those that the operator wrote."""
-    marked = marked_lines(content) if has_marks(content) else None
+    marked = managed_line_numbers(content) if has_managed_block(content) else None
     return {
         ServerName(section.name, unquoted(line.words[1])): line
         for section in sections(content)
@@ -178,7 +178,7 @@ def _managed_lines(content: bytes) -> Mapping[ServerName, Line]:
 def _end_of(section: Section, content: bytes) -> int:
     """Return the line after which to add servers: the section's last managed line, or else its last line."""
     numbers = [section.header.number, *(line.number for line in section.lines)]
-    marked = marked_lines(content) if has_marks(content) else frozenset()
+    marked = managed_line_numbers(content) if has_managed_block(content) else frozenset()
     return max([number for number in numbers if number in marked] or numbers)
 
 
@@ -188,7 +188,7 @@ def _non_server_lines(content: bytes) -> Iterator[tuple[str, ...]]:
         yield section.header.words
         depth = 0
         for line in section.lines:
-            depth += DEPTH.get(line.words[0], 0)
+            depth += CONDITIONAL_DEPTH.get(line.words[0], 0)
             is_digest = line.words[:2] in DIGEST_LINES
             if not is_digest and (depth or not _is_server(section, line.words)):
                 yield line.words
@@ -206,7 +206,7 @@ def _servers(content: bytes) -> Mapping[ServerName, _Server]:
 
 
 def _is_server(section: Section, words: tuple[str, ...]) -> bool:
-    return section.keyword in WITH_SERVERS and words[0] == "server" and len(words) > 2
+    return section.keyword in BACKEND_SECTIONS and words[0] == "server" and len(words) > 2
 
 
 def explain_reloads(content: bytes, version: Version) -> Iterator[str]:
@@ -265,7 +265,7 @@ def _proxies(content: bytes, backends: Iterable[str]) -> Mapping[str, Proxy]:
 
 
 def _new_server(server: _Server, proxy: Proxy | None) -> NewServer:
-    lines = () if proxy is None else proxy.said
+    lines = () if proxy is None else proxy.effective_lines
     defaults = [word for line in lines if line.words[0] == "default-server" for word in line.words[1:]]
     words = iter((*defaults, *server.words))
     options: list[str] = []

@@ -83,7 +83,7 @@ class SyncTarget:
             is_trusted = await self.running.is_trusted(content, await self.haproxy.identity())
             async with self.admin_states.reloading() as states:
                 previous = await self.running.last_good()
-                result = await self.haproxy.take(content, previous, states, must_reload=not is_trusted)
+                result = await self.haproxy.load_config(content, previous, states, must_reload=not is_trusted)
                 worker = await self.haproxy.identity()
                 is_unchanged = await trio.to_thread.run_sync(self.file.read) == content
                 if worker is not None and worker.pid == result.worker and is_unchanged:

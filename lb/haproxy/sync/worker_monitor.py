@@ -56,7 +56,7 @@ class WorkerMonitor:
                 must_steer = True
             await self._reconcile()
             if worker is not None and must_steer:
-                must_steer = not await self._haproxy.steer_old_workers()
+                must_steer = not await self._haproxy.reroute_old_workers()
             with trio.move_on_after(POLL_INTERVAL):
                 await self._wait_for_change(worker, invalidated)
             must_steer |= invalidated.is_set()

@@ -55,13 +55,13 @@ class WorkerRecord(Struct, frozen=True):
 def read_record(file: ConfigFile) -> WorkerRecord:
     """Return the stored record. If it cannot be read, return an empty record, which trusts no worker."""
     try:
-        content = file.read_beside(RECORD_NAME)
+        content = file.read_sibling(RECORD_NAME)
         record = WorkerRecord() if content is None else decode(content, WorkerRecord)
     except (SwapError, DamagedError) as error:
         log.warning("cannot read the worker record", extra={"reason": str(error)})
         record = WorkerRecord()
     try:
-        content = file.read_beside(MANUAL_NAME)
+        content = file.read_sibling(MANUAL_NAME)
         return replace(record, manual=() if content is None else decode(content, States))
     except (SwapError, DamagedError) as error:
         log.warning("cannot read the states that a person set", extra={"reason": str(error)})
@@ -75,13 +75,13 @@ def write_record(file: ConfigFile, record: WorkerRecord) -> None:
         SwapError: the record cannot be written.
     """
     manual = msgspec.json.encode(record.manual)
-    if manual != (file.read_beside(MANUAL_NAME) or b"[]"):
+    if manual != (file.read_sibling(MANUAL_NAME) or b"[]"):
         try:
-            file.write_beside(MANUAL_NAME, manual)
+            file.write_sibling(MANUAL_NAME, manual)
         except SwapError as error:
             log.warning("cannot keep the states that a person set", extra={"reason": str(error)})
     kept = replace(record, manual=())
-    file.write_beside(RECORD_NAME, msgspec.json.encode(kept) + b"\n")
+    file.write_sibling(RECORD_NAME, msgspec.json.encode(kept) + b"\n")
 
 
 def has_read(worker: WorkerIdentity, content: bytes, file: ConfigFile) -> bool:

@@ -19,7 +19,7 @@ from lb.haproxy.config.parser import NOT_UTF_8, Line, Section
 from lb.haproxy.config.user_config import UserConfig, has_conditions, is_socket
 from lb.haproxy.render.renderer import MAX_CARRIED_LINES, is_duration, line_problem
 from lb.haproxy.render.resilience_defaults import OPTIONS
-from lb.policy.validation import is_clean
+from lb.policy.validation import is_safe_name
 
 TEMPLATE_HINT = "write it into a template of your own: --template"
 _SET_BY_TEMPLATE = "gossip-lb sets it"
@@ -96,14 +96,14 @@ class Loss(Struct, frozen=True):
         return f"{where}{self.what} ({self.reason})"
 
 
-class Adoption(Struct, frozen=True):
+class ImportResult(Struct, frozen=True):
     """The result of importing a hand-written file: what is carried over, and what is lost."""
 
     carried: Carried
     lost: tuple[Loss, ...]
 
 
-def adopt(content: bytes, admin_socket: str) -> Adoption:
+def import_settings(content: bytes, admin_socket: str) -> ImportResult:
     """Split the lines of `content` into those that are carried over and those that are lost.
 
     `admin_socket` is the path of gossip-lb's Runtime API socket. A ``stats socket`` line with that path is
@@ -140,7 +140,7 @@ def adopt(content: bytes, admin_socket: str) -> Adoption:
         global_lines=tuple(lines["global"]),
         defaults_lines=tuple(lines["defaults"]),
     )
-    return Adoption(carried, tuple(lost))
+    return ImportResult(carried, tuple(lost))
 
 
 def _blocked_reason(line: Line, dropped: Mapping[str, Section], lines: Mapping[str, list[str]]) -> str:
@@ -181,7 +181,7 @@ def _classify(keyword: str, line: Line, admin_socket: str) -> Mapping[str, str] 
 
 def _classify_global(words: tuple[str, ...]) -> Mapping[str, str] | str:
     first, value = words[0], words[1] if len(words) > 1 else ""
-    if first in ("user", "group") and is_clean(value):
+    if first in ("user", "group") and is_safe_name(value):
         return {first: value}
     if first == "hard-stop-after" and is_duration(value):
         return {"hard_stop_after": value}

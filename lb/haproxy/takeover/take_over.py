@@ -16,7 +16,7 @@ from gossip.errors import ConfigError
 from lb.haproxy.files.config_file import MAX_CONFIG_BYTES, ConfigFile
 from lb.haproxy.files.origin import read_from_disk
 from lb.haproxy.render.renderer import RenderConfig
-from lb.haproxy.takeover.import_settings import SETTINGS, Adoption, Carried, Loss, adopt
+from lb.haproxy.takeover.import_settings import SETTINGS, Carried, ImportResult, Loss, import_settings
 from lb.state_files import DamagedError, load
 
 log = logging.getLogger("lb.deploy.take_over")
@@ -31,10 +31,10 @@ class TakeOver(Struct, frozen=True):
     """The result of a take-over: the path of the backup, and what was carried over or lost."""
 
     backup: Path
-    adoption: Adoption
+    adoption: ImportResult
 
 
-def refusal(file: ConfigFile) -> str:
+def rejection_message(file: ConfigFile) -> str:
     """Return the error message for a file that gossip-lb did not write and may not replace."""
     return (
         f"cannot use {file.target}: gossip-lb did not write it (--take-over keeps it as "
@@ -55,21 +55,21 @@ def take_over(
         SwapError: the file cannot be read, or the backup cannot be written.
     """
     found = read_from_disk(file)
-    if found.content is None or not found.is_somebodys:
+    if found.content is None or not found.is_user_managed:
         return None
     if not allowed:
-        raise ConfigError(refusal(file))
-    adoption = keep_accepted(adopt(found.content, admin_socket), refuse)
+        raise ConfigError(rejection_message(file))
+    adoption = keep_accepted(import_settings(found.content, admin_socket), refuse)
     for loss in adoption.lost[:MAX_LOGGED_LOSSES]:
         log.warning("not carried over", extra={"file": file.target, "what": str(loss)})
-    backup = file.keep_copy(found.content, BACKUP)
-    file.write_beside(CARRIED_NAME, msgspec.json.format(msgspec.json.encode(adoption.carried)) + b"\n")
+    backup = file.back_up(found.content, BACKUP)
+    file.write_sibling(CARRIED_NAME, msgspec.json.format(msgspec.json.encode(adoption.carried)) + b"\n")
     extra = {"file": file.target, "copy": backup, "lost": len(adoption.lost)}
     log.warning("foreign configuration file taken over", extra={"event": "lb.take_over", **extra})
     return TakeOver(backup, adoption)
 
 
-def keep_accepted(adoption: Adoption, refuse: Callable[[Carried], str]) -> Adoption:
+def keep_accepted(adoption: ImportResult, refuse: Callable[[Carried], str]) -> ImportResult:
     """Return `adoption` with the lines that HAProxy rejects in a generated file marked as lost.
 
     `refuse` returns why HAProxy rejects a file with the given lines, or "" if HAProxy accepts it. The
@@ -95,7 +95,7 @@ def keep_accepted(adoption: Adoption, refuse: Callable[[Carried], str]) -> Adopt
     parts: list[_Part] = [("settings", key, value) for key, value in carried.settings.items()]
     parts += [("global", line) for line in carried.global_lines]
     parts += [("defaults", line) for line in carried.defaults_lines]
-    return Adoption(_joined(accepted([], parts)), (*adoption.lost, *lost))
+    return ImportResult(_joined(accepted([], parts)), (*adoption.lost, *lost))
 
 
 _Part = tuple[str, ...]
@@ -131,7 +131,7 @@ def _import_from_backup(directory: Path) -> tuple[Carried, Path | None]:
     for copy in sorted(directory.glob(f"*.{BACKUP}-*"), reverse=True):
         try:
             with copy.open("rb") as original:
-                carried = adopt(original.read(MAX_CONFIG_BYTES), "").carried
+                carried = import_settings(original.read(MAX_CONFIG_BYTES), "").carried
             with_carried(RenderConfig(), carried)
         except (OSError, ConfigError):
             continue

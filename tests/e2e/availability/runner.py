@@ -23,7 +23,7 @@ from tests.e2e.availability.clients import Failure, Tally
 from tests.e2e.availability.oracle import pool_of
 from tests.e2e.availability.processes import end, start
 from tests.e2e.availability.scenario import POOLS, Step, play, read
-from tests.e2e.availability.site import Site, loopback
+from tests.e2e.availability.site import ProcessSite, loopback
 
 SETTLE_TIME = 8.0
 """Seconds to keep running after the last step, so that its effects can appear."""
@@ -37,10 +37,10 @@ MAX_LINE = 260
 WATCH_INTERVAL = 30.0
 
 
-class Trial:
+class ScenarioResult:
     """The results of one scenario."""
 
-    def __init__(self, site: Site, steps: Sequence[Step], begin: float) -> None:
+    def __init__(self, site: ProcessSite, steps: Sequence[Step], begin: float) -> None:
         self._site = site
         self._steps = steps
         self._begin = begin
@@ -141,9 +141,9 @@ class Trial:
         return found
 
 
-async def run_scenario(folder: Path, steps: Sequence[Step], seconds: float = SETTLE_TIME) -> Trial:
+async def run_scenario(folder: Path, steps: Sequence[Step], seconds: float = SETTLE_TIME) -> ScenarioResult:
     """Run a scenario on a new site. The clients continue for `seconds` after the last step."""
-    site = Site(folder, loopback())
+    site = ProcessSite(folder, loopback())
     try:
         await site.start(POOLS)
         command = [
@@ -157,7 +157,7 @@ async def run_scenario(folder: Path, steps: Sequence[Step], seconds: float = SET
         clients = await start(command, folder / "visits.log")
         try:
             await trio.sleep(2)
-            trial = Trial(site, steps, time.monotonic())
+            trial = ScenarioResult(site, steps, time.monotonic())
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(trial.watch)
                 await play(site, steps)

@@ -12,7 +12,7 @@ from random import Random
 
 import trio
 
-from tests.e2e.availability.site import PORTS, Site
+from tests.e2e.availability.site import PORTS, ProcessSite
 
 POOLS = {
     "web-1": "web",
@@ -31,38 +31,38 @@ BROKEN = "    balance in-any-way-you-like\n"
 Verb = Callable[..., Awaitable[None]]
 
 
-async def edit(site: Site, old: str, new: str, *, reloads: bool = False) -> None:
+async def edit(site: ProcessSite, old: str, new: str, *, reloads: bool = False) -> None:
     site.balancer.edit(old, new)
     if reloads:
         await site.balancer.reload_haproxy()
 
 
-async def one_by_one(site: Site, verb: Verb, pool: str) -> None:
+async def one_by_one(site: ProcessSite, verb: Verb, pool: str) -> None:
     """Run a rolling deploy that continues with the next server as soon as the previous command exits."""
     for host in [host for host in site.hosts.values() if host.pool == pool]:
         await verb(site, host.name)
 
 
 VERBS: dict[str, Verb] = {
-    "deploy": lambda site, pool: one_by_one(site, Site.restart, pool),
-    "upgrade-agents": lambda site, pool: one_by_one(site, Site.restart_agent, pool),
-    "restart": Site.restart,
-    "replace": Site.replace,
-    "roll": lambda site, pool: one_by_one(site, Site.replace, pool),
-    "restart-agent": Site.restart_agent,
-    "stop-agent": Site.stop_agent,
-    "start-agent": Site.start_agent,
-    "kill": Site.kill,
-    "kill-agent": Site.kill_agent,
+    "deploy": lambda site, pool: one_by_one(site, ProcessSite.restart, pool),
+    "upgrade-agents": lambda site, pool: one_by_one(site, ProcessSite.restart_agent, pool),
+    "restart": ProcessSite.restart,
+    "replace": ProcessSite.replace,
+    "roll": lambda site, pool: one_by_one(site, ProcessSite.replace, pool),
+    "restart-agent": ProcessSite.restart_agent,
+    "stop-agent": ProcessSite.stop_agent,
+    "start-agent": ProcessSite.start_agent,
+    "kill": ProcessSite.kill,
+    "kill-agent": ProcessSite.kill_agent,
     "add": lambda site, name: site.add(name, NEWCOMERS[name]),
-    "remove": Site.remove,
+    "remove": ProcessSite.remove,
     "weight": lambda site, name, value: site.tag(name, "weight", value),
     "port": lambda site, name, value: site.tag(name, "port", value),
     "pool": lambda site, name, value: site.tag(name, "pool", value),
-    "drain": Site.drain,
-    "undrain": Site.undrain,
-    "freeze": Site.freeze,
-    "release": Site.release,
+    "drain": ProcessSite.drain,
+    "undrain": ProcessSite.undrain,
+    "freeze": ProcessSite.freeze,
+    "release": ProcessSite.release,
     "restart-lb": lambda site: site.balancer.restart_program(),
     "kill-lb": lambda site: site.balancer.restart_program(signal.SIGKILL),
     "restart-haproxy": lambda site: site.balancer.restart_haproxy(),
@@ -145,7 +145,7 @@ def _fill(verb: str, rng: Random) -> tuple[str, ...]:
     return (verb,)
 
 
-async def play(site: Site, steps: list[Step]) -> None:
+async def play(site: ProcessSite, steps: list[Step]) -> None:
     """Start each step at its scheduled time, even if earlier steps are still running."""
     begin = trio.current_time()
     async with trio.open_nursery() as nursery:
@@ -154,7 +154,7 @@ async def play(site: Site, steps: list[Step]) -> None:
             nursery.start_soon(_do, site, step)
 
 
-async def _do(site: Site, step: Step) -> None:
+async def _do(site: ProcessSite, step: Step) -> None:
     verb, *values = step.words
     site.note(f"{step}")
     await VERBS[verb](site, *values)

@@ -63,7 +63,7 @@ def loopback() -> Callable[[], Place]:
     return lambda: Place(f"{block}.{next(numbers)}")
 
 
-class Site:
+class ProcessSite:
     """All processes of the site, and the record of the operations on them."""
 
     def __init__(self, folder: Path, find_place: Callable[[], Place], balancers: int = 1) -> None:

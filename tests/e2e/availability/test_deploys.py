@@ -16,48 +16,48 @@ import trio
 
 from tests.compat.versions import program_of
 from tests.e2e.availability.processes import end, start
-from tests.e2e.availability.runner import Trial
-from tests.e2e.availability.site import Site, loopback
+from tests.e2e.availability.runner import ScenarioResult
+from tests.e2e.availability.site import ProcessSite, loopback
 from tests.support.agents import SERF
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.soak, pytest.mark.trio, pytest.mark.timeout(600)]
 
 SERVERS = {"web-1": "web", "web-2": "web"}
 ROUNDS = 5
-Trouble = Callable[[Site, trio.Nursery], Awaitable[None]]
+Trouble = Callable[[ProcessSite, trio.Nursery], Awaitable[None]]
 
 
-async def nothing(_site: Site, _nursery: trio.Nursery) -> None:
+async def nothing(_site: ProcessSite, _nursery: trio.Nursery) -> None:
     """All is well."""
 
 
-async def freeze(site: Site, _nursery: trio.Nursery) -> None:
+async def freeze(site: ProcessSite, _nursery: trio.Nursery) -> None:
     """A person has ordered that its file stays as it is."""
     await site.freeze(site.balancers[1])
     site.record.frozen.clear()  # the visitors do not ask this one
 
 
-async def halt(site: Site, _nursery: trio.Nursery) -> None:
+async def halt(site: ProcessSite, _nursery: trio.Nursery) -> None:
     """Its process stands still."""
     site.balancers[1].send(signal.SIGSTOP)
 
 
-async def kill(site: Site, _nursery: trio.Nursery) -> None:
+async def kill(site: ProcessSite, _nursery: trio.Nursery) -> None:
     """It has just died, and nobody knows yet."""
     site.balancers[1].send(signal.SIGKILL)
 
 
-async def restart(site: Site, nursery: trio.Nursery) -> None:
+async def restart(site: ProcessSite, nursery: trio.Nursery) -> None:
     """It restarts meanwhile."""
     nursery.start_soon(site.balancers[1].restart_program)
 
 
-async def stop_haproxy(site: Site, nursery: trio.Nursery) -> None:
+async def stop_haproxy(site: ProcessSite, nursery: trio.Nursery) -> None:
     """Its HAProxy restarts meanwhile."""
     nursery.start_soon(site.balancers[1].restart_haproxy)
 
 
-async def serf(site: Site, nursery: trio.Nursery) -> None:
+async def serf(site: ProcessSite, nursery: trio.Nursery) -> None:
     """There is a third one, which follows the cluster by Serf and scripts."""
     place = loopback()()
     seed = site.balancer.place.address
@@ -97,7 +97,7 @@ async def end_later(process: trio.Process) -> None:
 async def test_a_deploy_ends_whatever_is_wrong_with_a_balancer(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], trouble: Trouble, code: int, version: str
 ) -> None:
-    site = Site(tmp_path, loopback(), balancers=2)
+    site = ProcessSite(tmp_path, loopback(), balancers=2)
     if version:
         site.balancers[1].command = program_of(version, tmp_path / version, "lb")
 
@@ -116,7 +116,7 @@ async def test_a_deploy_ends_whatever_is_wrong_with_a_balancer(
 
 async def test_two_hosts_that_deploy_at_once_let_each_other_go(tmp_path: Path) -> None:
     """One balancer may hear first of the one, and the other of the other: then each waits for both."""
-    site = Site(tmp_path, loopback(), balancers=2)
+    site = ProcessSite(tmp_path, loopback(), balancers=2)
     codes: list[int] = []
 
     async def replace(name: str) -> None:
@@ -133,7 +133,7 @@ async def test_two_hosts_that_deploy_at_once_let_each_other_go(tmp_path: Path) -
     assert codes == [0] * 2 * ROUNDS, told
 
 
-async def deploying(site: Site, deploy: Callable[[], Awaitable[list[int]]]) -> tuple[list[int], str]:
+async def deploying(site: ProcessSite, deploy: Callable[[], Awaitable[list[int]]]) -> tuple[list[int], str]:
     """Return what `deploy` returns, and the story in words; no request of the visitors may fail meanwhile."""
     try:
         await site.start(SERVERS)
@@ -151,7 +151,7 @@ async def deploying(site: Site, deploy: Callable[[], Awaitable[list[int]]]) -> t
         codes = await deploy()
         took = time.monotonic() - begin
         await end(visitors, signal.SIGTERM)
-        trial = Trial(site, [], begin)
+        trial = ScenarioResult(site, [], begin)
         trial.finish()
     finally:
         await site.stop()

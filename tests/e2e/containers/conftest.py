@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.containers.build import PREFIX, build_site
-from tests.e2e.containers.engine import ROOT, Images, Site, Standalone, island, run
+from tests.e2e.containers.engine import ROOT, ComposeSite, Images, Standalone, internal_network, run
 from tests.e2e.containers.site import is_served_by, names
 from tests.support.waiting import eventually
 
@@ -25,18 +25,20 @@ def images() -> Images:
 
 
 @pytest.fixture(scope="session")
-def new_site(images: Images) -> Callable[..., Site]:
+def new_site(images: Images) -> Callable[..., ComposeSite]:
     """Return a site with a unique name."""
 
-    def make(*files: str) -> Site:
+    def make(*files: str) -> ComposeSite:
         name = f"{PREFIX}-{os.getpid()}-{next(_counter)}"
-        return Site(name, images, (*(files or ("compose.yaml",)), "tests/e2e/containers/internal.yaml"))
+        return ComposeSite(
+            name, images, (*(files or ("compose.yaml",)), "tests/e2e/containers/internal.yaml")
+        )
 
     return make
 
 
 @pytest.fixture(scope="session")
-def shared_site(new_site: Callable[..., Site]) -> Iterator[Site]:
+def shared_site(new_site: Callable[..., ComposeSite]) -> Iterator[ComposeSite]:
     """One HAProxy and two web containers for the whole session."""
     with new_site() as made:
         made.up(web=2)
@@ -44,7 +46,7 @@ def shared_site(new_site: Callable[..., Site]) -> Iterator[Site]:
 
 
 @pytest.fixture
-def site(shared_site: Site) -> Site:
+def site(shared_site: ComposeSite) -> ComposeSite:
     """The shared site, with any containers that an earlier test stopped running again."""
     shared_site.start_stopped()
     eventually(lambda: is_served_by(shared_site, names(shared_site)), 60, "both web containers serve")
@@ -52,9 +54,9 @@ def site(shared_site: Site) -> Site:
 
 
 @pytest.fixture(scope="session")
-def standalone_network(new_site: Callable[..., Site]) -> Iterator[str]:
+def standalone_network(new_site: Callable[..., ComposeSite]) -> Iterator[str]:
     """A network for standalone containers."""
-    with island(new_site().name) as network:
+    with internal_network(new_site().name) as network:
         yield network
 
 

@@ -9,13 +9,13 @@ import shutil
 import socket
 import subprocess
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import cache
 from typing import Any
 
 from tests.support.paths import ROOT
-from tests.support.waiting import NotReadyError, eventually
+from tests.support.waiting import NotReadyError
 
 BASES = ("debian:bookworm-slim", "python:3.11-slim-bookworm")
 PROJECT_LABEL = "com.docker.compose.project"
@@ -73,11 +73,6 @@ def missing() -> str:
     if not compose_command():
         return "docker compose IS NOT INSTALLED: apt-get install docker-compose"
     return ""
-
-
-def wait_until(condition: Callable[[], object], what: str, seconds: float = 60.0) -> float:
-    """Call `eventually` with the fixed polling interval that the container benchmarks need."""
-    return eventually(condition, seconds, what, interval=0.1)
 
 
 def free_port() -> int:
@@ -199,7 +194,7 @@ class Container:
         docker("kill", "-s", "KILL", self.id)
 
 
-class Site:
+class ComposeSite:
     """A Compose project with the services in `files`. It is removed when the `with` block exits."""
 
     def __init__(self, name: str, images: Images, files: Sequence[str] = ("compose.yaml",)) -> None:
@@ -217,7 +212,7 @@ class Site:
         """The name of the project's network."""
         return f"{self.name}_default"
 
-    def __enter__(self) -> "Site":
+    def __enter__(self) -> "ComposeSite":
         self.remove()
         return self
 
@@ -278,7 +273,7 @@ class Site:
 
 
 @contextmanager
-def island(name: str) -> Iterator[str]:
+def internal_network(name: str) -> Iterator[str]:
     """Create an internal network without an outside route, and yield its name."""
     docker("network", "create", "--internal", "--label", f"{PROJECT_LABEL}={name}", name)
     try:

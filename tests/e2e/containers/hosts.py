@@ -6,7 +6,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.e2e.containers.engine import COMMAND_TIMEOUT, PROJECT_LABEL, Container, docker, island, run
+from tests.e2e.containers.engine import (
+    COMMAND_TIMEOUT,
+    PROJECT_LABEL,
+    Container,
+    docker,
+    internal_network,
+    run,
+)
 from tests.support.waiting import eventually
 
 SYSTEMD = (
@@ -121,7 +128,7 @@ def is_up(host: Host) -> bool:
 @contextmanager
 def hosts(name: str, image: str) -> Iterator[Hosts]:
     """Yield a launcher for hosts in a new network, and remove everything afterwards."""
-    with island(name):
+    with internal_network(name):
         made = Hosts(name, image)
         try:
             yield made

@@ -3,7 +3,7 @@
 import json
 from http.client import HTTPException
 
-from tests.e2e.containers.engine import Address, Site
+from tests.e2e.containers.engine import Address, ComposeSite
 from tests.support.urls import urlopen
 
 REQUESTS_PER_SERVER = 3
@@ -18,7 +18,7 @@ def get(address: Address, path: str = "/") -> dict[str, object]:
         return json.loads(answer.read())
 
 
-def is_served_by(site: Site, expected: set[str], address: Address | None = None) -> bool:
+def is_served_by(site: ComposeSite, expected: set[str], address: Address | None = None) -> bool:
     """Return whether exactly the `expected` servers respond. A failed request makes the result False."""
     address = address or site.address()
     seen: set[str] = set()
@@ -34,5 +34,5 @@ def is_served_by(site: Site, expected: set[str], address: Address | None = None)
     return False
 
 
-def names(site: Site) -> set[str]:
+def names(site: ComposeSite) -> set[str]:
     return {container.id for container in site.containers("web")}

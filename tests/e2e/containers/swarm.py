@@ -9,7 +9,7 @@ from typing import Any
 
 import yaml
 
-from tests.e2e.containers.engine import ROOT, Container, EngineError, Images, docker, island, run
+from tests.e2e.containers.engine import ROOT, Container, EngineError, Images, docker, internal_network, run
 from tests.support.waiting import eventually
 
 STACK = ROOT / "deploy" / "swarm" / "stack.yaml"
@@ -26,7 +26,7 @@ def state() -> str:
 def swarm(name: str) -> Iterator[str]:
     """Create a swarm and yield its address. It listens in a new network, where this machine has no agent."""
     had_gateways = has_gateways()
-    with island(name):
+    with internal_network(name):
         address = json.loads(docker("network", "inspect", name))[0]["IPAM"]["Config"][0]["Gateway"]
         docker("swarm", "init", "--advertise-addr", address, "--listen-addr", f"{address}:2377")
         try:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.containers.engine import BASES, Images, Site
+from tests.e2e.containers.engine import BASES, ComposeSite, Images
 from tests.support.agents import OURS, agents
 from tests.support.lb_cluster import balanced_site
 from tests.support.waiting import eventually
@@ -91,7 +91,9 @@ def test_no_request_reaches_the_wrong_service_across_compose_down_and_up(
 ) -> None:
     routes = "".join(f'"{name}.example.com" = "{name}"\n' for name in SERVICES)
     (tmp_path / "lb.toml").write_text(f"[lb.routes]\n{routes}")
-    project = Site(f"{standalone_network}-reuse", images, [write_project(tmp_path, standalone_network, 0)])
+    project = ComposeSite(
+        f"{standalone_network}-reuse", images, [write_project(tmp_path, standalone_network, 0)]
+    )
     flags: dict[str, str | None] = {"lb-config": str(tmp_path / "lb.toml")}
     with balanced_site(tmp_path, flags=flags) as site, agents(tmp_path) as cluster, project:
         host = f"{site.block}.1"

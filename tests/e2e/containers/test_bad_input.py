@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.containers.engine import Site, Standalone
+from tests.e2e.containers.engine import ComposeSite, Standalone
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(600)]
@@ -57,7 +57,7 @@ def test_root_file_system_without_a_writable_run_is_rejected(standalone: Standal
 
 
 def test_agents_with_different_keys_say_so_and_stay_apart(
-    new_site: Callable[..., Site], tmp_path: Path
+    new_site: Callable[..., ComposeSite], tmp_path: Path
 ) -> None:
     key = tmp_path / "other.key"
     key.write_text("AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=\n")
@@ -69,7 +69,7 @@ def test_agents_with_different_keys_say_so_and_stay_apart(
         options = ("-v", f"{key}:/key:ro", "-e", "GOSSIP_ENCRYPT_FILE=/key")
         with stranger.start(options=options) as container:
             eventually(
-                lambda: "no installed key could decrypt the payload" in container.logs,
+                lambda: "the peer uses a different key" in container.logs,
                 what="the reason is logged",
             )
             assert list(container.members()) == [container.id]

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.containers.build import build_host
-from tests.e2e.containers.engine import ROOT, Images, Site, docker
+from tests.e2e.containers.engine import ROOT, ComposeSite, Images, docker
 from tests.e2e.containers.hosts import Host, Hosts, hosts, play
 from tests.e2e.containers.load import requests_within
 from tests.support.waiting import eventually
@@ -51,7 +51,7 @@ TimeoutSec=240
 
 
 @pytest.fixture(scope="module")
-def datacentre(images: Images, new_site: Callable[..., Site]) -> Iterator[Hosts]:
+def datacentre(images: Images, new_site: Callable[..., ComposeSite]) -> Iterator[Hosts]:
     with hosts(new_site().name, build_host(images)) as made:
         yield made
 

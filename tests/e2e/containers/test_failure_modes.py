@@ -17,7 +17,7 @@ from typing import NamedTuple
 import pytest
 
 from lb.demo.load import Tally
-from tests.e2e.containers.engine import Container, Images, Site, Standalone, island
+from tests.e2e.containers.engine import ComposeSite, Container, Images, Standalone, internal_network
 from tests.e2e.containers.load import requests_within
 from tests.e2e.containers.relay import Relay
 from tests.e2e.containers.second_engine import Engine, second_engine, unavailable_reason
@@ -140,8 +140,8 @@ class Host:
 
 
 @pytest.fixture(scope="module")
-def network(new_site: Callable[..., Site]) -> Iterator[str]:
-    with island(new_site().name) as name:
+def network(new_site: Callable[..., ComposeSite]) -> Iterator[str]:
+    with internal_network(new_site().name) as name:
         yield name
 
 

@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.e2e.containers.engine import Site, docker
+from tests.e2e.containers.engine import ComposeSite, docker
 from tests.e2e.containers.load import requests
 from tests.e2e.containers.site import is_served_by, names
 from tests.e2e.containers.test_soak import RATE, report
@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
 LONGEST = 3.0
 
 
-def test_pause_of_one_of_five_fails_no_request(new_site: Callable[..., Site]) -> None:
+def test_pause_of_one_of_five_fails_no_request(new_site: Callable[..., ComposeSite]) -> None:
     with new_site() as site:
         site.up(web=5)
         eventually(lambda: is_served_by(site, names(site)), 90, "all five serve")

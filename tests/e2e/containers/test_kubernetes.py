@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.containers.engine import Images, Site
+from tests.e2e.containers.engine import ComposeSite, Images
 from tests.e2e.containers.podman import Podman, podman, pods
 from tests.support.waiting import eventually
 
@@ -19,7 +19,7 @@ GET = "import urllib.request as request; print(request.urlopen('http://haproxy-0
 
 
 @pytest.fixture
-def player(images: Images, new_site: Callable[..., Site]) -> Iterator[Podman]:
+def player(images: Images, new_site: Callable[..., ComposeSite]) -> Iterator[Podman]:
     if os.geteuid() != 0 or not (program := shutil.which("podman")):
         pytest.skip("podman IS NOT INSTALLED, or not for root: apt-get install podman netavark aardvark-dns")
     images.build("agent")

@@ -6,7 +6,7 @@ import time
 import pytest
 
 from benchmarks.containers.contender import build
-from tests.e2e.containers.engine import Images, Site, docker
+from tests.e2e.containers.engine import ComposeSite, Images, docker
 from tests.e2e.containers.load import requests
 from tests.e2e.containers.site import is_served_by, names
 from tests.support.waiting import eventually
@@ -17,7 +17,7 @@ RATE = 100.0
 log = logging.getLogger(__name__)
 
 
-def replace_all(site: Site, image: str) -> None:
+def replace_all(site: ComposeSite, image: str) -> None:
     """Replace each web container with one of `image`. The old container stops once the new one serves."""
     site.environment["WEB_IMAGE"] = image
     for old in site.containers("web"):

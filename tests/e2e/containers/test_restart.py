@@ -7,7 +7,7 @@ from statistics import median
 
 import pytest
 
-from tests.e2e.containers.engine import Address, Container, Site, docker
+from tests.e2e.containers.engine import Address, ComposeSite, Container, docker
 from tests.e2e.containers.outage import idle_clients, measure_outage
 from tests.e2e.containers.site import is_served_by, names
 from tests.support.waiting import eventually
@@ -32,7 +32,7 @@ def restart(balancer: Container, address: Address) -> float:
 
 
 @pytest.fixture
-def site(new_site: Callable[..., Site]) -> Iterator[Site]:
+def site(new_site: Callable[..., ComposeSite]) -> Iterator[ComposeSite]:
     """A site with gossip-lb and, for comparison, an HAProxy that uses Docker's DNS."""
     with new_site("compose.yaml", "tests/e2e/containers/dns.yaml") as made:
         made.up(web=2)
@@ -40,7 +40,9 @@ def site(new_site: Callable[..., Site]) -> Iterator[Site]:
         yield made
 
 
-def test_restarted_balancer_serves_again_within_a_second_or_as_soon_as_haproxy_with_dns(site: Site) -> None:
+def test_restarted_balancer_serves_again_within_a_second_or_as_soon_as_haproxy_with_dns(
+    site: ComposeSite,
+) -> None:
     gaps: dict[str, list[float]] = {"haproxy": [], "haproxy-dns": []}
     for _ in range(ROUNDS):
         for service, measured in gaps.items():
@@ -53,7 +55,7 @@ def test_restarted_balancer_serves_again_within_a_second_or_as_soon_as_haproxy_w
     assert medians["haproxy"] <= max(1, 1.3 * medians["haproxy-dns"])
 
 
-def test_balancer_with_a_broken_file_starts_with_the_last_good_one(site: Site) -> None:
+def test_balancer_with_a_broken_file_starts_with_the_last_good_one(site: ComposeSite) -> None:
     balancer = site.container("haproxy")
     eventually(lambda: balancer.execute("cmp", CONFIG, GOOD) == "", what="the last good file is there")
     balancer.execute("sh", "-c", f"echo nonsense >>{CONFIG}")
@@ -68,7 +70,7 @@ def test_balancer_with_a_broken_file_starts_with_the_last_good_one(site: Site) -
     assert "nonsense" in balancer.execute("sh", "-c", f"cat {CONFIG}.edited-*")
 
 
-def test_balancer_whose_file_names_a_server_that_is_gone_fails_no_request(site: Site) -> None:
+def test_balancer_whose_file_names_a_server_that_is_gone_fails_no_request(site: ComposeSite) -> None:
     balancer, (gone, *_) = site.container("haproxy"), site.containers("web")
     balancer.stop()
     gone.kill()

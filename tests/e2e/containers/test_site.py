@@ -7,7 +7,7 @@ from base64 import b64encode
 import pytest
 
 from gossip.version import RELEASE, SHOWN_DIGITS, WITHOUT_REPOSITORY, commit_of
-from tests.e2e.containers.engine import ROOT, Site
+from tests.e2e.containers.engine import ROOT, ComposeSite
 from tests.e2e.containers.load import requests
 from tests.e2e.containers.site import get, is_served_by, names
 from tests.support.waiting import eventually
@@ -17,12 +17,12 @@ pytestmark = [pytest.mark.docker, pytest.mark.timeout(600)]
 RATE = 50.0
 
 
-def test_requests_reach_every_web_container(site: Site) -> None:
+def test_requests_reach_every_web_container(site: ComposeSite) -> None:
     assert len(names(site)) == 2
     assert is_served_by(site, names(site))
 
 
-def test_init_processes_run_without_root_capabilities_or_a_writable_root(site: Site) -> None:
+def test_init_processes_run_without_root_capabilities_or_a_writable_root(site: ComposeSite) -> None:
     for container in (site.container("haproxy"), *site.containers("web")):
         status = container.execute("cat", "/proc/1/status")
         assert "CapEff:\t0000000000000000" in status
@@ -32,7 +32,7 @@ def test_init_processes_run_without_root_capabilities_or_a_writable_root(site: S
 
 
 @pytest.mark.parametrize("port", [7374, 8404], ids=["cluster", "haproxy"])
-def test_both_status_pages_need_the_same_password(site: Site, port: int) -> None:
+def test_both_status_pages_need_the_same_password(site: ComposeSite, port: int) -> None:
     ask = (
         f"exec 3<>/dev/tcp/haproxy/{port}; printf 'GET / HTTP/1.1\r\nHost: 127.0.0.1\r\n%s\r\n' \"$0\" >&3; "
         "head -c 12 <&3"
@@ -43,7 +43,7 @@ def test_both_status_pages_need_the_same_password(site: Site, port: int) -> None
     assert answers == ["HTTP/1.1 401", "HTTP/1.1 200"]
 
 
-def test_version_in_a_container_names_the_commit(site: Site) -> None:
+def test_version_in_a_container_names_the_commit(site: ComposeSite) -> None:
     # An image build knows the commit but not the number of commits. In a linked work tree it knows neither.
     commit = commit_of(ROOT / ".git") if (ROOT / ".git").is_dir() else ""
     shown = f"{RELEASE}.0+g{commit[:SHOWN_DIGITS]}" if commit else WITHOUT_REPOSITORY
@@ -51,7 +51,7 @@ def test_version_in_a_container_names_the_commit(site: Site) -> None:
         assert container.execute("gossip", "--version").splitlines()[0] == shown
 
 
-def test_an_agent_compiles_nothing_as_it_starts(site: Site) -> None:
+def test_an_agent_compiles_nothing_as_it_starts(site: ComposeSite) -> None:
     script = """
 import os, sys
 sys.path[0] = "/opt/gossip/lib"
@@ -63,19 +63,19 @@ print([file for file in files if file and not os.path.exists(file)])
         assert container.execute("python3", "-c", script) == "[]"
 
 
-def test_an_agent_keeps_no_docstrings_and_its_commands_have_their_help(site: Site) -> None:
+def test_an_agent_keeps_no_docstrings_and_its_commands_have_their_help(site: ComposeSite) -> None:
     web = site.containers("web")[0]
     script = 'import sys; sys.path[0] = "/opt/gossip/lib"; import trio; print(trio.run.__doc__)'
     assert web.execute("python3", "-c", script) == "None"
     assert "Take this host's services out" in web.execute("gossip", "drain", "--help")
 
 
-def test_containers_are_healthy(site: Site) -> None:
+def test_containers_are_healthy(site: ComposeSite) -> None:
     everything = [site.container("haproxy"), *site.containers("web")]
     eventually(lambda: {one.health for one in everything} == {"healthy"}, what="all are healthy")
 
 
-def test_stopped_container_leaves_and_no_request_fails(site: Site) -> None:
+def test_stopped_container_leaves_and_no_request_fails(site: ComposeSite) -> None:
     balancer, (leaver, *_) = site.container("haproxy"), site.containers("web")
     with requests(site.address(), RATE) as tally:
         time.sleep(0.5)
@@ -90,7 +90,7 @@ def test_stopped_container_leaves_and_no_request_fails(site: Site) -> None:
     assert found == sorted(found)
 
 
-def test_killed_container_fails_and_no_get_fails(site: Site) -> None:
+def test_killed_container_fails_and_no_get_fails(site: ComposeSite) -> None:
     balancer, (victim, *_) = site.container("haproxy"), site.containers("web")
     with requests(site.address(), RATE) as tally:
         time.sleep(0.5)
@@ -100,7 +100,7 @@ def test_killed_container_fails_and_no_get_fails(site: Site) -> None:
     assert tally.failed == 0, tally.failures
 
 
-def test_update_replaces_web_containers_one_by_one_and_no_request_fails(site: Site) -> None:
+def test_update_replaces_web_containers_one_by_one_and_no_request_fails(site: ComposeSite) -> None:
     before, balancer = names(site), site.container("haproxy")
     with requests(site.address(), RATE) as tally:
         site.update("web")
@@ -111,7 +111,7 @@ def test_update_replaces_web_containers_one_by_one_and_no_request_fails(site: Si
     assert tally.failed == 0, tally.failures
 
 
-def test_stopped_balancer_answers_what_is_in_flight_and_exits_with_zero(site: Site) -> None:
+def test_stopped_balancer_answers_what_is_in_flight_and_exits_with_zero(site: ComposeSite) -> None:
     balancer = site.container("haproxy")
     address = site.address()
     answers: list[dict[str, object]] = []

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from lb.demo.load import Tally
-from tests.e2e.containers.engine import Images, Site, Standalone, docker
+from tests.e2e.containers.engine import ComposeSite, Images, Standalone, docker
 from tests.e2e.containers.load import requests, requests_within
 from tests.e2e.containers.site import get, is_served_by, names
 from tests.support.waiting import eventually
@@ -18,12 +18,12 @@ RATE = 200.0
 log = logging.getLogger(__name__)
 
 
-def settled(site: Site) -> bool:
+def settled(site: ComposeSite) -> bool:
     """Whether exactly the running containers serve, and all members agree that they are alive."""
     return is_served_by(site, names(site))
 
 
-def scale(site: Site, count: int) -> float:
+def scale(site: ComposeSite, count: int) -> float:
     """Scale the web containers, and return the seconds until exactly those containers serve requests."""
     began = time.monotonic()
     site.up(web=count)
@@ -48,14 +48,14 @@ def report(what: str, tally: Tally, **figures: object) -> None:
 
 
 @pytest.fixture
-def busy_site(new_site: Callable[..., Site]) -> Iterator[Site]:
+def busy_site(new_site: Callable[..., ComposeSite]) -> Iterator[ComposeSite]:
     with new_site() as site:
         site.up(web=2)
         eventually(lambda: settled(site), 60, "the site serves")
         yield site
 
 
-def test_scaling_up_and_down_fails_no_request(busy_site: Site) -> None:
+def test_scaling_up_and_down_fails_no_request(busy_site: ComposeSite) -> None:
     with requests(busy_site.address(), RATE) as tally:
         time.sleep(2)
         up = scale(busy_site, 10)
@@ -66,7 +66,7 @@ def test_scaling_up_and_down_fails_no_request(busy_site: Site) -> None:
     assert tally.failed == 0, tally.failures
 
 
-def test_stop_of_five_at_once_fails_no_request(busy_site: Site) -> None:
+def test_stop_of_five_at_once_fails_no_request(busy_site: ComposeSite) -> None:
     scale(busy_site, 8)
     victims = busy_site.containers("web")[:5]
     with requests(busy_site.address(), RATE) as tally:
@@ -83,7 +83,7 @@ def test_stop_of_five_at_once_fails_no_request(busy_site: Site) -> None:
     assert tally.failed == 0, tally.failures
 
 
-def test_rolling_update_fails_no_request(busy_site: Site, images: Images) -> None:
+def test_rolling_update_fails_no_request(busy_site: ComposeSite, images: Images) -> None:
     scale(busy_site, 3)
     image = f"{images.prefix}-web"
     docker("tag", image, f"{image}:before")
@@ -111,7 +111,7 @@ def test_rolling_update_fails_no_request(busy_site: Site, images: Images) -> Non
     assert tally.failed == 0, tally.failures
 
 
-def test_kill_of_two_fails_no_get(busy_site: Site) -> None:
+def test_kill_of_two_fails_no_get(busy_site: ComposeSite) -> None:
     scale(busy_site, 5)
     victims = busy_site.containers("web")[:2]
     balancer = busy_site.container("haproxy")
@@ -130,7 +130,7 @@ def test_kill_of_two_fails_no_get(busy_site: Site) -> None:
     assert tally.failed == 0, tally.failures
 
 
-def test_restarted_balancer_comes_back_by_itself(busy_site: Site, images: Images) -> None:
+def test_restarted_balancer_comes_back_by_itself(busy_site: ComposeSite, images: Images) -> None:
     scale(busy_site, 3)
     balancer = busy_site.container("haproxy")
     before = balancer.members()
@@ -148,7 +148,7 @@ def test_restarted_balancer_comes_back_by_itself(busy_site: Site, images: Images
     assert back - started < 15
 
 
-def test_paused_container_is_failed_and_comes_back(busy_site: Site) -> None:
+def test_paused_container_is_failed_and_comes_back(busy_site: ComposeSite) -> None:
     scale(busy_site, 3)
     balancer, victim = busy_site.container("haproxy"), busy_site.containers("web")[0]
     with requests(busy_site.address(), RATE) as tally:
@@ -164,7 +164,7 @@ def test_paused_container_is_failed_and_comes_back(busy_site: Site) -> None:
     report("pause", tally, seen_failed=seen, back=back, serves=back + serves)
 
 
-def test_disconnected_container_fails_and_heals(busy_site: Site) -> None:
+def test_disconnected_container_fails_and_heals(busy_site: ComposeSite) -> None:
     scale(busy_site, 3)
     balancer, victim = busy_site.container("haproxy"), busy_site.containers("web")[0]
     network = next(iter(victim.inspect()["NetworkSettings"]["Networks"]))
@@ -182,7 +182,7 @@ def test_disconnected_container_fails_and_heals(busy_site: Site) -> None:
     assert back < 30
 
 
-def test_container_that_returns_with_another_address_serves_again(busy_site: Site) -> None:
+def test_container_that_returns_with_another_address_serves_again(busy_site: ComposeSite) -> None:
     scale(busy_site, 3)
     victim = busy_site.containers("web")[0]
     network, settings = next(iter(victim.inspect()["NetworkSettings"]["Networks"].items()))

@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from tests.e2e.containers.engine import Container, Site
+from tests.e2e.containers.engine import ComposeSite, Container
 from tests.e2e.containers.load import requests
 from tests.e2e.containers.site import is_served_by, names
 from tests.support.waiting import eventually
@@ -31,7 +31,7 @@ def zombies(container: Container) -> int:
     return container.execute("sh", "-c", "cat /proc/[0-9]*/stat").count(") Z ")
 
 
-def test_killed_agent_is_back_before_a_member_sees_it_failed(site: Site) -> None:
+def test_killed_agent_is_back_before_a_member_sees_it_failed(site: ComposeSite) -> None:
     balancer, (web, other) = site.container("haproxy"), site.containers("web")
     before = pid(web, "agent")
     marks = {witness: len(witness.logs) for witness in (balancer, other)}
@@ -50,7 +50,7 @@ def test_killed_agent_is_back_before_a_member_sees_it_failed(site: Site) -> None
     assert zombies(web) == 0
 
 
-def test_killed_application_is_out_of_rotation_until_it_serves_again(site: Site) -> None:
+def test_killed_application_is_out_of_rotation_until_it_serves_again(site: ComposeSite) -> None:
     web = site.containers("web")[0]
     before = pid(web, "app")
     with requests(site.address(), 50.0) as tally:
@@ -61,7 +61,7 @@ def test_killed_application_is_out_of_rotation_until_it_serves_again(site: Site)
     assert "the application exited: restarting it" in web.logs
 
 
-def test_killed_haproxy_comes_back_with_its_servers(site: Site) -> None:
+def test_killed_haproxy_comes_back_with_its_servers(site: ComposeSite) -> None:
     balancer = site.container("haproxy")
     before = pid(balancer, "app")
     kill(balancer, "app")
@@ -70,7 +70,7 @@ def test_killed_haproxy_comes_back_with_its_servers(site: Site) -> None:
     assert zombies(balancer) == 0
 
 
-def test_killing_gossip_lb_does_not_affect_haproxy(site: Site) -> None:
+def test_killing_gossip_lb_does_not_affect_haproxy(site: ComposeSite) -> None:
     balancer = site.container("haproxy")
     haproxy, agent = pid(balancer, "app"), pid(balancer, "agent")
     with requests(site.address(), 50.0) as tally:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.containers.engine import Images, Site, docker
+from tests.e2e.containers.engine import ComposeSite, Images, docker
 from tests.e2e.containers.load import requests_within
 from tests.e2e.containers.second_engine import second_engine, unavailable_reason
 from tests.e2e.containers.swarm import Stack, stack, state
@@ -23,7 +23,7 @@ done
 
 
 @pytest.fixture(scope="module")
-def deployed(images: Images, new_site: Callable[..., Site]) -> Iterator[Stack]:
+def deployed(images: Images, new_site: Callable[..., ComposeSite]) -> Iterator[Stack]:
     if (now := state()) != "inactive":
         pytest.skip(f"THIS ENGINE IS IN A SWARM ALREADY ({now})")
     with stack(new_site().name, images, images.key, web=2) as made:

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from tests.e2e.containers.build import build_host
-from tests.e2e.containers.engine import Images, Site
+from tests.e2e.containers.engine import ComposeSite, Images
 from tests.e2e.containers.hosts import Host, Hosts, hosts
 from tests.e2e.containers.load import requests_within
 from tests.support.waiting import eventually
@@ -26,7 +26,7 @@ STARTED_HERE = {"GOSSIP_LB_START_HAPROXY": "true", "GOSSIP_LB_MASTER_SOCKET": "/
 
 
 @pytest.fixture(scope="module")
-def datacentre(images: Images, new_site: Callable[..., Site]) -> Iterator[Hosts]:
+def datacentre(images: Images, new_site: Callable[..., ComposeSite]) -> Iterator[Hosts]:
     with hosts(new_site().name, build_host(images)) as made:
         yield made
 

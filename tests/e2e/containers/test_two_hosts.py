@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.containers.engine import ROOT, Images, Site, island
+from tests.e2e.containers.engine import ROOT, ComposeSite, Images, internal_network
 from tests.e2e.containers.load import requests_within
 from tests.e2e.containers.second_engine import Engine, second_engine, unavailable_reason
 from tests.support.waiting import eventually
@@ -34,8 +34,8 @@ log = logging.getLogger(__name__)
 
 
 @pytest.fixture
-def network(new_site: Callable[..., Site]) -> Iterator[str]:
-    with island(new_site().name) as name:
+def network(new_site: Callable[..., ComposeSite]) -> Iterator[str]:
+    with internal_network(new_site().name) as name:
         yield name
 
 

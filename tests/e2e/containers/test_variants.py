@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.containers.engine import ROOT, Images, Site, docker
+from tests.e2e.containers.engine import ROOT, ComposeSite, Images, docker
 from tests.e2e.containers.load import requests
 from tests.e2e.containers.site import is_served_by, names
 from tests.support.urls import urlopen
@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
 
 SIDECAR = "compose.sidecar.yaml"
 LABELS = "compose.labels.yaml"
-MANUAL = ROOT / "docs" / "howto" / "containers.md"
+MANUAL = ROOT / "docs" / "howto" / "containers-own-image.md"
 TWO = ("compose.yaml", "compose.two-haproxy.yaml")
 
 
@@ -28,12 +28,12 @@ def agent_image(images: Images) -> str:
     return images.build("agent")
 
 
-def serves(site: Site, *services: str) -> bool:
+def serves(site: ComposeSite, *services: str) -> bool:
     return is_served_by(site, {site.container(service).id for service in services})
 
 
 def test_sidecar_leaves_with_its_server_and_follows_it_into_a_new_namespace(
-    new_site: Callable[..., Site], agent_image: str
+    new_site: Callable[..., ComposeSite], agent_image: str
 ) -> None:
     with new_site(SIDECAR) as site:
         site.up()
@@ -52,13 +52,13 @@ def test_sidecar_leaves_with_its_server_and_follows_it_into_a_new_namespace(
         assert agent.exit_code == web.exit_code == 0
 
 
-def servers(site: Site) -> int:
+def servers(site: ComposeSite) -> int:
     text = site.container("haproxy").execute("cat", "/run/haproxy/haproxy.cfg")
     return len(re.findall(r"^ +server ", text, re.MULTILINE))
 
 
 def test_labelled_containers_come_and_go_and_their_agent_is_replaced_without_a_lost_request(
-    new_site: Callable[..., Site], agent_image: str
+    new_site: Callable[..., ComposeSite], agent_image: str
 ) -> None:
     with new_site(LABELS) as site:
         site.up(web=2)
@@ -74,14 +74,14 @@ def test_labelled_containers_come_and_go_and_their_agent_is_replaced_without_a_l
         assert tally.answered > 0
 
 
-def digest(site: Site, service: str) -> str:
+def digest(site: ComposeSite, service: str) -> str:
     text = site.container(service).execute("cat", "/run/haproxy/haproxy.cfg")
     found = re.search(r"^# backends (\S+)", text, re.MULTILINE)
     assert found
     return found[1]
 
 
-def test_two_balancers_agree_after_every_change(new_site: Callable[..., Site]) -> None:
+def test_two_balancers_agree_after_every_change(new_site: Callable[..., ComposeSite]) -> None:
     with new_site(*TWO) as site:
         for count in (2, 4, 3):
             site.up(web=count)
@@ -108,7 +108,7 @@ def documented(language: str) -> str:
     return block
 
 
-def greeting(site: Site) -> str:
+def greeting(site: ComposeSite) -> str:
     host, port = site.address()
     try:
         with urlopen(f"http://{host}:{port}/", timeout=5) as answer:
@@ -119,7 +119,7 @@ def greeting(site: Site) -> str:
 
 @pytest.mark.parametrize("example", ["node", "python", "nginx"])
 def test_custom_image_from_the_documentation_serves_and_leaves(
-    images: Images, agent_image: str, new_site: Callable[..., Site], tmp_path: Path, example: str
+    images: Images, agent_image: str, new_site: Callable[..., ComposeSite], tmp_path: Path, example: str
 ) -> None:
     file = ROOT / "docs" / "howto" / "containers" / f"{example}.Dockerfile"
     assert file.read_text().endswith(f"\n\n{documented('dockerfile')}")

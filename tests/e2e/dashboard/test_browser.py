@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.agents import free_block
-from tests.support.lb_cluster import PATIENCE, BalancedSite, balanced_site
+from tests.support.lb_cluster import TIMEOUT, BalancedSite, balanced_site
 from tests.support.waiting import eventually
 
 playwright = pytest.importorskip(
@@ -53,7 +53,7 @@ class Viewer:
     def sees(self, name: str, word: str) -> None:
         """Wait until the row for `name` contains `word`."""
         row = self.page.locator("#members tr", has_text=name).filter(has_text=word)
-        row.first.wait_for(timeout=PATIENCE * 1000)
+        row.first.wait_for(timeout=TIMEOUT * 1000)
 
     def picture(self, name: str) -> None:
         if PICTURES:
@@ -84,13 +84,13 @@ def test_dashboard_shows_a_killed_server_as_suspected_then_failed_then_removed(v
     site.kill("web-2")
     viewer.sees("web-2", "suspected")
     viewer.picture("suspected")
-    eventually(lambda: "failed" in str(site.ask("/v1/members/web-2")["member"]), PATIENCE, "the failure")
+    eventually(lambda: "failed" in str(site.ask("/v1/members/web-2")["member"]), TIMEOUT, "the failure")
     known = time.monotonic()
     viewer.sees("web-2", "failed")
     assert time.monotonic() - known < 1.0
-    viewer.page.wait_for_selector("#change-list li:has-text('web/web-2 removed')", timeout=PATIENCE * 1000)
+    viewer.page.wait_for_selector("#change-list li:has-text('web/web-2 removed')", timeout=TIMEOUT * 1000)
     # HAProxy deletes the server a moment later, when its last session has ended.
-    viewer.page.locator("#servers tr", has_text="web-2").wait_for(state="detached", timeout=PATIENCE * 1000)
+    viewer.page.locator("#servers tr", has_text="web-2").wait_for(state="detached", timeout=TIMEOUT * 1000)
     viewer.picture("removed")
     assert viewer.page.evaluate("window.untouched")  # the page was never reloaded
     assert viewer.faults == []
@@ -99,7 +99,7 @@ def test_dashboard_shows_a_killed_server_as_suspected_then_failed_then_removed(v
 def test_healthy_server_of_a_failed_agent_is_shown_as_held_with_the_release_condition(viewer, site):
     site.kill("web-3", server_too=False)
     viewer.sees("web-3", "failed")
-    viewer.page.wait_for_selector("#phase:has-text('held')", timeout=PATIENCE * 1000)
+    viewer.page.wait_for_selector("#phase:has-text('held')", timeout=TIMEOUT * 1000)
     assert "To end it: restart the agents" in viewer.page.inner_text("#why")
     assert "held" in viewer.page.locator("#servers tr", has_text="web-3").inner_text()
     viewer.picture("held")
@@ -158,12 +158,12 @@ def test_cluster_of_any_size_is_shown_completely_and_sorted_by_name(tmp_path, nu
 
         run("gossip", "agent", *flags)
         page = f"http://{block}.1:7374"
-        eventually(lambda: answers(page), PATIENCE, "the agent")
+        eventually(lambda: answers(page), TIMEOUT, "the agent")
         run("tests.support.fake_agents", str(number - 1), block.rpartition(".")[0], f"{block}.1")
         browser = driver.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
         viewer = Viewer(browser.new_page(viewport={"width": 1280, "height": 800}), page)
-        viewer.page.wait_for_selector(f"#summary:has-text('{number} members')", timeout=PATIENCE * 1000)
-        viewer.page.wait_for_selector("#agreement:has-text('yes')", timeout=PATIENCE * 1000)
+        viewer.page.wait_for_selector(f"#summary:has-text('{number} members')", timeout=TIMEOUT * 1000)
+        viewer.page.wait_for_selector("#agreement:has-text('yes')", timeout=TIMEOUT * 1000)
         viewer.picture(f"members-{number}")
         names = viewer.page.locator("#members td.name").all_inner_texts()
         assert names == [*(f"m-{place}" for place in range(1, number)), "watcher"]

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.support.lb_cluster import PATIENCE, BalancedSite, balanced_site
+from tests.support.lb_cluster import TIMEOUT, BalancedSite, balanced_site
 from tests.support.paths import ROOT
 from tests.support.waiting import eventually
 
@@ -81,7 +81,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BalancedSite]:
 def prometheus(tmp_path_factory: pytest.TempPathFactory, site: BalancedSite) -> Iterator[Prometheus]:
     started = Prometheus(tmp_path_factory.mktemp("prometheus"), site)
     try:
-        eventually(lambda: bool(started.value('up{job="gossip"} == 1')), PATIENCE, "a scrape")
+        eventually(lambda: bool(started.value('up{job="gossip"} == 1')), TIMEOUT, "a scrape")
         yield started
     finally:
         started.stop()
@@ -90,8 +90,8 @@ def prometheus(tmp_path_factory: pytest.TempPathFactory, site: BalancedSite) -> 
 def test_alerts_fire_for_a_killed_member_and_for_a_held_change(prometheus, site):
     assert prometheus.firing() <= {"GossipAgentSlow", "GossipBalancerDrifts"}  # the machine may be busy
     site.kill("web-2", server_too=False)
-    eventually(lambda: "GossipMemberFailed" in prometheus.firing(), PATIENCE, "the alert")
-    eventually(lambda: "GossipChangeHeld" in prometheus.firing(), PATIENCE, "the other alert")
+    eventually(lambda: "GossipMemberFailed" in prometheus.firing(), TIMEOUT, "the alert")
+    eventually(lambda: "GossipChangeHeld" in prometheus.firing(), TIMEOUT, "the other alert")
 
 
 def dashboard() -> list[tuple[str, str]]:
@@ -106,7 +106,7 @@ def test_every_query_of_the_dashboard_returns_data(prometheus, site):
     def missing() -> set[str]:
         return {title for title, query in dashboard() if not prometheus.value(query.replace("$job", ".*"))}
 
-    eventually(lambda: not missing(), PATIENCE, f"data for {missing()}")
+    eventually(lambda: not missing(), TIMEOUT, f"data for {missing()}")
 
 
 def test_promtool_accepts_the_rules_and_the_configuration():

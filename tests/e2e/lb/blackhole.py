@@ -18,7 +18,7 @@ from gossip.serf.members import MemberStatus
 from lb.demo.load import Load, Target
 from lb.demo.web import WebServer
 from lb.policy.plan import MemberFact
-from tests.support.real_haproxy import HOST, Site
+from tests.support.real_haproxy import HOST, HAProxySite
 from tests.support.waiting import eventually_async
 
 HOSTS, VANISHING = 20, 4
@@ -41,7 +41,7 @@ def drop(host: str) -> None:
 
 async def perform(directory: Path) -> dict[str, object]:
     await trio.run_process(["ip", "link", "set", "lo", "up"])
-    site = Site(directory)
+    site = HAProxySite(directory)
     numbers = range(1, HOSTS + 1)
     facts = [
         MemberFact(f"h{n}", MemberStatus.ALIVE, address(n), {"role": "backend", "port": str(PORT)})

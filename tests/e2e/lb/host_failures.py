@@ -27,7 +27,7 @@ from tests.support.agents import free_block
 from tests.support.paths import ROOT
 from tests.support.waiting import eventually_async
 
-PATIENCE = 120.0
+TIMEOUT = 120.0
 FRONT = 8080
 GROUPS = 10
 UNPACKED = ROOT / ".peers" / "usr" / "sbin" / "nginx"
@@ -49,7 +49,7 @@ class Fault(StrEnum):
     KILL = "kill"  # the kernel refuses connections
 
 
-class Victims(StrEnum):
+class FailingHosts(StrEnum):
     """Which hosts fail. HAProxy's round robin follows the order in haproxy.cfg, then the order of joining."""
 
     ANY = "any"  # hosts join in small groups, and the failing hosts are chosen at random
@@ -69,7 +69,7 @@ class Case(Struct, frozen=True, kw_only=True):
     agents: int = 250
     before: float = 3.0
     after: float = 15.0
-    victims: Victims = Victims.LATEST
+    victims: FailingHosts = FailingHosts.LATEST
     version: str = ""  # the commit of an earlier gossip-lb
 
 
@@ -198,16 +198,16 @@ def inject_failure(
 async def populate(site: FailingSite, case: Case) -> tuple[list[subprocess.Popen[bytes]], list[str]]:
     """Start all hosts. Return the processes and the addresses of the hosts that will fail."""
     addresses = sorted(f"{site.block}.{number}" for number in range(2, case.hosts + 2))
-    is_rack = case.victims is Victims.RACK
+    is_rack = case.victims is FailingHosts.RACK
     doomed = addresses[-case.failing :] if is_rack else Random(case.hosts).sample(addresses, case.failing)
-    groups = GROUPS if case.victims is Victims.ANY else 1
+    groups = GROUPS if case.victims is FailingHosts.ANY else 1
     victims, joined = [], 0
     for group in (addresses[first::groups] for first in range(groups)):
         site.start_hosts(case.delay, [each for each in group if each not in doomed], case.agents // groups)
         if theirs := [each for each in doomed if each in group]:
             victims += site.start_hosts(case.delay, theirs, case.agents if case.agents >= case.hosts else 0)
         joined += len(group)
-        await eventually_async(lambda joined=joined: site.servers == joined, PATIENCE)
+        await eventually_async(lambda joined=joined: site.servers == joined, TIMEOUT)
     return victims, doomed
 
 
@@ -215,7 +215,7 @@ async def perform(case: Case, folder: Path) -> dict[str, object]:
     """Make hosts fail under load, and return the results of the requests."""
     async with failing_site(folder) as site, trio.open_nursery() as nursery:
         site.start_balancer(case.version)
-        await eventually_async(site.haproxy.identity, PATIENCE)
+        await eventually_async(site.haproxy.identity, TIMEOUT)
         victims, doomed = await populate(site, case)
         load = RecordingLoad(Target(site.front, FRONT))
         nursery.start_soon(load.run_open_loop, case.rate, 0.5, Random(4))
@@ -263,7 +263,7 @@ def run_alone(case: Case, folder: Path) -> dict[str, Any]:
     """Run `case` in a new network namespace and return its results."""
     program = ["unshare", "-n", sys.executable, "-m", "tests.e2e.lb.host_failures"]
     command = [*program, str(folder), json.encode(case).decode()]
-    limit = 3 * PATIENCE + case.before + case.after
+    limit = 3 * TIMEOUT + case.before + case.after
     done = subprocess.run(command, capture_output=True, text=True, timeout=limit, check=False)
     assert done.returncode == 0, done.stderr
     found: dict[str, Any] = json.decode(done.stdout)

@@ -15,10 +15,10 @@ from gossip.wire.address import Address, pack_address
 from gossip.wire.messages import PROTOCOL_VERSIONS, Alive
 from tests.e2e.lb.hosts import PORT as WEB_PORT
 from tests.e2e.lb.hosts import name_of
-from tests.support.fake_agents import PORT, Puppets
+from tests.support.fake_agents import PORT, FakeAgents
 
 
-class FakeHosts(Puppets):
+class FakeHosts(FakeAgents):
     """Fake agents at the given addresses."""
 
     def __init__(self, addresses: list[str]) -> None:

@@ -20,7 +20,8 @@ from lb.haproxy.sync.applier import ApplierSettings, DesiredConfig
 from lb.haproxy.sync.runtime_update import Mode
 from tests.integration.lb.sync.test_applier import make_applier, sync_target
 from tests.support.crash_loop import kill_at_random, victim
-from tests.support.real_haproxy import HOST, Site, eventually, free_port
+from tests.support.real_haproxy import HOST, HAProxySite, free_port
+from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.soak, pytest.mark.haproxy]
 
@@ -47,7 +48,7 @@ def show(capsys: pytest.CaptureFixture[str], text: str) -> None:
 
 
 def test_a_thousand_validated_swaps_tear_no_read(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    site = Site(tmp_path)
+    site = HAProxySite(tmp_path)
     versions = [site.content({f"s{n}": 1 + n for n in range(100)}), site.content({"s0": 1})]
     site.config.write_bytes(versions[0])
     file = ConfigFile(site.config, Validator(timeout=60))
@@ -73,7 +74,7 @@ def test_a_thousand_validated_swaps_tear_no_read(tmp_path: Path, capsys: pytest.
 async def test_200_kills_over_50_swaps_leave_a_whole_file_and_haproxy_serving(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    async with victim(Site(tmp_path)) as scene:
+    async with victim(HAProxySite(tmp_path)) as scene:
         await kill_at_random(scene, 200, Random(11))
         tally, swaps = scene.load.tally, scene.swaps()
         show(capsys, f"{scene.kills} kills, {swaps} swaps, {tally.sent} requests, {tally.failed} failed")
@@ -105,14 +106,14 @@ async def wait_listening(ports: dict[str, int]) -> None:
         return True
 
     for port in ports.values():
-        await eventually(partial(listens, port))
+        await eventually_async(partial(listens, port))
 
 
 @pytest.mark.trio
 async def test_50_swaps_by_reload_under_50_000_requests_lose_none(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    site, rng = Site(tmp_path), Random(5)
+    site, rng = HAProxySite(tmp_path), Random(5)
     with servers("a", "b", "c") as ports:
         await wait_listening(ports)
         async with site.running(site.content(ports)):
@@ -138,11 +139,11 @@ async def test_50_swaps_by_reload_under_50_000_requests_lose_none(
                     start = trio.current_time()
                     applier.want(DesiredConfig(content, f"swap {number}"))
                     good = site.directory / ".lb.good"
-                    await eventually(lambda c=content, g=good: g.exists() and g.read_bytes() == c, 60)
+                    await eventually_async(lambda c=content, g=good: g.exists() and g.read_bytes() == c, 60)
                     reloads.append(trio.current_time() - start)
-                    await eventually(lambda n=number: load.tally.sent >= 1000 * n, 60)
+                    await eventually_async(lambda n=number: load.tally.sent >= 1000 * n, 60)
                 load.stop()
-                await eventually(lambda: load.tally.sent == load.tally.answered + load.tally.failed)
+                await eventually_async(lambda: load.tally.sent == load.tally.answered + load.tally.failed)
                 nursery.cancel_scope.cancel()
             file.close()
     tally = load.tally

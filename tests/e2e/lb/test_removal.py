@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from lb.haproxy.config.parser import configured_servers
-from tests.support.real_haproxy import HOST, Site, free_port
+from tests.support.real_haproxy import HOST, HAProxySite, free_port
 from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.soak, pytest.mark.haproxy, pytest.mark.trio]
@@ -32,7 +32,7 @@ def running(*command: str) -> Iterator[Popen[bytes]]:
 async def test_killed_server_is_removed_from_haproxy_cfg_in_time(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    site, meeting = Site(tmp_path), free_port()
+    site, meeting = HAProxySite(tmp_path), free_port()
     sockets = ("--master-socket", str(site.sockets.master), "--admin-socket", str(site.sockets.admin))
     agent = ("--bind", f"{HOST}:{meeting}", "--rpc-addr=", "--node", "lb")
     flags = ("--config-path", str(site.config), "--listen", f"{HOST}:{site.port}", *sockets)

@@ -15,7 +15,7 @@ from tests.e2e.lb.test_acceptance import show
 from tests.integration.lb.drain.test_drain_query import Farm, farm
 from tests.integration.lb.test_run import balancing
 from tests.support.agents import OURS
-from tests.support.real_haproxy import HOST, Site, free_port
+from tests.support.real_haproxy import HOST, HAProxySite, free_port
 from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.soak, pytest.mark.haproxy, pytest.mark.trio]
@@ -54,7 +54,7 @@ class Rollout(Farm):
 async def test_replacing_all_servers_fails_no_request(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    async with balancing(Site(tmp_path)) as scene, trio.open_nursery() as nursery:
+    async with balancing(HAProxySite(tmp_path)) as scene, trio.open_nursery() as nursery:
         rollout = Rollout(scene, nursery)
         for number in range(3):
             await rollout.start(f"s{number}")
@@ -87,7 +87,7 @@ async def test_leave_right_after_a_reload_does_not_abort_a_slow_request(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     took: list[float] = []
-    async with farm(Site(tmp_path)) as scene:
+    async with farm(HAProxySite(tmp_path)) as scene:
         seed = str(scene.scene.agent.driver.transport.address)
         await scene.scene.join_server("stays", await scene.serve("stays", 0.2))
         for number in range(LEAVES):

@@ -17,26 +17,26 @@ import trio
 from tests.e2e.availability.balancer import Balancer
 from tests.e2e.availability.clients import Failure, Tally
 from tests.e2e.availability.processes import Place, end, start
-from tests.e2e.availability.site import Site
+from tests.e2e.availability.site import ProcessSite
 from tests.e2e.lb.test_acceptance import show
-from tests.support.netns import namespaces, why_not
+from tests.support.netns import namespaces, unavailable_reason
 
 pytestmark = [
     pytest.mark.soak,
     pytest.mark.haproxy,
     pytest.mark.trio,
-    pytest.mark.skipif(bool(why_not()), reason=why_not()),
+    pytest.mark.skipif(bool(unavailable_reason()), reason=unavailable_reason()),
 ]
 ROUNDS = 10
 SERVERS = {f"web-{number}": "web" for number in (1, 2, 3)}
 
 
-async def each_server(site: Site, restart: Callable[[Site, str], Awaitable[None]]) -> None:
+async def each_server(site: ProcessSite, restart: Callable[[ProcessSite, str], Awaitable[None]]) -> None:
     for name in SERVERS:
         await restart(site, name)
 
 
-async def each_balancer(site: Site, restart: Callable[[Balancer], Awaitable[None]]) -> None:
+async def each_balancer(site: ProcessSite, restart: Callable[[Balancer], Awaitable[None]]) -> None:
     for balancer in site.balancers:
         await restart(balancer)
 
@@ -52,8 +52,8 @@ async def replace_both(balancer: Balancer) -> None:
 
 
 ROLLING = {
-    "agents": lambda site: each_server(site, Site.restart_agent),
-    "web servers with their agents": lambda site: each_server(site, Site.restart),
+    "agents": lambda site: each_server(site, ProcessSite.restart_agent),
+    "web servers with their agents": lambda site: each_server(site, ProcessSite.restart),
     "balancers": lambda site: each_balancer(site, replace_both),
     "HAProxy": lambda site: each_balancer(site, replace_haproxy),
 }
@@ -69,7 +69,7 @@ async def test_ten_rolling_restarts_fail_no_request(
             space, address = net.place()
             return Place(address, "ip", "netns", "exec", space)
 
-        site = Site(tmp_path, find_place, balancers=2)
+        site = ProcessSite(tmp_path, find_place, balancers=2)
         try:
             await site.start(SERVERS)
             addresses = [balancer.place.address for balancer in site.balancers]

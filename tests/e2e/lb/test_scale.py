@@ -17,7 +17,8 @@ from lb.haproxy.sync.applier import ApplierSettings, ConfigApplier, DesiredConfi
 from lb.haproxy.sync.runtime_update import Mode
 from tests.e2e.lb.test_acceptance import show
 from tests.integration.lb.sync.test_applier import make_applier, sync_target
-from tests.support.real_haproxy import HOST, Site, eventually, free_port, web_servers
+from tests.support.real_haproxy import HOST, HAProxySite, free_port, web_servers
+from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.soak, pytest.mark.haproxy, pytest.mark.trio]
 RELOADS = 200
@@ -29,7 +30,7 @@ MEGABYTE = 1024
 
 
 @asynccontextmanager
-async def applying(site: Site, content: bytes, **config: object) -> AsyncIterator[ConfigApplier]:
+async def applying(site: HAProxySite, content: bytes, **config: object) -> AsyncIterator[ConfigApplier]:
     """Run HAProxy with `content`, and a applier that has found it so."""
     file = ConfigFile(site.config, Validator(timeout=60))
     async with site.running(content), trio.open_nursery() as nursery:
@@ -42,14 +43,14 @@ async def applying(site: Site, content: bytes, **config: object) -> AsyncIterato
     file.close()
 
 
-async def deploy(site: Site, applier: ConfigApplier, content: bytes) -> None:
+async def deploy(site: HAProxySite, applier: ConfigApplier, content: bytes) -> None:
     """Wait until HAProxy runs `content`."""
     good = site.directory / ".lb.good"
     applier.want(DesiredConfig(content, "a test"))
-    await eventually(lambda: good.exists() and good.read_bytes() == content, 60)
+    await eventually_async(lambda: good.exists() and good.read_bytes() == content, 60)
 
 
-async def all_down(site: Site) -> None:
+async def all_down(site: HAProxySite) -> None:
     """Wait until HAProxy sends no request to any server."""
     with trio.fail_after(60):
         while True:
@@ -69,7 +70,7 @@ def resident(pid: int) -> int:
 async def test_a_server_beside_a_thousand_others_serves_soon(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], mode: Mode, limit: float
 ) -> None:
-    site = Site(tmp_path)
+    site = HAProxySite(tmp_path)
     many = {f"s{number}": 1 + number for number in range(1000)}  # nobody listens there
     load = Load(Target(HOST, site.port))
     async with (
@@ -81,7 +82,7 @@ async def test_a_server_beside_a_thousand_others_serves_soon(
         nursery.start_soon(load.run_open_loop, 100.0, 1.0, Random(1))
         start = trio.current_time()
         applier.want(DesiredConfig(site.content(many | ports), "new joined"))
-        await eventually(lambda: load.tally.by_server["new"], 60)
+        await eventually_async(lambda: load.tally.by_server["new"], 60)
         took = trio.current_time() - start
         nursery.cancel_scope.cancel()
     show(capsys, f"a new server beside a thousand answers after {1000 * took:.0f} ms, mode {mode.value}")
@@ -91,7 +92,7 @@ async def test_a_server_beside_a_thousand_others_serves_soon(
 async def test_reloads_cut_no_long_request_and_leave_nothing_behind(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    site = Site(tmp_path)
+    site = HAProxySite(tmp_path)
     load = Load(Target(HOST, site.port))
     async with web_servers("slow", delay=1.0) as slow, web_servers("quick") as quick:
         contents = [site.content(slow), site.content(slow | quick)]
@@ -122,7 +123,7 @@ async def test_reloads_cut_no_long_request_and_leave_nothing_behind(
 async def test_a_member_that_is_announced_before_its_server_listens_fails_no_request(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    site, late = Site(tmp_path), WebServer("late")
+    site, late = HAProxySite(tmp_path), WebServer("late")
     load = Load(Target(HOST, site.port))
     async with (
         web_servers("a") as ports,
@@ -135,7 +136,7 @@ async def test_a_member_that_is_announced_before_its_server_listens_fails_no_req
         await trio.sleep(EARLY)
         await nursery.start(late.run, HOST, port)
         start = trio.current_time()
-        await eventually(lambda: late.served, 60)
+        await eventually_async(lambda: late.served, 60)
         took = trio.current_time() - start
         load.stop()
         late.stop()

@@ -20,7 +20,7 @@ from lb.haproxy.sync.worker_record import RECORD_NAME
 from tests.e2e.lb.fault_injection import CORE, TASKS
 from tests.e2e.lb.test_acceptance import show
 from tests.support import agents
-from tests.support.real_haproxy import HOST, Site
+from tests.support.real_haproxy import HOST, HAProxySite
 from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.soak, pytest.mark.haproxy, pytest.mark.serf, pytest.mark.trio]
@@ -32,7 +32,7 @@ SETTLE = 10.0
 """Seconds after a restart during which peers may still report the previous process as failed."""
 
 
-class LoadedSite(Site):
+class LoadedSite(HAProxySite):
     """A site with `gossip-lb` as a process, Serf agents as members, and the load."""
 
     def __init__(self, directory: Path, cluster: agents.Agents) -> None:
@@ -79,7 +79,7 @@ class LoadedSite(Site):
 
         async def agrees() -> bool:
             text = self.config.read_text() if self.config.exists() else ""
-            if text.count("    server ") != BACKENDS or await self.haproxy.find_problem(text.encode()):
+            if text.count("    server ") != BACKENDS or await self.haproxy.describe_mismatch(text.encode()):
                 return False
             record = self.directory / RECORD_NAME
             found = await self.haproxy.processes()

@@ -12,11 +12,11 @@ import pytest
 import trio
 
 from lb.demo.load import Load, Target
-from lb.haproxy.config.managed_block import without_marked
+from lb.haproxy.config.managed_block import remove_managed_blocks
 from tests.e2e.lb.test_acceptance import show, wait_listening
 from tests.integration.lb.test_run import balancing
 from tests.integration.lb.test_user_config import FLAGS, write
-from tests.support.real_haproxy import HOST, Site, free_port
+from tests.support.real_haproxy import HOST, HAProxySite, free_port
 from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.soak, pytest.mark.haproxy]
@@ -40,7 +40,7 @@ def web_processes(*names: str) -> Iterator[dict[str, tuple[subprocess.Popen[byte
 
 @pytest.mark.trio
 async def test_a_stop_and_a_kill_lose_no_request(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    site = Site(tmp_path)
+    site = HAProxySite(tmp_path)
     text = write(site)
     names = ("a", "b", "c", "d")
     with web_processes(*names) as webs:
@@ -60,4 +60,4 @@ async def test_a_stop_and_a_kill_lose_no_request(tmp_path: Path, capsys: pytest.
             load.stop()
     show(capsys, f"{load.tally.sent} requests, {load.tally.failed} failed")
     assert load.tally.failures == {}
-    assert without_marked(site.config.read_bytes()) == text
+    assert remove_managed_blocks(site.config.read_bytes()) == text

@@ -77,7 +77,7 @@ def refusal(settings: Settings, parts: Collection[str] = ("agent", "lb")) -> str
             explained_agent_config({"node_name": "lb"} | _part(settings, "agent"), (), {})
         if set(parts) & {"lb", "haproxy"}:
             config = load_lb_config(_part(settings, "lb"), None, {})
-            if config.template and config.read_plain() is not None:
+            if config.template and config.read_plain_template() is not None:
                 find_base_config(config, FileOnDisk(None, None))
     except ConfigError as error:
         return str(error)

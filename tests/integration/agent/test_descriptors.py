@@ -11,7 +11,8 @@ import time
 from pathlib import Path
 
 from gossip.ipc.client import Client
-from tests.support.agents import eventually, free_block
+from tests.support.agents import free_block
+from tests.support.waiting import eventually
 
 DESCRIPTORS = 32
 

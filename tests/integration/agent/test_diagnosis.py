@@ -97,7 +97,7 @@ def test_loopback_address_among_remote_members_is_a_finding():
 @pytest.mark.parametrize(
     ("reason", "check"),
     [
-        ("no installed key could decrypt the payload (installed: ab12)", "key"),
+        ("cannot decrypt message: the peer uses a different key (installed: ab12)", "key"),
         ("Remote state is encrypted and encryption is not configured", "key"),
         ("message type 63: no packet carries it", "protocol"),
     ],

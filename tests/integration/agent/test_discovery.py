@@ -2,7 +2,7 @@
 
 import trio
 
-from gossip.agent.log.rate_limit import Complaints
+from gossip.agent.log.rate_limit import LogRateLimiter
 from gossip.agent.tasks.mdns import MAX_FOUND, QUIET, DiscoveredAddresses, _join, announcement
 from gossip.wire.address import Address
 from tests.integration.agent.harness import eventually, join, running, statuses, where
@@ -76,5 +76,5 @@ async def test_an_agent_that_has_left_and_is_found_again_is_joined():
             await b.leave()
         await eventually(lambda: statuses(a)["b"] == "left", "a to see that b has left")
         async with running("b", "127.53.1.2", bind=place) as b:
-            await _join(a, [place], Complaints())
+            await _join(a, [place], LogRateLimiter())
             await eventually(lambda: statuses(b).get("a") == "alive", "b to know a")

@@ -5,7 +5,8 @@ import signal
 
 import pytest
 
-from tests.support.agents import OURS, eventually
+from tests.support.agents import OURS
+from tests.support.waiting import eventually
 
 OLD, NEW = "AAECAwQFBgcICQoLDA0ODw==", "MTIzNDU2Nzg5MDEyMzQ1Ng=="
 

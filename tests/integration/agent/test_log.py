@@ -21,7 +21,7 @@ from gossip.agent.log.handlers import (
     level_name,
     logging_to_stderr,
 )
-from gossip.agent.log.rate_limit import COMPLAINT_PERIOD, MAX_COMPLAINT_KEYS, Complaints
+from gossip.agent.log.rate_limit import MAX_RATE_LIMIT_KEYS, MIN_LOG_INTERVAL, LogRateLimiter
 from gossip.settings.duration import Seconds
 
 log = logging.getLogger("gossip.agent")
@@ -220,26 +220,26 @@ def test_python_warnings_become_log_lines(capsys):
 
 
 def test_repeated_error_is_logged_once_a_minute_with_the_withheld_count():
-    complaints = Complaints()
+    complaints = LogRateLimiter()
     assert complaints.admit("peer", 0.0) == 0
     assert complaints.admit("peer", 1.0) is None
-    assert complaints.admit("peer", COMPLAINT_PERIOD - 0.1) is None
-    assert complaints.admit("peer", COMPLAINT_PERIOD) == 2
+    assert complaints.admit("peer", MIN_LOG_INTERVAL - 0.1) is None
+    assert complaints.admit("peer", MIN_LOG_INTERVAL) == 2
 
 
 def test_continuing_error_is_logged_with_backoff():
-    complaints = Complaints()
+    complaints = LogRateLimiter()
     written = [second for second in range(0, 3600, 30) if complaints.admit("seed", float(second)) is not None]
     assert written == [0, 60, 180, 420, 900, 1860]
     assert complaints.admit("seed", 100_000.0) == 57  # it had stopped meanwhile
-    assert complaints.admit("seed", 100_000.0 + COMPLAINT_PERIOD) == 0
+    assert complaints.admit("seed", 100_000.0 + MIN_LOG_INTERVAL) == 0
 
 
 def test_keys_over_the_limit_share_one_rate_limit():
-    complaints = Complaints()
-    assert all(complaints.admit(f"peer {n}", 0.0) == 0 for n in range(MAX_COMPLAINT_KEYS))
+    complaints = LogRateLimiter()
+    assert all(complaints.admit(f"peer {n}", 0.0) == 0 for n in range(MAX_RATE_LIMIT_KEYS))
     assert complaints.admit("one more", 1.0) == 0
     assert complaints.admit("and another", 2.0) is None
-    assert len(complaints) == MAX_COMPLAINT_KEYS + 1
-    assert complaints.admit("after a minute", COMPLAINT_PERIOD) == 0
+    assert len(complaints) == MAX_RATE_LIMIT_KEYS + 1
+    assert complaints.admit("after a minute", MIN_LOG_INTERVAL) == 0
     assert len(complaints) == 2

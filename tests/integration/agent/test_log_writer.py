@@ -16,7 +16,8 @@ import pytest
 from gossip.agent.log import writer as log_writer
 from gossip.agent.log.writer import FLUSH_TIMEOUT, MAX_QUEUED_BYTES, LineWriter
 from gossip.ipc.client import Client
-from tests.support.agents import eventually, free_block
+from tests.support.agents import free_block
+from tests.support.waiting import eventually
 
 F_SETPIPE_SZ = 1031
 SMALL_PIPE = 4096

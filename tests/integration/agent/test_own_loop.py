@@ -6,7 +6,7 @@ from math import inf
 import pytest
 import trio
 
-from gossip.agent.node.host_loop import OwnLoop, Served, own_loop
+from gossip.agent.node.host_loop import HostLoop, Served, own_loop
 
 
 @pytest.fixture
@@ -44,7 +44,7 @@ def run(program):
                 nursery.cancel_scope.cancel()
         return result
 
-    return OwnLoop().run(main)
+    return HostLoop().run(main)
 
 
 class SchedulerRuns(trio.abc.Instrument):
@@ -70,7 +70,7 @@ def test_exception_in_the_program_propagates():
         raise ZeroDivisionError
 
     with pytest.raises(ZeroDivisionError):
-        OwnLoop().run(fail)
+        HostLoop().run(fail)
 
 
 def test_datagrams_do_not_wake_trio(pair):

@@ -16,7 +16,7 @@ from gossip.agent import service, startup
 from gossip.agent import supervise as panels
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.leave_drain import BUDGET
-from gossip.agent.log.exceptions import Bugs
+from gossip.agent.log.exceptions import BugReporter
 from gossip.agent.node import join as joining
 from gossip.agent.service import EXIT_FAILED, EXIT_LEFT, EXIT_USAGE, main, run
 from gossip.agent.tasks import signals
@@ -356,7 +356,7 @@ async def test_background_task_restarts_back_off_up_to_a_maximum(autojump_clock)
         raise KeyError
 
     with trio.move_on_after(600):
-        await panels.keep_running(broken, None, Bugs())
+        await panels.keep_running(broken, None, BugReporter())
     waits = [after - before for before, after in itertools.pairwise(starts)]
     assert waits[:4] == pytest.approx([1, 2, 4, 8])
     assert max(waits) == pytest.approx(panels.MAX_BACKOFF)
@@ -371,7 +371,7 @@ async def test_backoff_is_reset_after_a_long_run(autojump_clock):
         raise KeyError
 
     with trio.move_on_after(600):
-        await panels.keep_running(steady, None, Bugs())
+        await panels.keep_running(steady, None, BugReporter())
     waits = {after - before - panels.STEADY_AFTER for before, after in itertools.pairwise(starts)}
     assert waits == {panels.FIRST_BACKOFF}
 

@@ -10,7 +10,8 @@ from gossip.ipc.client import Client
 from gossip.ipc.protocol import Command
 from tests.integration.agent.test_keys import NEW, OLD, change
 from tests.support import forked
-from tests.support.agents import OURS, eventually
+from tests.support.agents import OURS
+from tests.support.waiting import eventually
 
 THIRD = "YWJjZGVmZ2hpamtsbW5vcA=="
 

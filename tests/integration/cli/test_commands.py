@@ -29,7 +29,7 @@ from tests.integration.ipc.scripted_agent import (
     scripted_agent,
     with_handshake,
 )
-from tests.support.agents import eventually
+from tests.support.waiting import eventually
 
 
 def member(name, tags, addr=b"\x7f\0\0\1", status="alive"):

@@ -105,7 +105,7 @@ async def test_a_new_version_that_accepts_no_connections_stays_out():
 @pytest.mark.parametrize(
     ("answer", "words"),
     [
-        (SERVING + b": frozen: a person froze it", "still sends requests (frozen: a person froze it)"),
+        (SERVING + b": frozen: an operator froze it", "still sends requests (frozen: a person froze it)"),
         (None, "no answer"),
     ],
 )
@@ -128,7 +128,7 @@ async def test_requests_that_last_too_long_and_an_only_server_do_not_stop_a_depl
     ("answer", "code", "words"),
     [
         (UNUSED + b": haproxy calls it DOWN", 124, "lb: sends no requests yet (haproxy calls it DOWN)"),
-        (HELD + b": a person has drained it", 0, "lb: sends no requests (a person has drained it)"),
+        (HELD + b": an operator has drained it", 0, "lb: sends no requests (a person has drained it)"),
     ],
 )
 async def test_a_deploy_says_why_a_balancer_does_not_use_the_host(answer, code, words):

@@ -7,7 +7,8 @@ import pytest
 
 from gossip.cli.explain_format import LATEST, ago, as_json, format_explanation, moment
 from gossip.ipc.case_bodies import EvidenceBody, Explanation, HistoryEntryBody, ProbeBody
-from tests.support.agents import OURS, SERF, agents, eventually
+from tests.support.agents import OURS, SERF, agents
+from tests.support.waiting import eventually
 
 T0 = 1_764_000_000_000
 PROBE = ProbeBody(T0 - 1000, 1000, 0, ("n4", "n5"), ("n4",), True, "connection refused")

@@ -6,7 +6,8 @@ import subprocess
 
 import pytest
 
-from tests.support.agents import OURS, SERF, agents, eventually
+from tests.support.agents import OURS, SERF, agents
+from tests.support.waiting import eventually
 
 KEY_CHANGES = ("install", "use", "remove")
 

@@ -13,7 +13,8 @@ from contextlib import contextmanager
 import pytest
 
 from tests.support import forked
-from tests.support.agents import OURS, SERF, agents, eventually
+from tests.support.agents import OURS, SERF, agents
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.serf
 

@@ -6,15 +6,20 @@ import time
 
 import pytest
 
-from tests.support.agents import OURS, SERF, eventually, has_serf
-from tests.support.netns import QUICK_ANTI_ENTROPY, HiddenAgent, Namespaces, why_not
+from tests.support.agents import OURS, SERF, has_serf
+from tests.support.netns import QUICK_ANTI_ENTROPY, NamespacedAgent, Namespaces, unavailable_reason
+from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(bool(why_not()), reason=f"no network namespaces: {why_not()}")
+pytestmark = pytest.mark.skipif(
+    bool(unavailable_reason()), reason=f"no network namespaces: {unavailable_reason()}"
+)
 
 KEYS = ("MDEyMzQ1Njc4OWFiY2RlZg==", "ZmVkY2JhOTg3NjU0MzIxMA==")
 
 
-def pair(net: Namespaces, *options: str, program: tuple[str, ...] = OURS) -> tuple[HiddenAgent, HiddenAgent]:
+def pair(
+    net: Namespaces, *options: str, program: tuple[str, ...] = OURS
+) -> tuple[NamespacedAgent, NamespacedAgent]:
     """Start n1 and n2, and wait until both know each other."""
     one = net.start("n1", "-profile=local", *options)
     two = net.start("n2", "-profile=local", f"-join={one.host}", *options, program=program)
@@ -22,7 +27,7 @@ def pair(net: Namespaces, *options: str, program: tuple[str, ...] = OURS) -> tup
     return one, two
 
 
-def findings(agent: HiddenAgent, *, delays: bool = False) -> list[dict[str, str]]:
+def findings(agent: NamespacedAgent, *, delays: bool = False) -> list[dict[str, str]]:
     """Return the agent's findings. Omit `delay` findings by default, because a busy machine causes them."""
     done = agent.run("doctor", "--format=json")
     found = json.loads(done.stdout)["findings"]
@@ -30,7 +35,7 @@ def findings(agent: HiddenAgent, *, delays: bool = False) -> list[dict[str, str]
     return [finding for finding in found if delays or finding["check"] != "delay"]
 
 
-def only_finding(agent: HiddenAgent) -> tuple[str, str, str]:
+def only_finding(agent: NamespacedAgent) -> tuple[str, str, str]:
     """Wait for a finding, assert that it is the only one, and return its check, peer and direction."""
     latest: list[dict[str, str]] = []
 

@@ -15,7 +15,8 @@ import pytest
 from serfclient.client import SerfClient
 from serfclient.connection import SerfConnectionError
 
-from tests.support.agents import OURS, SERF, Agent, eventually
+from tests.support.agents import OURS, SERF, Agent
+from tests.support.waiting import eventually
 
 TIMEOUT = 20.0
 SERFS_SECTIONS = ("agent", "event_handlers", "runtime", "serf", "tags")

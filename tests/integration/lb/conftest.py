@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.real_haproxy import Site
+from tests.support.real_haproxy import HAProxySite
 
 
 @pytest.fixture
-def site(tmp_path: Path) -> Site:
+def site(tmp_path: Path) -> HAProxySite:
     """Provide a sandbox for one HAProxy and its files."""
-    return Site(tmp_path)
+    return HAProxySite(tmp_path)

@@ -5,14 +5,15 @@ import trio
 
 from lb.cli import run as gossip_lb
 from tests.integration.lb.test_run import balancing
-from tests.support.real_haproxy import Site, eventually
+from tests.support.real_haproxy import HAProxySite
+from tests.support.waiting import eventually_async
 
 pytestmark = pytest.mark.haproxy
 
 
 @pytest.mark.trio
 async def test_a_member_whose_tag_names_no_backend_is_listed_in_the_status(
-    site: Site, capsys: pytest.CaptureFixture[str]
+    site: HAProxySite, capsys: pytest.CaptureFixture[str]
 ) -> None:
     async def status() -> str:
         await trio.to_thread.run_sync(gossip_lb, ["status", f"--config-path={site.config}"])
@@ -26,18 +27,18 @@ async def test_a_member_whose_tag_names_no_backend_is_listed_in_the_status(
         async def is_listed() -> bool:
             return "no server: typo, because backend is not configured" in await status()
 
-        await eventually(is_listed)
+        await eventually_async(is_listed)
 
 
 @pytest.mark.trio
 async def test_one_member_serves_in_a_backend_for_each_of_its_services(
-    site: Site, capsys: pytest.CaptureFixture[str]
+    site: HAProxySite, capsys: pytest.CaptureFixture[str]
 ) -> None:
     async with balancing(site, backends=("web", "api")) as scene:
         await scene.join("host-1", **{"svc.web": "8001", "svc.api": "8002", "svc.db": "5432"})
 
         await scene.runs("host-1", "host-1")
-        backends = {str(row.place.name) for row in await site.haproxy.runtime.servers()}
+        backends = {str(row.address.name) for row in await site.haproxy.runtime.servers()}
         assert backends == {"web/host-1", "api/host-1"}
         await trio.to_thread.run_sync(gossip_lb, ["status", f"--config-path={site.config}"])
         told = " ".join(capsys.readouterr().out.split())

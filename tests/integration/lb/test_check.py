@@ -13,25 +13,26 @@ import trio
 
 from lb.api.server import SOCKET_NAME
 from lb.cli import run as gossip_lb
-from lb.cli.api_client import ask
+from lb.cli.api_client import request_balancer
 from lb.cli.format_status import format_status
 from lb.config_loader import load_lb_config
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.render.renderer import default_template
 from tests.integration.lb.test_run import balancing
-from tests.support.real_haproxy import HOST, Site, eventually, free_port
+from tests.support.real_haproxy import HOST, HAProxySite, free_port
+from tests.support.waiting import eventually_async
 
 pytestmark = pytest.mark.haproxy
 
 
-def check_command(site: Site, *more: str) -> list[str]:
+def check_command(site: HAProxySite, *more: str) -> list[str]:
     sockets = ["--master-socket", str(site.sockets.master), "--admin-socket", str(site.sockets.admin)]
     where = ["--listen", f"{HOST}:{site.port}", "--stats-bind", ""]
     return ["check", "--config-path", str(site.config), *where, *sockets, *more]
 
 
-def check(site: Site, capsys: pytest.CaptureFixture[str], *more: str) -> tuple[int, list[str]]:
+def check(site: HAProxySite, capsys: pytest.CaptureFixture[str], *more: str) -> tuple[int, list[str]]:
     code = gossip_lb(check_command(site, *more))
     return code, capsys.readouterr().out.splitlines()
 
@@ -40,7 +41,9 @@ def failures(lines: list[str]) -> list[str]:
     return [line.removeprefix("FAIL  ") for line in lines if line.startswith("FAIL")]
 
 
-def test_check_passes_before_haproxy_is_started(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_check_passes_before_haproxy_is_started(
+    site: HAProxySite, capsys: pytest.CaptureFixture[str]
+) -> None:
     code, lines = check(site, capsys, "--start-haproxy")
     assert (code, failures(lines)) == (0, [])
     assert lines[0] == "ok    haproxy is installed"
@@ -53,7 +56,7 @@ def test_check_passes_before_haproxy_is_started(site: Site, capsys: pytest.Captu
     assert not site.config.exists()
 
 
-def test_check_fails_if_haproxy_is_not_running(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_check_fails_if_haproxy_is_not_running(site: HAProxySite, capsys: pytest.CaptureFixture[str]) -> None:
     code, lines = check(site, capsys)
     assert code == 1
     [problem] = failures(lines)
@@ -61,13 +64,15 @@ def test_check_fails_if_haproxy_is_not_running(site: Site, capsys: pytest.Captur
     assert "no such socket" in problem
 
 
-def test_directory_that_does_not_exist_is_reported(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_directory_that_does_not_exist_is_reported(
+    site: HAProxySite, capsys: pytest.CaptureFixture[str]
+) -> None:
     code, lines = check(site, capsys, "--config-path", "/no/such/haproxy.cfg", "--start-haproxy")
     assert code == 1
     assert failures(lines)[0].startswith("files can be replaced in /no/such: cannot write")
 
 
-def test_missing_haproxy_is_reported(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_missing_haproxy_is_reported(site: HAProxySite, capsys: pytest.CaptureFixture[str]) -> None:
     code, lines = check(site, capsys, "--start-haproxy", "--haproxy-binary", "haproxie")
     assert code == 1
     assert failures(lines) == [
@@ -75,7 +80,7 @@ def test_missing_haproxy_is_reported(site: Site, capsys: pytest.CaptureFixture[s
     ]
 
 
-def test_port_that_is_taken_is_reported(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_port_that_is_taken_is_reported(site: HAProxySite, capsys: pytest.CaptureFixture[str]) -> None:
     with socket.socket() as taken:
         taken.bind((HOST, site.port))
         taken.listen()
@@ -87,14 +92,16 @@ def test_port_that_is_taken_is_reported(site: Site, capsys: pytest.CaptureFixtur
     ]
 
 
-def test_run_directory_that_is_missing_is_reported(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_run_directory_that_is_missing_is_reported(
+    site: HAProxySite, capsys: pytest.CaptureFixture[str]
+) -> None:
     code, lines = check(site, capsys, "--start-haproxy", "--master-socket", "/no/such/m.sock")
     assert code == 1
     assert failures(lines) == ["sockets and state can be created in /no/such: no such directory (create it)"]
 
 
 def test_run_directory_without_permission_is_reported(
-    site: Site, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    site: HAProxySite, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     run = site.directory / "run"
     run.mkdir()
@@ -111,7 +118,7 @@ def test_run_directory_without_permission_is_reported(
     [("{{ nonsense }}", "is undefined"), (default_template() + "{{ backends[0].servers | length }}", "line")],
 )
 def test_template_that_does_not_work_is_reported(
-    site: Site, capsys: pytest.CaptureFixture[str], template: str, words: str
+    site: HAProxySite, capsys: pytest.CaptureFixture[str], template: str, words: str
 ) -> None:
     path = site.directory / "t.j2"
     path.write_text(template)
@@ -122,7 +129,7 @@ def test_template_that_does_not_work_is_reported(
     assert words in problem
 
 
-def test_backend_tag_is_used(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_backend_tag_is_used(site: HAProxySite, capsys: pytest.CaptureFixture[str]) -> None:
     config = site.directory / "lb.toml"
     config.write_text('[lb]\nbackend_tag = "pool"\n')
     assert check(site, capsys, "--start-haproxy", "--lb-config", str(config))[0] == 0
@@ -131,7 +138,7 @@ def test_backend_tag_is_used(site: Site, capsys: pytest.CaptureFixture[str]) -> 
 FOREIGN = "global\n    user www-data\n    daemon\ndefaults\n    timeout client 9s\nfrontend f\n    bind :80\n"
 
 
-def test_check_lists_what_take_over_would_drop(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_check_lists_what_take_over_would_drop(site: HAProxySite, capsys: pytest.CaptureFixture[str]) -> None:
     site.config.write_text(FOREIGN)
     code, lines = check(site, capsys, "--start-haproxy")
     assert code == 1
@@ -157,7 +164,7 @@ def test_check_lists_what_take_over_would_drop(site: Site, capsys: pytest.Captur
     ],
 )
 def test_check_passes_on_an_edited_config_and_reports_the_consequence(
-    site: Site, capsys: pytest.CaptureFixture[str], policy: str, fate: str
+    site: HAProxySite, capsys: pytest.CaptureFixture[str], policy: str, fate: str
 ) -> None:
     site.config.write_bytes(site.content({}) + b"# edited\n")
     code, lines = check(site, capsys, "--start-haproxy", "--on-foreign-edit", policy)
@@ -166,20 +173,20 @@ def test_check_passes_on_an_edited_config_and_reports_the_consequence(
 
 
 @contextmanager
-def haproxy(site: Site, *configs: Path, prefix: Sequence[str] = ()) -> Iterator[None]:
+def haproxy(site: HAProxySite, *configs: Path, prefix: Sequence[str] = ()) -> Iterator[None]:
     files = [word for config in configs for word in ("-f", str(config))]
     command = [*prefix, "haproxy", "-W", "-S", str(site.sockets.master), *files]
     with subprocess.Popen(command, stderr=subprocess.DEVNULL) as running:
         try:
-            trio.run(eventually, site.haproxy.processes)  # the master's socket comes after the worker's
+            trio.run(eventually_async, site.haproxy.processes)  # the master's socket comes after the worker's
             yield
         finally:
             running.terminate()
 
 
-def test_check_queries_a_running_haproxy(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_check_queries_a_running_haproxy(site: HAProxySite, capsys: pytest.CaptureFixture[str]) -> None:
     site.config.write_bytes(site.content({}))
-    site.haproxy.forget_state()
+    site.haproxy.reset_state_file()
     with haproxy(site, site.config):
         code, lines = check(site, capsys)
     assert (code, failures(lines)) == (0, [])
@@ -188,20 +195,20 @@ def test_check_queries_a_running_haproxy(site: Site, capsys: pytest.CaptureFixtu
 
 
 def test_haproxy_in_another_network_namespace_is_reported(
-    site: Site, capsys: pytest.CaptureFixture[str], caplog: pytest.LogCaptureFixture
+    site: HAProxySite, capsys: pytest.CaptureFixture[str], caplog: pytest.LogCaptureFixture
 ) -> None:
     elsewhere = ("unshare", "-n", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
     if subprocess.run([*elsewhere, "true"], capture_output=True, check=False).returncode:
         pytest.skip("THIS USER MAY NOT MAKE A NETWORK NAMESPACE: run as root")
     site.config.write_bytes(site.content({}))
-    site.haproxy.forget_state()
+    site.haproxy.reset_state_file()
 
     async def run() -> str:
         async with balancing(site, start_haproxy=False):
-            await eventually(lambda: "requests at a frozen host may fail" in caplog.text)
-            await eventually(site.config.with_name(SOCKET_NAME).exists)
+            await eventually_async(lambda: "requests at a frozen host may fail" in caplog.text)
+            await eventually_async(site.config.with_name(SOCKET_NAME).exists)
             response = await trio.to_thread.run_sync(
-                ask, {"config_path": str(site.config)}, None, "/v1/status"
+                request_balancer, {"config_path": str(site.config)}, None, "/v1/status"
             )
             return format_status(response, time.time())
 
@@ -215,10 +222,12 @@ def test_haproxy_in_another_network_namespace_is_reported(
         )
 
 
-def test_haproxy_that_reads_another_file_is_reported(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_haproxy_that_reads_another_file_is_reported(
+    site: HAProxySite, capsys: pytest.CaptureFixture[str]
+) -> None:
     other = site.directory / "other.cfg"
     other.write_bytes(site.content({}))
-    site.haproxy.forget_state()
+    site.haproxy.reset_state_file()
     with haproxy(site, other):
         code, lines = check(site, capsys, "--listen", f"{HOST}:{free_port()}")
     assert code == 1
@@ -227,7 +236,7 @@ def test_haproxy_that_reads_another_file_is_reported(site: Site, capsys: pytest.
 
 
 def test_check_reports_that_gossip_lb_is_already_running(
-    site: Site, capsys: pytest.CaptureFixture[str]
+    site: HAProxySite, capsys: pytest.CaptureFixture[str]
 ) -> None:
     site.config.write_bytes(site.content({}))
     file = ConfigFile(load_lb_config({"config_path": str(site.config)}, None, {}).target, Validator())
@@ -240,14 +249,16 @@ def test_check_reports_that_gossip_lb_is_already_running(
     assert f"ok    gossip-lb is already running here (process {os.getpid()})" in lines
 
 
-def test_wrong_configuration_of_a_check_is_exit_2(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_wrong_configuration_of_a_check_is_exit_2(
+    site: HAProxySite, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert gossip_lb(check_command(site, "--backend", "a/b")) == 2
     assert capsys.readouterr().err.startswith("gossip-lb: backend 'a/b'")
 
 
 @pytest.mark.parametrize("network", ["10.0.0.1/32", "2001:db8::1/128"])
 def test_a_single_address_is_a_network_too(
-    site: Site, network: str, capsys: pytest.CaptureFixture[str]
+    site: HAProxySite, network: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     _, lines = check(site, capsys, "--start-haproxy", "--allow-network", network)
     assert "ok    the template renders, and only its server lines depend on members" in lines

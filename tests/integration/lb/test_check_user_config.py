@@ -8,30 +8,30 @@ from pathlib import Path
 import pytest
 
 from lb.cli import run as gossip_lb
-from lb.haproxy.config.managed_block import find_line
-from lb.haproxy.render.managed_block_renderer import MarkedRenderer
+from lb.haproxy.config.managed_block import locate_line
+from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import RenderConfig
 from tests.integration.lb.test_check import failures, haproxy
 from tests.integration.lb.test_user_config import OWN
-from tests.support.real_haproxy import HOST, Site
+from tests.support.real_haproxy import HOST, HAProxySite
 from tests.unit.lb.render.sample_configs import ORDINARY, plan
 
 pytestmark = pytest.mark.haproxy
 
 
-def check(site: Site, capsys: pytest.CaptureFixture[str], *more: str) -> tuple[int, list[str]]:
+def check(site: HAProxySite, capsys: pytest.CaptureFixture[str], *more: str) -> tuple[int, list[str]]:
     sockets = ["--master-socket", str(site.sockets.master), "--admin-socket", str(site.sockets.admin)]
     code = gossip_lb(["check", "--config-path", str(site.config), *sockets, "--backend", "nodes", *more])
     return code, capsys.readouterr().out.splitlines()
 
 
-def write(site: Site, text: str = OWN) -> Path:
+def write(site: HAProxySite, text: str = OWN) -> Path:
     site.config.write_text(text.format(address=f"{HOST}:{site.port}"))
     return site.config
 
 
 def test_missing_admin_socket_passes_if_the_first_reload_creates_it(
-    site: Site, capsys: pytest.CaptureFixture[str], tmp_path: Path
+    site: HAProxySite, capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
     with haproxy(site, write(site)):
         code, lines = check(site, capsys)
@@ -44,32 +44,36 @@ def test_missing_admin_socket_passes_if_the_first_reload_creates_it(
 
 @pytest.mark.parametrize("has_marks", [False, True])
 def test_error_has_the_line_number_in_the_user_config(
-    site: Site, capsys: pytest.CaptureFixture[str], has_marks: bool
+    site: HAProxySite, capsys: pytest.CaptureFixture[str], has_marks: bool
 ) -> None:
     path = write(site, f"{OWN}backend old\n    balance roundrobn\n")
     if has_marks:
-        renderer = MarkedRenderer(path.read_bytes(), ("nodes",), RenderConfig())
+        renderer = ManagedBlockRenderer(path.read_bytes(), ("nodes",), RenderConfig())
         path.write_bytes(renderer.render(plan("a", "b")).content)
     line = path.read_text().splitlines().index("    balance roundrobn") + 1
     assert any(f"{path}:{line}]" in failure for failure in failures(check(site, capsys)[1]))
 
 
-def test_error_has_the_line_number_in_the_template(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_error_has_the_line_number_in_the_template(
+    site: HAProxySite, capsys: pytest.CaptureFixture[str]
+) -> None:
     theirs = write(site, OWN.replace("roundrobin", "roundrobn")).rename(site.directory / "theirs.cfg")
     _, lines = check(site, capsys, "--template", str(theirs), "--start-haproxy")
     assert any(f"{theirs}:13]" in failure for failure in failures(lines))
 
 
 def test_generated_line_is_identified_by_its_text() -> None:
-    content = MarkedRenderer(ORDINARY.encode(), ("nodes",), RenderConfig()).render(plan("a")).content
+    content = ManagedBlockRenderer(ORDINARY.encode(), ("nodes",), RenderConfig()).render(plan("a")).content
     numbers = {line: number for number, line in enumerate(content.decode().splitlines(), 1)}
-    assert find_line(numbers["# the end"], content, ORDINARY.encode()) == ORDINARY.count("\n")
-    assert find_line(numbers["    retries 3"], content, ORDINARY.encode()) == "retries 3"
-    assert find_line(numbers["# the end"], content, b"global\n") == numbers["# the end"]
-    assert find_line(9999, content, ORDINARY.encode()) == 9999
+    assert locate_line(numbers["# the end"], content, ORDINARY.encode()) == ORDINARY.count("\n")
+    assert locate_line(numbers["    retries 3"], content, ORDINARY.encode()) == "retries 3"
+    assert locate_line(numbers["# the end"], content, b"global\n") == numbers["# the end"]
+    assert locate_line(9999, content, ORDINARY.encode()) == 9999
 
 
-def test_several_backends_without_a_tag_are_reported(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_several_backends_without_a_tag_are_reported(
+    site: HAProxySite, capsys: pytest.CaptureFixture[str]
+) -> None:
     write(site, f"{OWN}backend api\n    option httpchk GET /\n")
     code, lines = check(site, capsys, "--backend", "api", "--start-haproxy")
     assert code == 0
@@ -86,7 +90,7 @@ def test_several_backends_without_a_tag_are_reported(site: Site, capsys: pytest.
 
 
 def test_check_considers_all_files_of_a_config_directory(
-    site: Site, capsys: pytest.CaptureFixture[str]
+    site: HAProxySite, capsys: pytest.CaptureFixture[str]
 ) -> None:
     folder = site.directory / "conf.d"
     folder.mkdir()
@@ -106,7 +110,7 @@ def test_check_considers_all_files_of_a_config_directory(
 
 
 def test_check_warns_about_ring_files_that_validation_renames(
-    site: Site, capsys: pytest.CaptureFixture[str]
+    site: HAProxySite, capsys: pytest.CaptureFixture[str]
 ) -> None:
     write(site, f"{OWN}ring events\n    size 16384\n    backing-file {site.directory}/events\n")
     _, lines = check(site, capsys, "--start-haproxy")

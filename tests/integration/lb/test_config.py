@@ -253,8 +253,8 @@ def test_state_files_are_next_to_the_target_of_a_linked_configuration(tmp_path: 
     (store / ".lb.carried").write_text('{"global_lines": ["maxconn 1234"]}')
     config = load(config_path=str(etc / "haproxy.cfg"))
     assert config.target == store / "haproxy.cfg"
-    assert config.sockets.state_file.parent == config.view_file.parent == store
-    assert config.render_here().global_lines == ("maxconn 1234",)
+    assert config.sockets.state_file.parent == config.peer_cache_file.parent == store
+    assert config.render_for_host().global_lines == ("maxconn 1234",)
     assert config.beside(".lb.haproxy") == store / ".lb.haproxy"
     (etc / ".lb.haproxy").touch()  # left by an earlier release, whose HAProxy must remain stoppable
     assert config.beside(".lb.haproxy") == etc / ".lb.haproxy"
@@ -263,7 +263,7 @@ def test_state_files_are_next_to_the_target_of_a_linked_configuration(tmp_path: 
 def test_carried_numeric_uid_suppresses_the_default_user(tmp_path: Path) -> None:
     (tmp_path / ".lb.carried").write_text('{"global_lines": ["uid 99", "gid 99"]}')
     config = load(config_path=str(tmp_path / "haproxy.cfg"), start_haproxy=True)
-    assert (config.render_here().user, config.render_here().group) == (None, None)
+    assert (config.render_for_host().user, config.render_for_host().group) == (None, None)
 
 
 def test_min_servers_is_another_name_for_min_backends(tmp_path: Path) -> None:

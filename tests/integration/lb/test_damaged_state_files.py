@@ -7,16 +7,16 @@ import pytest
 
 from gossip.errors import ConfigError
 from lb.haproxy.config.bind import listeners
-from lb.haproxy.config.managed_block import BEGIN, END, only_marked, unmarked
+from lb.haproxy.config.managed_block import BEGIN, END, extract_managed_lines, unmark_blocks
 from lb.haproxy.config.parser import BLANK_DIGEST, configured_servers, weights
-from lb.haproxy.process.descriptor_limit import find_missing_descriptors
-from lb.haproxy.render.managed_block_renderer import MarkedRenderer
+from lb.haproxy.process.descriptor_limit import check_descriptor_limit
+from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import RenderConfig
 from lb.haproxy.sync.restore import listed_registrations
 from lb.haproxy.sync.server_diff import find_change
-from lb.haproxy.takeover.import_settings import adopt
+from lb.haproxy.takeover.import_settings import import_settings
 from lb.policy.plan import PlanConfig
-from tests.integration.lb.haproxy.places import place
+from tests.integration.lb.haproxy.addresses import server_address
 
 FILE = f"""global
     setenv GOSSIP_LB_MARKS {BLANK_DIGEST}
@@ -53,14 +53,14 @@ READERS: tuple[Callable[[bytes], object], ...] = (
     configured_servers,
     weights,
     listeners,
-    find_missing_descriptors,
-    only_marked,
-    unmarked,
+    check_descriptor_limit,
+    extract_managed_lines,
+    unmark_blocks,
     lambda content: listed_registrations(content, PlanConfig()),
     lambda content: find_change(FILE.encode(), content),
     lambda content: find_change(content, content + b"backend new\n server c 10.0.0.3:80\n"),
-    lambda content: adopt(content, "/run/haproxy.sock"),
-    lambda content: MarkedRenderer(content, ["web"], RenderConfig()),
+    lambda content: import_settings(content, "/run/haproxy.sock"),
+    lambda content: ManagedBlockRenderer(content, ["web"], RenderConfig()),
 )
 
 
@@ -81,8 +81,8 @@ backend "web"
     server c "${HOST}:80"
 """
     assert configured_servers(content) == (
-        place("a", "10.0.0.1", 80),
-        place("b-1", "fd00::1", 80),
-        place("c", None, 80),
+        server_address("a", "10.0.0.1", 80),
+        server_address("b-1", "fd00::1", 80),
+        server_address("c", None, 80),
     )
-    assert weights(content)[place("a", None, 0).name] == 7
+    assert weights(content)[server_address("a", None, 0).name] == 7

@@ -126,14 +126,14 @@ CASES = {
 def test_server_change_is_one_line_with_the_reason_and_the_reporters(
     case: Case, caplog: pytest.LogCaptureFixture
 ) -> None:
-    DecisionLog().tell_changes(step(case.before, case.after, case.account))
+    DecisionLog().log_changes(step(case.before, case.after, case.account))
     level, text, fields = line(caplog)
     assert (level, text) == (case.level, case.text)
     assert {key: fields[key] for key in case.fields} == case.fields
 
 
 def test_member_that_never_had_a_server_is_not_logged(caplog: pytest.LogCaptureFixture) -> None:
-    DecisionLog().tell_changes(
+    DecisionLog().log_changes(
         step([], [], ChangeDetails(Change("w1", Reason.ARRIVED, "", "web"), (), 0.0, Health.UNKNOWN))
     )
     assert caplog.records == []
@@ -143,14 +143,14 @@ def test_unsafe_member_name_is_logged_next_to_the_server_name(caplog: pytest.Log
     plan = make_plan([Registration("web", "w;1", "10.0.0.1", 80, 100)], PlanConfig()).plan
     account = ChangeDetails(Change("w;1", Reason.ARRIVED, "", "web"), ("w;1",), 0.0, Health.UNKNOWN)
     empty = make_plan((), PlanConfig()).plan
-    DecisionLog().tell_changes(PlanStep(Decision((), (account.change,), {}, 0.0, (account,)), empty, plan))
+    DecisionLog().log_changes(PlanStep(Decision((), (account.change,), {}, 0.0, (account,)), empty, plan))
     assert line(caplog)[2]["member"] == "w;1"
 
 
 def test_wait_is_logged_with_its_cause_the_kept_servers_and_the_remedy(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    DecisionLog().tell_state(PolicyState(PolicyPhase.HELD, "disputed"), "observing", 2.0, ["web-1", "web-2"])
+    DecisionLog().log_state(PolicyState(PolicyPhase.HELD, "disputed"), "observing", 2.0, ["web-1", "web-2"])
     level, text, fields = line(caplog)
     assert (level, text) == ("WARNING", "state changed")
     assert (fields["state"], fields["previous"], fields["for"]) == ("held(disputed)", "observing", 2.0)
@@ -160,14 +160,14 @@ def test_wait_is_logged_with_its_cause_the_kept_servers_and_the_remedy(
 
 
 def test_state_without_a_wait_has_no_extra_fields(caplog: pytest.LogCaptureFixture) -> None:
-    DecisionLog().tell_state(PolicyState(PolicyPhase.OBSERVE), "settling", 0.5, [])
+    DecisionLog().log_state(PolicyState(PolicyPhase.OBSERVE), "settling", 0.5, [])
     level, _, fields = line(caplog)
     assert level == "INFO"
     assert not {"waits_for", "kept", "do"} & fields.keys()
 
 
 def test_a_line_names_some_servers_and_counts_the_rest(caplog: pytest.LogCaptureFixture) -> None:
-    DecisionLog().tell_state(
+    DecisionLog().log_state(
         PolicyState(PolicyPhase.WAITING, "minority"), "", 0.0, [f"w{i}" for i in range(MAX_NAMES + 2)]
     )
     assert str(line(caplog)[2]["kept"]).endswith("w9 and 2 more")
@@ -186,7 +186,7 @@ def test_backend_change_is_logged_as_a_removal_and_an_addition(
         ChangeDetails(Change("w1", Reason.WITHDRAWN, "", "web"), ("w1",), 0.0, Health.UP),
     )
     changes = tuple(account.change for account in accounts)
-    DecisionLog().tell_changes(PlanStep(Decision((), changes, {}, 0.0, accounts), before, after))
+    DecisionLog().log_changes(PlanStep(Decision((), changes, {}, 0.0, accounts), before, after))
     assert [(r.getMessage(), vars(r)["server"]) for r in caplog.records] == [
         ("server added", "api/w1"),
         ("server removed", "web/w1"),
@@ -201,9 +201,9 @@ def test_full_backend_is_logged_as_an_error_and_its_recovery_as_info(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     events = DecisionLog()
-    events.tell_room({"web": 3})
-    events.tell_room({"web": 4})
-    events.tell_room({})
+    events.log_capacity({"web": 3})
+    events.log_capacity({"web": 4})
+    events.log_capacity({})
     assert [(r.levelname, r.getMessage()) for r in caplog.records] == [
         ("ERROR", "backend is full: new servers wait"),
         ("INFO", "backend has room again"),

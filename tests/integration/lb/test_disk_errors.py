@@ -12,7 +12,8 @@ import pytest
 from lb.cli.serve import prepare
 from tests.integration.lb.test_run import balancing, lb_config
 from tests.integration.lb.test_user_config import FLAGS, get, write
-from tests.support.real_haproxy import Site, eventually, web_servers
+from tests.support.real_haproxy import HAProxySite, web_servers
+from tests.support.waiting import eventually_async
 
 pytestmark = pytest.mark.haproxy
 
@@ -31,7 +32,7 @@ DISPENSABLE = [
 
 
 @pytest.fixture
-def small(tmp_path: Path) -> Iterator[Site]:
+def small(tmp_path: Path) -> Iterator[HAProxySite]:
     """Provide a sandbox on a small file system of its own."""
     disk = tmp_path / "disk"
     disk.mkdir()
@@ -39,7 +40,7 @@ def small(tmp_path: Path) -> Iterator[Site]:
     if subprocess.run([mount, "-t", "tmpfs", "-o", "size=256k", "none", disk], check=False).returncode:
         pytest.skip("THIS USER MAY NOT MOUNT: run as root")
     try:
-        yield Site(disk)
+        yield HAProxySite(disk)
     finally:
         subprocess.run(["umount", "-l", disk], check=True)
 
@@ -52,7 +53,7 @@ def fill(disk: Path) -> Path:
     return full
 
 
-async def is_answered(site: Site) -> bool:
+async def is_answered(site: HAProxySite) -> bool:
     with suppress(OSError):
         return "503" in await get(site)
     return False
@@ -61,18 +62,18 @@ async def is_answered(site: Site) -> bool:
 @pytest.mark.trio
 @pytest.mark.parametrize("has_run", [False, True])
 async def test_haproxy_starts_on_a_full_disk_and_gets_servers_once_there_is_room(
-    small: Site, has_run: bool, caplog: pytest.LogCaptureFixture
+    small: HAProxySite, has_run: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
     write(small)
     if has_run:
         async with balancing(small, **FLAGS):
-            await eventually(partial(is_answered, small))
+            await eventually_async(partial(is_answered, small))
     full = fill(small.directory)
     prepare(lb_config(small, **FLAGS))
     assert "it cannot be replaced now" in caplog.text
     reload_timeout = 3  # waits for the admin socket, which the unchanged file does not define
     async with web_servers("a") as ports, balancing(small, **FLAGS, reload_timeout=reload_timeout) as scene:
-        await eventually(partial(is_answered, small))
+        await eventually_async(partial(is_answered, small))
         full.unlink()
         await scene.join_server("a", ports["a"])
         await scene.runs("a")
@@ -80,7 +81,7 @@ async def test_haproxy_starts_on_a_full_disk_and_gets_servers_once_there_is_room
 
 
 @pytest.mark.trio
-async def test_directories_in_place_of_state_files_do_not_block_servers(site: Site) -> None:
+async def test_directories_in_place_of_state_files_do_not_block_servers(site: HAProxySite) -> None:
     write(site)
     for name in DISPENSABLE:
         (site.directory / f".lb.{name}" / "full").mkdir(parents=True)

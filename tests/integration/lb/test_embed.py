@@ -6,7 +6,7 @@ import trio
 import gossip
 import lb
 from tests.support.agents import free_block
-from tests.support.real_haproxy import eventually
+from tests.support.waiting import eventually_async
 
 
 class Table:
@@ -45,8 +45,8 @@ async def test_any_balancer_follows_the_members_and_a_refused_plan_is_tried_agai
         own = config("own", f"{block}.3", f"{block}.1", role="backend", port="7946")
         async with gossip.open_agent(web):
             async with gossip.open_agent(own):
-                await eventually(lambda: table.servers == ["own", "web"])
-            await eventually(lambda: table.servers == ["web"])
+                await eventually_async(lambda: table.servers == ["own", "web"])
+            await eventually_async(lambda: table.servers == ["web"])
         assert table.refused == 1
         nursery.cancel_scope.cancel()
     assert agent.driver.observers == observers  # the agent is as before

@@ -11,7 +11,8 @@ from lb.cli import run
 from lb.daemon.fast_start import START_NAME, start_early
 from tests.support.forked import Forked
 from tests.support.lb_cluster import BALANCER
-from tests.support.real_haproxy import HOST, Site, end_haproxy, eventually, free_port
+from tests.support.real_haproxy import HOST, HAProxySite, end_haproxy, free_port
+from tests.support.waiting import eventually_async
 
 pytestmark = pytest.mark.haproxy
 
@@ -20,7 +21,7 @@ class Machine:
     """A host that runs `gossip-lb run --start-haproxy` and can be rebooted."""
 
     def __init__(self, folder: Path) -> None:
-        self.site, self.gossip = Site(folder), (HOST, free_port())
+        self.site, self.gossip = HAProxySite(folder), (HOST, free_port())
         self.flags = {
             "config-path": self.site.config,
             "master-socket": self.site.sockets.master,
@@ -40,7 +41,7 @@ class Machine:
         """Run gossip-lb once, then simulate a power failure."""
         with self.start() as running:
             try:
-                await eventually((self.site.directory / ".lb.good").exists, 60)
+                await eventually_async((self.site.directory / ".lb.good").exists, 60)
             finally:
                 running.kill()
         await self.lose_haproxy()
@@ -61,7 +62,7 @@ async def test_haproxy_serves_after_a_reboot_although_the_agent_cannot_start(tmp
     machine = Machine(tmp_path)
     await machine.reboot()
     assert await machine.code_without_an_address() == 1
-    await eventually(machine.site.haproxy.processes)
+    await eventually_async(machine.site.haproxy.processes)
     await machine.lose_haproxy()
 
 

@@ -6,7 +6,8 @@ from functools import partial
 import pytest
 import trio
 
-from tests.support.real_haproxy import HOST, Site, eventually
+from tests.support.real_haproxy import HOST, HAProxySite
+from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 
@@ -35,7 +36,7 @@ async def _take_slowly(stream: trio.SocketStream) -> None:
         await stream.send_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")
 
 
-async def _request(site: Site, content: bytes) -> bytes:
+async def _request(site: HAProxySite, content: bytes) -> bytes:
     """Return the status line of the response."""
     stream = await trio.open_tcp_stream(HOST, site.port)
     async with stream:
@@ -43,18 +44,18 @@ async def _request(site: Site, content: bytes) -> bytes:
         return (await stream.receive_some(4096)).partition(b"\r\n")[0]
 
 
-async def test_upload_waits_for_a_server_that_stops_reading(site: Site) -> None:
+async def test_upload_waits_for_a_server_that_stops_reading(site: HAProxySite) -> None:
     async with trio.open_nursery() as nursery:
         listeners = await nursery.start(partial(trio.serve_tcp, _take_slowly, 0, host=HOST))
         port = listeners[0].socket.getsockname()[1]
         async with site.running(site.content({"a": port})):
-            await eventually(partial(_is_checked, site))
+            await eventually_async(partial(_is_checked, site))
             head = b"POST / HTTP/1.1\r\nhost: x\r\ncontent-length: %d\r\n\r\n" % UPLOAD
             assert await _request(site, head + bytes(UPLOAD)) == b"HTTP/1.1 200 OK"
         nursery.cancel_scope.cancel()
 
 
-async def test_request_that_times_out_is_not_retried(site: Site) -> None:
+async def test_request_that_times_out_is_not_retried(site: HAProxySite) -> None:
     runs: list[bytes] = []
 
     async def work(stream: trio.SocketStream) -> None:
@@ -70,7 +71,7 @@ async def test_request_that_times_out_is_not_retried(site: Site) -> None:
         quick = content.replace(b"timeout server 30s", b"timeout server 500ms")
         assert quick != content
         async with site.running(quick):
-            await eventually(partial(_is_checked, site))
+            await eventually_async(partial(_is_checked, site))
             assert await _request(site, b"GET / HTTP/1.1\r\nhost: x\r\n\r\n") == (
                 b"HTTP/1.1 504 Gateway Time-out"
             )
@@ -78,5 +79,5 @@ async def test_request_that_times_out_is_not_retried(site: Site) -> None:
     assert len(runs) == 1
 
 
-async def _is_checked(site: Site) -> bool:
+async def _is_checked(site: HAProxySite) -> bool:
     return all(row.check_result for row in await site.haproxy.runtime.servers())

@@ -10,7 +10,8 @@ import pytest
 import trio
 
 from tests.support.crash_loop import MasterProxy, kill_at_random, victim
-from tests.support.real_haproxy import Site, eventually
+from tests.support.real_haproxy import HAProxySite
+from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 
@@ -20,7 +21,7 @@ def candidates(directory: Path) -> list[Path]:
 
 
 async def test_kills_at_random_instants(tmp_path: Path) -> None:
-    async with victim(Site(tmp_path)) as scene:
+    async with victim(HAProxySite(tmp_path)) as scene:
         await kill_at_random(scene, 10, Random(3))
         assert scene.load.tally.failures == {}
 
@@ -29,7 +30,7 @@ async def test_killed_before_the_rename(tmp_path: Path) -> None:
     # Kill between validation and rename. sync/test_config_file.py kills at each individual system call.
     killer = tmp_path / "validate"
     killer.write_text('haproxy -c -f "$1" && kill -9 $PPID')
-    async with victim(Site(tmp_path)) as scene:
+    async with victim(HAProxySite(tmp_path)) as scene:
         await scene.kill()
         before = scene.site.config.read_bytes()
         scene.start("--start-haproxy", "--validate-command", f"sh {killer} {{file}}")
@@ -41,12 +42,12 @@ async def test_killed_before_the_rename(tmp_path: Path) -> None:
         scene.start("--start-haproxy")
         await scene.assert_recovered()
         # a later swap may briefly have its own candidate
-        await eventually(lambda: candidates(tmp_path) == [])
+        await eventually_async(lambda: candidates(tmp_path) == [])
 
 
 @pytest.mark.parametrize("forward_first", [False, True], ids=["before_the_reload", "before_the_verification"])
 async def test_killed_by_name(tmp_path: Path, forward_first: bool) -> None:
-    site = Site(tmp_path)
+    site = HAProxySite(tmp_path)
     async with victim(site) as scene, trio.open_nursery() as nursery:
         await scene.kill()
         before = site.config.read_bytes()

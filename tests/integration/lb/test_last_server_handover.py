@@ -3,17 +3,18 @@
 import pytest
 import trio
 
-from lb.policy.rules import RETURN_TIME
+from lb.policy.rules import STALE_CHECK_TIME
 from tests.integration.lb.sync.test_external_changes import command
 from tests.integration.lb.sync.test_runtime_update import answers, serve
 from tests.integration.lb.test_run import Balanced, balancing
 from tests.integration.lb.test_user_config import FLAGS, write
-from tests.support.real_haproxy import Site, eventually, web_servers
+from tests.support.real_haproxy import HAProxySite, web_servers
+from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 
 
-async def assert_b_serves_on(site: Site, scene: Balanced) -> None:
+async def assert_b_serves_on(site: HAProxySite, scene: Balanced) -> None:
     """Drain it as a person does."""
     scene.balancer._controller.drain({"b": 0})
     await scene.balancer._controller.review()
@@ -21,18 +22,18 @@ async def assert_b_serves_on(site: Site, scene: Balanced) -> None:
     assert await answers(site) == {"b"}
 
 
-async def test_a_server_that_a_person_drained_at_haproxy_does_not_take_over(site: Site) -> None:
+async def test_a_server_that_a_person_drained_at_haproxy_does_not_take_over(site: HAProxySite) -> None:
     async with web_servers("a", "b") as ports, balancing(site) as scene:
         for name, port in ports.items():
             await scene.join_server(name, port)
         await scene.runs("a", "b")
         await serve(site, "a", "b")
-        await trio.sleep(RETURN_TIME)  # until then, no verdict on a newcomer counts
+        await trio.sleep(STALE_CHECK_TIME)  # until then, no verdict on a newcomer counts
         await command(site, "set server web/a state drain")
         await assert_b_serves_on(site, scene)
 
 
-async def test_a_server_without_a_check_whose_agent_is_missed_does_not_take_over(site: Site) -> None:
+async def test_a_server_without_a_check_whose_agent_is_missed_does_not_take_over(site: HAProxySite) -> None:
     write(site, lambda text: text.replace("option httpchk GET /", "default-server no-check"))
     async with web_servers("b") as ports, balancing(site, **FLAGS) as scene:
         async with web_servers("a") as dying:
@@ -41,5 +42,5 @@ async def test_a_server_without_a_check_whose_agent_is_missed_does_not_take_over
             await scene.runs("a", "b")
             await serve(site, "a", "b")
         scene.crash("a")
-        await eventually(lambda: scene.agent.driver.node.is_suspect("a"))
+        await eventually_async(lambda: scene.agent.driver.node.is_suspect("a"))
         await assert_b_serves_on(site, scene)

@@ -5,20 +5,20 @@ import trio
 
 from gossip.errors import ConfigError
 from lb.cli.serve import prepare
-from lb.haproxy.config.managed_block import without_marked
-from lb.haproxy.config.parser import is_ours
+from lb.haproxy.config.managed_block import remove_managed_blocks
+from lb.haproxy.config.parser import is_unedited_generated
 from lb.haproxy.render.renderer import Renderer, with_routes
 from lb.haproxy.render.routes import Route
 from lb.policy.plan import make_plan
 from tests.integration.lb.test_run import balancing, lb_config
 from tests.integration.lb.test_user_config import FLAGS, get, write
-from tests.support.real_haproxy import Site, web_servers
+from tests.support.real_haproxy import HAProxySite, web_servers
 
 pytestmark = pytest.mark.haproxy
 
 
 @pytest.mark.trio
-async def test_lines_from_a_plain_template_are_kept(site: Site) -> None:
+async def test_lines_from_a_plain_template_are_kept(site: HAProxySite) -> None:
     theirs = site.directory / "theirs.cfg"
     text = write(site)
     site.config.rename(theirs)
@@ -26,18 +26,20 @@ async def test_lines_from_a_plain_template_are_kept(site: Site) -> None:
         async with balancing(site, **FLAGS, template=str(theirs)) as scene:
             await scene.join_server("a", ports["a"])
             await scene.runs("a")
-        assert is_ours(site.config.read_bytes())
+        assert is_unedited_generated(site.config.read_bytes())
         await trio.to_thread.run_sync(prepare, lb_config(site, **FLAGS))
         async with balancing(site, **FLAGS) as scene:
             await scene.join_server("a", ports["a"])
             await scene.runs("a")
             assert "200 OK" in await get(site)
-            assert without_marked(site.config.read_bytes()) == text
+            assert remove_managed_blocks(site.config.read_bytes()) == text
     with pytest.raises(ConfigError, match="start with that --template again"):
         prepare(lb_config(site))
 
 
-def test_lines_lost_from_a_jinja_template_are_logged(site: Site, caplog: pytest.LogCaptureFixture) -> None:
+def test_lines_lost_from_a_jinja_template_are_logged(
+    site: HAProxySite, caplog: pytest.LogCaptureFixture
+) -> None:
     content = site.content({})
     site.config.write_bytes(content)
     prepare(lb_config(site))
@@ -48,7 +50,7 @@ def test_lines_lost_from_a_jinja_template_are_logged(site: Site, caplog: pytest.
     assert record.lost == f"frontend http: bind {lb_config(site).listen[0]}"
 
 
-def test_routes_written_by_the_previous_release_are_not_reported_as_lost(site: Site, caplog) -> None:
+def test_routes_written_by_the_previous_release_are_not_reported_as_lost(site: HAProxySite, caplog) -> None:
     config = lb_config(site, routes={"a.example/api": "web"})
     released = "{ req.hdr(host),host_only,lower,rtrim(.) -m str a.example } { path,concat(/) -m beg /api/ }"
     render = with_routes(config.render, [Route("web", released, released)])

@@ -92,4 +92,4 @@ def test_file_replaced_by_the_fallback_is_still_restored(
     refuse = 'sh -c "echo [ALERT] no such host; exit 1" {file}'
     assert run(["unmark", "--config-path", str(target), "--validate-command", refuse]) == 0
     assert b"gossip-lb" not in target.read_bytes()
-    assert "haproxy refuses it, as before: no such host" in capfd.readouterr().out
+    assert "haproxy rejects the file, as it did before: no such host" in capfd.readouterr().out

@@ -5,7 +5,7 @@ import socket
 
 import pytest
 
-from lb.probes import MAX_CONNECTS, find_answering, find_refusing
+from lb.probes import MAX_CONNECTS, find_accepting, find_refusing
 from tests.support.real_haproxy import HOST, free_port, web_servers
 
 pytestmark = pytest.mark.trio
@@ -14,14 +14,14 @@ pytestmark = pytest.mark.trio
 async def test_listeners_are_found_and_closed_ports_are_not() -> None:
     async with web_servers("a") as ports:
         addresses = [(HOST, ports["a"]), (HOST, free_port())]
-        assert await find_answering(addresses) == {addresses[0]}
+        assert await find_accepting(addresses) == {addresses[0]}
 
 
 async def test_number_of_probes_for_listeners_is_limited() -> None:
     async with web_servers("a") as ports:
         closed = [(HOST, free_port())] * MAX_CONNECTS
-        assert await find_answering([*closed, (HOST, ports["a"])]) == frozenset()
-        assert await find_answering([*closed[1:], (HOST, ports["a"])]) == {(HOST, ports["a"])}
+        assert await find_accepting([*closed, (HOST, ports["a"])]) == frozenset()
+        assert await find_accepting([*closed[1:], (HOST, ports["a"])]) == {(HOST, ports["a"])}
 
 
 async def test_socket_creation_error_counts_as_neither_accepted_nor_refused() -> None:
@@ -29,7 +29,7 @@ async def test_socket_creation_error_counts_as_neither_accepted_nor_refused() ->
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
     try:
-        found = await find_answering(closed), await find_refusing(closed)
+        found = await find_accepting(closed), await find_refusing(closed)
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, limits)
     assert found == (frozenset(), frozenset())

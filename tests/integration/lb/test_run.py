@@ -31,7 +31,8 @@ from lb.policy.plan import PlanConfig
 from tests.integration.lb.log_events import logged, reasons
 from tests.support.forked import Forked
 from tests.support.lb_cluster import BALANCER
-from tests.support.real_haproxy import HOST, Site, end_haproxy, eventually, free_port, is_alive, web_servers
+from tests.support.real_haproxy import HOST, HAProxySite, end_haproxy, free_port, is_alive, web_servers
+from tests.support.waiting import eventually_async
 
 pytestmark = pytest.mark.haproxy
 
@@ -47,7 +48,7 @@ def agent_config(name: str, tags: Mapping[str, str] | None = None, join: str = "
     )
 
 
-def lb_config(site: Site, **more: object) -> LbConfig:
+def lb_config(site: HAProxySite, **more: object) -> LbConfig:
     flags: dict[str, object] = {
         "config_path": str(site.config),
         "master_socket": str(site.sockets.master),
@@ -67,7 +68,7 @@ def lb_config(site: Site, **more: object) -> LbConfig:
 class Balanced:
     """A running load balancer and what is around it."""
 
-    def __init__(self, site: Site, nursery: trio.Nursery) -> None:
+    def __init__(self, site: HAProxySite, nursery: trio.Nursery) -> None:
         self.site = site
         self.agent: Agent
         self.balancer: Daemon
@@ -92,12 +93,12 @@ class Balanced:
 
     async def runs(self, *names: str) -> None:
         """Wait until file and worker have exactly these servers."""
-        await eventually(lambda: self.servers() == sorted(names), 30)
+        await eventually_async(lambda: self.servers() == sorted(names), 30)
 
         async def is_running() -> bool:
-            return await self.haproxy.find_problem(self.site.config.read_bytes()) == ""
+            return await self.haproxy.describe_mismatch(self.site.config.read_bytes()) == ""
 
-        await eventually(is_running, 30)
+        await eventually_async(is_running, 30)
 
     async def _run_peer(self, name: str, config: AgentConfig, task_status) -> None:
         with trio.CancelScope() as self._peers[name]:
@@ -105,7 +106,7 @@ class Balanced:
 
 
 @asynccontextmanager
-async def balancing(site: Site, **more: object) -> AsyncIterator[Balanced]:
+async def balancing(site: HAProxySite, **more: object) -> AsyncIterator[Balanced]:
     config = lb_config(site, **more)
     balancer = Daemon(config, config.plan(allow_loopback=True))
     inheritance = await trio.to_thread.run_sync(balancer.open)
@@ -134,7 +135,7 @@ async def balancing(site: Site, **more: object) -> AsyncIterator[Balanced]:
 
 @pytest.mark.trio
 async def test_servers_follow_members_that_come_change_fail_and_leave(
-    site: Site, caplog: pytest.LogCaptureFixture
+    site: HAProxySite, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO")
     async with web_servers("a", "b", "b later") as ports, balancing(site) as scene:
@@ -147,41 +148,41 @@ async def test_servers_follow_members_that_come_change_fail_and_leave(
         mover.driver.apply(
             lambda node, now: node.set_tags({"role": "backend", "port": str(ports["b later"])}, now)
         )
-        await eventually(
+        await eventually_async(
             lambda: [p.port for p in configured_servers(site.config.read_bytes())][1] == ports["b later"]
         )
         leaver.request_leave()
         await scene.runs("b", "c")
-        await eventually(lambda: any("a left" in reason for reason in reasons(caplog, "lb.swap")))
+        await eventually_async(lambda: any("a left" in reason for reason in reasons(caplog, "lb.swap")))
         scene.crash("c")
         await scene.runs("b")
-        await eventually(lambda: any("c failed" in reason for reason in reasons(caplog, "lb.swap")))
+        await eventually_async(lambda: any("c failed" in reason for reason in reasons(caplog, "lb.swap")))
     assert "Server web/a enters drain state" in caplog.text  # HAProxy's own words
     set_again = [r.server for r in logged(caplog, "lb.server") if r.state != "drain"]
     assert not set_again, "a server on its way out must not be set ready again"
 
 
 @pytest.mark.trio
-async def test_last_server_that_fails_is_held_until_another_is_up(site: Site) -> None:
+async def test_last_server_that_fails_is_held_until_another_is_up(site: HAProxySite) -> None:
     async with web_servers("b") as ports, balancing(site) as scene:
         await scene.join_server("a", 1)
         await scene.join("witness")  # or the only peer's failure would be isolation
         await scene.runs("a")
         scene.crash("a")
-        await eventually(lambda: scene.balancer._controller.state == "held(min_backends)", 40)
+        await eventually_async(lambda: scene.balancer._controller.state == "held(min_backends)", 40)
         await scene.join_server("b", ports["b"])
         await scene.runs("b")
 
 
 @pytest.mark.trio
 async def test_hostile_members_never_reach_the_file_and_are_logged_once(
-    site: Site, caplog: pytest.LogCaptureFixture
+    site: HAProxySite, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with balancing(site) as scene:
         await scene.join("x;shutdown frontend http", role="backend", port="1")
         await scene.join("x\nlisten evil", role="backend", port="2")
         await scene.join("good", role="backend", port="3\n bind *:1")
-        await eventually(lambda: len(scene.servers()) == 2)
+        await eventually_async(lambda: len(scene.servers()) == 2)
         text = site.config.read_text()
         await scene.haproxy.processes()
     assert "evil" not in text.replace("x-listen-evil-", "")
@@ -193,7 +194,7 @@ async def test_hostile_members_never_reach_the_file_and_are_logged_once(
 
 
 @pytest.mark.trio
-async def test_own_listeners_are_no_servers(site: Site, caplog: pytest.LogCaptureFixture) -> None:
+async def test_own_listeners_are_no_servers(site: HAProxySite, caplog: pytest.LogCaptureFixture) -> None:
     page = free_port()
     async with balancing(site, stats_bind=f"127.0.0.1:{page}") as scene:
         await scene.join_server("loop", site.port)
@@ -213,7 +214,7 @@ def test_agents_own_endpoints_are_no_servers() -> None:
 
 
 @pytest.mark.trio
-async def test_servers_of_the_template_are_not_taken_for_members(site: Site) -> None:
+async def test_servers_of_the_template_are_not_taken_for_members(site: HAProxySite) -> None:
     template = site.directory / "t.j2"
     own = "backend {{ backend.name }}\n    server static 127.0.0.1:9\n"
     template.write_text(default_template().replace("backend {{ backend.name }}\n", own))
@@ -226,7 +227,7 @@ async def test_servers_of_the_template_are_not_taken_for_members(site: Site) -> 
 TEMPLATE_THAT_FAILS_WITH_SERVERS = "{% for s in backends[0].servers %}{{ s.nonsense }}{% endfor %}"
 
 
-async def refusal(site: Site, caplog: pytest.LogCaptureFixture, template: str) -> str:
+async def refusal(site: HAProxySite, caplog: pytest.LogCaptureFixture, template: str) -> str:
     """Let a server join under `template`; return why the result was refused, file and worker untouched."""
     path = site.directory / "t.j2"
     path.write_text(template)
@@ -234,7 +235,7 @@ async def refusal(site: Site, caplog: pytest.LogCaptureFixture, template: str) -
         await scene.runs()
         before = (site.config.read_bytes(), await ask_master(site))
         await scene.join_server("a", 1)
-        await eventually(lambda: logged(caplog, "lb.refused"))
+        await eventually_async(lambda: logged(caplog, "lb.refused"))
         assert (site.config.read_bytes(), await ask_master(site)) == before
     return reasons(caplog, "lb.refused")[0]
 
@@ -248,14 +249,14 @@ async def refusal(site: Site, caplog: pytest.LogCaptureFixture, template: str) -
     ],
 )
 async def test_template_error_leaves_file_and_worker_and_says_why(
-    site: Site, caplog: pytest.LogCaptureFixture, addition: str, words: str
+    site: HAProxySite, caplog: pytest.LogCaptureFixture, addition: str, words: str
 ) -> None:
     assert words in await refusal(site, caplog, default_template() + addition)
 
 
 @pytest.mark.trio
 async def test_invalid_configuration_leaves_file_and_worker_and_says_why(
-    site: Site, caplog: pytest.LogCaptureFixture
+    site: HAProxySite, caplog: pytest.LogCaptureFixture
 ) -> None:
     # An identifier that is too long passes every check of ours: only HAProxy knows its limits.
     reason = await refusal(site, caplog, default_template().replace("}} check", "}} check fall 0"))
@@ -264,26 +265,26 @@ async def test_invalid_configuration_leaves_file_and_worker_and_says_why(
 
 
 @pytest.mark.trio
-async def test_old_file_is_kept_until_gossip_says_something_else(site: Site) -> None:
+async def test_old_file_is_kept_until_gossip_says_something_else(site: HAProxySite) -> None:
     async with web_servers("a") as ports:
         site.config.write_bytes(site.content({"a": ports["a"], "gone": 2}))
         async with balancing(site, join_wait=1.0, settle_max=3.0) as scene:
-            await eventually(lambda: (site.directory / ".lb.good").exists())
+            await eventually_async(lambda: (site.directory / ".lb.good").exists())
             assert scene.servers() == ["a", "gone"]
             await scene.join_server("a", ports["a"])
             await scene.runs("a")
 
 
 @pytest.mark.trio
-async def test_damaged_file_is_repaired_at_the_start(site: Site) -> None:
+async def test_damaged_file_is_repaired_at_the_start(site: HAProxySite) -> None:
     good = site.content({"a": 1})
     (site.directory / ".lb.good").write_bytes(good)
     site.config.write_bytes(good[:300])
     async with balancing(site) as scene:
-        await eventually(lambda: scene.servers() == ["a"])
+        await eventually_async(lambda: scene.servers() == ["a"])
 
 
-def foreign_file(site: Site) -> bytes:
+def foreign_file(site: HAProxySite) -> bytes:
     """A file as a person writes it, with a server of its own."""
     return f"""# hand-written by ops
 global
@@ -303,7 +304,7 @@ backend web
 """.encode()
 
 
-def test_file_of_somebody_else_is_refused(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_file_of_somebody_else_is_refused(site: HAProxySite, capsys: pytest.CaptureFixture[str]) -> None:
     foreign = foreign_file(site)
     site.config.write_bytes(foreign)
     assert gossip_lb(command(site)) == 2
@@ -312,12 +313,12 @@ def test_file_of_somebody_else_is_refused(site: Site, capsys: pytest.CaptureFixt
 
 
 @pytest.mark.trio
-async def test_take_over_keeps_the_original_until_there_is_a_server_and_as_a_copy(site: Site) -> None:
+async def test_take_over_keeps_the_original_until_there_is_a_server_and_as_a_copy(site: HAProxySite) -> None:
     foreign = foreign_file(site)
     site.config.write_bytes(foreign)
     prepare(lb_config(site, take_over=True))
     async with balancing(site, take_over=True) as scene:
-        await eventually(scene.haproxy.processes)
+        await eventually_async(scene.haproxy.processes)
         assert site.config.read_bytes() == foreign
         await scene.join_server("a", 1)
         await scene.runs("a")
@@ -326,13 +327,13 @@ async def test_take_over_keeps_the_original_until_there_is_a_server_and_as_a_cop
     assert [path.read_bytes() for path in site.directory.glob("haproxy.cfg.bak-*")] == [foreign]
     async with balancing(site) as scene:  # what was carried over stays, without the flag as well
         await scene.join_server("b", 1)
-        await eventually(lambda: "b" in scene.servers())
+        await eventually_async(lambda: "b" in scene.servers())
         assert "maxconn 321" in site.config.read_text()
 
 
 @pytest.mark.trio
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can change its user")
-async def test_workers_do_not_run_as_root(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_workers_do_not_run_as_root(site: HAProxySite, monkeypatch: pytest.MonkeyPatch) -> None:
     # HAProxy is only unpacked, so its own account does not exist. Every Debian system has this one.
     monkeypatch.setattr("lb.haproxy.process.inspection.NAME", "daemon")
     async with balancing(site) as scene:
@@ -343,7 +344,7 @@ async def test_workers_do_not_run_as_root(site: Site, monkeypatch: pytest.Monkey
 
 
 @pytest.mark.trio
-async def test_attached_haproxy_is_used_and_left_running(site: Site) -> None:
+async def test_attached_haproxy_is_used_and_left_running(site: HAProxySite) -> None:
     async with site.running(site.content({})):
         master = (await site.haproxy.master.processes()).master
         async with balancing(site, start_haproxy=False) as scene:
@@ -355,7 +356,7 @@ async def test_attached_haproxy_is_used_and_left_running(site: Site) -> None:
 @pytest.mark.trio
 @pytest.mark.parametrize("is_supervised", [True, False], ids=["supervised", "attached"])
 async def test_outage_is_logged_counted_and_logged_when_it_is_over(
-    site: Site, caplog: pytest.LogCaptureFixture, is_supervised: bool
+    site: HAProxySite, caplog: pytest.LogCaptureFixture, is_supervised: bool
 ) -> None:
     async with AsyncExitStack() as stack:
         if not is_supervised:
@@ -364,8 +365,8 @@ async def test_outage_is_logged_counted_and_logged_when_it_is_over(
         await scene.runs()
         assert logged(caplog, "lb.outage") == []
         os.kill((await ask_master(site)).master, signal.SIGKILL)
-        await eventually(lambda: logged(caplog, "lb.outage"))
-        await eventually(lambda: logged(caplog, "lb.outage_over"))
+        await eventually_async(lambda: logged(caplog, "lb.outage"))
+        await eventually_async(lambda: logged(caplog, "lb.outage_over"))
     (outage,), (over,) = logged(caplog, "lb.outage"), logged(caplog, "lb.outage_over")
     assert (outage.levelname, outage.outages, over.outages) == ("ERROR", 1, 1)
     assert over.duration >= 0
@@ -374,7 +375,7 @@ async def test_outage_is_logged_counted_and_logged_when_it_is_over(
 @pytest.mark.trio
 @pytest.mark.parametrize("panel", ["_supervisor", "_applier", "_controller", "_outages"])
 async def test_bug_in_one_task_ends_neither_haproxy_nor_the_others(
-    site: Site, caplog: pytest.LogCaptureFixture, panel: str
+    site: HAProxySite, caplog: pytest.LogCaptureFixture, panel: str
 ) -> None:
     async with web_servers("a") as ports, balancing(site) as scene:
         await scene.runs()
@@ -393,7 +394,7 @@ async def test_bug_in_one_task_ends_neither_haproxy_nor_the_others(
             if panel == "_supervisor":
                 os.kill(before.master, signal.SIGKILL)  # its next step is a start
             await failing.wait()
-        await eventually(lambda: "this is a bug" in caplog.text)
+        await eventually_async(lambda: "this is a bug" in caplog.text)
         await scene.join_server("a", ports["a"])
         await scene.runs("a")
         if panel != "_supervisor":
@@ -409,14 +410,14 @@ STEPS = {
 
 
 @pytest.mark.trio
-async def test_haproxy_that_does_not_exist_is_found_out_before_gossip_begins(site: Site) -> None:
+async def test_haproxy_that_does_not_exist_is_found_out_before_gossip_begins(site: HAProxySite) -> None:
     config = lb_config(site, haproxy_binary="/no/such/haproxy", validate_command=("true", "{file}"))
     with pytest.raises(ConfigError, match=r"cannot start /no/such/haproxy: no such program"):
         await run(agent_config("lb"), config)
 
 
 @pytest.mark.trio
-async def test_loopback_members_are_for_agents_on_loopback_only(site: Site) -> None:
+async def test_loopback_members_are_for_agents_on_loopback_only(site: HAProxySite) -> None:
     def seeds_for(bind: str) -> bool:
         return with_agent_listeners(AgentConfig(node_name="x", bind=bind), PlanConfig()).allow_loopback
 
@@ -429,7 +430,7 @@ async def test_loopback_members_are_for_agents_on_loopback_only(site: Site) -> N
     ]
 
 
-def test_nothing_is_left_locked_when_the_start_fails(site: Site) -> None:
+def test_nothing_is_left_locked_when_the_start_fails(site: HAProxySite) -> None:
     config = lb_config(site, validate_command=("false", "{file}"))
     balancer = Daemon(config, config.plan(allow_loopback=True))
     with pytest.raises(Exception, match="false refused"):
@@ -451,7 +452,7 @@ def test_reasons_stay_short() -> None:
 # --- as a process -------------------------------------------------------------------------------------------
 
 
-def command(site: Site, *more: str) -> list[str]:
+def command(site: HAProxySite, *more: str) -> list[str]:
     return [
         *("run", "--start-haproxy", "--config-path", str(site.config), "--listen", f"{HOST}:{site.port}"),
         *("--stats-bind", "", "--master-socket", str(site.sockets.master)),
@@ -460,12 +461,12 @@ def command(site: Site, *more: str) -> list[str]:
     ]
 
 
-def process(site: Site, *more: str) -> AbstractContextManager[Forked]:
+def process(site: HAProxySite, *more: str) -> AbstractContextManager[Forked]:
     return started(site, command(site, *more))
 
 
 @contextmanager
-def started(site: Site, arguments: Sequence[str]) -> Iterator[Forked]:
+def started(site: HAProxySite, arguments: Sequence[str]) -> Iterator[Forked]:
     with Forked([*BALANCER, *arguments], site.directory / "log") as running:
         try:
             yield running
@@ -473,7 +474,7 @@ def started(site: Site, arguments: Sequence[str]) -> Iterator[Forked]:
             running.kill()
 
 
-async def ask_master(site: Site) -> Processes:
+async def ask_master(site: HAProxySite) -> Processes:
     """Ask until there is an answer: after a reload the master is away for a moment."""
     found: list[Processes] = []
 
@@ -482,45 +483,47 @@ async def ask_master(site: Site) -> Processes:
         found.extend([processes] if processes else [])
         return bool(found)
 
-    await eventually(answers)
+    await eventually_async(answers)
     return found[0]
 
 
-async def is_ready(site: Site) -> bool:
+async def is_ready(site: HAProxySite) -> bool:
     content = site.config.read_bytes() if site.config.exists() else b""
-    return bool(content) and await site.haproxy.find_problem(content) == ""
+    return bool(content) and await site.haproxy.describe_mismatch(content) == ""
 
 
 @pytest.mark.trio
-async def test_killed_agent_leaves_haproxy_serving_and_its_successor_adopts_it(site: Site) -> None:
+async def test_killed_agent_leaves_haproxy_serving_and_its_successor_adopts_it(site: HAProxySite) -> None:
     with process(site) as first:
-        await eventually(partial(is_ready, site))
+        await eventually_async(partial(is_ready, site))
         master = (await ask_master(site)).master
         first.kill()
         await trio.to_thread.run_sync(first.wait)
     assert (await ask_master(site)).master == master
     with process(site) as second:
-        await eventually(lambda: b"adopted the running haproxy" in (site.directory / "log").read_bytes())
+        await eventually_async(
+            lambda: b"adopted the running haproxy" in (site.directory / "log").read_bytes()
+        )
         assert (await ask_master(site)).master == master
-        await eventually(lambda: b"haproxy supervised" in (site.directory / "log").read_bytes())
+        await eventually_async(lambda: b"haproxy supervised" in (site.directory / "log").read_bytes())
         second.send_signal(signal.SIGTERM)
         assert await trio.to_thread.run_sync(partial(second.wait, 60)) == 0
     assert await site.haproxy.processes() is None
     assert not is_alive(master)
 
 
-def log_of(site: Site) -> str:
+def log_of(site: HAProxySite) -> str:
     return (site.directory / "log").read_text("utf-8", "replace")
 
 
 @pytest.mark.trio
 async def test_haproxy_goes_on_serving_after_a_leave_until_it_is_told_to_stop(
-    site: Site, capsys: pytest.CaptureFixture[str]
+    site: HAProxySite, capsys: pytest.CaptureFixture[str]
 ) -> None:
     flags = [flag for flag in command(site) if flag != "--stop-haproxy-on-exit"]
     stop = ["stop-haproxy", "--config-path", str(site.config), "--master-socket", str(site.sockets.master)]
     with started(site, flags) as running:
-        await eventually(lambda: "haproxy supervised" in log_of(site))
+        await eventually_async(lambda: "haproxy supervised" in log_of(site))
         assert await trio.to_thread.run_sync(gossip_lb, stop) == 2
         assert f"process {running.pid} holds it" in capsys.readouterr().err
         running.terminate()
@@ -535,21 +538,21 @@ async def test_haproxy_goes_on_serving_after_a_leave_until_it_is_told_to_stop(
 
 
 @pytest.mark.trio
-async def test_reload_signal_applies_the_template_and_names_what_needs_a_restart(site: Site) -> None:
+async def test_reload_signal_applies_the_template_and_names_what_needs_a_restart(site: HAProxySite) -> None:
     config, template = site.directory / "lb.toml", site.directory / "t.j2"
     template.write_text(default_template())
     config.write_text(f'[lb]\ntemplate = "{template}"\n')
     with process(site, "--lb-config", str(config)) as running:
-        await eventually(partial(is_ready, site))
+        await eventually_async(partial(is_ready, site))
         master = (await ask_master(site)).master
         template.write_text("{% if %}")
         running.send_signal(signal.SIGHUP)
-        await eventually(lambda: "cannot reload the configuration" in log_of(site))
+        await eventually_async(lambda: "cannot reload the configuration" in log_of(site))
         template.write_text(default_template().replace("retries 3", "retries 2"))
         config.write_text(f'[lb]\ntemplate = "{template}"\nmin_reload_interval = "0s"\nrole = "other"\n')
         running.send_signal(signal.SIGHUP)
-        await eventually(lambda: "retries 2" in site.config.read_text())
-        await eventually(partial(is_ready, site))
+        await eventually_async(lambda: "retries 2" in site.config.read_text())
+        await eventually_async(partial(is_ready, site))
         assert "restart to apply" in log_of(site)
         assert "keys=role" in log_of(site)
         assert (await ask_master(site)).master == master
@@ -558,14 +561,14 @@ async def test_reload_signal_applies_the_template_and_names_what_needs_a_restart
 
 
 @pytest.mark.trio
-async def test_reload_signal_applies_routes_and_a_new_backend_needs_a_restart(site: Site) -> None:
+async def test_reload_signal_applies_routes_and_a_new_backend_needs_a_restart(site: HAProxySite) -> None:
     config = site.directory / "lb.toml"
     config.write_text('[lb]\nmin_reload_interval = "0s"\n[lb.routes]\n"*" = "web"\n"a.example" = "api"\n')
     with process(site, "--lb-config", str(config)) as running:
-        await eventually(partial(is_ready, site))
+        await eventually_async(partial(is_ready, site))
         config.write_text(config.read_text().replace("a.example", "b.example"))
         running.send_signal(signal.SIGHUP)
-        await eventually(
+        await eventually_async(
             lambda: (
                 "use_backend api if { req.hdr(host),field(1,:),lower,rtrim(.) -m str b.example }"
                 in site.config.read_text()
@@ -573,37 +576,37 @@ async def test_reload_signal_applies_routes_and_a_new_backend_needs_a_restart(si
         )
         config.write_text(config.read_text().replace("api", "new"))
         running.send_signal(signal.SIGHUP)
-        await eventually(lambda: "lead to a new backend, new: restart gossip-lb" in log_of(site))
+        await eventually_async(lambda: "lead to a new backend, new: restart gossip-lb" in log_of(site))
         running.kill()
         end_haproxy(await ask_master(site))
 
 
 @pytest.mark.trio
-async def test_signal_that_is_meant_for_haproxy_does_no_harm(site: Site) -> None:
+async def test_signal_that_is_meant_for_haproxy_does_no_harm(site: HAProxySite) -> None:
     with process(site) as running:
-        await eventually(partial(is_ready, site))
+        await eventually_async(partial(is_ready, site))
         running.send_signal(signal.SIGUSR2)
-        await eventually(lambda: "SIGUSR2: checking file and worker" in log_of(site))
+        await eventually_async(lambda: "SIGUSR2: checking file and worker" in log_of(site))
         assert running.poll() is None
         running.kill()
         end_haproxy(await ask_master(site))
 
 
 @pytest.mark.trio
-async def test_reload_signal_and_log_level_are_obeyed(site: Site) -> None:
+async def test_reload_signal_and_log_level_are_obeyed(site: HAProxySite) -> None:
     config_file = site.directory / "agent.toml"
     config_file.write_text('log_level = "warn"\n')
     with process(site, "--config-file", str(config_file)) as running:
-        await eventually(partial(is_ready, site))
+        await eventually_async(partial(is_ready, site))
         config_file.write_text('log_level = "info"\n')
         running.send_signal(signal.SIGHUP)
-        await eventually(lambda: b"configuration reloaded" in (site.directory / "log").read_bytes())
+        await eventually_async(lambda: b"configuration reloaded" in (site.directory / "log").read_bytes())
         running.kill()
         end_haproxy(await ask_master(site))
 
 
 def test_second_load_balancer_on_the_same_file_is_refused(
-    site: Site, capsys: pytest.CaptureFixture[str]
+    site: HAProxySite, capsys: pytest.CaptureFixture[str]
 ) -> None:
     config = lb_config(site)
     balancer = Daemon(config, config.plan(allow_loopback=True))
@@ -628,7 +631,7 @@ def test_second_load_balancer_on_the_same_file_is_refused(
     ],
 )
 def test_wrong_start_is_one_line_and_an_exit_code(
-    site: Site, capsys: pytest.CaptureFixture[str], more: list[str], code: int, words: str
+    site: HAProxySite, capsys: pytest.CaptureFixture[str], more: list[str], code: int, words: str
 ) -> None:
     assert gossip_lb([*command(site), *more]) == code
     error = capsys.readouterr().err
@@ -637,7 +640,7 @@ def test_wrong_start_is_one_line_and_an_exit_code(
 
 
 def test_template_with_a_syntax_error_is_a_configuration_error(
-    site: Site, capsys: pytest.CaptureFixture[str]
+    site: HAProxySite, capsys: pytest.CaptureFixture[str]
 ) -> None:
     template = site.directory / "t.j2"
     template.write_text("{% if %}")
@@ -646,7 +649,7 @@ def test_template_with_a_syntax_error_is_a_configuration_error(
 
 
 @pytest.mark.trio
-async def test_a_template_that_fails_with_servers_does_not_replace_one_that_works(site: Site) -> None:
+async def test_a_template_that_fails_with_servers_does_not_replace_one_that_works(site: HAProxySite) -> None:
     template = site.directory / "t.j2"
     template.write_text(default_template())
     config = lb_config(site, template=str(template))

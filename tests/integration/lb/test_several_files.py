@@ -12,7 +12,8 @@ from lb.haproxy.config.includes import FileSet, read_file_set
 from lb.haproxy.process.inspection import files_read_by
 from tests.integration.lb.log_events import logged
 from tests.integration.lb.test_run import balancing
-from tests.support.real_haproxy import HOST, Site, eventually, free_port, web_servers
+from tests.support.real_haproxy import HOST, HAProxySite, free_port, web_servers
+from tests.support.waiting import eventually_async
 
 HEAD = """global
     stats socket {socket} level admin
@@ -32,14 +33,14 @@ FLAGS = {"listen": (), "stats_bind": None, "backends": ("nodes",), "start_haprox
 
 
 @asynccontextmanager
-async def reading(site: Site, *paths: Path, more: Sequence[str] = ()) -> AsyncIterator[None]:
+async def reading(site: HAProxySite, *paths: Path, more: Sequence[str] = ()) -> AsyncIterator[None]:
     """Run a HAProxy that reads `paths` in this order, with `more` options."""
     options = [*more, *(word for path in paths for word in ("-f", str(path)))]
     supervisor = site.supervisor(["haproxy", "-W", "-db", "-S", str(site.sockets.master), *options])
     async with trio.open_nursery() as nursery:
         await nursery.start(supervisor.run)
-        await eventually(site.haproxy.processes)
-        await eventually(site.haproxy.identity)
+        await eventually_async(site.haproxy.processes)
+        await eventually_async(site.haproxy.identity)
         try:
             yield
         finally:
@@ -53,7 +54,7 @@ def edit(path: Path, old: str, new: str) -> None:
 
 
 @pytest.fixture
-def head(site: Site) -> Path:
+def head(site: HAProxySite) -> Path:
     """Write the file with `global`, `defaults` and the frontend; the backend is in a directory."""
     path = site.directory / "head.cfg"
     path.write_text(HEAD.format(socket=site.sockets.admin, address=f"{HOST}:{site.port}"))
@@ -68,7 +69,7 @@ def head(site: Site) -> Path:
 @pytest.mark.haproxy
 @pytest.mark.trio
 async def test_settings_in_another_file_are_not_overridden_before_or_after_an_edit(
-    site: Site, head: Path, caplog: pytest.LogCaptureFixture
+    site: HAProxySite, head: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with (
         web_servers("a") as ports,
@@ -84,7 +85,7 @@ async def test_settings_in_another_file_are_not_overridden_before_or_after_an_ed
         assert "default-server inter 700ms\n" in text
         assert "inter 500ms" not in text
         edit(head, "timeout check 10s", "retries 7")
-        await eventually(lambda: "timeout check" in site.config.read_text())
+        await eventually_async(lambda: "timeout check" in site.config.read_text())
         await scene.runs("a")
         assert "retries" not in site.config.read_text()
     assert not logged(caplog, "lb.refused")
@@ -93,7 +94,7 @@ async def test_settings_in_another_file_are_not_overridden_before_or_after_an_ed
 @pytest.mark.haproxy
 @pytest.mark.trio
 async def test_servers_in_other_files_do_not_count_as_a_difference(
-    site: Site, head: Path, caplog: pytest.LogCaptureFixture
+    site: HAProxySite, head: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     site.config.unlink()
     edit(head, "default_backend nodes", "default_backend other")
@@ -107,20 +108,20 @@ async def test_servers_in_other_files_do_not_count_as_a_difference(
 @pytest.mark.haproxy
 @pytest.mark.trio
 async def test_an_error_in_another_file_is_found_before_a_reload_and_named(
-    site: Site, head: Path, caplog: pytest.LogCaptureFixture
+    site: HAProxySite, head: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with reading(site, head, site.config.parent), balancing(site, **FLAGS) as scene:
         await scene.join_server("a", 1)
         await scene.runs("a")
         edit(head, "mode http", "mode htp")
-        await eventually(lambda: logged(caplog, "lb.refused"))
+        await eventually_async(lambda: logged(caplog, "lb.refused"))
         assert f"{head}:4" in logged(caplog, "lb.refused")[0].reason
 
 
 @pytest.mark.haproxy
 @pytest.mark.trio
 async def test_files_that_are_valid_only_with_haproxys_own_options_get_servers(
-    site: Site, head: Path, caplog: pytest.LogCaptureFixture
+    site: HAProxySite, head: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     no_name = "a" * 64  # too long for a DNS label, so no DNS query is sent
     edit(site.config.parent / "z.cfg", "127.0.0.1", no_name)
@@ -133,7 +134,7 @@ async def test_files_that_are_valid_only_with_haproxys_own_options_get_servers(
 @pytest.mark.haproxy
 @pytest.mark.trio
 async def test_file_with_a_program_section_gets_servers(
-    site: Site, head: Path, caplog: pytest.LogCaptureFixture
+    site: HAProxySite, head: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """The Data Plane API is often started this way. HAProxy accepts the section only with -W."""
     with_program = site.config.parent / "z.cfg"
@@ -149,7 +150,9 @@ async def test_file_with_a_program_section_gets_servers(
 
 @pytest.mark.haproxy
 @pytest.mark.trio
-async def test_files_are_read_in_haproxys_order_including_a_missing_one(site: Site, head: Path) -> None:
+async def test_files_are_read_in_haproxys_order_including_a_missing_one(
+    site: HAProxySite, head: Path
+) -> None:
     folder = site.config.parent
     for name in ("B.cfg", "a.cfg", "10.cfg", "9.cfg", ".hidden.cfg", "ä.cfg", "a.conf"):
         (folder / name).write_text(f"backend {name[0].encode().hex()}\n")
@@ -172,13 +175,13 @@ def test_a_file_that_cannot_be_read_is_named(tmp_path: Path) -> None:
 @pytest.mark.haproxy
 @pytest.mark.trio
 async def test_files_of_an_haproxy_that_starts_later_are_discovered(
-    site: Site, head: Path, caplog: pytest.LogCaptureFixture
+    site: HAProxySite, head: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with balancing(site, **FLAGS) as scene:
         await scene.join_server("a", 1)
         async with reading(site, head, site.config.parent):
             await scene.runs("a")
-            await eventually(lambda: "retries 3" in site.config.read_text())
+            await eventually_async(lambda: "retries 3" in site.config.read_text())
             assert "timeout check" not in site.config.read_text()
             assert "stats socket" not in site.config.read_text()
     assert "refuses its file" not in caplog.text

@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 
 from gossip.ipc.client import Client
-from tests.support.agents import eventually, free_block
+from tests.support.agents import free_block
+from tests.support.waiting import eventually
 
 F_SETPIPE_SZ = 1031
 

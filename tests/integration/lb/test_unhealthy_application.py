@@ -9,10 +9,10 @@ import pytest
 import trio
 
 from gossip.serf.members import MemberStatus
-from lb.haproxy.render.managed_block_renderer import MarkedRenderer
+from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import ConfigRenderer, Frontend, RenderConfig, Renderer
 from lb.policy.plan import MemberFact, PlanConfig, plan_members
-from tests.support.real_haproxy import HOST, Site
+from tests.support.real_haproxy import HOST, HAProxySite
 from tests.unit.lb.render.sample_configs import DEFAULTS
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
@@ -44,17 +44,17 @@ async def applications(answers: Mapping[str, str]) -> AsyncIterator[tuple[dict[s
         nursery.cancel_scope.cancel()
 
 
-def user_managed(site: Site, defaults: str = "", backend: str = "") -> ConfigRenderer:
+def user_managed(site: HAProxySite, defaults: str = "", backend: str = "") -> ConfigRenderer:
     """Return the renderer for a user-managed file that contains these lines."""
     text = (
         f"{DEFAULTS}{defaults}frontend www\n    bind {HOST}:{site.port}\n    default_backend web\n"
         f"backend web\n    balance roundrobin\n{backend}"
     )
     config = RenderConfig(admin_socket=str(site.sockets.admin), state_file=str(site.sockets.state_file))
-    return MarkedRenderer(text.encode(), ("web",), config)
+    return ManagedBlockRenderer(text.encode(), ("web",), config)
 
 
-def built_in(site: Site) -> ConfigRenderer:
+def built_in(site: HAProxySite) -> ConfigRenderer:
     """Return the renderer of the built-in template with the line in `defaults_lines`."""
     return Renderer(
         RenderConfig(
@@ -67,7 +67,7 @@ def built_in(site: Site) -> ConfigRenderer:
     )
 
 
-async def status(site: Site, method: str) -> str:
+async def status(site: HAProxySite, method: str) -> str:
     """Send one request and return the status code."""
     stream = await trio.open_tcp_stream(HOST, site.port)
     async with stream:
@@ -86,7 +86,7 @@ async def status(site: Site, method: str) -> str:
     ],
     ids=["user-managed defaults", "user-managed backend", "all errors", "defaults_lines"],
 )
-async def test_a_get_is_sent_to_another_server_and_a_post_is_not(site: Site, make) -> None:
+async def test_a_get_is_sent_to_another_server_and_a_post_is_not(site: HAProxySite, make) -> None:
     renderer = make(site)
     async with applications({"sick": "503 Sick", "well": "200 OK"}) as (ports, asked):
         facts = [

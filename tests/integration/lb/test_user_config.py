@@ -15,15 +15,16 @@ from lb.cli import run as gossip_lb
 from lb.cli.serve import prepare
 from lb.daemon.base_config import shares_file
 from lb.daemon.config_watcher import POLL_INTERVAL
-from lb.haproxy.config.managed_block import BEGIN, END, has_marks, without_marked
-from lb.haproxy.config.parser import is_ours
+from lb.haproxy.config.managed_block import BEGIN, END, has_managed_block, remove_managed_blocks
+from lb.haproxy.config.parser import is_unedited_generated
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.origin import read_from_disk
 from tests.integration.lb.haproxy.test_bind import listening
 from tests.integration.lb.log_events import logged, reasons
 from tests.integration.lb.sync.test_runtime_update import serve
 from tests.integration.lb.test_run import balancing, lb_config
-from tests.support.real_haproxy import HOST, Site, eventually, web_servers
+from tests.support.real_haproxy import HOST, HAProxySite, web_servers
+from tests.support.waiting import eventually_async
 
 pytestmark = pytest.mark.haproxy
 
@@ -45,19 +46,19 @@ backend nodes
 FLAGS = {"listen": (), "stats_bind": None, "backends": ("nodes",)}
 
 
-def write(site: Site, change: Callable[[str], str] = str) -> bytes:
+def write(site: HAProxySite, change: Callable[[str], str] = str) -> bytes:
     """Write the user-managed file, as the operator would after an edit."""
     text = change(OWN.format(address=f"{HOST}:{site.port}")).encode()
     site.config.write_bytes(text)
     return text
 
 
-def with_socket(site: Site, text: str) -> str:
+def with_socket(site: HAProxySite, text: str) -> str:
     """Return the file with an admin socket added."""
     return text.replace("global\n", f"global\n    stats socket {site.sockets.admin} level admin\n")
 
 
-async def get(site: Site, path: str = "/") -> str:
+async def get(site: HAProxySite, path: str = "/") -> str:
     """Send one request and return the response."""
     stream = await trio.open_tcp_stream(HOST, site.port)
     async with stream:
@@ -66,18 +67,20 @@ async def get(site: Site, path: str = "/") -> str:
 
 
 @pytest.mark.trio
-async def test_members_serve_from_a_user_managed_file_and_its_lines_are_preserved(site: Site) -> None:
+async def test_members_serve_from_a_user_managed_file_and_its_lines_are_preserved(site: HAProxySite) -> None:
     text = write(site)
     async with web_servers("a", "b") as ports, balancing(site, **FLAGS) as scene:
         await scene.join_server("a", ports["a"])
         await scene.join_server("b", ports["b"])
         await scene.runs("a", "b")
-        assert without_marked(site.config.read_bytes()) == text
+        assert remove_managed_blocks(site.config.read_bytes()) == text
         assert "200 OK" in await get(site)
 
 
 @pytest.mark.trio
-async def test_server_that_joins_while_an_edit_is_validated_gets_traffic(site: Site, tmp_path: Path) -> None:
+async def test_server_that_joins_while_an_edit_is_validated_gets_traffic(
+    site: HAProxySite, tmp_path: Path
+) -> None:
     write(site)
     trying, go = tmp_path / "trying", tmp_path / "go"
     go.touch()
@@ -89,16 +92,16 @@ async def test_server_that_joins_while_an_edit_is_validated_gets_traffic(site: S
         go.unlink()
         trying.unlink()
         write(site, lambda text: text.replace("200", "300"))
-        await eventually(trying.exists)
+        await eventually_async(trying.exists)
         await scene.join_server("b", ports["b"])
-        await eventually(lambda: len(scene.balancer._controller.decisions.plan.servers) == 2)
+        await eventually_async(lambda: len(scene.balancer._controller.decisions.plan.servers) == 2)
         go.touch()
         await scene.runs("a", "b")
         assert b"maxconn 300" in site.config.read_bytes()
 
 
 @pytest.mark.trio
-async def test_edit_takes_effect_without_a_signal(site: Site) -> None:
+async def test_edit_takes_effect_without_a_signal(site: HAProxySite) -> None:
     write(site)
     async with web_servers("a") as ports, balancing(site, **FLAGS) as scene:
         await scene.join_server("a", ports["a"])
@@ -111,13 +114,13 @@ async def test_edit_takes_effect_without_a_signal(site: Site) -> None:
         async def is_in_force() -> bool:
             return "x-new: yes" in await get(site)
 
-        await eventually(is_in_force)
+        await eventually_async(is_in_force)
         await scene.runs("a")
-        assert without_marked(site.config.read_bytes()) == edited
+        assert remove_managed_blocks(site.config.read_bytes()) == edited
 
 
 @pytest.mark.trio
-async def test_a_standby_listens_on_an_address_that_another_machine_has(site: Site) -> None:
+async def test_a_standby_listens_on_an_address_that_another_machine_has(site: HAProxySite) -> None:
     write(site)
     async with web_servers("a") as ports, balancing(site, **FLAGS) as scene:
         await scene.join_server("a", ports["a"])
@@ -132,12 +135,12 @@ async def test_a_standby_listens_on_an_address_that_another_machine_has(site: Si
             except OSError:  # the connection went to the old worker, which has just exited
                 return False
 
-        await eventually(is_listening)
+        await eventually_async(is_listening)
 
 
 @pytest.mark.trio
 async def test_an_invalid_edit_changes_nothing_but_the_log(
-    site: Site, caplog: pytest.LogCaptureFixture
+    site: HAProxySite, caplog: pytest.LogCaptureFixture
 ) -> None:
     write(site)
     async with web_servers("a") as ports, balancing(site, **FLAGS) as scene:
@@ -145,7 +148,7 @@ async def test_an_invalid_edit_changes_nothing_but_the_log(
         await scene.runs("a")
         before = await scene.haproxy.identity()
         edited = write(site, lambda text: text.replace("balance", "balnce"))
-        await eventually(lambda: logged(caplog, "lb.refused"))
+        await eventually_async(lambda: logged(caplog, "lb.refused"))
         assert "unknown keyword 'balnce'" in logged(caplog, "lb.refused")[0].reason
         assert site.config.read_bytes() == edited
         assert await scene.haproxy.identity() == before
@@ -154,26 +157,26 @@ async def test_an_invalid_edit_changes_nothing_but_the_log(
 
 @pytest.mark.trio
 async def test_reverting_an_invalid_edit_adds_the_servers_that_joined_meanwhile(
-    site: Site, caplog: pytest.LogCaptureFixture
+    site: HAProxySite, caplog: pytest.LogCaptureFixture
 ) -> None:
     write(site)
     async with web_servers("a", "b") as ports, balancing(site, **FLAGS, reconcile_interval=300.0) as scene:
         await scene.join_server("a", ports["a"])
         await scene.runs("a")
-        await eventually(lambda: b"server a " in site.config.read_bytes())
+        await eventually_async(lambda: b"server a " in site.config.read_bytes())
         good = site.config.read_bytes()
         site.config.write_bytes(good.replace(b"balance", b"balnce"))
-        await eventually(lambda: logged(caplog, "lb.refused"))
+        await eventually_async(lambda: logged(caplog, "lb.refused"))
         await scene.join_server("b", ports["b"])
         await serve(site, "a", "b")
         await trio.sleep(2 * POLL_INTERVAL)  # until no update is in progress
         site.config.write_bytes(good)
-        await eventually(lambda: b"server b " in site.config.read_bytes())
+        await eventually_async(lambda: b"server b " in site.config.read_bytes())
 
 
 @pytest.mark.trio
 async def test_a_valid_edit_that_cannot_be_loaded_leaves_file_and_worker_alone(
-    site: Site, caplog: pytest.LogCaptureFixture
+    site: HAProxySite, caplog: pytest.LogCaptureFixture
 ) -> None:
     write(site)
     async with web_servers("a", "taken") as ports, balancing(site, **FLAGS) as scene:
@@ -183,20 +186,20 @@ async def test_a_valid_edit_that_cannot_be_loaded_leaves_file_and_worker_alone(
         edited = write(
             site, lambda text: text.replace("    bind", f"    bind {HOST}:{ports['taken']}\n    bind")
         )
-        await eventually(lambda: "address already in use" in str(reasons(caplog, "lb.refused")))
+        await eventually_async(lambda: "address already in use" in str(reasons(caplog, "lb.refused")))
         assert site.config.read_bytes() == edited
         assert await scene.haproxy.identity() == before
 
 
 @pytest.mark.trio
-async def test_existing_server_line_is_used_for_the_member_at_its_address(site: Site) -> None:
+async def test_existing_server_line_is_used_for_the_member_at_its_address(site: HAProxySite) -> None:
     async with web_servers("a", "b") as ports:
         write(site, lambda text: f"{text}    server b {HOST}:{ports['a']}\n")
         async with balancing(site, **FLAGS) as scene:
             a = await scene.join_server("a", ports["a"])
             await scene.join_server("b", ports["b"])
             # The operator's line has the address of a, and the name of b.
-            await eventually(lambda: len(scene.servers()) == 2)
+            await eventually_async(lambda: len(scene.servers()) == 2)
             [other] = [name for name in scene.servers() if name != "b"]
             assert other.startswith("b-")
             await scene.runs("b", other)
@@ -204,21 +207,21 @@ async def test_existing_server_line_is_used_for_the_member_at_its_address(site: 
 
             async def is_drained() -> bool:
                 return [
-                    r.place.name.server for r in await scene.haproxy.runtime.servers() if r.is_drained
+                    r.address.name.server for r in await scene.haproxy.runtime.servers() if r.is_drained
                 ] == ["b"]
 
-            await eventually(is_drained)
+            await eventually_async(is_drained)
 
             async def serves() -> bool:
                 return "200 OK" in await get(site)
 
-            await eventually(serves)
+            await eventually_async(serves)
             assert len(scene.servers()) == 2
 
 
 @pytest.mark.trio
 async def test_managed_blocks_removed_by_a_tool_are_restored_with_one_warning(
-    site: Site, caplog: pytest.LogCaptureFixture
+    site: HAProxySite, caplog: pytest.LogCaptureFixture
 ) -> None:
     text = write(site)
     async with web_servers("a") as ports, balancing(site, **FLAGS) as scene:
@@ -227,27 +230,27 @@ async def test_managed_blocks_removed_by_a_tool_are_restored_with_one_warning(
         for _ in range(3):
             write(site)
             await scene.runs("a")
-        assert without_marked(site.config.read_bytes()) == text
+        assert remove_managed_blocks(site.config.read_bytes()) == text
     advice = [record.do for record in caplog.records if "a tool seems to write" in record.getMessage()]
     assert advice == ["let it write another file, and give that one as --template"]
     assert not list(site.directory.glob("haproxy.cfg.*")), "nothing was lost, so nothing needs a copy"
 
 
 @pytest.mark.trio
-async def test_edit_inside_a_managed_block_is_reverted_and_backed_up(site: Site) -> None:
+async def test_edit_inside_a_managed_block_is_reverted_and_backed_up(site: HAProxySite) -> None:
     write(site)
     async with web_servers("a") as ports, balancing(site, **FLAGS) as scene:
         await scene.join_server("a", ports["a"])
         await scene.runs("a")
         before = site.config.read_bytes()
         site.config.write_bytes(before.replace(b"server a ", b"server mine 10.0.0.9:80\n    server a "))
-        await eventually(lambda: site.config.read_bytes() == before)
+        await eventually_async(lambda: site.config.read_bytes() == before)
         [copy] = site.directory.glob("haproxy.cfg.edited-*")
         assert b"server mine" in copy.read_bytes()
 
 
 @pytest.mark.trio
-async def test_retargeted_symlink_counts_as_an_edit(site: Site) -> None:
+async def test_retargeted_symlink_counts_as_an_edit(site: HAProxySite) -> None:
     releases = [site.directory / name for name in ("one", "two")]
     for release in releases:
         release.mkdir()
@@ -259,7 +262,7 @@ async def test_retargeted_symlink_counts_as_an_edit(site: Site) -> None:
         await scene.runs("a")
         (site.directory / "new").symlink_to(releases[1] / "haproxy.cfg")
         (site.directory / "new").rename(site.config)
-        await eventually(lambda: b"server a " in (releases[1] / "haproxy.cfg").read_bytes())
+        await eventually_async(lambda: b"server a " in (releases[1] / "haproxy.cfg").read_bytes())
         await scene.runs("a")
         assert site.config.is_symlink()
         assert site.config.read_bytes().startswith(b"# two since")
@@ -269,7 +272,7 @@ async def test_retargeted_symlink_counts_as_an_edit(site: Site) -> None:
 
 @pytest.mark.trio
 async def test_a_file_uses_the_variables_of_the_running_haproxy(
-    site: Site, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    site: HAProxySite, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     text = write(site, lambda text: with_socket(site, text.replace(str(site.port), '"${SITE_PORT}"')))
     monkeypatch.setenv("SITE_PORT", str(site.port))
@@ -279,20 +282,20 @@ async def test_a_file_uses_the_variables_of_the_running_haproxy(
             await scene.join_server("a", ports["a"])
             await scene.runs("a")
             assert "200 OK" in await get(site)
-    assert without_marked(site.config.read_bytes()) == text
+    assert remove_managed_blocks(site.config.read_bytes()) == text
     assert not logged(caplog, "lb.refused")
 
 
 @pytest.mark.trio
 async def test_invalid_file_is_kept_while_the_running_haproxy_keeps_serving(
-    site: Site, caplog: pytest.LogCaptureFixture
+    site: HAProxySite, caplog: pytest.LogCaptureFixture
 ) -> None:
     text = write(site, partial(with_socket, site))
     async with web_servers("a") as ports, site.running(text):
         broken = write(site, lambda text: with_socket(site, text).replace("balance", "balnce"))
         async with balancing(site, **FLAGS, start_haproxy=False) as scene:
             await scene.join_server("a", ports["a"])
-            await eventually(lambda: logged(caplog, "lb.refused"))
+            await eventually_async(lambda: logged(caplog, "lb.refused"))
             assert site.config.read_bytes() == broken
             write(site)
             await scene.runs("a")
@@ -300,27 +303,27 @@ async def test_invalid_file_is_kept_while_the_running_haproxy_keeps_serving(
 
 
 @pytest.mark.trio
-async def test_haproxy_starts_with_the_last_good_copy_and_the_invalid_file_stays(site: Site) -> None:
+async def test_haproxy_starts_with_the_last_good_copy_and_the_invalid_file_stays(site: HAProxySite) -> None:
     write(site)
     async with web_servers("a") as ports:
         async with balancing(site, **FLAGS) as scene:
             await scene.join_server("a", ports["a"])
             await scene.runs("a")
-            await eventually((site.directory / ".lb.good").exists)
+            await eventually_async((site.directory / ".lb.good").exists)
         broken = write(site, lambda text: text.replace("balance", "balnce"))
         async with balancing(site, **FLAGS):
 
             async def serves() -> bool:
                 return "200 OK" in await get(site)
 
-            await eventually(scene.haproxy.processes)
-            await eventually(serves)
-            await eventually(lambda: site.config.read_bytes() == broken)
+            await eventually_async(scene.haproxy.processes)
+            await eventually_async(serves)
+            await eventually_async(lambda: site.config.read_bytes() == broken)
     [copy] = site.directory.glob("haproxy.cfg.invalid-*")
     assert copy.read_bytes() == broken
 
 
-def command(site: Site, *more: str) -> list[str]:
+def command(site: HAProxySite, *more: str) -> list[str]:
     sockets = ["--master-socket", str(site.sockets.master), "--admin-socket", str(site.sockets.admin)]
     return [
         "run",
@@ -346,7 +349,7 @@ def command(site: Site, *more: str) -> list[str]:
     ],
 )
 def test_unusable_setup_exits_with_code_2_and_changes_nothing(
-    site: Site, capsys: pytest.CaptureFixture[str], old: str, new: str, flags: list[str], message: str
+    site: HAProxySite, capsys: pytest.CaptureFixture[str], old: str, new: str, flags: list[str], message: str
 ) -> None:
     text = write(site, lambda text: text.replace(old, new))
     assert gossip_lb(command(site, *(str(site.config) if flag == "FILE" else flag for flag in flags))) == 2
@@ -355,7 +358,7 @@ def test_unusable_setup_exits_with_code_2_and_changes_nothing(
 
 
 def test_deleted_file_is_not_replaced_by_one_without_the_user_lines(
-    site: Site, capsys: pytest.CaptureFixture[str]
+    site: HAProxySite, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (site.directory / ".lb.good").write_bytes(write(site) + f"    {BEGIN}\n    {END}\n".encode())
     site.config.unlink()
@@ -364,7 +367,7 @@ def test_deleted_file_is_not_replaced_by_one_without_the_user_lines(
     assert not site.config.exists()
 
 
-def test_a_file_that_only_root_may_change_is_left_alone(site: Site) -> None:
+def test_a_file_that_only_root_may_change_is_left_alone(site: HAProxySite) -> None:
     with TemporaryDirectory() as folder:
         config = Path(folder, "haproxy.cfg")
         config.write_bytes(write(site))
@@ -385,7 +388,7 @@ def test_a_file_that_only_root_may_change_is_left_alone(site: Site) -> None:
 
 
 @pytest.mark.trio
-async def test_plain_haproxy_cfg_can_be_a_read_only_template(site: Site) -> None:
+async def test_plain_haproxy_cfg_can_be_a_read_only_template(site: HAProxySite) -> None:
     theirs = site.directory / "theirs.cfg"
     write(site)
     site.config.rename(theirs)
@@ -393,17 +396,19 @@ async def test_plain_haproxy_cfg_can_be_a_read_only_template(site: Site) -> None
     async with web_servers("a") as ports, balancing(site, **FLAGS, template=str(theirs)) as scene:
         await scene.join_server("a", ports["a"])
         await scene.runs("a")
-        assert is_ours(site.config.read_bytes())
+        assert is_unedited_generated(site.config.read_bytes())
         fresh = theirs.read_text().replace("# since", "# again since")
         (site.directory / "new").write_text(fresh)
         (site.directory / "new").rename(theirs)
-        await eventually(lambda: site.config.read_bytes().startswith(b"# again since"))
+        await eventually_async(lambda: site.config.read_bytes().startswith(b"# again since"))
         await scene.runs("a")
     assert theirs.read_text() == fresh
 
 
 @pytest.mark.trio
-async def test_unmark_leaves_a_working_static_file(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_unmark_leaves_a_working_static_file(
+    site: HAProxySite, capsys: pytest.CaptureFixture[str]
+) -> None:
     text = write(site)
     async with web_servers("a") as ports:
         async with balancing(site, **FLAGS) as scene:
@@ -413,14 +418,14 @@ async def test_unmark_leaves_a_working_static_file(site: Site, capsys: pytest.Ca
             assert "holds it" in capsys.readouterr().err
         assert gossip_lb(["unmark", "--config-path", str(site.config)]) == 0
         static = site.config.read_bytes()
-        assert not has_marks(static)
+        assert not has_managed_block(static)
         assert set(text.splitlines()) <= set(static.splitlines())
         async with site.running(static):
             assert "200 OK" in await get(site)
         assert gossip_lb(["unmark", "--config-path", str(site.config)]) == 1
 
 
-def test_generated_file_stays_fully_generated(site: Site) -> None:
+def test_generated_file_stays_fully_generated(site: HAProxySite) -> None:
     site.config.write_bytes(site.content({}))
     config = lb_config(site, **FLAGS)
     file = ConfigFile(site.config, config.validator)

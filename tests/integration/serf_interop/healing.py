@@ -17,7 +17,8 @@ from functools import partial
 from itertools import product
 from pathlib import Path
 
-from tests.support.agents import OURS, Agent, Agents, agents, eventually
+from tests.support.agents import OURS, Agent, Agents, agents
+from tests.support.waiting import eventually
 
 SEEDS = ("seed-1.cluster", "seed-2.cluster")
 NAMES = ("n1", "n2", "n3", "n4", "n5", "n6")
@@ -75,7 +76,7 @@ class Hosts:
         run("iptables", "-F", "OUTPUT")
 
 
-class Site:
+class PartitionedCluster:
     """Six agents that know two seeds by name."""
 
     def __init__(self, cluster: Agents, hosts: Hosts, *, grouped: bool) -> None:
@@ -140,7 +141,7 @@ class Site:
         return address
 
 
-def partition(site: Site) -> float:
+def partition(site: PartitionedCluster) -> float:
     """Partition the cluster until each side has reaped the other, then heal the partition."""
     sides = (NAMES[:3], NAMES[3:])
     site.hosts.cut(*({site.group(name): site.agents[name].host for name in side} for side in sides))
@@ -150,7 +151,7 @@ def partition(site: Site) -> float:
     return site.wait("both sides to meet again")
 
 
-def seeds_move(site: Site) -> float:
+def seeds_move(site: PartitionedCluster) -> float:
     """Restart every seed at a new address, then restart a member that knew only the old addresses."""
     site.kill(NAMES[:2])
     for name in NAMES[:2]:
@@ -161,7 +162,7 @@ def seeds_move(site: Site) -> float:
     return site.wait("all to follow the seeds")
 
 
-def mass_restart(site: Site) -> float:
+def mass_restart(site: PartitionedCluster) -> float:
     """Kill all members at once, and restart them at the same addresses."""
     addresses = dict(zip(NAMES, site.addresses_of(NAMES), strict=True))
     site.kill(NAMES)
@@ -170,14 +171,14 @@ def mass_restart(site: Site) -> float:
     return site.wait("all to return")
 
 
-def member_moves(site: Site) -> float:
+def member_moves(site: PartitionedCluster) -> float:
     """Kill a member, and immediately restart it at a different address."""
     site.kill(NAMES[4:5])
     site.restart(NAMES[4])
     return site.wait("all to hold the member alive at its new address")
 
 
-SCENARIOS: dict[str, Callable[[Site], float]] = {
+SCENARIOS: dict[str, Callable[[PartitionedCluster], float]] = {
     "partition": partition,
     "seeds move": seeds_move,
     "mass restart": mass_restart,
@@ -189,7 +190,7 @@ def main(scenario: str, folder: Path) -> None:
     hosts = Hosts(folder)
     run_scenario = SCENARIOS[scenario]
     with agents(folder) as cluster:
-        site = Site(cluster, hosts, grouped=run_scenario is partition)
+        site = PartitionedCluster(cluster, hosts, grouped=run_scenario is partition)
         sys.stdout.write(json.dumps({"seconds": round(run_scenario(site), 2)}) + "\n")
 
 

@@ -7,7 +7,8 @@ from base64 import b64decode, b64encode
 
 import pytest
 
-from tests.support.agents import OURS, SERF, eventually
+from tests.support.agents import OURS, SERF
+from tests.support.waiting import eventually
 
 
 @pytest.mark.serf

@@ -4,7 +4,8 @@ import re
 
 import pytest
 
-from tests.support.agents import OURS, SERF, Agent, agents, eventually
+from tests.support.agents import OURS, SERF, Agent, agents
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.serf, pytest.mark.timeout(300)]
 

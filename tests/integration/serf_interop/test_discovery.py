@@ -2,11 +2,14 @@
 
 import pytest
 
-from tests.support.agents import OURS, SERF, eventually, has_serf
-from tests.support.netns import why_not
+from tests.support.agents import OURS, SERF, has_serf
+from tests.support.netns import unavailable_reason
+from tests.support.waiting import eventually
 
 pytest.importorskip("zeroconf", reason="zeroconf IS NOT INSTALLED: pip install 'gossip-agent[mdns]'")
-pytestmark = pytest.mark.skipif(bool(why_not()), reason=f"no network namespaces: {why_not()}")
+pytestmark = pytest.mark.skipif(
+    bool(unavailable_reason()), reason=f"no network namespaces: {unavailable_reason()}"
+)
 
 READY_FOR_IPV6 = (
     *("sh", "-c"),

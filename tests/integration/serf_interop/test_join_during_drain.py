@@ -11,7 +11,8 @@ from gossip.serf.node import LocalMember, SerfNode
 from gossip.wire.address import pack_address
 from gossip.wire.codec import encode_push_pull
 from gossip.wire.stream import StreamReader, seal_stream
-from tests.support.agents import SERF, agents, eventually
+from tests.support.agents import SERF, agents
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.serf
 

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from gossip.agent.leave_drain import BUDGET
-from tests.support.agents import OURS, SERF, agents, eventually
+from tests.support.agents import OURS, SERF, agents
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.serf
 

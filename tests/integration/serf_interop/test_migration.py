@@ -7,11 +7,12 @@ import time
 
 import pytest
 
-from tests.support.agents import OURS, SERF, eventually, has_serf
-from tests.support.netns import HiddenAgent, Namespaces, why_not
+from tests.support.agents import OURS, SERF, has_serf
+from tests.support.netns import NamespacedAgent, Namespaces, unavailable_reason
+from tests.support.waiting import eventually
 
 pytestmark = [
-    pytest.mark.skipif(bool(why_not()), reason=f"no network namespaces: {why_not()}"),
+    pytest.mark.skipif(bool(unavailable_reason()), reason=f"no network namespaces: {unavailable_reason()}"),
     pytest.mark.serf,
     pytest.mark.timeout(400),
 ]
@@ -26,7 +27,7 @@ push/pull, which happens every 30 s.
 NAMES = {SERF: "serf", OURS: "ours"}
 
 
-def start(net: Namespaces, name: str, program: tuple[str, ...], **options: object) -> HiddenAgent:
+def start(net: Namespaces, name: str, program: tuple[str, ...], **options: object) -> NamespacedAgent:
     """Start an agent the way an init system would: bound to all addresses, with two other agents as seeds."""
     seeds = [f"-retry-join={agent.host}" for agent in net.agents[:SIZE] if agent.name != name][:2]
     return net.start(
@@ -36,7 +37,7 @@ def start(net: Namespaces, name: str, program: tuple[str, ...], **options: objec
     )  # fmt: skip
 
 
-def listed_members(agent: HiddenAgent) -> dict[str, tuple[str, str, str]]:
+def listed_members(agent: NamespacedAgent) -> dict[str, tuple[str, str, str]]:
     """Return each member's status, address and implementation, as reported by `serf members`."""
     command = ["ip", "netns", "exec", agent.namespace, *SERF, "members", "-format=json"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)

@@ -10,7 +10,8 @@ from random import Random
 
 import pytest
 
-from tests.support.agents import OURS, SERF, Agent, Agents, agents, eventually
+from tests.support.agents import OURS, SERF, Agent, Agents, agents
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.serf, pytest.mark.timeout(300)]
 

@@ -5,11 +5,12 @@ import time
 
 import pytest
 
-from tests.support.agents import OURS, SERF, eventually, has_serf
-from tests.support.netns import HiddenAgent, Namespaces, run, why_not
+from tests.support.agents import OURS, SERF, has_serf
+from tests.support.netns import NamespacedAgent, Namespaces, run, unavailable_reason
+from tests.support.waiting import eventually
 
 pytestmark = [
-    pytest.mark.skipif(bool(why_not()), reason=f"no network namespaces: {why_not()}"),
+    pytest.mark.skipif(bool(unavailable_reason()), reason=f"no network namespaces: {unavailable_reason()}"),
     pytest.mark.timeout(300),
 ]
 
@@ -21,20 +22,20 @@ SERF_TIMEOUT = 120.0
 """Timeout in seconds for Serf to forget the old address, after its gossip-to-the-dead time (about 22 s)."""
 
 
-def readdress(agent: HiddenAgent, old: str, new: str, *, away: float = 0.0) -> None:
+def readdress(agent: NamespacedAgent, old: str, new: str, *, away: float = 0.0) -> None:
     """Replace the address in the agent's namespace, leaving it without an address for `away` seconds."""
     run("ip", "-n", agent.namespace, "addr", "del", f"{old}/24", "dev", "eth0")
     time.sleep(away)
     run("ip", "-n", agent.namespace, "addr", "add", f"{new}/24", "dev", "eth0")
 
 
-def shown(agent: HiddenAgent, name: str) -> tuple[str, str]:
+def shown(agent: NamespacedAgent, name: str) -> tuple[str, str]:
     """Return the address and status that `agent` reports for the member `name`."""
     row = agent.members().get(name)
     return (row.address, row.status) if row else ("", "")
 
 
-def cluster_of(net: Namespaces, *programs: tuple[str, ...]) -> tuple[HiddenAgent, list[HiddenAgent]]:
+def cluster_of(net: Namespaces, *programs: tuple[str, ...]) -> tuple[NamespacedAgent, list[NamespacedAgent]]:
     mover = net.start("mover", "-profile=local", "-bind=0.0.0.0")
     others = [
         net.start(f"other-{number}", "-profile=local", f"-join={mover.host}", program=program)

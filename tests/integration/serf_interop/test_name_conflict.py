@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.support.agents import OURS, agents, eventually
+from tests.support.agents import OURS, agents
+from tests.support.waiting import eventually
 
 EXIT_TIMEOUT = 30.0
 

@@ -6,7 +6,8 @@ import re
 
 import pytest
 
-from tests.support.agents import OURS, SERF, agents, eventually
+from tests.support.agents import OURS, SERF, agents
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.serf
 

@@ -9,7 +9,8 @@ import pytest
 
 from gossip.recording.recording import decode_recording
 from tests.support import forked
-from tests.support.agents import OURS, SERF, Agent, agents, eventually
+from tests.support.agents import OURS, SERF, Agent, agents
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.serf, pytest.mark.timeout(300)]
 

@@ -5,8 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.compat.versions import GOSSIP, agree, hear_of_events, program_of, replace
-from tests.support.agents import OURS, agents, eventually
+from tests.compat.versions import GOSSIP, agree, change_tags_and_query, program_of, replace
+from tests.support.agents import OURS, agents
+from tests.support.waiting import eventually
 
 EARLIER = "c88a032"
 """The first version that derives its initial incarnation from the wall clock.
@@ -38,4 +39,4 @@ def test_a_cluster_agrees_at_every_step_of_a_rolling_upgrade(
             seed = running[number - 1]
             running[number] = replace(cluster, running[number], OURS, *OPTIONS, ending=ending, seed=seed)
             eventually(lambda: agree(running), GOSSIP, f"all to agree after step {number}")
-            hear_of_events(seed, running, number)
+            change_tags_and_query(seed, running, number)

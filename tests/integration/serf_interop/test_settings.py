@@ -4,7 +4,8 @@ import json
 
 import pytest
 
-from tests.support.agents import OURS, SERF, eventually
+from tests.support.agents import OURS, SERF
+from tests.support.waiting import eventually
 
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
 pytestmark = pytest.mark.serf

@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 from gossip.agent.state.snapshot_format import read_snapshot
-from tests.support.agents import OURS, SERF, Agent, Agents, agents, eventually
+from tests.support.agents import OURS, SERF, Agent, Agents, agents
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.serf, pytest.mark.timeout(300)]
 

@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 
 from gossip.ipc.client import Client
-from tests.support.agents import SERF, agents, eventually
+from tests.support.agents import SERF, agents
+from tests.support.waiting import eventually
 
 F_SETPIPE_SZ = 1031
 STALL = 60.0

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.errors import LocalProtocolError
-from gossip.serf.tags import TAGS_MAGIC, decode_tags, encode_tags, service_place
+from gossip.serf.tags import TAGS_MAGIC, decode_tags, encode_tags, split_service_address
 from gossip.wire.messages import MAX_META_BYTES
 
 MAGIC = bytes((TAGS_MAGIC,))
@@ -107,4 +107,4 @@ def test_any_metadata_decodes_to_text(meta):
     ],
 )
 def test_service_uses_the_agents_host_unless_its_tag_names_another(value, place):
-    assert service_place(value, "here") == place
+    assert split_service_address(value, "here") == place

@@ -109,7 +109,7 @@ def test_printed_settings_with_a_tags_file_can_be_loaded(toml, tmp_path, capsys)
 def test_user_managed_config_as_template_may_be_as_large_as_haproxy_cfg(tmp_path):
     path = tmp_path / "mine.cfg"
     path.write_bytes(b"backend web\n#".ljust(MAX_CONFIG_BYTES))
-    assert load_lb_config({"template": str(path)}, None, {}).read_plain()
+    assert load_lb_config({"template": str(path)}, None, {}).read_plain_template()
     path.write_bytes(b"backend web\n#".ljust(MAX_CONFIG_BYTES + 1))
     with pytest.raises(ConfigError, match=f"longer than {MAX_CONFIG_BYTES} bytes"):
         load_lb_config({"template": str(path)}, None, {})

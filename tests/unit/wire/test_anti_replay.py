@@ -43,7 +43,7 @@ def test_a_packet_is_accepted_only_once():
 def test_a_forged_packet_does_not_spend_the_nonce_of_a_genuine_one():
     window = ReplayWindow()
     forged = packet()[:-1] + bytes((packet()[-1] ^ 1,))
-    with pytest.raises(RemoteProtocolError, match="no installed key"):
+    with pytest.raises(RemoteProtocolError, match="the peer uses a different key"):
         unseal(forged, encryption=KEYS, replays=window, now=1.0)
     assert len(window) == 0
     assert unseal(packet(), encryption=KEYS, replays=window, now=1.0) == [encode(PING)]

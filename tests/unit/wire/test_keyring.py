@@ -148,12 +148,12 @@ def test_a_changed_payload_or_label_or_key_is_rejected(version):
         payload[:index] + bytes((payload[index] ^ 4,)) + payload[index + 1 :] for index in range(len(payload))
     ]
     for attempt in changed[1:]:
-        with pytest.raises(RemoteProtocolError, match="no installed key could decrypt"):
+        with pytest.raises(RemoteProtocolError, match="the peer uses a different key"):
             ring.decrypt(attempt, b"label")
     with pytest.raises(RemoteProtocolError, match="unknown encryption version"):
         ring.decrypt(changed[0], b"label")
     for keys, aad in ((ring, b"other"), (Keyring([K24, K32]), b"label")):
-        with pytest.raises(RemoteProtocolError, match="no installed key could decrypt"):
+        with pytest.raises(RemoteProtocolError, match="the peer uses a different key"):
             keys.decrypt(payload, aad)
 
 

@@ -100,7 +100,7 @@ def test_a_stream_reply_authenticates_the_label_without_sending_it():
     assert reader.next_event() is not None
     other = StreamReader(encryption=keys, label=b"red", header=b"")
     other.receive_data(answer)
-    with pytest.raises(RemoteProtocolError, match="no installed key"):
+    with pytest.raises(RemoteProtocolError, match="the peer uses a different key"):
         other.next_event()
 
 
@@ -132,7 +132,7 @@ def test_skipping_the_inbound_check_requires_no_header_but_still_authenticates_t
     with pytest.raises(WrongLabelError):
         unseal(datagram, encryption=keys, label=b"blue", header=b"")
     if keys is not None:
-        with pytest.raises(RemoteProtocolError, match="no installed key"):
+        with pytest.raises(RemoteProtocolError, match="the peer uses a different key"):
             unseal(stripped, encryption=keys, label=b"red", header=b"")
 
 

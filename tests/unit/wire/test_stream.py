@@ -162,7 +162,7 @@ def test_ciphertext_is_rejected_at_its_first_byte_without_keys():
 
 def test_a_frame_cannot_be_decrypted_with_another_key():
     sealed = seal_stream(PLAIN, compress=False, encryption=KEYS, nonce=NONCE)
-    with pytest.raises(RemoteProtocolError, match="no installed key could decrypt"):
+    with pytest.raises(RemoteProtocolError, match="the peer uses a different key"):
         read(sealed, Keyring([b"x" * 16]))
 
 

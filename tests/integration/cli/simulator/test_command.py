@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from gossip.cli.main import run
-from gossip.cli.program import DONE, FAILED, MISUSED
+from gossip.cli.program import DONE, FAILED, INVALID_USAGE
 from tests.unit.sim.harness import NEVER_HEALED
 
 GOOD = 'nodes = 4\nprofile = "local"\nduration = 10\n[[acts]]\ndo = "crash"\nnode = "n1"\nat = 2\n'
@@ -102,14 +102,14 @@ def test_number_of_jobs_does_not_change_the_output(capsys):
     ],
 )
 def test_usage_error_is_one_line(args, message, capsys):
-    assert run(["sim", *args]) == MISUSED
+    assert run(["sim", *args]) == INVALID_USAGE
     error = capsys.readouterr().err
     assert message in error
     assert error.count("\n") == 1
 
 
 def test_invalid_scenario_file_is_a_usage_error(scenario, capsys):
-    assert run(["sim", "run", scenario("nodez = 3")]) == MISUSED
+    assert run(["sim", "run", scenario("nodez = 3")]) == INVALID_USAGE
     assert "object contains unknown field `nodez`" in capsys.readouterr().err
 
 

@@ -6,7 +6,7 @@ import pytest
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
 from lb.operator_drain import store
-from lb.operator_drain.store import DrainRecord, DrainStore, FullError, read_words
+from lb.operator_drain.store import DrainRecord, DrainStore, FullError, decode_records
 from lb.state_files import DamagedError
 
 
@@ -25,12 +25,12 @@ def test_latest_record_wins_regardless_of_arrival_order(kept):
 
 def test_drain_with_a_future_timestamp_can_be_undone(kept):
     kept.merge([DrainRecord(b"web-1", True, 2**53 - 2)])
-    kept.merge([kept.say("web-1", is_on=False)])
+    kept.merge([kept.new_record("web-1", is_on=False)])
     assert kept.members == {}
 
 
 def test_drains_survive_a_restart_with_non_utf8_names(kept, tmp_path):
-    kept.merge([kept.say("web-\udcff", is_on=True)])
+    kept.merge([kept.new_record("web-\udcff", is_on=True)])
     kept.save(kept.records)
     later = DrainStore(ConfigFile(tmp_path / "haproxy.cfg", Validator()))
     later.load()
@@ -61,7 +61,7 @@ def test_only_the_oldest_undrain_is_dropped_at_the_limit(kept, monkeypatch):
 )
 def test_malformed_message_is_rejected(payload):
     with pytest.raises(DamagedError):
-        read_words(payload)
+        decode_records(payload)
 
 
 def test_a_drain_without_room_does_not_discard_the_rest_of_its_message(kept, monkeypatch):

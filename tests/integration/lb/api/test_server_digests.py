@@ -3,7 +3,14 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lb.drift.digests import ASK_INTERVAL, AT_MOST, CALM, REGULAR, ServerDigests, servers_digest
+from lb.drift.digests import (
+    MAX_SEND_DELAY,
+    RECHECK_INTERVAL,
+    RESEND_INTERVAL,
+    SEND_DELAY,
+    ServerDigests,
+    servers_digest,
+)
 
 GRACE_PERIOD = 40.0
 OLD, NEW = b"old", b"new"
@@ -11,7 +18,7 @@ OLD, NEW = b"old", b"new"
 
 def one_that_runs(digest: bytes, now: float = 0.0) -> ServerDigests:
     digests = ServerDigests(GRACE_PERIOD)
-    digests.run(digest, now)
+    digests.set_local(digest, now)
     return digests
 
 
@@ -48,50 +55,50 @@ def test_moving_a_server_to_another_backend_changes_the_digest():
 def test_digest_is_sent_after_changes_settle_or_after_the_maximum_delay():
     digests = ServerDigests(GRACE_PERIOD)
     assert digests.ask_at == float("inf")
-    digests.run(OLD, 100.0)
-    assert digests.ask_at == 100.0 + CALM
+    digests.set_local(OLD, 100.0)
+    assert digests.ask_at == 100.0 + SEND_DELAY
     for count in range(10):
-        digests.run(b"%d" % count, 102.0 + 4 * count)
-    assert digests.ask_at == 100.0 + AT_MOST
-    digests.ask(120.0)
-    assert digests.ask_at == 120.0 + REGULAR
+        digests.set_local(b"%d" % count, 102.0 + 4 * count)
+    assert digests.ask_at == 100.0 + MAX_SEND_DELAY
+    digests.mark_queried(120.0)
+    assert digests.ask_at == 120.0 + RESEND_INTERVAL
 
 
 def test_balancer_that_makes_the_same_change_a_little_later_has_not_drifted():
     digests = one_that_runs(OLD)
-    digests.hear("lb-2", OLD, 1.0)
-    digests.run(NEW, 1000.0)
-    digests.ask(1000.0 + CALM)
-    digests.hear("lb-2", OLD, 1000.0 + CALM)
+    digests.set_peer("lb-2", OLD, 1.0)
+    digests.set_local(NEW, 1000.0)
+    digests.mark_queried(1000.0 + SEND_DELAY)
+    digests.set_peer("lb-2", OLD, 1000.0 + SEND_DELAY)
     assert not digests.drifted
-    digests.hear("lb-2", NEW, 1010.0)
+    digests.set_peer("lb-2", NEW, 1010.0)
     assert not digests.drifted
 
 
 def test_difference_counts_as_drift_only_after_a_recheck():
     digests = one_that_runs(NEW)
-    digests.ask(CALM)
-    digests.hear("lb-2", OLD, CALM)
-    assert digests.ask_at == CALM + GRACE_PERIOD
+    digests.mark_queried(SEND_DELAY)
+    digests.set_peer("lb-2", OLD, SEND_DELAY)
+    assert digests.ask_at == SEND_DELAY + GRACE_PERIOD
     assert not digests.drifted
-    digests.ask(CALM + GRACE_PERIOD)
-    assert digests.ask_at == CALM + GRACE_PERIOD + ASK_INTERVAL  # no response arrives
-    digests.hear("lb-2", OLD, CALM + GRACE_PERIOD)
-    assert digests.drifted == {"lb-2": CALM}
-    assert digests.ask_at == CALM + GRACE_PERIOD + REGULAR
-    digests.keep(["lb-3"])
+    digests.mark_queried(SEND_DELAY + GRACE_PERIOD)
+    assert digests.ask_at == SEND_DELAY + GRACE_PERIOD + RECHECK_INTERVAL  # no response arrives
+    digests.set_peer("lb-2", OLD, SEND_DELAY + GRACE_PERIOD)
+    assert digests.drifted == {"lb-2": SEND_DELAY}
+    assert digests.ask_at == SEND_DELAY + GRACE_PERIOD + RESEND_INTERVAL
+    digests.retain(["lb-3"])
     assert not digests.drifted
 
 
 def test_stuck_balancer_has_drifted_however_often_local_servers_change():
     digests = one_that_runs(b"0")
-    digests.hear("frozen", b"0", 0.0)
-    digests.hear("well", b"0", 0.0)
+    digests.set_peer("frozen", b"0", 0.0)
+    digests.set_peer("well", b"0", 0.0)
     for count in range(1, 10):
         now = 10.0 * count
-        digests.run(b"%d" % count, now)
-        digests.hear("frozen", b"0", now + 5)
-        digests.hear("well", b"%d" % (count - 1), now + 5)  # always late by one change
+        digests.set_local(b"%d" % count, now)
+        digests.set_peer("frozen", b"0", now + 5)
+        digests.set_peer("well", b"%d" % (count - 1), now + 5)  # always late by one change
     assert digests.drifted == {"frozen": 10.0}
 
 
@@ -107,19 +114,19 @@ def test_stuck_balancer_has_drifted_however_often_local_servers_change():
 )
 def test_drift_is_reported_correctly_after_the_next_query_whatever_came_before(steps):
     now, digests = 0.0, ServerDigests(GRACE_PERIOD)
-    digests.run(b"a", now)
+    digests.set_local(b"a", now)
     theirs = b"a"
     for what, digest, seconds in steps:
         now += seconds
         if what == "run":
-            digests.run(digest, now)
+            digests.set_local(digest, now)
         elif what == "hear":
             theirs = digest
-            digests.hear("lb-2", digest, now)
+            digests.set_peer("lb-2", digest, now)
         else:
-            digests.ask(now)
+            digests.mark_queried(now)
     for _ in range(4):  # from now on nothing changes, and the peer responds
         now = max(now, digests.ask_at)
-        digests.ask(now)
-        digests.hear("lb-2", theirs, now)
+        digests.mark_queried(now)
+        digests.set_peer("lb-2", theirs, now)
     assert bool(digests.drifted) == (theirs != digests.ours)

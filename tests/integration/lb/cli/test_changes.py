@@ -6,8 +6,8 @@ import pytest
 
 from lb.cli import run
 from lb.cli.format_changes import format_diff, format_history, format_plan
-from tests.support.agents import eventually
-from tests.support.lb_cluster import PATIENCE, balanced_site
+from tests.support.lb_cluster import TIMEOUT, balanced_site
+from tests.support.waiting import eventually
 
 
 @pytest.mark.haproxy
@@ -20,10 +20,10 @@ def test_history_and_diff_show_each_change_with_its_reason(tmp_path, capsys):
     with balanced_site(tmp_path) as site:
         site.add("web-1")
         site.add("web-2")
-        eventually(lambda: "web-2 arrived" in said("history"), PATIENCE, "the last change in the history")
+        eventually(lambda: "web-2 arrived" in said("history"), TIMEOUT, "the last change in the history")
         *_, last = json.loads(said("history", "--format=json"))["changes"]
         logged = f"event=lb.swap id={last['id']} "
-        eventually(lambda: logged in (tmp_path / "lb-1.log").read_text(), PATIENCE, "the same ID in the log")
+        eventually(lambda: logged in (tmp_path / "lb-1.log").read_text(), TIMEOUT, "the same ID in the log")
         change = said("diff", str(last["id"]))
         assert "\n+    server web-2 " in change
         assert "\n-    server" not in change
@@ -32,7 +32,7 @@ def test_history_and_diff_show_each_change_with_its_reason(tmp_path, capsys):
         assert "\n-    server web-2 " in backwards
         assert "\n+    server" not in backwards
         nothing = "No changes pending.\n"
-        eventually(lambda: said("plan") == nothing, PATIENCE, "the last change in effect")
+        eventually(lambda: said("plan") == nothing, TIMEOUT, "the last change in effect")
         assert "there is no change '99': see 'gossip-lb history'" in said("diff", "99", code=2)
 
 

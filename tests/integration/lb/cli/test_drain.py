@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.lb.cli.cli_runner import CliRunner
-from tests.support.agents import eventually
-from tests.support.lb_cluster import PATIENCE, balanced_site
+from tests.support.lb_cluster import TIMEOUT, balanced_site
+from tests.support.waiting import eventually
 
 
 @pytest.mark.haproxy
@@ -17,37 +17,35 @@ def test_drain_persists_on_all_balancers_until_undrain(tmp_path, capsys):
         site.add("web-1")
         site.add("web-2")
         assert first.run_command("drain", "web-1") == "web-1 gets no new requests at lb-1\n"
-        eventually(lambda: first.in_haproxy() == {"web-1": "DRAIN", "web-2": "UP"}, PATIENCE, "the drain")
-        assert "drained by a person" in first.run_command("status")
+        eventually(lambda: first.in_haproxy() == {"web-1": "DRAIN", "web-2": "UP"}, TIMEOUT, "the drain")
+        assert "drained by an operator" in first.run_command("status")
 
         second = CliRunner(site.add_balancer(), capsys)
         eventually(
-            lambda: second.in_haproxy() == {"web-1": "DRAIN", "web-2": "UP"}, PATIENCE, "the newcomer's drain"
+            lambda: second.in_haproxy() == {"web-1": "DRAIN", "web-2": "UP"}, TIMEOUT, "the newcomer's drain"
         )
         site.restart_balancer()
-        eventually(lambda: "web-1" in first.in_haproxy(), PATIENCE, "an answer")
+        eventually(lambda: "web-1" in first.in_haproxy(), TIMEOUT, "an answer")
         assert first.in_haproxy()["web-1"] == "DRAIN"
 
         site.kill("web-1")
         absent = "drained by an operator, and currently not in HAProxy: web-1"
-        eventually(lambda: absent in first.status_text(), PATIENCE, "the failed server is out")
+        eventually(lambda: absent in first.status_text(), TIMEOUT, "the failed server is out")
         site.start("web-1")
-        eventually(
-            lambda: first.in_haproxy().get("web-1") == "DRAIN", PATIENCE, "the server is back, drained"
-        )
+        eventually(lambda: first.in_haproxy().get("web-1") == "DRAIN", TIMEOUT, "the server is back, drained")
 
-        eventually(lambda: len(first.status()["servers"]) == 2, PATIENCE, "both servers")
+        eventually(lambda: len(first.status()["servers"]) == 2, TIMEOUT, "both servers")
         assert "web-1 gets requests again at lb-2, lb-1" in second.run_command("undrain", "web-1")
         for operator in (first, second):
             eventually(
-                lambda operator=operator: operator.in_haproxy().get("web-1") == "UP", PATIENCE, "web-1 serves"
+                lambda operator=operator: operator.in_haproxy().get("web-1") == "UP", TIMEOUT, "web-1 serves"
             )
 
         first.run_command("drain", "web-2")
         site.kill_balancer()
         assert "will get the command when back: lb-1" in second.run_command("undrain", "web-2", code=3)
         site.restart_balancer()
-        eventually(lambda: first.in_haproxy().get("web-2") == "UP", PATIENCE, "the word that lb-1 missed")
+        eventually(lambda: first.in_haproxy().get("web-2") == "UP", TIMEOUT, "the word that lb-1 missed")
         assert "no member is called 'web-9'" in first.run_command("drain", "web-9", code=2)
 
 
@@ -65,7 +63,7 @@ def test_commands_report_what_haproxy_does_at_each_balancer(tmp_path, capsys):
         site.add("web-1")
         site.add("web-2")
         both_up = {"web-1": "UP", "web-2": "UP"}
-        eventually(lambda: first.in_haproxy() == second.in_haproxy() == both_up, PATIENCE, "both servers")
+        eventually(lambda: first.in_haproxy() == second.in_haproxy() == both_up, TIMEOUT, "both servers")
 
         def run_command(*words: str, code: int = 0) -> str:
             return " ".join(first.run_command(*words, code=code).split())

@@ -5,8 +5,8 @@ import sys
 import pytest
 
 from tests.integration.lb.cli.cli_runner import CliRunner
-from tests.support.agents import eventually
-from tests.support.lb_cluster import PATIENCE, balanced_site
+from tests.support.lb_cluster import TIMEOUT, balanced_site
+from tests.support.waiting import eventually
 
 QUICK_TO_ASK = (
     sys.executable,
@@ -26,14 +26,14 @@ def test_frozen_balancer_is_reported_as_drifted_until_released(tmp_path, capsys,
     with balanced_site(tmp_path, QUICK_TO_ASK) as site:
         first, second = CliRunner(tmp_path / "haproxy.cfg", capsys), CliRunner(site.add_balancer(), capsys)
         site.add("web-1")
-        eventually(lambda: second.in_haproxy().get("web-1") == "UP", PATIENCE, "web-1 at both")
+        eventually(lambda: second.in_haproxy().get("web-1") == "UP", TIMEOUT, "web-1 at both")
         second.run_command("freeze")
         site.add("web-2")
-        eventually(lambda: list(first.status()["drifted"]) == ["lb-2"], PATIENCE, "the drift")
+        eventually(lambda: list(first.status()["drifted"]) == ["lb-2"], TIMEOUT, "the drift")
         assert "DRIFT: lb-2 has had a different server list for" in first.run_command("status")
         assert site.metric("gossip_lb_config_drift") == 1
         assert list(site.ask("/v1/lb")["drifted"]) == ["lb-2"]
 
         second.run_command("release")
-        eventually(lambda: not first.status()["drifted"], PATIENCE, "the end of the drift")
+        eventually(lambda: not first.status()["drifted"], TIMEOUT, "the end of the drift")
         assert "web-2" in second.servers()

@@ -5,8 +5,8 @@ import json
 import pytest
 
 from tests.integration.lb.cli.cli_runner import CliRunner
-from tests.support.agents import eventually
-from tests.support.lb_cluster import PATIENCE, balanced_site
+from tests.support.lb_cluster import TIMEOUT, balanced_site
+from tests.support.waiting import eventually
 
 
 @pytest.mark.haproxy
@@ -15,12 +15,12 @@ def test_nothing_changes_from_freeze_or_rollback_until_release(tmp_path, capsys)
         operator = CliRunner(tmp_path / "haproxy.cfg", capsys)
         site.add("web-1")
         site.add("web-2")
-        eventually(lambda: "web-2 arrived" in operator.run_command("history"), PATIENCE, "the second server")
+        eventually(lambda: "web-2 arrived" in operator.run_command("history"), TIMEOUT, "the second server")
         assert "frozen: run 'gossip-lb release'" in operator.run_command("freeze")
         frozen = (tmp_path / "haproxy.cfg").read_bytes()
         site.start("web-3")
         eventually(
-            lambda: "+    server web-3 " in operator.run_command("plan"), PATIENCE, "the plan with web-3"
+            lambda: "+    server web-3 " in operator.run_command("plan"), TIMEOUT, "the plan with web-3"
         )
         assert "FROZEN for" in operator.run_command("status", code=3)
         assert (tmp_path / "haproxy.cfg").read_bytes() == frozen
@@ -31,16 +31,16 @@ def test_nothing_changes_from_freeze_or_rollback_until_release(tmp_path, capsys)
         assert operator.servers() == {"web-1"}
         assert site.in_haproxy() == {"web-1": "UP"}
         site.restart_balancer()
-        eventually(lambda: "phase" in operator.status(), PATIENCE, "an answer")
+        eventually(lambda: "phase" in operator.status(), TIMEOUT, "an answer")
         assert "went back to change" in operator.run_command("status", code=3)
         assert operator.servers() == {"web-1"}
 
         assert operator.run_command("release") == "released\n"
-        eventually(lambda: len(site.in_haproxy()) == 3, PATIENCE, "all servers after the release")
+        eventually(lambda: len(site.in_haproxy()) == 3, TIMEOUT, "all servers after the release")
         assert operator.run_command("release") == "not frozen, so there is nothing to release\n"
 
         site.kill("web-3")
-        eventually(lambda: operator.servers() == {"web-1", "web-2"}, PATIENCE, "web-3 is out")
+        eventually(lambda: operator.servers() == {"web-1", "web-2"}, TIMEOUT, "web-3 is out")
         assert "frozen: run 'gossip-lb release'" in operator.run_command("rollback")
         assert operator.servers() == {"web-1", "web-2", "web-3"}
         (row,) = [row for row in operator.status()["servers"] if row["notes"]]

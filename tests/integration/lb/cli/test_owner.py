@@ -7,12 +7,13 @@ from lb.cli import run
 from tests.integration.lb.cli.cli_runner import CliRunner
 from tests.integration.lb.test_run import balancing
 from tests.integration.lb.test_user_config import FLAGS, write
-from tests.support.real_haproxy import Site, eventually, web_servers
+from tests.support.real_haproxy import HAProxySite, web_servers
+from tests.support.waiting import eventually_async
 
 
 @pytest.mark.haproxy
 @pytest.mark.trio
-async def test_user_config_supports_plan_and_freeze_but_not_rollback(site: Site, capsys) -> None:
+async def test_user_config_supports_plan_and_freeze_but_not_rollback(site: HAProxySite, capsys) -> None:
     write(site)
     operator = CliRunner(site.config, capsys)
 
@@ -28,7 +29,7 @@ async def test_user_config_supports_plan_and_freeze_but_not_rollback(site: Site,
                 operator.status_text
             )
 
-        await eventually(agrees)
+        await eventually_async(agrees)
         await run_command("freeze")
         frozen = site.config.read_bytes()
         await scene.join_server("b", ports["b"])
@@ -36,7 +37,7 @@ async def test_user_config_supports_plan_and_freeze_but_not_rollback(site: Site,
         async def is_planned() -> bool:
             return "+    server b " in await run_command("plan")
 
-        await eventually(is_planned)
+        await eventually_async(is_planned)
         assert "undo the edit in the file" in await run_command("rollback", code=1)
         assert site.config.read_bytes() == frozen
         await run_command("release")
@@ -57,12 +58,12 @@ async def test_status_reports_a_rejected_edit_and_a_backend_without_healthy_serv
         async with web_servers("a") as ports:
             await scene.join_server("a", ports["a"])
             await scene.runs("a")
-            await eventually(lambda: says(0, "HAProxy runs the desired configuration"))
+            await eventually_async(lambda: says(0, "HAProxy runs the desired configuration"))
             edited = write(site, lambda text: text.replace("balance", "balnce"))
-            await eventually(lambda: says(4, "unknown keyword 'balnce'"))
+            await eventually_async(lambda: says(4, "unknown keyword 'balnce'"))
             plan = await trio.to_thread.run_sync(lambda: operator.run_command("plan"))
             assert "No changes pending" in plan
             assert site.config.read_bytes() == edited
             write(site)
-            await eventually(lambda: says(0, "HAProxy runs the desired configuration"))
-        await eventually(lambda: says(3, "DOWN"))
+            await eventually_async(lambda: says(0, "HAProxy runs the desired configuration"))
+        await eventually_async(lambda: says(3, "DOWN"))

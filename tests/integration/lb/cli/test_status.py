@@ -6,9 +6,10 @@ import pytest
 
 from lb.cli import run
 from lb.cli.format_status import WIDTH, age, format_status
-from tests.support.agents import eventually, free_block
+from tests.support.agents import free_block
 from tests.support.forked import Forked
-from tests.support.lb_cluster import BALANCER, PATIENCE, balanced_site
+from tests.support.lb_cluster import BALANCER, TIMEOUT, balanced_site
+from tests.support.waiting import eventually
 
 NOW = 1_700_000_000.0
 SERVER = {
@@ -55,10 +56,10 @@ def test_status_shows_both_server_states_and_exits_3_when_held(tmp_path, capsys)
                 code == 0 and "web-2" in texts[-1] and "HAProxy runs the desired configuration" in texts[-1]
             )
 
-        eventually(is_at_rest, PATIENCE, "the balancer at rest")
+        eventually(is_at_rest, TIMEOUT, "the balancer at rest")
         assert (tmp_path / ".lb.control").stat().st_mode & 0o777 == 0o600
         site.kill("web-2", server_too=False)
-        eventually(lambda: status() == 3, PATIENCE, "the hold")
+        eventually(lambda: status() == 3, TIMEOUT, "the hold")
         capsys.readouterr()
         assert status("--format=json") == 3
         response = json.loads(capsys.readouterr().out)
@@ -96,7 +97,7 @@ def test_without_haproxy_the_status_is_broken(tmp_path, capsys):
     addresses = [f"--bind={host}", "--rpc-addr=", f"--listen={host}:8080", "--stats-bind="]
     with Forked([*BALANCER, "run", *paths, *addresses], tmp_path / "log") as balancer:
         try:
-            eventually(lambda: run(["status", paths[0]]) == 4, PATIENCE, "an answer")
+            eventually(lambda: run(["status", paths[0]]) == 4, TIMEOUT, "an answer")
         finally:
             balancer.terminate()
     assert "worker none" in capsys.readouterr().out

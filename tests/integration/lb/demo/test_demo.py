@@ -18,11 +18,11 @@ import trio
 from lb.cli import run as gossip_lb
 from lb.demo import load as load_module
 from lb.demo.cluster import DemoCluster
-from lb.demo.http import MAX_BODY_BYTES, HttpError, make_answer, make_request, parse_response_head
+from lb.demo.http import MAX_BODY_BYTES, HttpError, make_request, make_response, parse_response_head
 from lb.demo.load import ClientConnection, Load, Target
 from lb.demo.log_reader import LogReader
 from lb.demo.processes import ChildProcesses
-from lb.demo.runner import DemoRun, perform
+from lb.demo.runner import DemoRun, run_demo
 from lb.demo.sandbox import NoFreeAddressesError, Sandbox, choose_block
 from lb.demo.scenario import ExpectationError, Scenario, SummaryRow, inspection_commands
 from lb.demo.screen import Screen, summary
@@ -41,7 +41,7 @@ def quiet() -> Timeline:
 
 @pytest.mark.parametrize("closes", [False, True])
 def test_generated_response_is_parsed(closes: bool) -> None:
-    head, _, body = make_answer(b"hello", "web-1", closes=closes).partition(b"\r\n\r\n")
+    head, _, body = make_response(b"hello", "web-1", closes=closes).partition(b"\r\n\r\n")
     answer = parse_response_head(head)
     assert (answer.status, answer.length, answer.closes, answer.server) == (200, len(body), closes, "web-1")
 
@@ -569,7 +569,7 @@ def test_demo_without_haproxy_says_what_to_install(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr("shutil.which", lambda _: None)
-    assert perform(keep=False, rate=1.0, is_live=False) == 1
+    assert run_demo(keep=False, rate=1.0, is_live=False) == 1
     assert "apt-get install haproxy" in capsys.readouterr().err
 
 
@@ -581,7 +581,7 @@ def test_demo_reports_that_no_address_block_is_free(
         raise NoFreeAddressesError("no block of loopback addresses is free: x")
 
     monkeypatch.setattr("lb.demo.runner.choose_block", nothing_free)
-    assert perform(keep=False, rate=1.0, is_live=False) == 1
+    assert run_demo(keep=False, rate=1.0, is_live=False) == 1
     assert "no block of loopback addresses is free" in capsys.readouterr().err
 
 

@@ -22,7 +22,8 @@ from lb.haproxy.api.command_socket import CommandSocket
 from lb.haproxy.config.parser import ServerName
 from lb.haproxy.render.renderer import default_template
 from tests.integration.lb.test_run import Balanced, balancing
-from tests.support.real_haproxy import HOST, Site, eventually
+from tests.support.real_haproxy import HOST, HAProxySite
+from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 
@@ -55,19 +56,21 @@ class Farm:
         """Let clients begin, and wait until all have an answer."""
         for load in self.loads * (clients // 2):
             self._nursery.start_soon(partial(load.run_client, keep_alive=True))
-        await eventually(lambda: all(load.tally.answered >= clients for load in self.loads))
+        await eventually_async(lambda: all(load.tally.answered >= clients for load in self.loads))
 
     async def finish(self) -> dict[str, int]:
         """Let the clients end; return their failures."""
         for load in self.loads:
             load.stop()
-        await eventually(lambda: all(x.sent == x.answered + x.failed for x in (y.tally for y in self.loads)))
+        await eventually_async(
+            lambda: all(x.sent == x.answered + x.failed for x in (y.tally for y in self.loads))
+        )
         return self.loads[0].tally.failures + self.loads[1].tally.failures
 
 
 @asynccontextmanager
 async def farm(
-    site: Site, changes: Mapping[str, str] = NO_RETRIES, **settings: object
+    site: HAProxySite, changes: Mapping[str, str] = NO_RETRIES, **settings: object
 ) -> AsyncIterator[Farm]:
     """Run a balancer whose HAProxy never tries a request twice, or with other `changes` of its template."""
     text = default_template()
@@ -98,7 +101,7 @@ def answers(caplog: pytest.LogCaptureFixture) -> list[str]:
 
 @pytest.mark.parametrize("reloads", [False, True])
 async def test_requests_in_flight_are_answered_before_the_leave_ends(
-    site: Site, caplog: pytest.LogCaptureFixture, reloads: bool
+    site: HAProxySite, caplog: pytest.LogCaptureFixture, reloads: bool
 ) -> None:
     caplog.set_level("INFO")
     async with farm(site) as scene:
@@ -116,7 +119,7 @@ async def test_requests_in_flight_are_answered_before_the_leave_ends(
 
 
 async def test_a_request_that_does_not_end_is_reported_in_time(
-    site: Site, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+    site: HAProxySite, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     caplog.set_level("INFO")
     set_budget(monkeypatch, 5.0)
@@ -131,13 +134,15 @@ async def test_a_request_that_does_not_end_is_reported_in_time(
 
         async with trio.open_nursery() as clients:
             clients.start_soon(partial(scene.loads[0].run_client, keep_alive=True))
-            await eventually(is_busy)
+            await eventually_async(is_busy)
             await leaver.leave()
             clients.cancel_scope.cancel()
     assert [answer.split()[0] for answer in answers(caplog)] == ["cut"]
 
 
-async def test_the_only_server_serves_until_the_end(site: Site, caplog: pytest.LogCaptureFixture) -> None:
+async def test_the_only_server_serves_until_the_end(
+    site: HAProxySite, caplog: pytest.LogCaptureFixture
+) -> None:
     caplog.set_level("INFO")
     async with farm(site) as scene:
         leaver = await scene.scene.join_server("a", await scene.serve("a", 0))
@@ -150,7 +155,7 @@ async def test_the_only_server_serves_until_the_end(site: Site, caplog: pytest.L
 
 @pytest.mark.parametrize("restarts", [False, True])
 async def test_when_all_servers_leave_at_once_the_last_one_waits_for_a_new_one(
-    site: Site, caplog: pytest.LogCaptureFixture, restarts: bool
+    site: HAProxySite, caplog: pytest.LogCaptureFixture, restarts: bool
 ) -> None:
     """Even if the balancer is about to restart."""
     caplog.set_level("INFO")
@@ -166,7 +171,7 @@ async def test_when_all_servers_leave_at_once_the_last_one_waits_for_a_new_one(
         async with trio.open_nursery() as leaves:
             for leaver in old:
                 leaves.start_soon(replace, leaver)
-            await eventually(lambda: answers(caplog))
+            await eventually_async(lambda: answers(caplog))
             if restarts:
                 leaves.start_soon(scene.scene.agent.leave)
                 await trio.sleep(1.0)  # it would have left by now
@@ -189,11 +194,11 @@ async def ask(member: Agent) -> bytes:
         while not heard:
             member.queries.ask(query, hear)
             with suppress(trio.TooSlowError):
-                await eventually(lambda: heard, query.timeout)
+                await eventually_async(lambda: heard, query.timeout)
     return heard[0]
 
 
-async def test_a_deploy_asks_until_the_server_that_was_replaced_before_is_back(site: Site) -> None:
+async def test_a_deploy_asks_until_the_server_that_was_replaced_before_is_back(site: HAProxySite) -> None:
     async with farm(site) as scene:
         port = await scene.serve("b", 0)
         first = await scene.scene.join_server("a", await scene.serve("a", 0))
@@ -212,10 +217,10 @@ async def test_a_deploy_asks_until_the_server_that_was_replaced_before_is_back(s
         async def is_drained() -> bool:
             return await ask(second) == DRAINED
 
-        await eventually(is_drained)
+        await eventually_async(is_drained)
 
 
-async def test_a_deploy_hears_that_no_host_can_be_spared(site: Site) -> None:
+async def test_a_deploy_hears_that_no_host_can_be_spared(site: HAProxySite) -> None:
     async with farm(site, min_backends=2) as scene:
         await scene.scene.join_server("a", await scene.serve("a", 0))
         port = await scene.serve("b", 0)
@@ -240,7 +245,7 @@ def visit(port: int, method: str, is_over: threading.Event, served: Counter[byte
 
 
 async def test_clients_with_a_cookie_for_the_server_move_to_another(
-    site: Site, caplog: pytest.LogCaptureFixture
+    site: HAProxySite, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO")
     is_over, served = threading.Event(), Counter[bytes]()
@@ -251,7 +256,7 @@ async def test_clients_with_a_cookie_for_the_server_move_to_another(
         try:
             for method in ("GET", "POST") * 5:
                 clients.start_soon(trio.to_thread.run_sync, visit, site.port, method, is_over, served)
-            await eventually(lambda: min(served[b"a"], served[b"b"]) > 50)
+            await eventually_async(lambda: min(served[b"a"], served[b"b"]) > 50)
             await leaver.leave()
             scene.kill("a")
             await trio.sleep(0.5)

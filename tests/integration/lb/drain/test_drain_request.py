@@ -71,7 +71,7 @@ def test_only_servers_that_are_checked_are_marked_down() -> None:
 
 def test_more_answers_than_requests_in_flight_mean_clients_with_cookies() -> None:
     def after(answers: int) -> Look:
-        return Look(1, {MINE: ServerStatistics("DRAIN", 2, answers=answers), OTHER: UP}, ())
+        return Look(1, {MINE: ServerStatistics("DRAIN", 2, responses=answers), OTHER: UP}, ())
 
     assert told([after(10), after(12)]) == (CUT + b" 2", False)
     assert told([after(10), after(13)]) == (CUT + b" 2", True)

@@ -64,7 +64,7 @@ def test_a_server_that_haproxy_does_not_use_yet_is_named_with_its_check(decision
 def test_a_service_that_is_not_back_yet_is_unused(decisions):
     decisions.observe([MemberUpdated(member("a", **{"out.web": "1", "svc.api": "2"}))], 6.0)
     decisions.handle_timeout({("b", "web", ""): UP.health}, 6.0)
-    assert judge("a", b"web", decisions, ROWS) == UNUSED + b": its member leaves"
+    assert judge("a", b"web", decisions, ROWS) == UNUSED + b": its member is leaving"
     assert judge("a", b"api", decisions, ROWS) == USED
 
 

@@ -282,7 +282,9 @@ async def test_unsafe_name_never_becomes_part_of_a_command(tmp_path: Path, name:
             await runtime.set_states([server], AdminState.DRAIN)
 
 
-@pytest.mark.parametrize(("response", "digest"), [(b"LB_DIGEST=ab\n\n", "ab"), (b"Variable not found\n", None)])
+@pytest.mark.parametrize(
+    ("response", "digest"), [(b"LB_DIGEST=ab\n\n", "ab"), (b"Variable not found\n", None)]
+)
 async def test_digest_is_read_from_the_environment(
     tmp_path: Path, response: bytes, digest: str | None
 ) -> None:

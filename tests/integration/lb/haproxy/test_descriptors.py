@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from lb.haproxy.process.descriptor_limit import find_missing_descriptors
+from lb.haproxy.process.descriptor_limit import check_descriptor_limit
 
 LIMITED = """
 import os, resource, sys
@@ -32,7 +32,7 @@ def process():
 
 
 def test_maxconn_above_the_descriptor_limit_is_explained(process: int) -> None:
-    problem = find_missing_descriptors(config("maxconn 20000"), process)
+    problem = check_descriptor_limit(config("maxconn 20000"), process)
     assert problem.startswith("maxconn 20000 needs 40000 file descriptors, and its limit is 1024 (raise it")
 
 
@@ -44,8 +44,8 @@ def test_maxconn_above_the_descriptor_limit_is_explained(process: int) -> None:
     ],
 )
 def test_other_maxconn_settings_are_left_to_haproxy(process: int, lines: tuple[str, ...]) -> None:
-    assert find_missing_descriptors(config(*lines), process) == ""
+    assert check_descriptor_limit(config(*lines), process) == ""
 
 
 def test_check_passes_if_the_process_has_exited() -> None:
-    assert find_missing_descriptors(config("maxconn 20000"), 2**22 + 1) == ""
+    assert check_descriptor_limit(config("maxconn 20000"), 2**22 + 1) == ""

@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from lb.haproxy.process.discovery import Record, identify, parse_command_line
+from lb.haproxy.process.discovery import ProcessRecord, identify, parse_command_line
 
 
 @pytest.mark.parametrize(
@@ -26,7 +26,7 @@ def test_config_files_are_read_from_the_command_line(words: str, files: tuple[st
 
 
 def test_record_matches_only_the_recorded_process(tmp_path: Path) -> None:
-    record = Record(tmp_path / "record")
+    record = ProcessRecord(tmp_path / "record")
     assert record.find() is None
     record.write(os.getpid())
     assert record.find() == identify(os.getpid())
@@ -46,7 +46,7 @@ def test_record_matches_only_the_recorded_process(tmp_path: Path) -> None:
 
 def test_record_replaces_a_symlink_instead_of_following_it(tmp_path: Path) -> None:
     (tmp_path / "victim").write_text("precious")
-    record = Record(tmp_path / "record")
+    record = ProcessRecord(tmp_path / "record")
     record.path.symlink_to(tmp_path / "victim")
     record.write(os.getpid())
     assert (tmp_path / "victim").read_text() == "precious"
@@ -57,7 +57,7 @@ def test_exited_process_cannot_be_identified_or_recorded(tmp_path: Path) -> None
     gone = os.posix_spawn("/bin/true", ["true"], {})
     os.waitid(os.P_PID, gone, os.WEXITED | os.WNOWAIT)  # a zombie
     assert identify(gone) is None
-    record = Record(tmp_path / "record")
+    record = ProcessRecord(tmp_path / "record")
     with pytest.raises(ProcessLookupError):
         record.write(gone)
     os.waitpid(gone, 0)

@@ -15,7 +15,8 @@ from lb.demo.load import ClientConnection, Target
 from lb.haproxy.api.command_socket import UnreachableError
 from lb.haproxy.process.graceful_stop import main
 from lb.haproxy.process.master_process import haproxy_command
-from tests.support.real_haproxy import HOST, Site, eventually, free_port, web_servers
+from tests.support.real_haproxy import HOST, HAProxySite, free_port, web_servers
+from tests.support.waiting import eventually_async
 
 pytestmark = pytest.mark.trio
 
@@ -40,12 +41,12 @@ def listens(port: int) -> bool:
 
 
 @asynccontextmanager
-async def serving(site: Site, ports: dict[str, int]) -> AsyncIterator[trio.Process]:
+async def serving(site: HAProxySite, ports: dict[str, int]) -> AsyncIterator[trio.Process]:
     """Run HAProxy, without a supervisor, in front of the web servers at `ports`."""
     site.config.write_bytes(site.content(ports))
-    site.haproxy.forget_state()
+    site.haproxy.reset_state_file()
     async with running(haproxy_command("haproxy", site.config, site.sockets.master)) as haproxy:
-        await eventually(partial(listens, site.port))
+        await eventually_async(partial(listens, site.port))
         yield haproxy
 
 
@@ -60,7 +61,7 @@ async def first_response(client: ClientConnection) -> None:
 
 @pytest.mark.haproxy
 async def test_stop_finishes_the_last_request_without_waiting_for_idle_connections(tmp_path: Path) -> None:
-    site = Site(tmp_path)
+    site = HAProxySite(tmp_path)
     idle, busy = (ClientConnection(Target(HOST, site.port)) for _ in range(2))
     async with web_servers("slow", delay=1.0) as ports, serving(site, ports) as haproxy:
         await first_response(idle)
@@ -77,7 +78,7 @@ async def test_stop_finishes_the_last_request_without_waiting_for_idle_connectio
 
 @pytest.mark.haproxy
 async def test_stop_during_a_reload_is_also_graceful(tmp_path: Path) -> None:
-    site = Site(tmp_path)
+    site = HAProxySite(tmp_path)
     async with web_servers("slow", delay=1.0) as ports, serving(site, ports) as haproxy:
         client = ClientConnection(Target(HOST, site.port))
         async with trio.open_nursery() as nursery:
@@ -114,7 +115,7 @@ async def test_endless_tunnel_does_not_hold_up_the_stop(tmp_path: Path, mode: st
         )
         command = haproxy_command("haproxy", config, master)
         async with running(command) as haproxy:
-            await eventually(partial(listens, port))
+            await eventually_async(partial(listens, port))
             async with await trio.open_tcp_stream(HOST, port) as client:
                 await client.send_all(
                     b"GET / HTTP/1.1\r\nHost: site\r\nConnection: upgrade\r\nUpgrade: echo\r\n\r\n"
@@ -133,5 +134,5 @@ async def test_no_signal_is_sent_if_haproxy_is_not_running(
     told, signalled = tmp_path / "told", list[int]()
     monkeypatch.setattr(os, "kill", lambda pid, _number: signalled.append(pid))
     main(str(tmp_path / "master"), "-1", "60", "touch", str(told))
-    await eventually(told.exists)
+    await eventually_async(told.exists)
     assert signalled == []

@@ -12,8 +12,13 @@ import trio
 
 from lb.haproxy.config.parser import embedded_digest
 from lb.haproxy.process import inspection
-from lb.haproxy.process.inspection import environment, has_our_network, unprivileged, working_directory
-from tests.support.real_haproxy import Site
+from lb.haproxy.process.inspection import (
+    environment,
+    shares_network_namespace,
+    worker_user_and_group,
+    working_directory,
+)
+from tests.support.real_haproxy import HAProxySite
 
 AS_ROOT = pytest.mark.skipif(os.geteuid() != 0, reason="only root can change its user")
 
@@ -21,14 +26,14 @@ AS_ROOT = pytest.mark.skipif(os.geteuid() != 0, reason="only root can change its
 @AS_ROOT
 @pytest.mark.haproxy
 def test_haproxy_started_by_root_switches_to_the_haproxy_user(tmp_path: Path) -> None:
-    assert unprivileged(tmp_path / "m.sock", is_started_by_us=True) == ("haproxy", "haproxy")
+    assert worker_user_and_group(tmp_path / "m.sock", is_started_by_us=True) == ("haproxy", "haproxy")
 
 
 def test_user_is_not_switched_if_the_haproxy_user_does_not_exist(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(inspection, "NAME", "no-such-user")
-    assert unprivileged(tmp_path / "m.sock", is_started_by_us=True) is None
+    assert worker_user_and_group(tmp_path / "m.sock", is_started_by_us=True) is None
 
 
 @AS_ROOT
@@ -41,8 +46,8 @@ def test_running_master_that_is_not_root_keeps_its_user(tmp_path: Path) -> None:
             listener.listen()  # SO_PEERCRED reports the user who called listen()
         finally:
             os.seteuid(0)
-        assert unprivileged(path, is_started_by_us=False) is None
-        assert unprivileged(path, is_started_by_us=True) is not None
+        assert worker_user_and_group(path, is_started_by_us=False) is None
+        assert worker_user_and_group(path, is_started_by_us=True) is not None
 
 
 @AS_ROOT
@@ -51,7 +56,7 @@ def test_master_in_another_network_namespace_is_detected(
     tmp_path: Path, command: list[str], is_ours: bool
 ) -> None:
     path = tmp_path / "m.sock"
-    assert has_our_network(path)
+    assert shares_network_namespace(path)
     listen = f"import socket; s = socket.socket(1); s.bind({str(path)!r}); s.listen(); s.accept(); s.accept()"
     with subprocess.Popen([*command, sys.executable, "-c", listen]) as master:
         try:
@@ -59,16 +64,16 @@ def test_master_in_another_network_namespace_is_detected(
             while inspection._peer(path) is None:
                 assert time.monotonic() < deadline
                 time.sleep(0.05)
-            assert has_our_network(path) == is_ours
+            assert shares_network_namespace(path) == is_ours
         finally:
             master.kill()
 
 
 @pytest.mark.haproxy
 def test_working_directory_is_read_only_from_a_haproxy_process(tmp_path: Path) -> None:
-    site = Site(tmp_path)
+    site = HAProxySite(tmp_path)
     site.config.write_bytes(site.content({}))
-    site.haproxy.forget_state()
+    site.haproxy.reset_state_file()
     assert working_directory(site.sockets.master) == Path.cwd()
     command = ["haproxy", "-W", "-S", str(site.sockets.master), "-f", str(site.config)]
     with subprocess.Popen(command, cwd="/usr", stderr=subprocess.DEVNULL) as running:
@@ -87,7 +92,7 @@ def test_working_directory_is_read_only_from_a_haproxy_process(tmp_path: Path) -
 
 @pytest.mark.haproxy
 @pytest.mark.trio
-async def test_worker_environment_is_read_without_delay(site: Site) -> None:
+async def test_worker_environment_is_read_without_delay(site: HAProxySite) -> None:
     content = site.content({})
     async with site.running(content):
         start = trio.current_time()

@@ -8,15 +8,15 @@ from gossip.errors import ConfigError
 from lb.haproxy.config.managed_block import (
     BEGIN,
     END,
-    has_marks,
-    marked,
-    only_marked,
-    unmarked,
-    with_marked,
-    without_marked,
+    extract_managed_lines,
+    has_managed_block,
+    insert_managed_blocks,
+    make_managed_block,
+    remove_managed_blocks,
+    unmark_blocks,
 )
 from lb.haproxy.config.parser import BLANK_DIGEST
-from lb.haproxy.render.managed_block_renderer import MarkedRenderer
+from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import RenderConfig
 from tests.unit.lb.render.sample_configs import plan
 
@@ -29,14 +29,14 @@ def test_inserting_and_removing_blocks_restores_the_original_file(
     lines: list[bytes], added: dict[int, list[str]]
 ) -> None:
     base = b"".join(line + b"\n" for line in lines)
-    merged = with_marked(base, {at: marked(texts, "  ") for at, texts in added.items()})
-    assert without_marked(merged) == base
-    assert has_marks(merged) == any(texts for at, texts in added.items() if at <= len(lines))
+    merged = insert_managed_blocks(base, {at: make_managed_block(texts, "  ") for at, texts in added.items()})
+    assert remove_managed_blocks(merged) == base
+    assert has_managed_block(merged) == any(texts for at, texts in added.items() if at <= len(lines))
 
 
 def test_truncated_file_is_rejected() -> None:
     with pytest.raises(ConfigError, match="no line break"):
-        with_marked(b"backend web", {})
+        insert_managed_blocks(b"backend web", {})
 
 
 @pytest.mark.parametrize(
@@ -49,7 +49,7 @@ def test_truncated_file_is_rejected() -> None:
 )
 def test_block_with_a_missing_marker_is_rejected(text: str, words: str) -> None:
     with pytest.raises(ConfigError, match=words):
-        without_marked(text.encode())
+        remove_managed_blocks(text.encode())
 
 
 FILE = f"""global
@@ -71,13 +71,13 @@ backend b
 @pytest.mark.parametrize("indent", ["\t", "\x0b ", "\x1e", "\x85", "\u2003"])
 def test_markers_are_found_at_any_indentation(indent: str) -> None:
     text = f"backend nodes\n{indent}balance first\n"
-    content = MarkedRenderer(text.encode(), ("nodes",), RenderConfig()).render(plan("a")).content
-    assert without_marked(content) == text.encode()
-    assert not has_marks(unmarked(content))
+    content = ManagedBlockRenderer(text.encode(), ("nodes",), RenderConfig()).render(plan("a")).content
+    assert remove_managed_blocks(content) == text.encode()
+    assert not has_managed_block(unmark_blocks(content))
 
 
 def test_managed_lines_are_extracted_with_their_section_headers() -> None:
-    assert only_marked(FILE).decode().split("\n")[-5:] == [
+    assert extract_managed_lines(FILE).decode().split("\n")[-5:] == [
         "backend b",
         "    load-server-state-from-file local",
         "    server-state-file-name /run/state",
@@ -87,7 +87,7 @@ def test_managed_lines_are_extracted_with_their_section_headers() -> None:
 
 
 def test_unmarked_file_keeps_its_servers() -> None:
-    assert unmarked(FILE).decode() == (
+    assert unmark_blocks(FILE).decode() == (
         "global\n    maxconn 10\n    stats socket /run/a.sock level admin\n"
         "backend b\n    balance first\n    server a 10.0.0.1:80 check\n"
     )

@@ -7,8 +7,9 @@ from lb.haproxy.api.command_socket import CommandSocket
 from lb.haproxy.api.old_worker_routing import NO_SERVER, reroute_commands
 from lb.haproxy.api.statistics import ServerStatistics
 from lb.haproxy.config.parser import ServerName
-from tests.integration.lb.haproxy.hand_written import Client, configuration
-from tests.support.real_haproxy import Site, eventually, web_servers
+from tests.integration.lb.haproxy.custom_config import Client, configuration
+from tests.support.real_haproxy import HAProxySite, web_servers
+from tests.support.waiting import eventually_async
 
 UP, DRAIN, DOWN = (ServerStatistics(status, 0) for status in ("UP", "DRAIN", "DOWN"))
 BACKUP = ServerStatistics("UP", 0, is_backup=True)
@@ -38,7 +39,7 @@ def test_old_worker_is_routed_to_a_server_in_rotation(old, current, targets):
 
 @pytest.mark.haproxy
 @pytest.mark.trio
-async def test_keep_alive_clients_reach_the_backup_only_while_it_is_in_use(site: Site) -> None:
+async def test_keep_alive_clients_reach_the_backup_only_while_it_is_in_use(site: HAProxySite) -> None:
     servers = {"sorry": "backup", "zero": "weight 0", "a": "", "b": ""}
     admin = CommandSocket(site.sockets.admin, 5.0)
     async with web_servers(*servers) as ports, site.running(configuration(site, ports, servers)):
@@ -51,13 +52,13 @@ async def test_keep_alive_clients_reach_the_backup_only_while_it_is_in_use(site:
         async def is_replaced() -> bool:
             return await site.haproxy.identity() not in (None, old)
 
-        await eventually(is_replaced)
+        await eventually_async(is_replaced)
         for command, expected in (
             ("set server web/a state drain", {"b"}),
             ("set server web/b state drain", {"sorry"}),
             ("set server web/a state ready;set server web/b state ready", {"a", "b"}),
         ):
             await admin.ask(command)
-            assert await site.haproxy.steer_old_workers()
+            assert await site.haproxy.reroute_old_workers()
             assert await clients.pop().get() in expected
         await clients.pop().get()

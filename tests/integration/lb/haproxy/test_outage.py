@@ -13,7 +13,8 @@ from lb.haproxy.api.command_socket import CommandSocket
 from lb.haproxy.api.master import Master
 from lb.haproxy.api.runtime import RuntimeApi
 from lb.haproxy.process.outage_monitor import CHECK_INTERVAL, CONFIRM_DELAY, START_GRACE, OutageMonitor
-from tests.support.real_haproxy import Site, eventually, is_alive
+from tests.support.real_haproxy import HAProxySite, is_alive
+from tests.support.waiting import eventually_async
 
 pytestmark = pytest.mark.trio
 
@@ -93,14 +94,14 @@ async def test_late_haproxy_start_is_an_outage_only_after_the_grace_period(
 
 
 @pytest.mark.haproxy
-async def test_worker_without_an_admin_socket_is_not_an_outage(site: Site) -> None:
+async def test_worker_without_an_admin_socket_is_not_an_outage(site: HAProxySite) -> None:
     content = site.content({})
     async with site.running(content):
         lines = [line for line in content.splitlines(keepends=True) if b"stats socket" not in line]
         site.config.write_bytes(b"".join(lines))
         before = await site.haproxy.master.processes()
         await site.haproxy.master.reload(trio.current_time() + 20)
-        await eventually(lambda: not is_alive(before.worker))
+        await eventually_async(lambda: not is_alive(before.worker))
         site.sockets.admin.unlink(missing_ok=True)
         watch = OutageMonitor(site.haproxy.runtime, site.haproxy.master, bool)
         watch._grace_ends = 0.0

@@ -7,13 +7,13 @@ from lb.haproxy.config.parser import (
     configured_servers,
     count_digests,
     embedded_digest,
-    is_ours,
+    is_unedited_generated,
     sections,
     set_digest,
     split_words,
     weights,
 )
-from tests.integration.lb.haproxy.places import place
+from tests.integration.lb.haproxy.addresses import server_address
 
 CONFIG = b"""global
     setenv LB_DIGEST 00
@@ -39,14 +39,14 @@ userlist u
 
 def test_servers_are_parsed_per_backend() -> None:
     huge = CONFIG.replace(b":80\nuserlist", b":" + b"9" * 5000 + b"\nuserlist")
-    assert place("e", None, 0, "both") in configured_servers(huge)
+    assert server_address("e", None, 0, "both") in configured_servers(huge)
     assert configured_servers(CONFIG) == (
-        place("e", "10.0.0.5", 80, "both"),
-        place("a", "fd00::1", 81),
-        place("b", "10.0.0.2", 80),
-        place("named", None, 82),
-        *(place(f"t{number}", None, 82) for number in (1, 2, 3)),
-        place("d", None, 0, "\ufffd"),
+        server_address("e", "10.0.0.5", 80, "both"),
+        server_address("a", "fd00::1", 81),
+        server_address("b", "10.0.0.2", 80),
+        server_address("named", None, 82),
+        *(server_address(f"t{number}", None, 82) for number in (1, 2, 3)),
+        server_address("d", None, 0, "\ufffd"),
     )
 
 
@@ -99,8 +99,8 @@ def test_embedded_digest_of_a_generated_file_matches_its_content() -> None:
     content, digest = set_digest(BLANK)
     assert embedded_digest(content) == digest
     assert content.count(digest.encode()) == 2
-    assert is_ours(content)
-    assert not is_ours(content + b"# edited\n")
+    assert is_unedited_generated(content)
+    assert not is_unedited_generated(content + b"# edited\n")
     assert count_digests(content) == 1
 
 
@@ -110,10 +110,10 @@ def test_digest_line_may_end_with_whitespace_or_a_comment(behind: str) -> None:
     content, digest = set_digest(text.encode())
     assert embedded_digest(content) == digest
     assert count_digests(content) == 1
-    assert is_ours(content)
+    assert is_unedited_generated(content)
     edited = set_digest(BLANK)[0].removesuffix(b"\n") + f"{behind}\n".encode()
     assert count_digests(edited) == 1
-    assert not is_ours(edited)
+    assert not is_unedited_generated(edited)
 
 
 def test_only_haproxys_whitespace_characters_separate_words() -> None:
@@ -123,7 +123,7 @@ def test_only_haproxys_whitespace_characters_separate_words() -> None:
 @pytest.mark.parametrize("content", [b"", b"global\n", b"global\n    setenv LB_DIGEST none\n"])
 def test_external_file_has_no_digest(content: bytes) -> None:
     assert embedded_digest(content) is None
-    assert not is_ours(content)
+    assert not is_unedited_generated(content)
     assert count_digests(content) == 0
 
 
@@ -162,4 +162,4 @@ def test_unknown_sections_are_recognized_by_indentation() -> None:
 
 def test_duplicate_server_names_are_parsed() -> None:
     content = b"backend web\n server a localhost:80\n server a 10.0.0.1:80\n server a 10.0.0.1:" + b"9" * 5000
-    assert [place.host for place in configured_servers(content)] == [None, None, "10.0.0.1"]
+    assert [server_address.host for server_address in configured_servers(content)] == [None, None, "10.0.0.1"]

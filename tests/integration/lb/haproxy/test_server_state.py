@@ -5,12 +5,12 @@ import pytest
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.api.servers_state import (
     ServerRow,
-    difference,
+    describe_difference,
     parse_servers,
 )
 from lb.haproxy.config.parser import ServerAddress, ServerName
 from lb.policy.health import Health
-from tests.integration.lb.haproxy.places import place
+from tests.integration.lb.haproxy.addresses import server_address
 
 COLUMNS = (
     "# be_id be_name srv_id srv_name srv_addr srv_op_state srv_admin_state srv_uweight srv_iweight "
@@ -30,7 +30,11 @@ def table(*rows: str) -> str:
 
 def test_rows_contain_the_address_and_admin_state() -> None:
     rows = parse_servers(table(row("a", "10.0.0.1", 80), row("b", "::1", 81, admin=8), row("c", "-", 0, 1)))
-    assert [r.place for r in rows] == [place("a", "10.0.0.1", 80), place("b", "::1", 81), place("c", None, 0)]
+    assert [r.address for r in rows] == [
+        server_address("a", "10.0.0.1", 80),
+        server_address("b", "::1", 81),
+        server_address("c", None, 0),
+    ]
     assert [r.is_drained for r in rows] == [False, True, False]
     assert [r.is_in_maintenance for r in rows] == [False, False, True]
 
@@ -55,16 +59,21 @@ def test_difference_lists_missing_extra_and_moved_servers() -> None:
     rows = parse_servers(
         table(row("x", "10.0.0.1", 80), row("moved", "10.0.0.2", 80), row("n", "10.0.0.7", 9))
     )
-    expected = [place("y", "10.0.0.1", 80), place("moved", "10.0.0.2", 81), place("n", None, 9)]
+    expected = [
+        server_address("y", "10.0.0.1", 80),
+        server_address("moved", "10.0.0.2", 81),
+        server_address("n", None, 9),
+    ]
     assert (
-        difference(expected, rows) == "missing: web/y; not in the file: web/x; at another address: web/moved"
+        describe_difference(expected, rows)
+        == "missing: web/y; not in the file: web/x; at another address: web/moved"
     )
-    assert difference([row.place for row in rows], rows) == ""
+    assert describe_difference([row.address for row in rows], rows) == ""
 
 
 def test_difference_message_is_limited_in_length() -> None:
-    expected = [place(f"s{number}", "10.0.0.1", number) for number in range(100)]
-    assert difference(expected, []) == "missing: web/s0, web/s1, web/s10, web/s11, web/s12"
+    expected = [server_address(f"s{number}", "10.0.0.1", number) for number in range(100)]
+    assert describe_difference(expected, []) == "missing: web/s0, web/s1, web/s10, web/s11, web/s12"
 
 
 @pytest.mark.parametrize(
@@ -81,5 +90,5 @@ def test_difference_message_is_limited_in_length() -> None:
     ids=["failed", "tracked", "passed", "being checked", "warming up", "not checked yet", "no check"],
 )
 def test_health_follows_the_check_results(operation, result, bits, health):
-    place = ServerAddress(ServerName("web", "a"), "10.0.0.1", 80)
-    assert ServerRow(place, operation, 0, "", result, bits).health is health
+    server_address = ServerAddress(ServerName("web", "a"), "10.0.0.1", 80)
+    assert ServerRow(server_address, operation, 0, "", result, bits).health is health

@@ -10,7 +10,7 @@ WEB = ServerName("web", "a")
 
 
 def row(sessions: int, answers: int | None, status: str = "UP") -> dict[ServerName, ServerStatistics]:
-    return {WEB: ServerStatistics(status, sessions, answers=answers)}
+    return {WEB: ServerStatistics(status, sessions, responses=answers)}
 
 
 def test_stall_starts_at_the_first_sample_with_unanswered_requests() -> None:

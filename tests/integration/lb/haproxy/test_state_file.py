@@ -7,9 +7,10 @@ import pytest
 
 from lb.haproxy.api.command_socket import CommandSocket
 from lb.haproxy.api.servers_state import AdminState
-from lb.haproxy.api.state_file import COLUMNS, make_state
+from lb.haproxy.api.state_file import COLUMNS, build_state_file
 from lb.haproxy.config.parser import ServerName
-from tests.support.real_haproxy import HOST, Site, eventually
+from tests.support.real_haproxy import HOST, HAProxySite
+from tests.support.waiting import eventually_async
 
 pytestmark = pytest.mark.haproxy
 S = ServerName("web", "s")
@@ -26,19 +27,25 @@ class ObservedServer(NamedTuple):
     options: tuple[str, ...]  # the TLS setting and the check port
 
 
-async def observe(site: Site) -> ObservedServer:
-    [row] = [row for row in await site.haproxy.runtime.servers() if row.place.name == S]
-    state = AdminState.MAINT if row.is_in_maintenance else row.by_command
+async def observe(site: HAProxySite) -> ObservedServer:
+    [row] = [row for row in await site.haproxy.runtime.servers() if row.address.name == S]
+    state = AdminState.MAINT if row.is_in_maintenance else row.admin_state
     words = row.line.split()
     return ObservedServer(row.operation != 0, state, int(words[7]), tuple(words[20:22]))
 
 
-async def is_down(site: Site) -> bool:
+async def is_down(site: HAProxySite) -> bool:
     return not (await observe(site)).is_up
 
 
 async def after_reload(
-    site: Site, old: str, new: str, *commands: str, must_fail: bool = False, before: str = "", then=None
+    site: HAProxySite,
+    old: str,
+    new: str,
+    *commands: str,
+    must_fail: bool = False,
+    before: str = "",
+    then=None,
 ) -> ObservedServer:
     """Reload from the backend lines `old` to `new`, and return the server's state afterwards.
 
@@ -54,12 +61,12 @@ async def after_reload(
         for command in commands:
             assert not (await CommandSocket(site.sockets.admin).ask(command)).strip()
         if must_fail:
-            await eventually(partial(is_down, site))
+            await eventually_async(partial(is_down, site))
         site.config.write_bytes(file(new))
         # The new worker's first health checks run only after the state has been read.
-        await site.haproxy.take(file(new), file(before or old), must_reload=True)
+        await site.haproxy.load_config(file(new), file(before or old), must_reload=True)
         if then is not None:
-            await eventually(then)
+            await eventually_async(then)
         return await observe(site)
 
 
@@ -74,12 +81,14 @@ async def after_reload(
     ids=["in its line", "for all", "of the tracked one", "by an agent"],
 )
 @pytest.mark.trio
-async def test_server_whose_check_was_removed_is_no_longer_down(site: Site, old: str, new: str) -> None:
+async def test_server_whose_check_was_removed_is_no_longer_down(
+    site: HAProxySite, old: str, new: str
+) -> None:
     assert (await after_reload(site, old, new, must_fail=True)).is_up
 
 
 @pytest.mark.trio
-async def test_server_is_checked_once_the_config_adds_a_check(site: Site) -> None:
+async def test_server_is_checked_once_the_config_adds_a_check(site: HAProxySite) -> None:
     found = await after_reload(
         site, f"server s {DEAD}", f"server s {DEAD} check", then=partial(is_down, site)
     )
@@ -87,31 +96,33 @@ async def test_server_is_checked_once_the_config_adds_a_check(site: Site) -> Non
 
 
 @pytest.mark.trio
-async def test_server_added_as_drained_is_checked(site: Site) -> None:
+async def test_server_added_as_drained_is_checked(site: HAProxySite) -> None:
     content = site.content({"s": 1})
     async with site.running(site.content({})):
         site.config.write_bytes(content)
-        await site.haproxy.take(content, None, {S: AdminState.DRAIN})
+        await site.haproxy.load_config(content, None, {S: AdminState.DRAIN})
         assert (await observe(site)).admin is AdminState.DRAIN
-        await eventually(partial(is_down, site))
+        await eventually_async(partial(is_down, site))
 
 
 @pytest.mark.parametrize("check", ["", " check inter 60s"])
 @pytest.mark.trio
-async def test_disabled_server_serves_once_the_config_enables_it(site: Site, check: str) -> None:
+async def test_disabled_server_serves_once_the_config_enables_it(site: HAProxySite, check: str) -> None:
     found = await after_reload(site, f"server s {DEAD}{check} disabled", f"server s {DEAD}{check}")
     assert found[:2] == (True, AdminState.READY)
 
 
 @pytest.mark.trio
-async def test_server_is_disabled_once_the_config_disables_it(site: Site) -> None:
+async def test_server_is_disabled_once_the_config_disables_it(site: HAProxySite) -> None:
     found = await after_reload(site, f"server s {DEAD}", f"server s {DEAD} disabled")
     assert found.admin is AdminState.MAINT
 
 
 @pytest.mark.parametrize("state", [AdminState.DRAIN, AdminState.MAINT])
 @pytest.mark.trio
-async def test_runtime_admin_state_survives_an_edit_of_the_server_line(site: Site, state: AdminState) -> None:
+async def test_runtime_admin_state_survives_an_edit_of_the_server_line(
+    site: HAProxySite, state: AdminState
+) -> None:
     said = f"set server web/s state {state}"
     found = await after_reload(site, f"server s {DEAD} weight 3", f"server s {DEAD} weight 0 maxconn 9", said)
     assert found.admin is state
@@ -124,21 +135,21 @@ async def test_runtime_admin_state_survives_an_edit_of_the_server_line(site: Sit
 )
 @pytest.mark.trio
 async def test_runtime_weight_lasts_until_the_configured_weight_changes(
-    site: Site, weights: str, command: int, kept: int
+    site: HAProxySite, weights: str, command: int, kept: int
 ) -> None:
     old, new = (f"server s {DEAD} weight {weight}" for weight in weights.split())
     assert (await after_reload(site, old, new, f"set server web/s weight {command}")).weight == kept
 
 
 @pytest.mark.trio
-async def test_configured_weight_applied_at_runtime_is_dropped_with_its_config(site: Site) -> None:
+async def test_configured_weight_applied_at_runtime_is_dropped_with_its_config(site: HAProxySite) -> None:
     first, second = (f"server s {DEAD} weight {weight}" for weight in (3, 7))
     found = await after_reload(site, first, first, "set server web/s weight 7", before=second)
     assert found.weight == 3
 
 
 @pytest.mark.trio
-async def test_tls_and_check_port_come_from_the_new_config(site: Site) -> None:
+async def test_tls_and_check_port_come_from_the_new_config(site: HAProxySite) -> None:
     old, new = f"server s {DEAD} check port 8", f"server s {DEAD} check port 9 ssl verify none"
     assert (await after_reload(site, old, new, "set server web/s state drain")).options == ("1", "9")
 
@@ -160,7 +171,7 @@ def test_only_servers_with_the_same_address_keep_their_state() -> None:
     ]
     lines = ("same 10.0.0.1:80", "moved 10.0.0.9:80", "named named.test:80", "unknown unknown.test:80")
     content = ("backend web\n" + "".join(f"  server {line}\n" for line in lines)).encode()
-    assert make_state("\n".join(table), content, content).decode().splitlines()[1:] == [
+    assert build_state_file("\n".join(table), content, content).decode().splitlines()[1:] == [
         f"# {' '.join(COLUMNS)}",
         "3 web 7 same 10.0.0.1 0 8 3 3 5 6 2 0 6 0 0 1 - 80 -",
         "3 web 7 named - 2 1 3 3 5 1 0 0 6 0 0 1 - 80 -",

@@ -15,17 +15,18 @@ from trio.testing import MockClock
 
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
 from lb.haproxy.api.master import Master
-from lb.haproxy.process.discovery import RECORD_NAME, Record
+from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord
 from lb.haproxy.process.master_process import MAX_LINE_BYTES, haproxy_command
 from lb.haproxy.process.supervisor import ConflictingHAProxyError, Supervisor
-from tests.support.real_haproxy import Site, eventually, is_alive
+from tests.support.real_haproxy import HAProxySite, is_alive
+from tests.support.waiting import eventually_async
 
 pytestmark = pytest.mark.trio
 
 
 def make_supervisor(tmp_path: Path, command: Sequence[str], stop_timeout: float = 5.0) -> Supervisor:
     master = Master(CommandSocket(tmp_path / "nobody"))
-    return Supervisor(command, tmp_path / "cfg", master, Record(tmp_path / RECORD_NAME), stop_timeout)
+    return Supervisor(command, tmp_path / "cfg", master, ProcessRecord(tmp_path / RECORD_NAME), stop_timeout)
 
 
 def script(tmp_path: Path, text: str) -> tuple[str, ...]:
@@ -56,60 +57,62 @@ def ended(*command: str) -> Iterator[subprocess.Popen[bytes]]:
 
 
 @asynccontextmanager
-async def external_haproxy(site: Site, config: Path | None = None) -> AsyncIterator[subprocess.Popen[bytes]]:
+async def external_haproxy(
+    site: HAProxySite, config: Path | None = None
+) -> AsyncIterator[subprocess.Popen[bytes]]:
     """Run an HAProxy that gossip-lb did not start."""
     site.config.write_bytes(site.content({}))
-    site.haproxy.forget_state()
+    site.haproxy.reset_state_file()
     command = haproxy_command("haproxy", config or site.config, site.sockets.master)
     with ended(*command) as process:
-        await eventually(site.haproxy.processes)
+        await eventually_async(site.haproxy.processes)
         yield process
 
 
 @pytest.mark.haproxy
 async def test_stop_ends_the_master_and_its_worker(tmp_path: Path) -> None:
-    site = Site(tmp_path)
+    site = HAProxySite(tmp_path)
     async with site.running(site.content({})):
         found = await site.haproxy.master.processes()
         assert found.worker is not None
         assert is_alive(found.master)
         assert is_alive(found.worker)
     assert not is_alive(found.master)
-    await eventually(lambda: not is_alive(found.worker))
+    await eventually_async(lambda: not is_alive(found.worker))
 
 
 @pytest.mark.haproxy
 async def test_killed_haproxy_is_restarted(tmp_path: Path) -> None:
-    site = Site(tmp_path)
+    site = HAProxySite(tmp_path)
     content = site.content({})
     async with site.running(content) as supervisor:
         first = await site.haproxy.master.processes()
         os.kill(first.master, signal.SIGKILL)
-        await eventually(lambda: supervisor.starts == 2)
+        await eventually_async(lambda: supervisor.starts == 2)
         await site.haproxy.confirm(content, trio.current_time() + 20)
         assert first.worker is not None
-        await eventually(lambda: not is_alive(first.worker))
+        await eventually_async(lambda: not is_alive(first.worker))
 
 
 @pytest.mark.haproxy
 async def test_haproxy_outlives_its_supervisor_and_the_next_one_adopts_restarts_and_stops_it(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    site = Site(tmp_path)
+    site = HAProxySite(tmp_path)
     site.config.write_bytes(site.content({}))
-    site.haproxy.forget_state()
+    site.haproxy.reset_state_file()
     async with supervised(site.supervisor()) as first:
-        await eventually(site.haproxy.processes)
+        await eventually_async(site.haproxy.processes)
         before = await site.haproxy.master.processes()
     assert await site.haproxy.processes() == before
     async with supervised(site.supervisor()) as second:
         assert (second.is_adopted, second.starts, second.pid) == (True, 0, first.pid)
         caplog.set_level("DEBUG", "haproxy")
         await site.haproxy.master.reload(trio.current_time() + 20)
-        await eventually(lambda: any("Loading success" in message for message in caplog.messages))
+        await eventually_async(lambda: any("Loading success" in message for message in caplog.messages))
         os.kill(before.master, signal.SIGKILL)
-        await eventually(lambda: second.starts == 1)
-        await eventually(site.haproxy.processes)
+        await eventually_async(lambda: second.starts == 1)
+        await eventually_async(site.haproxy.processes)
     third = site.supervisor()
     assert await third.stop() == second.pid
     assert await site.haproxy.processes() is None
@@ -118,12 +121,12 @@ async def test_haproxy_outlives_its_supervisor_and_the_next_one_adopts_restarts_
 
 @pytest.mark.haproxy
 async def test_restarted_supervisor_keeps_its_current_haproxy(tmp_path: Path) -> None:
-    site = Site(tmp_path)
+    site = HAProxySite(tmp_path)
     site.config.write_bytes(site.content({}))
-    site.haproxy.forget_state()
+    site.haproxy.reset_state_file()
     supervisor = site.supervisor()
     async with supervised(supervisor):
-        await eventually(site.haproxy.processes)
+        await eventually_async(site.haproxy.processes)
         pid = supervisor.pid
     async with supervised(supervisor):
         assert (supervisor.pid, supervisor.starts) == (pid, 1)
@@ -132,7 +135,7 @@ async def test_restarted_supervisor_keeps_its_current_haproxy(tmp_path: Path) ->
 
 @pytest.mark.haproxy
 async def test_daemon_keyword_does_not_send_haproxy_into_the_background(tmp_path: Path) -> None:
-    site = Site(tmp_path)
+    site = HAProxySite(tmp_path)
     async with site.running(site.content({}).replace(b"\nglobal\n", b"\nglobal\n    daemon\n")) as supervisor:
         assert (await site.haproxy.master.processes()).master == supervisor.pid
         assert supervisor.starts == 1
@@ -142,7 +145,7 @@ async def test_daemon_keyword_does_not_send_haproxy_into_the_background(tmp_path
 async def test_external_haproxy_is_adopted_and_neither_stopped_nor_duplicated(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    site = Site(tmp_path)
+    site = HAProxySite(tmp_path)
     async with external_haproxy(site) as process:
         supervisor = site.supervisor()
         async with supervised(supervisor):
@@ -150,7 +153,7 @@ async def test_external_haproxy_is_adopted_and_neither_stopped_nor_duplicated(
             assert await supervisor.stop() is None
             process.kill()
             process.wait()
-            await eventually(lambda: any("waiting for it to come back" in m for m in caplog.messages))
+            await eventually_async(lambda: any("waiting for it to come back" in m for m in caplog.messages))
             assert supervisor.starts == 0
         assert await supervisor.stop() is None
 
@@ -160,19 +163,19 @@ async def test_external_haproxy_that_is_not_restarted_is_replaced(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("lb.haproxy.process.supervisor.EXTERNAL_RESTART_GRACE", 0.0)
-    site = Site(tmp_path)
+    site = HAProxySite(tmp_path)
     supervisor = site.supervisor()
     async with external_haproxy(site) as process, supervised(supervisor):
         process.kill()
         process.wait()
-        await eventually(lambda: supervisor.starts == 1)
-        await eventually(site.haproxy.processes)
+        await eventually_async(lambda: supervisor.starts == 1)
+        await eventually_async(site.haproxy.processes)
     assert await supervisor.stop() is not None
 
 
 @pytest.mark.haproxy
 async def test_haproxy_that_loads_another_file_is_rejected_with_a_hint(tmp_path: Path) -> None:
-    site = Site(tmp_path)
+    site = HAProxySite(tmp_path)
     other = tmp_path / "other.cfg"
     other.write_bytes(site.content({}))
     async with external_haproxy(site, other) as process:
@@ -188,12 +191,12 @@ async def test_haproxy_that_loads_another_file_is_rejected_with_a_hint(tmp_path:
 @pytest.mark.haproxy
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root, for a process namespace")
 async def test_haproxy_in_another_pid_namespace_is_rejected(tmp_path: Path) -> None:
-    site = Site(tmp_path)
+    site = HAProxySite(tmp_path)
     site.config.write_bytes(site.content({}))
-    site.haproxy.forget_state()
+    site.haproxy.reset_state_file()
     command = haproxy_command("haproxy", site.config, site.sockets.master)
     with ended("unshare", "-p", "-f", "--kill-child", *command):
-        await eventually(site.haproxy.processes)
+        await eventually_async(site.haproxy.processes)
         with pytest.raises(
             ConflictingHAProxyError, match=r"belongs to another container or user: attach to it"
         ):
@@ -202,7 +205,7 @@ async def test_haproxy_in_another_pid_namespace_is_rejected(tmp_path: Path) -> N
 
 @pytest.mark.haproxy
 async def test_hung_recorded_haproxy_is_adopted_instead_of_duplicated(tmp_path: Path) -> None:
-    site = Site(tmp_path)
+    site = HAProxySite(tmp_path)
     async with site.running(site.content({})) as first:
         assert first.pid is not None
         os.kill(first.pid, signal.SIGSTOP)
@@ -294,7 +297,7 @@ async def test_log_is_relayed_line_by_line_and_long_lines_are_split(
 
     supervisor = make_supervisor(tmp_path, script(tmp_path, text))
     async with supervised(supervisor):
-        await eventually(relayed)
+        await eventually_async(relayed)
     await supervisor.stop()
     assert lines == ["hello", "world", "x" * MAX_LINE_BYTES, "x"]
 
@@ -315,7 +318,7 @@ time.sleep(60)
     supervisor = make_supervisor(tmp_path, command, stop_timeout=0.05)
     async with supervised(supervisor):
         pass
-    await eventually(done.exists)
+    await eventually_async(done.exists)
     await supervisor.stop()
 
 
@@ -324,15 +327,15 @@ async def test_haproxy_that_ignores_sigusr1_and_sigterm_is_killed(tmp_path: Path
     text = f"trap '' USR1 TERM; sleep 60 & echo $! > {pid_file}; while :; do sleep 1; done"
     supervisor = make_supervisor(tmp_path, script(tmp_path, text), stop_timeout=0.05)
     async with supervised(supervisor):
-        await eventually(lambda: pid_file.exists() and pid_file.read_text())
+        await eventually_async(lambda: pid_file.exists() and pid_file.read_text())
     await supervisor.stop()
-    await eventually(lambda: not is_alive(int(pid_file.read_text())))
+    await eventually_async(lambda: not is_alive(int(pid_file.read_text())))
 
 
 async def test_unwritable_record_causes_a_warning(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     master = Master(CommandSocket(tmp_path / "nobody"))
     supervisor = Supervisor(
-        script(tmp_path, "exec sleep 60"), tmp_path / "cfg", master, Record(tmp_path / "no" / "such")
+        script(tmp_path, "exec sleep 60"), tmp_path / "cfg", master, ProcessRecord(tmp_path / "no" / "such")
     )
     async with supervised(supervisor):
         assert "the next gossip-lb will not stop it" in caplog.text

@@ -6,8 +6,8 @@ import pytest
 
 from lb.haproxy.api.command_socket import CommandSocket
 from lb.haproxy.api.traffic import serving
-from tests.integration.lb.haproxy.hand_written import Client, configuration
-from tests.support.real_haproxy import Site, web_servers
+from tests.integration.lb.haproxy.custom_config import Client, configuration
+from tests.support.real_haproxy import HAProxySite, web_servers
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 
@@ -26,7 +26,7 @@ STEPS = (
 
 @pytest.mark.parametrize("options", [(), ("option allbackups",)], ids=["first backup", "all backups"])
 async def test_serving_servers_are_the_servers_that_receive_requests(
-    site: Site, options: Sequence[str]
+    site: HAProxySite, options: Sequence[str]
 ) -> None:
     admin = CommandSocket(site.sockets.admin, 5.0)
     async with web_servers(*SERVERS) as ports, site.running(configuration(site, ports, SERVERS, options)):

@@ -5,9 +5,9 @@ import pytest
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.api.statistics import ServerStatistics, parse
 from lb.haproxy.config.parser import ServerName
-from tests.support.agents import eventually
-from tests.support.lb_cluster import PATIENCE, balanced_site
+from tests.support.lb_cluster import TIMEOUT, balanced_site
 from tests.support.urls import urlopen
+from tests.support.waiting import eventually
 
 
 @pytest.mark.haproxy
@@ -16,7 +16,7 @@ def test_a_server_is_shown_as_gossip_and_as_haproxy_see_it_and_why_it_is_held(tm
         site.add("web-1")
         site.add("web-2")
         site.kill("web-2", server_too=False)
-        eventually(lambda: site.ask("/v1/lb")["phase"] == "held", PATIENCE, "the hold")
+        eventually(lambda: site.ask("/v1/lb")["phase"] == "held", TIMEOUT, "the hold")
         told = site.ask("/v1/lb")
         with urlopen(f"{site.page}/metrics", timeout=10) as answer:
             metrics = answer.read().decode()

@@ -19,7 +19,8 @@ from tests.integration.lb.sync.test_applier import (
 )
 from tests.integration.lb.sync.test_external_changes import reloads
 from tests.integration.lb.sync.test_runtime_update import serve, start
-from tests.support.real_haproxy import HOST, Site, eventually, free_port, web_servers
+from tests.support.real_haproxy import HOST, HAProxySite, free_port, web_servers
+from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 B = ServerName("web", "b")
@@ -31,7 +32,7 @@ def with_options(content: bytes, options: str) -> bytes:
 
 @pytest.mark.parametrize(("executed", "is_late"), [(1, False), (2, False), (1, True)])
 async def test_server_serves_although_the_commands_that_add_it_are_cut_short(
-    site: Site, executed: int, is_late: bool
+    site: HAProxySite, executed: int, is_late: bool
 ) -> None:
     """A relay passes on only the first commands of the line, as HAProxy 2.6 does after a client timeout."""
     admin, path = site.sockets.admin, site.directory / "r.sock"
@@ -66,12 +67,12 @@ async def test_server_serves_although_the_commands_that_add_it_are_cut_short(
                     delay_reloads(applier)
                     applier.want(DesiredConfig(site.content(ports), "b joined"))
                     await serve(site, "a", "b")
-                    await eventually(is_checked)
+                    await eventually_async(is_checked)
                     assert await applier._target.admin_states.set_by_operator() == {}
                 nursery.cancel_scope.cancel()
 
 
-async def test_agent_check_that_reports_only_a_weight_lets_an_added_server_serve(site: Site) -> None:
+async def test_agent_check_that_reports_only_a_weight_lets_an_added_server_serve(site: HAProxySite) -> None:
     async def report(stream: trio.SocketStream) -> None:
         async with stream:
             with suppress(trio.BrokenResourceError):
@@ -92,7 +93,7 @@ async def test_agent_check_that_reports_only_a_weight_lets_an_added_server_serve
         nursery.cancel_scope.cancel()
 
 
-async def test_unhealthy_added_server_is_checked_at_the_configured_interval(site: Site) -> None:
+async def test_unhealthy_added_server_is_checked_at_the_configured_interval(site: HAProxySite) -> None:
     checks = []
 
     async def fail(stream: trio.SocketStream) -> None:
@@ -108,13 +109,15 @@ async def test_unhealthy_added_server_is_checked_at_the_configured_interval(site
         await nursery.start(partial(trio.serve_tcp, fail, port, host=HOST))
         await start(site, applier, old)
         applier.want(DesiredConfig(new, "b joined"))
-        await eventually(lambda: len(checks) >= 5)
+        await eventually_async(lambda: len(checks) >= 5)
         assert await reloads(site) == 0
         assert checks[4] - checks[2] > 0.5, "two intervals of 500 ms"
         nursery.cancel_scope.cancel()
 
 
-async def test_reload_that_adds_a_server_does_not_wait_for_long_connections(site: Site, caplog) -> None:
+async def test_reload_that_adds_a_server_does_not_wait_for_long_connections(
+    site: HAProxySite, caplog
+) -> None:
     def content(names: str) -> bytes:
         servers = {name: ports[name] for name in names}
         return renew_digest(site.content(servers).replace(b"balance roundrobin", b"balance source"))

@@ -72,7 +72,7 @@ def test_a_wanted_server_takes_no_new_requests(record, seen, wanted, back):
     assert all((seen | commands)[name] is not READY for name in wanted & seen.keys())
 
 
-class Site(RuleBasedStateMachine):
+class AdminStateMachine(RuleBasedStateMachine):
     """A worker, and a program that may die at any time; no person sets anything."""
 
     def __init__(self):
@@ -124,4 +124,4 @@ class Site(RuleBasedStateMachine):
         assert self.record.manual == ()
 
 
-TestOurDrains = Site.TestCase
+TestOurDrains = AdminStateMachine.TestCase

@@ -24,17 +24,18 @@ from lb.haproxy.sync.applier import DesiredConfig
 from lb.haproxy.sync.record_store import WorkerRecordStore
 from lb.haproxy.sync.worker_record import WorkerRecord, read_record, write_record
 from tests.integration.lb.sync.test_applier import applying, runs, sync_target
-from tests.support.real_haproxy import HOST, Site, eventually, web_servers
+from tests.support.real_haproxy import HOST, HAProxySite, web_servers
+from tests.support.waiting import eventually_async
 
 A, B, C = (ServerName("web", name) for name in "abc")
 
 
-async def state_of(site: Site, name: ServerName) -> AdminState | None:
-    rows = {row.place.name: row.by_command for row in await site.haproxy.runtime.servers()}
+async def state_of(site: HAProxySite, name: ServerName) -> AdminState | None:
+    rows = {row.address.name: row.admin_state for row in await site.haproxy.runtime.servers()}
     return rows.get(name)
 
 
-async def has_state(site: Site, name: ServerName, state: AdminState) -> bool:
+async def has_state(site: HAProxySite, name: ServerName, state: AdminState) -> bool:
     return await state_of(site, name) is state
 
 
@@ -63,7 +64,7 @@ async def test_what_a_person_set_is_there_when_the_server_is_back_until_he_ends_
                 applier.want(DesiredConfig(both, "start"))
                 await reboot(applier)
                 assert await state_of(site, B) is state
-                await eventually(
+                await eventually_async(
                     lambda: B in (applier._target.admin_states._present or ())
                 )  # it is known to have its state
                 await site.haproxy.runtime.set_states([B], AdminState.READY)
@@ -71,12 +72,12 @@ async def test_what_a_person_set_is_there_when_the_server_is_back_until_he_ends_
                 assert await state_of(site, B) is AdminState.READY
 
 
-async def knows(site: Site, *states: tuple[ServerName, AdminState]) -> None:
+async def knows(site: HAProxySite, *states: tuple[ServerName, AdminState]) -> None:
     """Wait until these states are stored."""
-    await eventually(lambda: read_record(ConfigFile(site.config, Validator())).manual == states)
+    await eventually_async(lambda: read_record(ConfigFile(site.config, Validator())).manual == states)
 
 
-async def reload_by_somebody(site: Site) -> None:
+async def reload_by_somebody(site: HAProxySite) -> None:
     """Reload as certbot does, and wait until the newest worker is known: a reload of ours may follow."""
     before = await site.haproxy.identity()
     await site.haproxy.master.reload(trio.current_time() + 20)
@@ -86,7 +87,7 @@ async def reload_by_somebody(site: Site) -> None:
         record = read_record(ConfigFile(site.config, Validator()))
         return worker != before and record.seen == record.worker == worker
 
-    await eventually(is_seen)
+    await eventually_async(is_seen)
 
 
 @pytest.mark.haproxy
@@ -102,7 +103,7 @@ async def test_what_a_person_set_outlasts_reloads_by_others_until_he_ends_it(sit
         await reload_by_somebody(site)
         assert await state_of(site, A) is AdminState.MAINT
         assert await state_of(site, B) is AdminState.DRAIN
-        await eventually(partial(has_state, site, C, AdminState.DRAIN))
+        await eventually_async(partial(has_state, site, C, AdminState.DRAIN))
         await site.haproxy.runtime.set_states([A, B], AdminState.READY)
         await knows(site)
         await reload_by_somebody(site)
@@ -126,7 +127,7 @@ async def test_a_state_that_ended_while_nobody_looked_comes_back_only_in_another
         await site.haproxy.master.reload(trio.current_time() + 20)
         async with applying(site) as applier:
             applier.want(DesiredConfig(content, "start"))
-            await eventually(partial(has_state, site, B, AdminState.MAINT))
+            await eventually_async(partial(has_state, site, B, AdminState.MAINT))
             assert await state_of(site, A) is AdminState.READY
 
 
@@ -149,12 +150,12 @@ async def test_a_server_that_left_with_a_request_in_flight_has_its_state_when_it
             applier.want(DesiredConfig(both, "start"))
             for _ in range(2):  # one for each server
                 nursery.start_soon(request)
-            await eventually(b_is_busy)
+            await eventually_async(b_is_busy)
             await site.haproxy.runtime.set_states([B], AdminState.DRAIN)
             applier._target.admin_states.drain({B})
             applier.want(DesiredConfig(alone, "b failed"))
             await runs(site, alone)
-            await eventually(lambda: B not in (applier._target.admin_states._present or ()))
+            await eventually_async(lambda: B not in (applier._target.admin_states._present or ()))
             applier._target.admin_states.drain(())
             applier.want(DesiredConfig(both, "b arrived"))
             await runs(site, both)
@@ -178,7 +179,7 @@ async def test_a_server_that_comes_drained_is_so_at_once_and_can_be_made_ready(s
             async def is_ready() -> bool:
                 return await state_of(site, B) is AdminState.READY
 
-            await eventually(is_ready)
+            await eventually_async(is_ready)
 
 
 @pytest.mark.haproxy
@@ -273,7 +274,7 @@ async def test_who_is_drained_is_decided_anew_for_the_worker_of_somebody_else(si
         async def is_there() -> bool:
             return await site.haproxy.identity() not in (None, before)
 
-        await eventually(is_there)
+        await eventually_async(is_there)
         assert await states.reconcile() == {B: AdminState.DRAIN}
 
 
@@ -320,7 +321,7 @@ async def test_a_server_that_left_and_is_back_before_the_file_changed_stays_and_
 
 @pytest.mark.trio
 async def test_a_slow_reading_of_the_record_undoes_nothing_that_was_noted_meanwhile(
-    site: Site, monkeypatch: pytest.MonkeyPatch
+    site: HAProxySite, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     began, is_noted = threading.Event(), threading.Event()
 
@@ -337,7 +338,7 @@ async def test_a_slow_reading_of_the_record_undoes_nothing_that_was_noted_meanwh
         store = WorkerRecordStore(file)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(store.read)
-            await eventually(began.is_set)
+            await eventually_async(began.is_set)
             await store.update(content="noted")
             is_noted.set()
         assert (await store.read()).content == "noted"

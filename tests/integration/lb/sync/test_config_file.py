@@ -145,11 +145,11 @@ def test_present_file_above_the_limit_is_reported(target: Path) -> None:
 def test_last_known_good_survives_swaps_until_it_is_replaced(target: Path) -> None:
     file = opened(target)
     assert file.read_good() is None
-    file.keep_good(OLD)
-    file.keep_good(OLD)
+    file.save_good(OLD)
+    file.save_good(OLD)
     file.swap(NEW)
     assert file.read_good() == OLD
-    file.keep_good(NEW)
+    file.save_good(NEW)
     assert file.read_good() == NEW
     assert candidates(target) == []
 
@@ -202,7 +202,7 @@ def test_last_known_good_that_cannot_be_written_is_reported(
     file = opened(target)
     monkeypatch.setattr(os, "replace", failing(errno.EIO))
     with pytest.raises(SwapError, match=r"cannot write .*Input/output error") as caught:
-        file.keep_good(NEW)
+        file.save_good(NEW)
     assert caught.value.step == "keep"
     assert candidates(target) == []
 
@@ -299,7 +299,7 @@ def test_nothing_is_written_to_a_directory_replaced_by_a_symbolic_link(target: P
     elsewhere.mkdir()
     directory.rename(tmp_path / "moved")
     directory.symlink_to(elsewhere)
-    for write in (file.swap, file.keep_good, partial(file.keep_copy, kind="bak")):
+    for write in (file.swap, file.save_good, partial(file.back_up, kind="bak")):
         with pytest.raises(SwapError, match="was replaced by a symbolic link: nothing is written") as caught:
             write(NEW)
         assert caught.value.step == "directory"
@@ -328,7 +328,7 @@ def test_planted_symbolic_link_is_never_followed(target: Path, tmp_path: Path) -
     victim.write_bytes(b"precious\n")
     file = opened(target)
     (tmp_path / GOOD_NAME).symlink_to(victim)
-    file.write_beside(GOOD_NAME, NEW)
+    file.write_sibling(GOOD_NAME, NEW)
     assert victim.read_bytes() == b"precious\n"
     assert not (tmp_path / GOOD_NAME).is_symlink()
 

@@ -16,39 +16,40 @@ from tests.integration.lb.sync.test_applier import (
     applying,
     runs,
 )
-from tests.support.real_haproxy import HOST, Site, eventually
+from tests.support.real_haproxy import HOST, HAProxySite
+from tests.support.waiting import eventually_async
 
 pytestmark = pytest.mark.haproxy
 HOLD = msgspec.structs.replace(QUICK, on_foreign_edit=OnForeignEdit.HOLD)
 
 
-def copies(site: Site, kind: str = "edited") -> list[bytes]:
+def copies(site: HAProxySite, kind: str = "edited") -> list[bytes]:
     return [path.read_bytes() for path in sorted(site.directory.glob(f"haproxy.cfg.{kind}-*"))]
 
 
-async def settled(site: Site) -> None:
-    await eventually(
+async def settled(site: HAProxySite) -> None:
+    await eventually_async(
         lambda: (site.directory / ".lb.good").exists() and (site.directory / RECORD_NAME).exists()
     )
 
 
-async def reload_by_hand(site: Site) -> int:
+async def reload_by_hand(site: HAProxySite) -> int:
     """Reload as an operator does; return how many reloads there were before."""
     before = (await site.haproxy.master.processes()).reloads
     await site.haproxy.master.reload(trio.current_time() + 20)
     return before
 
 
-async def reloads(site: Site) -> int:
+async def reloads(site: HAProxySite) -> int:
     processes = await site.haproxy.processes()
     return processes.reloads if processes else 0
 
 
-async def command(site: Site, text: str) -> None:
+async def command(site: HAProxySite, text: str) -> None:
     await site.haproxy.runtime._socket.ask(text)
 
 
-async def denies(site: Site) -> bool:
+async def denies(site: HAProxySite) -> bool:
     try:
         stream = await trio.open_tcp_stream(HOST, site.port)
     except OSError:
@@ -60,7 +61,7 @@ async def denies(site: Site) -> bool:
 
 @pytest.mark.trio
 async def test_edit_that_keeps_the_digest_line_is_undone_in_the_running_worker(
-    site: Site, caplog: pytest.LogCaptureFixture
+    site: HAProxySite, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO")
     content = site.content({"a": 1})
@@ -72,13 +73,13 @@ async def test_edit_that_keeps_the_digest_line_is_undone_in_the_running_worker(
         await settled(site)
         site.config.write_bytes(edited)
         before = await reload_by_hand(site)
-        await eventually(lambda: site.config.read_bytes() == content)
+        await eventually_async(lambda: site.config.read_bytes() == content)
 
         async def is_undone() -> bool:
             return await reloads(site) >= before + 2 and not await denies(site)
 
-        await eventually(is_undone)
-        await eventually(lambda: logged(caplog, "lb.swap"))
+        await eventually_async(is_undone)
+        await eventually_async(lambda: logged(caplog, "lb.swap"))
     assert copies(site) == [edited]
     [edit] = logged(caplog, "lb.foreign_edit")
     assert "+ http-request deny deny_status 403" in edit.diff
@@ -87,7 +88,7 @@ async def test_edit_that_keeps_the_digest_line_is_undone_in_the_running_worker(
 
 
 @pytest.mark.trio
-async def test_worker_that_somebody_else_made_from_the_right_file_is_replaced(site: Site) -> None:
+async def test_worker_that_somebody_else_made_from_the_right_file_is_replaced(site: HAProxySite) -> None:
     content = site.content({"a": 1})
     async with site.running(content), applying(site) as applier:
         applier.want(DesiredConfig(content, "start"))
@@ -98,13 +99,13 @@ async def test_worker_that_somebody_else_made_from_the_right_file_is_replaced(si
         async def is_replaced() -> bool:
             return await reloads(site) == before + 2
 
-        await eventually(is_replaced)
+        await eventually_async(is_replaced)
         await trio.sleep(0.5)
         assert await is_replaced()  # and once is enough
 
 
 @pytest.mark.trio
-async def test_worker_that_has_certainly_read_the_file_is_believed_whoever_made_it(site: Site) -> None:
+async def test_worker_that_has_certainly_read_the_file_is_believed_whoever_made_it(site: HAProxySite) -> None:
     content = site.content({"a": 1})
     async with site.running(content), applying(site) as applier:
         applier.want(DesiredConfig(content, "start"))
@@ -112,28 +113,28 @@ async def test_worker_that_has_certainly_read_the_file_is_believed_whoever_made_
         await trio.sleep(START_MARGIN + 1)
         before = await reload_by_hand(site)
         worker = await site.haproxy.identity()
-        await eventually(lambda: read_record(applier._target.file).worker == worker)
+        await eventually_async(lambda: read_record(applier._target.file).worker == worker)
         assert await reloads(site) == before + 1
 
 
 @pytest.mark.trio
-async def test_worker_of_a_former_life_is_believed_without_a_reload(site: Site) -> None:
+async def test_worker_of_a_former_life_is_believed_without_a_reload(site: HAProxySite) -> None:
     content, newer = site.content({"a": 1}), site.content({"a": 2})
     async with site.running(content):
         async with applying(site) as applier:
             applier.want(DesiredConfig(newer, "change"))
             await runs(site, newer)
             await settled(site)
-            await eventually(lambda: applier.problem == "" and applier._confirmed is not None)
+            await eventually_async(lambda: applier.problem == "" and applier._confirmed is not None)
         before = await site.haproxy.processes()
         async with applying(site) as applier:
             applier.want(DesiredConfig(newer, "start"))
-            await eventually(lambda: applier._confirmed is not None)
+            await eventually_async(lambda: applier._confirmed is not None)
         assert await site.haproxy.processes() == before
 
 
 @pytest.mark.trio
-async def test_haproxy_started_after_the_file_was_written_is_believed(site: Site) -> None:
+async def test_haproxy_started_after_the_file_was_written_is_believed(site: HAProxySite) -> None:
     content = site.content({"a": 1})
     async with site.running(content):
         processes = await site.haproxy.master.processes()
@@ -145,7 +146,7 @@ async def test_haproxy_started_after_the_file_was_written_is_believed(site: Site
 
 @pytest.mark.trio
 async def test_held_edit_stays_and_stops_our_swaps_until_it_is_gone(
-    site: Site, caplog: pytest.LogCaptureFixture
+    site: HAProxySite, caplog: pytest.LogCaptureFixture
 ) -> None:
     content, newer = site.content({"a": 1}), site.content({"a": 1, "b": 2})
     edited = content.replace(b"timeout server 30s", b"timeout server 90s")
@@ -154,7 +155,7 @@ async def test_held_edit_stays_and_stops_our_swaps_until_it_is_gone(
         await settled(site)
         site.config.write_bytes(edited)
         applier.want(DesiredConfig(newer, "b joined"))
-        await eventually(lambda: applier.problem.startswith("held: hand edit; copy "))
+        await eventually_async(lambda: applier.problem.startswith("held: hand edit; copy "))
         await trio.sleep(0.5)  # several looks later
         assert site.config.read_bytes() == edited
         assert copies(site) == [edited]
@@ -166,7 +167,7 @@ async def test_held_edit_stays_and_stops_our_swaps_until_it_is_gone(
 @pytest.mark.trio
 @pytest.mark.parametrize(("found", "what"), [(b"", "was emptied"), (None, "was removed")])
 async def test_emptied_or_removed_file_is_restored_and_called_so(
-    site: Site, caplog: pytest.LogCaptureFixture, found: bytes | None, what: str
+    site: HAProxySite, caplog: pytest.LogCaptureFixture, found: bytes | None, what: str
 ) -> None:
     caplog.set_level("INFO")
     content = site.content({"a": 1})
@@ -176,14 +177,14 @@ async def test_emptied_or_removed_file_is_restored_and_called_so(
         site.config.unlink()
         if found is not None:
             site.config.write_bytes(found)
-        await eventually(lambda: site.config.exists() and site.config.read_bytes() == content)
-        await eventually(lambda: logged(caplog, "lb.swap"))
+        await eventually_async(lambda: site.config.exists() and site.config.read_bytes() == content)
+        await eventually_async(lambda: logged(caplog, "lb.swap"))
     assert logged(caplog, "lb.foreign_edit")[0].change == what.removeprefix("was ")
     assert logged(caplog, "lb.swap")[-1].reason == f"restored: file {what}"
 
 
 @pytest.mark.trio
-async def test_edit_made_while_nobody_watched_is_kept_and_undone(site: Site) -> None:
+async def test_edit_made_while_nobody_watched_is_kept_and_undone(site: HAProxySite) -> None:
     content = site.content({"a": 1})
     edited = content + b"# edited\n"
     async with site.running(content):
@@ -191,13 +192,13 @@ async def test_edit_made_while_nobody_watched_is_kept_and_undone(site: Site) -> 
         site.config.write_bytes(edited)
         async with applying(site) as applier:
             applier.want(DesiredConfig(content, "start"))
-            await eventually(lambda: site.config.read_bytes() == content)
+            await eventually_async(lambda: site.config.read_bytes() == content)
     assert copies(site) == [edited]
 
 
 @pytest.mark.trio
 async def test_server_added_at_runtime_is_kept_on_record_and_goes(
-    site: Site, caplog: pytest.LogCaptureFixture
+    site: HAProxySite, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO")
     content = site.content({"a": 1})
@@ -205,7 +206,7 @@ async def test_server_added_at_runtime_is_kept_on_record_and_goes(
         applier.want(DesiredConfig(content, "a joined"))
         await settled(site)
         await command(site, f"add server web/foreign {HOST}:9")
-        await eventually(lambda: logged(caplog, "lb.swap"))
+        await eventually_async(lambda: logged(caplog, "lb.swap"))
         await runs(site, content)
     assert [b" foreign " in copy for copy in copies(site, "servers")] == [True]
     assert logged(caplog, "lb.foreign_edit")[0].diff == "not in the file: web/foreign"
@@ -213,24 +214,24 @@ async def test_server_added_at_runtime_is_kept_on_record_and_goes(
 
 
 @pytest.mark.trio
-async def test_server_added_at_runtime_stays_under_hold(site: Site) -> None:
+async def test_server_added_at_runtime_stays_under_hold(site: HAProxySite) -> None:
     content = site.content({"a": 1})
     async with site.running(content), applying(site, HOLD) as applier:
         applier.want(DesiredConfig(content, "start"))
         await settled(site)
         await command(site, f"add server web/foreign {HOST}:9")
-        await eventually(lambda: "held: servers changed at runtime" in applier.problem)
+        await eventually_async(lambda: "held: servers changed at runtime" in applier.problem)
         assert "foreign" in await site.haproxy.runtime.servers_table()
         await command(site, "del server web/foreign")
-        await eventually(lambda: applier.problem == "")
+        await eventually_async(lambda: applier.problem == "")
 
 
-async def drained(site: Site) -> list[str]:
-    return [row.place.name.server for row in await site.haproxy.runtime.servers() if row.is_drained]
+async def drained(site: HAProxySite) -> list[str]:
+    return [row.address.name.server for row in await site.haproxy.runtime.servers() if row.is_drained]
 
 
 @pytest.mark.trio
-async def test_drains_and_weights_of_a_person_survive_our_drains_and_reloads(site: Site) -> None:
+async def test_drains_and_weights_of_a_person_survive_our_drains_and_reloads(site: HAProxySite) -> None:
     content, newer = site.content({"a": 1, "b": 2}), site.content({"a": 1, "b": 2, "c": 3})
     async with site.running(content), applying(site) as applier:
         applier.want(DesiredConfig(content, "start"))
@@ -241,36 +242,36 @@ async def test_drains_and_weights_of_a_person_survive_our_drains_and_reloads(sit
         async def both() -> bool:
             return await drained(site) == ["a", "b"]
 
-        await eventually(both)
+        await eventually_async(both)
         applier.want(DesiredConfig(newer, "c joined"))
         await runs(site, newer)
-        await eventually(both)
+        await eventually_async(both)
         applier._target.admin_states.drain(set())
 
         async def only_a() -> bool:
             return await drained(site) == ["a"]
 
-        await eventually(only_a)
+        await eventually_async(only_a)
         await trio.sleep(0.3)
         assert await only_a()
-        [row] = [r for r in await site.haproxy.runtime.servers() if r.place.name.server == "a"]
+        [row] = [r for r in await site.haproxy.runtime.servers() if r.address.name.server == "a"]
         assert row.line.split()[7] == "7"
 
 
 @pytest.mark.trio
-async def test_drain_of_a_former_life_is_known_as_ours(site: Site) -> None:
+async def test_drain_of_a_former_life_is_known_as_ours(site: HAProxySite) -> None:
     content = site.content({"a": 1})
     slow = ApplierSettings()
     async with site.running(content):
         async with applying(site, slow) as applier:
             applier._target.admin_states.drain({ServerName("web", "a")})
-            await eventually(lambda: b'"a"' in _read(site.directory / RECORD_NAME))
+            await eventually_async(lambda: b'"a"' in _read(site.directory / RECORD_NAME))
         async with applying(site, slow):
 
             async def nobody() -> bool:
                 return await drained(site) == []
 
-            await eventually(nobody)
+            await eventually_async(nobody)
 
 
 def _read(path: Path) -> bytes:
@@ -278,7 +279,7 @@ def _read(path: Path) -> bytes:
 
 
 @pytest.mark.trio
-async def test_servers_with_names_that_we_would_never_write_are_left_alone(site: Site) -> None:
+async def test_servers_with_names_that_we_would_never_write_are_left_alone(site: HAProxySite) -> None:
     content = site.content({"a": 1}).replace(b"server a", b"server odd:name")
     async with site.running(content), applying(site) as applier:
         await command(site, "set server web/odd:name state drain")
@@ -287,7 +288,7 @@ async def test_servers_with_names_that_we_would_never_write_are_left_alone(site:
         assert await drained(site) == ["odd:name"]
 
 
-def test_damaged_record_believes_nobody(site: Site) -> None:
+def test_damaged_record_believes_nobody(site: HAProxySite) -> None:
     from lb.haproxy.files.config_file import ConfigFile
     from lb.haproxy.process.validate import Validator
     from lb.haproxy.sync.worker_record import WorkerRecord, read_record

@@ -27,11 +27,11 @@ BROKEN = GOOD.replace(b"http", b"nothing")
 def file(tmp_path: Path) -> ConfigFile:
     made = ConfigFile(tmp_path / "haproxy.cfg", Validator())
     made.target.write_bytes(GOOD)
-    made.keep_good(GOOD)
+    made.save_good(GOOD)
     return made
 
 
-def lend(file: ConfigFile) -> str:
+def install_fallback(file: ConfigFile) -> str:
     """Install the fallback as a container's startup script does."""
     command = [sys.executable, "-m", "lb.haproxy.files.fallback_config", str(file.target)]
     return subprocess.run(command, check=True, capture_output=True, text=True).stderr
@@ -39,23 +39,23 @@ def lend(file: ConfigFile) -> str:
 
 def test_another_process_restores_the_original_file(file: ConfigFile) -> None:
     file.target.write_bytes(BROKEN)
-    assert "haproxy refuses its file: starting it with the last good one" in lend(file)
+    assert "haproxy refuses its file: starting it with the last good one" in install_fallback(file)
     assert file.target.read_bytes() == GOOD
-    FallbackConfig(file).give_back()
+    FallbackConfig(file).restore_original()
     assert file.target.read_bytes() == BROKEN
-    FallbackConfig(file).give_back()
+    FallbackConfig(file).restore_original()
     assert file.target.read_bytes() == BROKEN
 
 
 def test_valid_file_is_left_alone(file: ConfigFile) -> None:
     file.target.write_bytes(GOOD + b"# mine\n")
-    assert lend(file) == ""
+    assert install_fallback(file) == ""
     assert file.target.read_bytes() == GOOD + b"# mine\n"
 
 
 def test_edit_made_while_the_fallback_is_installed_is_kept(file: ConfigFile) -> None:
     file.target.write_bytes(BROKEN)
-    lend(file)
+    install_fallback(file)
     file.target.write_bytes(GOOD + b"# better\n")
-    FallbackConfig(file).give_back()
+    FallbackConfig(file).restore_original()
     assert file.target.read_bytes() == GOOD + b"# better\n"

@@ -11,12 +11,13 @@ from lb.haproxy.balancer import HAProxyBalancer
 from lb.policy.health import Health
 from lb.policy.plan import MemberFact, PlanConfig, plan_members
 from tests.integration.lb.sync.test_applier import make_applier, sync_target
-from tests.support.real_haproxy import HOST, Site, eventually, web_servers
+from tests.support.real_haproxy import HOST, HAProxySite, web_servers
+from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 
 
-async def test_a_server_that_was_down_is_so_while_haproxy_restarts(site: Site) -> None:
+async def test_a_server_that_was_down_is_so_while_haproxy_restarts(site: HAProxySite) -> None:
     async with web_servers("up") as ports:
         refusing = socket.socket()  # nobody listens there, and nobody else gets its port
         refusing.bind((HOST, 0))
@@ -36,7 +37,7 @@ async def test_a_server_that_was_down_is_so_while_haproxy_restarts(site: Site) -
             return await verdicts() == {"up": Health.UP, "gone": Health.REFUSED}
 
         async with site.running(site.render(facts)):
-            await eventually(are_known)
+            await eventually_async(are_known)
             processes = await site.haproxy.master.processes()
             os.kill(processes.master, signal.SIGKILL)
             said = []
@@ -46,14 +47,14 @@ async def test_a_server_that_was_down_is_so_while_haproxy_restarts(site: Site) -
                 found = await site.haproxy.processes()
                 return found is not None and found.master != processes.master and await are_known()
 
-            await eventually(is_back)
+            await eventually_async(is_back)
             assert set(said) == {Health.REFUSED}
         refusing.close()
 
 
 @pytest.mark.parametrize(("former", "verdict"), [("up", Health.UNKNOWN), ("gone", Health.DOWN)])
 async def test_a_server_that_haproxy_still_has_at_a_dead_place_is_down(
-    site: Site, former: str, verdict: Health
+    site: HAProxySite, former: str, verdict: Health
 ) -> None:
     async with web_servers("up", "new") as ports:
         ports |= {"gone": 1}
@@ -69,4 +70,4 @@ async def test_a_server_that_haproxy_still_has_at_a_dead_place_is_down(
             return list((await balancer.healths()).values()) == [verdict]
 
         async with site.running(site.render(old)):
-            await eventually(is_said)
+            await eventually_async(is_said)

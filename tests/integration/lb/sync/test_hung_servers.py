@@ -9,19 +9,20 @@ from random import Random
 import pytest
 import trio
 
-from lb.demo.http import make_answer
+from lb.demo.http import make_response
 from lb.demo.load import Load, Target
 from lb.haproxy.config.parser import ServerName
 from tests.integration.lb.sync.test_external_changes import command
 from tests.integration.lb.test_run import Balanced, balancing
-from tests.support.real_haproxy import HOST, Site, eventually, web_servers
+from tests.support.real_haproxy import HOST, HAProxySite, web_servers
+from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 SILENT = ServerName("web", "silent")
 
 
 @asynccontextmanager
-async def with_unresponsive_server(site: Site, port: int) -> AsyncIterator[tuple[Balanced, Load]]:
+async def with_unresponsive_server(site: HAProxySite, port: int) -> AsyncIterator[tuple[Balanced, Load]]:
     """Send load to two healthy servers and to one unresponsive server at `port`."""
     load = Load(Target(HOST, site.port))
     async with web_servers("a", "b") as ports, balancing(site) as scene, trio.open_nursery() as nursery:
@@ -29,7 +30,7 @@ async def with_unresponsive_server(site: Site, port: int) -> AsyncIterator[tuple
             await scene.join_server(name, at)
         await scene.runs("a", "b", "silent")
         nursery.start_soon(partial(load.run_open_loop, 20.0, 1.0, Random(1)))
-        await eventually(partial(waiting_requests, scene))
+        await eventually_async(partial(waiting_requests, scene))
         yield scene, load
         nursery.cancel_scope.cancel()
 
@@ -47,7 +48,7 @@ async def assert_requests_stay(scene: Balanced, *, more: bool = True) -> None:
 
 
 async def test_requests_fail_over_from_a_hung_host_until_it_recovers(
-    site: Site, caplog: pytest.LogCaptureFixture
+    site: HAProxySite, caplog: pytest.LogCaptureFixture
 ) -> None:
     def logged() -> list[str]:
         return [r.getMessage() for r in caplog.records if getattr(r, "event", "") == "lb.silent"]
@@ -55,19 +56,19 @@ async def test_requests_fail_over_from_a_hung_host_until_it_recovers(
     with socket.create_server((HOST, 0)) as frozen:  # the kernel accepts connections that are never read
         async with with_unresponsive_server(site, frozen.getsockname()[1]) as (scene, load):
             scene.crash("silent")
-            await eventually(logged, 60)
+            await eventually_async(logged, 60)
             load.stop()
-            await eventually(lambda: load.tally.sent == load.tally.answered + load.tally.failed)
+            await eventually_async(lambda: load.tally.sent == load.tally.answered + load.tally.failed)
             assert load.tally.failures == {}
             status = (await scene.haproxy.runtime.statistics())[SILENT].status
             assert status.startswith("DRAIN")
             frozen.close()  # connections are now refused, which counts as a response
-            await eventually(lambda: len(logged()) == 2)
+            await eventually_async(lambda: len(logged()) == 2)
             assert logged()[1] == "silent server answers again"
 
 
 @pytest.mark.parametrize("is_down", [False, True], ids=["UP", "DOWN"])
-async def test_only_server_keeps_its_requests(site: Site, is_down: bool) -> None:
+async def test_only_server_keeps_its_requests(site: HAProxySite, is_down: bool) -> None:
     async with balancing(site) as scene, trio.open_nursery() as nursery:
         with socket.create_server((HOST, 0)) as frozen:
             await scene.join("witness")
@@ -75,25 +76,25 @@ async def test_only_server_keeps_its_requests(site: Site, is_down: bool) -> None
             await scene.runs("silent")
             load = Load(Target(HOST, site.port))
             nursery.start_soon(partial(load.run_open_loop, 20.0, 1.0, Random(1)))
-            await eventually(partial(waiting_requests, scene))
+            await eventually_async(partial(waiting_requests, scene))
             if is_down:
                 await command(site, f"disable health {SILENT};set server {SILENT} health down")
             scene.crash("silent")
-            await eventually(lambda: scene.agent.driver.node.is_suspect("silent"))
+            await eventually_async(lambda: scene.agent.driver.node.is_suspect("silent"))
             await assert_requests_stay(scene, more=not is_down)
             nursery.cancel_scope.cancel()
 
 
-async def test_server_with_a_live_agent_keeps_its_requests(site: Site) -> None:
+async def test_server_with_a_live_agent_keeps_its_requests(site: HAProxySite) -> None:
     with socket.create_server((HOST, 0)) as slow:
         async with with_unresponsive_server(site, slow.getsockname()[1]) as (scene, _):
             await assert_requests_stay(scene)
 
 
-async def test_responsive_server_with_a_dead_agent_keeps_its_requests(site: Site) -> None:
+async def test_responsive_server_with_a_dead_agent_keeps_its_requests(site: HAProxySite) -> None:
     async def respond_only_to_probes(stream: trio.SocketStream) -> None:
         if (await stream.receive_some()).startswith(b"OPTIONS"):
-            await stream.send_all(make_answer(b"", "silent", closes=True))
+            await stream.send_all(make_response(b"", "silent", closes=True))
         else:
             await trio.sleep_forever()
 
@@ -102,6 +103,6 @@ async def test_responsive_server_with_a_dead_agent_keeps_its_requests(site: Site
         (listener,) = await nursery.start(serve)
         async with with_unresponsive_server(site, listener.socket.getsockname()[1]) as (scene, _):
             scene.crash("silent")
-            await eventually(lambda: scene.agent.driver.node.is_suspect("silent"))
+            await eventually_async(lambda: scene.agent.driver.node.is_suspect("silent"))
             await assert_requests_stay(scene)
         nursery.cancel_scope.cancel()

@@ -7,7 +7,7 @@ import pytest
 
 from lb.haproxy.config.parser import sections
 from lb.haproxy.render.renderer import MAX_CARRIED_LINES, RenderConfig, Renderer
-from lb.haproxy.takeover.import_settings import Adoption, adopt
+from lb.haproxy.takeover.import_settings import ImportResult, import_settings
 from lb.haproxy.takeover.take_over import with_carried
 from lb.policy.plan import PlanConfig, make_plan
 from tests.support.paths import ROOT
@@ -16,15 +16,15 @@ SOCKET = "/run/haproxy/admin.sock"
 PEERS = ROOT / ".peers"
 
 
-def adopted(text: str) -> Adoption:
-    return adopt(text.encode(), SOCKET)
+def adopted(text: str) -> ImportResult:
+    return import_settings(text.encode(), SOCKET)
 
 
 def lost(text: str) -> list[str]:
     return [str(loss) for loss in adopted(text).lost]
 
 
-def render(adoption: Adoption) -> bytes:
+def render(adoption: ImportResult) -> bytes:
     return (
         Renderer(with_carried(RenderConfig(), adoption.carried))
         .render(make_plan([], PlanConfig()).plan)
@@ -49,7 +49,7 @@ def debian_file() -> bytes:
 @pytest.mark.haproxy
 def test_every_line_of_debians_file_is_carried_over_or_named_as_lost(tmp_path: Path) -> None:
     original = debian_file()
-    adoption = adopt(original, SOCKET)
+    adoption = import_settings(original, SOCKET)
     assert [loss.what.split()[0] for loss in adoption.lost] == ["stats", "daemon"]
     content = render(adoption)
     for keyword in ("global", "defaults"):
@@ -91,7 +91,7 @@ def test_option_that_the_template_also_has_is_not_reported_as_lost() -> None:
 
 
 def test_disabled_keepalive_probes_stay_disabled() -> None:
-    adoption = adopt(b"defaults\n    mode http\n    no option srvtcpka\n", "")
+    adoption = import_settings(b"defaults\n    mode http\n    no option srvtcpka\n", "")
     assert (adoption.carried.defaults_lines, adoption.lost) == (("no option srvtcpka",), ())
 
 
@@ -166,7 +166,7 @@ def test_notice_directive_is_not_a_conditional_block() -> None:
 
 
 def test_non_utf8_line_is_reported_and_not_altered() -> None:
-    adoption = adopt("global\n maxconn 9\n description équipe\n".encode("latin-1"), SOCKET)
+    adoption = import_settings("global\n maxconn 9\n description équipe\n".encode("latin-1"), SOCKET)
     assert adoption.carried.global_lines == ("maxconn 9",)
     (loss,) = adoption.lost
     assert (loss.line, loss.reason) == (3, "it is not UTF-8: save the file as UTF-8")
@@ -188,7 +188,7 @@ def test_each_carried_limit_takes_effect(value: str) -> None:
     assert found["hard-stop-after",] == found["timeout", "client"] == found["timeout", "server"] == value
 
 
-def lines_of(adoption: Adoption, keyword: str) -> list[tuple[str, ...]]:
+def lines_of(adoption: ImportResult, keyword: str) -> list[tuple[str, ...]]:
     return [line.words for s in sections(render(adoption)) if s.keyword == keyword for line in s.lines]
 
 

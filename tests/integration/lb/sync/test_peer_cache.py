@@ -7,13 +7,13 @@ import pytest
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.wire.messages import Alive
 from lb.peer_cache import (
-    MAX_REMEMBERED,
+    MAX_CACHED_PEERS,
     MAX_SEEDS,
-    VIEW_NAME,
+    PEER_CACHE_NAME,
     addresses_of,
-    read_view,
+    read_peer_cache,
     seeds,
-    write_view,
+    write_peer_cache,
 )
 from lb.policy.plan import Registration
 
@@ -25,11 +25,11 @@ def member(name: str, last: int, status: MemberStatus = MemberStatus.ALIVE, sinc
 
 
 def test_saved_addresses_are_read_back(tmp_path: Path) -> None:
-    path = tmp_path / VIEW_NAME
-    assert read_view(path) == ()
-    write_view(path, ("10.0.0.1:7946", "[fd00::1]:7947"))
-    assert read_view(path) == ("10.0.0.1:7946", "[fd00::1]:7947")
-    assert [p.name for p in tmp_path.iterdir()] == [VIEW_NAME]
+    path = tmp_path / PEER_CACHE_NAME
+    assert read_peer_cache(path) == ()
+    write_peer_cache(path, ("10.0.0.1:7946", "[fd00::1]:7947"))
+    assert read_peer_cache(path) == ("10.0.0.1:7946", "[fd00::1]:7947")
+    assert [p.name for p in tmp_path.iterdir()] == [PEER_CACHE_NAME]
     assert path.stat().st_mode & 0o777 == 0o600
 
 
@@ -37,37 +37,37 @@ def test_saved_addresses_are_read_back(tmp_path: Path) -> None:
 def test_damaged_file_gives_no_seeds_and_a_warning(
     tmp_path: Path, content: bytes, caplog: pytest.LogCaptureFixture
 ) -> None:
-    (tmp_path / VIEW_NAME).write_bytes(content)
-    assert read_view(tmp_path / VIEW_NAME) == ()
+    (tmp_path / PEER_CACHE_NAME).write_bytes(content)
+    assert read_peer_cache(tmp_path / PEER_CACHE_NAME) == ()
     assert "cannot read the members of the last run" in caplog.text
 
 
 @pytest.mark.parametrize(("length", "read"), [(64 * 1024, ("10.0.0.1:7946",)), (64 * 1024 + 1, ())])
 def test_file_size_is_limited_to_64_kib(tmp_path: Path, length: int, read: tuple[str, ...]) -> None:
-    (tmp_path / VIEW_NAME).write_bytes(b'["10.0.0.1:7946"]'.rjust(length))
-    assert read_view(tmp_path / VIEW_NAME) == read
+    (tmp_path / PEER_CACHE_NAME).write_bytes(b'["10.0.0.1:7946"]'.rjust(length))
+    assert read_peer_cache(tmp_path / PEER_CACHE_NAME) == read
 
 
 def test_invalid_addresses_are_skipped(tmp_path: Path) -> None:
     bad = ("example.org:1", "10.0.0.1", "10.0.0.1:0", "10.0.0.1:65536", "10.0.0.1:x", "x/10.0.0.1:7")
-    write_view(tmp_path / VIEW_NAME, (*bad, "10.0.0.1:" + "9" * 5000, "10.0.0.1:65535"))
-    assert read_view(tmp_path / VIEW_NAME) == ("10.0.0.1:65535",)
+    write_peer_cache(tmp_path / PEER_CACHE_NAME, (*bad, "10.0.0.1:" + "9" * 5000, "10.0.0.1:65535"))
+    assert read_peer_cache(tmp_path / PEER_CACHE_NAME) == ("10.0.0.1:65535",)
 
 
 def test_a_link_in_place_of_the_file_is_replaced_not_followed(tmp_path: Path) -> None:
     target = tmp_path / "other"
     target.write_text("precious")
-    (tmp_path / VIEW_NAME).symlink_to(target)
-    write_view(tmp_path / VIEW_NAME, ("10.0.0.1:1",))
+    (tmp_path / PEER_CACHE_NAME).symlink_to(target)
+    write_peer_cache(tmp_path / PEER_CACHE_NAME, ("10.0.0.1:1",))
     assert target.read_text() == "precious"
-    assert read_view(tmp_path / VIEW_NAME) == ("10.0.0.1:1",)
+    assert read_peer_cache(tmp_path / PEER_CACHE_NAME) == ("10.0.0.1:1",)
 
 
 def test_a_failed_write_leaves_nothing_behind(tmp_path: Path) -> None:
-    (tmp_path / VIEW_NAME).mkdir()
+    (tmp_path / PEER_CACHE_NAME).mkdir()
     with pytest.raises(OSError, match="directory"):
-        write_view(tmp_path / VIEW_NAME, ("10.0.0.1:1",))
-    assert [p.name for p in tmp_path.iterdir()] == [VIEW_NAME]
+        write_peer_cache(tmp_path / PEER_CACHE_NAME, ("10.0.0.1:1",))
+    assert [p.name for p in tmp_path.iterdir()] == [PEER_CACHE_NAME]
 
 
 def test_alive_members_are_cached_longest_alive_first() -> None:
@@ -78,8 +78,8 @@ def test_alive_members_are_cached_longest_alive_first() -> None:
         member("early", 4, since=1.0),
     ]
     assert addresses_of(members, "me") == ("10.0.0.4:7946", "10.0.0.2:7946")
-    many = [member(f"n{i}", i % 250) for i in range(MAX_REMEMBERED + 1)]
-    assert len(addresses_of(many, "me")) == MAX_REMEMBERED
+    many = [member(f"n{i}", i % 250) for i in range(MAX_CACHED_PEERS + 1)]
+    assert len(addresses_of(many, "me")) == MAX_CACHED_PEERS
 
 
 def claims(*hosts: str) -> list[Registration]:

@@ -24,12 +24,13 @@ from tests.integration.lb.sync.test_applier import (
     runs,
 )
 from tests.integration.lb.sync.test_external_changes import command, reload_by_hand, reloads, settled
-from tests.support.real_haproxy import HOST, Site, eventually, web_servers
+from tests.support.real_haproxy import HOST, HAProxySite, web_servers
+from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 
 
-async def answers(site: Site) -> set[str]:
+async def answers(site: HAProxySite) -> set[str]:
     """Return the names that a few requests are answered with."""
     found = set()
     for _ in range(6):
@@ -43,26 +44,26 @@ async def answers(site: Site) -> set[str]:
     return found
 
 
-async def serve(site: Site, *names: str) -> None:
+async def serve(site: HAProxySite, *names: str) -> None:
     """Wait until just these servers answer."""
 
     async def is_so() -> bool:
         return await answers(site) == set(names)
 
-    await eventually(is_so)
+    await eventually_async(is_so)
 
 
-async def names(site: Site) -> set[str]:
-    return {row.place.name.server for row in await site.haproxy.runtime.servers()}
+async def names(site: HAProxySite) -> set[str]:
+    return {row.address.name.server for row in await site.haproxy.runtime.servers()}
 
 
-async def start(site: Site, applier: ConfigApplier, content: bytes) -> None:
+async def start(site: HAProxySite, applier: ConfigApplier, content: bytes) -> None:
     applier.want(DesiredConfig(content, "start"))
     await settled(site)
 
 
 async def test_server_comes_moves_and_goes_without_a_reload(
-    site: Site, caplog: pytest.LogCaptureFixture
+    site: HAProxySite, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO")
     async with web_servers("a", "b", "c") as ports:
@@ -77,14 +78,14 @@ async def test_server_comes_moves_and_goes_without_a_reload(
             applier.want(DesiredConfig(last, "a left"))
             await serve(site, "c")
             await runs(site, last)
-            await eventually(lambda: _has_only(site, "b"))
+            await eventually_async(lambda: _has_only(site, "b"))
             assert await reloads(site) == 0
             assert site.config.read_bytes() == last
-            await eventually(lambda: len(logged(caplog, "lb.swap")) == 3)
+            await eventually_async(lambda: len(logged(caplog, "lb.swap")) == 3)
     assert [swap.path for swap in logged(caplog, "lb.swap")] == ["runtime"] * 3
 
 
-async def test_a_server_that_serves_before_any_file_has_it_is_not_added_anew(site: Site) -> None:
+async def test_a_server_that_serves_before_any_file_has_it_is_not_added_anew(site: HAProxySite) -> None:
     """As after a crash between commands and record; a new server would be DOWN until its checks pass."""
 
     async def is_used() -> bool:
@@ -95,18 +96,18 @@ async def test_a_server_that_serves_before_any_file_has_it_is_not_added_anew(sit
         async with site.running(old):
             runtime, change = site.haproxy.runtime, server_diff.find_change(old, new)
             await runtime.change_servers(change, await runtime.servers())
-            await eventually(is_used)
+            await eventually_async(is_used)
             await runtime.change_servers(change, await runtime.servers())
             assert await is_used()
 
 
-async def _has_only(site: Site, *wanted: str) -> bool:
+async def _has_only(site: HAProxySite, *wanted: str) -> bool:
     return await names(site) == set(wanted)
 
 
 @asynccontextmanager
 async def replaced_under_a_request(
-    site: Site, slow: dict[str, int], quick: dict[str, int]
+    site: HAProxySite, slow: dict[str, int], quick: dict[str, int]
 ) -> AsyncIterator[tuple[ConfigApplier, Load]]:
     """Replace a server by another while it still answers a request."""
     old, new = site.content(slow), site.content(quick)
@@ -114,7 +115,7 @@ async def replaced_under_a_request(
     async with site.running(old), trio.open_nursery() as nursery, applying(site) as applier:
         await start(site, applier, old)
         nursery.start_soon(partial(load.run_client, keep_alive=True))
-        await eventually(lambda: load.tally.sent == 1)
+        await eventually_async(lambda: load.tally.sent == 1)
         await trio.sleep(0.2)  # the request is in HAProxy
         load.stop()
         applier.want(DesiredConfig(new, "replaced"))
@@ -123,15 +124,15 @@ async def replaced_under_a_request(
         yield applier, load
 
 
-async def test_removed_server_finishes_its_request_before_it_is_deleted(site: Site) -> None:
+async def test_removed_server_finishes_its_request_before_it_is_deleted(site: HAProxySite) -> None:
     async with web_servers("slow", delay=1.5) as slow, web_servers("b") as quick:
         async with replaced_under_a_request(site, slow, quick) as (_, load):
-            await eventually(lambda: _has_only(site, "b"))
+            await eventually_async(lambda: _has_only(site, "b"))
         assert load.tally.failures == {}
         assert load.tally.sent == 1
 
 
-async def test_server_that_returns_takes_requests_again(site: Site) -> None:
+async def test_server_that_returns_takes_requests_again(site: HAProxySite) -> None:
     async with web_servers("a", "b") as ports:
         both, one = site.content(ports), site.content({"a": ports["a"]})
         async with site.running(both), applying(site) as applier:
@@ -146,18 +147,18 @@ async def test_server_that_returns_takes_requests_again(site: Site) -> None:
                 await serve(site, "a", "b")
 
 
-async def test_server_that_returns_to_its_open_connections_needs_no_reload(site: Site) -> None:
+async def test_server_that_returns_to_its_open_connections_needs_no_reload(site: HAProxySite) -> None:
     async with web_servers("slow", delay=3.0) as slow, web_servers("b") as quick:
         async with replaced_under_a_request(site, slow, quick) as (applier, load):
             applier.want(DesiredConfig(site.content({**slow, **quick}), "slow returned"))
             await runs(site, site.content({**slow, **quick}))
-            rows = {row.place.name.server: row for row in await site.haproxy.runtime.servers()}
+            rows = {row.address.name.server: row for row in await site.haproxy.runtime.servers()}
             assert rows["slow"].is_serving
             assert await reloads(site) == 0
         assert load.tally.failures == {}
 
 
-async def test_servers_change_again_and_again_while_haproxy_refuses_the_file(site: Site) -> None:
+async def test_servers_change_again_and_again_while_haproxy_refuses_the_file(site: HAProxySite) -> None:
     accepts = site.directory / "accepts"
     validator = Validator(("sh", "-c", f"test -e {accepts} || exit 1", "{file}"))
     async with web_servers("a", "b", "c") as ports:
@@ -174,7 +175,7 @@ async def test_servers_change_again_and_again_while_haproxy_refuses_the_file(sit
 
 
 @pytest.mark.parametrize("edit", [b"option dontlognull", b"no such word"], ids=["reload waits", "refused"])
-async def test_a_newcomer_serves_although_its_file_cannot_be_in_force(site: Site, edit: bytes) -> None:
+async def test_a_newcomer_serves_although_its_file_cannot_be_in_force(site: HAProxySite, edit: bytes) -> None:
     config = msgspec.structs.replace(QUICK, min_reload_interval=300.0)
     async with web_servers("a", "b", "c") as ports:
         old = site.content({"a": ports["a"]})
@@ -194,7 +195,7 @@ async def test_a_newcomer_serves_although_its_file_cannot_be_in_force(site: Site
 
 @pytest.mark.parametrize("is_refused", [False, True])
 async def test_servers_change_although_the_worker_of_somebody_else_awaits_its_reload(
-    site: Site, is_refused: bool
+    site: HAProxySite, is_refused: bool
 ) -> None:
     config = msgspec.structs.replace(QUICK, min_reload_interval=300.0)
     accepts = site.directory / "accepts"
@@ -216,7 +217,7 @@ async def test_servers_change_although_the_worker_of_somebody_else_awaits_its_re
 
 
 async def test_servers_change_in_a_worker_that_somebody_else_made_from_a_file_that_awaited_its_reload(
-    site: Site,
+    site: HAProxySite,
 ) -> None:
     config = msgspec.structs.replace(QUICK, min_reload_interval=300.0)
     async with web_servers("a", "b", "c", "d") as ports:
@@ -229,7 +230,7 @@ async def test_servers_change_in_a_worker_that_somebody_else_made_from_a_file_th
             )
             applier.want(DesiredConfig(content, names))
             await serve(site, *names)
-            await eventually(lambda: site.config.read_bytes() == content)
+            await eventually_async(lambda: site.config.read_bytes() == content)
 
         old = site.content({"a": ports["a"]})
         async with site.running(old), applying(site, config) as applier:
@@ -242,7 +243,7 @@ async def test_servers_change_in_a_worker_that_somebody_else_made_from_a_file_th
 
 
 async def test_a_server_that_returns_to_its_open_connections_serves_in_the_worker_of_somebody_else(
-    site: Site,
+    site: HAProxySite,
 ) -> None:
     config = msgspec.structs.replace(QUICK, min_reload_interval=300.0)
     async with web_servers("a", "b") as ports:
@@ -265,7 +266,7 @@ async def test_a_server_that_returns_to_its_open_connections_serves_in_the_worke
 @pytest.mark.parametrize("was_deleted", [True, False])
 @pytest.mark.parametrize("is_certain", [True, False], ids=["our worker", "worker of somebody else"])
 async def test_a_server_that_returns_serves_even_if_it_was_deleted_a_moment_ago(
-    site: Site, is_certain: bool, was_deleted: bool
+    site: HAProxySite, is_certain: bool, was_deleted: bool
 ) -> None:
     async with web_servers("slow", delay=1.0) as slow, web_servers("b") as quick:
         both, one = site.content({**slow, **quick}), site.content(quick)
@@ -283,7 +284,7 @@ async def test_a_server_that_returns_serves_even_if_it_was_deleted_a_moment_ago(
                 await reload_by_hand(site)
             for _ in range(2):
                 nursery.start_soon(partial(load.run_client, keep_alive=True))
-            await eventually(lambda: load.tally.sent >= 2)
+            await eventually_async(lambda: load.tally.sent >= 2)
             await trio.sleep(0.2)  # the requests are in HAProxy
             load.stop()
             leaving = await plan(one)
@@ -301,13 +302,13 @@ async def test_a_server_that_returns_serves_even_if_it_was_deleted_a_moment_ago(
                 return await names(site) == {"b"}
 
             if was_deleted:
-                await eventually(is_deleted)
+                await eventually_async(is_deleted)
             assert await target.updater.perform(returning)
             await serve(site, "slow", "b")
 
 
 async def test_change_that_haproxy_refuses_is_reloaded(
-    site: Site, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+    site: HAProxySite, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(server_diff, "REFUSED", frozenset())  # a later version may refuse more
     async with web_servers("a", "b") as ports:
@@ -318,14 +319,14 @@ async def test_change_that_haproxy_refuses_is_reloaded(
             await start(site, applier, old)
             applier.want(DesiredConfig(new, "b joined"))
             await runs(site, new)
-            await eventually(lambda: _was_reloaded(site))
+            await eventually_async(lambda: _was_reloaded(site))
     assert (
         "'redir' option is not accepted"
         in next(r for r in caplog.records if r.name == "lb.deploy.runtime_path").reason
     )
 
 
-async def test_option_that_no_command_accepts_causes_no_reload(site: Site) -> None:
+async def test_option_that_no_command_accepts_causes_no_reload(site: HAProxySite) -> None:
     """A template of an earlier version has it on each line."""
 
     def content(count: int) -> bytes:
@@ -342,7 +343,7 @@ async def test_option_that_no_command_accepts_causes_no_reload(site: Site) -> No
         assert applier.swaps == 5
 
 
-async def test_server_that_joins_gets_a_cookie_from_haproxy(site: Site) -> None:
+async def test_server_that_joins_gets_a_cookie_from_haproxy(site: HAProxySite) -> None:
     async with web_servers("a") as ports:
         old, new = (
             site.content(servers).replace(
@@ -364,11 +365,11 @@ async def test_server_that_joins_gets_a_cookie_from_haproxy(site: Site) -> None:
             assert await reloads(site) == 0
 
 
-async def _was_reloaded(site: Site) -> bool:
+async def _was_reloaded(site: HAProxySite) -> bool:
     return await reloads(site) == 1
 
 
-async def test_servers_added_at_run_time_survive_a_foreign_reload(site: Site) -> None:
+async def test_servers_added_at_run_time_survive_a_foreign_reload(site: HAProxySite) -> None:
     async with web_servers("a", "b") as ports:
         old, new = site.content({"a": ports["a"]}), site.content(ports)
         async with site.running(old), applying(site) as applier:
@@ -381,7 +382,7 @@ async def test_servers_added_at_run_time_survive_a_foreign_reload(site: Site) ->
 
 
 @pytest.mark.parametrize("moment", ["swapped", "changing", "noted", "done"])
-async def test_next_life_adopts_a_worker_that_was_being_changed(site: Site, moment: str) -> None:
+async def test_next_life_adopts_a_worker_that_was_being_changed(site: HAProxySite, moment: str) -> None:
     """Each moment is what a crash there leaves behind."""
     async with web_servers("a", "b") as ports:
         old, new = site.content({"a": ports["a"]}), site.content(ports)
@@ -391,7 +392,7 @@ async def test_next_life_adopts_a_worker_that_was_being_changed(site: Site, mome
                 before = (site.directory / RECORD_NAME).read_bytes()
                 applier.want(DesiredConfig(new, "b joined"))
                 await runs(site, new)
-                await eventually(lambda: (site.directory / ".lb.good").read_bytes() == new)
+                await eventually_async(lambda: (site.directory / ".lb.good").read_bytes() == new)
             if moment != "done":
                 record = msgspec.json.decode((site.directory / RECORD_NAME).read_bytes())
                 record |= {"coming": record["content"], "content": msgspec.json.decode(before)["content"]}
@@ -409,11 +410,11 @@ async def test_next_life_adopts_a_worker_that_was_being_changed(site: Site, mome
                 applier.want(DesiredConfig(new, "start"))
                 await runs(site, new)
                 await serve(site, "a", "b")
-                await eventually(lambda: (site.directory / ".lb.good").read_bytes() == new)
+                await eventually_async(lambda: (site.directory / ".lb.good").read_bytes() == new)
             assert await reloads(site) == 0
 
 
-async def test_drain_reaches_the_clients_of_an_old_worker(site: Site) -> None:
+async def test_drain_reaches_the_clients_of_an_old_worker(site: HAProxySite) -> None:
     config = msgspec.structs.replace(QUICK, mode=Mode.RELOAD)
     async with AsyncExitStack() as stack:
         ports = await stack.enter_async_context(web_servers("a", "b"))
@@ -428,7 +429,7 @@ async def test_drain_reaches_the_clients_of_an_old_worker(site: Site) -> None:
         applier.want(DesiredConfig(more, "a reload"))
         await runs(site, more)
         applier._target.admin_states.drain({ServerName("web", "a")})
-        await eventually(lambda: _steers(site))
+        await eventually_async(lambda: _steers(site))
         assert {await _name(client) for client in clients} == {"b"}
 
 
@@ -438,7 +439,7 @@ async def _name(client: ClientConnection) -> str:
     return name
 
 
-async def _steers(site: Site) -> bool:
-    found = await site.haproxy.master.wait_answer(trio.current_time() + 10)
+async def _steers(site: HAProxySite) -> bool:
+    found = await site.haproxy.master.wait_until_reachable(trio.current_time() + 10)
     answers = [await site.haproxy.master.ask(f"@!{old} get var proc.lb_use_web") for old in found.old_workers]
     return any("<b>" in answer for answer in answers)

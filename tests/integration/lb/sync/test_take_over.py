@@ -11,10 +11,10 @@ from lb.haproxy.config.parser import BLANK_DIGEST, set_digest
 from lb.haproxy.files.config_file import MAX_COPIES, ConfigFile
 from lb.haproxy.files.directory import SwapError
 from lb.haproxy.process.discovery import RECORD_NAME as HAPROXY_RECORD
-from lb.haproxy.process.discovery import Record
+from lb.haproxy.process.discovery import ProcessRecord
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync.worker_record import RECORD_NAME, WorkerRecord, read_record
-from lb.haproxy.takeover.import_settings import Adoption, Carried
+from lb.haproxy.takeover.import_settings import Carried, ImportResult
 from lb.haproxy.takeover.take_over import (
     CARRIED_NAME,
     MAX_CARRIED_BYTES,
@@ -22,7 +22,7 @@ from lb.haproxy.takeover.take_over import (
     read_carried,
     take_over,
 )
-from lb.peer_cache import VIEW_NAME, read_view
+from lb.peer_cache import PEER_CACHE_NAME, read_peer_cache
 
 SOCKET = "/run/haproxy/admin.sock"
 FOREIGN = b"# hand-written by ops\nglobal\n    user www\n    daemon\nfrontend f\n    bind :80\n\xff\n"
@@ -107,7 +107,7 @@ def test_generated_or_missing_file_needs_no_take_over(
 
 
 def test_backups_are_never_overwritten(file: ConfigFile, target: Path) -> None:
-    paths = [file.keep_copy(str(number).encode(), "bak") for number in range(5)]
+    paths = [file.back_up(str(number).encode(), "bak") for number in range(5)]
     assert [path.read_bytes() for path in paths] == [b"0", b"1", b"2", b"3", b"4"]
     assert len(set(paths)) == 5
 
@@ -162,11 +162,11 @@ def test_no_lines_are_carried_without_a_backup(target: Path) -> None:
 
 @pytest.mark.parametrize("content", ODD)
 def test_damaged_state_file_does_not_prevent_startup(file: ConfigFile, target: Path, content: str) -> None:
-    for name in (RECORD_NAME, HAPROXY_RECORD, VIEW_NAME):
+    for name in (RECORD_NAME, HAPROXY_RECORD, PEER_CACHE_NAME):
         (target.parent / name).write_text(content, "latin-1")
     assert read_record(file) == WorkerRecord()
-    assert Record(target.parent / HAPROXY_RECORD).find() is None
-    assert read_view(target.parent / VIEW_NAME) == ()
+    assert ProcessRecord(target.parent / HAPROXY_RECORD).find() is None
+    assert read_peer_cache(target.parent / PEER_CACHE_NAME) == ()
 
 
 def test_unreadable_last_known_good_file_counts_as_missing(file: ConfigFile, target: Path) -> None:
@@ -186,11 +186,11 @@ def test_only_lines_that_haproxy_rejects_are_lost(bad: tuple[int, ...]) -> None:
         all_lines = {*tried.settings.values(), *tried.global_lines, *tried.defaults_lines}
         return f"{len(found)} are bad" if (found := refused & all_lines) else ""
 
-    kept = keep_accepted(Adoption(carried, ()), refuse)
+    kept = keep_accepted(ImportResult(carried, ()), refuse)
     assert {loss.what.removeprefix("user ") for loss in kept.lost} == refused
     assert kept.carried.global_lines == tuple(line for line in lines if line not in refused)
 
 
 def test_all_lines_are_kept_if_the_error_has_another_cause() -> None:
-    adoption = Adoption(Carried(global_lines=("maxconn 1",)), ())
+    adoption = ImportResult(Carried(global_lines=("maxconn 1",)), ())
     assert keep_accepted(adoption, lambda _: "no such program") == adoption

@@ -4,7 +4,7 @@ import pytest
 
 from lb.policy.decision import Change, Note, Reason, Topic
 from lb.policy.health import Health
-from lb.policy.rules import FIRST_CHECK_TIME, RETURN_TIME, DrainReason
+from lb.policy.rules import FIRST_CHECK_TIME, STALE_CHECK_TIME, DrainReason
 from lb.policy.server_set import NAME_CONFLICT_MEMORY, POLL_INTERVAL
 from lb.policy.tracked_server import MemberObservation
 from tests.unit.lb.policy.harness import ALIVE, FAILED, LEAVING, LEFT, Balancer, changes, registration
@@ -519,9 +519,9 @@ def test_a_server_that_was_removed_and_is_back_counts_once_haproxy_has_checked_i
     lb.observe("web-1", ALIVE)
     lb.up = {"web-1", "web-2"}
     lb.observe("web-2", LEAVING)
-    lb.advance(RETURN_TIME / 2)
+    lb.advance(STALE_CHECK_TIME / 2)
     assert lb.draining == set()
-    lb.advance(RETURN_TIME)
+    lb.advance(STALE_CHECK_TIME)
     assert lb.draining == {"web-2"}
 
 
@@ -529,7 +529,7 @@ def test_a_server_that_was_removed_and_is_back_counts_once_haproxy_has_checked_i
 def test_stopping_server_does_not_take_over_from_a_new_server_awaiting_its_first_check(status):
     lb = Balancer("web-1")
     lb.observe("web-2", ALIVE)
-    lb.advance(RETURN_TIME)
+    lb.advance(STALE_CHECK_TIME)
     lb.up = {"web-1", "web-2"}
     lb.observe("web-1", LEAVING)
     lb.release("web-1")

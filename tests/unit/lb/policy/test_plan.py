@@ -19,7 +19,7 @@ from lb.policy.plan import (
     read_registrations,
     service_addresses,
 )
-from lb.policy.validation import MAX_SERVER_ID, is_clean, replaced_name, server_id
+from lb.policy.validation import MAX_SERVER_ID, is_safe_name, replaced_name, server_id
 
 CONFIG = PlanConfig(weight_tag="weight", backend_tag="app", backends=("web", "api"))
 COLLIDING_IDS = ("web-52787", "web-57254")  # both hash to 93398569
@@ -219,7 +219,7 @@ def test_any_names_in_any_order_give_one_plan_of_clean_distinct_names_and_ids(na
     rng.shuffle(given_)
     assert make_plan(given_, CONFIG) == planned
     servers = planned.plan.servers
-    assert all(is_clean(server.name) for server in servers)
+    assert all(is_safe_name(server.name) for server in servers)
     assert len({server.name for server in servers}) == len(names)
     assert len({server.id for server in servers}) == len(names)
 

@@ -10,8 +10,8 @@ from lb.policy.validation import (
     MAX_NAME,
     MAX_SERVER_ID,
     PRIVATE_NETWORKS,
-    is_clean,
     is_own_listener,
+    is_safe_name,
     is_server_name,
     parse_host,
     parse_networks,
@@ -24,19 +24,19 @@ from lb.policy.validation import (
 
 @pytest.mark.parametrize("name", ["web-1", "a", "0", "Web_1.example", "x" * 63, "9-._"])
 def test_an_ordinary_name_is_clean(name):
-    assert is_clean(name)
+    assert is_safe_name(name)
 
 
 @pytest.mark.parametrize(
     "name", ["", "x" * 64, "-a", ".a", "_a", "a b", "a\n", "a\x00", "ä", "²", "a;b", "${A}"]
 )
 def test_any_other_name_is_unsafe(name):
-    assert not is_clean(name)
+    assert not is_safe_name(name)
 
 
 @given(st.text(alphabet=st.characters(), max_size=300), st.sampled_from(HASH_DIGITS))
 def test_a_replaced_name_is_clean_whatever_it_was(name, digits):
-    assert is_clean(replaced_name(name, digits))
+    assert is_safe_name(replaced_name(name, digits))
 
 
 def test_a_replaced_name_keeps_its_readable_part_and_ends_in_its_hash():

@@ -1,7 +1,7 @@
 """Typical hand-written haproxy.cfg files, and plans with servers to add to them."""
 
 from gossip.serf.members import MemberStatus
-from lb.haproxy.render.managed_block_renderer import MarkedRenderer
+from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import RenderConfig
 from lb.policy.plan import MemberFact, Plan, PlanConfig, plan_members
 
@@ -40,7 +40,7 @@ def plan(*members: str, backend: str = "nodes", **more: object) -> Plan:
 
 def rendered(base: str, *members: str, backend: str = "nodes") -> str:
     """Return the file for these members."""
-    renderer = MarkedRenderer(base.encode(), (backend,), RenderConfig())
+    renderer = ManagedBlockRenderer(base.encode(), (backend,), RenderConfig())
     wanted = plan(*members, backend=backend)
     content = renderer.render(wanted).content
     assert renderer.inspect(content, wanted) == ()

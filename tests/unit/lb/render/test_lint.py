@@ -2,14 +2,14 @@
 
 import pytest
 
-from lb.haproxy.render.lint import about_checks, advise
-from lb.haproxy.render.managed_block_renderer import MarkedRenderer
+from lb.haproxy.render.lint import advise, health_check_note
+from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import Frontend, RenderConfig, Renderer, default_template
 from tests.unit.lb.render.sample_configs import ORDINARY, plan
 
 
 def advice(text: str) -> list[str]:
-    return list(advise(MarkedRenderer(text.encode(), ("nodes",), RenderConfig())))
+    return list(advise(ManagedBlockRenderer(text.encode(), ("nodes",), RenderConfig())))
 
 
 def test_each_added_option_is_listed() -> None:
@@ -53,7 +53,7 @@ PAGE = "for a page that every healthy server answers with 200"
     ],
 )
 def test_backend_with_only_a_tcp_check_is_reported(text: str, is_named: bool) -> None:
-    found = about_checks(MarkedRenderer(text.encode(), ("nodes",), RenderConfig()), plan("a"))
+    found = health_check_note(ManagedBlockRenderer(text.encode(), ("nodes",), RenderConfig()), plan("a"))
     do = f"no HTTP check in backend nodes: add 'option httpchk GET PATH' {PAGE}"
     assert found == (do if is_named else "")
 
@@ -63,11 +63,12 @@ def test_advice_for_the_template_names_the_health_check_setting() -> None:
     named = (
         f"no HTTP check in backend nodes: set --health-check or GOSSIP_LB_HEALTH_CHECK to 'GET PATH' {PAGE}"
     )
-    assert about_checks(Renderer(config), plan("a")) == named
+    assert health_check_note(Renderer(config), plan("a")) == named
     asking = RenderConfig(frontends=(Frontend(backend="nodes"),), health_check="GET /health")
-    assert about_checks(Renderer(asking), plan("a")) == ""
+    assert health_check_note(Renderer(asking), plan("a")) == ""
     assert (
-        about_checks(Renderer(config, default_template().replace("mode http", "mode tcp")), plan("a")) == ""
+        health_check_note(Renderer(config, default_template().replace("mode http", "mode tcp")), plan("a"))
+        == ""
     )
 
 
@@ -76,4 +77,4 @@ def test_template_with_conditional_backends_gets_no_advice() -> None:
     template = default_template().replace(
         "backend {{ backend.name }}\n", ".if defined(X)\nbackend {{ backend.name }}\n"
     )
-    assert about_checks(Renderer(config, template + ".endif\n"), plan("a")) == ""
+    assert health_check_note(Renderer(config, template + ".endif\n"), plan("a")) == ""

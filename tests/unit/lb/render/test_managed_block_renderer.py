@@ -9,9 +9,9 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from gossip.errors import ConfigError
-from lb.haproxy.config.managed_block import without_marked
-from lb.haproxy.config.parser import DIGEST_VARIABLE, embedded_digest, file_digest, is_ours
-from lb.haproxy.render.managed_block_renderer import MarkedRenderer
+from lb.haproxy.config.managed_block import remove_managed_blocks
+from lb.haproxy.config.parser import DIGEST_VARIABLE, embedded_digest, file_digest, is_unedited_generated
+from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import RenderConfig
 from lb.policy.plan import Plan, PlanConfig, Registration, make_plan
 from tests.unit.lb.render.sample_configs import DEFAULTS, ORDINARY, plan, rendered
@@ -54,14 +54,14 @@ def test_user_lines_are_preserved_and_rendering_is_idempotent(
 ) -> None:
     user_config = "".join(f"{line}\n" for line in (*above, "backend nodes", *below)).encode("latin-1")
     try:
-        renderer = MarkedRenderer(user_config, ("nodes",), RenderConfig())
+        renderer = ManagedBlockRenderer(user_config, ("nodes",), RenderConfig())
     except ConfigError as error:
         assert "begins inside an .if block" in str(error)  # noqa: PT017
         return
     content = renderer.render(plan(*members)).content
-    assert without_marked(content) == user_config
+    assert remove_managed_blocks(content) == user_config
     assert renderer.inspect(content, plan(*members)) == ()
-    again = MarkedRenderer(content, ("nodes",), RenderConfig())
+    again = ManagedBlockRenderer(content, ("nodes",), RenderConfig())
     assert again.render(plan(*members)).content == content
 
 
@@ -116,7 +116,7 @@ def test_a_backend_with_cookies_has_one_for_each_server() -> None:
 
 def test_servers_use_the_default_weight_unless_members_have_weights() -> None:
     assert "weight" not in servers(ORDINARY, "web-1")[0]
-    renderer = MarkedRenderer(ORDINARY.encode(), ("nodes",), RenderConfig(), has_weights=True)
+    renderer = ManagedBlockRenderer(ORDINARY.encode(), ("nodes",), RenderConfig(), has_weights=True)
     assert b" weight 100 " in renderer.render(plan("web-1")).content
 
 
@@ -130,7 +130,7 @@ def test_existing_server_line_is_used_for_a_member_at_its_address() -> None:
 
 def test_each_backend_has_its_own_managed_block() -> None:
     text = f"{ORDINARY}backend api\n"
-    renderer = MarkedRenderer(text.encode(), ("nodes", "api"), RenderConfig())
+    renderer = ManagedBlockRenderer(text.encode(), ("nodes", "api"), RenderConfig())
     config = PlanConfig(backends=("nodes", "api"))
     registrations = [Registration("api", "a", "10.0.0.1", 1, 1), Registration("nodes", "n", "10.0.0.2", 1, 1)]
     nodes, api = renderer.render(make_plan(registrations, config).plan).content.decode().split("backend api")
@@ -139,20 +139,20 @@ def test_each_backend_has_its_own_managed_block() -> None:
 
 
 def test_changed_user_lines_fail_verification() -> None:
-    renderer = MarkedRenderer(ORDINARY.encode(), ("nodes",), RenderConfig())
+    renderer = ManagedBlockRenderer(ORDINARY.encode(), ("nodes",), RenderConfig())
     content = renderer.render(plan("web-1")).content
     assert renderer.inspect(content.replace(b"maxconn", b"maxcon"), plan("web-1"))
     assert renderer.inspect(content.replace(b"10.0.0.1", b"10.0.0.9"), plan("web-1"))
 
 
 def test_only_a_fully_generated_file_is_marked_as_generated() -> None:
-    shared = MarkedRenderer(ORDINARY.encode(), ("nodes",), RenderConfig()).render(Plan(()))
-    whole = MarkedRenderer(ORDINARY.encode(), ("nodes",), RenderConfig(), variable=DIGEST_VARIABLE).render(
-        Plan(())
-    )
-    assert not is_ours(shared.content)
+    shared = ManagedBlockRenderer(ORDINARY.encode(), ("nodes",), RenderConfig()).render(Plan(()))
+    whole = ManagedBlockRenderer(
+        ORDINARY.encode(), ("nodes",), RenderConfig(), variable=DIGEST_VARIABLE
+    ).render(Plan(()))
+    assert not is_unedited_generated(shared.content)
     assert embedded_digest(shared.content) == file_digest(shared.content) == shared.digest
-    assert is_ours(whole.content)
+    assert is_unedited_generated(whole.content)
 
 
 @pytest.mark.parametrize(

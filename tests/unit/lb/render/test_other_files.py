@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 
 from gossip.errors import ConfigError
-from lb.haproxy.config.includes import Companion, FileSet
-from lb.haproxy.render.lint import about_rings, advise
-from lb.haproxy.render.managed_block_renderer import MarkedRenderer
+from lb.haproxy.config.includes import FileSet, IncludedFile
+from lb.haproxy.render.lint import advise, ring_notes
+from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import RenderConfig
 from tests.unit.lb.render.sample_configs import plan
 
@@ -15,12 +15,12 @@ BACKEND = "backend nodes\n    balance roundrobin\n"
 
 
 def files(*above: str, below: str = "", is_known: bool = True) -> FileSet:
-    companions = [Companion(Path(f"/{number}.cfg"), text.encode()) for number, text in enumerate(above)]
-    return FileSet(tuple(companions), (Companion(Path("/z.cfg"), below.encode()),), is_known)
+    companions = [IncludedFile(Path(f"/{number}.cfg"), text.encode()) for number, text in enumerate(above)]
+    return FileSet(tuple(companions), (IncludedFile(Path("/z.cfg"), below.encode()),), is_known)
 
 
 def rendered(files: FileSet, text: str = BACKEND) -> str:
-    renderer = MarkedRenderer(text.encode(), ("nodes",), RenderConfig(), files=files)
+    renderer = ManagedBlockRenderer(text.encode(), ("nodes",), RenderConfig(), files=files)
     return renderer.render(plan("a")).content.decode()
 
 
@@ -55,7 +55,7 @@ def test_only_servers_are_added_while_the_other_files_are_unknown() -> None:
 
 def test_advice_names_the_file_of_each_line() -> None:
     others = files("global\n close-spread-time 3s\ndefaults\n retries 1\n")
-    notes = advise(MarkedRenderer(BACKEND.encode(), ("nodes",), RenderConfig(), files=others))
+    notes = advise(ManagedBlockRenderer(BACKEND.encode(), ("nodes",), RenderConfig(), files=others))
     assert any("retries 1 (line 4 of /0.cfg)" in note for note in notes)
     assert any(note.startswith("line 2 of /0.cfg: close-spread-time") for note in notes)
 
@@ -71,6 +71,6 @@ def test_default_server_options_from_another_file_are_repeated() -> None:
 
 
 def test_ring_backing_file_is_reported() -> None:
-    [note] = about_rings([b"ring logs\n size 9\n backing-file /var/log/ring\n", BACKEND.encode()])
+    [note] = ring_notes([b"ring logs\n size 9\n backing-file /var/log/ring\n", BACKEND.encode()])
     assert note.startswith("ring logs: from HAProxy 2.8")
     assert "moves /var/log/ring to /var/log/ring.bak" in note

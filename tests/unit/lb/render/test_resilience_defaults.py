@@ -2,7 +2,7 @@
 
 import pytest
 
-from lb.haproxy.config.managed_block import only_marked
+from lb.haproxy.config.managed_block import extract_managed_lines
 from lb.haproxy.config.user_config import UserConfig
 from lb.haproxy.render.resilience_defaults import Protection, protect
 from tests.unit.lb.render.sample_configs import ORDINARY, rendered
@@ -101,4 +101,4 @@ def test_rule_against_retrying_posts_precedes_user_rules() -> None:
     ).splitlines()
     at = next(number for number, line in enumerate(lines) if "disable-l7-retry" in line)
     assert lines[at + 2] == ".if defined(Y)"
-    assert b"disable-l7-retry" in only_marked(rendered(ORDINARY).encode())
+    assert b"disable-l7-retry" in extract_managed_lines(rendered(ORDINARY).encode())

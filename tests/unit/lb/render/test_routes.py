@@ -20,9 +20,9 @@ from lb.haproxy.render.routes import (
     parse_route_table,
     parse_routes,
 )
-from lb.haproxy.render.template_check import rehearse
+from lb.haproxy.render.template_check import check_template
 from lb.policy.plan import MemberFact, plan_members
-from tests.support.real_haproxy import HOST, Site, web_servers
+from tests.support.real_haproxy import HOST, HAProxySite, web_servers
 
 CONDITION = re.compile(
     r"(\{ req\.hdr\(host\)\S+ -m (str|end) [a-z0-9_.-]{1,254} \})?"
@@ -69,7 +69,7 @@ def parse(table):
 def file_for(table):
     """Return haproxy.cfg for `table`, with servers in each backend."""
     config = load_lb_config({"routes": [f"{route}={backend}" for route, backend in table.items()]}, None, {})
-    return rehearse(Renderer(config.render), config.plan(), str(config.sockets.admin))
+    return check_template(Renderer(config.render), config.plan(), str(config.sockets.admin))
 
 
 @pytest.mark.parametrize("text", HOSTILE, ids=ascii)
@@ -205,7 +205,7 @@ def test_template_that_ignores_routes_is_rejected():
         Renderer(config, "{{ digest }}")
 
 
-async def answer(site: Site, host: str, path: str = "/") -> str:
+async def answer(site: HAProxySite, host: str, path: str = "/") -> str:
     """Return the status code and the name of the server that responded."""
     stream = await trio.open_tcp_stream(HOST, site.port)
     async with stream:
@@ -218,7 +218,7 @@ async def answer(site: Site, host: str, path: str = "/") -> str:
 @pytest.mark.trio
 @pytest.mark.parametrize("fallback", [None, "web"])
 async def test_each_request_gets_to_the_backend_of_its_host_and_longest_path(
-    site: Site, fallback: str | None
+    site: HAProxySite, fallback: str | None
 ) -> None:
     table = {**SITE, "bücher.example": "web", "*/status": "api"} | ({"*": fallback} if fallback else {})
     file = site.directory / "lb.toml"

@@ -5,7 +5,7 @@ import pytest
 from gossip.errors import ConfigError
 from lb.haproxy.config.parser import configured_servers
 from lb.haproxy.render.renderer import RenderConfig, Renderer, default_template
-from lb.haproxy.render.template_check import HOSTS, rehearse
+from lb.haproxy.render.template_check import HOSTS, check_template
 from lb.policy.plan import PlanConfig
 
 SOCKET = "/run/haproxy/admin.sock"
@@ -13,7 +13,7 @@ LONG = PlanConfig(backends=("a" * 63, "a" * 62 + "b", "web"))
 
 
 def tried(template: str, config: PlanConfig = LONG) -> bytes:
-    return rehearse(Renderer(RenderConfig(), template), config, SOCKET)
+    return check_template(Renderer(RenderConfig(), template), config, SOCKET)
 
 
 def test_each_backend_gets_servers() -> None:

@@ -10,7 +10,7 @@ from gossip.sim.run import ScenarioRun
 from gossip.sim.scenario import Scenario
 from gossip.sim.swarm import swarm
 from lb.policy.reconciler import Reconciler
-from lb.sim.fleet import Balancers
+from lb.sim.fleet import BalancerFleet
 from lb.sim.roles import BACKEND, BALANCER, OUTLIVES, cast
 
 
@@ -22,7 +22,7 @@ def scenario(*acts, duration=60.0, nodes=5, backends=("n1..n4",), **rest):
 
 def ride(scenario):
     trial = ScenarioRun(scenario)
-    balancers = Balancers(trial.cluster)
+    balancers = BalancerFleet(trial.cluster)
     trial.cluster.observers.append(balancers)
     outcome = trial.run()
     assert outcome.failure is None, report(outcome)

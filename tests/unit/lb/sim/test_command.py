@@ -5,7 +5,7 @@ import re
 import pytest
 
 from gossip.cli.main import run as gossip
-from gossip.cli.program import DONE, FAILED, MISUSED
+from gossip.cli.program import DONE, FAILED, INVALID_USAGE
 from lb.cli import run as gossip_lb
 from tests.unit.sim.harness import NEVER_HEALED
 
@@ -84,7 +84,7 @@ def test_invariant_violation_fails_the_run(scenario, capsys):
     ],
 )
 def test_usage_error_is_one_line(args, complaint, capsys):
-    assert gossip_lb(["sim", *args]) == MISUSED
+    assert gossip_lb(["sim", *args]) == INVALID_USAGE
     error = capsys.readouterr().err
     assert complaint in error
     assert error.count("\n") == 1

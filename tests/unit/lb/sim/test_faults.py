@@ -8,7 +8,7 @@ from gossip.sim.network import Conditions
 from gossip.sim.observer import Observer
 from gossip.sim.run import ScenarioRun
 from gossip.sim.scenario import Scenario
-from lb.sim.fleet import Balancers
+from lb.sim.fleet import BalancerFleet
 from lb.sim.roles import BACKEND, BALANCER
 
 AT = 20.0
@@ -31,7 +31,7 @@ class States(Observer):
         return {state for at, state in self.at.items() if start <= at <= end}
 
 
-class Site:
+class SimulatedSite:
     """A cluster with the load balancer n0, then `webs` servers, then `others` members without a server."""
 
     def __init__(self, webs, *acts, others=0, lasts=120.0, **rest):
@@ -39,7 +39,7 @@ class Site:
         nodes = 1 + webs + others
         scenario = Scenario(nodes=nodes, start="agreed", duration=AT + lasts, tags=tags, acts=acts, **rest)
         trial = ScenarioRun(scenario)
-        self.balancers = Balancers(trial.cluster)
+        self.balancers = BalancerFleet(trial.cluster)
         self.states = States(self.balancers)
         trial.cluster.observers.extend((self.balancers, self.states))
         outcome = trial.run()
@@ -63,18 +63,18 @@ def names(first, last):
 
 def test_killed_server_is_removed_within_eight_seconds_in_one_change():
     for seed in range(5):
-        ((at, size),) = Site(3, Crash(at=AT, node="n3"), seed=seed).swaps
+        ((at, size),) = SimulatedSite(3, Crash(at=AT, node="n3"), seed=seed).swaps
         assert (at <= 8.0, size) == (True, 2)
 
 
 def test_the_only_server_stays_when_it_is_killed():
-    site = Site(1, Crash(at=AT, node="n1"))
+    site = SimulatedSite(1, Crash(at=AT, node="n1"))
     assert site.swaps == []
     assert site.states.at[AT + 100.0] == "held(minority)"
 
 
 def test_both_servers_stay_when_both_are_killed():
-    site = Site(2, Crash(at=AT, node="n1"), Crash(at=AT, node="n2"))
+    site = SimulatedSite(2, Crash(at=AT, node="n1"), Crash(at=AT, node="n2"))
     assert site.swaps == []
     assert site.states.at[AT + 100.0] == "held(minority)"
 
@@ -83,7 +83,7 @@ def test_a_server_that_crashes_six_times_in_a_minute_is_back_each_time_as_soon_a
     acts = []
     for cycle in range(6):
         acts += [Crash(at=AT + 10.0 * cycle, node="n3"), Restart(at=AT + 10.0 * cycle + 8.0, node="n3")]
-    swaps = Site(5, *acts, seeds=2, lasts=400.0).swaps
+    swaps = SimulatedSite(5, *acts, seeds=2, lasts=400.0).swaps
     assert [size for _, size in swaps] == [4, 5] * 6
     assert [at for at, size in swaps if size == 5] == pytest.approx(
         [8.0 + 10.0 * i for i in range(6)], abs=1.0
@@ -91,7 +91,7 @@ def test_a_server_that_crashes_six_times_in_a_minute_is_back_each_time_as_soon_a
 
 
 def test_a_mass_restart_of_twenty_makes_two_changes_at_most():
-    site = Site(20, MassRestart(at=AT, nodes=names(1, 20), within=3.0), seeds=3)
+    site = SimulatedSite(20, MassRestart(at=AT, nodes=names(1, 20), within=3.0), seeds=3)
     assert len(site.swaps) <= 2
     assert site.balancers.by_host["n0"].reconciler.plan.servers[19:]
 
@@ -100,7 +100,7 @@ def test_a_balancer_that_no_datagram_reaches_keeps_all_servers_and_recovers():
     deaf = Link(
         at=AT, lasts=600.0, sources=("n0",), both_ways=True, conditions=Conditions(loss=1.0, only="udp")
     )
-    site = Site(4, deaf, lasts=700.0)
+    site = SimulatedSite(4, deaf, lasts=700.0)
     assert site.swaps == []
     assert "degraded(isolated)" in site.states.between(AT, AT + 31.0)
     assert site.states.between(AT + 645.0, AT + 700.0) == {"observing"}
@@ -108,7 +108,7 @@ def test_a_balancer_that_no_datagram_reaches_keeps_all_servers_and_recovers():
 
 def test_scaling_down_by_leaves_is_not_held():
     acts = [LeaveCluster(at=AT + i / 10, node=name) for i, name in enumerate(names(1, 8))]
-    site = Site(10, *acts)
+    site = SimulatedSite(10, *acts)
     assert site.swaps[-1][1] == 2
     assert site.swaps[-1][0] < 10.0
     assert not any("held" in state for state in site.states.between(AT, AT + 120.0))
@@ -116,12 +116,12 @@ def test_scaling_down_by_leaves_is_not_held():
 
 def test_a_restarted_balancer_still_treats_a_failed_server_as_failed():
     acts = (Crash(at=AT, node="n4"), Crash(at=AT + 1.0, node="n0"), Restart(at=AT + 12.0, node="n0"))
-    site = Site(4, *acts, seeds=2)
+    site = SimulatedSite(4, *acts, seeds=2)
     assert [size for _, size in site.swaps] == [3]
 
 
 def test_four_killed_servers_of_ten_are_removed_within_twelve_seconds_in_fewer_changes():
-    site = Site(10, *(Crash(at=AT, node=name) for name in names(1, 4)))
+    site = SimulatedSite(10, *(Crash(at=AT, node=name) for name in names(1, 4)))
     at, size = site.swaps[-1]
     assert (at <= 12.0, size) == (True, 6)
     assert len(site.swaps) < 4
@@ -130,7 +130,7 @@ def test_four_killed_servers_of_ten_are_removed_within_twelve_seconds_in_fewer_c
 @pytest.mark.parametrize("webs_there", [0, 3])
 def test_balancer_in_the_minority_removes_no_server(webs_there):
     there = ("n0", *names(1, webs_there), "n11", "n12")
-    site = Site(10, Partition(at=AT, one=there, lasts=240.0), others=4, lasts=400.0)
+    site = SimulatedSite(10, Partition(at=AT, one=there, lasts=240.0), others=4, lasts=400.0)
     assert site.swaps == []
     assert site.states.at[AT + 100.0].startswith("held(")
     assert site.states.at[AT + 399.0] == "observing"
@@ -139,19 +139,19 @@ def test_balancer_in_the_minority_removes_no_server(webs_there):
 def test_servers_that_receive_nothing_for_twenty_seconds_out_of_forty_are_kept():
     lost = Conditions(loss=1.0)
     acts = [Link(at=AT + 40.0 * i, lasts=20.0, targets=names(1, 3), conditions=lost) for i in range(3)]
-    assert Site(10, *acts).swaps == []
+    assert SimulatedSite(10, *acts).swaps == []
 
 
 def test_servers_that_lose_most_packets_stay():
     lossy = Link(at=AT, sources=names(1, 3), both_ways=True, conditions=Conditions(loss=0.8))
-    assert Site(10, lossy).swaps == []
+    assert SimulatedSite(10, lossy).swaps == []
 
 
 def test_two_balancers_have_the_same_servers():
     acts = tuple(Crash(at=AT, node=name) for name in names(1, 4))
     tags = {"n0": BALANCER, "n11": BALANCER} | dict.fromkeys(names(1, 10), BACKEND)
     trial = ScenarioRun(Scenario(nodes=12, start="agreed", duration=AT + 120.0, tags=tags, acts=acts))
-    balancers = Balancers(trial.cluster)
+    balancers = BalancerFleet(trial.cluster)
     trial.cluster.observers.append(balancers)
     assert trial.run().failure is None
     histories = [balancers.by_host[name].history for name in ("n0", "n11")]

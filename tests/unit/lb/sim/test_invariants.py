@@ -9,7 +9,7 @@ from lb.policy import rules, server_set
 from lb.policy.rules import drain_reason
 from lb.sim.availability import AVAILABILITY, AvailabilityCheck, Expectation
 from lb.sim.change_invariants import LAST_SERVER
-from lb.sim.fleet import Balancers
+from lb.sim.fleet import BalancerFleet
 from lb.sim.generator import generate
 from lb.sim.haproxy import SimulatedRequest
 from lb.sim.roles import BACKEND, BALANCER, CONTAINER_HOST, POOL
@@ -23,7 +23,7 @@ FOUND = (17, 26, 122, 160, 203, 282, 365, 754, 835, 970, 1128, 1398, 1679)
 
 def play(scenario):
     trial = ScenarioRun(scenario)
-    balancers = Balancers(trial.cluster)
+    balancers = BalancerFleet(trial.cluster)
     trial.cluster.observers.append(balancers)
     return trial.run().failure, balancers
 

@@ -70,7 +70,10 @@ def test_new_servers_shorten_the_wait_for_old_workers():
 
 @pytest.mark.parametrize(
     ("state", "change", "blocker"),
-    [(ApplierState(rejected=REJECTED), None, Blocker.REJECTED), (ApplierState(), USER_EDIT, Blocker.USER_EDIT)],
+    [
+        (ApplierState(rejected=REJECTED), None, Blocker.REJECTED),
+        (ApplierState(), USER_EDIT, Blocker.USER_EDIT),
+    ],
 )
 def test_servers_are_updated_while_the_file_must_wait(state, change, blocker):
     assert decide(state, external_change=change, update=UPDATE) == UpdateServers(UPDATE)

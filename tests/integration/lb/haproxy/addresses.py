@@ -3,6 +3,6 @@
 from lb.haproxy.config.parser import ServerAddress, ServerName
 
 
-def place(name: str, host: str | None, port: int, backend: str = "web") -> ServerAddress:
+def server_address(name: str, host: str | None, port: int, backend: str = "web") -> ServerAddress:
     """Return the `ServerAddress` of the server `name`."""
     return ServerAddress(ServerName(backend, name), host, port)

@@ -6,12 +6,12 @@ from http.client import HTTPConnection
 
 import trio
 
-from lb.haproxy.api.old_worker_routing import use_server
-from tests.support.real_haproxy import HOST, Site
+from lb.haproxy.api.old_worker_routing import use_server_rule
+from tests.support.real_haproxy import HOST, HAProxySite
 
 
 def configuration(
-    site: Site, ports: Mapping[str, int], servers: Mapping[str, str], options: Sequence[str] = ()
+    site: HAProxySite, ports: Mapping[str, int], servers: Mapping[str, str], options: Sequence[str] = ()
 ) -> bytes:
     """Return a configuration whose backend ``web`` has `options`, and `servers` with their options."""
     lines = [
@@ -26,7 +26,7 @@ def configuration(
         "default_backend web",
         "backend web",
         "balance roundrobin",
-        use_server("web"),
+        use_server_rule("web"),
         *options,
         *(f"server {name} {HOST}:{ports[name]} {flags}" for name, flags in servers.items()),
     ]
@@ -36,7 +36,7 @@ def configuration(
 class Client:
     """One keep-alive connection to HAProxy."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: HAProxySite) -> None:
         self._connection = HTTPConnection(HOST, site.port, timeout=20)
 
     async def get(self, *, keep_alive: bool = False) -> str | None:
