@@ -8,7 +8,7 @@ UNPACK := tests/tools/unpack_peer.sh .peers
 export PATH := $(PATH):$(CURDIR)/.peers/usr/sbin:$(CURDIR)/.peers/usr/bin
 export PYTHONDONTWRITEBYTECODE =
 
-.PHONY: help demo test quick quick-tests check unit programs pure images sites haproxy-versions haproxy-all peers soak accept-lb accept-containers accept-page bench bench-dense bench-guard bench-accept fuzz papers package lock clean
+.PHONY: help demo test quick quick-tests fmt check unit programs pure images sites haproxy-versions haproxy-all peers soak accept-lb accept-containers accept-page bench bench-dense bench-guard bench-accept fuzz papers package lock clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*##/\t/' | expand -t 14
@@ -18,7 +18,7 @@ demo: $(VENV)/ready .peers/ready  ## watch HAProxy follow a real gossip cluster 
 
 PACKAGE := $(if $(shell command -v micromamba),package)
 
-QUICK := tests/unit/wire tests/unit/swim tests/unit/serf tests/unit/lb/policy tests/unit/lb/render
+QUICK := tests/unit/wire tests/unit/swim tests/unit/serf tests/unit/lb/policy tests/unit/lb/render tests/unit/lb/sync
 
 # Most tests wait, so several kinds share the cores. Sites under load come afterwards: their tests count what a site loses
 # while it changes, and need a machine that has time left.
@@ -36,6 +36,10 @@ quick: $(VENV)/ready  ## lint, types, and the tests that need no root, network o
 
 quick-tests: $(VENV)/ready
 	HYPOTHESIS_PROFILE=quick $(BIN)/python -m pytest -q -n 2 -m 'not haproxy and not serf and not rounds' $(QUICK)
+
+fmt: $(VENV)/ready  ## format the code and sort the imports
+	$(BIN)/ruff check -q --select I --fix .
+	$(BIN)/ruff format -q .
 
 check: $(VENV)/ready  ## style, types, layers
 	$(BIN)/ruff format --check .

@@ -87,10 +87,12 @@ class StatusReporter:
             if note.topic is Topic.SUSPECT:
                 continue  # gossip's own column says so
             notes[note.key].append(f"{note.topic}: {note.detail}" if note.detail else str(note.topic))
-        strays = self._strays(known)
+        strays, drained = self._strays(known), self._sources.drained()
         servers = (*controller.decisions.plan.servers, *strays)
         for server in servers:
-            notes[server.key] += ["drained by an operator"] if server.member in self._sources.drained() else []
+            notes[server.key] += (
+                ["drained by an operator"] if server.member in self._sources.drained() else []
+            )
             notes[server.key] += ["not in the plan"] if server in strays else []
         return {
             "phase": str(state.phase) if controller.state else "",

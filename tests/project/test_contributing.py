@@ -43,7 +43,7 @@ def test_the_paths_are_found():
         "Wire of a ping",
         "An alive changes state",
         "A graceful leave",
-        "A datagram becomes a haproxy.cfg",
+        "A new server reaches HAProxy",
     }
 
 

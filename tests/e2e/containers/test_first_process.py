@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.containers.engine import ROOT, Standalone, docker
-from tests.e2e.containers.test_supervision import is_ready
+from tests.e2e.containers.supervision_harness import is_ready
 from tests.support.waiting import eventually
 
 NO_PORT = ("-e", "GOSSIP_TAGS=", "-e", "PORT=")

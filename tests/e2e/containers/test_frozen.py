@@ -8,7 +8,7 @@ import pytest
 from tests.e2e.containers.engine import ComposeSite, docker
 from tests.e2e.containers.load import requests
 from tests.e2e.containers.site import is_served_by, names
-from tests.e2e.containers.test_soak import RATE, report
+from tests.e2e.containers.soak_harness import RATE, report
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]

@@ -10,14 +10,19 @@ import pytest
 from tests.e2e.containers.build import PREFIX, build_bare_host
 from tests.e2e.containers.hosts import Host, hosts
 from tests.e2e.containers.load import requests
+from tests.e2e.containers.package_harness import (
+    FOLDER,
+    INSTALL_TIMEOUT,
+    are_members,
+    install_version,
+    run_readme_commands,
+)
 from tests.support.readme import blocks_of
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(900)]
 
 RATE = 100.0
-FOLDER = "/packages"
-INSTALL_TIMEOUT = 300.0
 
 
 @pytest.fixture(
@@ -31,23 +36,6 @@ def site(request: pytest.FixtureRequest, packages: Path) -> Iterator[tuple[Host,
     mount = ("-v", f"{packages}:{FOLDER}:ro")
     with hosts(f"{PREFIX}-{os.getpid()}-{request.param}", image) as made:
         yield made.boot("lb-1", *mount, image=other), made.boot("web-1", *mount)
-
-
-def run_readme_commands(host: Host, lines: list[str]) -> None:
-    """Run commands from the README in the directory that contains the packages."""
-    host.sh("\n".join([f"cd {FOLDER}", *lines]), INSTALL_TIMEOUT)
-
-
-def install_version(host: Host, folder: str) -> None:
-    """Upgrade or downgrade the host's installed packages to the version in a directory."""
-    names = host.sh("dpkg-query -W -f '${Package} ' 'gossip*'").split()
-    found = " ".join(f"./{name}_*.deb" for name in names)
-    host.sh(f"cd {folder}; apt-get install -qq -y --allow-downgrades {found}", INSTALL_TIMEOUT)
-
-
-def are_members(balancer: Host, web: Host) -> bool:
-    """Return whether both hosts see each other as members."""
-    return all(host.statuses() == {"lb-1": "alive", "web-1": "alive"} for host in (balancer, web))
 
 
 def files(host: Host) -> set[str]:

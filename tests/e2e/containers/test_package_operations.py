@@ -11,7 +11,7 @@ import pytest
 from tests.e2e.containers.build import PREFIX, build_bare_host
 from tests.e2e.containers.engine import ROOT
 from tests.e2e.containers.hosts import Host, hosts
-from tests.e2e.containers.test_package import (
+from tests.e2e.containers.package_harness import (
     FOLDER,
     INSTALL_TIMEOUT,
     are_members,

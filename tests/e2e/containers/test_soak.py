@@ -1,21 +1,17 @@
 """Soak test: steady load while containers start, leave, crash, hang and move."""
 
-import logging
 import time
 from collections.abc import Callable, Iterator
 
 import pytest
 
-from lb.demo.load import Tally
 from tests.e2e.containers.engine import ComposeSite, Images, Standalone, docker
 from tests.e2e.containers.load import requests, requests_within
 from tests.e2e.containers.site import get, is_served_by, names
+from tests.e2e.containers.soak_harness import RATE, report
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
-
-RATE = 200.0
-log = logging.getLogger(__name__)
 
 
 def settled(site: ComposeSite) -> bool:
@@ -29,22 +25,6 @@ def scale(site: ComposeSite, count: int) -> float:
     site.up(web=count)
     eventually(lambda: len(names(site)) == count and settled(site), 60, f"{count} web containers serve")
     return time.monotonic() - began
-
-
-def report(what: str, tally: Tally, **figures: object) -> None:
-    shown = " ".join(
-        f"{key}={value:.2f}" if isinstance(value, float) else f"{key}={value}"
-        for key, value in figures.items()
-    )
-    log.info(
-        "%s: sent=%d failed=%d %s slowest=%.2f %s",
-        what,
-        tally.sent,
-        tally.failed,
-        dict(tally.failures),
-        tally.slowest,
-        shown,
-    )
 
 
 @pytest.fixture

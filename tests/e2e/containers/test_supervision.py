@@ -7,6 +7,7 @@ import pytest
 from tests.e2e.containers.engine import ComposeSite, Container
 from tests.e2e.containers.load import requests
 from tests.e2e.containers.site import is_served_by, names
+from tests.e2e.containers.supervision_harness import is_ready
 from tests.support.waiting import eventually
 
 SUSPICION = 3.0
@@ -21,10 +22,6 @@ def pid(container: Container, service: str) -> str:
 
 def kill(container: Container, service: str) -> None:
     container.execute("sh", "-c", f"kill -9 $(s6-svstat -o pid /run/service/{service})")
-
-
-def is_ready(container: Container, service: str) -> bool:
-    return container.execute("s6-svstat", "-o", "up,ready", f"/run/service/{service}") == "true true"
 
 
 def zombies(container: Container) -> int:

@@ -18,7 +18,8 @@ from lb.haproxy.files.config_file import ConfigFile, content_digest
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync.applier import ApplierSettings, DesiredConfig
 from lb.haproxy.sync.runtime_update import Mode
-from tests.integration.lb.sync.test_applier import make_applier, sync_target
+from tests.e2e.lb.acceptance_harness import show, wait_listening
+from tests.integration.lb.sync.applier_harness import make_applier, sync_target
 from tests.support.crash_loop import kill_at_random, victim
 from tests.support.real_haproxy import HOST, HAProxySite, free_port
 from tests.support.waiting import eventually_async
@@ -40,11 +41,6 @@ while not stop:
     torn += hashlib.sha256(content).hexdigest() not in whole
 print(reads, torn)
 """
-
-
-def show(capsys: pytest.CaptureFixture[str], text: str) -> None:
-    with capsys.disabled():
-        print(f"\n    {text}")  # noqa: T201 - a figure for the person who runs this
 
 
 def test_a_thousand_validated_swaps_tear_no_read(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -95,18 +91,6 @@ def servers(*names: str) -> Iterator[dict[str, int]]:
         for process in running:
             process.kill()
             process.wait()
-
-
-async def wait_listening(ports: dict[str, int]) -> None:
-    async def listens(port: int) -> bool:
-        try:
-            await (await trio.open_tcp_stream(HOST, port)).aclose()
-        except OSError:
-            return False
-        return True
-
-    for port in ports.values():
-        await eventually_async(partial(listens, port))
 
 
 @pytest.mark.trio

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.e2e.lb.acceptance_harness import show
 from tests.e2e.lb.host_failures import Case, Fault, run_alone
-from tests.e2e.lb.test_acceptance import show
 
 pytestmark = [
     pytest.mark.soak,

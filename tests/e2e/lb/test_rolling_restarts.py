@@ -18,7 +18,7 @@ from tests.e2e.availability.balancer import Balancer
 from tests.e2e.availability.clients import Failure, Tally
 from tests.e2e.availability.processes import Place, end, start
 from tests.e2e.availability.site import ProcessSite
-from tests.e2e.lb.test_acceptance import show
+from tests.e2e.lb.acceptance_harness import show
 from tests.support.netns import namespaces, unavailable_reason
 
 pytestmark = [

@@ -15,8 +15,8 @@ from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync.applier import ApplierSettings, ConfigApplier, DesiredConfig
 from lb.haproxy.sync.runtime_update import Mode
-from tests.e2e.lb.test_acceptance import show
-from tests.integration.lb.sync.test_applier import make_applier, sync_target
+from tests.e2e.lb.acceptance_harness import show
+from tests.integration.lb.sync.applier_harness import make_applier, sync_target
 from tests.support.real_haproxy import HOST, HAProxySite, free_port, web_servers
 from tests.support.waiting import eventually_async
 

@@ -17,8 +17,8 @@ import trio
 from lb.demo.load import Load, Target
 from lb.haproxy.render.renderer import default_template
 from lb.haproxy.sync.worker_record import RECORD_NAME
+from tests.e2e.lb.acceptance_harness import show
 from tests.e2e.lb.fault_injection import CORE, TASKS
-from tests.e2e.lb.test_acceptance import show
 from tests.support import agents
 from tests.support.real_haproxy import HOST, HAProxySite
 from tests.support.waiting import eventually_async

@@ -13,9 +13,9 @@ import trio
 
 from lb.demo.load import Load, Target
 from lb.haproxy.config.managed_block import remove_managed_blocks
-from tests.e2e.lb.test_acceptance import show, wait_listening
-from tests.integration.lb.test_run import balancing
-from tests.integration.lb.test_user_config import FLAGS, write
+from tests.e2e.lb.acceptance_harness import show, wait_listening
+from tests.integration.lb.run_harness import balancing
+from tests.integration.lb.user_config_harness import FLAGS, write
 from tests.support.real_haproxy import HOST, HAProxySite, free_port
 from tests.support.waiting import eventually_async
 

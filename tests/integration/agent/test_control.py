@@ -22,6 +22,7 @@ from gossip.agent.http.server import (
 from gossip.agent.ipc.listener import open_unix_listener
 from gossip.agent.service import run
 from gossip.errors import ConfigError, StartError
+from tests.integration.agent.control_harness import exchange, read_all
 from tests.integration.agent.harness import PATIENCE, running
 
 
@@ -56,22 +57,6 @@ async def serving(path: Path):
         nursery.start_soon(HttpServer(listener, ROUTES).run)
         yield path
         nursery.cancel_scope.cancel()
-
-
-async def read_all(stream: trio.SocketStream) -> bytes:
-    data = b""
-    with trio.fail_after(PATIENCE):
-        while chunk := await stream.receive_some():
-            data += chunk
-    return data
-
-
-async def exchange(path: Path, request: bytes) -> bytes:
-    """Send bytes, close the sending side, and return everything that the server sends."""
-    async with await trio.open_unix_socket(path) as stream:
-        await stream.send_all(request)
-        await stream.send_eof()
-        return await read_all(stream)
 
 
 def post(body: bytes, path: str = "/v1/echo", extra: str = "") -> bytes:

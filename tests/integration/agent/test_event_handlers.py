@@ -18,7 +18,7 @@ from gossip.serf.effects import UserEventReceived
 from gossip.serf.queries import IncomingQuery
 from gossip.wire.serf_messages import UserEvent
 from tests.integration.agent.harness import eventually, join, running
-from tests.integration.agent.test_real_serf import serf, serf_agent
+from tests.integration.agent.real_serf_harness import serf, serf_agent
 from tests.support.paths import ROOT
 from tests.support.real_haproxy import is_alive
 

@@ -9,8 +9,8 @@ import pytest
 import trio
 
 from gossip.agent.service import Agent
+from tests.integration.agent.control_harness import exchange
 from tests.integration.agent.harness import PATIENCE, ipc, running
-from tests.integration.agent.test_control import exchange
 
 COMMANDS: list[tuple[str, dict[str, object] | None]] = [
     ("handshake", {"Version": 1}),

@@ -13,7 +13,7 @@ import trio
 from gossip.agent.ipc.peer_user import peer_uid
 from gossip.ipc.client import Client, KeyChangeError
 from gossip.ipc.protocol import Command
-from tests.integration.agent.test_keys import NEW, OLD
+from tests.integration.agent.keys_harness import NEW, OLD
 from tests.support.agents import OURS, has_serf
 from tests.support.waiting import eventually
 

@@ -5,18 +5,9 @@ import signal
 
 import pytest
 
+from tests.integration.agent.keys_harness import NEW, OLD, change
 from tests.support.agents import OURS
 from tests.support.waiting import eventually
-
-OLD, NEW = "AAECAwQFBgcICQoLDA0ODw==", "MTIzNDU2Nzg5MDEyMzQ1Ng=="
-
-
-def change(agent):
-    """Install and use the new key; return what the last command printed."""
-    assert agent.run("keys", "-install", NEW).returncode == 0
-    done = agent.run("keys", "-use", NEW)
-    assert done.returncode == 0
-    return done.stdout
 
 
 def test_single_key_file_gets_the_primary_key(cluster, tmp_path):

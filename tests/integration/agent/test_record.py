@@ -22,8 +22,8 @@ from gossip.recording.state_codec import dump_state
 from gossip.serf.effects import JoinEnded
 from gossip.serf.node import SerfNode
 from gossip.settings.duration import Seconds
+from tests.integration.agent.control_harness import exchange
 from tests.integration.agent.harness import PATIENCE, eventually, join, running, statuses, where
-from tests.integration.agent.test_control import exchange
 
 POST = f"POST {DUMP_PATH} HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n\r\n".encode()
 

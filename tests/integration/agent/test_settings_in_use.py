@@ -8,7 +8,7 @@ import trio
 from gossip.errors import LocalProtocolError
 from gossip.wire.messages import PROTOCOL_VERSIONS
 from tests.integration.agent.harness import PATIENCE, eventually, running, statuses, where
-from tests.integration.agent.test_real_serf import serf, serf_agent
+from tests.integration.agent.real_serf_harness import serf, serf_agent
 
 
 async def test_event_and_query_size_limits_reach_the_core():

@@ -8,7 +8,7 @@ from gossip.agent.config.sources import load_config
 from gossip.errors import ConfigError
 from gossip.ipc.client import Client
 from gossip.ipc.protocol import Command
-from tests.integration.agent.test_keys import NEW, OLD, change
+from tests.integration.agent.keys_harness import NEW, OLD, change
 from tests.support import forked
 from tests.support.agents import OURS
 from tests.support.waiting import eventually

@@ -9,7 +9,7 @@ from gossip.agent.config.sources import load_config
 from gossip.agent.state.tags_file import read_tags_file, write_tags_file
 from gossip.errors import ConfigError
 from tests.integration.agent.harness import ipc, running
-from tests.integration.agent.test_real_serf import serf, serf_agent
+from tests.integration.agent.real_serf_harness import serf, serf_agent
 
 
 def load(**flags):

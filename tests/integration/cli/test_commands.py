@@ -14,7 +14,6 @@ from gossip.ipc.bodies import (
     JoinCount,
     JoinRequest,
     LogLine,
-    Member,
     MemberFilter,
     MemberList,
     Stats,
@@ -22,6 +21,7 @@ from gossip.ipc.bodies import (
     TagChange,
 )
 from gossip.ipc.protocol import AUTH_REFUSED, AUTHENTICATION_REQUIRED, encode_record, encode_response
+from tests.integration.cli.commands_harness import member
 from tests.integration.ipc.scripted_agent import (
     GARBAGE,
     FinalResponse,
@@ -30,11 +30,6 @@ from tests.integration.ipc.scripted_agent import (
     with_handshake,
 )
 from tests.support.waiting import eventually
-
-
-def member(name, tags, addr=b"\x7f\0\0\1", status="alive"):
-    return Member(name, addr, 7946, tags, status, 1, 5, 2, 2, 5, 5)
-
 
 MEMBERS = MemberList(
     (member("n2", {"role": "web", "b": "2", "a": "1"}), member("n1", {}, bytes(15) + b"\1", "left"))

@@ -60,7 +60,7 @@ def test_python_m_gossip_is_gossip():
 
 
 def test_names_are_escaped_in_a_non_utf8_locale():
-    from tests.integration.cli.test_commands import member
+    from tests.integration.cli.commands_harness import member
 
     odd = with_handshake(lambda request: encode_response(request, body=MemberList((member("日本", {}),))))
     with scripted_agent(odd) as address:

@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from lb.cli import run as gossip_lb
-from tests.integration.lb.test_run import balancing
+from tests.integration.lb.run_harness import balancing
 from tests.support.real_haproxy import HAProxySite
 from tests.support.waiting import eventually_async
 

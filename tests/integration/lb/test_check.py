@@ -4,9 +4,6 @@ import os
 import socket
 import subprocess
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
-from pathlib import Path
 
 import pytest
 import trio
@@ -19,7 +16,8 @@ from lb.config_loader import load_lb_config
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.render.renderer import default_template
-from tests.integration.lb.test_run import balancing
+from tests.integration.lb.check_harness import failures, haproxy
+from tests.integration.lb.run_harness import balancing
 from tests.support.real_haproxy import HOST, HAProxySite, free_port
 from tests.support.waiting import eventually_async
 
@@ -35,10 +33,6 @@ def check_command(site: HAProxySite, *more: str) -> list[str]:
 def check(site: HAProxySite, capsys: pytest.CaptureFixture[str], *more: str) -> tuple[int, list[str]]:
     code = gossip_lb(check_command(site, *more))
     return code, capsys.readouterr().out.splitlines()
-
-
-def failures(lines: list[str]) -> list[str]:
-    return [line.removeprefix("FAIL  ") for line in lines if line.startswith("FAIL")]
 
 
 def test_check_passes_before_haproxy_is_started(
@@ -170,18 +164,6 @@ def test_check_passes_on_an_edited_config_and_reports_the_consequence(
     code, lines = check(site, capsys, "--start-haproxy", "--on-foreign-edit", policy)
     assert code == 0
     assert any(fate in line for line in lines)
-
-
-@contextmanager
-def haproxy(site: HAProxySite, *configs: Path, prefix: Sequence[str] = ()) -> Iterator[None]:
-    files = [word for config in configs for word in ("-f", str(config))]
-    command = [*prefix, "haproxy", "-W", "-S", str(site.sockets.master), *files]
-    with subprocess.Popen(command, stderr=subprocess.DEVNULL) as running:
-        try:
-            trio.run(eventually_async, site.haproxy.processes)  # the master's socket comes after the worker's
-            yield
-        finally:
-            running.terminate()
 
 
 def test_check_queries_a_running_haproxy(site: HAProxySite, capsys: pytest.CaptureFixture[str]) -> None:

@@ -10,8 +10,8 @@ from lb.haproxy.config.parser import is_unedited_generated
 from lb.haproxy.render.renderer import Renderer, with_routes
 from lb.haproxy.render.routes import Route
 from lb.policy.plan import make_plan
-from tests.integration.lb.test_run import balancing, lb_config
-from tests.integration.lb.test_user_config import FLAGS, get, write
+from tests.integration.lb.run_harness import balancing, lb_config
+from tests.integration.lb.user_config_harness import FLAGS, get, write
 from tests.support.real_haproxy import HAProxySite, web_servers
 
 pytestmark = pytest.mark.haproxy

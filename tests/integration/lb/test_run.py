@@ -3,25 +3,20 @@
 import os
 import pwd
 import signal
-from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, contextmanager
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, AsyncExitStack, contextmanager
 from functools import partial
 
 import pytest
 import trio
 
-from gossip.agent import service
 from gossip.agent.config.settings import AgentConfig
-from gossip.agent.service import EXIT_LEFT, Agent
 from gossip.errors import ConfigError
 from lb.cli import run as gossip_lb
 from lb.cli.serve import prepare, run
-from lb.config import LbConfig
-from lb.config_loader import DEFAULT_TAGS, load_lb_config
 from lb.controller import _describe
 from lb.daemon.daemon import Daemon
 from lb.embed import with_agent_listeners
-from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.master import Processes
 from lb.haproxy.config.parser import configured_servers
 from lb.haproxy.files.origin import FileOrigin
@@ -29,108 +24,13 @@ from lb.haproxy.render.renderer import default_template
 from lb.policy.decision import Change, Reason
 from lb.policy.plan import PlanConfig
 from tests.integration.lb.log_events import logged, reasons
+from tests.integration.lb.run_harness import agent_config, balancing, lb_config
 from tests.support.forked import Forked
 from tests.support.lb_cluster import BALANCER
 from tests.support.real_haproxy import HOST, HAProxySite, end_haproxy, free_port, is_alive, web_servers
 from tests.support.waiting import eventually_async
 
 pytestmark = pytest.mark.haproxy
-
-
-def agent_config(name: str, tags: Mapping[str, str] | None = None, join: str = "") -> AgentConfig:
-    return AgentConfig(
-        node_name=name,
-        bind=f"{HOST}:0",
-        rpc_addr="",
-        profile="local",
-        tags=dict(tags or {}),
-        start_join=(join,) if join else (),
-    )
-
-
-def lb_config(site: HAProxySite, **more: object) -> LbConfig:
-    flags: dict[str, object] = {
-        "config_path": str(site.config),
-        "master_socket": str(site.sockets.master),
-        "admin_socket": str(site.sockets.admin),
-        "listen": (f"{HOST}:{site.port}",),
-        "stats_bind": "",
-        "start_haproxy": True,
-        "stop_haproxy_on_exit": True,
-        "min_reload_interval": 0.1,
-        "validate_timeout": 60,
-        "reload_timeout": 20,
-        "runtime_timeout": 5,
-    }
-    return load_lb_config(flags | more, None, {})
-
-
-class Balanced:
-    """A running load balancer and what is around it."""
-
-    def __init__(self, site: HAProxySite, nursery: trio.Nursery) -> None:
-        self.site = site
-        self.agent: Agent
-        self.balancer: Daemon
-        self.haproxy = HAProxy(site.sockets, runtime_timeout=5)
-        self._nursery = nursery
-        self._peers: dict[str, trio.CancelScope] = {}
-
-    async def join(self, name: str, **tags: str) -> Agent:
-        """Start a peer that joins through the load balancer."""
-        config = agent_config(name, tags, str(self.agent.driver.transport.address))
-        return await self._nursery.start(self._run_peer, name, config)
-
-    async def join_server(self, name: str, port: int) -> Agent:
-        return await self.join(name, role="backend", port=str(port))
-
-    def crash(self, name: str) -> None:
-        """End a peer without a word."""
-        self._peers[name].cancel()
-
-    def servers(self) -> list[str]:
-        return [place.name.server for place in configured_servers(self.site.config.read_bytes())]
-
-    async def runs(self, *names: str) -> None:
-        """Wait until file and worker have exactly these servers."""
-        await eventually_async(lambda: self.servers() == sorted(names), 30)
-
-        async def is_running() -> bool:
-            return await self.haproxy.describe_mismatch(self.site.config.read_bytes()) == ""
-
-        await eventually_async(is_running, 30)
-
-    async def _run_peer(self, name: str, config: AgentConfig, task_status) -> None:
-        with trio.CancelScope() as self._peers[name]:
-            await service.run(config, handle_signals=False, task_status=task_status)
-
-
-@asynccontextmanager
-async def balancing(site: HAProxySite, **more: object) -> AsyncIterator[Balanced]:
-    config = lb_config(site, **more)
-    balancer = Daemon(config, config.plan(allow_loopback=True))
-    inheritance = await trio.to_thread.run_sync(balancer.open)
-    try:
-        await balancer.check()
-        balancer.begin(inheritance)
-        async with trio.open_nursery() as nursery:
-            scene = Balanced(site, nursery)
-            scene.balancer = balancer
-            scene.agent = await nursery.start(
-                partial(
-                    service.run,
-                    agent_config("lb", DEFAULT_TAGS),
-                    observers=[balancer.observe],
-                    panels=balancer.tasks,
-                    handle_signals=False,
-                )
-            )
-            yield scene
-            nursery.cancel_scope.cancel()
-    finally:
-        with trio.CancelScope(shield=True):
-            await balancer.end(EXIT_LEFT)
-        balancer.close()
 
 
 @pytest.mark.trio

@@ -11,7 +11,7 @@ from gossip.errors import ConfigError
 from lb.haproxy.config.includes import FileSet, read_file_set
 from lb.haproxy.process.inspection import files_read_by
 from tests.integration.lb.log_events import logged
-from tests.integration.lb.test_run import balancing
+from tests.integration.lb.run_harness import balancing
 from tests.support.real_haproxy import HOST, HAProxySite, free_port, web_servers
 from tests.support.waiting import eventually_async
 

@@ -1,7 +1,6 @@
 """A user-managed haproxy.cfg gets servers from the cluster. The operator's lines and edits are preserved."""
 
 import os
-from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -19,51 +18,20 @@ from lb.haproxy.config.managed_block import BEGIN, END, has_managed_block, remov
 from lb.haproxy.config.parser import is_unedited_generated
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.origin import read_from_disk
-from tests.integration.lb.haproxy.test_bind import listening
+from tests.integration.lb.haproxy.bind_harness import listening
 from tests.integration.lb.log_events import logged, reasons
-from tests.integration.lb.sync.test_runtime_update import serve
-from tests.integration.lb.test_run import balancing, lb_config
+from tests.integration.lb.run_harness import balancing, lb_config
+from tests.integration.lb.sync.runtime_update_harness import serve
+from tests.integration.lb.user_config_harness import FLAGS, get, write
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 
 pytestmark = pytest.mark.haproxy
 
-OWN = """# since 2019
-global
-    maxconn 200
-defaults
-    mode http
-    timeout connect 5s
-    timeout client 30s
-    timeout server 30s
-frontend www
-    bind {address}
-    default_backend nodes
-backend nodes
-    balance roundrobin
-    option httpchk GET /
-"""
-FLAGS = {"listen": (), "stats_bind": None, "backends": ("nodes",)}
-
-
-def write(site: HAProxySite, change: Callable[[str], str] = str) -> bytes:
-    """Write the user-managed file, as the operator would after an edit."""
-    text = change(OWN.format(address=f"{HOST}:{site.port}")).encode()
-    site.config.write_bytes(text)
-    return text
-
 
 def with_socket(site: HAProxySite, text: str) -> str:
     """Return the file with an admin socket added."""
     return text.replace("global\n", f"global\n    stats socket {site.sockets.admin} level admin\n")
-
-
-async def get(site: HAProxySite, path: str = "/") -> str:
-    """Send one request and return the response."""
-    stream = await trio.open_tcp_stream(HOST, site.port)
-    async with stream:
-        await stream.send_all(f"GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n".encode())
-        return b"".join([part async for part in stream]).decode()
 
 
 @pytest.mark.trio

@@ -46,8 +46,8 @@ from gossip.wire.serf_codec import MAX_MEMBERS, encode_serf
 from gossip.wire.serf_messages import MAX_U64, JoinIntent, LeaveIntent, Query, UserEvent
 from gossip.wire.stream import MAX_COMPRESSED_BYTES, MAX_FRAME_BYTES
 from tests.support.paths import ROOT
+from tests.unit.properties.forged_messages_harness import NAMES, VICTIM, forge, formed, is_whole, nodes
 from tests.unit.properties.strategies import PARTS
-from tests.unit.properties.test_forged_messages import NAMES, VICTIM, forge, formed, is_whole, nodes
 from tests.unit.serf.harness import ME, PORT, Rig, address_of, host
 from tests.unit.sim.harness import advance, until
 from tests.unit.wire.lzw_writer import zeros

@@ -4,47 +4,27 @@ from random import Random
 
 import pytest
 
-from gossip.serf.config import SerfConfig
 from gossip.serf.lamport import MAX_TIME_AHEAD
 from gossip.serf.members import MemberStatus
-from gossip.sim.cluster import Cluster
 from gossip.swim.incarnation import MAX_INCARNATION_RISE
-from gossip.wire.address import Address, pack_address
-from gossip.wire.codec import encode
+from gossip.wire.address import pack_address
 from gossip.wire.messages import MAX_U32, PROTOCOL_VERSIONS, Ack, Alive, Dead, Suspect, UserMessage
 from gossip.wire.serf_codec import encode_serf
 from gossip.wire.serf_messages import MAX_U64, JoinIntent, LeaveIntent, UserEvent
-from tests.unit.sim.harness import advance, all_agree, cluster_of, until
+from tests.unit.properties.forged_messages_harness import (
+    RECEIVER,
+    VICTIM,
+    WARM_UP,
+    forge,
+    formed,
+    is_whole,
+    nodes,
+)
+from tests.unit.sim.harness import advance, until
 
-UNKNOWN_PEER = Address("192.0.2.1", 4444)
-NAMES = ("n0", "n1", "n2", "n3", "n4")
-RECEIVER, VICTIM = NAMES[0], NAMES[-1]
-WARM_UP = 5
-"""Seconds between starting the cluster and sending the first forged message."""
 LAST_ALLOWED = 1 + WARM_UP + MAX_INCARNATION_RISE
 """The highest incarnation accepted at that time. A member that started then would use 1 + `WARM_UP`."""
 LEFT = MemberStatus.LEFT
-
-
-def formed(seed: int) -> Cluster:
-    cluster = cluster_of(len(NAMES), SerfConfig(), seed=seed)
-    advance(cluster, WARM_UP)
-    return cluster
-
-
-def nodes(cluster):
-    return [host.node for host in cluster.up()]
-
-
-def forge(cluster: Cluster, *messages, to: str = RECEIVER) -> None:
-    parts = [encode(message) for message in messages]
-    cluster.command(
-        cluster.hosts[to], lambda node, now: node.receive_packet(parts, UNKNOWN_PEER, now), "hears a stranger"
-    )
-
-
-def is_whole(cluster: Cluster) -> bool:
-    return all_agree(cluster, dict.fromkeys(NAMES, MemberStatus.ALIVE))
 
 
 @pytest.mark.parametrize("seed", range(5))

@@ -13,7 +13,7 @@ from gossip.serf.effects import MemberEvent, MemberFailed
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.swim.evidence import Channel, Evidence, Origin, ProbeRecord
 from tests.unit.recording.harness import START, Recorded
-from tests.unit.recording.test_replay import INPUTS, feed_all
+from tests.unit.recording.replay_harness import INPUTS, feed_all
 from tests.unit.serf.harness import alive
 
 TEXTS = st.sampled_from(["", "n1", "n\udcff"])

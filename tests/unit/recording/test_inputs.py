@@ -11,7 +11,7 @@ from gossip.recording.inputs import PEER_ROW, VERBS, StepReader, plain
 from gossip.serf.queries import IncomingQuery, QueryRequest
 from gossip.wire.messages import MemberState, NodeState, PushPull
 from tests.unit.recording.harness import START, Recorded
-from tests.unit.recording.test_replay import INPUTS, feed_all
+from tests.unit.recording.replay_harness import INPUTS, feed_all
 
 VALUES = st.recursive(
     st.none() | st.integers(-(2**63), 2**64 - 1) | st.floats() | st.text(max_size=3) | st.binary(max_size=3),

@@ -20,7 +20,7 @@ from gossip.wire.packet import unseal
 from gossip.wire.serf_codec import cached_serf_gossip, decode_serf, decode_serf_gossip
 from gossip.wire.stream import StreamReader
 from tests.unit.wire.recorded import keyring_of, load, streams
-from tests.unit.wire.test_vectors import plaintext
+from tests.unit.wire.vectors_harness import plaintext
 
 pytestmark = pytest.mark.rounds
 GENERATED = 200 * settings().max_examples

@@ -17,6 +17,7 @@ from tests.unit.wire.recorded import (
     streams,
     with_serf_decoded,
 )
+from tests.unit.wire.vectors_harness import plaintext
 
 CAPTURED = load("udp_packets")
 PROBES = load("udp_probe_replies")
@@ -118,14 +119,6 @@ def test_a_recorded_stream_decodes_as_annotated(name, data, keys, annotation):
         assert [with_serf_decoded(read(data, keys), decode_serf)] == [
             expected_message(leaf) for leaf in leaves(annotation["message"])
         ]
-
-
-def plaintext(data, annotation):
-    """Return a stream's plaintext message and whether it was compressed, according to its annotation."""
-    message = annotation["message"]
-    if message["name"] == "compress":
-        return bytes.fromhex(message["decompressed_hex"]), True
-    return bytes.fromhex(annotation.get("plaintext_hex", data.hex())), False
 
 
 SORTED_BEGINNINGS = (b"\x00\x85\xa4Node", b"\x02\x82\xa7Payload", b"\x06\x83\xa4Join", b"\x0d\x81\xa5Error")

@@ -5,8 +5,8 @@ import trio
 
 from lb.cli import run
 from tests.integration.lb.cli.cli_runner import CliRunner
-from tests.integration.lb.test_run import balancing
-from tests.integration.lb.test_user_config import FLAGS, write
+from tests.integration.lb.run_harness import balancing
+from tests.integration.lb.user_config_harness import FLAGS, write
 from tests.support.real_haproxy import HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 

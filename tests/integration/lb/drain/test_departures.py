@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from lb.drain.drain_query import RETURN_TIME, Departures
-from tests.unit.lb.policy.test_reconciler import BACKEND, CLAIM, node, reconciler
+from tests.unit.lb.policy.reconciler_harness import BACKEND, CLAIM, node, reconciler
 
 
 @pytest.mark.parametrize(("later", "lonely"), [(0.1, set()), (RETURN_TIME, {"web"})])

@@ -3,13 +3,12 @@
 import os
 import subprocess
 import time
-from contextlib import suppress
-from ipaddress import ip_address
 from pathlib import Path
 
 import pytest
 
 from lb.haproxy.config.bind import Listener, listeners, peers
+from tests.integration.lb.haproxy.bind_harness import listening
 from tests.support.real_haproxy import HOST, free_port
 
 OTHER = HOST.replace("127.4.", "127.5.")
@@ -51,24 +50,6 @@ def with_placeholders_filled(text: str, port: int, folder: Path) -> str:
     for word, value in (("PORT", port), ("HOST", HOST), ("OTHER", OTHER), ("PATH", folder / "s")):
         text = text.replace(word, str(value))
     return text
-
-
-def listening(pid: int) -> set[tuple[str, int]]:
-    """Return the addresses that a process listens on, according to the kernel."""
-    links = []
-    for entry in Path(f"/proc/{pid}/fd").iterdir():
-        with suppress(FileNotFoundError):  # a process that is still starting may close a descriptor
-            links.append(str(entry.readlink()))
-    found = set()
-    for table in ("tcp", "tcp6"):
-        for line in Path(f"/proc/{pid}/net/{table}").read_text().splitlines()[1:]:
-            words = line.split()
-            if words[3] == "0A" and f"socket:[{words[9]}]" in links:
-                host, port = words[1].split(":")
-                raw = b"".join(bytes.fromhex(host[at : at + 8])[::-1] for at in range(0, len(host), 8))
-                address = ip_address(raw)
-                found.add((str(getattr(address, "ipv4_mapped", None) or address), int(port, 16)))
-    return found
 
 
 @pytest.mark.haproxy

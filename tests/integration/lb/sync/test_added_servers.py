@@ -11,14 +11,14 @@ from lb.haproxy.api.client import HAProxy
 from lb.haproxy.config.parser import ServerName, renew_digest
 from lb.haproxy.sync.applier import DesiredConfig
 from lb.policy.health import Health
-from tests.integration.lb.sync.test_applier import (
+from tests.integration.lb.sync.applier_harness import (
     QUICK,
     applying,
     delay_reloads,
     runs,
 )
-from tests.integration.lb.sync.test_external_changes import reloads
-from tests.integration.lb.sync.test_runtime_update import serve, start
+from tests.integration.lb.sync.external_changes_harness import reloads
+from tests.integration.lb.sync.runtime_update_harness import serve, start
 from tests.support.real_haproxy import HOST, HAProxySite, free_port, web_servers
 from tests.support.waiting import eventually_async
 

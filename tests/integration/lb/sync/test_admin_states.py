@@ -23,7 +23,7 @@ from lb.haproxy.sync.admin_states import AdminStates
 from lb.haproxy.sync.applier import DesiredConfig
 from lb.haproxy.sync.record_store import WorkerRecordStore
 from lb.haproxy.sync.worker_record import WorkerRecord, read_record, write_record
-from tests.integration.lb.sync.test_applier import applying, runs, sync_target
+from tests.integration.lb.sync.applier_harness import applying, runs, sync_target
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 

@@ -4,8 +4,7 @@ import os
 import re
 import signal
 import socket
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
 
@@ -15,62 +14,21 @@ import trio
 
 from lb.demo.load import Load, Target
 from lb.haproxy.config.parser import ServerName, configured_servers
-from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
-from lb.haproxy.sync.applier import MAX_REASON_LENGTH, ApplierSettings, ConfigApplier, DesiredConfig
+from lb.haproxy.sync.applier import MAX_REASON_LENGTH, ApplierSettings, DesiredConfig
 from lb.haproxy.sync.runtime_update import Mode
-from lb.haproxy.sync.target import SyncTarget
 from tests.integration.lb.log_events import logged, messages, reasons
+from tests.integration.lb.sync.applier_harness import (
+    QUICK,
+    applying,
+    make_applier,
+    runs,
+    sync_target,
+)
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
-QUICK = ApplierSettings(min_reload_interval=0.05, reconcile_interval=0.1, retry_delay=300.0)
-
-
-async def no_history(_content: bytes, _reason: str, _is_new: bool) -> int:
-    return 0
-
-
-def sync_target(
-    site: HAProxySite, file: ConfigFile | None = None, review=trio.lowlevel.checkpoint
-) -> SyncTarget:
-    file = file or ConfigFile(site.config, Validator())
-    return SyncTarget(file, site.haproxy, is_user_managed=False, review=review)
-
-
-def make_applier(target: SyncTarget, settings: ApplierSettings = QUICK, last_alert=str) -> ConfigApplier:
-    return ConfigApplier(target, settings, no_history, last_alert)
-
-
-def delay_reloads(applier: ConfigApplier) -> None:
-    """Make the next reload wait for the whole ``min_reload_interval``."""
-    applier._state = msgspec.structs.replace(applier._state, reloaded_at=trio.current_time())
-
-
-@asynccontextmanager
-async def applying(
-    site: HAProxySite, config: ApplierSettings = QUICK, validator: Validator | None = None, explain=str
-) -> AsyncIterator[ConfigApplier]:
-    file = ConfigFile(site.config, validator or Validator(timeout=60))
-    file.open()
-    applier = make_applier(sync_target(site, file), config, explain)
-    try:
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(applier.run)
-            yield applier
-            nursery.cancel_scope.cancel()
-    finally:
-        file.close()
-
-
-async def runs(site: HAProxySite, content: bytes) -> None:
-    await eventually_async(lambda: site.config.read_bytes() == content)
-
-    async def is_running() -> bool:
-        return await site.haproxy.describe_mismatch(content) == ""
-
-    await eventually_async(is_running)
 
 
 async def test_goal_is_swapped_in_reloaded_and_kept_as_good(

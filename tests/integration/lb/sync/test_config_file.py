@@ -10,7 +10,6 @@ import threading
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import NoReturn
 
 import pytest
 
@@ -24,6 +23,7 @@ from lb.haproxy.files.config_file import (
 )
 from lb.haproxy.files.directory import SwapError
 from lb.haproxy.process.validate import Validator
+from tests.integration.lb.sync.config_file_harness import failing
 from tests.support.paths import ROOT
 
 ACCEPT = Validator(("true", "{file}"))
@@ -152,13 +152,6 @@ def test_last_known_good_survives_swaps_until_it_is_replaced(target: Path) -> No
     file.save_good(NEW)
     assert file.read_good() == NEW
     assert candidates(target) == []
-
-
-def failing(number: int) -> Callable[..., NoReturn]:
-    def fail(*_: object, **_more: object) -> NoReturn:
-        raise OSError(number, os.strerror(number))
-
-    return fail
 
 
 @pytest.mark.parametrize(

@@ -11,11 +11,12 @@ from lb.haproxy.files.external_edit import MAX_DIFF_LINE, MAX_DIFF_LINES, OnFore
 from lb.haproxy.sync.applier import ApplierSettings, DesiredConfig
 from lb.haproxy.sync.worker_record import RECORD_NAME, START_MARGIN, read_record, started_after_change
 from tests.integration.lb.log_events import logged
-from tests.integration.lb.sync.test_applier import (
+from tests.integration.lb.sync.applier_harness import (
     QUICK,
     applying,
     runs,
 )
+from tests.integration.lb.sync.external_changes_harness import command, reload_by_hand, reloads, settled
 from tests.support.real_haproxy import HOST, HAProxySite
 from tests.support.waiting import eventually_async
 
@@ -25,28 +26,6 @@ HOLD = msgspec.structs.replace(QUICK, on_foreign_edit=OnForeignEdit.HOLD)
 
 def copies(site: HAProxySite, kind: str = "edited") -> list[bytes]:
     return [path.read_bytes() for path in sorted(site.directory.glob(f"haproxy.cfg.{kind}-*"))]
-
-
-async def settled(site: HAProxySite) -> None:
-    await eventually_async(
-        lambda: (site.directory / ".lb.good").exists() and (site.directory / RECORD_NAME).exists()
-    )
-
-
-async def reload_by_hand(site: HAProxySite) -> int:
-    """Reload as an operator does; return how many reloads there were before."""
-    before = (await site.haproxy.master.processes()).reloads
-    await site.haproxy.master.reload(trio.current_time() + 20)
-    return before
-
-
-async def reloads(site: HAProxySite) -> int:
-    processes = await site.haproxy.processes()
-    return processes.reloads if processes else 0
-
-
-async def command(site: HAProxySite, text: str) -> None:
-    await site.haproxy.runtime._socket.ask(text)
 
 
 async def denies(site: HAProxySite) -> bool:

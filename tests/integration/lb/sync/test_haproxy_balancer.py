@@ -10,7 +10,7 @@ from gossip.serf.members import MemberStatus
 from lb.haproxy.balancer import HAProxyBalancer
 from lb.policy.health import Health
 from lb.policy.plan import MemberFact, PlanConfig, plan_members
-from tests.integration.lb.sync.test_applier import make_applier, sync_target
+from tests.integration.lb.sync.applier_harness import make_applier, sync_target
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 

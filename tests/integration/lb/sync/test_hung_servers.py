@@ -12,8 +12,8 @@ import trio
 from lb.demo.http import make_response
 from lb.demo.load import Load, Target
 from lb.haproxy.config.parser import ServerName
-from tests.integration.lb.sync.test_external_changes import command
-from tests.integration.lb.test_run import Balanced, balancing
+from tests.integration.lb.run_harness import Balanced, balancing
+from tests.integration.lb.sync.external_changes_harness import command
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 

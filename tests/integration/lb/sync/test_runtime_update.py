@@ -17,49 +17,18 @@ from lb.haproxy.sync.applier import ConfigApplier, DesiredConfig
 from lb.haproxy.sync.runtime_update import Mode, ServerUpdate
 from lb.haproxy.sync.worker_record import RECORD_NAME
 from tests.integration.lb.log_events import logged
-from tests.integration.lb.sync.test_applier import (
+from tests.integration.lb.sync.applier_harness import (
     QUICK,
     applying,
     delay_reloads,
     runs,
 )
-from tests.integration.lb.sync.test_external_changes import command, reload_by_hand, reloads, settled
+from tests.integration.lb.sync.external_changes_harness import command, reload_by_hand, reloads
+from tests.integration.lb.sync.runtime_update_harness import names, serve, start
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
-
-
-async def answers(site: HAProxySite) -> set[str]:
-    """Return the names that a few requests are answered with."""
-    found = set()
-    for _ in range(6):
-        stream = await trio.open_tcp_stream(HOST, site.port)
-        async with stream:
-            await stream.send_all(b"GET / HTTP/1.0\r\n\r\n")
-            text = b""
-            while chunk := await stream.receive_some(10_000):
-                text += chunk
-        found.add(text.decode().split()[-1])
-    return found
-
-
-async def serve(site: HAProxySite, *names: str) -> None:
-    """Wait until just these servers answer."""
-
-    async def is_so() -> bool:
-        return await answers(site) == set(names)
-
-    await eventually_async(is_so)
-
-
-async def names(site: HAProxySite) -> set[str]:
-    return {row.address.name.server for row in await site.haproxy.runtime.servers()}
-
-
-async def start(site: HAProxySite, applier: ConfigApplier, content: bytes) -> None:
-    applier.want(DesiredConfig(content, "start"))
-    await settled(site)
 
 
 async def test_server_comes_moves_and_goes_without_a_reload(

@@ -1,10 +1,7 @@
 """The reconciler takes a node's effects and returns plans."""
 
-import random
-
 import pytest
 
-from gossip.serf.config import SerfConfig
 from gossip.serf.effects import (
     MemberFailed,
     MemberJoined,
@@ -14,9 +11,7 @@ from gossip.serf.effects import (
     UserEventReceived,
 )
 from gossip.serf.members import MemberStatus, SerfMember
-from gossip.serf.node import LocalMember, SerfNode
 from gossip.serf.tags import encode_tags
-from gossip.swim.config import SwimConfig
 from gossip.swim.effects import NameConflict
 from gossip.wire.address import Address
 from gossip.wire.messages import Alive
@@ -27,26 +22,15 @@ from lb.policy.plan import MappedName, PlanConfig, Registration, Rejection
 from lb.policy.reconciler import Reconciler
 from lb.policy.rules import DrainReason
 from lb.policy.server_set import ServerSet, SettleConfig
+from tests.unit.lb.policy.reconciler_harness import BACKEND, CLAIM, node, reconciler
 from tests.unit.serf.harness import PORT, Rig, alive, host
 
-BACKEND = {"role": "backend", "port": "80"}
-CLAIM = Registration("web", "web-1", "10.0.0.9", 80, 100)
 WEB_1 = CLAIM.key
-
-
-def node(**tags):
-    """Return a node that knows no other member."""
-    me = LocalMember("lb-1", bytes((10, 0, 0, 1)), 7946, tags)
-    return SerfNode(SerfConfig(swim=SwimConfig.lan()), me, rng=random.Random(1), now=0.0)
 
 
 def member(name="web-1", addr=bytes((10, 0, 0, 9)), **tags):
     alive = Alive(1, name, addr, 7946, encode_tags(tags or BACKEND), (1, 5, 2, 2, 5, 4))
     return SerfMember(alive, MemberStatus.ALIVE, 1, 0.0)
-
-
-def reconciler(complain=pytest.fail):
-    return Reconciler(ServerSet(SettleConfig()), PlanConfig(), complain)
 
 
 def members(plan):

@@ -1,0 +1,24 @@
+"""Helpers that test_soak.py shares with other test modules."""
+
+import logging
+
+from lb.demo.load import Tally
+
+RATE = 200.0
+log = logging.getLogger(__name__)
+
+
+def report(what: str, tally: Tally, **figures: object) -> None:
+    shown = " ".join(
+        f"{key}={value:.2f}" if isinstance(value, float) else f"{key}={value}"
+        for key, value in figures.items()
+    )
+    log.info(
+        "%s: sent=%d failed=%d %s slowest=%.2f %s",
+        what,
+        tally.sent,
+        tally.failed,
+        dict(tally.failures),
+        tally.slowest,
+        shown,
+    )

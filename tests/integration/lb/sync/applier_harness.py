@@ -1,0 +1,61 @@
+"""Helpers that test_applier.py shares with other test modules."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import msgspec
+import trio
+
+from lb.haproxy.files.config_file import ConfigFile
+from lb.haproxy.process.validate import Validator
+from lb.haproxy.sync.applier import ApplierSettings, ConfigApplier
+from lb.haproxy.sync.target import SyncTarget
+from tests.support.real_haproxy import HAProxySite
+from tests.support.waiting import eventually_async
+
+QUICK = ApplierSettings(min_reload_interval=0.05, reconcile_interval=0.1, retry_delay=300.0)
+
+
+async def no_history(_content: bytes, _reason: str, _is_new: bool) -> int:
+    return 0
+
+
+def sync_target(
+    site: HAProxySite, file: ConfigFile | None = None, review=trio.lowlevel.checkpoint
+) -> SyncTarget:
+    file = file or ConfigFile(site.config, Validator())
+    return SyncTarget(file, site.haproxy, is_user_managed=False, review=review)
+
+
+def make_applier(target: SyncTarget, settings: ApplierSettings = QUICK, last_alert=str) -> ConfigApplier:
+    return ConfigApplier(target, settings, no_history, last_alert)
+
+
+def delay_reloads(applier: ConfigApplier) -> None:
+    """Make the next reload wait for the whole ``min_reload_interval``."""
+    applier._state = msgspec.structs.replace(applier._state, reloaded_at=trio.current_time())
+
+
+@asynccontextmanager
+async def applying(
+    site: HAProxySite, config: ApplierSettings = QUICK, validator: Validator | None = None, explain=str
+) -> AsyncIterator[ConfigApplier]:
+    file = ConfigFile(site.config, validator or Validator(timeout=60))
+    file.open()
+    applier = make_applier(sync_target(site, file), config, explain)
+    try:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(applier.run)
+            yield applier
+            nursery.cancel_scope.cancel()
+    finally:
+        file.close()
+
+
+async def runs(site: HAProxySite, content: bytes) -> None:
+    await eventually_async(lambda: site.config.read_bytes() == content)
+
+    async def is_running() -> bool:
+        return await site.haproxy.describe_mismatch(content) == ""
+
+    await eventually_async(is_running)
