@@ -15,6 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.drain.protocol import in_name
+from gossip.drain.turns import DEFAULT_MAX_UNAVAILABLE
 from gossip.errors import ConfigError, LocalProtocolError
 from gossip.host_port import MAX_PORT, host_port
 from gossip.serf.members import MemberStatus
@@ -63,6 +64,9 @@ class PlanConfig(Struct, frozen=True, kw_only=True):
     own_listeners: frozenset[tuple[str, int]] = frozenset()
     own_hosts: frozenset[str] = frozenset()  # addresses of this machine, besides loopback
     default_weight: int = 100  # out of 256, so that it can be scaled both up and down
+    # How many deploys may be in progress in a backend: a number, or a percentage of its hosts.
+    max_unavailable: str = DEFAULT_MAX_UNAVAILABLE
+    max_unavailable_by_backend: Mapping[str, str] = {}
 
     def __post_init__(self) -> None:
         """Validate the settings."""
