@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
     from gossip.agent.agent import Agent
+    from lb.certificates.store import CertificateSet
     from lb.controller import Controller
     from lb.haproxy.api.command_socket import CommandSocket
     from lb.haproxy.api.statistics import ServerStatistics
@@ -46,6 +47,8 @@ class StatusSources(NamedTuple):
     failover_blocker: Callable[[], str | None]  # why requests at a hung host cannot be retried
     advice: Callable[[], str]  # how to improve the configuration
     rejected_edit: Callable[[], str | None]  # why HAProxy rejects the operator's edit of haproxy.cfg
+    routes: Callable[[], Mapping[str, str]] = dict  # the backend of each route
+    certificates: Callable[[], CertificateSet | None] = lambda: None  # None without a certificate directory
 
 
 class StatusReporter:
