@@ -1,0 +1,93 @@
+"""Computes the thumbprints of ACME accounts, with which HAProxy answers HTTP-01 challenges without state.
+
+The response to a challenge is its token, a dot, and the thumbprint of the account's public key (RFC 8555,
+section 8.1). A thumbprint is not secret. All functions block.
+"""
+
+import base64
+import hashlib
+import json
+from collections.abc import Mapping
+from contextlib import suppress
+from itertools import islice
+from pathlib import Path
+
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
+
+from gossip.errors import ConfigError
+from gossip.safe_read import read_bounded
+from lb.certificates.pem import CertificateError, load_private_key
+
+MAX_KEY_BYTES = 64 * 1024
+MAX_ACCOUNTS = 16
+"""Maximum number of account keys that are read for one directory of certificates."""
+
+_REQUIRED_MEMBERS = {"RSA": ("e", "kty", "n"), "EC": ("crv", "kty", "x", "y")}
+"""The members of a JSON Web Key (JWK) that its thumbprint covers (RFC 7638, section 3.2)."""
+_CURVES = {"secp256r1": "P-256", "secp384r1": "P-384", "secp521r1": "P-521"}
+_ACCOUNT_KEYS = ("**/private_key.json", "*/*/keys/*.key")
+"""Where certbot and lego keep account keys, below their ``accounts`` directory."""
+
+
+def acme_thumbprint(path: Path) -> str:
+    """Return the RFC 7638 thumbprint of the account key in `path`, a JWK (certbot) or a PEM file (lego).
+
+    Raises:
+        ConfigError: the file cannot be read, or does not contain an RSA or ECDSA key.
+    """
+    content = read_bounded(path, "the ACME account key", MAX_KEY_BYTES)
+    try:
+        return _thumbprint(json.loads(content) if content.lstrip().startswith(b"{") else _pem_to_jwk(content))
+    except (CertificateError, ValueError, RecursionError) as error:
+        expected = "certbot's private_key.json or a PEM key"
+        raise ConfigError(f"{path} is not an ACME account key ({expected}): {error}") from None
+
+
+def find_account_thumbprints(certificates_dir: Path) -> tuple[str, ...]:
+    """Return the thumbprints of the accounts that certbot or lego keep next to `certificates_dir`.
+
+    The newest account comes first. Keys that cannot be read are skipped. A client has one account for each
+    ACME server, so a staging account is a separate result.
+    """
+    directory = certificates_dir.absolute()
+    tops = [
+        directory,
+        *(p.parent for p in (directory, directory.parent) if p.name in {"live", "certificates"}),
+    ]
+    paths = (path for top in tops for pattern in _ACCOUNT_KEYS for path in (top / "accounts").glob(pattern))
+    found = []
+    with suppress(OSError):
+        for path in islice(paths, MAX_ACCOUNTS):
+            with suppress(ConfigError, OSError):
+                found.append((-path.stat().st_mtime_ns, acme_thumbprint(path)))
+    return tuple(dict.fromkeys(thumbprint for _, thumbprint in sorted(found)))
+
+
+def _thumbprint(jwk: Mapping[str, object]) -> str:
+    members = {name: jwk.get(name) for name in _REQUIRED_MEMBERS.get(str(jwk.get("kty")), ())}
+    if not members or not all(isinstance(value, str) for value in members.values()):
+        raise CertificateError("the file does not contain an RSA or ECDSA key")
+    canonical = json.dumps(members, sort_keys=True, separators=(",", ":"))
+    return _base64url(hashlib.sha256(canonical.encode()).digest())
+
+
+def _pem_to_jwk(content: bytes) -> dict[str, str]:
+    """Return the public members of the PEM key in `content`, or no members if its type is not supported."""
+    key = load_private_key(content).public_key()
+    if isinstance(key, rsa.RSAPublicKey):
+        numbers = key.public_numbers()
+        return {"kty": "RSA", "n": _integer(numbers.n), "e": _integer(numbers.e)}
+    if isinstance(key, ec.EllipticCurvePublicKey) and key.curve.name in _CURVES:
+        point, bits = key.public_numbers(), key.curve.key_size
+        x, y = _integer(point.x, bits), _integer(point.y, bits)
+        return {"kty": "EC", "crv": _CURVES[key.curve.name], "x": x, "y": y}
+    return {}
+
+
+def _integer(value: int, bits: int = 0) -> str:
+    """Encode `value` for a JWK, padded with zeros to at least `bits`."""
+    return _base64url(value.to_bytes((max(bits, value.bit_length()) + 7) // 8))
+
+
+def _base64url(data: bytes) -> str:
+    return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
