@@ -5,6 +5,8 @@ agent's host, or ``IP:PORT``. These texts all mean the same::
 
     web=8001,web=8003      web=8001 8003      web:8001, web:8003/tcp      {"web": [8001, 8003]}
 
+An endpoint can be followed by its weight or its share of the requests, as in ``web=8001@5%``.
+
 Every function raises ValueError with one line that shows a form that works. The module does no I/O.
 """
 
@@ -14,13 +16,14 @@ from ipaddress import ip_address
 
 from gossip.host_port import MAX_PORT, host_port, parse_port, split_host_port
 from gossip.settings.lenient import QUOTES, WHITESPACE, bare, check_quotes, quoted
+from gossip.weights import SEPARATOR, WHOLE_SERVICE, Weight, encode_weights, instance_of, parse_weight
 
 SERVICE_NAME = re.compile(r"[A-Za-z0-9_.:-]+")
 """The characters that HAProxy permits in the name of a backend."""
 
 _LOCAL_HOSTS = ("localhost", "*", "0.0.0.0", "::")  # noqa: S104 - compared, not listened on
 """Hosts that mean "this host". Announced literally, they would be useless to a load balancer."""
-_ENDPOINT_START = re.compile(r"[:\[*]|[0-9.]+([:/]|$)|[0-9]+-[0-9]+$|localhost:|[a-z]+://", re.IGNORECASE)
+_ENDPOINT_START = re.compile(r"[:\[*]|[0-9.]+([:/@]|$)|[0-9]+-[0-9]+$|localhost:|[a-z]+://", re.IGNORECASE)
 _SCHEME = re.compile(r"(?:http|tcp)://(.*?)/?", re.IGNORECASE)
 _QUOTED_KEY_END = re.compile(rf"(?<=[\w.-])[{QUOTES}]:")
 _PUNCTUATION = re.compile(rf"(\[[0-9A-Fa-f:.]*:[0-9A-Fa-f:.]*\](?=:))|[{QUOTES}{{}}\[\]]")
@@ -29,16 +32,35 @@ _ASSIGNMENT = re.compile(r" ?= ?| ?: ")
 
 
 def parse_services(value: object) -> dict[str, str]:
-    """Return the value of each service's tag by service name, such as ``{"web": "8001 8003"}``.
+    """Return the endpoints of each service by service name, such as ``{"web": "8001 8003@5%"}``.
 
     `value` is a string, a list of strings, or a table of endpoints by name. A repeated name adds endpoints.
+    If an endpoint is repeated, its last weight counts.
     """
-    endpoints: dict[str, list[str]] = {}
-    for name, token in _entries(value):
+    services: dict[str, dict[str, str]] = {}
+    for name, entry in _entries(value):
+        token, has_weight, weight = entry.partition(SEPARATOR)
         if not token:
             raise ValueError(f"service {quoted(name)} has no port: write NAME=PORT, such as web=8001")
-        endpoints.setdefault(name, []).append(_parse_endpoint(name, token))
-    return {name: " ".join(dict.fromkeys(found)) for name, found in endpoints.items()}
+        endpoint, entries = _parse_endpoint(name, token), services.setdefault(name, {})
+        entries.setdefault(endpoint, endpoint)
+        if has_weight:
+            entries[endpoint] = f"{endpoint}{SEPARATOR}{_checked_weight(name, weight)}"
+    return {name: " ".join(entries.values()) for name, entries in services.items()}
+
+
+def split_weights(endpoints: str) -> tuple[str, str]:
+    """Split a value from `parse_services` into the values of the service tag and of the weight tag.
+
+    The second value is "" if no endpoint has a weight.
+    """
+    entries = [entry.partition(SEPARATOR) for entry in endpoints.split(" ")]
+    weights = {
+        instance_of(endpoint) if len(entries) > 1 else WHOLE_SERVICE: parse_weight(weight)
+        for endpoint, _, weight in entries
+        if weight
+    }
+    return " ".join(endpoint for endpoint, _, _ in entries), encode_weights(weights)
 
 
 def parse_label(text: str) -> list[tuple[str, int | None]]:
@@ -46,6 +68,8 @@ def parse_label(text: str) -> list[tuple[str, int | None]]:
 
     The port is None if the label leaves it out. A name is repeated if the label gives it several ports.
     """
+    if SEPARATOR in text:
+        raise ValueError("this label cannot set a weight: write NAME or NAME:PORT, and use gossip.weight")
     services: list[tuple[str, int | None]] = []
     for name, token in _text_entries(text):
         port = parse_port(_parse_endpoint(name, token).removeprefix(":")) if token else None
@@ -123,6 +147,13 @@ def _checked_name(name: str) -> str:
             "and write NAME=PORT, such as web=8001"
         )
     return name
+
+
+def _checked_weight(name: str, text: str) -> Weight:
+    try:
+        return parse_weight(text)
+    except ValueError as error:
+        raise ValueError(f"service {quoted(name)}: {quoted(text)} is not a weight: {error}") from None
 
 
 def _parse_endpoint(name: str, token: str) -> str:

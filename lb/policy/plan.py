@@ -2,7 +2,8 @@
 
 There are two steps. `read_registrations` validates the tags of one member and returns the servers that it
 advertises. `make_plan` then gives each registration a server name and an id that are unique in its backend.
-The same registrations always give the same plan, whatever their order.
+It also converts shares of the requests into weights (see `lb.policy.shares`). The same registrations always
+give the same plan, whatever their order.
 
 Rejections and replaced names are returned as data, so that the caller can log each of them once.
 """
@@ -20,10 +21,11 @@ from gossip.errors import ConfigError, LocalProtocolError
 from gossip.host_port import MAX_PORT, host_port
 from gossip.serf.members import MemberStatus
 from gossip.serf.tags import SERVICE, split_service_address
+from gossip.weights import DEFAULT_WEIGHT, MAX_WEIGHT, Weight, advertised_weights, has_invalid_weight
+from lb.policy.shares import haproxy_weights
 from lb.policy.validation import (
     HASH_DIGITS,
     MAX_SERVER_ID,
-    MAX_WEIGHT,
     PRIVATE_NETWORKS,
     Network,
     is_own_listener,
@@ -38,6 +40,8 @@ from lb.policy.validation import (
 MAX_BACKENDS = 64
 NO_BACKEND = "this balancer has no such backend"
 NOT_CONFIGURED = "backend is not configured"
+INVALID_WEIGHT = f"its weight is neither a number in 0..{MAX_WEIGHT} nor a share such as 5%"
+"""The reason of a `Rejection` that rejects only a weight. The server stays in the plan."""
 
 
 class PlanConfig(Struct, frozen=True, kw_only=True):
@@ -63,7 +67,7 @@ class PlanConfig(Struct, frozen=True, kw_only=True):
     # The addresses on which the load balancer and its agent listen. They are rejected as servers.
     own_listeners: frozenset[tuple[str, int]] = frozenset()
     own_hosts: frozenset[str] = frozenset()  # addresses of this machine, besides loopback
-    default_weight: int = 100  # out of 256, so that it can be scaled both up and down
+    default_weight: int = DEFAULT_WEIGHT  # out of 256, so that it can be scaled both up and down
     # How many deploys may be in progress in a backend: a number, or a percentage of its hosts.
     max_unavailable: str = DEFAULT_MAX_UNAVAILABLE
     max_unavailable_by_backend: Mapping[str, str] = {}
@@ -109,6 +113,8 @@ class Registration(Struct, frozen=True, order=True):
     # Distinguishes a member's servers in one backend: the port, or ``host:port`` if the tag names a host. It
     # is "" for a member's first server if the tag gives only a plain port.
     instance: str = ""
+    share: float = 0.0  # percent of the backend's requests; if above 0, it replaces `weight` in the plan
+    has_invalid_weight: bool = False  # whether an entry in the service's weight tags was ignored
 
     @property
     def key(self) -> ServerKey:
@@ -261,9 +267,11 @@ def _read_service(
     if backend not in config.backends:
         yield Rejection(fact.name, NO_BACKEND, shown)
         return
-    weight = _read_weight(fact, config)
+    tokens = fact.tags[tag].split(" ")
+    weights = advertised_weights(fact.tags, backend, tokens)
     known: set[str] = set()
-    for index, token in enumerate(fact.tags[tag].split(" ")):
+    for index, token in enumerate(tokens):
+        weight = weights.get(token) or _read_member_weight(fact, config)
         endpoint = _read_endpoint(*split_service_address(token, fact.host), config)
         if isinstance(endpoint, str) or isinstance(weight, str):
             yield Rejection(fact.name, endpoint if isinstance(endpoint, str) else str(weight), shown)
@@ -273,7 +281,7 @@ def _read_service(
         instance = identity if index or ":" in token else ""
         if instance not in known:
             known.add(instance)
-            yield Registration(backend, fact.name, host, port, weight, instance)
+            yield _registration(fact, backend, endpoint, weight, instance)
 
 
 def _read_single(fact: MemberFact, config: PlanConfig) -> Registration | Rejection | None:
@@ -289,18 +297,27 @@ def _read_single(fact: MemberFact, config: PlanConfig) -> Registration | Rejecti
     backend = _tag(fact.tags, config.backend_tag, config.backends[0])
     if backend not in config.backends:
         return Rejection(fact.name, NOT_CONFIGURED)
-    weight = _read_weight(fact, config)
-    return (
-        Rejection(fact.name, weight)
-        if isinstance(weight, str)
-        else Registration(backend, fact.name, *endpoint, weight)
-    )
+    token = str(port)
+    weight = advertised_weights(fact.tags, backend, [token]).get(token) or _read_member_weight(fact, config)
+    if isinstance(weight, str):
+        return Rejection(fact.name, weight)
+    return _registration(fact, backend, endpoint, weight)
 
 
-def _read_weight(fact: MemberFact, config: PlanConfig) -> int | str:
-    """Return the member's weight, or the reason why its weight tag is invalid."""
+def _registration(
+    fact: MemberFact, backend: str, address: tuple[str, int], weight: Weight, instance: str = ""
+) -> Registration:
+    share = weight.value if weight.is_share else 0.0
+    # A server with a share needs a weight above 0, because the policy counts only such servers as serving.
+    relative = DEFAULT_WEIGHT if share else int(weight.value)
+    is_invalid = has_invalid_weight(fact.tags, backend)
+    return Registration(backend, fact.name, *address, relative, instance, share, is_invalid)
+
+
+def _read_member_weight(fact: MemberFact, config: PlanConfig) -> Weight | str:
+    """Return the weight for the member's servers that have none, or why its `weight_tag` is invalid."""
     weight = parse_weight(_tag(fact.tags, config.weight_tag, str(config.default_weight)))
-    return f"weight tag is not in 0..{MAX_WEIGHT}" if weight is None else weight
+    return f"weight tag is not in 0..{MAX_WEIGHT}" if weight is None else Weight(weight)
 
 
 def make_plan(registrations: Iterable[Registration], config: PlanConfig) -> Planned:
@@ -317,7 +334,9 @@ def make_plan(registrations: Iterable[Registration], config: PlanConfig) -> Plan
     keys = [registration.key for registration in ordered]
     if len(set(keys)) < len(keys):
         raise LocalProtocolError("a server was planned twice: pass one registration per server")
-    rejections: list[Rejection] = []
+    rejections = list(
+        {Rejection(r.member, INVALID_WEIGHT, r.backend) for r in ordered if r.has_invalid_weight}
+    )
     servers: dict[str, tuple[Server, ...]] = {}
     for backend, group in groupby(ordered, lambda registration: registration.backend):
         servers[backend], rejected = _make_servers(list(group), config)
@@ -364,6 +383,7 @@ def _make_servers(
 ) -> tuple[tuple[Server, ...], list[Rejection]]:
     """Return the servers and rejections of one backend. `registrations` must be sorted by member name."""
     servers: list[Server] = []
+    wanted: list[Weight] = []
     rejected: list[Rejection] = []
     unchanged_names = {
         registration.label for registration in registrations if is_safe_name(registration.member)
@@ -389,7 +409,10 @@ def _make_servers(
             ids.add(number)
             fields = (registration.backend, registration.host, registration.port, registration.weight)
             servers.append(Server(name, registration.member, *fields, number, registration.instance))
-    return tuple(sorted(servers, key=lambda server: server.name)), rejected
+            share = registration.share
+            wanted.append(Weight(share, is_share=True) if share else Weight(registration.weight))
+    weighted = (replace(s, weight=weight) for s, weight in zip(servers, haproxy_weights(wanted), strict=True))
+    return tuple(sorted(weighted, key=lambda server: server.name)), rejected
 
 
 def _free_name(label: str, taken: Set[str]) -> str | None:

@@ -12,6 +12,7 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_add
 
 from gossip.errors import ConfigError
 from gossip.host_port import MAX_PORT
+from gossip.weights import MAX_WEIGHT
 from gossip.wire.address import METADATA_SERVICES
 
 Network = IPv4Network | IPv6Network
@@ -21,7 +22,6 @@ MAX_STEM = 48
 """How many characters of an invalid name are kept in its replacement, before the hash."""
 HASH_DIGITS = (8, 16, 32)
 """The possible lengths of the hash in a replacement name. The shortest that gives a free name is used."""
-MAX_WEIGHT = 256
 MAX_SERVER_ID = 2**31 - 1
 PRIVATE_NETWORKS: tuple[Network, ...] = (
     IPv4Network("10.0.0.0/8"),

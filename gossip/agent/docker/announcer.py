@@ -96,7 +96,8 @@ class Announcer:
     def _log_changes(self, new: Allocation) -> None:
         old, self._logged = self._logged, new
         if new.tags != old.tags:
-            counts = (f"{tag.removeprefix(SERVICE)}={len(value.split())}" for tag, value in new.tags.items())
+            services = {tag: value for tag, value in new.tags.items() if tag.startswith(SERVICE)}
+            counts = (f"{tag.removeprefix(SERVICE)}={len(value.split())}" for tag, value in services.items())
             log.info("services of containers announced", extra={"servers": ",".join(counts) or "none"})
         if new.omitted and new.omitted != old.omitted:
             log.warning("containers left out: the tags of this agent are full", extra={"places": new.omitted})

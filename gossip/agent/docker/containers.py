@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from gossip.agent.docker.labels import ServiceEndpoint
 from gossip.agent.docker.models import SERVICE_LABEL, ContainerHealth, Details, Event, Summary
+from gossip.weights import Weight
 
 MAX_CONTAINERS = 1024
 """Labelled containers that are tracked; far more than fit into the tags of an agent."""
@@ -32,6 +33,7 @@ class ContainerServer(NamedTuple):
     started_at: str
     service: str
     address: str
+    weight: Weight | None = None
 
 
 @dataclass(slots=True)
@@ -43,6 +45,8 @@ class Container:
     """The result of the latest inspection; None before the first."""
     inspected_at: float = 0.0
     endpoints: frozenset[ServiceEndpoint] = frozenset()
+    weight: Weight | None = None
+    """The weight of each endpoint, from the label ``gossip.weight``."""
     network_owner_id: str = ""
     """The container whose network namespace has the endpoints."""
     fingerprint: tuple[str, str] | None = None
@@ -225,7 +229,9 @@ class Containers:
         for container in self._by_id.values():
             if container.details is not None and container.blocked_reason(now) is None:
                 for service, address in container.endpoints:
-                    yield ContainerServer(container.details.state.started_at, service, address)
+                    yield ContainerServer(
+                        container.details.state.started_at, service, address, container.weight
+                    )
 
 
 def _health_result(health: ContainerHealth) -> bool | None:

@@ -12,12 +12,14 @@ from gossip.agent.docker.models import (
     COMPOSE_PROJECT_LABEL,
     NETWORK_LABEL,
     SERVICE_LABEL,
+    WEIGHT_LABEL,
     Binding,
     Details,
 )
 from gossip.host_port import host_port, parse_port
 from gossip.service_spec import parse_label
 from gossip.settings.lenient import bare
+from gossip.weights import Weight, parse_weight
 
 WILDCARD_HOSTS = ("", "0.0.0.0", "::")  # noqa: S104 - compared, not listened on
 MAX_QUOTED_LENGTH = 100
@@ -42,6 +44,19 @@ class ServiceEndpoint(NamedTuple):
 def is_one_off(container: Details) -> bool:
     """Return whether ``docker compose run`` made the container, which gives it the service's labels."""
     return container.labels.get(COMPOSE_ONE_OFF_LABEL, "").lower() == "true"
+
+
+def label_weight(container: Details) -> Weight | None:
+    """Return the weight in a container's label ``gossip.weight``, or None if it is missing or empty.
+
+    Raises:
+        LabelError: the label is not a weight.
+    """
+    text = bare(container.labels.get(WEIGHT_LABEL, ""))
+    try:
+        return parse_weight(text) if text else None
+    except ValueError as error:
+        raise LabelError(f"{WEIGHT_LABEL} is {text[:MAX_QUOTED_LENGTH]!r}: {error}") from None
 
 
 def endpoints(

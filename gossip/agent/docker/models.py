@@ -7,6 +7,7 @@ from msgspec import Struct, field
 
 SERVICE_LABEL = "gossip.service"
 NETWORK_LABEL = "gossip.network"
+WEIGHT_LABEL = "gossip.weight"
 COMPOSE_PROJECT_LABEL = "com.docker.compose.project"
 COMPOSE_NETWORK_LABEL = "com.docker.compose.network"
 """Label of a network: its key in the Compose file, which can differ from its name in the engine."""

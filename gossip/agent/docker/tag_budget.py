@@ -6,6 +6,7 @@ from typing import NamedTuple
 from gossip.agent.docker.containers import ContainerServer
 from gossip.drain.protocol import out_name
 from gossip.serf.tags import SERVICE, encode_tags
+from gossip.weights import CONFIGURED_PREFIX, Weight, encode_weights, instance_of
 from gossip.wire.messages import MAX_META_BYTES
 
 HEADER_BYTES = 3
@@ -29,16 +30,23 @@ def allocate(
     cannot crowd out a small one, and a new container does not displace one that is already announced.
     A service that is in `own_tags` was configured by the operator, so its containers are skipped.
 
+    A server with a weight is announced only if its weight fits too. Otherwise a canary would get a full share
+    of the requests. A weight tag in `own_tags` replaces the weights of that service's containers.
+
     The services in `drained_tags` keep their tag even without a server. The tag records the drain, and a
     deploy may replace all containers of a service before it undrains the service.
     """
     drained = [tag.removeprefix(SERVICE) for tag in drained_tags]
-    addresses: dict[str, dict[str, None]] = {service: {} for service in drained}
-    for _, service, address in sorted(servers):
-        addresses.setdefault(service, {})[address] = None
+    addresses: dict[str, dict[str, Weight | None]] = {service: {} for service in drained}
+    for _, service, address, weight in sorted(servers, key=lambda server: server[:3]):
+        addresses.setdefault(service, {})[address] = (
+            None if CONFIGURED_PREFIX + service in own_tags else weight
+        )
     conflicts = {name for name in addresses if own_tags.keys() & {SERVICE + name, out_name(SERVICE + name)}}
     chosen: dict[str, list[str]] = {service: [] for service in drained if service not in conflicts}
-    free = MAX_META_BYTES - len(encode_tags(own_tags)) - HEADER_BYTES - sum(map(_tag_overhead, chosen))
+    weights: dict[str, dict[str, Weight]] = {}
+    free = MAX_META_BYTES - len(encode_tags(own_tags)) - HEADER_BYTES
+    free -= sum(_tag_overhead(SERVICE + service) for service in chosen)
     omitted = 0
     queue = sorted(
         (rank, service, address)
@@ -48,16 +56,23 @@ def allocate(
     for _, service, address in queue:
         size = len(" ") + len(address)
         if service not in chosen:
-            size += _tag_overhead(service)
+            size += _tag_overhead(SERVICE + service)
+        weight = addresses[service][address]
+        entry = {} if weight is None else {instance_of(address): weight}
+        if entry:
+            size += len(" ") + len(encode_weights(entry))
+            size += 0 if weights.get(service) else _tag_overhead(CONFIGURED_PREFIX + service)
         if size <= free:
             free -= size
             chosen.setdefault(service, []).append(address)
+            weights.setdefault(service, {}).update(entry)
         else:
             omitted += 1
     tags = {SERVICE + service: " ".join(sorted(selected)) for service, selected in chosen.items()}
+    tags |= {CONFIGURED_PREFIX + name: encode_weights(found) for name, found in weights.items() if found}
     return Allocation(tags, omitted, tuple(sorted(conflicts)))
 
 
-def _tag_overhead(service: str) -> int:
-    """Return the most bytes that a service's tag needs in addition to its addresses."""
-    return HEADER_BYTES + len(SERVICE + service) + HEADER_BYTES
+def _tag_overhead(tag: str) -> int:
+    """Return the most bytes that the tag with this name needs in addition to its value."""
+    return HEADER_BYTES + len(tag) + HEADER_BYTES

@@ -39,11 +39,19 @@ import trio
 from gossip.agent.docker.client import EngineClient, EngineError, EngineEvents
 from gossip.agent.docker.connect import accepts_connections
 from gossip.agent.docker.containers import Container, Containers, ContainerServer
-from gossip.agent.docker.labels import LabelError, ServiceEndpoint, UnknownNetworkError, endpoints, is_one_off
+from gossip.agent.docker.labels import (
+    LabelError,
+    ServiceEndpoint,
+    UnknownNetworkError,
+    endpoints,
+    is_one_off,
+    label_weight,
+)
 from gossip.agent.docker.models import COMPOSE_PROJECT_LABEL, Details
 from gossip.agent.docker.sockets import first_existing, is_stale_mount
 from gossip.agent.log.rate_limit import LogRateLimiter
 from gossip.errors import StartError
+from gossip.weights import Weight
 
 if TYPE_CHECKING:
     from gossip.agent.agent import Agent
@@ -230,8 +238,18 @@ class Watcher:
         await trio.lowlevel.checkpoint_if_cancelled()  # an event may have made these responses obsolete
         container = self._containers.handle_inspection(details, found, owner.id, trio.current_time())
         if container is not None:
+            container.weight = self._weight(details)
             self._log_state(container, label_error)
         return container
+
+    def _weight(self, details: Details) -> Weight | None:
+        """Return the weight in a container's label. An invalid label is logged, and counts as missing."""
+        try:
+            return label_weight(details)
+        except LabelError as error:
+            if extra := self._log_fields(str(error), container=_name(details)):
+                log.warning("container weight ignored", extra=extra)
+            return None
 
     async def _network_owner(self, container: Details) -> Details:
         """Return the container whose network namespace `container` uses; usually `container` itself."""
@@ -279,7 +297,7 @@ class Watcher:
         """Log why a container is not announced: once per reason, and as a warning if it stays unready."""
         if (details := container.details) is None:
             return
-        now, name = trio.current_time(), details.name.removeprefix("/") or details.id[:12]
+        now, name = trio.current_time(), _name(details)
         if is_one_off(details):
             reason: str | None = "one-off containers of 'compose run' do not get traffic"
         else:
@@ -306,6 +324,10 @@ class Watcher:
         """Return the fields of a warning, or None if the same warning was logged recently."""
         withheld = self._log_limiter.admit(f"{subject} {reason}", trio.current_time())
         return None if withheld is None else {**subject, "reason": reason, "withheld": withheld}
+
+
+def _name(details: Details) -> str:
+    return details.name.removeprefix("/") or details.id[:12]
 
 
 def _is_overdue(container: Container, now: float) -> bool:

@@ -23,6 +23,7 @@ COMMAND_TABLE: CommandTable = {
         "deploy": "Drain this host, run a command, and undrain",
         "drain": "Stop traffic to this host",
         "undrain": "Resume traffic to this host",
+        "weight": "Show or change this host's share of the traffic",
     },
     "Inspect": {
         "members": "List the cluster members",

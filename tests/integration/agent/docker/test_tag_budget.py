@@ -8,6 +8,7 @@ from gossip.agent.docker.containers import ContainerServer
 from gossip.agent.docker.tag_budget import Allocation, allocate
 from gossip.drain.protocol import out_name
 from gossip.serf.tags import encode_tags
+from gossip.weights import Weight, advertised_weights
 
 
 def servers(service, count, since="2026"):
@@ -69,3 +70,19 @@ def test_the_tags_always_fit_and_little_room_is_wasted(addresses, others):
     result = allocate([ContainerServer("", name, f":{port}") for name, port in addresses], others)
     size = len(encode_tags(others | result.tags))
     assert not result.omitted or size > 512 - 3 * 4 - len("svc.") - 44 - len(" :65535")
+
+
+@given(st.lists(st.sampled_from([None, Weight(0), Weight(12.25, is_share=True)]), max_size=40))
+def test_a_container_is_announced_only_together_with_its_weight(weights):
+    found = [s._replace(weight=w) for s, w in zip(servers("web", len(weights)), weights, strict=True)]
+    tags = allocate(found, {}).tags
+    encode_tags(tags)
+    announced = tags.get("svc.web", "").split()
+    expected = {s.address: s.weight for s in found if s.weight and s.address in announced}
+    assert advertised_weights(tags, "web", announced) == expected
+
+
+def test_a_weight_tag_of_the_agent_replaces_the_labels():
+    canary = ContainerServer("1", "web", ":80", Weight(5, is_share=True))
+    assert allocate([canary], {"weight:web": "7"}).tags == {"svc.web": ":80", "weight.web": "80@5%"}
+    assert allocate([canary], {"weight.web": "7"}).tags == {"svc.web": ":80"}

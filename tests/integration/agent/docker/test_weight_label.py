@@ -1,0 +1,43 @@
+"""The label ``gossip.weight``, from an inspection to the agent's tags."""
+
+import pytest
+import trio
+
+from gossip.agent.docker.announcer import Announcer
+from gossip.agent.docker.containers import ContainerServer
+from gossip.agent.docker.labels import LabelError, label_weight
+from gossip.weights import Weight, advertised_weights
+from tests.integration.agent.docker.recorded import CONTAINERS, details
+from tests.integration.agent.harness import eventually, running
+
+NAME = next(iter(CONTAINERS))
+CANARY = Weight(5, is_share=True)
+
+
+@pytest.mark.parametrize(
+    ("text", "weight"), [("5%", CANARY), (' "5%" ', CANARY), ("0", Weight(0)), ("", None)]
+)
+def test_the_label_is_a_weight_or_a_share(text, weight):
+    assert label_weight(details(NAME, weight=text)) == weight
+
+
+def test_an_invalid_label_is_quoted_in_the_error():
+    with pytest.raises(LabelError, match=r"gossip\.weight is 'half'"):
+        label_weight(details(NAME, weight="half"))
+
+
+async def test_a_new_container_gets_the_weight_in_its_label_next_to_a_changed_weight():
+    stable, canary = ContainerServer("1", "web", ":80"), ContainerServer("2", "web", ":81", CANARY)
+    async with (
+        running("a", "127.1.78.5", tags={"weight:web": "80@50"}) as agent,
+        trio.open_nursery() as nursery,
+    ):
+        announcer = Announcer(agent)
+        nursery.start_soon(announcer.run)
+        announcer.update(frozenset({stable, canary}))
+        await eventually(lambda: "svc.web" in agent.driver.node.tags, "the announcement")
+        weights = advertised_weights(agent.driver.node.tags, "web", [":80", ":81"])
+        assert weights == {":80": Weight(50), ":81": CANARY}
+        announcer.update(frozenset({stable}))
+        assert agent.driver.node.tags == {"svc.web": ":80", "weight:web": "80@50"}
+        nursery.cancel_scope.cancel()

@@ -1,0 +1,68 @@
+"""``gossip weight`` against a running agent."""
+
+import pytest
+
+from tests.support.agents import OURS, agents
+
+
+@pytest.fixture(scope="module")
+def host(tmp_path_factory):
+    """An agent with two instances of web, one of them a canary, and a drained service api."""
+    tags = ("svc.web=8001 :8003", "weight.web=8003@5%", "out.api=9000")
+    with agents(tmp_path_factory.mktemp("weight")) as cluster:
+        yield cluster.start(OURS, "host", *(f"--tag={tag}" for tag in tags))
+
+
+def shown(agent, *arguments):
+    """Run the command, and return the lines after the table's header with single spaces."""
+    done = agent.run("weight", *arguments)
+    assert done.returncode == 0, done.stderr
+    return [" ".join(line.split()) for line in done.stdout.splitlines()[1:]]
+
+
+def test_a_reset_restores_the_configured_weights(host):
+    tags = host.members()["host"].tags
+    configured = ["web 8001 100 default", "web 8003 5% configuration"]
+    assert shown(host) == ["api 9000 100 default", *configured]
+
+    *rows, duration = shown(host, "web", "20%")
+    assert rows == ["web 8001 10% gossip weight", "web 8003 10% gossip weight"]
+    assert "lasts until 'gossip weight web reset'" in duration
+    assert shown(host, "web=8003", "0")[:2] == ["web 8001 20% gossip weight", "web 8003 0 gossip weight"]
+    assert shown(host, "web=8003", "reset") == rows
+    assert shown(host, "web", "reset") == configured
+    assert host.members()["host"].tags == tags
+
+
+@pytest.mark.parametrize(
+    ("arguments", "error"),
+    [
+        (("wbe", "5%"), "it has api, web"),
+        (("web=8002", "5%"), "it has 8001, 8003"),
+        (("web=", "5%"), "it has 8001, 8003"),
+        (("web", "257"), "is not a weight"),
+        (("web", ""), "is not a weight"),
+    ],
+)
+def test_invalid_arguments_exit_with_2_and_change_nothing(host, arguments, error):
+    tags = host.members()["host"].tags
+    done = host.run("weight", *arguments)
+    assert (done.returncode, done.stdout, done.stderr.count("\n")) == (2, "", 1)
+    assert error in done.stderr
+    assert host.members()["host"].tags == tags
+
+
+def test_a_server_with_role_and_port_tags_is_named_by_its_backend(tmp_path):
+    with agents(tmp_path) as cluster:
+        agent = cluster.start(OURS, "host", "--tag=role=backend", "--tag=port=80")
+        assert shown(agent) == ["- 80 100 default"]
+        assert "Check that its backend is named shop" in agent.run("weight", "shop", "5%").stderr
+        assert shown(agent) == ["shop 80 5% gossip weight"]
+
+
+def test_tags_file_keeps_a_change_but_not_a_weight_that_was_removed_from_the_settings(tmp_path):
+    tags_file = f"--tags-file={tmp_path / 'tags.json'}"
+    with agents(tmp_path) as cluster:
+        shown(cluster.start(OURS, "before", tags_file, "--service=web=80@5%,api=81"), "api", "7")
+        restarted = cluster.start(OURS, "after", tags_file, "--service=web=80,api=81")
+        assert shown(restarted) == ["api 81 7 gossip weight", "web 80 100 default"]
