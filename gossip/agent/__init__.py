@@ -1,1 +1,1 @@
-"""The Trio shell that drives a core on real sockets."""
+"""The agent: runs the I/O-free protocol code (`gossip.serf`) on real sockets, using Trio."""

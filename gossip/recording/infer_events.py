@@ -147,7 +147,7 @@ class EventInferrer:
             yield MemberLeft(self._replace_member(member.alive, MemberStatus.LEFT))
 
     def _accused(self, message: Suspect | Dead) -> SerfMember | None:
-        """Return the member that `message` accuses, or None if it is unknown, is gone or has refuted it."""
+        """Return the accused member, or None if the member is unknown, is gone or has refuted `message`."""
         member = self._table.get(message.node)
         if member is None or member.status in GONE or message.incarnation < member.alive.incarnation:
             return None

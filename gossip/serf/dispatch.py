@@ -2,8 +2,8 @@
 
 Serf's messages travel inside memberlist's "user" messages. There are three groups:
 
-- Intents, user events and queries are gossiped. A new one is rebroadcast unchanged. Identical bytes decode to
-  the same object.
+- Intents, user events and queries are gossiped. A new one is rebroadcast unchanged. Decoding is cached,
+  because gossip delivers the same bytes many times.
 - Query responses and relay messages are sent directly to this node.
 - The remaining types occur only inside other messages, never on their own.
 """

@@ -1,6 +1,6 @@
 """Reconnects to missing members after a failure, a network partition or a restart.
 
-Serf retries each failed member at its last address for a day (Serf `serf.go`, reconnect). It contacts its
+Serf retries each failed member at its last address for a day (Serf `serf.go`, reconnect). Serf contacts its
 seeds only at startup. After a restart, it tries the members in its snapshot once, one at a time (Serf
 `serf.go`, handleRejoin; docs/protocol 5.13).
 

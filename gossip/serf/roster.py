@@ -73,7 +73,7 @@ class PruneDue(Timer, frozen=True, gc=False):
 
 
 class LeaveRecheck(Timer, frozen=True, gc=False):
-    """Timer for re-sending the leave intent to a member stuck in `leaving`, so that it can refute it."""
+    """Timer for re-sending the leave intent to a member stuck in `leaving`, which may then refute it."""
 
     name: str
 

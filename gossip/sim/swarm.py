@@ -42,19 +42,24 @@ SHAPES: tuple[Shape, ...] = ("constant", "uniform", "exponential", "lognormal")
 MAX_SEED_HOSTS = 3
 """Maximum number of seed hosts.
 
-The seeds are always among the hosts that must converge. Otherwise an isolated survivor might have no host to
-rejoin through.
+A scenario requires only some hosts (its `core`) to converge. The seed hosts are always among them. Otherwise
+an isolated survivor might have no host to rejoin through.
 """
 
 IDLE_WAKEUPS = 12.0
 """Maximum number of wake-ups per second of an idle agent (with the profile `local`)."""
 
 SETTLE = {"local": 600.0, "lan": 600.0, "wan": 900.0}
-"""Seconds allowed for convergence. This covers many rounds of reconnecting, which succeed only by chance."""
+"""Seconds allowed for convergence.
+
+This allows many reconnect rounds, because a node with peers picks at random whom to contact, if anyone.
+"""
 
 
 def swarm(seed: int, *, most_nodes: int = DEFAULT_MAX_NODES) -> Scenario:
-    """Return the scenario for `seed`. It has at least 3 nodes, and otherwise at most `most_nodes`.
+    """Return the scenario for `seed`, with between 3 and `most_nodes` nodes.
+
+    A `most_nodes` below 3 is treated as 3.
 
     Raises:
         ConfigError: `most_nodes` exceeds the simulator's limit.
@@ -124,7 +129,8 @@ class _Generator:
             back = min(self._duration, round(at + rng.choice([0.1, 3.0, 30.0]) * rng.random(), 2))
             stop = LeaveCluster(at=at, node="n0") if rng.random() < 0.7 else Crash(at=at, node="n0")
             acts += [stop, Restart(at=back, node="n0", snapshot=rng.random() < 0.2)]
-        # Restart last, so that no later fault prompts the other nodes to reconnect to the seed.
+        # Restart the seed host at the very end, to test that the other nodes find it again without a later
+        # fault prompting them to reconnect.
         if rng.random() < 0.7:
             at = round(self._duration - rng.uniform(2.0, 15.0), 2)
             acts += [LeaveCluster(at=at, node="n0"), Restart(at=self._duration, node="n0")]

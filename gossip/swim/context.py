@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class Runtime:
-    """A node's timers, its random generator, and the tokens of finished broadcasts from all queues."""
+    """A node's timers, its random generator, and the tokens of the broadcasts that have finished."""
 
     __slots__ = ("deadlines", "finished", "rng")
 

@@ -8,8 +8,8 @@ address.
 This node pings both addresses several times, and uses more pings if it believes that the owner is alive:
 
 - If only the claimant responds, the name moves to the new address.
-- If both respond, two agents share the name. The name stays, and `NameConflict` is emitted.
-- If the claimant does not respond, the name stays.
+- If both respond, two agents share the name. The owner keeps the name, and `NameConflict` is emitted.
+- If the claimant does not respond, the owner keeps the name.
 
 While the owner responds, the claim is kept for up to `CLAIM_LIFETIME` and can be tried again, because an old
 process keeps responding until it has shut down.

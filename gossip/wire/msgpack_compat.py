@@ -31,9 +31,10 @@ The limit is needed because msgpack allocates the declared size up front, at eac
 """
 
 PACK_BUFFER_BYTES = 2048
-"""The initial size of msgpack's packing buffer, which grows if needed. Any message in a packet fits.
+"""The initial size of msgpack's packing buffer, which grows if needed.
 
-msgpack's default of 256 KiB is so large that the kernel would map and zero new memory for every ping.
+This size is enough for any message that is sent in a UDP packet. msgpack's default of 256 KiB is so large
+that the kernel would map and zero new memory for every ping.
 """
 
 MAX_U8 = 2**8 - 1

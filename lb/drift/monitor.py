@@ -1,9 +1,11 @@
-"""Compares the servers of this balancer with those of the others, and says who has drifted.
+"""Compares this balancer's server list with those of the other balancers, and reports which have drifted.
 
-A balancer whose servers have changed asks the others in one query, which has its own digest; they answer with
-theirs. One that hears a digest equal to its own has nothing to add, so a change mostly costs a single query
-for all balancers. A tag would be announced to all members by each balancer, stay in every exchange of state,
-and run the handlers of updates of every agent.
+When a balancer's servers change, it sends the digest of its server list to the other balancers in one query.
+Each of them responds with its own digest. A balancer that receives a digest equal to its own need not send a
+query itself, so a change usually costs one query in total.
+
+The digest is not published as a tag. Each balancer would gossip that tag to all members, the tag would be
+part of every push/pull, and each change would run the ``member-update`` handlers of every agent.
 """
 
 from __future__ import annotations
@@ -34,19 +36,22 @@ log = logging.getLogger("lb")
 
 QUERY = "lb-servers"
 SPLAY = 2.0
-"""Seconds, at most, that each balancer waits for another one to ask first."""
+"""Maximum random delay in seconds before a query, so that usually only one balancer sends it."""
 REMEDY = "compare 'gossip-lb status' at both"
 
 
 class Word(Struct, frozen=True, array_like=True):
-    """A balancer's word: whose servers it has, and their digest."""
+    """The payload of a query or response: the role of a balancer's servers, and the digest of their list."""
 
     role: bytes
     digest: bytes
 
 
 class DriftMonitor:
-    """Compares with the balancers that `peers` returns; `role` says which members are servers."""
+    """Compares the local server list with those of the balancers that `peers` returns.
+
+    `role` is the ``role`` tag that makes a member a server. Balancers that use another role are ignored.
+    """
 
     def __init__(
         self,
@@ -62,7 +67,7 @@ class DriftMonitor:
         self._backends = backends
         self._digests = ServerDigests(patience)
         self._content: bytes | None = None
-        self._told: frozenset[str] = frozenset()  # that have drifted, as the log says
+        self._told: frozenset[str] = frozenset()  # the balancers whose drift has been logged
         self._wake = trio.Event()
 
     @property
@@ -72,14 +77,14 @@ class DriftMonitor:
         return self._digests.drifted
 
     def note(self, content: bytes) -> None:
-        """HAProxy runs this file."""
+        """Record that HAProxy now runs the configuration `content`."""
         if content != self._content:
             self._content = content
             self._digests.set_local(servers_digest(content, self._backends), trio.current_time())
             self._wake.set()
 
     async def run(self) -> None:
-        """Answer, and ask when there is something to compare, until cancelled."""
+        """Respond to queries, and query the other balancers when a comparison is due, until cancelled."""
         with self._listening():
             while True:
                 self._wake = trio.Event()
@@ -121,15 +126,15 @@ class DriftMonitor:
             return
         if self._hear(query.source_node, query.payload) and self._digests.ours is not None:
             word = Word(self._role, self._digests.ours)
-            with suppress(LocalProtocolError):  # too late: it asks again
+            with suppress(LocalProtocolError):  # the query has expired; its sender queries again
                 self._agent.queries.respond(query, msgspec.msgpack.encode(word))
 
     def _hear(self, name: str, payload: bytes) -> bool:
-        """Compare with the word of another balancer; return whether there is anything to compare."""
+        """Record the digest that balancer `name` sent. Return False if the message is ignored."""
         try:
             word = msgspec.msgpack.decode(payload, type=Word)
         except (msgspec.MsgspecError, ValueError, RecursionError):
-            return False  # not from a balancer of ours
+            return False  # the sender is not gossip-lb
         if word.role != self._role or name not in self._peers():
             return False
         now = trio.current_time()

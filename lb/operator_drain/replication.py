@@ -1,12 +1,13 @@
 """Replicates operator drains to all load balancers in the cluster.
 
 The other balancers (*peers*) are the members with the same ``role`` tag as this one. A new drain record is
-sent to all peers in one query, and each peer responds. When a peer joins, it is sent all records. After a
-start, a balancer also sends each peer one empty message to request that peer's records, because the peer may
-not have noticed the restart.
+sent to all peers in one query, and each peer responds. When a peer joins, it is sent all records. A peer
+that misses a quick restart sees no join and sends nothing. So on startup, a balancer requests each peer's
+records with an empty message.
 
-After a command, a second query asks each balancer what its HAProxy now does with the member's servers. It is
-a separate query because released versions accept only the exact response ``done`` to the first.
+After ``gossip-lb drain`` or ``undrain``, a second query asks each balancer for the state of the affected
+servers in its HAProxy. The response to the first query cannot carry that state, because older versions of
+gossip-lb require that response to be exactly ``done``.
 """
 
 from __future__ import annotations
@@ -52,11 +53,17 @@ RECORDS_PER_QUERY = 3
 """Even with the longest member names, this many records fill only half of a query."""
 DONE, REFUSED = b"done", b"refused"
 MAX_OUTCOME_QUERIES = 32
-"""Outcome queries that are handled concurrently. The sender of any further query reports "unknown"."""
+"""Maximum number of outcome queries that are handled concurrently.
+
+Queries beyond this limit are dropped, and their senders report the outcome as unknown.
+"""
 
 
 class Delivery(Struct, frozen=True):
-    """The balancers that accepted a drain or undrain (this one first), did not respond, or rejected it."""
+    """The result of sending a drain or undrain: which balancers accepted it, did not respond, or rejected it.
+
+    `accepted` starts with the local balancer.
+    """
 
     accepted: list[str]
     silent: list[str]
@@ -103,9 +110,8 @@ class DrainReplication:
         peers, me = self.peers(), self._agent.name
         responses = await self._query_peers(peers, QUERY, msgspec.msgpack.encode((record,)), QUERY_TIMEOUT)
         unresponsive = [peer for peer in peers if peer not in responses]
-        self._peers_to_sync.update(
-            unresponsive
-        )  # if the message was merely lost, no join will trigger a resend
+        # Resend now. A peer that only missed the message will not rejoin, so nothing else triggers a resend.
+        self._peers_to_sync.update(unresponsive)
         self._wake.set()
         return Delivery(
             [me, *(peer for peer in peers if responses.get(peer) == DONE)],

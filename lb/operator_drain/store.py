@@ -44,7 +44,7 @@ class DrainRecord(Struct, frozen=True, array_like=True):
 
 
 class FullError(GossipError):
-    """There is no room for another drain."""
+    """The store has reached its size limit, so another drain cannot be recorded."""
 
 
 class DrainStore:

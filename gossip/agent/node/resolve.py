@@ -16,7 +16,10 @@ from gossip.wire.address import Address
 RESOLVE_TIMEOUT = 10.0
 """Timeout in seconds for one lookup, including the time spent waiting for a thread."""
 MAX_LOOKUPS = 16
-"""Maximum number of concurrent lookups. A stuck lookup counts until the resolver gives up."""
+"""Maximum number of concurrent lookups.
+
+A stuck lookup keeps its slot until the resolver gives up, even after `RESOLVE_TIMEOUT`.
+"""
 MAX_ADDRESSES_PER_NAME = 128
 """Maximum number of addresses kept for one name. A join does not need more than the first few."""
 CONCURRENCY = 8

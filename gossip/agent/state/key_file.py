@@ -1,4 +1,4 @@
-"""Serf's key file: a JSON list of keys in base64, the primary one first (docs/protocol 4.3)."""
+"""Serf's key file: a JSON list of keys in base64, the primary key first (docs/protocol 4.3)."""
 
 import base64
 import errno

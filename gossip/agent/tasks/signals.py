@@ -1,4 +1,4 @@
-"""Signal handling: SIGTERM and SIGINT leave, SIGHUP reloads, and SIGUSR1 dumps the recording.
+"""Makes the agent leave on SIGTERM or SIGINT, reload on SIGHUP, and dump its recording on SIGUSR1.
 
 Serf leaves only on SIGINT. This agent also leaves on SIGTERM, because service managers and container engines
 send it for a planned stop. `leave_on_terminate` and `skip_leave_on_interrupt` change this for each signal.

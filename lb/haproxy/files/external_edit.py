@@ -1,4 +1,4 @@
-"""Backs up and logs an external edit of haproxy.cfg.
+"""Backs up and logs a manual edit of haproxy.cfg, once `lb.haproxy.sync.change_detector` has detected it.
 
 The backup is named ``haproxy.cfg.edited-<UTC time>``. By default, gossip-lb then restores its own version.
 With the policy ``hold``, gossip-lb stops updating the file until the edit is undone, because an operator who
@@ -28,14 +28,14 @@ MAX_COMPARED_LINES = 20_000
 
 
 class OnForeignEdit(StrEnum):
-    """What to do after an external change to haproxy.cfg or to the HAProxy worker."""
+    """What to do after a manual edit of haproxy.cfg or of the HAProxy worker's servers."""
 
     RESTORE = "restore"
     HOLD = "hold"
 
 
 class ExternalEdit(Struct, frozen=True):
-    """An external edit: the content found (None if the file was deleted), its backup and the diff."""
+    """A manual edit: the content found (None if the file was deleted), its backup and the diff."""
 
     content: bytes | None
     copy: Path | None

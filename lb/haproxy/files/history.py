@@ -1,8 +1,8 @@
 """The history of applied configurations: what HAProxy ran, when and why.
 
-A log has one line per change, and each configuration is stored in a file named after its digest. Lines are
-only appended, so a crash can damage only the last line, and damaged lines are skipped. When the log exceeds
-twice `MAX_ENTRIES`, its older half is dropped atomically.
+A log file has one line per change, and each configuration is stored in a file named after its digest. Lines
+are only appended, so a crash can damage only the last line, and damaged lines are skipped. When the log
+exceeds twice `MAX_ENTRIES`, its older half is dropped atomically.
 """
 
 from __future__ import annotations

@@ -9,7 +9,8 @@ The supervisor looks for a running HAProxy before it starts a new one:
    restart it.
 3. Otherwise, the supervisor starts HAProxy and records the process.
 
-A running HAProxy that loads other files, or that cannot be inspected, is a conflict and is not adopted.
+A running HAProxy that does not load the managed haproxy.cfg, or that cannot be inspected, is a conflict and
+is not adopted.
 
 HAProxy outlives its supervisor. Only `Supervisor.stop` stops it. If the supervisor is cancelled or killed,
 HAProxy keeps serving until the next supervisor adopts it.

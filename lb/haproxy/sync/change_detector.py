@@ -1,9 +1,12 @@
-"""Detects changes that another process or an operator makes to haproxy.cfg or to the worker's servers.
+"""Detects manual edits of haproxy.cfg; `lb.haproxy.files.external_edit` backs them up and logs them.
 
 gossip-lb writes haproxy.cfg only through `ChangeDetector.swap`, so the detector always knows which content to
-expect. Any other content is an external change. The detector saves a copy of that content before gossip-lb
-may replace it. In a user-managed haproxy.cfg, an edit outside the managed blocks is legitimate, and is never
-undone.
+expect. Any other content is a *manual edit*, whether an operator or another program wrote it. The detector
+has that content backed up before gossip-lb may replace it. It also saves and logs the worker's servers when
+they were changed through HAProxy's socket.
+
+In a user-managed haproxy.cfg, an edit outside the managed blocks is legitimate, and is never undone.
+`lb.daemon.config_watcher` validates and applies such an edit.
 """
 
 import logging
@@ -26,7 +29,7 @@ TOOL_SUSPECTED_AFTER = 2
 
 
 class ChangeKind(Enum):
-    """The kinds of external change. Each value is a description for operators."""
+    """The kinds of manual edit. Each value is a description for operators."""
 
     USER_EDIT = "the operator has edited haproxy.cfg"
     BLOCKS_REMOVED = "the marked lines were removed"
@@ -66,7 +69,7 @@ class ChangeDetector:
         self.is_user_managed = is_user_managed
         self._file = file
         self._expected: bytes | None = None
-        self._saved: tuple[bytes | None, ...] = ()  # external contents that may be replaced without loss
+        self._saved: tuple[bytes | None, ...] = ()  # edited contents that may be replaced without loss
         self._last_change: ExternalChange | None = None
         self._logged_difference = ""
         self._block_losses = 0
@@ -88,7 +91,7 @@ class ChangeDetector:
         return self._rejected_edit
 
     async def inspect_file(self, desired: bytes) -> tuple[bytes | None, ExternalChange | None]:
-        """Return the content of haproxy.cfg, and the external change in it. Save a copy of that change."""
+        """Return the content of haproxy.cfg, and the manual edit in it, if any. Save a copy of that edit."""
         try:
             content, self._last_change = await trio.to_thread.run_sync(self._inspect_file, desired)
         except SwapError as error:
@@ -108,7 +111,7 @@ class ChangeDetector:
         return ExternalChange(ChangeKind.SERVERS, difference)
 
     async def swap(self, content: bytes) -> Swapped:
-        """Replace haproxy.cfg, unless it has external content of which no copy exists.
+        """Replace haproxy.cfg, unless it has a manual edit of which no copy exists.
 
         Raises:
             ChangedError: another process has just changed the file.
@@ -128,7 +131,7 @@ class ChangeDetector:
         self._rejected_edit = error
 
     def forget_changes(self) -> None:
-        """Forget the external changes, because they have been undone."""
+        """Forget the manual edits, because they have been undone."""
         self._last_change, self._logged_difference, self._saved = None, "", ()
 
     def _inspect_file(self, desired: bytes) -> tuple[bytes | None, ExternalChange | None]:
