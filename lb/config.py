@@ -12,8 +12,10 @@ from typing import Annotated
 import msgspec
 from msgspec import Struct
 
+from gossip.drain.turns import DEFAULT_MAX_UNAVAILABLE
 from gossip.errors import ConfigError
 from gossip.safe_read import read_bounded, read_text
+from gossip.settings.conversion import convert_table
 from gossip.settings.duration import Seconds
 from gossip.settings.setting import Implied, Setting, Words
 from lb.haproxy.api.client import Sockets
@@ -28,8 +30,10 @@ from lb.haproxy.process.inspection import (
     working_directory,
 )
 from lb.haproxy.process.validate import FILE_PLACEHOLDER, Validator
+from lb.haproxy.render.backend_settings import BackendSettings, max_unavailable_text
+from lb.haproxy.render.https import canonical_network
 from lb.haproxy.render.renderer import Frontend, RenderConfig, with_routes
-from lb.haproxy.render.routes import parse_route_table, parse_routes
+from lb.haproxy.render.routes import hosts_by_backend, parse_route_table, parse_routes
 from lb.haproxy.sync.applier import ApplierSettings
 from lb.haproxy.sync.runtime_update import Mode
 from lb.haproxy.takeover.import_settings import Carried
@@ -53,6 +57,19 @@ _JINJA = re.compile(
     rb"\{\{|\{%[-+]?\s*(if|for|set|macro|include|import|from|block|extends|raw|with|call|filter)\b"
 )
 """Matches Jinja2 syntax, but not HAProxy's ``%{...}`` formats or the braces around its conditions."""
+
+
+def _parse_backend_tables(value: object) -> dict[str, BackendSettings]:
+    """Return the settings in the tables ``[lb.backend.NAME]``, by the backend's name."""
+    if not isinstance(value, dict) or not all(isinstance(table, dict) for table in value.values()):
+        raise ValueError("expected tables such as [lb.backend.web] (to name the backends, set backends)")
+    tables = {}
+    for name, table in value.items():
+        try:
+            tables[name] = convert_table(table, BackendSettings)
+        except ValueError as error:
+            raise ValueError(f"{name!a:.70}: {error}") from None
+    return tables
 
 
 class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -97,13 +114,33 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     health_check: Annotated[
         str,
         Setting(
-            "HTTP request for HAProxy's health checks, such as 'GET /healthz'.",
+            "Path or request for HAProxy's HTTP health checks, such as /healthz or 'HEAD /healthz'.",
             "--health-check",
             "REQUEST",
             default="a TCP connect check",
             is_live=True,
         ),
     ] = ""
+    trusted_proxies: Annotated[
+        tuple[str, ...],
+        Setting(
+            "With [lb.https], keep the X-Forwarded-For and -Proto headers of peers in this network.",
+            "--trusted-proxy",
+            "CIDR",
+            is_live=True,
+            refine=canonical_network,
+        ),
+    ] = ()
+    max_unavailable: Annotated[
+        str,
+        Setting(
+            "How many hosts of a backend may deploy at the same time: a number or a percentage.",
+            "--max-unavailable",
+            "LIMIT",
+            is_live=True,
+            parse=max_unavailable_text,
+        ),
+    ] = DEFAULT_MAX_UNAVAILABLE
     master_socket: Annotated[
         str,
         Setting(
@@ -301,6 +338,15 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
             default="RFC 1918, fc00::/7",
         ),
     ] = ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7")
+    backend: Annotated[
+        dict[str, BackendSettings],
+        Setting(
+            "Settings for single backends, such as the health check, in tables named [lb.backend.NAME].",
+            is_table=True,
+            is_live=True,
+            parse=_parse_backend_tables,
+        ),
+    ] = {}
     haproxy: Annotated[
         RenderConfig,
         Setting("Values for the template, such as timeouts and frontends.", is_table=True, is_live=True),
@@ -341,10 +387,12 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     @property
     def render(self) -> RenderConfig:
         """The values for the template. The default is a single frontend that uses the first backend."""
-        sockets = self.sockets
+        sockets, routes = self.sockets, parse_routes(self.routes, self.backends)
         changes: dict[str, object] = {
             "admin_socket": str(sockets.admin),
             "state_file": str(sockets.state_file),
+            "backend": self._backend_settings(),
+            "trusted_proxies": self.trusted_proxies,
         }
         changes |= {key: value for key in ("stats_auth", "health_check") if (value := getattr(self, key))}
         if self.stats_bind is not None:
@@ -353,7 +401,16 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
         if self.listen or config.frontends == (Frontend(),):
             frontend = Frontend(binds=self.listen or Frontend().binds, backend=self.backends[0])
             config = msgspec.structs.replace(config, frontends=(frontend,))
-        return with_routes(config, parse_routes(self.routes, self.backends)) if self.routes else config
+        return with_routes(config, routes) if routes else config
+
+    def _backend_settings(self) -> dict[str, BackendSettings]:
+        """Return the settings of the backends, with the default Host header of each health check."""
+        tables = dict(self.backend)
+        for name, host in hosts_by_backend(self.routes).items():
+            table = tables.get(name, BackendSettings())
+            if table.health_check_host is None:
+                tables[name] = msgspec.structs.replace(table, health_check_host=host)
+        return tables
 
     def render_for_host(self, carried: Carried | None = None) -> RenderConfig:
         """Return `render` plus the host-specific values: imported settings and an unprivileged user.
@@ -388,6 +445,12 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
             backends=self.backends,
             allowed_networks=parse_networks(self.allowed_networks),
             allow_loopback=allow_loopback,
+            max_unavailable=self.max_unavailable,
+            max_unavailable_by_backend={
+                name: max_unavailable_text(table.max_unavailable)
+                for name, table in self.backend.items()
+                if table.max_unavailable is not None
+            },
         )
 
     @property

@@ -27,7 +27,7 @@ from lb.haproxy.render.routes import ALL, backends_of
 ENVIRONMENT_PREFIX = "GOSSIP_LB_"
 TABLE = "lb"
 DEFAULT_TAGS = {"role": "lb", TAG: ANSWERS_USE}
-_RENDER_ONLY = ("admin_socket", "state_file", "stats_auth", "routes")
+_RENDER_ONLY = ("admin_socket", "state_file", "stats_auth", "routes", "backend", "https", "trusted_proxies")
 
 
 def load_lb_config(
@@ -159,6 +159,12 @@ def _check(config: LbConfig) -> None:
     if not config.target.name:
         raise ConfigError(f"config_path {config.config_path}: this is a directory: give the path of a file")
     _ = config.render, config.plan()
+    for name in config.backend:
+        if name not in config.backends:
+            raise ConfigError(
+                f"[lb.backend.NAME]: there is no backend {name!a:.70}: use one of "
+                f"{', '.join(config.backends)}, or add the backend to the routes or to backends"
+            )
     if config.read_plain_template() is None:
         config.read_template()
     _check_haproxy_access(config)

@@ -4,13 +4,17 @@ An error message names the expected and the given value, but never repeats a sec
 """
 
 from enum import Enum
+from typing import TypeVar
 
 import msgspec
 from msgspec import Struct
 
+from gossip.errors import ConfigError
 from gossip.settings.duration import Seconds, parse_duration
 from gossip.settings.lenient import bare, bare_command, check_quotes, key_value_pairs, list_items, quoted
 from gossip.settings.setting import Declared, Words
+
+S = TypeVar("S", bound=Struct)
 
 _BOOLEANS = {"yes": True, "on": True, "no": False, "off": False}
 """Spellings of a boolean in addition to those that msgspec accepts: true, false, 1 and 0."""
@@ -33,6 +37,21 @@ def convert(item: Declared, value: object, *, is_text: bool) -> object:
     except msgspec.ValidationError as error:
         raise ValueError(_type_error(item, value, str(error))) from None
     return _validate(item, converted)
+
+
+def convert_table(value: object, kind: type[S]) -> S:
+    """Return the table `value` of a settings file as a `kind`.
+
+    Raises:
+        ValueError: a key is unknown, or a value is invalid. The message names the key.
+    """
+    try:
+        return msgspec.convert(value, kind)
+    except msgspec.ValidationError as error:
+        reason, _, path = str(error).partition(" - at `$")
+        raise ValueError(_nested_type_error(reason.replace(" | null", ""), path)) from None
+    except ConfigError as error:
+        raise ValueError(str(error)) from None
 
 
 def is_unset(item: Declared, value: object) -> bool:

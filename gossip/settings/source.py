@@ -166,7 +166,8 @@ def _check_table(kind: type[Struct], path: Path, table: str, content: Mapping[st
     own_keys = getattr(item.kind, "__struct_fields__", ("role",))
     for key, value in content.items():
         setting = "" if key in own_keys else as_setting(kind, key)
-        if not setting:
+        # A table has its own header, so it cannot be misplaced.
+        if not setting or declared[setting].setting.is_table or (item.is_map and item.setting.is_table):
             continue
         advice = f"move it above [{table}]"
         if item.setting.allows_setting_names and _is_valid(item, {key: value}):

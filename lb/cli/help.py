@@ -38,7 +38,15 @@ COMMAND_TABLE: CommandTable = {
 }
 
 _TRAFFIC_OPTIONS: OptionGroups = {
-    "Traffic": ("listen", "backends", "routes", "health_check", "stats_bind"),
+    "Traffic": (
+        "listen",
+        "backends",
+        "routes",
+        "health_check",
+        "max_unavailable",
+        "trusted_proxies",
+        "stats_bind",
+    ),
     "haproxy.cfg": ("config_path", "template", "take_over", "on_foreign_edit", "validate_command"),
 }
 _HAPROXY_OPTIONS: OptionGroups = {

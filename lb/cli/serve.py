@@ -223,8 +223,8 @@ def main(
             fresh = load()
             fresh_lb = load_lb_config(lb_overrides, lb_config_file, os.environ)
             _log_warnings(conflict_warnings(lb_overrides, lb_config_file))
-            renderer = balancer.renderer_for(fresh_lb)
-            trio.from_thread.run_sync(balancer.reconfigure, fresh_lb, renderer)
+            source = balancer.prepare_reload(fresh_lb)
+            trio.from_thread.run_sync(balancer.reconfigure, fresh_lb, source)
             handler.setLevel(LEVELS[fresh.log_level])
             return fresh
 

@@ -41,10 +41,11 @@ class BaseConfig(Struct, frozen=True):
     """The source of haproxy.cfg.
 
     `followed` is the user-managed file to watch, or None for a Jinja2 template. `files` are the other
-    configuration files that HAProxy loads.
+    configuration files that HAProxy loads. `settings` are the settings for which `renderer` was made.
     """
 
     renderer: ConfigRenderer
+    settings: LbConfig
     followed: Path | None = None
     is_shared: bool = False  # whether HAProxy reads `followed` itself
     files: FileSet = FileSet()
@@ -66,10 +67,18 @@ class BaseConfig(Struct, frozen=True):
         """Return `config` extended with the listeners and static servers of the base configuration.
 
         This keeps members from registering one of HAProxy's own listeners, or the name of a static server.
+        The result also has the backends and deploy limits of `settings`, which a reload may have changed.
 
         Raises:
             ConfigError: the base configuration cannot be rendered.
         """
+        current = self.settings.plan()
+        config = msgspec.structs.replace(
+            config,
+            backends=current.backends,
+            max_unavailable=current.max_unavailable,
+            max_unavailable_by_backend=current.max_unavailable_by_backend,
+        )
         content = self.renderer.render(make_plan([], config).plan).content
         variables = self.files.variables
         own = {
@@ -179,7 +188,7 @@ def find_base_config(config: LbConfig, found: FileOnDisk) -> BaseConfig:
         files = find_files(config)
     except ConfigError:
         files = FileSet()  # a template's servers do not depend on the other files
-    return BaseConfig(Renderer(config.render_for_host(), config.read_template()), files=files)
+    return BaseConfig(Renderer(config.render_for_host(), config.read_template()), config, files=files)
 
 
 def _from_user_config(
@@ -190,10 +199,17 @@ def _from_user_config(
         "--route": config.routes,
         "--stats-bind": config.stats_bind,
         "--health-check": config.health_check,
+        "--trusted-proxy": config.trusted_proxies,
     }
     if ignored := [flag for flag, value in flags.items() if value]:
         raise ConfigError(
             f"{ignored[0]} has no effect on {path}: write it into that file, and leave out the flag"
+        )
+    tables = [f"[lb.backend.{name}]" for name, table in config.backend.items() if table.affects_haproxy]
+    if tables:
+        raise ConfigError(
+            f"{tables[0]} has no effect on {path}, except for max_unavailable: write its other settings into "
+            "that file"
         )
     variable = MANAGED_BLOCK_DIGEST_VARIABLE if is_shared else DIGEST_VARIABLE
     try:
@@ -207,4 +223,4 @@ def _from_user_config(
         )
     except ConfigError as error:
         raise ConfigError(f"cannot add servers to {path}: {error}") from error
-    return BaseConfig(renderer, path, is_shared, files)
+    return BaseConfig(renderer, config, path, is_shared, files)

@@ -21,7 +21,7 @@ from gossip.errors import ConfigError
 from gossip.settings.setting import live_settings
 from lb.config import LbConfig
 from lb.controller import Controller, DecisionTrigger
-from lb.daemon.base_config import find_base_config
+from lb.daemon.base_config import BaseConfig, find_base_config
 from lb.daemon.config_watcher import ConfigWatcher
 from lb.daemon.control_plane import ControlPlane, Core
 from lb.daemon.fast_start import Start
@@ -69,6 +69,7 @@ class Daemon:
         self._file = ConfigFile(config.target, config.validator)
         source = find_base_config(config, read_from_disk(self._file))
         self._renderer = source.renderer
+        self._agent_plan_config = plan_config  # without the entries of the base configuration
         self._plan_config = source.with_static_entries(plan_config)
         self._haproxy = haproxy = HAProxy(
             config.sockets, runtime_timeout=config.runtime_timeout, reload_timeout=config.reload_timeout
@@ -297,37 +298,46 @@ class Daemon:
             log.warning("SIGUSR2: checking file and worker; haproxy is reloaded when its file changes")
             self._applier.check_now()
 
-    def reconfigure(self, fresh: LbConfig, renderer: ConfigRenderer) -> None:
-        """Apply the settings that may change at run time, and name those that need a restart."""
+    def reconfigure(self, fresh: LbConfig, source: BaseConfig) -> None:
+        """Apply `source`, which `prepare_reload` made from `fresh`. Log the settings that need a restart."""
         before = self._config
-        changed = [key for key in LbConfig.__struct_fields__ if getattr(before, key) != getattr(fresh, key)]
-        live = {key: getattr(fresh, key) for key in LIVE_SETTINGS}
-        self._config = msgspec.structs.replace(before, **live)
+        self._use(source, "configuration reloaded")
         self._applier.reconfigure(self._config.deployment)
-        self._renderer = renderer
-        self._balancer.use_renderer(renderer)
-        applied = ",".join(key for key in changed if key in LIVE_SETTINGS)
+        applied = ",".join(_changed_keys(before, self._config))
         log.info("load balancer configuration reloaded", extra={"changed": applied})
-        if needs_restart := [key for key in changed if key not in LIVE_SETTINGS]:
+        needs_restart = _changed_keys(self._config, fresh)
+        if self._config.backends[0] == fresh.backends[0] and {*self._config.backends} == {*fresh.backends}:
+            needs_restart = [key for key in needs_restart if key != "backends"]  # the order has no effect
+        if needs_restart:
             log.warning("configuration changed: restart to apply", extra={"keys": ",".join(needs_restart)})
 
-    def renderer_for(self, fresh: LbConfig) -> ConfigRenderer:
-        """Return a validated renderer for the reloadable settings of `fresh`. This method blocks.
+    def _use(self, source: BaseConfig, reason: str) -> None:
+        self._plan_config = source.with_static_entries(self._agent_plan_config)
+        self._config, self._renderer = source.settings, source.renderer
+        watched = self._watcher.source  # the watcher cannot switch to another file
+        is_same_file = watched.followed == source.followed
+        self._watcher.source = (
+            source if is_same_file else msgspec.structs.replace(watched, settings=source.settings)
+        )
+        self._controller.reconfigure(self._plan_config)
+        self._balancer.use_renderer(source.renderer, reason, self._controller.decisions.plan)
+
+    def prepare_reload(self, fresh: LbConfig) -> BaseConfig:
+        """Return a validated base configuration for the reloadable settings of `fresh`. This method blocks.
 
         Raises:
-            ConfigError: the template cannot be read or rendered, or HAProxy refuses the result.
+            ConfigError: the template cannot be read or rendered, or HAProxy rejects the result.
         """
-        if new := sorted({*fresh.routes.values()} - {*self._config.backends}):
-            raise ConfigError(f"the routes lead to a new backend, {new[0]}: restart gossip-lb for it")
-        live = {key: getattr(fresh, key) for key in LIVE_SETTINGS}
-        config: LbConfig = msgspec.structs.replace(self._config, **live)
-        renderer = find_base_config(config, read_from_disk(self._file)).renderer
-        content = check_template(renderer, self._plan_config, str(config.sockets.admin))
+        config = _with_live_settings(self._config, fresh)
+        source = find_base_config(config, read_from_disk(self._file))
+        plan_config = source.with_static_entries(self._agent_plan_config)
+        content = check_template(source.renderer, plan_config, str(config.sockets.admin))
         try:
             self._file.validate(content)
         except SwapError as error:
-            raise ConfigError(f"cannot use the template: {error}") from error
-        return renderer
+            what = "template" if config.template else "settings"
+            raise ConfigError(f"cannot use the {what}: {error}") from error
+        return source
 
     async def end(self, exit_code: int) -> None:
         """Stop HAProxy after a clean leave with ``--stop-haproxy-on-exit``.
@@ -347,6 +357,21 @@ class Daemon:
 
     def _render(self, claims: Sequence[Registration]) -> bytes:
         return self._renderer.render(make_plan(claims, self._plan_config).plan).content
+
+
+def _with_live_settings(running: LbConfig, fresh: LbConfig) -> LbConfig:
+    """Return `running` with the reloadable settings and the new backends of `fresh`.
+
+    The existing backends and their order stay until a restart. The first backend gets the members that name
+    no backend, so a new route must not move those members to another backend while they serve requests.
+    """
+    live = {key: getattr(fresh, key) for key in LIVE_SETTINGS}
+    backends = dict.fromkeys((*running.backends, *fresh.backends))
+    return msgspec.structs.replace(running, **live, backends=type(running.backends)(backends))
+
+
+def _changed_keys(before: LbConfig, after: LbConfig) -> list[str]:
+    return [key for key in LbConfig.__struct_fields__ if getattr(before, key) != getattr(after, key)]
 
 
 def _make_state(haproxy: HAProxy) -> None:

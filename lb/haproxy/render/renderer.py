@@ -9,7 +9,6 @@ which file a worker has loaded. The digest is computed with the digest fields bl
 import re
 from collections.abc import Mapping, Sequence, Set
 from importlib.resources import files
-from ipaddress import ip_address
 from traceback import walk_tb
 from typing import Protocol
 
@@ -21,33 +20,38 @@ from msgspec.structs import replace
 
 from gossip.errors import ConfigError
 from lb.haproxy.api.old_worker_routing import use_server_rule
-from lb.haproxy.config.parser import BLANK_DIGEST, SECTIONS, count_digests, set_digest, split_words
+from lb.haproxy.config.parser import BLANK_DIGEST, count_digests, set_digest
+from lb.haproxy.render.backend_settings import BackendSettings
+from lb.haproxy.render.https import Https, check_trusted_proxies, forwarding_rules
 from lb.haproxy.render.routes import NO_ROUTE, Route, route_rules
+from lb.haproxy.render.values import (
+    UNPRINTABLE,
+    check_balance,
+    check_duration,
+    check_health_check,
+    check_lines,
+    check_name,
+    check_path,
+    is_bind,
+    is_loopback_bind,
+    with_method,
+)
 from lb.haproxy.render.verify_output import inspect
 from lb.policy.plan import Plan
-from lb.policy.validation import is_safe_name, parse_port
+from lb.policy.validation import is_safe_name
 
-BALANCE = ("roundrobin", "leastconn", "first", "random")
-"""Algorithms under which HAProxy can add and remove servers at runtime."""
 MAX_SOCKET_PATH = 91
 """HAProxy first binds ``PATH.PID.tmp``, which must fit in a socket address (107 bytes)."""
 MAX_FILE_PATH = 1000
 """Maximum length of a path that the template prints. Real paths are much shorter."""
-MAX_LINE = 16_000
-"""Maximum length of a line that the operator adds. HAProxy itself limits a line only to 64 words."""
-MAX_CARRIED_LINES = 500
-"""Maximum number of lines that the operator or a take-over adds to ``global`` or to ``defaults``."""
 TEMPLATE_NAME = "haproxy.cfg.j2"
-_FORBIDDEN_KEYWORDS = ("daemon", "master-worker")
-"""HAProxy must stay in the foreground of the process that started it."""
+DEFAULT_CHECK_TIMEOUT = "300ms"
+HTTP_CHECK_TIMEOUT = "2s"
+"""Replaces `DEFAULT_CHECK_TIMEOUT` for an HTTP check. An application that takes 400 ms is not down."""
+DEFAULT_TUNNEL_TIMEOUT = "1h"
 
 _SAFE = re.compile(r"[A-Za-z0-9_.:/*@\[\]+=,~-]+")
-_UNPRINTABLE = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]")
-_DURATION = re.compile(r"[1-9][0-9]{0,8}(us|ms|s|m|h|d)")
-_PATH = re.compile(r"/[A-Za-z0-9_./+=,~-]+")
 _LOG = re.compile(r"[A-Za-z0-9_.:/@<>\[\]-]+( [A-Za-z0-9_.:/@<>\[\]-]+)*")
-_HEALTH_CHECK = re.compile(r"(GET|HEAD|OPTIONS) /[A-Za-z0-9_.:/?&=,~%+-]*")
-_BIND = re.compile(r"(?:\*|\[([0-9A-Fa-f:.]+)\]|([0-9.]+))?:([0-9]+)")
 
 
 class Frontend(Struct, frozen=True, forbid_unknown_fields=True):
@@ -70,6 +74,9 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     frontends: tuple[Frontend, ...] = (Frontend(),)
     routes: tuple[Route, ...] = ()  # take priority over the default backend of a frontend
+    backend: dict[str, BackendSettings] = {}  # by the backend's name
+    https: Https | None = None  # applies to the first frontend
+    trusted_proxies: tuple[str, ...] = ()
     stats_bind: str | None = "127.0.0.1:8404"
     stats_auth: str = ""  # USER:PASSWORD for the stats page; "" for none
     admin_socket: str = "/run/haproxy/admin.sock"
@@ -80,7 +87,7 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     global_lines: tuple[str, ...] = ()
     defaults_lines: tuple[str, ...] = ()
     balance: str = "roundrobin"
-    health_check: str = ""  # such as "GET /healthz"; "" to check only that the port is open
+    health_check: str = ""  # such as "/healthz" or "GET /healthz"; "" to check only that the port is open
     sticky_cookie: str = ""  # name of the cookie for session persistence; "" for none
     retry_non_idempotent: bool = False
     hard_stop_after: str = "5m"
@@ -89,7 +96,8 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     timeout_connect: str = "500ms"
     timeout_client: str = "30s"
     timeout_server: str = "30s"
-    timeout_check: str = "300ms"
+    timeout_tunnel: str = DEFAULT_TUNNEL_TIMEOUT
+    timeout_check: str = DEFAULT_CHECK_TIMEOUT
     timeout_http_request: str = "10s"
     timeout_http_keep_alive: str = "10s"
 
@@ -97,27 +105,37 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         """Validate the values, which come from the operator."""
         _check_frontends(self.frontends)
         _check_stats(self.stats_bind, self.stats_auth)
-        if self.health_check and not _HEALTH_CHECK.fullmatch(self.health_check):
-            raise ConfigError(f"health_check {self.health_check!a:.80}: write it like 'GET /healthz'")
+        check_health_check(self.health_check)
+        check_trusted_proxies(self.trusted_proxies)
         for field in ("user", "group", "sticky_cookie"):
-            if (value := getattr(self, field)) and not is_safe_name(value):
-                raise ConfigError(f"{field} {value!r}: use 1-63 letters, digits, '_', '.' or '-'")
+            if value := getattr(self, field):
+                check_name(field, value)
         for field, limit in (("admin_socket", MAX_SOCKET_PATH), ("state_file", MAX_FILE_PATH)):
-            path = getattr(self, field)
-            if len(path) > limit or not _PATH.fullmatch(path):
-                raise ConfigError(
-                    f"{field} {path!r}: use an absolute path of at most {limit} letters, digits and "
-                    f"_ . / + = , ~ -"
-                )
+            check_path(field, getattr(self, field), limit)
         _check_log(self.log)
         for field in ("global_lines", "defaults_lines"):
-            _check_lines(field, getattr(self, field))
-        if self.balance not in BALANCE:
-            raise ConfigError(f"balance {self.balance!r}: use one of {', '.join(BALANCE)}")
+            check_lines(field, getattr(self, field))
+        check_balance(self.balance)
         for field in self.__struct_fields__:
-            has_unit = field.startswith("timeout_") or field in ("hard_stop_after", "close_spread_time")
-            if has_unit and not is_duration(getattr(self, field)):
-                raise ConfigError(f"{field} {getattr(self, field)!r}: write it like 500ms, 30s or 5m")
+            if field.startswith("timeout_") or field in ("hard_stop_after", "close_spread_time"):
+                check_duration(field, getattr(self, field))
+
+    def settings_of(self, backend: str) -> BackendSettings:
+        """Return the settings of `backend`, completed with the general settings.
+
+        A timeout stays None if the backend inherits it from the ``defaults`` section.
+        """
+        own = self.backend.get(backend, BackendSettings())
+        needs_longer_timeout = (
+            own.health_check and not self.health_check and self.timeout_check == DEFAULT_CHECK_TIMEOUT
+        )
+        return replace(
+            own,
+            health_check=with_method(self.health_check if own.health_check is None else own.health_check),
+            balance=own.balance or self.balance,
+            sticky_cookie=self.sticky_cookie if own.sticky_cookie is None else own.sticky_cookie,
+            timeout_check=own.timeout_check or (HTTP_CHECK_TIMEOUT if needs_longer_timeout else None),
+        )
 
 
 class Rendered(Struct, frozen=True):
@@ -156,11 +174,7 @@ class Renderer:
     def __init__(self, config: RenderConfig, template: str | None = None) -> None:
         """Compile `template`, or the built-in template if it is None."""
         text = default_template() if template is None else template
-        if config.routes and "config.routes" not in text:
-            raise ConfigError(
-                "routes have no effect on the template: print config.routes as 'gossip-lb template' does, or "
-                "remove the routes"
-            )
+        _check_support(config, text)
         environment = SandboxedEnvironment(
             undefined=StrictUndefined,
             # HTML escaping means nothing to HAProxy. `finalize` rejects unsafe values instead.
@@ -175,7 +189,9 @@ class Renderer:
             self._template = environment.from_string(text)
         except TemplateSyntaxError as error:
             raise ConfigError(f"cannot read the template: line {error.lineno}: {error.message}") from error
-        self._variables: Mapping[str, object] = to_builtins(config)
+        self._variables: Mapping[str, object] = to_builtins(
+            replace(config, health_check=with_method(config.health_check))
+        )
 
     def render(self, plan: Plan) -> Rendered:
         """Return the file for `plan`.
@@ -201,6 +217,7 @@ class Renderer:
         backends = tuple(
             {
                 "name": backend.name,
+                **_backend_variables(self._config.settings_of(backend.name)),
                 "use_server": use_server_rule(backend.name),
                 "servers": tuple(
                     {"name": s.name, "address": s.address, "id": s.id, "weight": s.weight}
@@ -214,7 +231,7 @@ class Renderer:
             {b.name for b in plan.backends},
         )
         frontends = [
-            {**to_builtins(frontend), "name": name}
+            {**_frontend_variables(self._config, frontend), "name": name}
             for frontend, name in zip(self._config.frontends, names, strict=True)
         ]
         try:
@@ -282,7 +299,7 @@ def refuse_unsafe(value: object) -> str:
         return str(value)  # StrictUndefined raises, and names the missing value
     if type(value) is int:
         return str(value)
-    if isinstance(value, Markup) and not _UNPRINTABLE.search(value):
+    if isinstance(value, Markup) and not UNPRINTABLE.search(value):
         return str(value)
     if type(value) is str and _SAFE.fullmatch(value):
         return value
@@ -291,19 +308,43 @@ def refuse_unsafe(value: object) -> str:
     )
 
 
-def is_duration(text: str) -> bool:
-    """Return whether `text` is a duration with its unit in HAProxy's notation."""
-    return _DURATION.fullmatch(text) is not None
+def _check_support(config: RenderConfig, template: str) -> None:
+    """Reject settings that `template` would ignore, because it does not print their variables."""
+    if config.routes and "config.routes" not in template:
+        raise ConfigError(
+            "routes have no effect on the template: print config.routes as 'gossip-lb template' does, or "
+            "remove the routes"
+        )
+    needed = [("[lb.https]", "frontend.rules")] if config.https else []
+    if config.timeout_tunnel != DEFAULT_TUNNEL_TIMEOUT:
+        needed.append(("timeout_tunnel", "config.timeout_tunnel"))
+    for name, settings in config.backend.items():
+        # health_check_host may come from a route, so it does not show that the operator expects an effect.
+        keys = to_builtins(replace(settings, max_unavailable=None, health_check_host=None))
+        needed += [
+            (f"{key} in [lb.backend.{name}]", "backend.timeouts" if "timeout" in key else f"backend.{key}")
+            for key in keys
+        ]
+    for setting, variable in needed:
+        if variable not in template:
+            raise ConfigError(
+                f"{setting} has no effect on the template: print {variable} as 'gossip-lb template' does, "
+                "or remove the setting"
+            )
 
 
-def line_problem(line: str) -> str:
-    """Return why `line` cannot be added to ``global`` or ``defaults``, or "" to leave that to HAProxy."""
-    words = split_words(line)
-    if not words or _UNPRINTABLE.search(line) or len(line) > MAX_LINE:
-        return f"give lines of 1 to {MAX_LINE} printable characters"
-    if words[0] in SECTIONS or words[0] in _FORBIDDEN_KEYWORDS or words[:2] == ("setenv", "LB_DIGEST"):
-        return f"{words[0]} is not allowed here"
-    return ""
+def _backend_variables(settings: BackendSettings) -> dict[str, object]:
+    keys = ("health_check", "health_check_host", "balance", "sticky_cookie", "timeouts", "lines")
+    return {key: getattr(settings, key) for key in keys}
+
+
+def _frontend_variables(config: RenderConfig, frontend: Frontend) -> dict[str, object]:
+    binds = frontend.binds
+    rules = tuple(forwarding_rules(config.trusted_proxies, is_edge=config.https is not None))
+    if config.https is not None and frontend == config.frontends[0]:
+        binds += config.https.binds
+        rules += tuple(config.https.rules())
+    return {"binds": binds, "backend": frontend.backend, "rules": rules}
 
 
 def _frontend_names(names: Sequence[str], backends: Set[str]) -> list[str]:
@@ -324,25 +365,15 @@ def _check_log(log: str) -> None:
         raise ConfigError(f"log {log!r}: write it like 'stdout format raw local0' or '/dev/log local0'")
 
 
-def _check_lines(field: str, lines: tuple[str, ...]) -> None:
-    """Check that each of the operator's lines is a single allowed line. HAProxy validates its meaning."""
-    if len(lines) > MAX_CARRIED_LINES:
-        raise ConfigError(f"{field}: {len(lines)} lines exceed the limit of {MAX_CARRIED_LINES}")
-    for line in lines:
-        if problem := line_problem(line):
-            raise ConfigError(f"{field} {line!a:.60}: {problem}")
-
-
 def _check_frontends(frontends: tuple[Frontend, ...]) -> None:
     names = ["stats", *(frontend.name for frontend in frontends)]
     if len(set(names)) < len(names):
         raise ConfigError(f"frontends {', '.join(names[1:])}: each needs its own name, and not 'stats'")
     for frontend in frontends:
-        if not is_safe_name(frontend.name):
-            raise ConfigError(f"frontend {frontend.name!r}: use 1-63 letters, digits, '_', '.' or '-'")
+        check_name("frontend", frontend.name)
         for bind in frontend.binds:
             address, _, options = bind.partition(" ")
-            if not _is_bind(address) or _UNPRINTABLE.search(options) or "#" in options:
+            if not is_bind(address) or UNPRINTABLE.search(options) or "#" in options:
                 raise ConfigError(
                     f"bind {bind!r:.80}: write it like *:80, 127.0.0.1:8080 or [::]:80, then options of "
                     "HAProxy's bind"
@@ -351,34 +382,15 @@ def _check_frontends(frontends: tuple[Frontend, ...]) -> None:
 
 def _check_stats(bind: str | None, auth: str) -> None:
     user, _, password = auth.partition(":")
-    if auth and (not is_safe_name(user) or not password or "'" in password or _UNPRINTABLE.search(password)):
+    if auth and (not is_safe_name(user) or not password or "'" in password or UNPRINTABLE.search(password)):
         raise ConfigError("stats_auth: write it like USER:PASSWORD, without ' in the password")
-    if bind is not None and not (_is_bind(bind) if auth else _is_loopback(bind)):
+    if bind is not None and not (is_bind(bind) if auth else is_loopback_bind(bind)):
         advice = (
             "write it like *:8404"
             if auth
             else "the page has no password, use 127.0.0.1:PORT or set stats_auth"
         )
         raise ConfigError(f"stats_bind {bind!r}: {advice}")
-
-
-def _is_bind(text: str) -> bool:
-    found = _BIND.fullmatch(text)
-    return found is not None and parse_port(found[3]) is not None and _is_host(found[1] or found[2])
-
-
-def _is_host(text: str | None) -> bool:
-    try:
-        return text is None or bool(ip_address(text))
-    except ValueError:
-        return False
-
-
-def _is_loopback(bind: str) -> bool:
-    found = _BIND.fullmatch(bind)
-    if found is None or not _is_bind(bind) or not (host := found[1] or found[2]):
-        return False
-    return ip_address(host).is_loopback
 
 
 def _template_line(error: Exception) -> int:

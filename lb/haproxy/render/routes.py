@@ -40,8 +40,8 @@ _KEPT_ESCAPE = re.compile(r"(%00|%25|%2F)", re.IGNORECASE)
 """Escapes that are not decoded: they would end the text, start another escape, or split a segment."""
 _FORMS = "write it like shop.example.com, *.example.com, shop.example.com/api, /api or *"
 
-_REQUEST_HOST = "req.hdr(host),field(1,:),lower,rtrim(.)"
-"""Not ``host_only``, which early releases of HAProxy 2.6 lack."""
+REQUEST_HOST = "req.hdr(host),field(1,:),lower,rtrim(.)"
+"""HAProxy's sample expression for the request's host. Early releases of 2.6 lack ``host_only``."""
 _NORMALIZED_PATH = "'{}'".format(
     ",".join(
         (
@@ -139,6 +139,19 @@ def route_rules(routes: Iterable[Route]) -> tuple[str, ...]:
 def backends_of(routes: Mapping[str, str]) -> tuple[str, ...]:
     """Return the backends in `routes`. The backend of ``*`` is first, so members serve in it by default."""
     return tuple(sorted({*routes.values()}, key=lambda name: (name != routes.get(ALL), name)))
+
+
+def hosts_by_backend(routes: Mapping[str, str]) -> dict[str, str]:
+    """Return a host name for each backend that has a route with an exact host.
+
+    A route for a whole host takes priority over a route for a path. Among equals, the first route wins.
+    """
+    hosts: dict[str, str] = {}
+    patterns = _backends_by_pattern(routes.items())
+    for pattern in sorted(patterns, key=lambda pattern: bool(pattern.path)):
+        if not pattern.host.startswith(ALL):
+            hosts.setdefault(patterns[pattern], pattern.host)
+    return hosts
 
 
 def _pairs(value: object) -> list[tuple[str, str]]:
@@ -243,7 +256,7 @@ def _condition(pattern: _Pattern, request_path: str) -> str:
     parts = []
     if host != ALL:
         method = "end" if host.startswith(ALL) else "str"
-        parts.append(f"{{ {_REQUEST_HOST} -m {method} {host.removeprefix(ALL)} }}")
+        parts.append(f"{{ {REQUEST_HOST} -m {method} {host.removeprefix(ALL)} }}")
     if path:
         # The request path is decoded, so the pattern has bytes (\xC3) where the route has escapes (%C3).
         decoded = re.sub("%(?!00|25|2F)", r"\\x", path)

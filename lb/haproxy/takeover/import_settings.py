@@ -17,8 +17,8 @@ from msgspec import Struct
 
 from lb.haproxy.config.parser import NOT_UTF_8, Line, Section
 from lb.haproxy.config.user_config import UserConfig, has_conditions, is_socket
-from lb.haproxy.render.renderer import MAX_CARRIED_LINES, is_duration, line_problem
 from lb.haproxy.render.resilience_defaults import OPTIONS
+from lb.haproxy.render.values import MAX_CARRIED_LINES, is_duration, line_problem
 from lb.policy.validation import is_safe_name
 
 TEMPLATE_HINT = "write it into a template of your own: --template"

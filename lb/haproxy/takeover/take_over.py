@@ -155,7 +155,8 @@ def with_carried(config: RenderConfig, carried: Carried) -> RenderConfig:
         changes["log"] = ""
     # The template prints carried lines after its settings, and HAProxy uses the last occurrence. Drop the
     # lines that would override an explicit setting.
-    given = {key.replace("_", "-") for key in SETTINGS if getattr(config, key) != defaults[key]}
+    keys = (*SETTINGS, "timeout_tunnel")  # a take-over carries that timeout as a line
+    given = {key.replace("_", "-") for key in keys if getattr(config, key) != defaults[key]}
 
     def lines(carried: Iterable[str]) -> list[str]:
         return [line for line in carried if given.isdisjoint(("-".join(line.split()[:2]), *line.split()[:1]))]

@@ -15,9 +15,12 @@ from gossip.agent.config.settings import AgentConfig
 from gossip.settings.setting import Declared, settings_of
 from lb.config import LbConfig
 from lb.config_loader import _RENDER_ONLY
-from lb.haproxy.render.renderer import BALANCE, RenderConfig, is_duration
+from lb.haproxy.render.renderer import RenderConfig
+from lb.haproxy.render.values import BALANCE, is_duration
 
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
+TABLES = {"lb.haproxy", "lb.backend", "lb.https"}
+"""The known tables. tests/integration/lb/test_site.py covers [lb.backend.NAME] and [lb.https]."""
 Values = Sequence[object]
 
 TYPICAL: Mapping[str, Values] = {
@@ -55,7 +58,9 @@ TYPICAL: Mapping[str, Values] = {
     "lb.listen": ((":8080",), ("{host}:8081", "127.0.0.1:8081")),
     "lb.stats_bind": ("", "127.0.0.1:8405"),
     "lb.stats_auth": ("me:secret",),
-    "lb.health_check": ("GET /",),
+    "lb.health_check": ("GET /", "/"),
+    "lb.trusted_proxies": (("10.99.0.0/16",),),
+    "lb.max_unavailable": ("1", "50%"),
     "lb.master_socket": ("{dir}/m",),
     "lb.admin_socket": ("{dir}/a",),
     "lb.state_file": ("{dir}/state",),
@@ -113,7 +118,7 @@ def all_values() -> dict[str, Values]:
     for field, default in defaults.items():
         if field not in _RENDER_ONLY:
             found[f"haproxy.{field}"] = TYPICAL.get(f"haproxy.{field}") or _values_beside(field, default)
-    if unknown := [*TYPICAL.keys() - found.keys(), *tables - {"lb.haproxy"}]:
+    if unknown := [*TYPICAL.keys() - found.keys(), *tables - TABLES]:
         raise LookupError(
             f"{unknown[0]}: no such setting, or a new table: change tests/e2e/pairwise_config/values.py"
         )

@@ -557,6 +557,6 @@ async def test_a_template_that_fails_with_servers_does_not_replace_one_that_work
         for mistake in (("server.address", "server.adress"), (" check{%", " check fall 0{%")):
             template.write_text(default_template().replace(*mistake))
             with pytest.raises(ConfigError, match="template"):
-                await trio.to_thread.run_sync(scene.balancer.renderer_for, config)
+                await trio.to_thread.run_sync(scene.balancer.prepare_reload, config)
         await scene.join_server("a", 1)
         await scene.runs("a")

@@ -5,7 +5,8 @@ import pytest
 
 from gossip.errors import ConfigError
 from lb.haproxy.config.parser import BLANK_DIGEST, embedded_digest, file_digest
-from lb.haproxy.render.renderer import MAX_CARRIED_LINES, MAX_LINE, Frontend, RenderConfig, Renderer
+from lb.haproxy.render.renderer import Frontend, RenderConfig, Renderer
+from lb.haproxy.render.values import MAX_CARRIED_LINES, MAX_LINE
 from lb.policy.plan import PlanConfig, Registration, make_plan
 
 CONFIG = PlanConfig(backends=("web", "api"))
@@ -169,7 +170,7 @@ def test_bind_line_accepts_haproxy_options():
         ({"stats_auth": "ops"}, "stats_auth: write it like USER:PASSWORD"),
         ({"stats_auth": "a b:x"}, "stats_auth: write it like USER:PASSWORD"),
         ({"stats_auth": "ops:it's"}, "stats_auth: write it like USER:PASSWORD, without ' in the password"),
-        ({"health_check": "/healthz"}, "health_check '/healthz': write it like 'GET /healthz'"),
+        ({"health_check": "healthz"}, "health_check 'healthz': write it like '/healthz' or 'GET /healthz'"),
         ({"health_check": "GET / #"}, "health_check 'GET / #': write it like"),
         ({"sticky_cookie": "a b"}, "sticky_cookie 'a b': use 1-63 letters"),
     ],

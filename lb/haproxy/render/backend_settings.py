@@ -1,0 +1,77 @@
+"""The settings of one backend: the table ``[lb.backend.NAME]``."""
+
+import re
+
+from msgspec import Struct
+
+from gossip.drain.turns import parse_max_unavailable
+from gossip.errors import ConfigError
+from lb.haproxy.render.values import (
+    check_balance,
+    check_duration,
+    check_health_check,
+    check_lines,
+    check_name,
+)
+
+TIMEOUTS = ("connect", "server", "tunnel", "check")
+_HOST_HEADER = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,252}(:[0-9]{1,5})?")
+
+
+class BackendSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The settings of one backend. None means that the general setting applies.
+
+    Raises:
+        ConfigError: a value is invalid, or is not safe to write into haproxy.cfg.
+    """
+
+    health_check: str | None = None  # "" checks only that the port is open
+    health_check_host: str | None = None  # by default the host of the backend's route; "" sends no Host
+    balance: str | None = None
+    sticky_cookie: str | None = None  # "" turns session persistence off
+    timeout_connect: str | None = None
+    timeout_server: str | None = None
+    timeout_tunnel: str | None = None
+    timeout_check: str | None = None
+    lines: tuple[str, ...] = ()
+    max_unavailable: int | str | None = None  # limits deploys, and does not appear in haproxy.cfg
+
+    def __post_init__(self) -> None:
+        """Validate the values, which come from the operator."""
+        check_health_check(self.health_check or "")
+        if self.health_check_host and not _HOST_HEADER.fullmatch(self.health_check_host):
+            raise ConfigError(
+                f"health_check_host {self.health_check_host!a:.80}: write it like shop.example.com"
+            )
+        if self.balance is not None:
+            check_balance(self.balance)
+        if self.sticky_cookie:
+            check_name("sticky_cookie", self.sticky_cookie)
+        for name, value in self.timeouts.items():
+            check_duration(f"timeout_{name}", value)
+        check_lines("lines", self.lines)
+        if self.max_unavailable is not None:
+            try:
+                max_unavailable_text(self.max_unavailable)
+            except ValueError as error:
+                raise ConfigError(f"max_unavailable: {error}") from None
+
+    @property
+    def timeouts(self) -> dict[str, str]:
+        """The timeouts that are set, by HAProxy's name for them."""
+        return {name: value for name in TIMEOUTS if (value := getattr(self, f"timeout_{name}")) is not None}
+
+    @property
+    def affects_haproxy(self) -> bool:
+        """Whether any of the settings must be written into haproxy.cfg."""
+        return self != BackendSettings(max_unavailable=self.max_unavailable)
+
+
+def max_unavailable_text(value: object) -> str:
+    """Return a ``max_unavailable`` setting, which may be an integer or a string, in its canonical spelling.
+
+    Raises:
+        ValueError: `value` is not a positive number or percentage.
+    """
+    number, is_percentage = parse_max_unavailable(str(value))
+    return f"{number}%" if is_percentage else str(number)

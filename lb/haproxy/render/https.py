@@ -1,0 +1,161 @@
+"""The HTTPS settings, and the frontend rules for HTTPS and forwarded headers. The module does no I/O.
+
+`HttpsSettings` is what the operator writes in ``[lb.https]``. `Https` adds what gossip-lb has found on disk:
+the certificates and the ACME account. `lb.daemon.https_files` finds those.
+"""
+
+import re
+from collections.abc import Iterable, Iterator
+from ipaddress import ip_network
+
+from msgspec import Struct
+
+from gossip.errors import ConfigError
+from gossip.host_port import MAX_PORT
+from lb.haproxy.render.routes import REQUEST_HOST
+from lb.haproxy.render.values import check_path, is_bind
+
+HTTPS_PORT = 443
+MAX_PATH = 1000
+MAX_TRUSTED_PROXIES = 1000
+MAX_PATTERNS_PER_LINE = 32
+"""HAProxy limits a line to 64 words. Several ``acl`` lines with one name form a single ACL."""
+_CHALLENGES = "/.well-known/acme-challenge/"
+_THUMBPRINT = re.compile(r"[A-Za-z0-9_-]{43}")
+_CERTIFICATE_NAME = re.compile(r"(\*\.)?[a-z0-9_][a-z0-9_.-]{0,252}")
+
+
+class HttpsSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The table ``[lb.https]``. HTTPS is on if `certificates` is set.
+
+    Raises:
+        ConfigError: a value is invalid, or is not safe to write into haproxy.cfg.
+    """
+
+    certificates: str = ""  # a directory
+    listen: tuple[str, ...] = (f"*:{HTTPS_PORT}",)
+    redirect_port: int | None = None  # by default the port of the first address in `listen`
+    acme_account: str = ""  # a key file; by default the account next to `certificates`
+    acme_thumbprint: str = ""
+
+    def __post_init__(self) -> None:
+        """Validate the values, which come from the operator."""
+        for field in ("certificates", "acme_account"):
+            if (path := getattr(self, field)) and not (path.startswith("/") and path.isprintable()):
+                raise ConfigError(f"{field} {path!a:.80}: use an absolute path")
+        if not self.listen:
+            raise ConfigError('listen is empty: write it like [":443"]')
+        for address in self.listen:
+            if not is_bind(address):
+                raise ConfigError(f"listen {address!a:.80}: write it like :443, 127.0.0.1:8443 or [::]:443")
+        if self.redirect_port is not None and not 1 <= self.redirect_port <= MAX_PORT:
+            raise ConfigError(f"redirect_port: use a port from 1 to {MAX_PORT}")
+        if self.acme_thumbprint and self.acme_account:
+            raise ConfigError("acme_account and acme_thumbprint are both given: choose one")
+        _check_thumbprint(self.acme_thumbprint)
+
+
+class Https(Struct, frozen=True):
+    """The values with which the template serves HTTPS.
+
+    Raises:
+        ConfigError: a value is not safe to write into haproxy.cfg.
+    """
+
+    settings: HttpsSettings
+    crt_list: str  # the path of HAProxy's list of certificate files
+    names: tuple[str, ...] = ()  # the host names and wildcards that the certificates cover
+    thumbprint: str = ""  # of the ACME account; "" if there is no account
+
+    def __post_init__(self) -> None:
+        """Validate the values that were found on disk."""
+        check_path("the list of certificates", self.crt_list, MAX_PATH)
+        _check_thumbprint(self.thumbprint)
+
+    @property
+    def binds(self) -> tuple[str, ...]:
+        """The arguments of the ``bind`` lines."""
+        # Without a certificate, HAProxy starts only with strict-sni.
+        options = f"ssl crt-list {self.crt_list} alpn h2,http/1.1{'' if self.names else ' strict-sni'}"
+        return tuple(f"{address} {options}" for address in self.settings.listen)
+
+    def rules(self) -> Iterator[str]:
+        """Yield the lines for ACME challenges and the redirect to HTTPS. They follow `forwarding_rules`."""
+        if self.thumbprint:
+            # The response repeats the token, so the pattern allows only the characters of a real token.
+            yield (
+                "http-request return status 200 content-type text/plain "
+                f'lf-string "%[path,field(-1,/)].{self.thumbprint}" '
+                f"if {{ path_reg '^{_CHALLENGES.replace('.', '[.]')}[-_A-Za-z0-9]+$' }}"
+            )
+        # Only a host with a certificate is redirected. Any other host would get a certificate error.
+        names = sorted({name for name in self.names if _CERTIFICATE_NAME.fullmatch(name)})
+        if not names:
+            return
+        parents = [name.removeprefix("*.") for name in names if name.startswith("*.")]
+        yield from _acl(f"has_certificate {REQUEST_HOST} -m str", (n for n in names if n[0] != "*"))
+        yield from _acl(f"has_certificate {REQUEST_HOST},field(2,.,0) -m str", parents)
+        port = self.settings.redirect_port or int(self.settings.listen[0].rpartition(":")[2])
+        suffix = "" if port == HTTPS_PORT else f":{port}"
+        # The header also shows when a trusted proxy has received the request over HTTPS.
+        yield (
+            f"http-request redirect location https://%[{REQUEST_HOST}]{suffix}%[pathq] code 308 "
+            "if has_certificate !{ ssl_fc } !{ req.hdr(x-forwarded-proto) -i https } "
+            f"{{ path_beg / }} !{{ path_beg {_CHALLENGES} }}"
+        )
+
+
+def forwarding_rules(trusted_proxies: tuple[str, ...], *, is_edge: bool) -> Iterator[str]:
+    """Yield the frontend lines for ``X-Forwarded-Proto`` and ``X-Forwarded-For``.
+
+    At the edge, the headers that a peer sends are removed, unless the peer is one of `trusted_proxies`.
+    HAProxy's ``option forwardfor`` appends the peer's address after these rules have run.
+    """
+    if is_edge:
+        yield from _acl("trusted_proxy src", trusted_proxies)
+        condition = " unless trusted_proxy" if trusted_proxies else ""
+        yield f"http-request del-header X-Forwarded-For{condition}"
+        yield f"http-request del-header X-Forwarded-Proto{condition}"
+    yield (
+        "http-request set-header X-Forwarded-Proto %[ssl_fc,iif(https,http)] "
+        "unless { req.hdr(x-forwarded-proto) -m found }"
+    )
+
+
+def canonical_network(text: str) -> str:
+    """Return the IP address or network `text` in CIDR notation.
+
+    Raises:
+        ValueError: `text` is neither an address nor a network.
+    """
+    try:
+        # A scope, as in fe80::1%eth0, may contain any character.
+        return str(ip_network("" if "%" in text else text))
+    except ValueError:
+        raise ValueError(f"{text!a:.60} is not an address or a network: write it like 10.0.0.0/8") from None
+
+
+def check_trusted_proxies(networks: tuple[str, ...]) -> None:
+    """Check that each of `networks` is an IP address or a network.
+
+    Raises:
+        ConfigError: an entry is invalid, or there are too many entries.
+    """
+    if len(networks) > MAX_TRUSTED_PROXIES:
+        raise ConfigError(f"trusted_proxies: {len(networks)} exceed the limit of {MAX_TRUSTED_PROXIES}")
+    try:
+        for network in networks:
+            canonical_network(network)
+    except ValueError as error:
+        raise ConfigError(f"trusted_proxies: {error}") from None
+
+
+def _check_thumbprint(thumbprint: str) -> None:
+    if thumbprint and not _THUMBPRINT.fullmatch(thumbprint):
+        raise ConfigError(f"acme_thumbprint {thumbprint!a:.60}: expected 43 letters, digits, '_' or '-'")
+
+
+def _acl(start: str, patterns: Iterable[str]) -> Iterator[str]:
+    patterns = list(patterns)
+    for first in range(0, len(patterns), MAX_PATTERNS_PER_LINE):
+        yield f"acl {start} {' '.join(patterns[first : first + MAX_PATTERNS_PER_LINE])}"
