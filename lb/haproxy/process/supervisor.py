@@ -9,8 +9,8 @@ The supervisor looks for a running HAProxy before it starts a new one:
    restart it.
 3. Otherwise, the supervisor starts HAProxy and records the process.
 
-A running HAProxy that does not load the managed haproxy.cfg, or that cannot be inspected, is a conflict and
-is not adopted.
+A running HAProxy is adopted only if it can be inspected and the managed haproxy.cfg is the only file that it
+loads. Any other HAProxy is reported as a conflict.
 
 HAProxy outlives its supervisor. Only `Supervisor.stop` stops it. If the supervisor is cancelled or killed,
 HAProxy keeps serving until the next supervisor adopts it.
