@@ -96,7 +96,7 @@ def _listening_lines(
     for section in sections(content):
         for line in section.lines:
             if section.keyword == "global":
-                known = _variables_after(line, known)
+                known = variables_after(line, known)
             address_index = _index_of_address(section, line)
             if address_index and len(line.words) > address_index:
                 yield line, address_index, known
@@ -109,7 +109,7 @@ def _index_of_address(section: Section, line: Line) -> int:
     return 2 if section.keyword == "global" and line.words[:2] == ("stats", "socket") else 0
 
 
-def _variables_after(line: Line, variables: Variables | None) -> Variables | None:
+def variables_after(line: Line, variables: Variables | None) -> Variables | None:
     """Return the variables in effect after `line` of the ``global`` section."""
     words = tuple(map(unquoted, line.words))
     if words[0] in ("setenv", "presetenv") and len(words) > 2:
@@ -123,6 +123,12 @@ def addresses(word: str, variables: Variables | None) -> list[str]:
 
     Return an empty list if the token uses an unknown variable.
     """
+    text = expand_variables(word, variables)
+    return [] if text is None else text.split(" ")[0].split(",")
+
+
+def expand_variables(word: str, variables: Variables | None) -> str | None:
+    """Return `word` with quotes removed and variables expanded, or None if a variable is unknown."""
     missing = False
 
     def expand(found: re.Match[str]) -> str:
@@ -132,4 +138,4 @@ def addresses(word: str, variables: Variables | None) -> list[str]:
         return known or ""
 
     text = _VARIABLE.sub(expand, unquoted(word))
-    return [] if missing else text.split(" ")[0].split(",")
+    return None if missing else text

@@ -8,14 +8,15 @@ One task repeats three steps:
 
 A *round* repeats these steps for one desired configuration, until HAProxy runs it or the next action is to
 wait. A new server takes two actions: `UpdateServers` adds it through the Runtime API, and `WriteFile` brings
-haproxy.cfg up to date. Any other change takes `WriteFile` and then `Reload`.
+haproxy.cfg up to date. Any other change takes `WriteFile` and then `Reload`. A renewed certificate file
+takes `CheckCertificates` and then `Reload`.
 
 If HAProxy rejects the file, haproxy.cfg and the worker stay as they are. If the reload fails, `Rollback`
 restores the last configuration that worked, unless haproxy.cfg is user-managed. In both cases the rejected
 configuration is retried with exponential backoff, and a different configuration is tried at once.
 
-A round starts when the desired configuration changes, when a new worker appears, and every
-``reconcile_interval``. So the same loop repairs a crash, a manual edit, and a reload by another process.
+A round starts when the desired configuration or a certificate file changes, when a new worker appears, and
+every ``reconcile_interval``. So one loop repairs a crash, a manual edit, and a reload by another process.
 Drains do not wait for a round: `lb.haproxy.sync.worker_monitor` applies them in a second task.
 """
 
@@ -42,6 +43,8 @@ from lb.haproxy.sync.next_action import (
     ApplierSettings,
     ApplierState,
     Blocker,
+    CertificateCheck,
+    CheckCertificates,
     Confirm,
     Observation,
     RejectedConfig,
@@ -61,6 +64,7 @@ __all__ = ["ApplierSettings", "ConfigApplier", "DesiredConfig"]
 log = logging.getLogger("lb.deploy.deployer")  # the released name
 
 MAX_REASON_LENGTH = 500
+_NEW_CERTIFICATES = "certificate files changed"
 
 OnApplied = Callable[[bytes, str, bool], Awaitable[int]]
 """Receives the configuration that HAProxy runs, the reason, and whether it is new. Returns its history ID."""
@@ -203,6 +207,7 @@ class ConfigApplier:
         )
         async with trio.open_nursery() as nursery:
             nursery.start_soon(monitor.run)
+            nursery.start_soon(target.certificates.watch, self._retry_now)
             while True:
                 self._wake = trio.Event()
                 async with self._round_lock:
@@ -238,18 +243,20 @@ class ConfigApplier:
                 await self._wait(action.blocker, observed, this_round.desired)
                 return action.seconds
             case Confirm():
-                return await self._confirm(this_round)
+                return await self._confirm(this_round, self._certificate_problem(observed))
             case UpdateServers():
                 await self._update_servers(action.update, this_round)
-                return None
+            case CheckCertificates():
+                await self._check_certificates(action.digest, this_round.desired)
             case WriteFile():
                 return await self._write_file(observed.file, this_round, needs_reload=action.needs_reload)
             case Reload():
-                return await self._reload(this_round)
+                return await self._reload(this_round, must_reload=observed.new_certificates is not None)
             case Rollback():
                 return await self._roll_back(this_round)
             case _:
                 assert_never(action)
+        return None
 
     # --- the actions
 
@@ -309,12 +316,23 @@ class ConfigApplier:
             return self._reject(desired, f"{failure}: {error}")
         return None if needs_reload else await self._confirm(this_round)
 
-    async def _reload(self, this_round: _Round) -> float | None:
+    async def _check_certificates(self, digest: str, desired: DesiredConfig) -> None:
+        previous = self._state.certificate_check
+        problem = await trio.to_thread.run_sync(self._target.certificates.find_problem, desired.content)
+        if problem and (previous is None or previous.digest != digest or not previous.problem):
+            do = "correct the files; until then HAProxy keeps its certificates, but must not be restarted"
+            extra = {"event": "lb.refused", "reason": problem, "do": do}
+            log.error("changed certificate files rejected", extra=extra)
+        self._state = replace(
+            self._state, certificate_check=CertificateCheck(digest, problem, trio.current_time())
+        )
+
+    async def _reload(self, this_round: _Round, *, must_reload: bool) -> float | None:
         desired, target = this_round.desired, self._target
         self._dequeue(desired)
         self._state = replace(self._state, reloaded_at=trio.current_time(), crowded_since=None)
         try:
-            this_round.reload_seconds = await target.reload(desired.content)
+            this_round.reload_seconds = await target.reload(desired.content, must_reload=must_reload)
         except UnreachableError as error:
             if self.blocker is not Blocker.UNREACHABLE:
                 log.warning(
@@ -354,13 +372,13 @@ class ConfigApplier:
             log.warning("rolled back to the last known good configuration", extra=extra)
         return self._settings.reconcile_interval
 
-    async def _confirm(self, this_round: _Round) -> float:
+    async def _confirm(self, this_round: _Round, certificate_problem: str = "") -> float:
         desired, previous = this_round.desired, self._confirmed
         digest = embedded_digest(desired.content)
         if self.blocker is Blocker.UNREACHABLE or self.rejected is not None:
             log.info("haproxy is running the desired configuration", extra={"digest": digest})
         self._dequeue(desired)
-        self._confirmed, self.blocker, self.problem = desired, None, ""
+        self._confirmed, self.blocker, self.problem = desired, None, certificate_problem
         self._state = replace(self._state, rejected=None, crowded_since=None)
         self._target.changes.forget_changes()
         if self._requested_rollback is desired:
@@ -384,17 +402,28 @@ class ConfigApplier:
             return
         if observed.external_change is not None:
             self.problem = str(observed.external_change)
+        elif observed.new_certificates is not None:
+            self.problem = _NEW_CERTIFICATES
         elif observed.file != desired.content or observed.mismatch is None:
             self.problem = "the file is not the desired one"
         else:
             self.problem = observed.mismatch.description
+
+    def _certificate_problem(self, observed: Observation) -> str:
+        """Return why a worker with the desired configuration keeps its old certificates, or ""."""
+        check = self._state.certificate_check
+        if check is None or check.digest != observed.new_certificates:
+            return ""
+        return f"{_NEW_CERTIFICATES}, but cannot be used: {check.problem}"
 
     def _begin_change(self, observed: Observation, this_round: _Round) -> None:
         if this_round.reason is not None:
             return
         desired, change = this_round.desired, observed.external_change
         this_round.previous_file = observed.file
-        if self._confirmed is desired:
+        if observed.new_certificates is not None:
+            this_round.reason = _NEW_CERTIFICATES
+        elif self._confirmed is desired:
             this_round.reason = f"restored: {change or self.problem}"
         else:
             this_round.reason = f"{desired.reason}; {change}" if change else desired.reason

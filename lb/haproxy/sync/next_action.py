@@ -5,7 +5,8 @@ rule that applies wins:
 
 1. A reload has just failed: `Rollback` to the last configuration that worked.
 2. haproxy.cfg cannot be read, or an external change must be kept: `Wait`.
-3. haproxy.cfg and the worker both match: `Confirm`.
+3. haproxy.cfg and the worker both match: `Confirm`. But if certificate files have changed, first
+   `CheckCertificates`. If HAProxy accepts the files, continue with rule 5 to reload it.
 4. Runtime API commands can add, move or remove servers: `UpdateServers`. This step never waits, so new
    servers get traffic even while HAProxy rejects the file or a reload is delayed.
 5. The operator is editing haproxy.cfg, or this configuration was rejected a moment ago: `Wait`.
@@ -29,7 +30,7 @@ MAX_UPDATES = 2
 """Runtime updates for one desired configuration in a row. If the worker still differs, it is reloaded."""
 OLD_WORKERS_POLL_INTERVAL = 0.5
 NEW_SERVERS_TIMEOUT = 2.0
-"""Longest wait for old workers, in seconds, if new servers need the reload. A WebSocket can last hours."""
+"""Longest wait for old workers, in seconds, if new servers or certificates need the reload."""
 
 
 class ApplierSettings(Struct, frozen=True, kw_only=True):
@@ -53,6 +54,7 @@ class Observation(Struct, frozen=True, kw_only=True):
     external_change: ExternalChange | None = None
     mismatch: Mismatch | None = None  # None if the worker is known to run the desired configuration
     update: ServerUpdate | None = None  # what Runtime API commands can achieve; None if nothing
+    new_certificates: str | None = None  # the digest of certificate files that the worker has not loaded
     old_workers: int = 0
     lacks_servers: bool = False  # some desired servers get no requests until a reload
 
@@ -66,10 +68,19 @@ class RejectedConfig(Struct, frozen=True):
     retry_at: float
 
 
+class CertificateCheck(Struct, frozen=True):
+    """The result of validating the certificate files that have `digest`. `problem` is "" if they work."""
+
+    digest: str
+    problem: str
+    checked_at: float
+
+
 class ApplierState(Struct, frozen=True, kw_only=True):
     """What earlier actions have left behind."""
 
     rejected: RejectedConfig | None = None
+    certificate_check: CertificateCheck | None = None
     needs_rollback: bool = False
     reloaded_at: float = -math.inf
     crowded_since: float | None = None  # since when a reload has been waiting for old workers
@@ -112,6 +123,12 @@ class WriteFile(Struct, frozen=True):
     needs_reload: bool
 
 
+class CheckCertificates(Struct, frozen=True):
+    """Have HAProxy validate the configuration with the changed certificate files, which have `digest`."""
+
+    digest: str
+
+
 class Reload(Struct, frozen=True):
     """Reload HAProxy, and verify that the new worker runs the desired configuration."""
 
@@ -120,7 +137,7 @@ class Rollback(Struct, frozen=True):
     """Restore the last configuration that worked."""
 
 
-Action = Wait | Confirm | UpdateServers | WriteFile | Reload | Rollback
+Action = Wait | Confirm | UpdateServers | WriteFile | CheckCertificates | Reload | Rollback
 
 
 def next_action(
@@ -132,13 +149,31 @@ def next_action(
     if blocker := _blocking_change(observed.external_change, settings):
         return Wait(blocker, settings.reconcile_interval)
     if observed.file == desired and observed.mismatch is None:
-        return Confirm()
-    if observed.update is not None and not observed.update.is_done and state.updates < _max_updates(observed):
+        if action := _certificate_action(observed, state.certificate_check, settings):
+            return action
+    elif (
+        observed.update is not None and not observed.update.is_done and state.updates < _max_updates(observed)
+    ):
         return UpdateServers(observed.update)
     wait = _write_delay(desired, observed, state, settings)
     if observed.file != desired:
         return wait or WriteFile(needs_reload=observed.mismatch is not None)
     return wait or _reload_delay(observed, state, settings) or Reload()
+
+
+def _certificate_action(
+    observed: Observation, check: CertificateCheck | None, settings: ApplierSettings
+) -> Confirm | CheckCertificates | None:
+    """Return the action for a worker that runs the desired configuration, or None if it needs a reload."""
+    if observed.new_certificates is None:
+        return Confirm()
+    if check is None or check.digest != observed.new_certificates:
+        return CheckCertificates(observed.new_certificates)
+    if not check.problem:
+        return None
+    # The cause may be elsewhere, such as a validation that timed out.
+    is_due = observed.now >= check.checked_at + settings.retry_delay
+    return CheckCertificates(check.digest) if is_due else Confirm()
 
 
 def _blocking_change(change: ExternalChange | None, settings: ApplierSettings) -> Blocker | None:
@@ -169,7 +204,10 @@ def _reload_delay(observed: Observation, state: ApplierState, settings: ApplierS
     remaining = state.reloaded_at + settings.min_reload_interval - observed.now
     if observed.old_workers >= settings.max_old_workers:
         waited = 0.0 if state.crowded_since is None else observed.now - state.crowded_since
-        timeout = NEW_SERVERS_TIMEOUT if observed.lacks_servers else math.inf
+        is_urgent = (
+            observed.lacks_servers or observed.new_certificates is not None
+        )  # a WebSocket can last hours
+        timeout = NEW_SERVERS_TIMEOUT if is_urgent else math.inf
         if waited < min(timeout, settings.max_old_workers_wait):
             return Wait(Blocker.OLD_WORKERS, max(remaining, OLD_WORKERS_POLL_INTERVAL))
     return Wait(Blocker.RECENT_RELOAD, remaining) if remaining > 0 else None

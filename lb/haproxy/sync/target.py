@@ -9,6 +9,7 @@ from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.config.parser import embedded_digest
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.sync.admin_states import AdminStates
+from lb.haproxy.sync.certificate_files import CertificateFiles
 from lb.haproxy.sync.change_detector import ChangeDetector
 from lb.haproxy.sync.next_action import ApplierSettings, Observation
 from lb.haproxy.sync.record_store import WorkerRecordStore
@@ -22,6 +23,7 @@ class SyncTarget:
     Attributes:
         changes: what haproxy.cfg should contain, and who else has changed it.
         running: which configuration the worker runs.
+        certificates: whether the worker has loaded the current certificate files.
         admin_states: which servers are drained.
     """
 
@@ -39,6 +41,7 @@ class SyncTarget:
         self.haproxy = haproxy
         self.changes = ChangeDetector(file, is_user_managed=is_user_managed)
         self.running = RunningConfig(file, haproxy, store)
+        self.certificates = CertificateFiles(file, haproxy)
         self.admin_states = AdminStates(haproxy, store, review)
         self.updater = RuntimeUpdater(haproxy, self.running, self.admin_states)
 
@@ -46,7 +49,8 @@ class SyncTarget:
         """Read haproxy.cfg, query the worker, and compare both with `desired`."""
         file, change = await self.changes.inspect_file(desired)
         self.running.note_file(self.changes.expected)
-        update, old_workers = None, 0
+        await self.certificates.follow(desired)
+        update, new_certificates, old_workers = None, None, 0
         try:
             worker = await self.running.snapshot(desired)
         except HAProxyError as error:
@@ -58,21 +62,27 @@ class SyncTarget:
                 change = await self.changes.note_changed_servers(mismatch.description, worker.table)
             if mismatch is not None and settings.mode is Mode.AUTO:
                 update = await self.updater.plan(desired, worker)
-        if mismatch is not None and file == desired and (processes := await self.haproxy.processes()):
+            if mismatch is None and file == desired:
+                new_certificates = await self.certificates.unloaded_digest(worker.identity)
+        needs_reload = mismatch is not None or new_certificates is not None
+        if needs_reload and file == desired and (processes := await self.haproxy.processes()):
             old_workers = len(processes.old_workers)
         return Observation(
             file=file,
             external_change=change,
             mismatch=mismatch,
             update=update,
+            new_certificates=new_certificates,
             old_workers=old_workers,
             lacks_servers=old_workers >= settings.max_old_workers
             and await self.haproxy.lacks_servers(desired),
             now=trio.current_time(),
         )
 
-    async def reload(self, content: bytes) -> float:
+    async def reload(self, content: bytes, *, must_reload: bool = False) -> float:
         """Make HAProxy load `content`, which haproxy.cfg must already have. Return the seconds it took.
+
+        A worker that already runs `content` is replaced only with `must_reload`.
 
         Raises:
             UnreachableError: the master does not respond.
@@ -80,12 +90,16 @@ class SyncTarget:
         """
         # The reload has its own timeout. If it were cancelled here, HAProxy would continue with it anyway.
         with trio.CancelScope(shield=True):
-            is_trusted = await self.running.is_trusted(content, await self.haproxy.identity())
+            must_reload |= not await self.running.is_trusted(content, await self.haproxy.identity())
+            # Read before the reload, so that a renewal during the reload causes another reload.
+            certificates = await self.certificates.digest(content)
             async with self.admin_states.reloading() as states:
                 previous = await self.running.last_good()
-                result = await self.haproxy.load_config(content, previous, states, must_reload=not is_trusted)
+                result = await self.haproxy.load_config(content, previous, states, must_reload=must_reload)
                 worker = await self.haproxy.identity()
                 is_unchanged = await trio.to_thread.run_sync(self.file.read) == content
                 if worker is not None and worker.pid == result.worker and is_unchanged:
                     await self.running.record_start(worker, content)
+                    if certificates is not None:
+                        await self.certificates.record(worker, certificates)
         return result.seconds

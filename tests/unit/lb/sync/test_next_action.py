@@ -14,6 +14,8 @@ from lb.haproxy.sync.next_action import (
     ApplierSettings,
     ApplierState,
     Blocker,
+    CertificateCheck,
+    CheckCertificates,
     Confirm,
     Observation,
     RejectedConfig,
@@ -114,3 +116,23 @@ def test_no_action_loses_an_edit_or_reloads_the_wrong_file(observed, state, on_f
         assert isinstance(action, Confirm) is (observed.mismatch is None)
     if isinstance(action, Wait):
         assert action.seconds > 0
+
+
+def decide_renewal(check, reloaded_at=0.0):
+    state = ApplierState(certificate_check=check, reloaded_at=reloaded_at)
+    return decide(state, file=NEW, mismatch=None, new_certificates="new")
+
+
+def test_changed_certificates_are_checked_and_then_reloaded_like_any_other_change():
+    accepted = CertificateCheck("new", "", NOW)
+    assert (
+        decide_renewal(None) == decide_renewal(CertificateCheck("old", "", NOW)) == CheckCertificates("new")
+    )
+    assert decide_renewal(accepted) == Reload()
+    assert decide_renewal(accepted, reloaded_at=NOW).blocker is Blocker.RECENT_RELOAD
+
+
+def test_rejected_certificates_are_not_loaded_and_are_checked_again_later():
+    assert decide_renewal(CertificateCheck("new", "wrong key", NOW)) == Confirm()
+    long_ago = NOW - SETTINGS.retry_delay
+    assert decide_renewal(CertificateCheck("new", "wrong key", long_ago)) == CheckCertificates("new")

@@ -1,0 +1,205 @@
+"""Knows whether the worker has loaded the current content of the certificate files that haproxy.cfg names.
+
+HAProxy reads certificates only when it starts or reloads, and a renewal does not change haproxy.cfg. So at
+each reload, gossip-lb stores a digest of the certificate files in ``.lb.crt-digest``. The worker needs a
+reload if the files have a different digest, even if they changed while gossip-lb was stopped.
+
+There is no stored digest for a worker that another process started. That worker has loaded the current files
+if it started after their last change.
+"""
+
+import logging
+import os
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from hashlib import sha256
+from itertools import islice
+from pathlib import Path
+
+import msgspec
+import trio
+from msgspec import Struct
+
+from gossip.errors import ConfigError
+from gossip.safe_read import read_bounded
+from lb.certificates.layouts import file_stamp
+from lb.certificates.pem import is_truncated
+from lb.haproxy.api.client import HAProxy
+from lb.haproxy.api.runtime import WorkerIdentity
+from lb.haproxy.config.certificate_paths import (
+    CertificateReference,
+    companions,
+    find_references,
+    list_entries,
+)
+from lb.haproxy.config.includes import FileSet, IncludedFile, read_file_set
+from lb.haproxy.files.config_file import ConfigFile
+from lb.haproxy.files.directory import SwapError
+from lb.haproxy.process.inspection import environment, files_read_by, working_directory
+from lb.haproxy.sync.worker_record import START_MARGIN, started_after_change
+from lb.state_files import DamagedError, decode
+
+log = logging.getLogger("lb")
+
+DIGEST_NAME = ".lb.crt-digest"
+POLL_INTERVAL = 1.0
+"""Seconds between two polls. A change counts when two polls agree, because a program may still be writing."""
+MAX_WATCHED_FILES = 5000
+"""Maximum number of certificate and key files that are polled."""
+_NOT_CERTIFICATES = (".ocsp", ".issuer", ".sctl")
+"""Suffixes of files in a directory that change without a renewal, or only together with a certificate."""
+
+Stamps = dict[Path, tuple[int, ...]]
+
+
+class _Loaded(Struct, frozen=True):
+    """A worker, and the digest of the certificate files that it has loaded. This is a stored format."""
+
+    worker: WorkerIdentity
+    digest: str
+
+
+class CertificateFiles:
+    """Compares the certificate files that `file` names with what the worker behind `haproxy` has loaded."""
+
+    def __init__(self, file: ConfigFile, haproxy: HAProxy) -> None:
+        self._file = file
+        self._haproxy = haproxy
+        self._references: tuple[CertificateReference, ...] = ()  # of the desired configuration
+        self._settled: Stamps = {}  # the last result on which two polls agreed
+        self._loaded: _Loaded | None = None
+
+    async def watch(self, on_change: Callable[[], None]) -> None:
+        """Poll until cancelled, and call `on_change` when changed files are no longer being written."""
+        seen: Stamps = {}
+        while True:
+            await trio.sleep(POLL_INTERVAL)
+            before = seen
+            seen = await trio.to_thread.run_sync(_stamps, self._references) if self._references else {}
+            if seen == before and seen != self._settled:
+                self._settled = seen
+                on_change()
+
+    async def follow(self, content: bytes) -> None:
+        """Watch the files that the configuration `content` names from now on."""
+        self._references = await trio.to_thread.run_sync(self._find_references, content)
+
+    async def unloaded_digest(self, worker: WorkerIdentity) -> str | None:
+        """Return the digest of the files if `worker` has not loaded them and they are no longer written."""
+        if not self._references:
+            return None
+        stamps = await trio.to_thread.run_sync(_stamps, self._references)
+        if stamps != self._settled:
+            return None  # `watch` reports when the files have settled
+        digest = await trio.to_thread.run_sync(_digest, stamps)
+        self._loaded = self._loaded or await trio.to_thread.run_sync(self._read_loaded)
+        is_recorded = self._loaded is not None and self._loaded.worker == worker
+        if self._loaded != _Loaded(worker, digest):
+            if is_recorded or not await self._started_after_change(worker, stamps):
+                return digest
+            await self.record(worker, digest)
+        return None
+
+    def find_problem(self, content: bytes) -> str:
+        """Return why the configuration `content` must not be loaded with the current files, or "".
+
+        This method blocks.
+        """
+        for path in _stamps(self._references):
+            # HAProxy accepts a file whose chain is cut off, and clients would then reject the certificate.
+            if is_truncated(_read(path) or b""):
+                return f"{path} is incomplete"
+        try:
+            self._file.validate(content)
+        except SwapError as error:
+            return str(error)
+        return ""
+
+    async def digest(self, content: bytes) -> str | None:
+        """Return the digest of the files that the configuration `content` names, or None if it names none."""
+        references = await trio.to_thread.run_sync(self._find_references, content)
+        return await trio.to_thread.run_sync(lambda: _digest(_stamps(references))) if references else None
+
+    async def record(self, worker: WorkerIdentity, digest: str) -> None:
+        """Store that `worker` has loaded the files with `digest`."""
+        self._loaded = _Loaded(worker, digest)
+        try:
+            await trio.to_thread.run_sync(
+                self._file.write_sibling, DIGEST_NAME, msgspec.json.encode(self._loaded)
+            )
+        except SwapError as error:
+            log.warning("cannot record the loaded certificates", extra={"reason": str(error)})
+
+    def _read_loaded(self) -> _Loaded | None:
+        try:
+            return decode(self._file.read_sibling(DIGEST_NAME) or b"", _Loaded)
+        except (SwapError, DamagedError):
+            return None  # costs at most one reload
+
+    async def _started_after_change(self, worker: WorkerIdentity, paths: Iterable[Path]) -> bool:
+        changed_at, newest = await trio.to_thread.run_sync(_last_change, paths)
+        if newest is None or worker.started > changed_at + START_MARGIN:
+            return True
+        # The start of the master is known more precisely, and no worker is older than its master.
+        processes = await self._haproxy.processes()
+        if processes is None or await trio.to_thread.run_sync(newest.is_symlink):
+            return False
+        return await trio.to_thread.run_sync(started_after_change, processes.master, newest)
+
+    def _find_references(self, content: bytes) -> tuple[CertificateReference, ...]:
+        master, target = self._haproxy.master.path, self._file.target
+        try:
+            others = read_file_set(files_read_by(master, target), target, None, is_alone=True)
+        except ConfigError:
+            others = FileSet()  # the watcher of the configuration reports this error
+        files = (*others.above, IncludedFile(target, content), *others.below)
+        if not any(b"crt" in file.content for file in files):
+            return ()
+        has_variables = any(b"$" in file.content for file in files)
+        return find_references(
+            files, working_directory(master), environment(master) if has_variables else None
+        )
+
+
+def _stamps(references: Iterable[CertificateReference]) -> Stamps:
+    """Return the stamp of each existing file and directory that HAProxy reads for `references`."""
+    stamped = ((path, file_stamp(path)) for reference in references for path in _paths(reference))
+    return dict(islice(((path, stamp) for path, stamp in stamped if stamp), MAX_WATCHED_FILES))
+
+
+def _paths(reference: CertificateReference) -> Iterator[Path]:
+    certificates = [reference.path]
+    if reference.list_base is not None:
+        yield reference.path
+        certificates = list_entries(_read(reference.path) or b"", reference.list_base)
+    for certificate in certificates:
+        yield from companions(certificate)
+        with suppress(OSError, ValueError):  # usually: not a directory
+            for path in sorted(certificate.iterdir()):
+                if not path.name.startswith(".") and path.suffix not in _NOT_CERTIFICATES:
+                    yield path
+
+
+def _read(path: Path) -> bytes | None:
+    try:
+        return read_bounded(path, "the certificate file")
+    except ConfigError:
+        return None
+
+
+def _digest(stamps: Stamps) -> str:
+    """Return a digest of the files' content. If only HAProxy may read a file, its stamp is used instead."""
+    digest = sha256()
+    for path, stamp in stamps.items():
+        if not os.path.isdir(path):  # noqa: PTH112 - never raises
+            digest.update(ascii((str(path), _read(path) or stamp)).encode())
+    return digest.hexdigest()
+
+
+def _last_change(paths: Iterable[Path]) -> tuple[float, Path | None]:
+    """Return when the last of `paths` changed, and the file or symbolic link that changed."""
+    changes: list[tuple[float, Path]] = []
+    for path in paths:
+        with suppress(OSError, RuntimeError):
+            changes += [(each.lstat().st_ctime, each) for each in (path, path.resolve())]
+    return max(changes, default=(0.0, None))

@@ -1,0 +1,54 @@
+"""Thumbprints of ACME account keys, in the formats and directories of certbot and lego."""
+
+import base64
+import hashlib
+import json
+import os
+
+import pytest
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from gossip.errors import ConfigError
+from lb.certificates.acme import acme_thumbprint, find_account_thumbprints
+from tests.support.certificates import issue
+
+KEY = ec.derive_private_key(379, ec.SECP256R1())
+"""The x coordinate of this key begins with a zero byte, which a JWK must keep."""
+
+
+def base64url(data: bytes) -> str:
+    return base64.urlsafe_b64encode(data).decode().rstrip("=")
+
+
+def write(path, content: bytes):
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_bytes(content)
+    return path
+
+
+def test_jwk_and_pem_give_the_thumbprint_of_the_public_members(tmp_path):
+    point = KEY.public_key().public_numbers()
+    assert point.x < 2**248
+    x, y = (base64url(value.to_bytes(32)) for value in (point.x, point.y))
+    expected = base64url(
+        hashlib.sha256(f'{{"crv":"P-256","kty":"EC","x":"{x}","y":"{y}"}}'.encode()).digest()
+    )
+    jwk = json.dumps({"y": y, "x": x, "d": "AXs", "kty": "EC", "crv": "P-256"}).encode()
+    for content in (jwk, issue(key=KEY).key):
+        assert acme_thumbprint(write(tmp_path / "key", content)) == expected
+
+
+@pytest.mark.parametrize("content", [b"", b"{", b"{}", b'{"kty": "RSA", "n": 1}', b"\xff", b"-----BEGIN"])
+def test_other_content_is_a_configuration_error(tmp_path, content):
+    with pytest.raises(ConfigError, match="is not an ACME account key"):
+        acme_thumbprint(write(tmp_path / "key", content))
+
+
+@pytest.mark.parametrize("below", ["", "live", "live/example.com", "certificates"])
+def test_accounts_of_certbot_and_lego_are_found_newest_first(tmp_path, below):
+    assert find_account_thumbprints(tmp_path / below) == ()
+    certbot = write(tmp_path / "accounts/ca/directory/1/private_key.json", b'{"kty":"RSA","n":"a","e":"b"}')
+    lego = write(tmp_path / "accounts/ca/a@example.com/keys/a@example.com.key", issue().key)
+    write(tmp_path / "accounts/ca/directory/2/private_key.json", b"damaged")
+    os.utime(certbot, (0, 0))
+    assert find_account_thumbprints(tmp_path / below) == (acme_thumbprint(lego), acme_thumbprint(certbot))

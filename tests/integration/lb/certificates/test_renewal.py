@@ -1,0 +1,130 @@
+"""Real HAProxy serves renewed certificate files without a signal, and never loads bad files."""
+
+import ssl
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+from lb.certificates.store import CertificateStore
+from lb.haproxy.sync import certificate_files
+from lb.haproxy.sync.applier import DesiredConfig
+from tests.integration.lb.log_events import messages, reasons
+from tests.integration.lb.run_harness import balancing
+from tests.integration.lb.sync.applier_harness import applying
+from tests.integration.lb.user_config_harness import FLAGS, OWN
+from tests.support.certificates import Issued, issue
+from tests.support.real_haproxy import HOST, HAProxySite, web_servers
+from tests.support.waiting import eventually_async
+
+pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
+
+NAME = "shop.example.com"
+POLL_INTERVAL = 0.05
+
+
+@pytest.fixture(autouse=True)
+def quick_polls(monkeypatch):
+    monkeypatch.setattr(certificate_files, "POLL_INTERVAL", POLL_INTERVAL)
+
+
+async def served(site: HAProxySite) -> bytes:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    connection = await trio.open_tcp_stream(HOST, site.port)
+    async with trio.SSLStream(connection, context, server_hostname=NAME, https_compatible=True) as stream:
+        await stream.do_handshake()
+        return stream.getpeercert(binary_form=True)
+
+
+async def serves(site: HAProxySite, issued: Issued) -> None:
+    """Wait until clients get `issued`. A failed handshake fails the test."""
+
+    async def is_served() -> bool:
+        return await served(site) == issued.der
+
+    await eventually_async(is_served)
+
+
+async def reloads(site: HAProxySite) -> int:
+    await trio.sleep(10 * POLL_INTERVAL)  # time for a reload that must not happen
+    return (await site.haproxy.master.wait_until_reachable(trio.current_time() + 20)).reloads
+
+
+def with_tls(site: HAProxySite, options: str) -> bytes:
+    bind = f"bind {HOST}:{site.port}"
+    return site.content({}).replace(bind.encode(), f"{bind} ssl {options}".encode())
+
+
+@asynccontextmanager
+async def applied(site: HAProxySite, content: bytes):
+    async with applying(site) as applier:
+        applier.want(DesiredConfig(content, "start"))
+        await applier.wait_for_round()
+        yield applier
+
+
+@pytest.mark.parametrize("option", ["crt site/a.pem", "crt site", "crt-list list"])
+async def test_renewal_in_a_user_managed_file_is_served(site: HAProxySite, option: str) -> None:
+    (site.directory / "site").mkdir()
+    (site.directory / "list").write_text(f"# comment\nsite/a.pem [alpn h2] {NAME}\n")
+
+    def install(issued: Issued) -> Issued:
+        (site.directory / "site/a.pem").write_bytes(issued.chain)
+        (site.directory / "site/a.pem.key").write_bytes(issued.key)
+        return issued
+
+    install(issue(NAME))
+    text = OWN.format(address=f"{HOST}:{site.port} ssl {option}")
+    site.config.write_text(text.replace("global\n", f"global\n    default-path origin {site.directory}\n"))
+    async with web_servers("a") as ports, balancing(site, **FLAGS) as scene:
+        await scene.join_server("a", ports["a"])
+        await scene.runs("a")
+        await reloads(site)
+        await serves(site, install(issue(NAME)))
+
+
+async def test_bad_files_change_nothing_and_are_reported_once(site: HAProxySite, caplog) -> None:
+    path, old, new = site.directory / "a.pem", issue(NAME), issue(NAME)
+    path.write_bytes(old.combined)
+    content = with_tls(site, f"crt {path}")
+    async with site.running(content), applied(site, content) as applier:
+        before = await reloads(site)
+        bad_files = (new.combined[:-60], new.chain + old.key, new.key + new.chain + old.chain[:-60])
+        for count, bad in enumerate(bad_files, 1):
+            path.write_bytes(bad)
+            await eventually_async(lambda count=count: len(messages(caplog, "lb.refused")) == count)
+            await eventually_async(lambda: str(path) in applier.problem)
+        assert (await reloads(site), await served(site)) == (before, old.der)
+        assert [str(path) in reason for reason in reasons(caplog, "lb.refused")] == [True] * len(bad_files)
+        path.write_bytes(new.combined)
+        await serves(site, new)
+        await eventually_async(lambda: not applier.problem)
+        path.write_bytes(new.combined)  # the same content needs no reload
+        assert await reloads(site) == before + 1
+
+
+async def test_restart_reloads_only_after_a_renewal(site: HAProxySite) -> None:
+    path = site.directory / "a.pem"
+    path.write_bytes(issue(NAME).combined)
+    content = with_tls(site, f"crt {path}")
+    async with site.running(content):
+        for count in (1, 2):  # without a stored digest, and with one
+            new = issue(NAME)
+            path.write_bytes(new.combined)
+            async with applied(site, content):
+                await serves(site, new)
+                assert await reloads(site) == count
+        async with applied(site, content):
+            assert await reloads(site) == 2
+
+
+async def test_haproxy_serves_the_certificate_that_the_store_prefers(site: HAProxySite, tmp_path) -> None:
+    best = issue(NAME, "b.example.com", days=(-1, 60))
+    others = issue(NAME, "a.example.com", days=(-1, 30)), issue(NAME, "c.example.com", days=(1, 90))
+    for name, issued in zip("bac", (best, *others), strict=True):
+        (tmp_path / f"{name}.pem").write_bytes(issued.combined)
+    certificates = CertificateStore(tmp_path, site.directory / "store").scan().certificates
+    assert len(certificates) == 3
+    async with site.running(with_tls(site, " ".join(f"crt {each.path}" for each in certificates))):
+        assert await served(site) == best.der
