@@ -57,6 +57,6 @@ CMD ["haproxy", "-W", "-db", "-S", "/run/haproxy/master.sock,mode,600", "-f", "/
 FROM ${PYTHON_BASE} AS agent
 COPY --from=gossip /opt/gossip /opt/gossip
 RUN python3 -c 'import sys; sys.path[0] = "/opt/gossip/lib"; import gossip.agent.service, gossip.cli.commands'
-ENV PATH=/opt/gossip/bin:$PATH PYTHONDONTWRITEBYTECODE=1
+ENV PATH=/opt/gossip/bin:$PATH PYTHONDONTWRITEBYTECODE=1 GOSSIP_SETTINGS_DIR=/etc/gossip
 USER 1000:1000
 ENTRYPOINT ["gossip", "agent"]

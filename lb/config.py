@@ -31,7 +31,7 @@ from lb.haproxy.process.inspection import (
 )
 from lb.haproxy.process.validate import FILE_PLACEHOLDER, Validator
 from lb.haproxy.render.backend_settings import BackendSettings, max_unavailable_text
-from lb.haproxy.render.https import canonical_network
+from lb.haproxy.render.https import HttpsSettings, canonical_network
 from lb.haproxy.render.renderer import Frontend, RenderConfig, with_routes
 from lb.haproxy.render.routes import hosts_by_backend, parse_route_table, parse_routes
 from lb.haproxy.sync.applier import ApplierSettings
@@ -48,7 +48,8 @@ MAX_SOCKET_PATH = 91
 SETTLE = SettleConfig()
 APPLIER_DEFAULTS = ApplierSettings()
 STATE_NAME = ".lb.state"
-MASTER_SOCKETS = (Path("/run/haproxy/master.sock"), Path("/run/haproxy-master.sock"))
+DEBIAN_MASTER_SOCKET = Path("/run/haproxy-master.sock")
+MASTER_SOCKETS = (Path("/run/haproxy/master.sock"), DEBIAN_MASTER_SOCKET)
 """The default path of gossip-lb, and the path that Debian's systemd unit uses."""
 
 
@@ -70,6 +71,14 @@ def _parse_backend_tables(value: object) -> dict[str, BackendSettings]:
         except ValueError as error:
             raise ValueError(f"{name!a:.70}: {error}") from None
     return tables
+
+
+def _parse_https_table(value: object) -> HttpsSettings:
+    """Return the settings in the table ``[lb.https]``."""
+    settings = convert_table(value, HttpsSettings)
+    if not settings.certificates:
+        raise ValueError('certificates is missing: name a directory, such as "/etc/letsencrypt/live"')
+    return settings
 
 
 class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -338,6 +347,15 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
             default="RFC 1918, fc00::/7",
         ),
     ] = ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7")
+    https: Annotated[
+        HttpsSettings,
+        Setting(
+            "The directory of the certificates, and the other settings for HTTPS.",
+            is_table=True,
+            is_live=True,
+            parse=_parse_https_table,
+        ),
+    ] = HttpsSettings()
     backend: Annotated[
         dict[str, BackendSettings],
         Setting(

@@ -1,7 +1,7 @@
 """Loads and validates the load balancer's settings.
 
-The sources are the TOML table ``[lb]``, environment variables and flags. A later source overrides an earlier
-one.
+The sources are the table ``[lb]`` of the settings file, environment variables and flags. A later source
+overrides an earlier one. Everything in the settings file outside ``[lb]`` configures the embedded agent.
 """
 
 import os
@@ -13,12 +13,14 @@ import msgspec
 from gossip.agent.config.cross_checks import FOREIGN_VARIABLE, config_warnings
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.sources import explained_config
+from gossip.agent.config.systemd_unit import UNIT_PREFIX
 from gossip.drain.protocol import ANSWERS_USE, TAG
 from gossip.errors import ConfigError
-from gossip.safe_read import read_text
+from gossip.safe_read import parse_toml, read_text
+from gossip.settings.locations import LB_CONFIG, default_file, named_file
 from gossip.settings.merge import Merged, merge, replacement_warnings
-from gossip.settings.setting import Implied
-from gossip.settings.source import Source, environment_source, flag_source, foreign_variables, toml_source
+from gossip.settings.setting import Implied, settings_of
+from gossip.settings.source import Source, environment_source, flag_source, foreign_variables, table_source
 from lb.config import MAX_SOCKET_PATH, LbConfig
 from lb.haproxy.process.validate import FILE_PLACEHOLDER
 from lb.haproxy.render.renderer import Frontend, check_backends
@@ -26,6 +28,9 @@ from lb.haproxy.render.routes import ALL, backends_of
 
 ENVIRONMENT_PREFIX = "GOSSIP_LB_"
 TABLE = "lb"
+DEFAULT_FILE_NAME = "lb.toml"
+UNIT_MASTER_SOCKET = f"{UNIT_PREFIX}MASTER_SOCKET"
+"""The variable in which the systemd unit passes a default for `master_socket`, which a file can override."""
 DEFAULT_TAGS = {"role": "lb", TAG: ANSWERS_USE}
 _RENDER_ONLY = ("admin_socket", "state_file", "stats_auth", "routes", "backend", "https", "trusted_proxies")
 
@@ -49,14 +54,32 @@ def explained_agent_config(
     overrides: Mapping[str, object] = {},
     config_files: Sequence[Path] = (),
     environ: Mapping[str, str] | None = None,
+    lb_config_file: Path | None = None,
 ) -> Merged[AgentConfig]:
     """Return the settings of the load balancer's embedded agent, with its default tags added.
 
     Raises:
         ConfigError: as for `gossip.agent.config.sources.load_config`.
     """
-    config, origins = explained_config(overrides, config_files, environ)
+    embedded = agent_file_sources(lb_config_file, environ)
+    config, origins = explained_config(overrides, config_files, environ, embedded)
     return Merged(msgspec.structs.replace(config, tags=DEFAULT_TAGS | config.tags), origins)
+
+
+def find_settings_file(config_file: Path | None, environ: Mapping[str, str] | None = None) -> Path | None:
+    """Return the load balancer's settings file, if there is one. `config_file` is the value of the flag."""
+    environ = os.environ if environ is None else environ
+    return config_file or named_file(environ, LB_CONFIG) or default_file(environ, DEFAULT_FILE_NAME)
+
+
+def agent_file_sources(config_file: Path | None, environ: Mapping[str, str] | None = None) -> list[Source]:
+    """Return the embedded agent's settings in the load balancer's settings file.
+
+    Raises:
+        ConfigError: the file cannot be read, or has unknown keys.
+    """
+    path = find_settings_file(config_file, environ)
+    return [] if path is None else [_read_file(path)[0]]
 
 
 def explained_lb_config(
@@ -109,10 +132,15 @@ def conflict_warnings(
     config, origins = merge(LbConfig, sources)
     warnings = list(replacement_warnings(LbConfig, sources))
     if config.listen and config.haproxy.frontends != (Frontend(),):
+        path = find_settings_file(config_file, environ)
         binds = ", ".join(bind.partition(" ")[0] for each in config.haproxy.frontends for bind in each.binds)
         warnings.append(
-            f"{origins['listen'][-1]} replaces [[lb.haproxy.frontends]] in {config_file}, so these frontends "
+            f"{origins['listen'][-1]} replaces [[lb.haproxy.frontends]] in {path}, so these frontends "
             f"({binds}) are ignored: remove the listen setting to use them"
+        )
+    if config.trusted_proxies and not config.https.certificates:
+        warnings.append(
+            "trusted_proxies has no effect without [lb.https]: the forwarded headers of every peer are kept"
         )
     return warnings
 
@@ -121,9 +149,11 @@ def _sources(
     overrides: Mapping[str, object], config_file: Path | None, environ: Mapping[str, str] | None
 ) -> list[Source]:
     environ = os.environ if environ is None else environ
-    files = [] if config_file is None else [_read_file(config_file)]
+    path = find_settings_file(config_file, environ)
+    unit = Source({"master_socket": environ.get(UNIT_MASTER_SOCKET, "")}, lambda _: "the systemd unit")
+    files = [] if path is None else [_read_file(path)[1]]
     environment = environment_source(LbConfig, environ, ENVIRONMENT_PREFIX)
-    return [*files, environment, flag_source(LbConfig, overrides)]
+    return [unit, *files, environment, flag_source(LbConfig, overrides)]
 
 
 def _merged(
@@ -141,13 +171,25 @@ def _with_routed_backends(merged: Merged[LbConfig]) -> Merged[LbConfig]:
     return Merged(config, {**origins, "backends": origins["routes"]})
 
 
-def _read_file(path: Path) -> Source:
-    source = toml_source(LbConfig, path, read_text(path, "configuration"), TABLE)
+def _read_file(path: Path) -> tuple[Source, Source]:
+    """Return the embedded agent's settings and the load balancer's settings in the file at `path`."""
+    content = parse_toml(read_text(path, "configuration"), str(path))
+    table = content.pop(TABLE, {})
+    if not isinstance(table, dict):
+        raise ConfigError(f"{path}: {TABLE} must be a table: write [{TABLE}]")
+    # --print-config prints the agent's unused setting `role` with an empty value.
+    if misplaced := [key for key, value in content.items() if key in settings_of(LbConfig) and value != ""]:
+        key = misplaced[0]
+        advice = f"write [lb.{key}]" if isinstance(content[key], dict) else "move it below [lb]"
+        raise ConfigError(f"{path}: {key} is a setting of the load balancer: {advice}")
+    if misplaced := sorted(table.keys() & settings_of(AgentConfig).keys() - settings_of(LbConfig).keys()):
+        raise ConfigError(f"{path}: {misplaced[0]} is a setting of the agent: move it to the top of the file")
+    source = table_source(LbConfig, path, table, TABLE)
     haproxy = source.values.get("haproxy")
     for key in _RENDER_ONLY:
         if isinstance(haproxy, dict) and key in haproxy:
             raise ConfigError(f"{path}: set {key} in [lb], not in [lb.haproxy]")
-    return source
+    return table_source(AgentConfig, path, content), source
 
 
 def _check(config: LbConfig) -> None:

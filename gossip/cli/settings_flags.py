@@ -28,7 +28,10 @@ config_files_option = click.option(
     "config_files",
     type=click.Path(path_type=Path),
     multiple=True,
-    help="Agent configuration file (TOML or Serf's JSON), or a directory of such files. Repeatable.",
+    help=(
+        "Agent configuration file (TOML or Serf's JSON), or a directory of such files. Repeatable.  "
+        "[env var: GOSSIP_CONFIG_FILE]"
+    ),
 )
 """Both flags are one option, so that files and directories are read in the order given, as in Serf."""
 

@@ -15,6 +15,7 @@ from gossip.errors import ConfigError
 from gossip.safe_read import parse_toml
 from gossip.settings.conversion import convert
 from gossip.settings.lenient import bare, has_comment
+from gossip.settings.locations import FILE_VARIABLES
 from gossip.settings.setting import Declared, Words, settings_of
 from gossip.settings.unsupported import absent_key
 
@@ -97,6 +98,7 @@ def _unknown_variables(
         name
         for name in prefixed
         if name not in variables
+        and name not in FILE_VARIABLES
         and not name.upper().startswith(other_prefixes)
         and not _SERVICE_LINK.search(name)
     )
@@ -118,15 +120,21 @@ def _intended_variable(name: str, kind: type[Struct], variables: Mapping[str, st
     return by_suffix[close[0]] if close else ""
 
 
-def toml_source(kind: type[Struct], path: Path, text: str, table: str = "") -> Source:
-    """Return the source for a TOML file with the content `text`: its top level, or its table `table`.
+def toml_source(kind: type[Struct], path: Path, text: str) -> Source:
+    """Return the source for a TOML file with the content `text`.
 
     Raises:
         ConfigError: the text is not TOML, or has unknown keys.
     """
-    content = parse_toml(text, str(path))
-    if table:
-        content = _only_table(path, content, table)
+    return table_source(kind, path, parse_toml(text, str(path)))
+
+
+def table_source(kind: type[Struct], path: Path, content: Mapping[str, object], table: str = "") -> Source:
+    """Return the source for `content`, which is the top level or the table `table` of a TOML file.
+
+    Raises:
+        ConfigError: `content` has unknown keys.
+    """
     prefix = f"{table}." if table else ""
     inside = f" in [{table}]" if table else ""
     for key, value in content.items():
@@ -202,16 +210,6 @@ def as_setting(kind: type[Struct], key: str) -> str:
         if normalized in (name, name.replace("_", "")) or (item.setting.is_secret and normalized == flag):
             return name
     return ""
-
-
-def _only_table(path: Path, content: dict[str, object], table: str) -> dict[str, object]:
-    inside = content.pop(table, {})
-    if content:
-        names = ", ".join(sorted(content))
-        raise ConfigError(f"{path}: unexpected {names}: only [{table}] is read from this file")
-    if not isinstance(inside, dict):
-        raise ConfigError(f"{path}: {table} must be a table: write [{table}]")
-    return inside
 
 
 def _suggestion(name: str, known: Iterable[str]) -> str:

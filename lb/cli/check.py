@@ -11,15 +11,20 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from functools import partial
 from itertools import chain
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import TypeVar
 
 import trio
-from msgspec import Struct
 
+from gossip.agent.config.settings import AgentConfig
 from gossip.errors import GossipError
+from gossip.settings.merge import merge
+from lb.cli.check_result import CheckResult
+from lb.cli.check_site import check_certificates, try_health_checks
 from lb.config import LbConfig
-from lb.config_loader import conflict_warnings, load_lb_config
+from lb.config_loader import agent_file_sources, conflict_warnings, load_lb_config
 from lb.daemon.base_config import backends_by_service, find_base_config, find_files, shares_file, variables_of
+from lb.daemon.https_files import HttpsFiles
 from lb.daemon.takeover_check import carried_lines_validator, validate
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import NotListeningError
@@ -33,6 +38,7 @@ from lb.haproxy.process.descriptor_limit import check_descriptor_limit
 from lb.haproxy.process.inspection import files_read_by, shares_network_namespace
 from lb.haproxy.process.master_process import version_of
 from lb.haproxy.process.port_check import find_unbindable
+from lb.haproxy.render.https import Https
 from lb.haproxy.render.lint import advise, health_check_note, ring_notes
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import ConfigRenderer, Renderer
@@ -46,19 +52,6 @@ PASSED, FAILED = 0, 1
 Response = TypeVar("Response")
 
 
-class CheckResult(Struct, frozen=True):
-    """The result of one check.
-
-    `problem` is empty if the check passed. `notes` are printed in either case. `is_warning` marks a setup
-    that works but is probably not what the operator intended.
-    """
-
-    what: str
-    problem: str = ""
-    notes: tuple[str, ...] = ()
-    is_warning: bool = False
-
-
 def check_all(
     overrides: Mapping[str, object], config_file: Path | None, echo: Callable[[str], object]
 ) -> int:
@@ -68,11 +61,12 @@ def check_all(
         ConfigError: the settings are invalid.
     """
     config = load_lb_config(overrides, config_file)
+    merge(AgentConfig, agent_file_sources(config_file))  # a bad value there would stop `run` as well
     code = PASSED
     conflicts = [
         CheckResult(warning, is_warning=True) for warning in conflict_warnings(overrides, config_file)
     ]
-    for result in chain(conflicts, _run_checks(config)):
+    for result in chain(conflicts, _run_checks_with_https(config)):
         if result.problem:
             code = FAILED
             echo(f"FAIL  {result.what}: {result.problem}")
@@ -83,7 +77,22 @@ def check_all(
     return code
 
 
-def _run_checks(config: LbConfig) -> Iterator[CheckResult]:
+def _run_checks_with_https(config: LbConfig) -> Iterator[CheckResult]:
+    if not config.https.certificates:
+        yield from _run_checks(config, None)
+        return
+    with TemporaryDirectory() as directory:  # a running gossip-lb owns the real copies of the certificates
+        try:
+            files = HttpsFiles(config.https, Path(directory))
+        except GossipError as error:
+            yield CheckResult("HTTPS can be served", str(error))
+            yield from _run_checks(config, None)
+        else:
+            yield from _run_checks(config, files.current)
+            yield from check_certificates(config, files)
+
+
+def _run_checks(config: LbConfig, https: Https | None) -> Iterator[CheckResult]:
     file = ConfigFile(config.target, config.validator)
     has_binary = shutil.which(config.haproxy_binary) is not None
     missing = "program not found (run 'apt-get install haproxy', or set --haproxy-binary)"
@@ -96,15 +105,14 @@ def _run_checks(config: LbConfig) -> Iterator[CheckResult]:
         adoption = keep_accepted(
             import_settings(found.content, str(config.sockets.admin)), carried_lines_validator(file, config)
         )
-    renderer, rendered, problem = _render_sample(config, found, adoption)
+    renderer, rendered, problem = _render_sample(config, found, adoption, https)
     yield _check_file_origin(file, found, adoption, config)
     if isinstance(renderer, ManagedBlockRenderer):
         origin = config.template or file.target
         yield CheckResult(
             f"{origin} can take a managed block, and all your lines are kept", notes=advise(renderer)
         )
-    if len(config.backends) > 1:
-        yield _check_backend_choice(config)
+    yield from _check_backend_choice(config)
     yield CheckResult("the template renders, and only its server lines depend on members", problem)
     haproxy = HAProxy(config.sockets, runtime_timeout=config.runtime_timeout)
     running, master_error = trio.run(_try_request, haproxy.master.processes)
@@ -128,16 +136,27 @@ def _run_checks(config: LbConfig) -> Iterator[CheckResult]:
         yield CheckResult("haproxy's master answers")
         yield _check_files_read(config)
         yield _check_worker(config, haproxy, will_have_socket=rendered is not None)
+        yield from _try_health_checks(config, haproxy, renderer, rendered)
 
 
-def _check_backend_choice(config: LbConfig) -> CheckResult:
-    """Report how members are assigned to backends."""
+def _try_health_checks(
+    config: LbConfig, haproxy: HAProxy, renderer: ConfigRenderer | None, rendered: bytes | None
+) -> Iterator[CheckResult]:
+    """Send the health checks of the settings to the servers that the running HAProxy has."""
+    if rendered is not None and isinstance(renderer, Renderer):
+        servers, _ = trio.run(_try_request, haproxy.runtime.statistics)
+        yield from try_health_checks(config, rendered, servers or {})
+
+
+def _check_backend_choice(config: LbConfig) -> Iterator[CheckResult]:
+    """Report how members are assigned to backends, if there are several backends."""
     others, do = backends_by_service(config)
     if others:
         subject = f"backends {', '.join(others)} take" if others[1:] else f"backend {others[0]} takes"
-        return CheckResult(f"{subject} servers only from --service", notes=(do,))
-    note = f"members without the tag {config.backend_tag} go into {config.backends[0]}"
-    return CheckResult(f"the tag {config.backend_tag} selects each member's backend", notes=(note,))
+        yield CheckResult(f"{subject} servers only from --service", notes=(do,))
+    elif len(config.backends) > 1:
+        note = f"members without the tag {config.backend_tag} go into {config.backends[0]}"
+        yield CheckResult(f"the tag {config.backend_tag} selects each member's backend", notes=(note,))
 
 
 def _check_health_checks(renderer: ConfigRenderer | None, config: LbConfig) -> Iterator[CheckResult]:
@@ -243,7 +262,7 @@ def _read_file(file: ConfigFile) -> FileOnDisk:
 
 
 def _render_sample(
-    config: LbConfig, found: FileOnDisk, adoption: ImportResult | None
+    config: LbConfig, found: FileOnDisk, adoption: ImportResult | None, https: Https | None
 ) -> tuple[ConfigRenderer | None, bytes | None, str]:
     """Render the configuration with sample servers in each backend.
 
@@ -255,6 +274,8 @@ def _render_sample(
             renderer = find_base_config(config, found).renderer
         else:
             renderer = Renderer(config.render_for_host(adoption.carried), config.read_template())
+        if isinstance(renderer, Renderer):
+            renderer = renderer.with_https(https)
         return renderer, check_template(renderer, config.plan(), str(config.sockets.admin)), ""
     except GossipError as error:
         return renderer, None, str(error)

@@ -1,5 +1,6 @@
 """The ``gossip-lb`` command, and those of its subcommands that do not need a running load balancer."""
 
+import os
 import sys
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
@@ -101,9 +102,10 @@ def run_balancer(
     --start-haproxy. HAProxy keeps serving when gossip-lb exits (see --stop-haproxy-on-exit). SIGHUP reloads
     the template and the settings.
 
-    Each setting can also be given as the environment variable shown, or in a file: GOSSIP_LB_* settings in
-    the --lb-config file, the others in a --config-file. The key in a file is the variable's name in lower
-    case, without the prefix. The [lb.haproxy] table has no flags or variables.
+    Each setting can also be given as the environment variable shown, or in the --lb-config file
+    (GOSSIP_LB_CONFIG): GOSSIP_LB_* settings in its [lb] table, the others at its top. The key in the file is
+    the variable's name in lower case, without the prefix. The tables [lb.https], [lb.backend.NAME] and
+    [lb.haproxy] have no flags or variables. The systemd unit and the image read /etc/gossip/lb.toml.
     """
     overrides, lb_overrides = _split(flags)
     if print_config:
@@ -149,10 +151,13 @@ def stop_haproxy(lb_config_file: Path | None, **flags: object) -> int:
 def check(lb_config_file: Path | None, **flags: object) -> int:
     """Check that the load balancer can run on this host, and report each problem.
 
-    Pass the same load balancer settings as to 'gossip-lb run'. HAProxy and haproxy.cfg are not modified.
+    Pass the same load balancer settings as to 'gossip-lb run'. Unless you pass --config-path, the service's
+    settings in /etc/gossip/lb.env and lb.toml are included. HAProxy and haproxy.cfg are not modified.
     """
     from lb.cli.check import check_all
 
+    for note in _adopt_unit_settings(flags):
+        click.echo(f"note  {one_line(note)}")
     return check_all(flags, lb_config_file, click.echo)
 
 
@@ -234,15 +239,34 @@ def _print_config(
     """Print the agent's and the load balancer's settings. Each part is a valid configuration file."""
     from gossip.agent.config.printed import explain_agent
     from gossip.settings.dump import explain
-    from lb.config_loader import conflict_warnings, explained_agent_config, explained_lb_config
+    from lb.config_loader import (
+        agent_file_sources,
+        conflict_warnings,
+        explained_agent_config,
+        explained_lb_config,
+    )
 
-    agent = explain_agent(explained_agent_config(overrides, config_files), overrides, config_files)
+    for note in _adopt_unit_settings(lb_overrides):
+        click.echo(f"# {one_line(note)}")
+    merged = explained_agent_config(overrides, config_files, lb_config_file=lb_config_file)
+    agent = explain_agent(merged, overrides, config_files, agent_file_sources(lb_config_file))
     balancer = explained_lb_config(lb_overrides, lb_config_file)
     for line in ("# --config-file", *agent, "", "# --lb-config", "[lb]", *explain(balancer)):
         click.echo(line)
     for warning in conflict_warnings(lb_overrides, lb_config_file):
         click.echo(f"# warning: {one_line(warning)}")
     return DONE
+
+
+def _adopt_unit_settings(flags: Mapping[str, object]) -> list[str]:
+    """Use the settings of the installed service, unless `flags` name another load balancer. Return notes."""
+    from gossip.agent.config.unit_view import adopt_unit_settings
+    from lb.config import DEBIAN_MASTER_SOCKET
+    from lb.config_loader import UNIT_MASTER_SOCKET
+
+    if flags.get("config_path"):
+        return []
+    return adopt_unit_settings(os.environ, "lb", {UNIT_MASTER_SOCKET: str(DEBIAN_MASTER_SOCKET)})
 
 
 def _split(flags: dict[str, object]) -> tuple[dict[str, object], dict[str, object]]:

@@ -207,7 +207,7 @@ def main(
     """Run a load balancer from its flags; return the exit code: 0 left, 1 failed, 2 wrong configuration."""
 
     def load() -> AgentConfig:
-        return explained_agent_config(overrides, config_files, os.environ).config
+        return explained_agent_config(overrides, config_files, os.environ, lb_config_file).config
 
     try:
         agent_config = load()
@@ -223,8 +223,8 @@ def main(
             fresh = load()
             fresh_lb = load_lb_config(lb_overrides, lb_config_file, os.environ)
             _log_warnings(conflict_warnings(lb_overrides, lb_config_file))
-            source = balancer.prepare_reload(fresh_lb)
-            trio.from_thread.run_sync(balancer.reconfigure, fresh_lb, source)
+            prepared = balancer.prepare_reload(fresh_lb)
+            trio.from_thread.run_sync(balancer.reconfigure, fresh_lb, prepared)
             handler.setLevel(LEVELS[fresh.log_level])
             return fresh
 

@@ -27,6 +27,7 @@ from lb.haproxy.config.parser import (
 )
 from lb.haproxy.files.origin import FileOnDisk
 from lb.haproxy.process.inspection import environment, files_read_by
+from lb.haproxy.render.https import Https, is_https_line
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import ConfigRenderer, Renderer
 from lb.haproxy.render.routes import PATH_VARIABLE
@@ -58,6 +59,16 @@ class BaseConfig(Struct, frozen=True):
         """
         assert self.followed is not None, "a template is read by `find_base_config`"
         return _from_user_config(config, content, self.followed, files, is_shared=self.is_shared)
+
+    def with_https(self, https: Https | None) -> "BaseConfig":
+        """Return the base configuration with these certificates. A user-managed file never gets them.
+
+        Raises:
+            ConfigError: the template does not support HTTPS.
+        """
+        if not isinstance(self.renderer, Renderer):
+            return self
+        return msgspec.structs.replace(self, renderer=self.renderer.with_https(https))
 
     def is_fragment(self, content: bytes) -> bool:
         """Whether `content` may be a fragment: it has no listener, and HAProxy's other files are unknown."""
@@ -120,7 +131,9 @@ def lost_frontends(config: LbConfig, found: FileOnDisk) -> tuple[str, ...]:
         return ()
     renderer = find_base_config(config, found).renderer
     kept = _frontend_lines(renderer.render(make_plan((), config.plan()).plan).content)
-    return tuple(line for key, line in _frontend_lines(found.content).items() if key not in kept)
+    lost = (line for key, line in _frontend_lines(found.content).items() if key not in kept)
+    # The lines for HTTPS depend on the certificates, which have not been read yet.
+    return tuple(line for line in lost if not (config.https.certificates and is_https_line(line)))
 
 
 def _frontend_lines(content: bytes) -> dict[str, str]:
@@ -205,6 +218,8 @@ def _from_user_config(
         raise ConfigError(
             f"{ignored[0]} has no effect on {path}: write it into that file, and leave out the flag"
         )
+    if config.https.certificates:
+        raise ConfigError(f"[lb.https] has no effect on {path}: write the bind line into that file instead")
     tables = [f"[lb.backend.{name}]" for name, table in config.backend.items() if table.affects_haproxy]
     if tables:
         raise ConfigError(

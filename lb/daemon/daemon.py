@@ -11,6 +11,7 @@ import logging
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 import trio
@@ -25,6 +26,7 @@ from lb.daemon.base_config import BaseConfig, find_base_config
 from lb.daemon.config_watcher import ConfigWatcher
 from lb.daemon.control_plane import ControlPlane, Core
 from lb.daemon.fast_start import Start
+from lb.daemon.https_files import HttpsFiles
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.balancer import HAProxyBalancer
@@ -37,9 +39,10 @@ from lb.haproxy.files.history import FOLDER_NAME, History
 from lb.haproxy.files.origin import FileOrigin, read_from_disk
 from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord
 from lb.haproxy.process.graceful_stop import terminate_when_idle, wait_for_worker
-from lb.haproxy.process.inspection import files_read_by
+from lb.haproxy.process.inspection import files_read_by, shares_network_namespace
 from lb.haproxy.process.master_process import haproxy_command
 from lb.haproxy.process.outage_monitor import OutageMonitor
+from lb.haproxy.process.port_check import find_unbindable
 from lb.haproxy.process.supervisor import Supervisor
 from lb.haproxy.render.lint import health_check_note
 from lb.haproxy.render.renderer import ConfigRenderer
@@ -58,6 +61,13 @@ LIVE_SETTINGS = live_settings(LbConfig)
 """Settings that a reload changes in a running load balancer; all others need a restart."""
 
 
+class Reload(NamedTuple):
+    """New settings that HAProxy has validated, and what has been read from disk for them."""
+
+    source: BaseConfig
+    https: HttpsFiles | None
+
+
 class Daemon:
     """One load balancer.
 
@@ -68,7 +78,9 @@ class Daemon:
         self._config = config
         self._file = ConfigFile(config.target, config.validator)
         source = find_base_config(config, read_from_disk(self._file))
-        self._renderer = source.renderer
+        self._https = _open_https(config, None)
+        self._https_watch = trio.CancelScope()
+        self._source = source = _with_certificates(source, self._https)
         self._agent_plan_config = plan_config  # without the entries of the base configuration
         self._plan_config = source.with_static_entries(plan_config)
         self._haproxy = haproxy = HAProxy(
@@ -82,7 +94,7 @@ class Daemon:
         self._applier = ConfigApplier(
             target, config.deployment, self._record_applied, lambda: self._supervisor.last_alert
         )
-        self._balancer = HAProxyBalancer(self._renderer, self._applier, target)
+        self._balancer = HAProxyBalancer(source.renderer, self._applier, target)
         self._controller = Controller(config.settle, self._plan_config, self._balancer, trigger)
         self._core = Core(
             target,
@@ -208,7 +220,8 @@ class Daemon:
         """The tasks to run next to the agent, apart from `handle_signals`."""
         return (
             *(self.supervise, self.apply_configs, self.decide, self.monitor_outages, self.cache_peers),
-            *(self.extend_dashboard, self.watch_edits, self.serve_commands, self._core.failover.run),
+            *(self.extend_dashboard, self.watch_edits, self.watch_certificates, self.serve_commands),
+            self._core.failover.run,
         )
 
     async def check(self) -> None:
@@ -259,6 +272,20 @@ class Daemon:
         await self._haproxy_ready.wait()
         await self._watcher.run()
 
+    async def watch_certificates(self, _agent: Agent) -> None:
+        """Serve renewed and added certificates. A reload that changes ``[lb.https]`` restarts the watch."""
+        await self._haproxy_ready.wait()
+        while True:
+            with trio.CancelScope() as self._https_watch:
+                if self._https is None:
+                    await trio.sleep_forever()
+                else:
+                    await self._https.watch(self._apply_certificates)
+
+    def _apply_certificates(self) -> None:
+        self._source = _with_certificates(self._source, self._https)
+        self._balancer.use_renderer(self._source.renderer, "certificates changed")
+
     async def monitor_outages(self, _agent: Agent) -> None:
         """Log when HAProxy stops serving, and when it is back."""
         await self._haproxy_ready.wait()
@@ -281,7 +308,7 @@ class Daemon:
 
     def _advise(self) -> str:
         source = self._watcher.source
-        renderer = self._renderer if source.followed is None else source.renderer
+        renderer = self._source.renderer if source.followed is None else source.renderer
         if self._advice[0] is not renderer:  # the dashboard asks often
             self._advice = renderer, health_check_note(renderer, self._controller.decisions.plan)
         return self._advice[1]
@@ -298,10 +325,10 @@ class Daemon:
             log.warning("SIGUSR2: checking file and worker; haproxy is reloaded when its file changes")
             self._applier.check_now()
 
-    def reconfigure(self, fresh: LbConfig, source: BaseConfig) -> None:
-        """Apply `source`, which `prepare_reload` made from `fresh`. Log the settings that need a restart."""
+    def reconfigure(self, fresh: LbConfig, reload: Reload) -> None:
+        """Apply `reload`, which `prepare_reload` made from `fresh`. Log the settings that need a restart."""
         before = self._config
-        self._use(source, "configuration reloaded")
+        self._use(reload)
         self._applier.reconfigure(self._config.deployment)
         applied = ",".join(_changed_keys(before, self._config))
         log.info("load balancer configuration reloaded", extra={"changed": applied})
@@ -311,25 +338,32 @@ class Daemon:
         if needs_restart:
             log.warning("configuration changed: restart to apply", extra={"keys": ",".join(needs_restart)})
 
-    def _use(self, source: BaseConfig, reason: str) -> None:
+    def _use(self, reload: Reload) -> None:
+        source = _with_certificates(*reload)  # they may have changed since the validation
         self._plan_config = source.with_static_entries(self._agent_plan_config)
-        self._config, self._renderer = source.settings, source.renderer
+        self._config, self._source = source.settings, source
+        if reload.https is not self._https:
+            self._https = reload.https
+            self._https_watch.cancel()
         watched = self._watcher.source  # the watcher cannot switch to another file
         is_same_file = watched.followed == source.followed
         self._watcher.source = (
             source if is_same_file else msgspec.structs.replace(watched, settings=source.settings)
         )
         self._controller.reconfigure(self._plan_config)
-        self._balancer.use_renderer(source.renderer, reason, self._controller.decisions.plan)
+        self._balancer.use_renderer(source.renderer, plan=self._controller.decisions.plan)
 
-    def prepare_reload(self, fresh: LbConfig) -> BaseConfig:
-        """Return a validated base configuration for the reloadable settings of `fresh`. This method blocks.
+    def prepare_reload(self, fresh: LbConfig) -> Reload:
+        """Validate the reloadable settings of `fresh`, without applying them. This method blocks.
 
         Raises:
             ConfigError: the template cannot be read or rendered, or HAProxy rejects the result.
         """
         config = _with_live_settings(self._config, fresh)
-        source = find_base_config(config, read_from_disk(self._file))
+        found = read_from_disk(self._file)
+        source = find_base_config(config, found)
+        https = _open_https(config, self._https)
+        source = _with_certificates(source, https)
         plan_config = source.with_static_entries(self._agent_plan_config)
         content = check_template(source.renderer, plan_config, str(config.sockets.admin))
         try:
@@ -337,7 +371,11 @@ class Daemon:
         except SwapError as error:
             what = "template" if config.template else "settings"
             raise ConfigError(f"cannot use the {what}: {error}") from error
-        return source
+        # HAProxy's validation accepts a port that is in use, and every later update would then fail.
+        can_try = found.content is not None and shares_network_namespace(config.sockets.existing_master())
+        if can_try and (problem := find_unbindable(found.content, content, source.files.variables)):
+            raise ConfigError(problem)
+        return Reload(source, https)
 
     async def end(self, exit_code: int) -> None:
         """Stop HAProxy after a clean leave with ``--stop-haproxy-on-exit``.
@@ -356,7 +394,20 @@ class Daemon:
             log.info("haproxy keeps serving", extra=extra)
 
     def _render(self, claims: Sequence[Registration]) -> bytes:
-        return self._renderer.render(make_plan(claims, self._plan_config).plan).content
+        return self._source.renderer.render(make_plan(claims, self._plan_config).plan).content
+
+
+def _open_https(config: LbConfig, running: HttpsFiles | None) -> HttpsFiles | None:
+    """Return the files for ``[lb.https]``, or None without HTTPS. Reuse `running` if possible."""
+    if not config.https.certificates:
+        return None
+    if running is not None and running.settings == config.https:
+        return running
+    return HttpsFiles(config.https, config.target.parent)
+
+
+def _with_certificates(source: BaseConfig, files: HttpsFiles | None) -> BaseConfig:
+    return source.with_https(None if files is None else files.current)
 
 
 def _with_live_settings(running: LbConfig, fresh: LbConfig) -> LbConfig:

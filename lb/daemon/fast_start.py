@@ -23,7 +23,7 @@ from gossip.atomic_file import WRITE_PERMISSION_BITS, replace_file
 from gossip.errors import ConfigError, GossipError
 from gossip.safe_read import read_bounded
 from lb.config import LbConfig
-from lb.config_loader import ENVIRONMENT_PREFIX, load_haproxy_access
+from lb.config_loader import ENVIRONMENT_PREFIX, UNIT_MASTER_SOCKET, find_settings_file, load_haproxy_access
 from lb.state_files import load
 
 START_NAME = ".lb.start"
@@ -43,8 +43,9 @@ class Start(Struct, frozen=True):
 
 def digest_settings(flags: Mapping[str, object], config_file: Path | None) -> str:
     """Return a digest of the settings, user and working directory, or "" if one of them is unreadable."""
-    prefixes = (ENVIRONMENT_PREFIX, "PATH")
+    prefixes = (ENVIRONMENT_PREFIX, UNIT_MASTER_SOCKET, "PATH")
     variables = sorted((key, value) for key, value in os.environ.items() if key.startswith(prefixes))
+    config_file = find_settings_file(config_file)
     try:
         text = read_bounded(config_file, "configuration") if config_file else b""
         sources = (sorted(flags.items()), variables, text, Path.cwd(), os.geteuid())

@@ -10,10 +10,14 @@ from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.sources import agent_sources
 from gossip.settings.dump import explain
 from gossip.settings.merge import Merged, merge
+from gossip.settings.source import Source
 
 
 def explain_agent(
-    merged: Merged[AgentConfig], overrides: Mapping[str, object], config_files: Sequence[Path]
+    merged: Merged[AgentConfig],
+    overrides: Mapping[str, object],
+    config_files: Sequence[Path],
+    embedded: Sequence[Source] | None = None,
 ) -> Iterator[str]:
     """Yield the lines for `merged`, which was loaded from `overrides`, `config_files` and the environment."""
     config, origins = merged
@@ -22,6 +26,7 @@ def explain_agent(
         tag_origins = (*origins.get("tags", ()), *origins.get("services", ()))
         return explain(Merged(config, {**origins, "tags": tag_origins}))
     # `tags` and `tags_file` exclude each other, so the services cannot be printed as tags.
-    services = merge(AgentConfig, agent_sources(overrides, config_files, os.environ)).config.services
+    sources = agent_sources(overrides, config_files, os.environ, embedded)
+    services = merge(AgentConfig, sources).config.services
     config = msgspec.structs.replace(config, services=services)
     return explain(Merged(config, {**origins, "tags": (config.tags_file,)}), derived=("tags",))

@@ -21,10 +21,12 @@ from gossip.safe_read import read_text
 from gossip.serf.tags import SERVICE, split_service_address
 from gossip.settings.config_files import read_config_files
 from gossip.settings.lenient import bare
+from gossip.settings.locations import CONFIG_FILE, default_file, named_file
 from gossip.settings.merge import Merged, merge
 from gossip.settings.source import Source, environment_source, flag_source
 from gossip.wire.keyring import decode_key
 
+DEFAULT_FILE_NAME = "agent.toml"
 MAX_KEY_FILE_BYTES = 1024
 NO_KEY = "none"
 """The content of a key file that turns encryption off.
@@ -54,10 +56,14 @@ def explained_config(
     overrides: Mapping[str, object] = {},
     config_files: Sequence[Path] = (),
     environ: Mapping[str, str] | None = None,
+    embedded: Sequence[Source] | None = None,
 ) -> Merged[AgentConfig]:
-    """Load the settings as `load_config` does, and also return the origin of each value."""
+    """Load the settings as `load_config` does, and also return the origin of each value.
+
+    See `agent_sources` for `embedded`.
+    """
     environ = os.environ if environ is None else environ
-    merged = merge(AgentConfig, agent_sources(overrides, config_files, environ))
+    merged = merge(AgentConfig, agent_sources(overrides, config_files, environ, embedded))
     config, origins = merged
     if "node_name" not in origins:
         config = msgspec.structs.replace(config, node_name=os.uname().nodename)
@@ -78,14 +84,24 @@ def explained_config(
 
 
 def agent_sources(
-    overrides: Mapping[str, object], config_files: Sequence[Path], environ: Mapping[str, str]
+    overrides: Mapping[str, object],
+    config_files: Sequence[Path],
+    environ: Mapping[str, str],
+    embedded: Sequence[Source] | None = None,
 ) -> list[Source]:
     """Return all sources of an agent's settings, in order of increasing priority.
+
+    `embedded` are the agent's settings in the file of a program that embeds the agent. Such an agent does not
+    read agent.toml, which belongs to a standalone agent on the same host.
 
     Raises:
         ConfigError: a file cannot be read, or a source has an unknown setting.
     """
+    if not config_files:
+        default = default_file(environ, DEFAULT_FILE_NAME) if embedded is None else None
+        config_files = [path] if (path := named_file(environ, CONFIG_FILE) or default) else []
     return [
+        *(embedded or ()),
         *read_config_files(AgentConfig, config_files),
         environment_source(AgentConfig, environ, ENVIRONMENT_PREFIX, OTHER_PREFIXES),
         flag_source(AgentConfig, overrides),

@@ -122,6 +122,13 @@ def forwarding_rules(trusted_proxies: tuple[str, ...], *, is_edge: bool) -> Iter
     )
 
 
+def is_https_line(line: str) -> bool:
+    """Return whether `line` is a frontend line that `Https` or `forwarding_rules` may have produced."""
+    return any(
+        part in line for part in (" crt-list ", " has_certificate ", "acme-challenge/", "X-Forwarded-")
+    )
+
+
 def canonical_network(text: str) -> str:
     """Return the IP address or network `text` in CIDR notation.
 

@@ -14,6 +14,7 @@ from lb.policy.plan import Plan
 _OTHER_CHECKS = frozenset(("agent-check", "layer7", "no-check"))
 """Server keywords which show that the operator has chosen another way to detect unhealthy servers."""
 _ANY_PAGE = "a page that every healthy server answers with 200"
+_IF_HOST = "if the application accepts only its own host names"
 _SPREAD = "close-spread-time"
 _IDLE_CLOSE = ("option", "idle-close-on-response")
 
@@ -27,14 +28,20 @@ def advise(renderer: ManagedBlockRenderer) -> tuple[str, ...]:
 def health_check_note(renderer: ConfigRenderer, plan: Plan) -> str:
     """Return a note that names the HTTP backends of `plan` with only a TCP health check, or ""."""
     if isinstance(renderer, ManagedBlockRenderer):
-        proxies, advice = renderer.proxies, f"add 'option httpchk GET PATH' for {_ANY_PAGE}"
+        proxies = renderer.proxies
+        advice = (
+            f"add 'option httpchk GET PATH' for {_ANY_PAGE}, and 'http-check send hdr Host NAME' {_IF_HOST}"
+        )
     else:
         file = UserConfig(renderer.render(plan.emptied()).content)
         try:
             proxies = {name: file.proxy(name) for name in file.backends}
         except ConfigError:  # unlike a user-managed file, a template may have backends in .if blocks
             return ""
-        advice = f"set --health-check or GOSSIP_LB_HEALTH_CHECK to 'GET PATH' for {_ANY_PAGE}"
+        advice = (
+            f"in [lb.backend.NAME], set health_check to the path of {_ANY_PAGE}, and health_check_host "
+            f"{_IF_HOST}; then run 'gossip-lb check' to try the check before you reload"
+        )
     found = [b.name for b in plan.backends if b.name in proxies and _has_only_tcp_check(proxies[b.name])]
     return f"no HTTP check in backend {', '.join(found)}: {advice}" if found else ""
 

@@ -169,7 +169,7 @@ class Renderer:
         ConfigError: the template has a syntax error.
     """
 
-    __slots__ = ("_config", "_template", "_variables")
+    __slots__ = ("_config", "_template", "_text", "_variables")
 
     def __init__(self, config: RenderConfig, template: str | None = None) -> None:
         """Compile `template`, or the built-in template if it is None."""
@@ -184,13 +184,23 @@ class Renderer:
             keep_trailing_newline=True,
             finalize=refuse_unsafe,
         )
-        self._config = config
+        self._config, self._text = config, text
         try:
             self._template = environment.from_string(text)
         except TemplateSyntaxError as error:
             raise ConfigError(f"cannot read the template: line {error.lineno}: {error.message}") from error
         self._variables: Mapping[str, object] = to_builtins(
             replace(config, health_check=with_method(config.health_check))
+        )
+
+    def with_https(self, https: Https | None) -> "Renderer":
+        """Return a renderer with the same template and settings that serves `https`.
+
+        Raises:
+            ConfigError: the template does not support HTTPS.
+        """
+        return (
+            self if https == self._config.https else Renderer(replace(self._config, https=https), self._text)
         )
 
     def render(self, plan: Plan) -> Rendered:

@@ -42,7 +42,7 @@ def test_check_passes_before_haproxy_is_started(
     assert (code, failures(lines)) == (0, [])
     assert lines[0] == "ok    haproxy is installed"
     assert any(
-        line.startswith("WARN  no HTTP check in backend web: set --health-check or GOSSIP_LB_HEALTH_CHECK to")
+        line.startswith("WARN  no HTTP check in backend web: in [lb.backend.NAME], set health_check to")
         for line in lines
     )
     assert "WARN" not in " ".join(check(site, capsys, "--start-haproxy", "--health-check", "GET /health")[1])

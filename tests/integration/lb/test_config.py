@@ -180,7 +180,7 @@ def test_template_is_read(tmp_path: Path) -> None:
         ("[lb.haproxy]\nbalanc = 'x'", "lb.haproxy: unknown key 'balanc'"),
         ("[lb.haproxy]\nbalance = 'source'", "balance 'source': use one of"),
         ("[lb.haproxy]\nadmin_socket = '/x'", "set admin_socket in [lb], not in [lb.haproxy]"),
-        ("node_name = 'x'\n[lb]", "unexpected node_name: only [lb] is read from this file"),
+        ("role = 'x'\n[lb]", "role is a setting of the load balancer: move it below [lb]"),
         ("lb = 1", "lb must be a table: write [lb]"),
         ("[lb", "is not valid TOML"),
     ],

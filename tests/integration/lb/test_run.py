@@ -461,7 +461,7 @@ async def test_reload_signal_applies_the_template_and_names_what_needs_a_restart
 
 
 @pytest.mark.trio
-async def test_reload_signal_applies_routes_and_a_new_backend_needs_a_restart(site: HAProxySite) -> None:
+async def test_reload_signal_applies_routes_and_new_backends(site: HAProxySite) -> None:
     config = site.directory / "lb.toml"
     config.write_text('[lb]\nmin_reload_interval = "0s"\n[lb.routes]\n"*" = "web"\n"a.example" = "api"\n')
     with process(site, "--lb-config", str(config)) as running:
@@ -476,7 +476,14 @@ async def test_reload_signal_applies_routes_and_a_new_backend_needs_a_restart(si
         )
         config.write_text(config.read_text().replace("api", "new"))
         running.send_signal(signal.SIGHUP)
-        await eventually_async(lambda: "lead to a new backend, new: restart gossip-lb" in log_of(site))
+        await eventually_async(lambda: "\nbackend new\n" in site.config.read_text())
+        await eventually_async(partial(is_ready, site))
+        assert "keys=backends" in log_of(site)  # the unused backend api stays until a restart
+        before = site.config.read_bytes()
+        config.write_text(config.read_text() + '"c.example" = "web"\n[lb.backend.new]\nbalance = "best"\n')
+        running.send_signal(signal.SIGHUP)
+        await eventually_async(lambda: "balance 'best': use one of" in log_of(site))
+        assert site.config.read_bytes() == before
         running.kill()
         end_haproxy(await ask_master(site))
 

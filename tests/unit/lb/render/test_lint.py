@@ -55,15 +55,16 @@ PAGE = "for a page that every healthy server answers with 200"
 def test_backend_with_only_a_tcp_check_is_reported(text: str, is_named: bool) -> None:
     found = health_check_note(ManagedBlockRenderer(text.encode(), ("nodes",), RenderConfig()), plan("a"))
     do = f"no HTTP check in backend nodes: add 'option httpchk GET PATH' {PAGE}"
+    do += ", and 'http-check send hdr Host NAME' if the application accepts only its own host names"
     assert found == (do if is_named else "")
 
 
 def test_advice_for_the_template_names_the_health_check_setting() -> None:
     config = RenderConfig(frontends=(Frontend(backend="nodes"),))
-    named = (
-        f"no HTTP check in backend nodes: set --health-check or GOSSIP_LB_HEALTH_CHECK to 'GET PATH' {PAGE}"
-    )
-    assert health_check_note(Renderer(config), plan("a")) == named
+    note = health_check_note(Renderer(config), plan("a"))
+    assert note.startswith("no HTTP check in backend nodes: in [lb.backend.NAME], set health_check to")
+    assert "health_check_host" in note
+    assert "run 'gossip-lb check'" in note
     asking = RenderConfig(frontends=(Frontend(backend="nodes"),), health_check="GET /health")
     assert health_check_note(Renderer(asking), plan("a")) == ""
     assert (

@@ -35,6 +35,16 @@
     mode: "0640"
   register: gossip_written
 
+# The agent runs as an unprivileged user, so it needs a file that all users can read.
+- name: Write the settings file
+  ansible.builtin.copy:
+    dest: /etc/gossip/{{ 'lb' if gossip_balancer else 'agent' }}.toml
+    content: "{{ gossip_config }}"
+    mode: "{{ '0640' if gossip_balancer else '0644' }}"
+    validate: "{{ 'gossip-lb run --print-config --lb-config' if gossip_balancer else 'gossip agent --print-config --config-file' }} %s"
+  when: gossip_config != ""
+  register: gossip_config_written
+
 - name: Write the key
   ansible.builtin.copy:
     dest: /etc/gossip/gossip.key
@@ -52,4 +62,4 @@
   ansible.builtin.systemd_service:
     name: "{{ 'gossip-lb' if gossip_balancer else 'gossip-agent' }}"
     enabled: true
-    state: "{{ 'restarted' if gossip_written is changed or gossip_key_written is changed else 'started' }}"
+    state: "{{ 'restarted' if gossip_written is changed or gossip_config_written is changed or gossip_key_written is changed else 'started' }}"

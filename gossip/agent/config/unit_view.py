@@ -1,0 +1,65 @@
+"""Lets a command that is run from a shell see the settings that a systemd unit in deploy/systemd sees.
+
+``gossip-lb check`` and ``--print-config`` describe the installed service. They therefore read the unit's
+environment file and settings file, although systemd has not started them.
+"""
+
+import os
+import re
+from collections.abc import Mapping, MutableMapping
+
+from gossip.agent.config.cross_checks import ENVIRONMENT_PREFIX
+from gossip.agent.config.systemd_unit import KEY_FILE
+from gossip.safe_read import read_text
+from gossip.settings.locations import SETTINGS_DIR, default_file
+
+UNIT_SETTINGS_DIR = "/etc/gossip"
+KEY_NAME = "gossip.key"
+_QUOTED = r"""'(?P<single>[^']*+)'|"(?P<double>(?:[^"\\]|\\.)*+)\""""
+_ENTRY = re.compile(
+    rf"[ \t]*+(?P<name>\w++)[ \t]*+=[ \t]*+(?:{_QUOTED})?[ \t]*+(?P<rest>(?:[^\n\\]|\\.)*+)|[^\n]*+\n?",
+    re.DOTALL,
+)
+"""Matches an assignment, or else any other line, such as a comment."""
+
+
+def adopt_unit_settings(
+    environ: MutableMapping[str, str], stem: str, unit_variables: Mapping[str, str] = {}
+) -> list[str]:
+    """Add the variables of the unit whose files are ``STEM.env`` and ``STEM.toml`` to `environ`.
+
+    Variables that are already set take priority. `unit_variables` are those that the unit file itself sets.
+    Return a sentence about each of the unit's files.
+
+    Raises:
+        ConfigError: the environment file is not a text file.
+    """
+    located = {SETTINGS_DIR: environ.get(SETTINGS_DIR, UNIT_SETTINGS_DIR)}
+    env_file = default_file(located, f"{stem}.env")
+    files = [path for path in (env_file, default_file(located, f"{stem}.toml")) if path is not None]
+    if unreadable := [path for path in files if path.exists() and not os.access(path, os.R_OK)]:
+        return [f"the service's settings are not included: run this as root to read {unreadable[0]}"]
+    if not files:
+        return []
+    variables = dict(located)
+    if env_file is not None:  # the images have no environment file, and no unit
+        variables |= unit_variables
+        key_file = env_file.with_name(KEY_NAME)
+        if os.access(key_file, os.R_OK):
+            variables |= {KEY_FILE: str(key_file), "CREDENTIALS_DIRECTORY": str(key_file.parent)}
+        assigned = parse_environment_file(read_text(env_file, "environment file"))
+        variables |= {name: value for name, value in assigned.items() if name.startswith(ENVIRONMENT_PREFIX)}
+    for name, value in variables.items():
+        environ.setdefault(name, value)
+    return [f"the service's settings are in {' and '.join(map(str, files))}"]
+
+
+def parse_environment_file(text: str) -> dict[str, str]:
+    """Return the variables in `text`, which has the syntax of systemd's ``EnvironmentFile``."""
+    return {
+        entry["name"]: (entry["single"] or "")
+        + re.sub(r'\\(["\\`$])|\\\n', r"\1", entry["double"] or "")
+        + re.sub(r"\\(.)|\\\n", r"\1", entry["rest"].rstrip(" \t"))
+        for entry in _ENTRY.finditer(text.replace("\0", ""))
+        if entry["name"]
+    }

@@ -1,0 +1,222 @@
+"""A web site behind a real HAProxy: HTTPS, forwarded headers, and the settings of single backends."""
+
+import http.client
+import json
+import socket
+import ssl
+import threading
+import tomllib
+from collections.abc import Iterator
+from functools import partial
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+import trio
+
+from gossip.errors import ConfigError
+from lb.certificates.acme import acme_thumbprint
+from lb.cli import run as gossip_lb
+from tests.integration.lb.run_harness import Balanced, balancing, lb_config
+from tests.support.certificates import issue, write_like_certbot
+from tests.support.real_haproxy import HOST, HAProxySite, free_port
+from tests.support.waiting import eventually_async
+
+pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
+
+SHOP = "shop.example.com"
+CLIENT, PROXY = "127.0.0.9", "127.0.0.10"
+FORGED = {"X-Forwarded-For": "192.0.2.7", "X-Forwarded-Proto": "https"}
+CHALLENGE = "/.well-known/acme-challenge/"
+
+
+class Application(BaseHTTPRequestHandler):
+    """Returns the forwarded headers. Like Django, /healthz accepts only the application's own host name."""
+
+    def do_GET(self) -> None:
+        is_allowed = self.path != "/healthz" or self.headers["Host"] == SHOP
+        body = json.dumps([", ".join(self.headers.get_all(name, ())) for name in FORGED]).encode()
+        self.send_response(200 if is_allowed else 400)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_message(self, *_: object) -> None:
+        pass
+
+
+@pytest.fixture
+def application() -> Iterator[int]:
+    with ThreadingHTTPServer((HOST, 0), Application) as server:
+        server.handle_error = lambda *_: None  # HAProxy resets the connections of its health checks
+        threading.Thread(target=server.serve_forever, args=(0.05,)).start()
+        yield server.server_address[1]
+        server.shutdown()
+
+
+class Response(NamedTuple):
+    status: int
+    headers: http.client.HTTPMessage
+    body: bytes
+    certificate: bytes | None
+
+
+def _connect(port: int, host: str, source: str, protocol: str) -> socket.socket:
+    plain = socket.create_connection((HOST, port), 10, (source, 0))
+    if not protocol:
+        return plain
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.set_alpn_protocols([protocol])
+    return context.wrap_socket(plain, server_hostname=host)
+
+
+async def get(port: int, host: str, path: str = "/", *, tls=False, source=CLIENT, headers=()) -> Response:
+    def request() -> Response:
+        connection = http.client.HTTPConnection(host)
+        with _connect(port, host, source, "http/1.1" if tls else "") as connection.sock:
+            certificate = connection.sock.getpeercert(binary_form=True) if tls else None
+            connection.request("GET", path, headers=dict(headers))
+            with connection.getresponse() as response:
+                return Response(response.status, response.headers, response.read(), certificate)
+
+    return await trio.to_thread.run_sync(request)
+
+
+async def until_status(status: int, *request, **options) -> None:
+    async def has_status() -> bool:
+        return (await get(*request, **options)).status == status
+
+    await eventually_async(has_status)
+
+
+def settings(text: str) -> dict[str, object]:
+    return tomllib.loads(text)["lb"]
+
+
+async def reload(scene: Balanced, text: str) -> None:
+    fresh = lb_config(scene.site, **settings(text))
+    scene.balancer.reconfigure(fresh, await trio.to_thread.run_sync(scene.balancer.prepare_reload, fresh))
+
+
+async def test_https_from_no_certificate_to_a_renewal(site: HAProxySite, application: int) -> None:
+    top, port = site.directory / "letsencrypt", free_port()
+    text = f"""
+        [lb]
+        trusted_proxies = ["{PROXY}"]
+        https = {{ certificates = "{top}/live", listen = ["{HOST}:{port}"] }}
+    """
+    async with balancing(site, **settings(text)) as scene:
+        await scene.join_server("a", application)
+        await scene.runs("a")
+        await until_status(200, site.port, SHOP)
+
+        key = top / "accounts/acme.example/me@example.com/keys/me@example.com.key"
+        key.parent.mkdir(parents=True)
+        key.write_bytes(issue("account").key)
+
+        async def answers_challenge() -> bool:
+            response = await get(site.port, SHOP, f"{CHALLENGE}to-K_3n")
+            return response.body.decode() == f"to-K_3n.{acme_thumbprint(key)}"
+
+        await eventually_async(answers_challenge)
+        assert b"<b>" not in (await get(site.port, SHOP, f"{CHALLENGE}<b>")).body
+
+        write_like_certbot(top, SHOP, issue(SHOP, "*.blog.example"))
+        await until_status(308, site.port, SHOP)
+        redirect = await get(site.port, f"{SHOP}:80", "/a?b=%2F")
+        assert redirect.headers["Location"] == f"https://{SHOP}:{port}/a?b=%2F"
+        statuses = {"a.blog.example": 308, "a.b.blog.example": 200, "blog.example": 200, "new.example": 200}
+        assert {host: (await get(site.port, host)).status for host in statuses} == statuses
+        assert await answers_challenge()
+        with await trio.to_thread.run_sync(_connect, port, SHOP, CLIENT, "h2") as connection:
+            assert connection.selected_alpn_protocol() == "h2"
+
+        assert json.loads((await get(port, SHOP, tls=True, headers=FORGED)).body) == [CLIENT, "https"]
+        assert json.loads((await get(site.port, "new.example", headers=FORGED)).body) == [CLIENT, "http"]
+        assert (await get(site.port, SHOP, headers=FORGED)).status == 308
+        proxied = await get(site.port, SHOP, source=PROXY, headers=FORGED)
+        assert json.loads(proxied.body) == [f"192.0.2.7, {PROXY}", "https"]
+
+        renewed = issue(SHOP)
+        write_like_certbot(top, SHOP, renewed)
+
+        async def serves_renewal() -> bool:
+            response = await get(port, SHOP, tls=True)
+            assert response.status == 200
+            return response.certificate == renewed.der
+
+        await eventually_async(serves_renewal)
+
+
+async def test_reload_adds_a_backend_and_https_without_a_failed_request(
+    site: HAProxySite, application: int
+) -> None:
+    text = f'[lb.backend.shop]\nhealth_check = "/healthz"\n[lb.routes]\n"{SHOP}" = "shop"\n'
+    async with balancing(site, **settings(text)) as scene:
+        # The new backend comes first by name, but must not take over this member, which names no backend.
+        await scene.join_server("a", application)
+        await scene.join("b", **{"svc.api": str(application)})
+        await scene.runs("a")
+        await until_status(200, site.port, SHOP)
+        assert json.loads((await get(site.port, SHOP)).body) == [CLIENT, "http"]
+        behind_proxy = await get(site.port, SHOP, headers=FORGED)
+        assert json.loads(behind_proxy.body) == [f"192.0.2.7, {CLIENT}", "https"]
+
+        port, certificates = free_port(), site.directory / "certificates"
+        certificates.mkdir()
+        (certificates / "api.pem").write_bytes(issue("api.example").combined)
+        text += f"""
+            "api.example" = "api"
+            [lb.https]
+            certificates = "{certificates}"
+            listen = ["{HOST}:{port}"]
+            [lb.backend.api]
+            sticky_cookie = "SRV"
+            balance = "leastconn"
+            timeout_server = "2m"
+            lines = ["http-response set-header X-Backend api"]
+        """
+        with socket.create_server((HOST, port)), pytest.raises(ConfigError, match=str(port)):
+            await reload(scene, text)
+
+        async def load() -> None:
+            while True:
+                assert (await get(site.port, SHOP)).status == 200
+                await trio.sleep(0.01)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(load)
+            await reload(scene, text)
+            await eventually_async(lambda: "b" in scene.servers())
+            await until_status(308, site.port, "api.example")
+            await until_status(200, port, "api.example", tls=True)
+            nursery.cancel_scope.cancel()
+        headers = (await get(port, "api.example", tls=True)).headers
+        assert (headers["X-Backend"], headers["Set-Cookie"].partition(";")[0]) == ("api", "SRV=b")
+        assert (await get(site.port, SHOP)).headers["Set-Cookie"] is None
+
+
+async def test_check_tries_a_new_health_check_on_the_live_servers(
+    site: HAProxySite, application: int, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    async def check(text: str) -> str:
+        (tmp_path / "lb.toml").write_text(f'[lb.backend.web]\nhealth_check = "/healthz"\n{text}')
+        arguments = [
+            *("check", "--lb-config", str(tmp_path / "lb.toml"), "--config-path", str(site.config)),
+            *("--master-socket", str(site.sockets.master), "--admin-socket", str(site.sockets.admin)),
+            *("--listen", f"{HOST}:{site.port}", "--stats-bind", ""),
+        ]
+        assert await trio.to_thread.run_sync(partial(gossip_lb, arguments)) == 0
+        return capsys.readouterr().out
+
+    async with balancing(site) as scene:
+        await scene.join_server("a", application)
+        await scene.runs("a")
+        warning = "WARN  backend web: all servers fail the health check 'GET /healthz' (no Host header)"
+        assert f"{warning} with status 400" in await check("")
+        https = f'[lb.https]\ncertificates = "{tmp_path}/none"\nlisten = ["{HOST}:{free_port()}"]'
+        output = await check(f'health_check_host = "{SHOP}"\n{https}')
+        assert "ok    backend web: 1 of 1 servers pass" in output
+        assert "has no certificate yet" in output

@@ -1,0 +1,170 @@
+"""The tables [lb.backend.NAME] and [lb.https]: what they render, and that their values stay text."""
+
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gossip.errors import ConfigError
+from lb.config import LbConfig
+from lb.config_loader import conflict_warnings, load_lb_config
+from lb.daemon.base_config import find_base_config
+from lb.haproxy.config.parser import sections
+from lb.haproxy.files.origin import FileOnDisk
+from lb.haproxy.render.backend_settings import BackendSettings
+from lb.haproxy.render.https import Https, HttpsSettings
+from lb.haproxy.render.renderer import Renderer, default_template
+from lb.haproxy.render.template_check import sample
+
+USER_CONFIG = b"defaults\n    mode http\nfrontend in\n    bind :80\n    default_backend web\nbackend web\n"
+VALID = {
+    "health_check": "GET /up",
+    "health_check_host": "shop.example",
+    "balance": "first",
+    "sticky_cookie": "SRV",
+    **dict.fromkeys(("timeout_connect", "timeout_server", "timeout_tunnel", "timeout_check"), "7s"),
+}
+SPECIAL = "\n\r\t \"'\\#${};\0\x85\u2028"
+insertions = st.text(st.sampled_from(SPECIAL + "a/%[]"), min_size=1, max_size=4) | st.text(max_size=4)
+
+
+def load(tmp_path: Path, text: str) -> LbConfig:
+    (tmp_path / "lb.toml").write_text(text)
+    return load_lb_config({}, tmp_path / "lb.toml", {})
+
+
+def render(config: LbConfig, names: tuple[str, ...] = ("a.example",), template: str | None = None) -> bytes:
+    https = Https(config.https, "/list", names, config.https.acme_thumbprint)
+    renderer = Renderer(config.render, template).with_https(https if config.https.certificates else None)
+    return renderer.render(sample(config.plan())).content
+
+
+def lines_of(content: bytes, backend: str) -> list[str]:
+    (section,) = (each for each in sections(content) if (each.keyword, each.name) == ("backend", backend))
+    return [" ".join(line.words) for line in section.lines]
+
+
+def structure(content: bytes) -> list[tuple[str, ...]]:
+    """Return the keyword of each line and the characters in it that are special to HAProxy."""
+    lines = content.decode().split("\n")
+    return [(*line.split()[:1], *(each for each in line if each in SPECIAL)) for line in lines]
+
+
+def overrides(values: dict[str, str]) -> dict[str, object]:
+    return {
+        "backend": {"web": {key: values[key] for key in VALID}},
+        "https": {
+            "certificates": "/c",
+            "listen": [values["listen"]],
+            "acme_thumbprint": values["thumbprint"],
+        },
+        "trusted_proxies": [values["proxy"]],
+    }
+
+
+ALL_VALUES = VALID | {"listen": ":443", "thumbprint": "t" * 43, "proxy": "fd00::1", "name": "b.example"}
+
+
+@given(st.sampled_from(sorted(ALL_VALUES)), insertions, st.integers(0, 45))
+def test_a_value_is_rejected_or_adds_no_syntax(key: str, insertion: str, position: int) -> None:
+    values = ALL_VALUES | {key: ALL_VALUES[key][:position] + insertion + ALL_VALUES[key][position:]}
+    try:
+        content = render(load_lb_config(overrides(values), None, {}), ("a.example", values["name"]))
+    except ConfigError:
+        return
+    valid = load_lb_config(overrides(ALL_VALUES), None, {})
+    # An invalid name in a certificate is left out.
+    expected = [structure(render(valid, names)) for names in (("a.example", "b.example"), ("a.example",))]
+    assert structure(content) in expected
+
+
+@given(st.sampled_from(("", "backend x", "timeout queue 5s")), insertions, st.sampled_from(("", "listen x")))
+def test_an_extra_line_is_rejected_or_stays_one_line_of_its_backend(
+    start: str, middle: str, end: str
+) -> None:
+    try:
+        content = render(LbConfig(backend={"web": BackendSettings(lines=(start + middle + end,))}))
+    except ConfigError:
+        return
+    plain = render(LbConfig())
+    assert content.count(b"\n") == plain.count(b"\n") + 1
+    assert list(map(str, sections(content))) == list(map(str, sections(plain)))
+
+
+def test_a_backend_inherits_the_general_settings_and_the_host_of_its_route(tmp_path: Path) -> None:
+    text = """
+        [lb]
+        health_check = "/up"
+        haproxy = { sticky_cookie = "ALL", balance = "random" }
+        routes = { "x.example/a" = "a", "a.example" = "a", "*.example" = "b", "c.example" = "mode" }
+        [lb.backend.mode]
+        health_check = ""
+        sticky_cookie = ""
+        timeout_tunnel = "1d"
+    """
+    content = render(load(tmp_path, text))
+    assert lines_of(content, "a")[:4] == [
+        "balance random",
+        "option httpchk GET /up",
+        "http-check send ver HTTP/1.1 hdr Host a.example",
+        "cookie ALL insert indirect nocache httponly",
+    ]
+    assert not any(line.startswith("http-check") for line in lines_of(content, "b"))
+    assert lines_of(content, "mode")[:2] == ["balance random", "timeout tunnel 1d"]
+    assert not any("cookie" in line or "httpchk" in line for line in lines_of(content, "mode"))
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        ('[lb]\nbackend = "web"', "to name the backends, set backends"),
+        ("[lb.backend.wbe]", "there is no backend 'wbe'"),
+        ('[lb.backend.web]\nhealthcheck = "/"', "'web': unknown key 'healthcheck'"),
+        ("[lb.backend.web]\ntimeout_server = 5", "timeout_server: expected str, got int"),
+        ('[lb.backend.web]\nlines = ["listen x"]', "listen is not allowed here"),
+        ("[lb.backend.web]\nmax_unavailable = 0", "max_unavailable: '0' is not a number of deploys"),
+        ("[lb]\nmax_unavailable = true", "write 2 or 25%"),
+        ('[lb]\ntrusted_proxies = ["cdn.example"]', "is not an address or a network"),
+        ("[lb.https]", "certificates is missing"),
+        ('[lb.https]\ncertificates = "live"', "use an absolute path"),
+        ('[https]\ncertificates = "/c"', "write [lb.https]"),
+        ('[lb]\nretry_join = ["a"]', "move it to the top of the file"),
+    ],
+)
+def test_a_bad_file_gives_one_line(tmp_path: Path, text: str, error: str) -> None:
+    with pytest.raises(ConfigError) as caught:
+        load(tmp_path, text)
+    assert error in str(caught.value)
+    assert "\n" not in str(caught.value)
+
+
+def test_a_user_managed_file_takes_deploy_limits_and_gains_no_headers(tmp_path: Path) -> None:
+    (tmp_path / "own.cfg").write_bytes(USER_CONFIG)
+    text = f'[lb]\ntemplate = "{tmp_path}/own.cfg"\nmaster_socket = "{tmp_path}/m"\nmax_unavailable = 2\n'
+    text += '[lb.backend.web]\nmax_unavailable = "50 %"\n'
+    config = load(tmp_path, text)
+    source = find_base_config(config, FileOnDisk(None, None))
+    plan = source.with_static_entries(LbConfig().plan())
+    assert (plan.max_unavailable, plan.max_unavailable_by_backend) == ("2", {"web": "50%"})
+    content = source.renderer.render(sample(plan)).content.lower()
+    assert not any(word in content for word in (b"forward", b"redirect", b"tunnel"))
+    for more in ('balance = "first"', '[lb.https]\ncertificates = "/c"'):
+        with pytest.raises(ConfigError, match="has no effect on"):
+            find_base_config(load(tmp_path, text + more), FileOnDisk(None, None))
+
+
+def test_a_template_that_would_ignore_a_setting_is_rejected() -> None:
+    template = default_template().replace("frontend.rules", "()").replace("backend.lines", "()")
+    assert b"option httpchk GET /up" in render(LbConfig(health_check="/up"), template=template)
+    for config in (
+        LbConfig(https=HttpsSettings(certificates="/c")),
+        LbConfig(backend={"web": BackendSettings(lines=("retries 1",))}),
+    ):
+        with pytest.raises(ConfigError, match="has no effect on the template"):
+            render(config, template=template)
+
+
+def test_trusted_proxies_without_https_is_a_warning() -> None:
+    (warning,) = conflict_warnings({"trusted_proxies": ("10.0.0.1",)}, None, {})
+    assert warning.startswith("trusted_proxies has no effect without [lb.https]")
