@@ -224,7 +224,7 @@ def main(
             fresh_lb = load_lb_config(lb_overrides, lb_config_file, os.environ)
             _log_warnings(conflict_warnings(lb_overrides, lb_config_file))
             prepared = balancer.prepare_reload(fresh_lb)
-            trio.from_thread.run_sync(balancer.reconfigure, fresh_lb, prepared)
+            trio.from_thread.run(balancer.reconfigure, fresh_lb, prepared)
             handler.setLevel(LEVELS[fresh.log_level])
             return fresh
 

@@ -8,7 +8,7 @@ Each task runs next to the agent. A task that fails is restarted, and does not d
 """
 
 import logging
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence, Set
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -45,14 +45,16 @@ from lb.haproxy.process.outage_monitor import OutageMonitor
 from lb.haproxy.process.port_check import find_unbindable
 from lb.haproxy.process.supervisor import Supervisor
 from lb.haproxy.render.lint import health_check_note
-from lb.haproxy.render.renderer import ConfigRenderer
+from lb.haproxy.render.renderer import ConfigRenderer, Rendered
 from lb.haproxy.render.template_check import check_template
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.haproxy.sync.restore import RestoredServers, restore_servers
 from lb.haproxy.sync.target import SyncTarget
 from lb.operator_drain.store import DrainStore, FullError
 from lb.peer_cache import update_peer_cache
-from lb.policy.plan import PlanConfig, Registration, make_plan
+from lb.policy.health import Health
+from lb.policy.plan import Plan, PlanConfig, Registration, make_plan
+from lb.policy.reconciler import PlanStep
 from lb.state_files import DamagedError
 
 log = logging.getLogger("lb")
@@ -61,11 +63,31 @@ LIVE_SETTINGS = live_settings(LbConfig)
 """Settings that a reload changes in a running load balancer; all others need a restart."""
 
 
+NEW_BACKEND_TIMEOUT = 10.0
+"""Seconds, in addition to `min_reload_interval`, for which new routes wait for a new backend's servers."""
+NEW_BACKEND_POLL_INTERVAL = 0.1
+
+
 class Reload(NamedTuple):
     """New settings that HAProxy has validated, and what has been read from disk for them."""
 
     source: BaseConfig
     https: HttpsFiles | None
+    interim: BaseConfig | None = None  # the new backends with the old routes, if both have changed
+
+
+class _LatestRenderer(NamedTuple):
+    """Renders with the renderer that `get` returns at the time of the call."""
+
+    get: Callable[[], ConfigRenderer]
+
+    def render(self, plan: Plan) -> Rendered:
+        """Return the file for `plan`."""
+        return self.get().render(plan)
+
+    def inspect(self, content: bytes, plan: Plan) -> tuple[str, ...]:
+        """Return the problems in `content`, which was rendered from `plan`."""
+        return self.get().inspect(content, plan)
 
 
 class Daemon:
@@ -94,7 +116,9 @@ class Daemon:
         self._applier = ConfigApplier(
             target, config.deployment, self._record_applied, lambda: self._supervisor.last_alert
         )
-        self._balancer = HAProxyBalancer(source.renderer, self._applier, target)
+        self._balancer = HAProxyBalancer(
+            _LatestRenderer(lambda: self._source.renderer), self._applier, target
+        )
         self._controller = Controller(config.settle, self._plan_config, self._balancer, trigger)
         self._core = Core(
             target,
@@ -116,6 +140,8 @@ class Daemon:
         self._control_plane: ControlPlane | None = None  # needs the agent
         self._advice: tuple[ConfigRenderer | None, str] = None, ""  # cached for one renderer
         self._origin = FileOrigin.NOWHERE
+        self._is_taking_over = False  # the haproxy.cfg of another program stays until there is a server
+        self._controller.on_decision.append(self._note_decision)
         self._haproxy_ready = trio.Event()  # HAProxy responds, or another process supervises it
         self.observe = self._controller.observe
 
@@ -213,7 +239,8 @@ class Daemon:
     def begin(self, restored: RestoredServers) -> None:
         """Start with the servers of the previous run. Call this method once Trio's clock is running."""
         self._origin = restored.origin
-        self._controller.start_from(restored.claims, is_replacing=restored.origin is FileOrigin.FOREIGN)
+        self._is_taking_over = restored.origin is FileOrigin.FOREIGN
+        self._controller.start_from(restored.claims, is_replacing=self._is_taking_over)
 
     @property
     def tasks(self) -> Sequence[BackgroundTask]:
@@ -275,6 +302,7 @@ class Daemon:
     async def watch_certificates(self, _agent: Agent) -> None:
         """Serve renewed and added certificates. A reload that changes ``[lb.https]`` restarts the watch."""
         await self._haproxy_ready.wait()
+        await self._controller.review()  # the balancer needs its first plan
         while True:
             with trio.CancelScope() as self._https_watch:
                 if self._https is None:
@@ -284,7 +312,15 @@ class Daemon:
 
     def _apply_certificates(self) -> None:
         self._source = _with_certificates(self._source, self._https)
-        self._balancer.use_renderer(self._source.renderer, "certificates changed")
+        self._render_again("certificates changed")
+
+    def _render_again(self, reason: str, plan: Plan | None = None) -> None:
+        """Apply the current renderer, unless a take-over is still waiting for its first server."""
+        if self._source.followed is not None or not self._is_taking_over:
+            self._balancer.use_renderer(self._source.renderer, reason, plan)
+
+    def _note_decision(self, step: PlanStep, _now: float) -> None:
+        self._is_taking_over &= not step.after.servers
 
     async def monitor_outages(self, _agent: Agent) -> None:
         """Log when HAProxy stops serving, and when it is back."""
@@ -325,10 +361,14 @@ class Daemon:
             log.warning("SIGUSR2: checking file and worker; haproxy is reloaded when its file changes")
             self._applier.check_now()
 
-    def reconfigure(self, fresh: LbConfig, reload: Reload) -> None:
+    async def reconfigure(self, fresh: LbConfig, reload: Reload) -> None:
         """Apply `reload`, which `prepare_reload` made from `fresh`. Log the settings that need a restart."""
         before = self._config
-        self._use(reload)
+        if reload.interim is not None:
+            # A new route may take requests from an existing route, so its backend must be ready first.
+            self._use(reload.interim, reload.https)
+            await self._wait_for_servers({*self._config.backends} - {*before.backends})
+        self._use(reload.source, reload.https)
         self._applier.reconfigure(self._config.deployment)
         applied = ",".join(_changed_keys(before, self._config))
         log.info("load balancer configuration reloaded", extra={"changed": applied})
@@ -338,12 +378,24 @@ class Daemon:
         if needs_restart:
             log.warning("configuration changed: restart to apply", extra={"keys": ",".join(needs_restart)})
 
-    def _use(self, reload: Reload) -> None:
-        source = _with_certificates(*reload)  # they may have changed since the validation
+    async def _wait_for_servers(self, backends: Set[str]) -> None:
+        """Wait until each of `backends` that has servers has a healthy server, or until a timeout."""
+        with trio.move_on_after(self._config.min_reload_interval + NEW_BACKEND_TIMEOUT):
+            await trio.sleep(self._config.arrive_quiet)  # the servers are added with the next batch
+            await self._controller.review()
+            while True:
+                planned = {server.backend for server in self._controller.decisions.plan.servers}
+                healths = await self._balancer.healths()
+                if backends & planned <= {s.backend for s, health in healths.items() if health is Health.UP}:
+                    return
+                await trio.sleep(NEW_BACKEND_POLL_INTERVAL)
+
+    def _use(self, source: BaseConfig, https: HttpsFiles | None) -> None:
+        source = _with_certificates(source, https)  # they may have changed since the validation
         self._plan_config = source.with_static_entries(self._agent_plan_config)
         self._config, self._source = source.settings, source
-        if reload.https is not self._https:
-            self._https = reload.https
+        if https is not self._https:
+            self._https = https
             self._https_watch.cancel()
         watched = self._watcher.source  # the watcher cannot switch to another file
         is_same_file = watched.followed == source.followed
@@ -351,7 +403,7 @@ class Daemon:
             source if is_same_file else msgspec.structs.replace(watched, settings=source.settings)
         )
         self._controller.reconfigure(self._plan_config)
-        self._balancer.use_renderer(source.renderer, plan=self._controller.decisions.plan)
+        self._render_again("configuration reloaded", self._controller.decisions.plan)
 
     def prepare_reload(self, fresh: LbConfig) -> Reload:
         """Validate the reloadable settings of `fresh`, without applying them. This method blocks.
@@ -375,7 +427,10 @@ class Daemon:
         can_try = found.content is not None and shares_network_namespace(config.sockets.existing_master())
         if can_try and (problem := find_unbindable(found.content, content, source.files.variables)):
             raise ConfigError(problem)
-        return Reload(source, https)
+        if config.backends == self._config.backends or config.routes == self._config.routes:
+            return Reload(source, https)
+        interim = msgspec.structs.replace(config, routes=self._config.routes, backend=config.render.backend)
+        return Reload(source, https, find_base_config(interim, found))
 
     async def end(self, exit_code: int) -> None:
         """Stop HAProxy after a clean leave with ``--stop-haproxy-on-exit``.

@@ -97,7 +97,8 @@ def settings(text: str) -> dict[str, object]:
 
 async def reload(scene: Balanced, text: str) -> None:
     fresh = lb_config(scene.site, **settings(text))
-    scene.balancer.reconfigure(fresh, await trio.to_thread.run_sync(scene.balancer.prepare_reload, fresh))
+    prepared = await trio.to_thread.run_sync(scene.balancer.prepare_reload, fresh)
+    await scene.balancer.reconfigure(fresh, prepared)
 
 
 async def test_https_from_no_certificate_to_a_renewal(site: HAProxySite, application: int) -> None:
@@ -169,6 +170,7 @@ async def test_reload_adds_a_backend_and_https_without_a_failed_request(
         (certificates / "api.pem").write_bytes(issue("api.example").combined)
         text += f"""
             "api.example" = "api"
+            "{SHOP}/api" = "api"
             [lb.https]
             certificates = "{certificates}"
             listen = ["{HOST}:{port}"]
@@ -181,21 +183,43 @@ async def test_reload_adds_a_backend_and_https_without_a_failed_request(
         with socket.create_server((HOST, port)), pytest.raises(ConfigError, match=str(port)):
             await reload(scene, text)
 
+        async def has_own_settings() -> bool:
+            headers = (await get(port, "api.example", tls=True)).headers
+            return headers["X-Backend"] == "api" and headers.get("Set-Cookie", "").startswith("SRV=b;")
+
         async def load() -> None:
             while True:
                 assert (await get(site.port, SHOP)).status == 200
+                assert (await get(site.port, SHOP, "/api")).status == 200
                 await trio.sleep(0.01)
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(load)
             await reload(scene, text)
-            await eventually_async(lambda: "b" in scene.servers())
             await until_status(308, site.port, "api.example")
-            await until_status(200, port, "api.example", tls=True)
+            await eventually_async(has_own_settings)
             nursery.cancel_scope.cancel()
-        headers = (await get(port, "api.example", tls=True)).headers
-        assert (headers["X-Backend"], headers["Set-Cookie"].partition(";")[0]) == ("api", "SRV=b")
         assert (await get(site.port, SHOP)).headers["Set-Cookie"] is None
+
+
+async def test_reload_during_a_take_over_keeps_the_old_file_until_there_is_a_server(
+    site: HAProxySite, application: int
+) -> None:
+    old = f"""global
+        stats socket {site.sockets.admin} level admin
+        frontend old
+        mode http
+        timeout client 5s
+        bind {HOST}:{site.port}
+        http-request return status 204\n"""
+    site.config.write_text(old)
+    async with balancing(site, take_over=True) as scene:
+        await eventually_async(scene.haproxy.processes)
+        await reload(scene, "[lb.backend.web]\nlines = ['http-response set-status 202']")
+        await trio.sleep(0.5)
+        assert site.config.read_text() == old
+        await scene.join_server("a", application)
+        await until_status(202, site.port, SHOP)
 
 
 async def test_check_tries_a_new_health_check_on_the_live_servers(

@@ -67,9 +67,7 @@ def test_status_shows_both_server_states_and_exits_3_when_held(tmp_path, capsys)
             key: site.ask("/v1/lb")[key] for key in ("phase", "waits_for")
         }
     assert "web/web-1 added: arrived, reported by web-1" in texts[-1]
-    advice = (
-        "advice: no HTTP check in backend web: set --health-check or GOSSIP_LB_HEALTH_CHECK to 'GET PATH'"
-    )
+    advice = "advice: no HTTP check in backend web: in [lb.backend.NAME], set health_check to"
     assert advice in " ".join(texts[-1].split())  # it is wrapped
     assert {row["member"]: (row["gossip"], row["haproxy"]) for row in response["servers"]} == {
         "web-1": ("alive", "UP"),
