@@ -105,17 +105,24 @@ class Https(Struct, frozen=True):
         )
 
 
-def forwarding_rules(trusted_proxies: tuple[str, ...], *, is_edge: bool) -> Iterator[str]:
+def forwarding_rules(
+    trusted_proxies: tuple[str, ...], *, is_edge: bool, has_forwardfor: bool
+) -> Iterator[str]:
     """Yield the frontend lines for ``X-Forwarded-Proto`` and ``X-Forwarded-For``.
 
     At the edge, the headers that a peer sends are removed, unless the peer is one of `trusted_proxies`.
-    HAProxy's ``option forwardfor`` appends the peer's address after these rules have run.
+    The peer's address is then appended, unless the operator has set ``option forwardfor`` for that purpose.
     """
     if is_edge:
         yield from _acl("trusted_proxy src", trusted_proxies)
         condition = " unless trusted_proxy" if trusted_proxies else ""
         yield f"http-request del-header X-Forwarded-For{condition}"
         yield f"http-request del-header X-Forwarded-Proto{condition}"
+    if not has_forwardfor:
+        # `option forwardfor` would add a second header line, and some applications read only one line.
+        has_one_line = "{ req.fhdr_cnt(x-forwarded-for) eq 1 }"
+        yield f"http-request replace-header X-Forwarded-For (.*) '\\1, %[src]' if {has_one_line}"
+        yield f"http-request add-header X-Forwarded-For %[src] unless {has_one_line}"
     yield (
         "http-request set-header X-Forwarded-Proto %[ssl_fc,iif(https,http)] "
         "unless { req.hdr(x-forwarded-proto) -m found }"

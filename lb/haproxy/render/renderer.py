@@ -350,7 +350,9 @@ def _backend_variables(settings: BackendSettings) -> dict[str, object]:
 
 def _frontend_variables(config: RenderConfig, frontend: Frontend) -> dict[str, object]:
     binds = frontend.binds
-    rules = tuple(forwarding_rules(config.trusted_proxies, is_edge=config.https is not None))
+    has_forwardfor = any(line.split()[:2] == ["option", "forwardfor"] for line in config.defaults_lines)
+    is_edge = config.https is not None
+    rules = tuple(forwarding_rules(config.trusted_proxies, is_edge=is_edge, has_forwardfor=has_forwardfor))
     if config.https is not None and frontend == config.frontends[0]:
         binds += config.https.binds
         rules += tuple(config.https.rules())

@@ -36,7 +36,7 @@ class Application(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         is_allowed = self.path != "/healthz" or self.headers["Host"] == SHOP
-        body = json.dumps([", ".join(self.headers.get_all(name, ())) for name in FORGED]).encode()
+        body = json.dumps([" | ".join(self.headers.get_all(name, ())) for name in FORGED]).encode()
         self.send_response(200 if is_allowed else 400)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
