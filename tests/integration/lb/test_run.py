@@ -478,7 +478,8 @@ async def test_reload_signal_applies_routes_and_new_backends(site: HAProxySite) 
         running.send_signal(signal.SIGHUP)
         await eventually_async(lambda: "\nbackend new\n" in site.config.read_text())
         await eventually_async(partial(is_ready, site))
-        assert "keys=backends" in log_of(site)  # the unused backend api stays until a restart
+        # The unused backend api stays until a restart.
+        await eventually_async(lambda: "keys=backends" in log_of(site))
         before = site.config.read_bytes()
         config.write_text(config.read_text() + '"c.example" = "web"\n[lb.backend.new]\nbalance = "best"\n')
         running.send_signal(signal.SIGHUP)

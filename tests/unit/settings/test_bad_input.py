@@ -111,7 +111,7 @@ def balancer_names(wanted=lambda item: True):
 def private(monkeypatch):
     for variable in ("GOSSIP_NODE_NAME", "SERF_RPC_ADDR", "SERF_RPC_AUTH"):
         monkeypatch.delenv(variable, raising=False)
-    for run in ("trio.run", "gossip.agent.service.OwnLoop.run"):
+    for run in ("trio.run", "gossip.agent.service.HostLoop.run"):
         monkeypatch.setattr(run, lambda *_args: pytest.fail("an agent was started"))
 
 
