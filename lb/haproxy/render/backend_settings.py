@@ -73,5 +73,7 @@ def max_unavailable_text(value: object) -> str:
     Raises:
         ValueError: `value` is not a positive number or percentage.
     """
+    if not isinstance(value, int | str):
+        raise ValueError(f"expected a number or a percentage, got {value!r:.40}")  # noqa: TRY004
     number, is_percentage = parse_max_unavailable(str(value))
     return f"{number}%" if is_percentage else str(number)

@@ -59,7 +59,9 @@ BAD = {
     "listen": ("80", "bind '80': write it like"),
     "stats_bind": ("0.0.0.0:80", "the page has no password"),
     "stats_auth": ("ops", "stats_auth: write it like USER:PASSWORD"),
-    "health_check": ("/healthz", "health_check '/healthz': write it like 'GET /healthz'"),
+    "health_check": ("healthz", "health_check 'healthz': write it like '/healthz' or 'GET /healthz'"),
+    "trusted_proxies": ("cdn", "'cdn' is not an address or a network"),
+    "max_unavailable": ("0", "'0' is not a number of deploys or a percentage"),
     "mode": ("never", "expected one of auto, reload, got 'never'"),
     "master_socket": ("m.sock", "master_socket 'm.sock': use an absolute path of at most 91 bytes"),
     "admin_socket": ("a.sock", "admin_socket 'a.sock'"),
@@ -83,7 +85,7 @@ ANY_TEXT = {
         "weight_tag",
         "backend_tag",
     ),
-    "haproxy",
+    *("haproxy", "https", "backend"),
 }
 """Names and paths that are not validated until the agent starts."""
 
