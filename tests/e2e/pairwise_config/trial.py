@@ -192,7 +192,7 @@ class Trial:
         given = self.settings.keys()
         if "lb.template" in given:
             return False
-        useless = {"lb.listen", "lb.stats_bind", "lb.health_check"} & given
+        useless = {"lb.listen", "lb.stats_bind", "lb.health_check", "lb.trusted_proxies"} & given
         return "lb.take_over" in given or ("lb.backends" in given and not useless)
 
     def _start_peer(self) -> None:
