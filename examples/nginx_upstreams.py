@@ -2,8 +2,7 @@
 
     python examples/nginx_upstreams.py /etc/nginx/upstreams.conf 10.0.0.5 [SEED …]
 
-Start this program before nginx. In nginx.conf, `include` the file in the `http` block and use `proxy_pass
-http://web;`. Press Ctrl-C to leave the cluster.
+Start this script before nginx. In the `http` block, `include` the file and use `proxy_pass http://web;`.
 """
 
 import signal
@@ -47,7 +46,7 @@ class Nginx:
 
 
 async def main(*args: str) -> None:
-    """Run until the program is interrupted."""
+    """Run until Ctrl-C or SIGTERM, then leave the cluster."""
     file, address, *seeds = args
     config = gossip.AgentConfig(node_name=f"lb-{address}", bind=address, rpc_addr="", retry_join=tuple(seeds))
     async with gossip.open_agent(config) as agent, trio.open_nursery() as nursery:

@@ -167,7 +167,7 @@ async def test_failing_handler_returns_500_and_is_logged(tmp_path, caplog):
 
 
 async def test_exception_closes_only_its_own_connection(tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr(control, "refusal", lambda *_: 1 // 0)  # not even the refusal can be made
+    monkeypatch.setattr(control, "error_response", lambda *_: 1 // 0)  # even the error response fails
     async with serving(tmp_path / "c") as path:
         assert await exchange(path, b"GET /v1/none HTTP/1.1\r\nHost: x\r\n\r\n") == b""
         monkeypatch.undo()

@@ -637,7 +637,7 @@ def test_an_interrupt_before_the_agent_runs_is_a_failure_without_a_traceback(tmp
     def interrupt(*_args):
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(service.OwnLoop, "run", interrupt)
+    monkeypatch.setattr(service.HostLoop, "run", interrupt)
     assert main(overrides(tmp_path)) == EXIT_FAILED
     assert capsys.readouterr().err == ""
 
@@ -646,7 +646,7 @@ def test_bug_is_reported_as_a_bug(tmp_path, monkeypatch, capsys):
     def fail(*_args):
         raise ZeroDivisionError
 
-    monkeypatch.setattr(service.OwnLoop, "run", fail)
+    monkeypatch.setattr(service.HostLoop, "run", fail)
     assert main(overrides(tmp_path)) == EXIT_FAILED
     lines = capsys.readouterr().err.splitlines()
     assert lines[0] == "Traceback (most recent call last):"

@@ -305,7 +305,7 @@ STEPS = {
     "_supervisor": "_find_or_start",
     "_applier": "_run_round",
     "_controller": "_pass_on",
-    "_outages": "_look",
+    "_outages": "_check",
 }
 
 

@@ -200,7 +200,7 @@ async def test_managed_blocks_removed_by_a_tool_are_restored_with_one_warning(
             await scene.runs("a")
         assert remove_managed_blocks(site.config.read_bytes()) == text
     advice = [record.do for record in caplog.records if "a tool seems to write" in record.getMessage()]
-    assert advice == ["let it write another file, and give that one as --template"]
+    assert advice == ["make the tool write another file, and pass that file as --template"]
     assert not list(site.directory.glob("haproxy.cfg.*")), "nothing was lost, so nothing needs a copy"
 
 

@@ -216,8 +216,8 @@ def test_survivors_are_listed_and_counted_as_unexplained():
     assert "| nobody: unexplained | 1 |" in rows
     assert "1 of 2 mutants killed (50.0 %)." in rows
     assert "| state.py | 2 | 1 |" in rows
-    assert "| view.py:3 | `a \\| b` | `a <= b` | **unexplained** |" in rows
-    assert rows[-1] == "| view.py:1 | `a < b` | `a <= b` | `tests/t` |"
+    assert "| state.py:3 | `a \\| b` | `a <= b` | **unexplained** |" in rows
+    assert rows[-1] == "| state.py:1 | `a < b` | `a <= b` | `tests/t` |"
 
 
 def test_equivalent_survivor_is_listed_with_its_reason():

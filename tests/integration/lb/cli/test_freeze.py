@@ -32,7 +32,7 @@ def test_nothing_changes_from_freeze_or_rollback_until_release(tmp_path, capsys)
         assert site.in_haproxy() == {"web-1": "UP"}
         site.restart_balancer()
         eventually(lambda: "phase" in operator.status(), TIMEOUT, "an answer")
-        assert "went back to change" in operator.run_command("status", code=3)
+        assert "rolled back to change" in operator.run_command("status", code=3)
         assert operator.servers() == {"web-1"}
 
         assert operator.run_command("release") == "released\n"

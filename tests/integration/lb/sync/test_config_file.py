@@ -441,7 +441,7 @@ from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
 file = ConfigFile(Path(sys.argv[1]), Validator(("true", "{file}")))
 file.open()
-file.keep_good(file.read())
+file.save_good(file.read())
 file.swap(b"new\\n")
 """
 
