@@ -1,34 +1,59 @@
-"""What the decisions need from a load balancer, so that any kind can be driven by them.
+"""The interface between gossip-lb's decisions and a load balancer of any kind.
 
-`lb.controller` knows only this; `lb.haproxy.balancer` is HAProxy.
+`Balancer` is what a program must implement for `lb.run_balancer`. `DrainingBalancer` adds what is needed to
+answer members that wait for a drain. `lb.haproxy.balancer` implements it for HAProxy, and `lb.embed` derives
+it from any `Balancer`.
 """
 
 from collections.abc import Collection, Mapping
 from typing import Protocol
 
 from lb.policy.health import Health
+from lb.policy.holds import HeldServers
 from lb.policy.plan import Plan, Server
+from lb.policy.usage import Usage
 
 
 class Balancer(Protocol):
     """A load balancer whose servers are the members of a cluster.
 
-    One task calls the methods, one at a time; the next decision waits for their end. A method that raises is
-    called again after a pause, with what is right by then.
+    The methods are called one at a time. If a method raises an exception, it is called again after a backoff,
+    with the arguments that are current then.
     """
 
     async def apply(self, plan: Plan) -> None:
-        """Bring `plan` into effect, now or soon; servers that were drained stay so."""
+        """Make `plan` take effect, now or soon. Servers that were drained must stay drained."""
         ...
 
     async def drain(self, servers: Collection[Server]) -> None:
-        """Send no new requests to `servers`, and new requests to all others again."""
+        """Send no new requests to `servers`, and send requests to all other servers again."""
         ...
 
     async def healths(self) -> Mapping[Server, Health]:
-        """Return what the balancer's own checks say about its servers; one that is missing is unknown.
+        """Return the results of the load balancer's health checks. A missing server is `Health.UNKNOWN`.
 
-        A server whose member has failed is removed when it is `Health.DOWN`, half a minute later if it
-        refuses no connection, or after a minute if it is `Health.UNCHECKED`. While it is unknown, it stays.
+        The result decides when the server of a failed member is removed. A `Health.DOWN` server is removed at
+        once if it refuses connections, and otherwise after 30 s. A `Health.UNCHECKED` server is removed after
+        60 s. Any other server stays.
         """
+        ...
+
+
+class DrainingBalancer(Balancer, Protocol):
+    """A load balancer that can report on its drains. Several tasks call its methods at the same time."""
+
+    async def disable(self, held: HeldServers) -> None:
+        """Keep sticky clients away from these drained servers too.
+
+        A server that is no longer held must pass a new health check before it gets requests, unless no other
+        server of its backend is in rotation.
+        """
+        ...
+
+    async def mark_down(self, servers: Collection[tuple[str, str]]) -> None:
+        """Treat these drained servers, by backend and name, as DOWN until their next health checks pass."""
+        ...
+
+    async def usage(self) -> Usage | None:
+        """Return what the load balancer is doing with each server, or None if it does not respond."""
         ...

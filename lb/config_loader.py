@@ -14,7 +14,7 @@ from gossip.agent.config.cross_checks import FOREIGN_VARIABLE, config_warnings
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.sources import explained_config
 from gossip.agent.config.systemd_unit import UNIT_PREFIX
-from gossip.drain.protocol import ANSWERS_USE, TAG
+from gossip.drain.protocol import VERSION, TAG
 from gossip.errors import ConfigError
 from gossip.safe_read import parse_toml, read_text
 from gossip.settings.locations import LB_CONFIG, default_file, named_file
@@ -31,7 +31,7 @@ TABLE = "lb"
 DEFAULT_FILE_NAME = "lb.toml"
 UNIT_MASTER_SOCKET = f"{UNIT_PREFIX}MASTER_SOCKET"
 """The variable in which the systemd unit passes a default for `master_socket`, which a file can override."""
-DEFAULT_TAGS = {"role": "lb", TAG: ANSWERS_USE}
+DEFAULT_TAGS = {"role": "lb", TAG: VERSION}
 _RENDER_ONLY = ("admin_socket", "state_file", "stats_auth", "routes", "backend", "https", "trusted_proxies")
 
 

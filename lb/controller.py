@@ -10,10 +10,11 @@ import trio
 
 from gossip.agent.agent import Agent
 from gossip.serf.effects import Effect
-from lb.balancer import Balancer
+from lb.balancer import DrainingBalancer
 from lb.decision_log import DecisionLog
 from lb.policy.decision import Change
 from lb.policy.health import HealthByServer
+from lb.policy.holds import HeldServers
 from lb.policy.plan import Plan, PlanConfig, Registration, Server, ServerKey
 from lb.policy.reconciler import PlanStep, Reconciler
 from lb.policy.server_set import ServerSet, SettleConfig
@@ -55,7 +56,11 @@ class Controller:
     """Keeps the servers of `balancer` in step with the members."""
 
     def __init__(
-        self, settle: SettleConfig, plan_config: PlanConfig, balancer: Balancer, trigger: DecisionTrigger
+        self,
+        settle: SettleConfig,
+        plan_config: PlanConfig,
+        balancer: DrainingBalancer,
+        trigger: DecisionTrigger,
     ) -> None:
         self.state = ""
         self._events = DecisionLog()
@@ -63,6 +68,7 @@ class Controller:
         self._balancer = balancer
         self._trigger = trigger
         self._drained: frozenset[Server] = frozenset()  # as last passed to the balancer
+        self._held: HeldServers | None = None
         self._applied: Plan | None = self._reconciler.plan  # so an empty first plan is not applied
         self._reason = "start"
         self._settled_in = 0.0
@@ -124,6 +130,8 @@ class Controller:
             if self._reconciler.needs_health(trio.current_time()):
                 healths = {server.key: health for server, health in (await self._balancer.healths()).items()}
                 answering = await find_accepting(self._addresses_to_probe(self._reconciler.moves))
+            if self._reconciler.has_holds:
+                self._reconciler.note_usage(await self._balancer.usage() or {})
             self._decide(healths, answering, trio.current_time())
             await self._pass_on()
             await self._trigger.end_decision(self._reconciler.next_deadline())
@@ -157,6 +165,9 @@ class Controller:
         if drained != self._drained:
             await self._balancer.drain(drained)
             self._drained = drained
+        if (held := self._reconciler.held(trio.current_time())) != self._held:
+            await self._balancer.disable(held)
+            self._held = held
         if plan != self._applied:
             await self._balancer.apply(plan.because(self._reason, self._settled_in))
             self._applied = plan

@@ -11,7 +11,7 @@ from collections.abc import Hashable, Mapping, Sequence
 from gossip.settings.duration import Seconds
 from lb.policy.decision import ChangeDetails, PolicyPhase, PolicyState, Reason
 from lb.policy.health import Health
-from lb.policy.plan import NO_BACKEND, MappedName, Rejection, Server
+from lb.policy.plan import INVALID_WEIGHT, NO_BACKEND, MappedName, Rejection, Server
 from lb.policy.reconciler import PlanStep
 from lb.policy.rules import WaitReason
 
@@ -76,6 +76,9 @@ class DecisionLog:
         self._logged[problem] = None
         if isinstance(problem, Rejection) and problem.service:
             extra = {"member": problem.member, "service": problem.service, "reason": problem.reason}
+            if problem.reason == INVALID_WEIGHT:
+                log.warning("weight ignored", extra=extra)
+                return
             # This is no cause for a warning: load balancers in one cluster may have different backends.
             log.log(
                 logging.INFO if problem.reason == NO_BACKEND else logging.WARNING,

@@ -1,7 +1,8 @@
-"""Runs a balancer beside an agent, in any Trio program."""
+"""Runs a load balancer of any kind next to an agent, in any Trio program."""
 
 import logging
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from ipaddress import ip_address
 from pathlib import Path
 from random import sample
@@ -12,37 +13,91 @@ from msgspec.structs import replace
 from gossip.agent.agent import Agent
 from gossip.agent.config.endpoint import HTTP_PORT, parse_listener
 from gossip.agent.config.settings import AgentConfig
-from gossip.errors import ConfigError
+from gossip.agent.log.exceptions import unwrap_group
+from gossip.backoff import Backoff
+from gossip.drain.protocol import TAG, VERSION
+from gossip.errors import ConfigError, LocalProtocolError
 from gossip.settings.duration import Seconds
 from lb.balancer import Balancer
 from lb.controller import Controller, DecisionTrigger
+from lb.drain.responder import DrainResponder
 from lb.local_addresses import local_addresses
 from lb.policy.health import Health
-from lb.policy.plan import PlanConfig, Server
+from lb.policy.holds import HeldServers
+from lb.policy.plan import Plan, PlanConfig, Server
 from lb.policy.server_set import SettleConfig
+from lb.policy.usage import ServerUsage, Traffic, Usage
 from lb.probes import find_refusing
 
 log = logging.getLogger("lb")
 
-RETRY_DELAY = 1.0
-"""Seconds until a balancer that failed is tried again; doubled with each failure in a row."""
-MAX_RETRY_DELAY = 60.0
+RETRY = Backoff(1.0, 60.0)
+"""The delays before a load balancer that has raised an exception is called again."""
+DRAIN_TIME = 2.0
+"""Seconds after a drain in which requests are assumed to finish, because a `Balancer` does not count them."""
 
 
-class RefusalProbingBalancer:
-    """A balancer that may know only UP and DOWN; whether a server refuses connections is found here."""
+class BalancerAdapter:
+    """Makes a `DrainingBalancer` of a `Balancer`, and calls the latter's methods one at a time."""
 
     def __init__(self, balancer: Balancer) -> None:
-        self.apply, self.drain = balancer.apply, balancer.drain
         self._balancer = balancer
+        self._lock = trio.Lock()
+        self._plan = Plan(())
+        self._drained_at: Mapping[Server, float] = {}
+
+    async def apply(self, plan: Plan) -> None:
+        """Pass `plan` on."""
+        async with self._lock:
+            await self._balancer.apply(plan)
+        self._plan = plan
+
+    async def drain(self, servers: Collection[Server]) -> None:
+        """Pass the drained servers on, and note since when each is drained."""
+        async with self._lock:
+            await self._balancer.drain(servers)
+        self._drained_at = {server: self._drained_at.get(server, trio.current_time()) for server in servers}
 
     async def healths(self) -> Mapping[Server, Health]:
-        """Return the balancer's verdicts; a process that is gone need not be waited for."""
-        healths = await self._balancer.healths()
+        """Return the health check results, and find out which of the DOWN servers refuse connections."""
+        async with self._lock:
+            healths = await self._balancer.healths()
         down = [server for server, health in healths.items() if health is Health.DOWN]
-        places = [(server.host, server.port) for server in down]
-        refusing = await find_refusing(sample(places, len(places)))  # it tries only some of many
+        addresses = [(server.host, server.port) for server in down]
+        refusing = await find_refusing(sample(addresses, len(addresses)))  # it tries only the first few
         return {**healths, **{s: Health.REFUSED for s in down if (s.host, s.port) in refusing}}
+
+    async def disable(self, held: HeldServers) -> None:
+        """Do nothing: a `Balancer` has no state beyond drained."""
+
+    async def mark_down(self, servers: Collection[tuple[str, str]]) -> None:
+        """Do nothing: a `Balancer` has no state beyond drained."""
+
+    async def usage(self) -> Usage:
+        """Return what follows from the health checks and from the calls so far."""
+        async with self._lock:
+            with trio.CancelScope(shield=True):  # a `Balancer` need not expect its call to time out
+                healths = await self._balancer.healths()
+        return {
+            (server.backend, server.name): self._usage_of(server, healths.get(server, Health.UNKNOWN))
+            for server in self._plan.servers
+        }
+
+    def _usage_of(self, server: Server, health: Health) -> ServerUsage:
+        drained_at = self._drained_at.get(server)
+        if drained_at is not None or health.is_drained:
+            traffic = Traffic.DRAINED
+        else:
+            traffic = (
+                Traffic.DOWN if health.is_down else Traffic.ACTIVE if server.weight else Traffic.NO_WEIGHT
+            )
+        return ServerUsage(
+            traffic,
+            requests=int(drained_at is not None and trio.current_time() < drained_at + DRAIN_TIME),
+            health=health,
+            status=health.value,
+            is_checked=health not in (Health.UNCHECKED, Health.UNKNOWN, Health.IDLE),
+        )
 
 
 async def run_balancer(
@@ -54,42 +109,64 @@ async def run_balancer(
 ) -> None:
     """Keep the servers of `balancer` in step with the members that `agent` sees, until cancelled.
 
-    `plan` says which members are servers, `settle` how long changes wait. Nothing else in the program is
-    changed, and the balancer keeps its last plan at the end.
+    `plan` says which members are servers, and `settle` says how long changes are debounced. While this
+    function runs, the agent has the tag ``lb_drain``, so that deploys and leaving members wait for
+    `balancer`. At the end, `balancer` keeps its last plan.
 
     Raises:
-        ConfigError: `balancer` raised it: a person must change something first.
+        ConfigError: `balancer` has raised it, so an operator must change something first.
     """
-    await agent.ready.wait()  # the first plan has all present members: it replaces that of an earlier run
-    controller = Controller(
-        settle, with_agent_listeners(agent.config, plan), RefusalProbingBalancer(balancer), DecisionTrigger()
-    )
+    await agent.ready.wait()  # the first plan replaces that of an earlier run, so it must have all members
+    adapter = BalancerAdapter(balancer)
+    controller = Controller(settle, with_agent_listeners(agent.config, plan), adapter, DecisionTrigger())
     agent.driver.observers.append(controller.observe)
-    delay = RETRY_DELAY
+    failures = 0
     try:
-        while True:
-            began = trio.current_time()
-            try:
-                await controller.run(agent)
-            except ConfigError:
-                raise
-            except Exception as error:
-                # Not ours to judge: nginx may be down for the moment, or the caller's code has a bug.
-                if trio.current_time() - began > MAX_RETRY_DELAY:
-                    delay = RETRY_DELAY
-                extra = {"reason": str(error), "retry_in": Seconds(delay)}
-                log.error("balancer failed", extra=extra, exc_info=True)
-            await trio.sleep(delay)
-            delay = min(2 * delay, MAX_RETRY_DELAY)
+        with _announced(agent):
+            while True:
+                began = trio.current_time()
+                error = await _run_until_failure(agent, controller, adapter)
+                if isinstance(error, ConfigError):
+                    raise error
+                # The load balancer may be down for a moment, or the caller's code may have a bug.
+                failures = 1 if trio.current_time() - began > RETRY.maximum else failures + 1
+                extra = {"reason": str(error), "retry_in": Seconds(RETRY.delay(failures))}
+                log.error("balancer failed", extra=extra, exc_info=error)
+                await trio.sleep(RETRY.delay(failures))
     finally:
         agent.driver.observers.remove(controller.observe)
 
 
-def with_agent_listeners(agent: AgentConfig, plan: PlanConfig) -> PlanConfig:
-    """Return `plan` for a balancer beside this agent.
+async def _run_until_failure(agent: Agent, controller: Controller, adapter: BalancerAdapter) -> BaseException:
+    try:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(controller.run, agent)
+            nursery.start_soon(DrainResponder(agent, controller.decisions, adapter).run)
+    except Exception as error:
+        return unwrap_group(error)
+    raise AssertionError("the controller runs until it is cancelled")
 
-    The agent's own listeners are never servers: they would get requests for our own protocols. Loopback
-    addresses are servers if the agent is bound to one, because its peers are then on this machine, too.
+
+@contextmanager
+def _announced(agent: Agent) -> Iterator[None]:
+    """Give `agent` the tag of a load balancer for the duration of the block, unless it has that tag."""
+    has_tag = TAG in agent.own_tags
+    with suppress(LocalProtocolError):  # the agent is leaving
+        agent.set_tags({TAG: VERSION, **agent.driver.node.tags})
+    try:
+        yield
+    finally:
+        with suppress(LocalProtocolError):
+            agent.set_tags(
+                {tag: value for tag, value in agent.driver.node.tags.items() if has_tag or tag != TAG}
+            )
+
+
+def with_agent_listeners(agent: AgentConfig, plan: PlanConfig) -> PlanConfig:
+    """Return `plan` for a load balancer that runs next to this agent.
+
+    The agent's own listeners are never servers, because HTTP requests must not reach gossip's own ports.
+    Loopback addresses are allowed if the agent is bound to one, because its peers are then on this machine.
     """
     return replace(
         plan,

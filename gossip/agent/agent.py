@@ -8,6 +8,7 @@ import logging
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import cached_property
+from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
 import trio
@@ -15,6 +16,7 @@ import trio
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.systemd_unit import saved_keyring_path
 from gossip.agent.diagnosis.member_history import MemberHistory
+from gossip.agent.holds import HoldKeeper
 from gossip.agent.keys import Keys
 from gossip.agent.leave_drain import BUDGET, LeaveDrain
 from gossip.agent.log.exceptions import BugReporter
@@ -23,6 +25,7 @@ from gossip.agent.node.driver import Driver, Observer
 from gossip.agent.queries import QueryRouter
 from gossip.agent.readiness import STOPPING, notify
 from gossip.agent.supervise import keep_running
+from gossip.drain.holds import holds_in, with_holds
 from gossip.drain.protocol import in_name, out_name
 from gossip.errors import ConfigError, StartError
 from gossip.serf.members import SerfMember
@@ -74,10 +77,11 @@ class Agent:
         ring: LogRing,
         flight_recorder: "FlightRecorder | None" = None,
         environ: Mapping[str, str] | None = None,
+        holds_path: Path | None = None,
     ) -> None:
         """Wrap the node that `driver` runs.
 
-        `environ` names the service manager to notify, if there is one.
+        `environ` names the service manager to notify, if there is one. Holds are saved in `holds_path`.
         """
         self.config = config
         self.driver = driver
@@ -88,6 +92,7 @@ class Agent:
         self.routes: Routes = flight_recorder.routes if flight_recorder else {}
         self.site: Sections | None = None  # the dashboard, API and metrics; None unless `http` is set
         self.queries = QueryRouter(driver)
+        self.holds = HoldKeeper(driver.node.tags, holds_path)
         self.cases = MemberHistory()
         self.keys = Keys(driver, self.queries, config, saved_keyring_path(self.environ))
         self.event_scripts: EventScripts | None = None  # None until the first handler is configured
@@ -130,17 +135,20 @@ class Agent:
         """Replace this agent's tags, and return the token of the broadcast that announces the change.
 
         The tags of containers are still advertised. A container service that is drained in `tags` stays
-        drained, and lists the containers that it has now, if any.
+        drained, and lists the containers that it has now, if any. A service under a hold is drained too.
 
         Raises:
             LocalProtocolError: the tags are too long, or the agent is leaving.
         """
-        own = self.without_found(tags)
+        holds = holds_in(tags)
+        own = self.without_found(tags := with_holds(tags, holds))
         drained = self._found_out(tags)
         found = self.find_tags(own, drained)
         container_tags = {out_name(tag) if tag in drained else tag: value for tag, value in found.items()}
-        token = self.driver.apply(lambda node, now: node.set_tags({**own, **container_tags}, now))
+        announced = with_holds({**own, **container_tags}, holds)
+        token = self.driver.apply(lambda node, now: node.set_tags(announced, now))
         self.found_tags = found
+        self.holds.note(self)
         return token
 
     def send_event(self, name: str, payload: bytes = b"", *, coalesce: bool = True) -> None:

@@ -124,7 +124,7 @@ async def run(
     with LogRing(config.log_level) as ring:
         opened = await open_agent_parts(config, os.environ)
         opened.driver.observers.extend(observers)
-        agent = Agent(config, opened.driver, ring, opened.flight_recorder, os.environ)
+        agent = Agent(config, opened.driver, ring, opened.flight_recorder, os.environ, opened.holds_path)
         signals = partial(receive_signals, agent, reload) if handle_signals else None
         return await _serve(agent, opened, panels, signals, task_status)
 
@@ -204,7 +204,7 @@ async def _serve(
 
 def _builtin_tasks(agent: Agent, opened: AgentResources) -> Sequence[BackgroundTask]:
     """Return the background tasks that every agent runs, plus those that its settings enable."""
-    tasks: list[BackgroundTask] = [Agent.run_event_scripts, watch_address]
+    tasks: list[BackgroundTask] = [Agent.run_event_scripts, watch_address, agent.holds.run]
     if (snapshot := opened.snapshot) is not None:
         tasks += (lambda agent: snapshot.run(agent.driver.node), report_rejoin)
     if agent.config.discover:

@@ -4,7 +4,7 @@ If any step fails, the sockets that are already open are closed again.
 """
 
 from collections.abc import Mapping
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from random import Random
 from time import time
@@ -34,11 +34,14 @@ from gossip.agent.node.interfaces import (
 )
 from gossip.agent.node.resolve import resolve
 from gossip.agent.node.transport import Transport, open_transport
+from gossip.agent.state.holds_file import holds_path, read_holds
 from gossip.agent.state.saved_keyring import restore_keyring
-from gossip.errors import ConfigError, GossipError, StartError
+from gossip.drain.holds import with_holds
+from gossip.errors import ConfigError, GossipError, LocalProtocolError, StartError
 from gossip.serf.config import SerfConfig
 from gossip.serf.node import LocalMember, SerfNode
 from gossip.serf.saved_state import FIRST_START
+from gossip.serf.tags import encode_tags
 from gossip.swim.config import SwimConfig
 from gossip.swim.incarnation import first_incarnation
 from gossip.wire.address import Address, pack_address, pack_mapped_address
@@ -58,12 +61,14 @@ class AgentResources(NamedTuple):
     control: RpcListener | None
     http: RpcListener | None
     snapshot: "SnapshotFile | None"
+    holds_path: Path | None = None
 
 
 async def open_agent_parts(config: AgentConfig, environ: Mapping[str, str] = {}) -> AgentResources:
     """Open all files and sockets, and create the node.
 
-    Under the systemd unit, `environ` names the file that holds the saved keyring.
+    Under the systemd unit, `environ` names the file that holds the saved keyring. Without `environ`, as in
+    an embedded agent, holds are not saved.
 
     Raises:
         ConfigError, StartError: a file or socket cannot be opened. Nothing is left open.
@@ -88,6 +93,9 @@ async def open_agent_parts(config: AgentConfig, environ: Mapping[str, str] = {})
             http = await open_tcp_listener(parse_listener(config.http, HTTP_PORT), "http", "--http")
             opened.callback(http.close)
         opened.pop_all()
+    holds_file = holds_path(environ, config.node_name, str(transport.address)) if environ else None
+    if holds_file is not None:
+        local_member = _with_saved_holds(local_member, holds_file)
     saved = snapshot.snapshot.saved if snapshot is not None else FIRST_START
     settings = serf_config(config, envelope.overhead)
     node = SerfNode(settings, local_member, rng=Random(), now=trio.current_time(), saved=saved)
@@ -103,7 +111,17 @@ async def open_agent_parts(config: AgentConfig, environ: Mapping[str, str] = {})
         driver.on_bug = flight_recorder.dump_after_bug
     if snapshot is not None:
         driver.observers.append(snapshot.observe)
-    return AgentResources(driver, flight_recorder, rpc, control, http, snapshot)
+    return AgentResources(driver, flight_recorder, rpc, control, http, snapshot, holds_file)
+
+
+def _with_saved_holds(member: LocalMember, path: Path) -> LocalMember:
+    """Return `member` with the holds of its previous run, so that it never announces a held service."""
+    if holds := read_holds(path):
+        tags = with_holds(member.tags, holds)
+        with suppress(LocalProtocolError):  # the configured tags have grown, and leave no room
+            encode_tags(tags)
+            return replace(member, tags=tags)
+    return member
 
 
 def serf_config(config: AgentConfig, packet_overhead: int) -> SerfConfig:

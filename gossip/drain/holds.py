@@ -65,6 +65,11 @@ class Target(NamedTuple):
         return f"{self.service}={self.endpoint}" if self.endpoint else self.service
 
     @property
+    def label(self) -> str:
+        """The target's name for operators."""
+        return str(self).removeprefix(ROLE_PREFIX)
+
+    @property
     def is_role(self) -> bool:
         """Whether the target is the server that the member has by its role tag."""
         return self.service.startswith(ROLE_PREFIX)
@@ -119,7 +124,7 @@ class Hold(Struct, frozen=True):
     @property
     def services(self) -> str:
         """The targets, as a list for operators."""
-        return ", ".join(str(target).removeprefix(ROLE_PREFIX) for target in self.targets)
+        return labels(self.targets)
 
     @property
     def end_command(self) -> str:
@@ -155,6 +160,19 @@ class Hold(Struct, frozen=True):
         if not self.is_in_progress:
             return self
         return self.in_phase(Phase.FAILED) if self.phase in (Phase.RUNNING, Phase.CHECKING) else None
+
+
+def labels(targets: Iterable[Target]) -> str:
+    """Return `targets` as a list for operators."""
+    return ", ".join(target.label for target in targets)
+
+
+def owner_event(hold_id: str) -> str:
+    """Return the user event to which the owner of a hold subscribes.
+
+    The subscription shows that it is alive.
+    """
+    return HOLD + hold_id
 
 
 def holds_in(tags: Mapping[str, str]) -> list[Hold]:

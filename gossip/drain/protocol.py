@@ -1,51 +1,85 @@
-"""What members ask load balancers, as Serf queries: whether they still use a server, or use it again.
+"""The Serf queries that a member sends to the load balancers about its own servers, and the tags involved.
 
-A load balancer is an alive member with the tag ``lb_drain``. Only the member itself can ask about its
-servers. The payload is empty for a leave; otherwise it has the names of services, or ``*`` for all of them,
-and the member runs on. Pure.
+A load balancer is a member with the tag ``lb_drain``. The tag's value is the version of this protocol:
+
+1. `DRAIN` asks whether the load balancer has stopped using the member's servers. An agent sends it when it
+   leaves, with an empty payload.
+2. `USE` asks whether the load balancer uses the servers again.
+3. The query in `gossip.drain.hold_query` replaces both for deploys, and adds turns and fresh health checks.
+
+Every version answers the queries of the earlier versions. In a deploy, the payload of `DRAIN` and `USE` has
+the names of the services, or `ALL`.
 """
+
+import re
+from collections.abc import Mapping
 
 from gossip.serf.tags import SERVICE
 
 TAG = "lb_drain"
-ANSWERS_USE = "2"
-"""The tag's value from the version on that answers `USE`, too; before that it was 1."""
+USE_VERSION, HOLD_VERSION = 2, 3
+"""The first versions that answer `USE` and the hold query."""
+VERSION = str(HOLD_VERSION)
+"""The value of `TAG` for a load balancer of this release."""
 ROLE, BALANCER = "role", "lb"
 
 DRAIN = "lb-drain"
-"""Answered as soon as no process of the balancer has a request left there, or just before the query ends."""
-DRAINED, NOT_MINE, LAST, CUT = b"drained", b"not-mine", b"last", b"cut"
-"""No request is left; there is no such server; none could take over; some were left at the end."""
+"""Answered as soon as the servers have no request left, or just before the query times out."""
+DRAINED = b"drained"
+"""The servers get no new requests, and have none in flight."""
+NOT_MINE = b"not-mine"
+"""The load balancer has none of these servers."""
+LAST = b"last"
+"""A server stays in rotation, because no other server could replace it."""
+CUT = b"cut"
+"""Some requests were still in flight at the timeout. Their number follows."""
 SERVING = b"serving"
-"""New requests still go there, and why. Only members that run on are told: they can wait."""
+"""A server still gets new requests.
+
+A reason follows. Only a deploy gets this response, because it can wait.
+"""
 ALONE = b"no other server of its backend answers"
-"""Why, if all others are on their way out, too."""
+"""The reason for `SERVING` if all other servers are unhealthy or are being drained.
+
+Clients match this text.
+"""
 
 USE = "lb-use"
-"""Answered as soon as the balancer sends requests to all of these servers, or just before the query ends."""
-USED, UNUSED, HELD = b"used", b"unused", b"held"
-"""It does; it does not yet, and why; it does not because a person told it so."""
+"""Answered as soon as all these servers get requests, or just before the query times out."""
+USED = b"used"
+"""The servers get requests."""
+UNUSED = b"unused"
+"""A server gets no requests yet. A reason follows."""
+HELD = b"held"
+"""A server gets no requests because an operator wants it so. A reason follows."""
 
 ALL = "*"
-WORDS = b": "
-"""Between an answer and its reason."""
+REASON_SEPARATOR = b": "
 
 OUT, OUT_OTHER = "out.", "out:"
-"""How the tag of a service begins while it wants no requests, and what precedes any other, such as ``role``.
-Those of services do not get longer: all tags together have 512 bytes."""
+"""The prefixes of a drained service's tag, and of any other drained tag, such as ``role``.
+
+A service's tag keeps its length, because all tags of a member share 512 bytes.
+"""
+
+
+def version_of(tags: Mapping[str, str]) -> int | None:
+    """Return the version of this protocol that a member announces, or None if it is not a load balancer."""
+    digits = re.match(r"[0-9]{1,9}", tags.get(TAG, ""))
+    return int(digits[0]) if digits else None
 
 
 def out_name(tag: str) -> str:
-    """Return the name of a server's tag while its member wants no requests there."""
+    """Return the name that a server's tag has while its member keeps the server out of rotation."""
     return OUT + tag.removeprefix(SERVICE) if tag.startswith(SERVICE) else OUT_OTHER + tag
 
 
 def in_name(tag: str) -> str:
-    """Return the name of a tag when all servers of its member are in use."""
+    """Return the name that a tag has while all servers of its member are in rotation."""
     return SERVICE + tag.removeprefix(OUT) if tag.startswith(OUT) else tag.removeprefix(OUT_OTHER)
 
 
 def names_of(payload: bytes) -> frozenset[str] | None:
-    """Return the services that a query is about, None for all."""
+    """Return the services that a `DRAIN` or `USE` query is about, or None for all services."""
     names = frozenset(payload.decode("utf-8", "replace").split())
     return None if not names or ALL in names else names

@@ -4,10 +4,10 @@ Every load balancer sees the same holds, and orders the deploys by start time, t
 may proceed if fewer than ``max_unavailable`` deploys have started or are ahead of it.
 
 The order alone is not safe, because gossip can deliver a later hold before an earlier one. So a deploy first
-*claims* its turn in its hold, and then asks every load balancer to confirm the claim. A load balancer confirms
-only after it has seen the claim, and it counts all other claims as started deploys. Of two deploys that
-compete for the last turn, the load balancer therefore rejects at least one. The later deploy withdraws its
-claim, and the earlier one keeps it, so the earliest deploy always proceeds in the end.
+*claims* its turn in its hold, and then asks every load balancer to confirm the claim. A load balancer
+confirms only after it has seen the claim, and it counts all other claims as started deploys. Of two deploys
+that compete for the last turn, the load balancer therefore rejects at least one. The later deploy withdraws
+its claim, and the earlier one keeps it, so the earliest deploy always proceeds in the end.
 
 A partition can hide a claim. The limit therefore holds only while the hosts share a load balancer.
 """

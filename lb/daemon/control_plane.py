@@ -11,8 +11,7 @@ from lb.api.queries import QueryHandlers
 from lb.api.server import SOCKET_NAME, serve
 from lb.config import LbConfig
 from lb.controller import Controller
-from lb.drain.drain_query import DrainReport
-from lb.drain.ready_query import UseReport
+from lb.drain.responder import DrainResponder
 from lb.drift.monitor import DriftMonitor
 from lb.haproxy.api.command_socket import CommandSocket
 from lb.haproxy.balancer import HAProxyBalancer
@@ -70,12 +69,12 @@ class ControlPlane:
         agent, core = self._agent, self._core
         if (running := await core.target.running.last_good()) is not None:
             self.drift.note(running)
-        arguments = (agent, core.controller, core.target.haproxy, lambda: str(core.applier.freeze or ""))
-        drains = DrainReport(*arguments)
+        drains = DrainResponder(
+            agent, core.controller.decisions, core.balancer, lambda: str(core.applier.freeze or "")
+        )
         agent.before_finish_leave = drains.finish
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._replication.run)
             nursery.start_soon(drains.run)
-            nursery.start_soon(UseReport(*arguments).run)
             nursery.start_soon(self.drift.run)
             await serve(self._socket_path, self._routes)

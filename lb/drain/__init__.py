@@ -1,1 +1,4 @@
-"""Answers members that ask whether their servers are drained, or back in rotation."""
+"""Answers members that ask about their own servers.
+
+Only `responder` does I/O, and nothing here knows HAProxy.
+"""

@@ -1,61 +1,111 @@
-"""What the answers to members' queries have in common: each waits here until it is certain."""
+"""Connects `lb.drain.open_queries` to an agent and a load balancer: receives queries, polls, and responds."""
 
-from __future__ import annotations
-
-from abc import ABC, abstractmethod
+import logging
+from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Generic, TypeVar
 
 import trio
 
-from gossip.errors import LocalProtocolError
+from gossip.agent.agent import Agent
+from gossip.drain.protocol import DRAINED, NOT_MINE
+from gossip.errors import LocalProtocolError, RemoteProtocolError
+from gossip.serf.members import SerfMember
+from gossip.serf.queries import IncomingQuery
+from gossip.settings.duration import Seconds
+from gossip.wire.address import unpack_address
+from lb.balancer import DrainingBalancer
+from lb.drain.leave_progress import LeaveProgress
+from lb.drain.open_queries import BUSY_INTERVAL, MARGIN, QUERY_NAMES, OpenQueries, Response
+from lb.policy.reconciler import Reconciler
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+MIN_POLL_TIME = 0.5
+"""Seconds that a poll may take even if a query is due earlier."""
 
-    from gossip.agent.agent import Agent
-    from gossip.serf.queries import IncomingQuery
-    from lb.controller import Controller
-    from lb.haproxy.api.client import HAProxy
-
-Waiting = TypeVar("Waiting")
+log = logging.getLogger("lb")
 
 
-class Report(ABC, Generic[Waiting]):
-    """Answers for one HAProxy beside `agent`, with the servers that `controller` has decided on."""
+class DrainResponder:
+    """Answers the queries that reach `agent`. `blocker` returns why no changes are applied, or ""."""
 
     def __init__(
-        self, agent: Agent, controller: Controller, haproxy: HAProxy, obstacle: Callable[[], str]
+        self,
+        agent: Agent,
+        decisions: Reconciler,
+        balancer: DrainingBalancer,
+        blocker: Callable[[], str] = str,
     ) -> None:
         self._agent = agent
-        self._controller = controller
-        self._haproxy = haproxy
-        self._obstacle = obstacle  # why nothing changes, "" if that is not so
-        self._waiting: dict[tuple[str, bytes], Waiting] = {}  # by the asker's name and payload
-        self._wake = trio.Event()
+        self._balancer = balancer
+        self._blocker = blocker
+        self._queries = OpenQueries(decisions, trio.current_time())
+        self._has_queries = trio.Event()
+        self._logged_until: dict[str, float] = {}  # each leave is logged once, although it asks repeatedly
 
     async def run(self) -> None:
         """Answer until cancelled."""
-        self._agent.queries.respondents.append(self._hear)
+        self._agent.queries.respondents.append(self._receive)
         try:
             while True:
-                while self._waiting:
-                    await self._round()
-                self._wake = trio.Event()
-                await self._wake.wait()
+                while not self._queries.is_empty:
+                    await self._poll()
+                self._has_queries = trio.Event()
+                await self._has_queries.wait()
         finally:
-            self._agent.queries.respondents.remove(self._hear)
-            self._waiting.clear()
+            self._agent.queries.respondents.remove(self._receive)
 
-    @abstractmethod
-    def _hear(self, query: IncomingQuery) -> None:
-        """Let a query of ours wait; it wakes `run`."""
+    async def finish(self) -> None:
+        """Return when no leaving member awaits a response.
 
-    @abstractmethod
-    async def _round(self) -> None:
-        """Look once, answer whom there is an answer for, and pause."""
+        Once this load balancer has left, those members would stop while it still sends them requests.
+        """
+        while self._queries.leaves:  # noqa: ASYNC110 - it changes with each poll
+            await trio.sleep(BUSY_INTERVAL)
 
-    def _respond(self, queries: Iterable[IncomingQuery], answer: bytes) -> None:
-        for query in queries:
-            with suppress(LocalProtocolError):  # too late for this one
-                self._agent.queries.respond(query, answer)
+    def _receive(self, query: IncomingQuery) -> None:
+        if query.name in QUERY_NAMES:
+            member = self._agent.driver.node.member(query.source_node)
+            if member is not None and is_from(member, query):
+                self._queries.add(query, trio.current_time())
+                self._has_queries.set()
+
+    async def _poll(self) -> None:
+        start, usage = trio.current_time(), None
+        if self._queries.needs_usage:
+            with trio.move_on_at(max(self._queries.next_due, start + MIN_POLL_TIME)):
+                usage = await self._balancer.usage()
+        responses = self._queries.respond(usage, trio.current_time(), self._blocker())
+        for leave in self._queries.leaves:
+            if leave.sticky_clients.were_seen:
+                await self._mark_down(leave)
+        for response in responses:
+            # A deploy without a hold relies on this: its new release must pass a health check to get traffic.
+            if response.leave is not None and response.leave.is_deploy and response.payload == DRAINED:
+                await self._mark_down(response.leave)
+            self._send(response)
+        # With a thousand servers a poll is slow, so leave half of the time to other tasks.
+        await trio.sleep(max(self._queries.poll_interval, trio.current_time() - start))
+
+    async def _mark_down(self, leave: LeaveProgress) -> None:
+        with trio.move_on_after(MIN_POLL_TIME):
+            await self._balancer.mark_down(leave.servers)
+
+    def _send(self, response: Response) -> None:
+        for query in response.queries:
+            with suppress(LocalProtocolError):  # this query has timed out
+                self._agent.queries.respond(query, response.payload)
+        leave, now = response.leave, trio.current_time()
+        self._logged_until = {name: until for name, until in self._logged_until.items() if until > now}
+        if leave is not None and leave.status != NOT_MINE and leave.name not in self._logged_until:
+            self._logged_until[leave.name] = leave.deadline + MARGIN
+            extra = {"event": "lb.drained", "member": leave.name, "answer": response.payload.decode()}
+            log.info(
+                "told a leaving member about its server", extra=extra | {"after": Seconds(now - leave.began)}
+            )
+
+
+def is_from(member: SerfMember, query: IncomingQuery) -> bool:
+    """Return whether the response to `query` goes to `member`. No member may ask on behalf of another."""
+    try:
+        return unpack_address(query.addr, query.port) == member.address
+    except RemoteProtocolError:
+        return False

@@ -1,21 +1,27 @@
-"""HAProxy as a `lb.balancer.Balancer`: plans become configurations, and drains become server states.
+"""HAProxy as a `lb.balancer.DrainingBalancer`: plans become configurations, and drains become server states.
 
 `apply` returns at once. `lb.haproxy.sync.applier` decides when HAProxy gets the configuration, and only the
 newest one counts.
 """
 
 import logging
+from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
 
 from gossip.errors import ConfigError
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.api.statistics import ServerStatistics
+from lb.haproxy.api.traffic import traffic
+from lb.haproxy.config.check_settings import CheckSettings, check_settings
 from lb.haproxy.config.parser import ServerName
 from lb.haproxy.render.renderer import ConfigRenderer
 from lb.haproxy.sync.applier import ConfigApplier, DesiredConfig
 from lb.haproxy.sync.target import SyncTarget
 from lb.policy.health import Health
+from lb.policy.holds import HeldServers
 from lb.policy.plan import Plan, Server
+from lb.policy.usage import ServerUsage, Traffic, Usage
 
 log = logging.getLogger("lb")
 
@@ -32,6 +38,8 @@ class HAProxyBalancer:
         self._target = target
         self._plan = Plan(())
         self._healths: Mapping[Server, Health] = {}
+        self._content = b""  # the configuration that was last requested
+        self._held = HeldServers()
 
     @property
     def servers(self) -> Mapping[ServerName, Server]:
@@ -48,6 +56,73 @@ class HAProxyBalancer:
         """Drain exactly `servers`, in the running worker and in every later one."""
         self._target.admin_states.drain(_names(servers))
 
+    async def disable(self, held: HeldServers) -> None:
+        """Put the held servers into maintenance, as soon as that aborts no request."""
+        self._held = held
+        self._pass_holds_on()
+
+    def _pass_holds_on(self) -> None:
+        held = self._held
+        # Until there is a configuration, any backend may abort requests.
+        when_idle = (
+            s
+            for s in held.servers - held.stopping
+            if not self._content or self._checks(s.backend).aborts_requests
+        )
+        self._target.admin_states.disable(_names(held.servers), _names(when_idle), _names(held.unknown))
+
+    def _checks(self, backend: str) -> CheckSettings:
+        return check_settings(self._content).get(backend, CheckSettings())
+
+    async def mark_down(self, servers: Collection[tuple[str, str]]) -> None:
+        """Mark the servers DOWN, so that HAProxy ignores their cookies until their next checks pass."""
+        runtime = self._target.haproxy.runtime
+        with suppress(HAProxyError):
+            rows = await runtime.statistics()
+            await runtime.mark_down(
+                name
+                for name in (ServerName(*each) for each in servers)
+                # Nothing would bring a server without a check back UP.
+                if name in rows and rows[name].check
+                if not (rows[name].sessions and self._checks(name.backend).aborts_requests)
+            )
+
+    async def usage(self) -> Usage | None:
+        """Return the servers of the current worker, and the requests that old workers still have."""
+        states = self._target.admin_states
+        try:
+            rows, *old_workers = await self._target.haproxy.statistics_of_all_workers()
+        except HAProxyError:
+            return None
+        manual, old = await states.set_by_operator(), Counter[ServerName]()
+        for worker in old_workers:
+            old.update({name: row.sessions + row.queued for name, row in worker.items()})
+        found = {name: ServerUsage(Traffic.DRAINED, old_requests=count) for name, count in old.items()}
+        for name, state in traffic(rows).items():
+            row = rows[name]
+            is_disabling = name in states.disabled and name not in manual and state is not Traffic.MAINTENANCE
+            if is_disabling and not row.sessions:
+                states.invalidate()
+            found[name] = ServerUsage(
+                state,
+                requests=row.sessions + row.queued,
+                old_requests=old[name],
+                responses=row.responses,
+                errors=row.errors,
+                health=Health.EXCLUDED if row.is_excluded and row.health.is_up else row.health,
+                status=", ".join(filter(None, (row.status.partition(" ")[0], row.error or row.check))),
+                address=row.address,
+                is_checked=bool(row.check),
+                has_http_check=row.check.startswith("L7"),
+                check_interval=self._checks(name.backend).interval,
+                is_checking=row.is_checking,
+                is_failing="/" in row.status,  # as in "UP 1/3"
+                slow_start=row.throttle,
+                is_manual=name in manual,
+                is_disabling=is_disabling,
+            )
+        return {(name.backend, name.server): each for name, each in found.items()}
+
     async def healths(self) -> Mapping[Server, Health]:
         """Return the results of HAProxy's health checks.
 
@@ -60,10 +135,13 @@ class HAProxyBalancer:
         except HAProxyError:
             return self._healths
         manual = await self._target.admin_states.set_by_operator()
+        disabled = await self._target.admin_states.set_by_policy()
         healths = {}
         for name, server in self.servers.items():
             row = rows.get(name, ABSENT)
             health = row.health if row.address in (server.address, ABSENT.address) else _at_old_address(row)
+            if name in disabled and row.status.startswith("MAINT"):
+                health = Health.IDLE  # HAProxy does not check it
             previous = self._healths.get(server, Health.UNKNOWN)
             if health in (Health.UNKNOWN, Health.IDLE) and previous.is_down:
                 health = previous
@@ -98,6 +176,9 @@ class HAProxyBalancer:
             extra = {"event": "lb.refused", "reason": "; ".join(findings)}
             log.error("cannot render a configuration: keeping the current one", extra=extra)
             return
+        self._content = content
+        if self._held.servers:
+            self._pass_holds_on()
         self._applier.want(DesiredConfig(content, plan.reason, plan.settled_in))
 
 

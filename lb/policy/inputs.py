@@ -28,6 +28,7 @@ class PolicyInputs(Struct, frozen=True, kw_only=True):
     answering: frozenset[tuple[str, int]] = frozenset()  # hosts and ports that just accepted a connection
     drained: Mapping[str, int] = {}  # member -> when an operator drained it
     silent: frozenset[ServerKey] = frozenset()  # servers that have requests and respond to none
+    static_servers: Mapping[str, int] = {}  # backend -> the operator's own servers that could take requests
 
     def is_displaced(self, member: str, host: str) -> bool:
         """Return whether `member` is suspect and another member has taken over its agent's address at `host`.

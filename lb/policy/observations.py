@@ -22,6 +22,7 @@ from gossip.serf.effects import (
 )
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.swim.evidence import Evidence
+from lb.policy.holds import holds_by_server
 from lb.policy.plan import (
     MemberFact,
     PlanConfig,
@@ -56,9 +57,7 @@ class MemberReader:
         for rejection in rejections:
             self._report(rejection)
         active = registrations if undrained is fact else read_registrations(fact, self._config)[0]
-        drained_backends = frozenset(
-            registration.backend for registration in registrations if registration not in active
-        )
+        drained_backends = frozenset(r.backend for r in registrations) - {r.backend for r in active}
         addresses = service_addresses(undrained, self._config)
         return MemberObservation(
             member.name,
@@ -66,6 +65,7 @@ class MemberReader:
             tuple(registrations),
             drained_backends=drained_backends,
             service_addresses=addresses,
+            holds=holds_by_server(undrained, registrations, self._config),
         )
 
     def read(

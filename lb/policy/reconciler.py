@@ -11,19 +11,22 @@ time.
 """
 
 import math
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from copy import deepcopy
 from functools import partial
 
 from msgspec import Struct
 
+from gossip.drain.holds import Kind
 from gossip.serf.effects import Effect
-from gossip.serf.members import MemberStatus
+from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.node import SerfNode
 from gossip.swim.effects import NameConflict
 from lb.policy.decision import Decision, Note, PolicyPhase, PolicyState, Topic
 from lb.policy.dry_run import Forecast, forecast
 from lb.policy.health import HealthByServer
+from lb.policy.holds import HeldServers
 from lb.policy.inputs import PolicyInputs
 from lb.policy.observations import MemberReader, fact_of
 from lb.policy.plan import (
@@ -41,11 +44,14 @@ from lb.policy.plan import (
 )
 from lb.policy.rules import DrainReason
 from lb.policy.server_set import ServerSet
+from lb.policy.usage import Usage
 
 RESYNC_INTERVAL = 30.0
 """Seconds between full scans of the member list, which make up for any missed event."""
 RECENT_FAILURE_TIME = 300.0
 """Seconds for which a failed member counts towards `PolicyInputs.is_minority`."""
+UNSEEN_HOLD_TIME = 60.0
+"""Seconds after the start for which a server that was held stays disabled, until gossip mentions its member."""
 
 
 class PlanStep(Struct, frozen=True):
@@ -66,6 +72,7 @@ class Reconciler:
     """
 
     __slots__ = (
+        "_began",
         "_config",
         "_node",
         "_reader",
@@ -73,6 +80,7 @@ class Reconciler:
         "_report",
         "_resync_at",
         "_servers",
+        "_static_servers",
         "drained",
         "notes",
         "plan",
@@ -92,7 +100,8 @@ class Reconciler:
         self._report = report
         self._reader = MemberReader(config, report)
         self._node: SerfNode | None = None
-        self._resync_at = math.inf
+        self._began = self._resync_at = math.inf
+        self._static_servers: Mapping[str, int] = {}
         self._registrations: tuple[Registration, ...] = ()
         self.drained: Mapping[str, int] = {}  # member -> when an operator drained it
         self.silent: frozenset[ServerKey] = frozenset()  # servers that have requests and respond to none
@@ -108,7 +117,7 @@ class Reconciler:
 
     def begin(self, node: SerfNode, now: float) -> None:
         """Start following the members of `node`."""
-        self._node = node
+        self._node, self._began = node, now
         self._resync(node, now)
 
     def replanned(self, config: PlanConfig) -> Plan:
@@ -134,6 +143,51 @@ class Reconciler:
     def reserved_names(self) -> frozenset[str]:
         """The server names that members cannot have, because the template uses them."""
         return self._config.reserved_names
+
+    @property
+    def config(self) -> PlanConfig:
+        """The current settings."""
+        return self._config
+
+    def members(self) -> Sequence[SerfMember]:
+        """Return all members. There are none before `begin`."""
+        return self._node.members() if self._node is not None else ()
+
+    def member(self, name: str) -> SerfMember | None:
+        """Return the member `name`, if it is known."""
+        return self._node.member(name) if self._node is not None else None
+
+    @property
+    def has_holds(self) -> bool:
+        """Whether a hold covers any server. The next `handle_timeout` then depends on `note_usage`."""
+        return bool(self._servers.holds)
+
+    def note_usage(self, usage: Usage) -> None:
+        """Count the operator's own servers that could take the requests of a held server."""
+        planned = {(server.backend, server.name) for server in self.plan.servers}
+        usable = (name for name, each in usage.items() if each.traffic.is_usable and name not in planned)
+        self._static_servers = Counter(backend for backend, _ in usable)
+
+    def held(self, now: float) -> HeldServers:
+        """Return the servers to disable, as of the last `handle_timeout`."""
+        holds = self._servers.holds
+        unseen = self._servers.unseen if now < self._began + UNSEEN_HOLD_TIME else frozenset()
+        held = {s: holds[s.key] for s in self.plan.servers if s.key in holds and s.key in self.draining}
+        return HeldServers(
+            frozenset(held),
+            frozenset(s for s, hold in held.items() if hold.kind is Kind.DEPLOY and hold.forbids_traffic),
+            frozenset(server for server in self.plan.servers if server.key in unseen),
+        )
+
+    @property
+    def last_servers(self) -> frozenset[ServerKey]:
+        """The servers that are in rotation only because their backends need them."""
+        return self._servers.last_servers
+
+    @property
+    def min_servers(self) -> int:
+        """The number of servers that each backend keeps in rotation."""
+        return self._servers.min_servers
 
     @property
     def has_begun(self) -> bool:
@@ -191,8 +245,7 @@ class Reconciler:
 
     def refused(self) -> Mapping[str, str]:
         """Return the live members that advertise a server that was not accepted, each with the reason."""
-        members = self._node.members() if self._node is not None else ()
-        facts = [fact_of(member) for member in members if member.status is MemberStatus.ALIVE]
+        facts = [fact_of(member) for member in self.members() if member.status is MemberStatus.ALIVE]
         refused = {
             fact.name: "; ".join(map(str, rejections))
             for fact in facts
@@ -211,8 +264,7 @@ class Reconciler:
         Returns None if the member is unknown, or if it advertises an invalid server. A server for a backend
         that this load balancer does not have is ignored.
         """
-        member = self._node.member(name) if self._node is not None else None
-        if member is None:
+        if (member := self.member(name)) is None:
             return None
         registrations, rejections = read_registrations(as_if_undrained(fact_of(member)), self._config)
         if any(rejection.reason not in (NO_BACKEND, NOT_CONFIGURED) for rejection in rejections):
@@ -282,4 +334,5 @@ class Reconciler:
             answering=frozenset(answering),
             drained=self.drained,
             silent=self.silent,
+            static_servers=self._static_servers,
         )

@@ -4,6 +4,7 @@
 |---|---|
 | The member is alive. | It is in rotation. |
 | The member is leaving. | It is drained. Once its requests have finished, it is released. |
+| A deploy or ``gossip drain`` holds the server. | It is drained until the hold ends or reaches its check. |
 | An operator has drained the member. | It is drained until the operator undrains it. |
 | The server accepts requests but does not respond. | It is drained until it responds again. |
 | The member has left, or has withdrawn the server. | It is drained, and removed half a second later. |
@@ -24,7 +25,8 @@ probably the one that is cut off.
 then servers that should be drained stay in rotation until enough others are serving. These are the backend's
 *last servers*, and `LastServerRank` chooses them. During that time, servers whose members have left stay
 configured and drained for as long as they respond, so that one of them can take over. The only exception is a
-server whose address was taken over: it is always removed.
+server whose address was taken over: it is always removed. Nor is a server ever a last server while a deploy
+is changing it, or after that deploy has failed.
 
 The functions here do no I/O and change nothing. `lb.policy.server_set` combines their results, and its
 `_keeps_line` makes the final decision on a removal.
@@ -199,13 +201,17 @@ def keep_last(
     if _has_unchecked_server(servers, inputs):
         candidates = [server for server in candidates if not _may_stop(server, reasons[server], now)]
     candidates.sort(key=lambda server: _rank(server, reasons[server], inputs, now))
-    last = frozenset(server.key for server in candidates[:shortfall])
+    # The operator's own servers make a deploy possible, but gossip-lb never falls back on them by itself.
+    static = max((inputs.static_servers.get(server.backend, 0) for server in candidates), default=0)
+    chosen = enumerate(candidates[:shortfall])
+    last = frozenset(server.key for index, server in chosen if not server.hold or index < shortfall - static)
     return {server.key: reason for server, reason in reasons.items() if server.key not in last}, last
 
 
 def _can_be_last(server: TrackedServer, inputs: PolicyInputs) -> bool:
     """Return whether `server` would get requests if it were not drained, and may safely get them."""
     is_excluded = not server.has_weight or inputs.health(server.key) is Health.EXCLUDED
+    is_excluded |= server.hold is not None and server.hold.forbids_traffic
     return not is_excluded and not is_abandoned(server, inputs)
 
 
@@ -242,6 +248,8 @@ def _rank(server: TrackedServer, reason: DrainReason, inputs: PolicyInputs, now:
     may_stop = _may_stop(server, reason, now)
     has_outlived_agent = reason is DrainReason.GONE and not may_stop
     since = inputs.drained.get(server.member, 0) if reason is DrainReason.DRAINED else server.changed_at
+    if server.hold is not None and reason is DrainReason.LEAVING:
+        since = server.hold.since  # the same at every load balancer
     return LastServerRank(
         risk=_risk(server, reason, inputs, now),
         is_futile_handover=may_stop and inputs.health(server.key).is_drained,

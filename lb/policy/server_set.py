@@ -21,6 +21,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gossip.drain.holds import Hold
 from gossip.serf.members import MemberStatus
 from lb.policy.admission import Admission, assign
 from lb.policy.damping import FlapConfig
@@ -128,7 +129,7 @@ class ServerSet:
             status = self._trusted_status(observation, now)
             if not known[observation.member]:
                 known[observation.member] = self._match_restored_servers(observation, known)
-            statuses = {key: observation.status_of(key[1], status) for key in registrations}
+            statuses = {key: observation.status_of(key, status) for key in registrations}
             new = [
                 key
                 for key in registrations
@@ -142,6 +143,8 @@ class ServerSet:
                 known[observation.member].append(self._servers[key])
             for server in known[observation.member]:
                 server_status = statuses.get(server.key, status)
+                if server.key in registrations:
+                    server.hold = observation.holds.get(server.key)
                 server.is_disowned |= server.line is not None and observation.disowns(server.line)
                 if server.observe(server_status, registrations.get(server.key), observation.said_by, now):
                     self._deadline = min(self._deadline, now)
@@ -202,6 +205,26 @@ class ServerSet:
     def lines(self) -> tuple[Registration, ...]:
         """The server lines that the configuration should have, sorted."""
         return tuple(sorted(server.line for server in self._configured() if server.line is not None))
+
+    @property
+    def holds(self) -> Mapping[ServerKey, Hold]:
+        """The configured servers that a hold covers, whether they are drained or needed as last servers."""
+        return {server.key: server.hold for server in self._configured() if server.hold is not None}
+
+    @property
+    def unseen(self) -> frozenset[ServerKey]:
+        """The servers from the previous run whose members gossip has not mentioned yet."""
+        return frozenset(server.key for server in self._configured() if server.status is MemberStatus.NONE)
+
+    @property
+    def last_servers(self) -> frozenset[ServerKey]:
+        """The servers that are in rotation only because their backends need them."""
+        return self._last_servers
+
+    @property
+    def min_servers(self) -> int:
+        """The number of servers that each backend keeps in rotation."""
+        return self._config.min_backends
 
     @property
     def moves(self) -> tuple[Registration, ...]:

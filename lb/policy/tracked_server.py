@@ -1,9 +1,11 @@
 """The state of one server: its member's status, its registration, and its line in the configuration."""
 
 import math
+from collections.abc import Mapping
 
 from msgspec import Struct
 
+from gossip.drain.holds import Hold
 from gossip.serf.members import MemberStatus
 from lb.policy.plan import Registration, ServerKey
 
@@ -17,6 +19,7 @@ class MemberObservation(Struct, frozen=True):
     said_by: tuple[str, ...] = ()  # the members that reported the status, unless the member did so itself
     drained_backends: frozenset[str] = frozenset()  # backends in which the member has drained its own servers
     service_addresses: frozenset[tuple[str, int]] = frozenset()  # includes services without a backend here
+    holds: Mapping[ServerKey, Hold] = {}  # the servers that a deploy or a drain keeps out of rotation
 
     def disowns(self, line: Registration) -> bool:
         """Return whether the member reports that the application of `line` is no longer at that address.
@@ -29,15 +32,16 @@ class MemberObservation(Struct, frozen=True):
         )
         return is_withdrawn and (bool(line.instance) or line.address in self.service_addresses)
 
-    def status_of(self, backend: str, status: MemberStatus) -> MemberStatus:
-        """Return the status of the member's server in `backend`, given the member's own `status`.
+    def status_of(self, key: ServerKey, status: MemberStatus) -> MemberStatus:
+        """Return the status of the member's server `key`, given the member's own `status`.
 
         A server that its member has drained counts as leaving: it gets no new requests, and it may come back.
         If the agent fails during that time, the server counts as having left, because it was not meant to get
         requests anyway.
         """
         when_drained = {MemberStatus.ALIVE: MemberStatus.LEAVING, MemberStatus.FAILED: MemberStatus.LEFT}
-        return when_drained.get(status, status) if backend in self.drained_backends else status
+        is_drained = key[1] in self.drained_backends or key in self.holds
+        return when_drained.get(status, status) if is_drained else status
 
 
 class TrackedServer:
@@ -50,6 +54,7 @@ class TrackedServer:
         "changed_at",
         "configured_at",
         "confirmed_since",
+        "hold",
         "is_disowned",
         "key",
         "line",
@@ -67,6 +72,7 @@ class TrackedServer:
         self.line = line  # the configured line, or None
         # See `MemberObservation.disowns`. This lasts until the member advertises the server again.
         self.is_disowned = False
+        self.hold: Hold | None = None  # as of the last observation that had this server
         self.configured_at = -math.inf  # when the server was configured at its current address
         self.returned_at = -math.inf if line else now  # when the member joined or rejoined
         self.released_until = -math.inf  # the time by which a released server is expected to stop

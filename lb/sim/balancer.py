@@ -21,8 +21,8 @@ from gossip.drain.protocol import CUT, NOT_MINE
 from gossip.serf.members import MemberStatus
 from gossip.sim.driver import TIME_TOLERANCE
 from gossip.sim.host import PauseMode
-from lb.drain.drain_query import LOOK_INTERVAL as IDLE_DRAIN_POLL_INTERVAL
-from lb.drain.drain_query import MARGIN, Departures
+from lb.drain.leave_progress import Departures
+from lb.drain.open_queries import BUSY_INTERVAL, IDLE_INTERVAL, MARGIN
 from lb.policy.health import Health
 from lb.policy.plan import MemberFact, PlanConfig, Registration, read_registrations
 from lb.policy.reconciler import Reconciler
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from gossip.serf.effects import Effect
     from gossip.sim.cluster import Cluster
     from gossip.sim.host import Host
-    from lb.drain.drain_query import Leaver
+    from lb.drain.leave_progress import LeaveProgress
     from lb.policy.health import HealthByServer
     from lb.policy.plan import MappedName, Plan, Rejection, Server, ServerKey
     from lb.policy.reconciler import PlanStep
@@ -55,8 +55,6 @@ FROZEN_POLL_INTERVAL = 0.25
 """Seconds between checks of whether a frozen host is running again."""
 WATCH_INTERVAL = 1.0
 """Seconds until drains are applied to a worker that was started externally (see `lb.haproxy.sync`)."""
-DRAIN_POLL_INTERVAL = 0.05
-"""Seconds between polls of a leaving server's requests in flight (see `lb.drain.drain_query`)."""
 
 
 class Leave:
@@ -99,7 +97,7 @@ class SimulatedBalancer:
         self._clock = -inf  # the host's monotonic time, as last passed to the reconciler
         self._wake_at = inf  # in simulation time
         self._departures = Departures()
-        self._leavers: dict[str, Leaver] = {}
+        self._leaves: dict[str, LeaveProgress] = {}
         # The plan and the drains that were last sent to HAProxy.
         self._applied: tuple[Plan | None, frozenset[ServerKey]] = (None, frozenset())
         seed = f"{cluster.seed}/{host.name}"
@@ -132,7 +130,7 @@ class SimulatedBalancer:
 
     def stop(self) -> None:
         """Stop the load balancer process. HAProxy keeps running, and the server list is kept."""
-        self._leavers.clear()
+        self._leaves.clear()
         self.reconciler = None
 
     def set_drained(self, drained: Mapping[str, int]) -> None:
@@ -143,13 +141,13 @@ class SimulatedBalancer:
             self.wake_soon()
 
     def handle_drain_query(self, leave: Leave, deadline: float) -> None:
-        """Start handling a drain query, as `lb.drain.drain_query` does. Repeated queries are ignored."""
+        """Start handling a drain query, as `lb.drain.responder` does. Repeated queries are ignored."""
         name = leave.host.name
-        if self.reconciler is not None and name not in self._leavers:
+        if self.reconciler is not None and name not in self._leaves:
             now = self._cluster.now
             servers = self.reconciler.plan.servers
-            self._leavers[name] = leaver = self._departures.admit(name, servers, deadline - MARGIN, now)
-            self._poll_drain(leaver, leave, self._host.life)
+            self._leaves[name] = progress = self._departures.begin(name, servers, deadline - MARGIN, now)
+            self._poll_drain(progress, leave, self._host.life)
 
     def wake_soon(self) -> None:
         """Schedule a decision for right after the current event."""
@@ -163,28 +161,28 @@ class SimulatedBalancer:
         if self.reconciler.observe(effects, self._local_time(host)):
             self.wake_soon()
 
-    def _poll_drain(self, leaver: Leaver, leave: Leave, life: int) -> None:
+    def _poll_drain(self, progress: LeaveProgress, leave: Leave, life: int) -> None:
         host, now = self._host, self._cluster.now
         if host.life != life or self.reconciler is None:
             return
         if host.stall is PauseMode.NONE:
-            statistics = self.haproxy.statistics()
-            if statistics is not None and leaver.servers:
-                leaver.judge(statistics)
-            if leaver.answer == NOT_MINE or leaver.is_certain(now):
-                self._respond(self.reconciler, leaver, leave)
+            usage = self.haproxy.usage()
+            if usage is not None and progress.servers:
+                progress.observe(usage)
+            if progress.status == NOT_MINE or progress.is_final(now):
+                self._respond(self.reconciler, progress, leave)
                 return
-        delay = IDLE_DRAIN_POLL_INTERVAL if leaver.idle_looks else DRAIN_POLL_INTERVAL
-        self._cluster.schedule.at(now + delay, partial(self._poll_drain, leaver, leave, life))
+        delay = IDLE_INTERVAL if progress.idle_polls else BUSY_INTERVAL
+        self._cluster.schedule.at(now + delay, partial(self._poll_drain, progress, leave, life))
 
-    def _respond(self, lb: Reconciler, leaver: Leaver, leave: Leave) -> None:
+    def _respond(self, lb: Reconciler, progress: LeaveProgress, leave: Leave) -> None:
         now, name = self._cluster.now, self._host.name
-        del self._leavers[leaver.name]
-        self._departures.note(leaver, lb, now)
-        if leaver.servers:
-            self._log.append(f"{now:9.3f}  {name} tells {leaver.name}: {leaver.answer.decode()}")
-        if not leaver.answer.startswith(CUT):
-            self._servers.release(leave.host, name, leaver.answer)
+        del self._leaves[progress.name]
+        self._departures.release(progress, lb, now)
+        if progress.servers:
+            self._log.append(f"{now:9.3f}  {name} tells {progress.name}: {progress.status.decode()}")
+        if not progress.status.startswith(CUT):
+            self._servers.release(leave.host, name, progress.status)
         self._deliver_response(leave, name)
 
     def _arm(self, at: float) -> None:

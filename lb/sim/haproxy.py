@@ -10,13 +10,13 @@ the default template.
 
 from __future__ import annotations
 
+from collections import Counter
 from functools import partial
 from typing import TYPE_CHECKING
 
-from lb.drain.drain_query import Look
-from lb.haproxy.api.statistics import ServerStatistics
 from lb.haproxy.config.parser import ServerName
 from lb.policy.health import Health
+from lb.policy.usage import ServerUsage, Traffic, Usage
 from lb.sim.servers import ConnectFailure, ServerProcess
 
 if TYPE_CHECKING:
@@ -155,10 +155,10 @@ class WorkerServer:
             return self.health
         return {Health.UP: Health.DRAINED, Health.UNKNOWN: Health.IDLE}.get(self.health, self.health)
 
-    def row(self) -> ServerStatistics:
-        """Return the server's row in ``show stat``."""
-        status = "DOWN" if not self.is_up else "DRAIN" if self.is_drained else "UP"
-        return ServerStatistics(status, self.in_flight, responses=self.responses)
+    def usage(self, old_requests: int) -> ServerUsage:
+        """Return the server's usage, as `lb.haproxy.balancer` would report it."""
+        traffic = Traffic.DOWN if not self.is_up else Traffic.DRAINED if self.is_drained else Traffic.ACTIVE
+        return ServerUsage(traffic, self.in_flight, old_requests, self.responses)
 
 
 class SimulatedWorker:
@@ -170,10 +170,10 @@ class SimulatedWorker:
         self.requests: dict[int, SimulatedRequest] = {}
         self.has_drains = False  # whether drains have been applied to this worker yet
 
-    def table(self) -> dict[ServerName, ServerStatistics]:
-        """Return the worker's response to ``show stat``."""
+    def table(self) -> dict[ServerName, WorkerServer]:
+        """Return the servers that ``show stat`` lists."""
         self.removed = [server for server in self.removed if server.in_flight]
-        return {server.name: server.row() for server in (*self.removed, *self.servers.values())}
+        return {server.name: server for server in (*self.removed, *self.servers.values())}
 
 
 class SimulatedHAProxy:
@@ -213,12 +213,17 @@ class SimulatedHAProxy:
             if s.key in found and found[s.key].address == (s.host, s.port)
         }
 
-    def statistics(self) -> Look | None:
-        """Return the statistics of all workers, or None while HAProxy is not running."""
+    def usage(self) -> Usage | None:
+        """Return the usage of all servers, or None while HAProxy is not running."""
         if self._worker is None:
             return None
         self._old = [worker for worker in self._old if worker.requests]
-        return Look(1, self._worker.table(), tuple(worker.table() for worker in self._old))
+        old = Counter[ServerName]()
+        for worker in self._old:
+            old.update({name: server.in_flight for name, server in worker.table().items()})
+        found = {name: ServerUsage(Traffic.DRAINED, old_requests=count) for name, count in old.items()}
+        found |= {name: server.usage(old[name]) for name, server in self._worker.table().items()}
+        return {(name.backend, name.server): each for name, each in found.items()}
 
     def has_server(self, backend: str, address: SocketAddress) -> bool:
         """Return whether `backend` has a configured server at `address`."""

@@ -19,9 +19,10 @@ from msgspec.structs import replace
 from gossip.serf.members import MemberStatus
 from lb.haproxy.api.command_socket import HAProxyError, NotListeningError
 from lb.haproxy.api.statistics import FIRST_CHECK
-from lb.haproxy.api.traffic import Traffic, traffic
+from lb.haproxy.api.traffic import traffic
 from lb.haproxy.config.parser import ServerName
 from lb.policy.rules import DrainReason
+from lb.policy.usage import Traffic
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping
@@ -215,7 +216,7 @@ class Outcomes:
         for name, row in rows.items():
             if name.backend not in backends or name in manual:
                 continue
-            is_drained = row.status.startswith("DRAIN") and name in drained_by_us
+            is_drained = row.status.startswith(("DRAIN", "MAINT")) and name in drained_by_us
             is_pending = row.is_up if name in wanted else is_drained
             if is_pending or _awaits_check(row):
                 return False

@@ -14,10 +14,11 @@ from lb.decision_log import waits_and_remedies
 from lb.haproxy.api import statistics
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.api.statistics import FULL_THROTTLE
-from lb.haproxy.api.traffic import Traffic, serving, traffic
+from lb.haproxy.api.traffic import serving, traffic
 from lb.haproxy.config.parser import ServerName
 from lb.policy.decision import PolicyPhase, Reason, Topic
 from lb.policy.plan import Server, ServerKey
+from lb.policy.usage import Traffic
 from lb.status.recent_changes import ChangeHistory
 
 if TYPE_CHECKING:

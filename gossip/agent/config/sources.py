@@ -19,11 +19,13 @@ from gossip.errors import ConfigError
 from gossip.host_port import parse_port
 from gossip.safe_read import read_text
 from gossip.serf.tags import SERVICE, split_service_address
+from gossip.service_spec import split_weights
 from gossip.settings.config_files import read_config_files
 from gossip.settings.lenient import bare
 from gossip.settings.locations import CONFIG_FILE, default_file, named_file
 from gossip.settings.merge import Merged, merge
 from gossip.settings.source import Source, environment_source, flag_source
+from gossip.weights import CONFIGURED_PREFIX
 from gossip.wire.keyring import decode_key
 
 DEFAULT_FILE_NAME = "agent.toml"
@@ -116,11 +118,18 @@ def _with_tags_from_file(config: AgentConfig) -> AgentConfig:
     # Undrain all services, so that a host that went down during a deploy returns to rotation.
     undrained = {tag for tag, value in tags.items() if tag.startswith(OUT_OTHER) or _is_address_list(value)}
     tags = {in_name(tag) if tag in undrained else tag: value for tag, value in tags.items()}
+    for name in config.services:  # the file may still have a weight that was removed from the settings
+        tags.pop(CONFIGURED_PREFIX + name, None)
     return msgspec.structs.replace(config, tags=tags)
 
 
 def _service_tags(services: Mapping[str, str]) -> dict[str, str]:
-    return {f"{SERVICE}{name}": addresses for name, addresses in services.items()}
+    tags = {}
+    for name, endpoints in services.items():
+        tags[SERVICE + name], weights = split_weights(endpoints)
+        if weights:
+            tags[CONFIGURED_PREFIX + name] = weights
+    return tags
 
 
 def _is_address_list(value: str) -> bool:

@@ -10,7 +10,7 @@ from gossip.agent.docker.containers import ContainerServer
 from gossip.agent.docker.sockets import candidate_sockets
 from gossip.agent.docker.tag_budget import Allocation, allocate
 from gossip.agent.docker.watcher import Watcher
-from gossip.drain.protocol import BALANCER, ROLE
+from gossip.agent.holds import notify_balancers
 from gossip.errors import LocalProtocolError
 from gossip.serf.tags import SERVICE
 
@@ -46,13 +46,6 @@ async def announce_containers(agent: "Agent", nursery: trio.Nursery) -> None:
     with trio.move_on_after(STARTUP_TIMEOUT):
         await watcher.scanned.wait()
     announcer.announce()
-
-
-def notify_balancers(agent: "Agent") -> None:
-    """Ping every load balancer. The ping carries the new tags, which gossip may take a second to deliver."""
-    for member in agent.members():
-        if member.tags.get(ROLE) == BALANCER:
-            agent.check_member(member.name)
 
 
 class Announcer:

@@ -17,6 +17,7 @@ from gossip.agent.agent import Agent
 from gossip.agent.keys import QUERY_NAME
 from gossip.agent.log.handlers import dropped_lines
 from gossip.agent.state import tags_file
+from gossip.drain.holds import with_holds
 from gossip.drain.protocol import in_name, out_name
 from gossip.errors import GossipError, LocalProtocolError, RemoteProtocolError, os_reason
 from gossip.ipc.bodies import (
@@ -123,7 +124,7 @@ async def change_tags(agent: Agent, request: IpcRequest) -> None:
         raise CommandError(TAGS_TOO_LONG) from None
     path = Path(agent.config.tags_file) if agent.config.tags_file else None
     try:
-        token = tags_file.change_tags(lambda _: agent.set_tags(tags), own, path)
+        token = tags_file.change_tags(lambda _: agent.set_tags(tags), with_holds(own, ()), path)
     except LocalProtocolError as error:
         raise CommandError(str(error)) from None
     except OSError as error:

@@ -6,6 +6,7 @@ counted, so the producer never waits.
 
 import logging
 import threading
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 
@@ -90,6 +91,7 @@ class EventFeed:
     def add(self, stream: EventStream) -> None:
         """Send events to `stream` from now on."""
         self._streams[stream] = None
+        self._agent.holds.subscriptions.update(name for _, name in stream.wanted.wanted)
         if self._events is None:
             self._events = CoalescedEvents(self._on_event, self._agent.members())
             self._agent.driver.observers.append(self._events.observe)
@@ -98,7 +100,9 @@ class EventFeed:
 
     def remove(self, stream: EventStream) -> None:
         """Stop sending events to `stream`."""
-        self._streams.pop(stream, None)
+        if stream in self._streams:
+            del self._streams[stream]
+            self._agent.holds.subscriptions -= Counter(name for _, name in stream.wanted.wanted)
 
     def close(self) -> None:
         """Stop observing the agent."""

@@ -16,6 +16,7 @@ import trio
 from gossip.agent.config.cross_checks import ENVIRONMENT_PREFIX
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.systemd_unit import key_file_version, refresh_variables
+from gossip.drain.holds import holds_in
 from gossip.drain.protocol import out_name
 from gossip.errors import ConfigError, LocalProtocolError
 from gossip.settings.setting import live_settings
@@ -63,6 +64,7 @@ class Reloader:
             agent.use_handlers(reloaded.event_handlers)
             present = agent.driver.node.tags
             tags = {out_name(n) if out_name(n) in present else n: tag for n, tag in reloaded.tags.items()}
+            tags |= {hold.tag: hold.value for hold in holds_in(present)}
             own = agent.own_tags
             if tags != own:  # the tags may also have been changed over RPC
                 found = {name: tag for name, tag in present.items() if name not in own}

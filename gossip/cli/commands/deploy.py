@@ -1,38 +1,27 @@
-"""``gossip deploy``, ``drain`` and ``undrain``: change a host's software while no load balancer uses it.
+"""``gossip deploy``, ``drain`` and ``undrain``: the flags. `gossip.drain` has the procedures."""
 
-Exit codes: that of the command, if it fails; `TIMED_OUT`, as of timeout(1), if the load balancers do not
-follow in time.
-"""
-
-import signal
-import subprocess
-from collections.abc import Callable, Sequence
-from types import FrameType
-from typing import TYPE_CHECKING, ParamSpec, TypeVar
+import os
+from collections.abc import Callable, Coroutine, Sequence
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 import click
 
 from gossip.cli.go_flags import SerfCommand
-from gossip.cli.output import report_progress
-from gossip.cli.process import INTERRUPTED
-from gossip.cli.rpc_options import agent_options
-from gossip.errors import CommandFailedError, os_reason
-from gossip.escape import one_line
+from gossip.cli.help import documented
+from gossip.cli.output import format_option, report_progress, show_json
+from gossip.cli.rpc_options import agent_options, connected
+from gossip.errors import CommandFailedError, ConfigError, os_reason
 from gossip.settings.duration import parse_duration
 
 if TYPE_CHECKING:
-    from gossip.cli.rollout import Rollout
+    from gossip.drain.host import Host
+    from gossip.drain.outcome import Options, Outcome
 
-TIMED_OUT, NOT_RUN = 124, 127
-SIGNALLED = 128
-"""What a shell adds to the number of the signal that ended a command."""
+    Procedure = Callable[[Host, Options], Coroutine[None, None, Outcome]]
 
+ID_BYTES = 3
 P = ParamSpec("P")
 R = TypeVar("R")
-
-
-class Terminated(BaseException):
-    """This process should end."""
 
 
 def _duration(_ctx: click.Context, param: click.Parameter, text: str) -> float:
@@ -42,135 +31,168 @@ def _duration(_ctx: click.Context, param: click.Parameter, text: str) -> float:
         raise click.BadParameter(str(error), param=param) from None
 
 
-def service_options(command: Callable[P, R]) -> Callable[P, R]:
-    """Add ``--service`` and ``--role-tag``, passed as `service` and `role_tag`."""
+def _check(_ctx: click.Context, param: click.Parameter, text: str) -> str:
+    is_plain = text.isascii() and text.isprintable() and not set(" []") & set(text)
+    if text and not (is_plain and text.startswith(("/", "http://")) and not text.startswith("//")):
+        advice = "write a path such as /health, or http://HOST/PATH to send that Host header"
+        raise click.BadParameter(f"{text[:70]!r}: {advice}", param=param)
+    return text
+
+
+def _duration_option(name: str, default: str, text: str) -> Callable[[Callable[P, R]], Callable[P, R]]:
+    return click.option(
+        name, metavar="DURATION", default=default, show_default=True, callback=_duration, help=text
+    )
+
+
+def common_options(command: Callable[P, R]) -> Callable[P, R]:
+    """Add the flags that all three commands have."""
     service = click.option(
-        "--service", metavar="NAME", multiple=True, help="Only this service; repeatable.  [default: all]"
+        "--service",
+        metavar="NAME[=PORT]",
+        multiple=True,
+        help="Only this service, or only its instance at PORT. Repeatable.  [default: all services]",
     )
     role_tag = click.option(
-        "--role-tag", default="role", show_default=True, help="The load balancers' setting of this name."
+        "--role-tag", default="role", show_default=True, help="The role_tag setting of the load balancers."
     )
-    return service(role_tag(command))
+    require_all = click.option(
+        "--require-all-balancers", is_flag=True, help="Fail if any load balancer has left or failed."
+    )
+    return service(role_tag(require_all(format_option(agent_options(command)))))
 
 
-drain_timeout = click.option(
+drain_timeout = _duration_option(
     "--drain-timeout",
-    metavar="DURATION",
-    default="60s",
-    show_default=True,
-    callback=_duration,
-    help="How long requests may take to end; then the rest is cut.",
+    "60s",
+    "How long to wait for requests in flight. Requests that last longer are aborted.",
 )
-up_timeout = click.option(
-    "--up-timeout",
-    metavar="DURATION",
-    default="120s",
-    show_default=True,
-    callback=_duration,
-    help="How long it may take until every load balancer uses the services again.",
+up_timeout = _duration_option(
+    "--up-timeout", "120s", "How long to wait until every load balancer uses the services again."
+)
+check_option = click.option(
+    "--check",
+    metavar="PATH",
+    default="",
+    callback=_check,
+    help="A service gets traffic only after GET PATH returns 2xx or 3xx. "
+    "Write http://HOST/PATH to send that Host header.",
 )
 
 
+@documented(
+    "gossip deploy --check /health -- systemctl restart shop",
+    "# All hosts at once: they take turns, and stop at the first failure.",
+    "pssh -t 0 -h hosts gossip deploy --soak 30s -- ./release.sh",
+    exit_codes={
+        0: "COMMAND succeeded, and every load balancer has checked the services again.",
+        1: "The agent cannot be reached. Also, COMMAND's own exit code is passed on.",
+        124: "The deploy was cancelled, timed out or is unhealthy. The last line says whether COMMAND ran.",
+        127: "COMMAND could not be started.",
+    },
+)
 @click.command(cls=SerfCommand, context_settings={"allow_interspersed_args": False})
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
-@service_options
+@check_option
+@_duration_option(
+    "--soak", "0s", "Watch the new release for this long, and drain it if it has more 5xx than its peers."
+)
+@_duration_option("--turn-timeout", "30m", "How long to wait for the deploys of other hosts.")
 @drain_timeout
 @up_timeout
-@agent_options
-def deploy(
-    *,
-    command: Sequence[str],
-    service: Sequence[str],
-    role_tag: str,
-    drain_timeout: float,
-    up_timeout: float,
-    rpc_addr: str,
-    rpc_auth: str,
-) -> int:
-    """Run COMMAND while no load balancer uses this host, and end when all use it again.
+@common_options
+def deploy(*, command: Sequence[str], **flags: Any) -> int:  # noqa: ANN401
+    """Run COMMAND while this host is out of rotation, and wait until it is back in rotation.
 
-    COMMAND restarts or replaces the services. If it fails, its exit code is passed on, and what still accepts
-    connections is announced again.
+    COMMAND restarts or replaces the services. Hosts that deploy at the same time take turns. If COMMAND fails
+    after it has replaced a service, or the new release is unhealthy, the service stays drained.
     """
-    rollout = _begin(rpc_addr, rpc_auth, service, role_tag)
+    from gossip.drain.deploy import deploy  # `gossip --help` must not pay for these imports
 
-    def act() -> int:
-        rollout.take_out(drain_timeout)
-        code = _run(command)
-        if code == 0:
-            rollout.bring_back(up_timeout)
-        else:
-            rollout.give_up()
-        return code
-
-    return _carry_out(rollout, act)
+    return _run(deploy, flags, command)
 
 
+@documented(
+    "gossip drain --service shop",
+    exit_codes={124: "A load balancer did not confirm the drain. The services stay in rotation."},
+)
 @click.command(cls=SerfCommand)
-@service_options
 @drain_timeout
-@agent_options
-def drain(
-    *, service: Sequence[str], role_tag: str, drain_timeout: float, rpc_addr: str, rpc_auth: str
-) -> int:
-    """Take this host's services out, and end when no load balancer uses them any more."""
-    rollout = _begin(rpc_addr, rpc_auth, service, role_tag)
-    return _carry_out(rollout, lambda: rollout.take_out(drain_timeout))
+@common_options
+def drain(**flags: Any) -> int:  # noqa: ANN401
+    """Take this host's services out of rotation, and wait until no load balancer uses them.
+
+    The drain lasts until 'gossip undrain' or a reboot. To drain a member by its name from a load balancer,
+    use 'gossip-lb drain'.
+    """
+    from gossip.drain.manual import drain
+
+    return _run(drain, flags)
 
 
+@documented(
+    "gossip undrain --service shop",
+    exit_codes={124: "A service is not ready, or a load balancer does not use it."},
+)
 @click.command(cls=SerfCommand)
-@service_options
+@check_option
+@click.option("--force", is_flag=True, help="Also end the hold of a deploy that is still running.")
 @up_timeout
-@agent_options
-def undrain(*, service: Sequence[str], role_tag: str, up_timeout: float, rpc_addr: str, rpc_auth: str) -> int:
-    """Bring this host's services back, and end when every load balancer uses them."""
-    rollout = _begin(rpc_addr, rpc_auth, service, role_tag, is_back=True)
-    return _carry_out(rollout, lambda: rollout.bring_back(up_timeout))
+@common_options
+def undrain(**flags: Any) -> int:  # noqa: ANN401
+    """Put this host's services back into rotation, after 'gossip drain' or a failed deploy."""
+    from gossip.drain.manual import undrain
+
+    main_pid = os.environ.get("MAINPID", "")  # set by systemd for ExecStartPost
+    return _run(undrain, flags, service_pid=int(main_pid[:9]) if main_pid.isdecimal() else 0)
 
 
-def _begin(
-    rpc_addr: str, rpc_auth: str, services: Sequence[str], role_tag: str, *, is_back: bool = False
-) -> "Rollout":
-    from gossip.cli.rollout import Rollout  # `gossip --help` must not pay for it
+def _run(
+    procedure: "Procedure", flags: dict[str, Any], command: Sequence[str] = (), service_pid: int = 0
+) -> int:
+    """Run `procedure` on this host, and return its exit code."""
+    import msgspec
 
-    return Rollout(rpc_addr, rpc_auth, services, role_tag, is_back=is_back)
+    from gossip.cli.child_command import DEPLOY_VARIABLE, ChildCommand
+    from gossip.cli.deploy_host import RealHost, run_blocking
+    from gossip.drain.holds import holds_in
+    from gossip.drain.host import AgentLostError, Interrupted
+    from gossip.drain.outcome import Options
+    from gossip.drain.targets import all_targets, parse_target
 
-
-def _carry_out(rollout: "Rollout", act: Callable[[], int | None]) -> int:
-    """Return the exit code of `act`; whatever ends it early, the services are not left out if they run."""
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        if signal.getsignal(number) is not signal.SIG_IGN:  # as under nohup
-            signal.signal(number, _end)
+    agent = flags.pop("rpc_addr"), flags.pop("rpc_auth")
+    wants_json = flags.pop("output_format") == "json"
+    services = tuple(map(parse_target, flags.pop("service")))
+    options = Options(id=os.urandom(ID_BYTES).hex(), services=services, **flags)
+    with connected(*agent, doing="asking for the services") as client:
+        tags = client.stats().get("tags", {})
+    outer = [hold for hold in holds_in(tags) if hold.id == os.environ.get(DEPLOY_VARIABLE)]
+    wanted = services or all_targets(tags, options.role_tag)
+    if command and outer and outer[0].overlaps(wanted):
+        if not all(map(outer[0].includes, wanted)):
+            raise ConfigError(f"the outer deploy holds only {outer[0].services}: give it all the services")
+        return _run_nested(command)
+    child = ChildCommand(command, options.id, keeps_stdout_clean=wants_json) if command else None
+    host = RealHost(agent, options.id, child, service_pid)
     try:
-        return act() or 0
-    except CommandFailedError as error:
-        report_progress(one_line(str(error)))
-        code = TIMED_OUT
-    except (KeyboardInterrupt, Terminated) as error:
-        code = INTERRUPTED if isinstance(error, KeyboardInterrupt) else SIGNALLED + signal.SIGTERM
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, signal.SIG_IGN)  # a second one would leave the services out
-    rollout.give_up()
-    return code
+        host.handle_signals()
+        outcome = run_blocking(procedure(host, options))
+    except AgentLostError as error:
+        raise CommandFailedError(f"Error asking for the services: {error}") from None
+    except Interrupted as signal:
+        return signal.exit_code
+    if wants_json:
+        show_json(msgspec.to_builtins(outcome))
+    return outcome.exit_code
 
 
-def _end(_signal: int, _frame: FrameType | None) -> None:
-    raise Terminated
+def _run_nested(command: Sequence[str]) -> int:
+    """Run the command of a deploy inside another deploy, which it would otherwise wait for forever."""
+    from gossip.cli.child_command import NOT_RUN
 
-
-def _run(command: Sequence[str]) -> int:
-    """Run `command` to its end and return its exit code, as a shell would; signals are passed on to it."""
+    report_progress("an outer deploy already holds these services: only running the command")
     try:
-        process = subprocess.Popen(command)  # noqa: S603 - that is what it is for
+        os.execvp(command[0], list(command))  # noqa: S606
     except OSError as error:
-        report_progress(f"cannot run {one_line(command[0])}: {os_reason(error)}")
-        return NOT_RUN
-    while True:
-        try:
-            code = process.wait()
-        except KeyboardInterrupt:  # a terminal tells the command, too
-            continue
-        except Terminated:
-            process.terminate()
-            continue
-        return code if code >= 0 else SIGNALLED - code
+        report_progress(f"cannot run {command[0]}: {os_reason(error)}")
+    return NOT_RUN

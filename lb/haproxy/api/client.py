@@ -8,7 +8,8 @@ reload, and only the worker's Runtime API can report what is loaded. A reload ha
 3. Send ``reload`` to the master and wait for a new worker.
 4. Poll the worker until it reports the digest and the servers of the configuration. Only then does the reload
    count as successful.
-5. Empty the state file, so that a later reload by another process does not load stale state.
+5. Empty the state file, so that a later reload by another process does not load stale state. Only the
+   drains are written back (`HAProxy.save_states`).
 """
 
 import os
@@ -34,7 +35,7 @@ from lb.haproxy.api.servers_state import (
     describe_difference,
     servers_to_compare,
 )
-from lb.haproxy.api.state_file import EMPTY_STATE, build_state_file, new_server_lines
+from lb.haproxy.api.state_file import EMPTY_STATE, admin_state_file, build_state_file, new_server_lines
 from lb.haproxy.config.parser import (
     ServerName,
     configured_servers,
@@ -159,6 +160,18 @@ class HAProxy:
         with suppress(OSError):
             os.truncate(self._state_file, len(EMPTY_STATE))  # truncating works on a full disk
 
+    async def save_states(self, states: Mapping[ServerName, AdminState]) -> None:
+        """Put `states` into the state file, so that they survive a reload or restart by another process.
+
+        Raises:
+            HAProxyError: the worker does not respond, or the state file cannot be written.
+        """
+        if not states:
+            self.truncate_state_file()
+            return
+        addresses = [row.address for row in await self.runtime.servers()]
+        self._write_state(admin_state_file(addresses, states))
+
     async def load_config(
         self,
         content: bytes,
@@ -261,6 +274,22 @@ class HAProxy:
         for worker in (await self.master.processes()).old_workers:
             for name in servers:
                 await self.master.ask(f"@!{worker} {shutdown_sessions_command(name)}")
+
+    async def statistics_of_all_workers(self) -> list[Mapping[ServerName, statistics.ServerStatistics]]:
+        """Return the statistics of the current worker, followed by those of the old workers.
+
+        The old workers are rerouted first, so their requests in flight are the last ones at a drained server.
+
+        Raises:
+            HAProxyError: a worker does not respond.
+        """
+        found = await self.master.processes()
+        if found.worker is None or (found.old_workers and not await self.reroute_old_workers()):
+            raise HAProxyError("a worker does not respond")
+        return [
+            statistics.parse(await self.master.ask(f"@!{worker} {statistics.COMMAND}"))
+            for worker in (found.worker, *found.old_workers)
+        ]
 
     async def reroute_old_workers(self) -> bool:
         """Route old workers away from servers that the current worker does not use.

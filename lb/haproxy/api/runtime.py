@@ -178,6 +178,46 @@ class RuntimeApi:
         if errors:
             raise HAProxyError(f"haproxy refused to set servers to {state}: {errors[0][:200]}")
 
+    async def mark_down(self, servers: Iterable[ServerName]) -> None:
+        """Mark `servers` DOWN until their health checks pass again.
+
+        Raises:
+            UnreachableError: the worker does not respond.
+        """
+        await self._send(f"set server {require_safe_name(name)} health down" for name in servers)
+
+    async def end_maintenance(self, servers: Collection[ServerName]) -> None:
+        """Move `servers` from maintenance to drained, and make them pass a new health check.
+
+        HAProxy calls a server UP as soon as its maintenance ends. That is left as it is for a server without
+        a health check, and in a backend whose requests would otherwise all fail.
+
+        Raises:
+            HAProxyError: the worker does not respond.
+        """
+        rows = await self.servers()
+        serving = {row.address.name.backend for row in rows if row.is_serving}
+        checked = {row.address.name for row in rows if row.has_check and row.address.name.backend in serving}
+        await self._send(
+            f"set server {require_safe_name(name)} state drain"
+            + f";set server {name} health down" * (name in checked)
+            for name in servers
+        )
+
+    async def set_agent_checks(self, servers: Iterable[ServerName], *, enabled: bool) -> None:
+        """Start or stop the agent checks of those `servers` that have one. An agent's "ready" ends a drain.
+
+        Raises:
+            UnreachableError: the worker does not respond.
+        """
+        await self._send(
+            f"{'enable' if enabled else 'disable'} agent {require_safe_name(n)}" for n in servers
+        )
+
+    async def _send(self, commands: Iterable[str]) -> None:
+        for line in _batch_commands(commands):
+            await self._socket.ask(line)
+
     async def enable_checks(self, servers: Iterable[ServerName]) -> None:
         """Start the health checks and agent checks that are configured for `servers`.
 

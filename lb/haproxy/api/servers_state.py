@@ -61,9 +61,14 @@ class ServerRow(Struct, frozen=True):
         """The result of HAProxy's health checks. A server starts as running, before its first check."""
         if self.operation == _STOPPED:
             return Health.DOWN
-        if not self.check_bits & _CHECK_CONFIGURED:
+        if not self.has_check:
             return Health.UNCHECKED
         return Health.UP if self.check_result else Health.UNKNOWN
+
+    @property
+    def has_check(self) -> bool:
+        """Whether the server has a health check."""
+        return bool(self.check_bits & _CHECK_CONFIGURED)
 
     @property
     def is_serving(self) -> bool:

@@ -145,10 +145,23 @@ def new_server_lines(
     Without such a line, a new server would receive requests until a command changes its state.
     """
     present = {row.address.name for row in parse_servers(table)}
+    return _state_lines((server for server in servers if server.name not in present), states)
+
+
+def admin_state_file(servers: Iterable[ServerAddress], states: Mapping[ServerName, AdminState]) -> bytes:
+    """Return a state file that gives `servers` their `states`, and changes nothing else about them."""
+    return "\n".join(
+        (STATE_VERSION, f"# {' '.join(COLUMNS)}", *_state_lines(servers, states).values(), "")
+    ).encode()
+
+
+def _state_lines(
+    servers: Iterable[ServerAddress], states: Mapping[ServerName, AdminState]
+) -> dict[ServerName, str]:
     lines: dict[ServerName, str] = {}
     for server in servers:
         state = states.get(server.name, AdminState.READY)
-        if server.host is None or server.name in present or state is AdminState.READY:
+        if server.host is None or state is AdminState.READY:
             continue
         bits = DRAINED_BY_COMMAND if state is AdminState.DRAIN else MAINTENANCE_BY_COMMAND
         weight = str(DEFAULT_WEIGHT)

@@ -21,6 +21,7 @@ COMMAND = "show stat -1 6 -1"
 _BACKEND_TYPE = "1"
 _OPTIONAL_COLUMNS = (
     "lastchg", "qcur", "check_status", "last_chk", "addr", "weight", "bck", "throttle", "cookie",
+    "hrsp_5xx",
 )  # fmt: skip
 FULL_THROTTLE = 100
 FIRST_CHECK = "INI"
@@ -54,6 +55,8 @@ class ServerStatistics(Struct, frozen=True):
     throttle: int = FULL_THROTTLE  # percent of its weight that slow start allows
     has_cookie: bool = False  # clients with its persistence cookie reach it even while it is drained
     shares_load: bool = False  # whether this is a backup server and its backend uses other servers too
+    errors: int = 0  # the 5xx among `responses`
+    is_checking: bool = False  # whether a health check is in progress
 
     @property
     def is_up(self) -> bool:
@@ -134,6 +137,8 @@ def parse(table: str) -> Mapping[ServerName, ServerStatistics]:
             int(values.get("throttle") or FULL_THROTTLE),
             bool(values.get("cookie")),
             is_backup and backend_weight > weight,  # the only sign of ``option allbackups``
+            int(values.get("hrsp_5xx") or 0),
+            values.get("check_status", "").startswith("* "),
         )
 
     try:

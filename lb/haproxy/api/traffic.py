@@ -7,27 +7,10 @@ but never to 0.
 """
 
 from collections.abc import Mapping
-from enum import StrEnum
 
 from lb.haproxy.api.statistics import ServerStatistics
 from lb.haproxy.config.parser import ServerName
-
-
-class Traffic(StrEnum):
-    """Whether a server gets new requests, or why it does not."""
-
-    ACTIVE = "active"
-    BACKUP = "backup in use"
-    STANDBY = "backup, not in use"
-    NO_WEIGHT = "weight 0"
-    DRAINED = "drained"
-    MAINTENANCE = "maintenance"
-    DOWN = "down"
-
-    @property
-    def gets_requests(self) -> bool:
-        """Whether HAProxy's load balancing chooses the server for new requests."""
-        return self in (Traffic.ACTIVE, Traffic.BACKUP)
+from lb.policy.usage import Traffic
 
 
 def traffic(servers: Mapping[ServerName, ServerStatistics]) -> dict[ServerName, Traffic]:

@@ -24,6 +24,7 @@ from lb.haproxy.config.managed_block import (
 )
 from lb.haproxy.config.parser import (
     BLANK_DIGEST,
+    DEFAULT_WEIGHT,
     DIGEST_VARIABLE,
     MANAGED_BLOCK_DIGEST_VARIABLE,
     ServerAddress,
@@ -72,7 +73,8 @@ class ManagedBlockRenderer:
         """Parse `content`, which may already contain managed blocks.
 
         `files` are the other files that HAProxy loads. `variable` is the environment variable that holds the
-        digest. Without `has_weights`, server lines have no weight, so the operator's default weight applies.
+        digest. Without `has_weights`, server lines have a weight only in a backend where a member advertises
+        one. In the other backends, the operator's default weight applies.
         """
         self.base = remove_managed_blocks(content)
         if count_digests(self.base):
@@ -117,7 +119,8 @@ class ManagedBlockRenderer:
         }
         for backend in self._managed_servers(plan).backends:
             proxy, protection = self.proxies[backend.name], self.protections[backend.name]
-            servers = [self._server_line(server, protection) for server in backend.servers]
+            has_weights = self._has_weights or any(s.weight != DEFAULT_WEIGHT for s in backend.servers)
+            servers = [self._server_line(s, protection, has_weight=has_weights) for s in backend.servers]
             end = (*protection.lines, *self._state, *servers)
             if proxy.rules == proxy.end:
                 end = (*protection.rules, *end)
@@ -146,8 +149,8 @@ class ManagedBlockRenderer:
             )
         )
 
-    def _server_line(self, server: Server, protection: Protection) -> str:
-        weight = f" weight {server.weight}" if self._has_weights else ""
+    def _server_line(self, server: Server, protection: Protection, *, has_weight: bool) -> str:
+        weight = f" weight {server.weight}" if has_weight else ""
         cookie = f" cookie {server.name}" if protection.has_cookie else ""
         check = " check" if protection.is_checked else ""
         return f"server {server.name} {server.address} id {server.id}{weight}{check}{cookie}"

@@ -19,6 +19,7 @@ def required_commands(
     observed: Mapping[ServerName, AdminState | None],
     to_drain: Collection[ServerName],
     appeared: Collection[ServerName],
+    to_disable: Collection[ServerName] = (),
 ) -> tuple[dict[ServerName, AdminState], WorkerRecord]:
     """Return the states to set, and the record that describes the worker once they are set.
 
@@ -30,12 +31,14 @@ def required_commands(
         observed: the worker's states. None stands for a server that haproxy.cfg disables.
         to_drain: the servers that should get no new requests. Servers that await deletion are drained too.
         appeared: the servers that HAProxy has just created, and which have therefore lost their states.
+        to_disable: the servers that should be in maintenance.
     """
     ours, manual, retired = set(record.drained), dict(record.manual), set(record.retired)
     absent_manual = {name: state for name, state in manual.items() if name not in observed or name in retired}
     # An absent server may come back drained, because a reload in progress restores its state.
     ended = [name for name in record.drained if name not in observed and name not in to_drain][-MAX_STATES:]
     drained = [name for name in (*ended, *to_drain) if name not in observed and name not in manual]
+    disabled = [name for name in to_disable if name not in observed and name not in manual]
     present_manual: dict[ServerName, AdminState] = {}
     commands: dict[ServerName, AdminState] = {}
     stuck = set(interrupted(record, observed))
@@ -43,13 +46,19 @@ def required_commands(
         if state is None:
             continue
         is_manual_drain = state is AdminState.DRAIN and name not in ours
-        if is_manual_drain or (state is AdminState.MAINT and name not in stuck):
+        if is_manual_drain or (
+            state is AdminState.MAINT and name not in stuck and name not in record.disabled
+        ):
             wanted, is_ours = AdminState(state), False
         elif name in manual and name not in retired and (name in appeared or name in stuck):
             wanted, is_ours = manual[name], False
         else:
             wanted = AdminState.DRAIN if name in to_drain or name in retired else AdminState.READY
-            is_ours = AdminState.DRAIN in (state, wanted)
+            wanted = AdminState.MAINT if name in to_disable and name not in retired else wanted
+            is_ours = (
+                AdminState.DRAIN in (state, wanted) or name in record.disabled or wanted is AdminState.MAINT
+            )
+            disabled += [name] if is_ours and AdminState.MAINT in (state, wanted) else []
         if is_ours:
             drained.append(name)
         elif wanted is not AdminState.READY and name not in retired:
@@ -62,6 +71,7 @@ def required_commands(
         record,
         in_transition=in_transition,
         drained=tuple(drained),
+        disabled=tuple(disabled),
         manual=(*remembered, *present_manual.items()),
     )
 

@@ -1,7 +1,8 @@
 """Keeps each server's administrative state (ready, drain or maint) right. No other module sets these states.
 
 The policy says which servers to drain. A server that has been removed from the configuration is drained too,
-until its last request has ended and it can be deleted. A state that an operator has set in HAProxy always
+until its last request has ended and it can be deleted. A server under a hold goes into maintenance, which
+also keeps clients with a cookie away. A state that an operator has set in HAProxy always
 wins.
 
 HAProxy does not say who set a state. So every state is recorded in ``.lb.worker`` before its command is sent,
@@ -10,6 +11,7 @@ and any state that is not in that record is an operator's. `lb.haproxy.sync.admi
 
 import logging
 import math
+from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager, suppress
 
@@ -37,6 +39,7 @@ LATE_COMMAND_TIME = 5.0
 MAX_REMOVED = 1000
 """Removed servers that are remembered as drained after HAProxy has lost them, in case a reload restores them.
 Removed servers that HAProxy still has stay drained, however many there are."""
+MAX_RECENT = 20
 COMMAND_ORDER = (AdminState.READY, AdminState.MAINT, AdminState.DRAIN)
 """A server that replaces another one must be ready before the other one is drained."""
 
@@ -55,6 +58,13 @@ class AdminStates:
         self._store = store
         self._review = review
         self._drained: frozenset[ServerName] = frozenset()  # by the policy
+        self._disabled: frozenset[ServerName] = frozenset()  # by the policy, for holds
+        self._when_idle: frozenset[ServerName] = frozenset()  # maintenance would abort their requests
+        self._undecided: frozenset[ServerName] | None = None  # keep their maintenance; None stands for all
+        self._saved: Mapping[ServerName, AdminState] | None = None  # in the state file, if that is known
+        self._recent: deque[tuple[float, WorkerRecord]] = deque(
+            maxlen=MAX_RECENT
+        )  # records that were replaced, and when
         self._removed: tuple[ServerName, ...] = ()  # from the plan, oldest first
         self._present: Collection[ServerName] | None = None  # at the last poll
         self._unconfirmed: set[ServerName] = set()  # named in commands whose response did not arrive
@@ -76,6 +86,31 @@ class AdminStates:
         """Drain exactly these servers of the plan, in this worker and in every later one."""
         with self._noticing_changes():
             self._drained = frozenset(servers)
+
+    @property
+    def disabled(self) -> frozenset[ServerName]:
+        """The servers that should be in maintenance."""
+        return self._disabled
+
+    def disable(
+        self, servers: Iterable[ServerName], when_idle: Iterable[ServerName], undecided: Iterable[ServerName]
+    ) -> None:
+        """Put exactly these drained servers into maintenance.
+
+        The servers `when_idle` wait until they have no requests. The `undecided` servers stay in maintenance
+        if a previous run of gossip-lb has put them there.
+        """
+        self._disabled, self._when_idle = frozenset(servers), frozenset(when_idle)
+        self._undecided = frozenset(undecided)
+        self.invalidate()
+
+    async def _to_disable(self, record: WorkerRecord) -> set[ServerName]:
+        undecided = set(record.disabled) if self._undecided is None else {*self._undecided, *self._removed}
+        wanted = {*self._disabled, *undecided.intersection(record.disabled)}
+        if waiting := self._when_idle.difference(record.disabled):
+            rows = await self._haproxy.runtime.statistics()
+            wanted -= {name for name in waiting if name in rows and rows[name].sessions}
+        return wanted
 
     def note_plan(self, before: Iterable[ServerName], after: Collection[ServerName]) -> None:
         """Drain the servers that a new plan no longer has. HAProxy may keep them until the next reload."""
@@ -110,7 +145,7 @@ class AdminStates:
         return dict((await self._store.read()).manual)
 
     async def set_by_policy(self) -> frozenset[ServerName]:
-        """Return the servers whose drain, if HAProxy shows one, is gossip-lb's."""
+        """Return the servers whose drain or maintenance, if HAProxy shows one, is gossip-lb's."""
         return frozenset((await self._store.read()).drained)
 
     async def initial_states(self) -> dict[ServerName, AdminState]:
@@ -136,9 +171,13 @@ class AdminStates:
             before = await self._store.read()
             snapshot = await self._haproxy.runtime.admin_snapshot()
             is_new_worker = snapshot.worker != (before.seen or before.worker)
-            commands, after = required_commands(
-                before, snapshot.states, self.drained, self._appeared(snapshot, is_new_worker=is_new_worker)
+            self._saved = None if is_new_worker else self._saved
+            known = self._with_recent_states(before) if is_new_worker else before
+            appeared, to_disable = (
+                self._appeared(snapshot, is_new_worker=is_new_worker),
+                await self._to_disable(before),
             )
+            commands, after = required_commands(known, snapshot.states, self.drained, appeared, to_disable)
             after = self._with_possible_states(before, after)
             if is_new_worker and not is_reviewed and self.drained & commands.keys():
                 # The policy may have relied on a server that this worker does not have.
@@ -152,11 +191,40 @@ class AdminStates:
             await self._haproxy.runtime.enable_checks(interrupted(before, snapshot.states))
             if not commands:
                 self._present = snapshot.states.keys() - set(before.retired)
+                await self._save(snapshot)
                 return changed
-            await self._send(commands)
+            returning = [
+                name
+                for name in commands
+                if name in known.disabled and snapshot.states[name] is AdminState.MAINT
+            ]
+            await self._send(commands, returning)
             changed |= commands
         name = next(iter(changed))
         raise HAProxyError(f"haproxy does not keep the state of {name}: another process is changing it")
+
+    async def _save(self, snapshot: AdminSnapshot) -> None:
+        """Write the states to HAProxy's state file, so that a reload by another process keeps them."""
+        states = {
+            name: state for name, state in snapshot.states.items() if state and state is not AdminState.READY
+        }
+        if not self._is_reloading and states != self._saved:
+            with suppress(HAProxyError):  # a new worker then gets the states a moment after its start
+                await self._haproxy.save_states(states)
+                self._saved = states
+
+    def _with_recent_states(self, record: WorkerRecord) -> WorkerRecord:
+        """Return `record` with the states that have just ended.
+
+        A new worker may have them from the state file.
+        """
+        since = trio.current_time() - LATE_COMMAND_TIME
+        records = [record, *(each for replaced_at, each in self._recent if replaced_at > since)]
+        return replace(
+            record,
+            drained=tuple(dict.fromkeys(name for each in records for name in each.drained)),
+            disabled=tuple(dict.fromkeys(name for each in records for name in each.disabled)),
+        )
 
     def _appeared(self, snapshot: AdminSnapshot, *, is_new_worker: bool) -> Collection[ServerName]:
         """Return the servers that HAProxy has created since the last poll. They have lost their states."""
@@ -166,17 +234,31 @@ class AdminStates:
 
     async def _record(self, before: WorkerRecord, after: WorkerRecord, snapshot: AdminSnapshot) -> None:
         await self._store.update(
-            drained=after.drained, manual=after.manual, in_transition=after.in_transition, seen=after.seen
+            drained=after.drained,
+            disabled=after.disabled,
+            manual=after.manual,
+            in_transition=after.in_transition,
+            seen=after.seen,
         )
+        if (before.drained, before.disabled) != (after.drained, after.disabled):
+            self._recent.append((trio.current_time(), before))
         if dropped := dict(before.manual).keys() - dict(after.manual).keys() - snapshot.states.keys():
             extra = {"servers": len(dropped), "first": str(min(dropped)), "limit": MAX_STATES}
             log.warning("manual states of removed servers dropped", extra=extra)
 
-    async def _send(self, commands: Mapping[ServerName, AdminState]) -> None:
+    async def _send(
+        self, commands: Mapping[ServerName, AdminState], returning: Collection[ServerName]
+    ) -> None:
+        """Set the states. The `returning` servers are in maintenance for a hold that has ended."""
+        runtime = self._haproxy.runtime
+        if returning:
+            with self._commanding(returning):
+                await runtime.end_maintenance(returning)
         for state in COMMAND_ORDER:
             names = [name for name, wanted in commands.items() if wanted is state]
             with self._commanding(names):
-                await self._haproxy.runtime.set_states(names, state)
+                await runtime.set_states(names, state)
+                await runtime.set_agent_checks(names, enabled=state is AdminState.READY)
 
     @asynccontextmanager
     async def changing_servers(
@@ -189,6 +271,7 @@ class AdminStates:
             drained=(*record.drained, *ready_servers(change.removed, servers)),
             in_transition=tuple(dict.fromkeys((*record.in_transition, *added, *change.removed))),
         )
+        self._saved = None  # the state file has the servers' addresses
         with self._commanding((*added, *change.removed)):
             yield
 
@@ -202,7 +285,7 @@ class AdminStates:
         try:
             yield states
         finally:
-            self._is_reloading = False
+            self._is_reloading, self._saved = False, None
             self.invalidate()
 
     @contextmanager
@@ -233,6 +316,7 @@ class AdminStates:
         return replace(
             after,
             drained=merged(before.drained, after.drained),
+            disabled=merged(before.disabled, after.disabled),
             in_transition=merged(before.in_transition, after.in_transition),
         )
 

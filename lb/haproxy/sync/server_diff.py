@@ -61,11 +61,11 @@ class _Server(Struct, frozen=True):
 
     def can_become(self, other: "_Server") -> bool:
         """Return whether `other` differs from this server only in address and weight."""
-        if self.weight is None or other.weight is None:
-            return self.words == other.words
         return self._options_without_weight() == other._options_without_weight()
 
     def _options_without_weight(self) -> tuple[str, ...]:
+        if self.weight is None:
+            return self.words
         at = self.words.index("weight")
         return (*self.words[:at], *self.words[at + 2 :])
 
@@ -92,18 +92,15 @@ def find_change(
     changed = [(old[name], new[name]) for name in sorted(new.keys() & old.keys()) if old[name] != new[name]]
     added = [new[name] for name in sorted(new.keys() - old.keys())]
     removed = [old[name] for name in sorted(old.keys() - new.keys())]
-    weighted = tuple(
-        (after.address.name, after.weight)
-        for before, after in changed
-        if after.weight is not None and after.weight != before.weight
-    )
+    weighted = [after for before, after in changed if after.weight != before.weight]
     backends = {server.address.name.backend for server in added}
-    proxies = _proxies(wanted, backends | {name.backend for name, _ in weighted})
+    affected = backends | {server.address.name.backend for server in weighted}
+    proxies = _proxies(wanted, affected)
     created = tuple(_new_server(server, proxies.get(server.address.name.backend)) for server in added)
     addresses = [server.address for server in (*added, *chain.from_iterable(changed))]
     names = [server.address.name.server for server in (*added, *removed, *chain.from_iterable(changed))]
     is_possible = (
-        backends <= proxies.keys()
+        affected <= proxies.keys()
         and all(_is_dynamic(proxy) for proxy in proxies.values())
         and not any(_first_rejected(server.options, version) for server in created)
         and all(address.host for address in addresses)  # HAProxy resolves host names only at startup
@@ -117,7 +114,7 @@ def find_change(
         added=created,
         removed=tuple(server.address.name for server in removed),
         moved=tuple(after.address for before, after in changed if before.address != after.address),
-        weighted=weighted,
+        weighted=tuple((s.address.name, _weight_in(proxies[s.address.name.backend], s)) for s in weighted),
         dynamic_cookie_backends=frozenset(name for name in backends if _makes_cookies(proxies[name])),
     )
 
@@ -264,10 +261,19 @@ def _proxies(content: bytes, backends: Iterable[str]) -> Mapping[str, Proxy]:
     return found
 
 
-def _new_server(server: _Server, proxy: Proxy | None) -> NewServer:
+def _default_options(proxy: Proxy | None) -> list[str]:
     lines = () if proxy is None else proxy.effective_lines
-    defaults = [word for line in lines if line.words[0] == "default-server" for word in line.words[1:]]
-    words = iter((*defaults, *server.words))
+    return [word for line in lines if line.words[0] == "default-server" for word in line.words[1:]]
+
+
+def _weight_in(proxy: Proxy, server: _Server) -> int:
+    """Return the weight from the server's line, or else from ``default-server``, or else HAProxy's 1."""
+    weight = _Server(server.address, (*_default_options(proxy), *server.words)).weight
+    return 1 if weight is None else weight
+
+
+def _new_server(server: _Server, proxy: Proxy | None) -> NewServer:
+    words = iter((*_default_options(proxy), *server.words))
     options: list[str] = []
     for word in words:
         if word in (*OMITTED, *DNS_OPTIONS):

@@ -45,6 +45,7 @@ class WorkerRecord(Struct, frozen=True):
     seen: WorkerIdentity | None = None  # the last worker that had all the states in `manual`
     manual: States = ()  # set by an operator, also for servers that HAProxy no longer has
     in_transition: tuple[ServerName, ...] = ()  # being added or deleted, so their MAINT state is gossip-lb's
+    disabled: tuple[ServerName, ...] = ()  # put into maintenance by gossip-lb, for a hold
 
     def is_about(self, worker: WorkerIdentity | None, content: bytes) -> bool:
         """Return whether the record says that `worker` runs `content`."""

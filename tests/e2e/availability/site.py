@@ -15,7 +15,7 @@ from pathlib import Path
 import trio
 
 from gossip.agent.leave_drain import BUDGET, LEAVE_TIME
-from lb.drain.drain_query import MARGIN
+from lb.drain.open_queries import MARGIN
 from tests.e2e.availability.balancer import Balancer
 from tests.e2e.availability.oracle import Record, Span
 from tests.e2e.availability.processes import START_TIMEOUT, Place, end, start_and_wait

@@ -44,14 +44,13 @@ def test_moves_weights_and_removals_need_no_reload():
     [
         file("a 10.0.0.1:80", more="    balance source\n"),
         file("a 10.0.0.1:80 check"),
-        file("a 10.0.0.1:80 weight 5"),
         file("a 10.0.0.1:80", "b db.internal:80"),
         file("a 10.0.0.1:80", "b 10.0.0.2:80 sni 'str(x;y)'"),
         file("a 10.0.0.1:80", "b;c 10.0.0.2:80"),
         file("a 10.0.0.1:80", "b 10.0.0.2:80 redir http://x"),
         file("a 10.0.0.1:80", more="    .if defined(X)\n    server b 10.0.0.2:80\n    .endif\n"),
     ],
-    ids=["balance", "option", "first weight", "host name", "quotes", "name", "refused option", "condition"],
+    ids=["balance", "option", "host name", "quotes", "name", "refused option", "condition"],
 )
 def test_any_other_change_needs_a_reload(wanted: bytes):
     assert find_change(file("a 10.0.0.1:80"), wanted) is None

@@ -1,0 +1,73 @@
+"""Saves the agent's holds (`gossip.drain.holds`), so that a restart of the agent ends no drain.
+
+After a reboot, or a restart of the agent's container, only failed deploys remain: the commands that owned the
+other holds are gone, and the services start afresh.
+"""
+
+import json
+import os
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from pathlib import Path
+from zlib import crc32
+
+from gossip.agent.config.systemd_unit import saved_keyring_path
+from gossip.atomic_file import replace_file
+from gossip.drain.holds import Hold, Phase, holds_in
+
+MAX_BYTES = 4096
+PRIVATE = 0o700
+
+
+def holds_path(environ: Mapping[str, str], name: str, address: str) -> Path:
+    """Return the file for the holds of the member with this name and gossip address."""
+    if (keyring := saved_keyring_path(environ)) is not None:  # the unit's state directory
+        return keyring.with_name("holds.json")
+    default = "/run" if os.geteuid() == 0 else environ.get("TMPDIR") or "/tmp"  # noqa: S108 - see _is_private
+    directory = Path(environ.get("XDG_RUNTIME_DIR") or default, f"gossip-holds-{os.geteuid()}")
+    return directory / f"{crc32(f'{name} {address}'.encode(errors='replace')):08x}.json"
+
+
+def read_holds(path: Path) -> list[Hold]:
+    """Return the saved holds that still apply. A missing or damaged file has none."""
+    with suppress(OSError, ValueError, LookupError, TypeError, AttributeError):
+        if _is_private(path.parent):
+            with path.open("rb") as file:
+                saved = json.loads(file.read(MAX_BYTES))
+            holds = holds_in(saved["holds"])
+            if saved["boot"] == _boot():
+                return holds
+            remaining = (hold.abandoned() for hold in holds)
+            return [hold for hold in remaining if hold is not None and hold.phase is Phase.FAILED]
+    return []
+
+
+def write_holds(path: Path, holds: Iterable[Hold]) -> None:
+    """Save `holds`, or remove the file if there are none.
+
+    Raises:
+        OSError: the file cannot be written.
+    """
+    tags = {hold.tag: hold.value for hold in holds}
+    if not tags:
+        path.unlink(missing_ok=True)
+        return
+    path.parent.mkdir(mode=PRIVATE, exist_ok=True)
+    if not _is_private(path.parent):
+        raise PermissionError(f"another user can write to {path.parent}")
+    replace_file(path, json.dumps({"boot": _boot(), "holds": tags}).encode(), prefix=f".{path.name}.")
+
+
+def _is_private(directory: Path) -> bool:
+    status = directory.stat()
+    return status.st_uid == os.geteuid() and not status.st_mode & 0o022
+
+
+def _boot() -> str:
+    """Return a text that changes when the machine reboots, or when this container restarts."""
+    parts = []
+    with suppress(OSError):
+        parts.append(Path("/proc/sys/kernel/random/boot_id").read_text("ascii").strip())
+    with suppress(OSError, IndexError):  # the start time of the first process
+        parts.append(Path("/proc/1/stat").read_text("utf-8", "replace").rpartition(")")[2].split()[19])
+    return " ".join(parts)

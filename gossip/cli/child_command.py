@@ -1,0 +1,81 @@
+"""Runs the command of a deploy, and keeps track of the processes that it starts.
+
+The command stays in this process's group, so that it can use the terminal, as ``sudo`` does. This process
+adopts the command's orphans. A process that has left the group, as a daemon does, is not waited for.
+"""
+
+import ctypes
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+
+from gossip.errors import os_reason
+
+NOT_RUN = 127
+SIGNALLED = 128
+"""What a shell adds to the number of the signal that ended a command."""
+DEPLOY_VARIABLE = "INSIDE_GOSSIP_DEPLOY"
+"""The environment variable that gives the command the ID of its deploy."""
+PR_SET_CHILD_SUBREAPER = 36
+POLL_INTERVAL = 0.02
+
+
+class ChildCommand:
+    """One command. If `keeps_stdout_clean`, its standard output goes to standard error."""
+
+    def __init__(self, arguments: Sequence[str], deploy_id: str, *, keeps_stdout_clean: bool = False) -> None:
+        self._arguments = arguments
+        self._environ = {**os.environ, DEPLOY_VARIABLE: deploy_id}
+        self._stdout = sys.stderr if keeps_stdout_clean else None
+        self._process: subprocess.Popen[bytes] | None = None
+        self._exit_code: int | None = None
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the command has been started, and its exit has not been seen yet."""
+        return self._process is not None and self._exit_code is None
+
+    def start(self) -> str:
+        """Start the command. Return why that failed, or ""."""
+        with suppress(OSError, AttributeError):  # without this, only the command itself is waited for
+            ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+        try:
+            self._process = subprocess.Popen(self._arguments, env=self._environ, stdout=self._stdout)  # noqa: S603
+        except OSError as error:
+            self._exit_code = NOT_RUN
+            return f"cannot run {self._arguments[0]}: {os_reason(error)}"
+        return ""
+
+    def wait(self, seconds: float) -> int | None:
+        """Return the exit code as a shell would, or None if the command is still running after `seconds`."""
+        deadline = time.monotonic() + seconds
+        while self._reap() is None and time.monotonic() < deadline:
+            time.sleep(POLL_INTERVAL)
+        return self._exit_code
+
+    def terminate(self) -> None:
+        """Send SIGTERM to the command."""
+        if self._process is not None and self.is_running:
+            os.kill(self._process.pid, signal.SIGTERM)
+
+    def has_leftovers(self) -> bool:
+        """Return whether a child of this process is still running in this process's group."""
+        self._reap()
+        try:
+            os.waitid(os.P_PGID, os.getpgrp(), os.WEXITED | os.WNOHANG | os.WNOWAIT)
+        except ChildProcessError:
+            return False
+        return True
+
+    def _reap(self) -> int | None:
+        """Collect all children that have exited. A script may be waiting for an adopted one to disappear."""
+        with suppress(ChildProcessError):
+            while (found := os.waitpid(-1, os.WNOHANG))[0]:
+                if self._process is not None and found[0] == self._process.pid:
+                    code = self._process.returncode = os.waitstatus_to_exitcode(found[1])
+                    self._exit_code = code if code >= 0 else SIGNALLED - code
+        return self._exit_code

@@ -1,0 +1,193 @@
+"""The real `gossip.drain.host.Host`: an agent behind its IPC socket, this machine's clock, and signals.
+
+Every method blocks and none suspends, so `run_blocking` needs no event loop.
+"""
+
+import os
+import random
+import signal
+import time
+from collections.abc import Collection, Coroutine, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from types import FrameType
+from typing import TypeVar
+
+from gossip.cli import service_probe
+from gossip.cli.child_command import SIGNALLED, ChildCommand
+from gossip.cli.output import report_progress
+from gossip.drain.holds import owner_event
+from gossip.drain.host import PRESENT, AgentLostError, ClusterView, Interrupted, MemberView
+from gossip.drain.outcome import NOT_CONFIRMED
+from gossip.drain.targets import Endpoint
+from gossip.errors import GossipError
+from gossip.escape import one_line
+from gossip.ipc.client import Client, CommandRefusedError
+from gossip.ipc.query_bodies import SendQuery
+from gossip.wire.address import unpack_address
+
+SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+BROADCAST_TIMEOUT = "timeout waiting for update broadcast"
+"""The agent's error if it has changed its tags, but has not gossiped them yet."""
+T = TypeVar("T")
+
+
+def run_blocking(procedure: Coroutine[None, None, T]) -> T:
+    """Return the result of a coroutine that never suspends."""
+    try:
+        procedure.send(None)
+    except StopIteration as end:
+        result: T = end.value
+        return result
+    raise AssertionError("a blocking procedure has suspended")
+
+
+class RealHost:
+    """The host of the command with the ID `hold_id`.
+
+    If `service_pid` is given, waiting ends when that process exits. systemd sets it for ``ExecStartPost``.
+    """
+
+    def __init__(
+        self, agent: tuple[str, str], hold_id: str, command: ChildCommand | None, service_pid: int = 0
+    ) -> None:
+        self._agent = agent
+        self._hold_id = hold_id
+        self._command = command
+        self._service_pid = service_pid
+        self._began = time.monotonic()
+        self._client: Client | None = None
+        self._subscription: Client | None = None
+        self._name = ""
+        self._connections = 0
+        self._is_interrupted = False
+
+    def handle_signals(self) -> None:
+        """Raise `Interrupted` on the first signal. While the command runs, pass signals on to it instead."""
+        for number in SIGNALS:
+            if signal.getsignal(number) is not signal.SIG_IGN:  # as under nohup
+                signal.signal(number, self._on_signal)
+
+    def _on_signal(self, number: int, _frame: FrameType | None) -> None:
+        if self._command is not None and self._command.is_running:
+            if number != signal.SIGINT:  # a terminal sends that to the command too
+                self._command.terminate()
+        elif not self._is_interrupted:  # a second signal must not interrupt the cleanup
+            self._is_interrupted = True
+            raise Interrupted(SIGNALLED + (signal.SIGINT if number == signal.SIGINT else signal.SIGTERM))
+
+    def now(self) -> float:
+        """Return the monotonic time."""
+        return time.monotonic()
+
+    def wall_time(self) -> float:
+        """Return the time since 1970."""
+        return time.time()
+
+    def random(self) -> float:
+        """Return a random number from 0 to 1."""
+        return random.Random().random()
+
+    def log(self, text: str) -> None:
+        """Write a line to standard error, with the time of day and the seconds since the start."""
+        report_progress(f"{time.strftime('%H:%M:%S')} {self.now() - self._began:5.1f}s  {one_line(text)}")
+
+    async def sleep(self, seconds: float) -> None:
+        """Wait, unless the service that this command waits for has exited."""
+        if self._service_pid and not self._is_interrupted:
+            try:
+                os.kill(self._service_pid, 0)
+            except ProcessLookupError:
+                self._is_interrupted = True
+                raise Interrupted(NOT_CONFIRMED, "the service's main process has exited") from None
+            except PermissionError:
+                pass
+        time.sleep(seconds)  # noqa: ASYNC251 - there is no event loop
+
+    async def view(self) -> ClusterView:
+        """Return the members, after one attempt to reconnect if necessary."""
+        with self._connected() as client:
+            members = [
+                MemberView(each.name, each.status, each.tags, unpack_address(each.addr, each.port).host)
+                for each in client.members()
+            ]
+        me = next(member for member in members if member.name == self._name)
+        return ClusterView(me, [member for member in members if member is not me], self._connections)
+
+    async def recently_gone(self, seconds: float) -> Collection[str]:
+        """Return the members that left or failed in the last `seconds`. Serf's agent does not know that."""
+        with suppress(AgentLostError), self._connected() as client:
+            view = client.overview()
+            earliest = view.now - seconds * 1000
+            return {m.name for m in view.members if m.status not in PRESENT and m.since > earliest}
+        return ()
+
+    async def change_tags(self, tags: Mapping[str, str], delete: Sequence[str]) -> None:
+        """Change the agent's tags in one step."""
+        with self._connected() as client:
+            try:
+                client.change_tags(tags, delete=delete)
+            except CommandRefusedError as error:
+                if BROADCAST_TIMEOUT not in str(error):
+                    raise
+
+    async def query(
+        self, name: str, payload: bytes, members: Collection[str], seconds: float
+    ) -> Mapping[str, bytes]:
+        """Return the responses of `members` once all have responded, or after `seconds`."""
+        request = SendQuery(name, payload, tuple(members), wants_acks=False, timeout_ns=int(seconds * 1e9))
+        responses = {}
+        with self._connected() as client:
+            for record in client.query(request):
+                if record.type == "response" and record.origin in members:
+                    responses[record.origin] = record.payload
+                if len(responses) == len(members):
+                    break
+        return responses
+
+    async def probe(self, endpoint: Endpoint, check: str) -> str:
+        """Return why `endpoint` is not ready, or ""."""
+        return service_probe.probe(endpoint, check)
+
+    def listener(self, endpoint: Endpoint) -> object:
+        """Return the sockets that listen at `endpoint`."""
+        return service_probe.listening_sockets(endpoint)
+
+    def start_command(self) -> None:
+        """Start the deploy's command."""
+        assert self._command is not None
+        if failure := self._command.start():
+            self.log(f"run: {failure}")
+
+    async def wait_for_command(self, seconds: float) -> int | None:
+        """Return the command's exit code, or None if it is still running after `seconds`."""
+        assert self._command is not None
+        return self._command.wait(seconds)
+
+    def has_leftover_processes(self) -> bool:
+        """Return whether the command has left processes behind in its process group."""
+        return self._command is not None and self._command.has_leftovers()
+
+    @contextmanager
+    def _connected(self) -> Iterator[Client]:
+        """Yield the connection to the agent. Drop it after any exception: a request may be half done."""
+        try:
+            yield self._client or self._connect()
+        except BaseException as error:
+            if self._client is not None:
+                self._client.close()
+                self._client = None
+            if isinstance(error, GossipError):
+                raise AgentLostError(one_line(str(error))) from None
+            raise
+
+    def _connect(self) -> Client:
+        address, key = self._agent
+        # The agent ends or fails the hold when this subscription closes, so the new one comes first.
+        previous, self._subscription = self._subscription, Client(address, auth_key=key)
+        self._subscription.stream(f"user:{owner_event(self._hold_id)}")
+        if previous is not None:
+            previous.close()
+        self._client = Client(address, auth_key=key)
+        self._name = self._client.stats().get("agent", {}).get("name", "")
+        self._connections += 1
+        return self._client

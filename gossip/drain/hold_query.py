@@ -1,0 +1,138 @@
+"""The query that the owner of a hold sends to the load balancers, and their reports. Both are JSON.
+
+A load balancer responds as soon as it has nothing left to wait for, and otherwise after `Request.wait`. The
+owner repeats the query until every report is final. A request names the version of the member's tags that it
+is about, so a load balancer never reports on the basis of an earlier phase, claim or port.
+"""
+
+from collections.abc import Mapping
+from enum import StrEnum
+from typing import TypeVar
+from zlib import crc32
+
+import msgspec
+from msgspec import Struct
+
+from gossip.drain import protocol
+from gossip.drain.holds import Target
+
+NAME = "lb-hold"
+MAX_KNOWN_FAILURES = 48
+"""IDs in `Request.known_failures`. A query has 1,024 bytes."""
+MAX_REASON = 200
+MAX_BACKENDS = 8
+"""Backends in one report. A response has 1,024 bytes."""
+
+
+class Question(StrEnum):
+    """What the owner of a hold wants to know."""
+
+    SERVERS = "servers"  # in which backends are the targets?
+    TURN = "turn"  # may the deploy start?
+    DRAIN = "drain"  # are the targets out of rotation, without requests in flight?
+    USE = "use"  # are the targets in rotation, after a health check that began after this question?
+
+
+class Verdict(StrEnum):
+    """A load balancer's answer to a `Question`."""
+
+    YES = "yes"
+    NOT_MINE = "not-mine"  # it has no server for the targets
+    PENDING = "pending"  # it has yet to learn of the change, or to apply it
+    # TURN
+    QUEUED = "queued"  # other deploys go first
+    CANCELLED = "cancelled"  # another deploy of the backend has failed
+    # DRAIN
+    BUSY = "busy"  # no new requests arrive, but some are in flight
+    NEEDED = "needed"  # a server stays in rotation until another server of its backend is healthy
+    ONLY = "only"  # a server stays in rotation, because its backend has no other server
+    # USE
+    UNHEALTHY = "unhealthy"  # the health check fails
+    WITHHELD = "withheld"  # an operator or a setting keeps a server from getting requests
+
+    @property
+    def is_final(self) -> bool:
+        """Whether there is nothing left to wait for at this load balancer."""
+        return self in (Verdict.YES, Verdict.NOT_MINE, Verdict.ONLY, Verdict.WITHHELD)
+
+
+class Request(Struct, frozen=True, omit_defaults=True):
+    """A question about the servers of the member that asks."""
+
+    question: Question
+    id: str  # of the hold, or of the ``gossip undrain`` that asks
+    targets: tuple[Target, ...]
+    tags: int | None = None  # the `tags_digest` of the member; None accepts any tags
+    wait: float = 0.0  # seconds
+    # The holds that had already failed when the deploy started. They do not cancel it. None stands for all.
+    known_failures: tuple[str, ...] | None = ()
+
+
+class Counters(Struct, frozen=True, array_like=True):
+    """HTTP responses in one backend, and how many of them were 5xx, since an arbitrary time."""
+
+    responses: int = 0
+    errors: int = 0
+    peer_responses: int = 0  # of the servers that no deploy is working on
+    peer_errors: int = 0
+
+
+class Report(Struct, frozen=True, omit_defaults=True):
+    """One load balancer's response."""
+
+    verdict: Verdict
+    reason: str = ""
+    backends: tuple[str, ...] = ()  # in which the targets have servers
+    requests: int = 0  # in flight, with `Verdict.BUSY`
+    ahead: int = 0  # deploys that must end before this one can start, with `Verdict.QUEUED`
+    waiting: int = 0  # other deploys in these backends that have not started
+    has_http_check: bool = False  # whether all the servers have an application-level health check
+    counters: Mapping[str, Counters] = {}  # by backend, with `Question.USE`
+
+
+Message = TypeVar("Message", Request, Report)
+
+
+def encode(message: Request | Report) -> bytes:
+    """Return the payload for a request or a report."""
+    return msgspec.json.encode(message)
+
+
+def decode(payload: bytes, kind: type[Message]) -> Message | None:
+    """Return the request or report in `payload`, or None if the payload is invalid."""
+    try:
+        return msgspec.json.decode(payload, type=kind)
+    except (msgspec.MsgspecError, UnicodeError):
+        return None
+
+
+def tags_digest(tags: Mapping[str, str]) -> int:
+    """Return a number that changes when any tag changes."""
+    text = "\0".join(f"{tag}\0{tags[tag]}" for tag in sorted(tags))
+    return crc32(text.encode("utf-8", "replace"))
+
+
+def legacy_payload(targets: tuple[Target, ...]) -> bytes:
+    """Return the payload that asks a load balancer of version 1 or 2 about `targets`."""
+    if any(target.is_role for target in targets):
+        return protocol.ALL.encode()
+    return " ".join(dict.fromkeys(target.service for target in targets)).encode()
+
+
+def legacy_report(response: bytes) -> Report:
+    """Return the report for a response to `protocol.DRAIN` or `protocol.USE`."""
+    status, _, reason = response.partition(protocol.REASON_SEPARATOR)
+    text = reason.decode(errors="replace")
+    if status.startswith(protocol.CUT):
+        count = status.removeprefix(protocol.CUT).strip()
+        return Report(Verdict.BUSY, requests=int(count[:9]) if count.isdigit() else 0)
+    if reason == protocol.ALONE:
+        return Report(Verdict.NEEDED, text)
+    verdicts = {
+        protocol.DRAINED: Verdict.YES,
+        protocol.USED: Verdict.YES,
+        protocol.NOT_MINE: Verdict.NOT_MINE,
+        protocol.LAST: Verdict.ONLY,
+        protocol.HELD: Verdict.WITHHELD,
+    }
+    return Report(verdicts.get(status, Verdict.PENDING), text)

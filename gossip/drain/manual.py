@@ -1,0 +1,128 @@
+"""``gossip drain`` and ``gossip undrain``: the two halves of a deploy, for operators and systemd units.
+
+A drain takes no turn, and its hold lasts until ``gossip undrain``. Each hold keeps its services out by
+itself, so a drain and an undrain inside a deploy do not end the deploy's hold.
+"""
+
+from contextlib import suppress
+
+from gossip.drain.hold_query import Verdict
+from gossip.drain.holds import Hold, Kind, Phase, Target, holds_in, labels
+from gossip.drain.host import AgentLostError, Host, Interrupted
+from gossip.drain.outcome import FAILURES, Options, Outcome, Result, RolloutError, as_error
+from gossip.drain.steps import Steps, reasons
+from gossip.drain.targets import all_targets
+from gossip.errors import ConfigError
+
+
+async def drain(host: Host, options: Options) -> Outcome:
+    """Take the host's services out of rotation, and leave them out.
+
+    Raises:
+        AgentLostError: the agent did not respond at the start.
+        ConfigError: the host has no such service.
+    """
+    steps = await Steps.begin(host, options)
+    await steps.choose()
+    try:
+        hold = await _take_out(steps)
+    except FAILURES as failure:
+        drained: list[Target] = []
+        with suppress(AgentLostError, Interrupted):
+            await steps.own.publish(None)
+            drained = list(await steps.held_by_others(steps.targets))
+        error = as_error(failure, Result.NOT_STARTED)
+        return steps.outcome(error, f"{error}. Nothing was changed.", changed=False, drained=drained)
+    state = "drained wherever another server can replace it" if hold.keeps_serving else "drained"
+    message = f"{hold.services} {state}, until '{hold.end_command}'"
+    return steps.outcome(None, message, changed=False, drained=steps.targets)
+
+
+async def _take_out(steps: Steps) -> Hold:
+    host = steps.host
+    await steps.warn_without_balancers()
+    hold = await steps.new_hold(Kind.DRAIN, Phase.DRAINING)
+    deadline = host.now() + steps.options.drain_timeout
+    while (running := await steps.drain(hold, max(0.0, deadline - host.now()))) is None:
+        await steps.let_others_go_first(None)
+    # The new hold replaces earlier drains of the same services, so that repeated drains do not fill the tags.
+    holds = holds_in((await steps.own.view()).me.tags)
+    earlier = [each for each in holds if each.kind is Kind.DRAIN and each.id != hold.id]
+    await steps.own.publish(running, replacing=earlier, targets=steps.targets if earlier else ())
+    await steps.confirm_running(running)
+    return running
+
+
+async def undrain(host: Host, options: Options) -> Outcome:
+    """End the drains and failed deploys of the host's services, and wait until the services are in rotation.
+
+    Raises:
+        AgentLostError: the agent did not respond at the start.
+    """
+    steps = await Steps.begin(host, options)
+    steps.enter("check")
+    error = None
+    try:
+        await _choose_for_undrain(steps)
+        message = await _bring_back(steps)
+    except FAILURES as failure:
+        error = as_error(failure, Result.UNCONFIRMED)
+        message = str(error)
+    drained: list[Target] = []
+    with suppress(AgentLostError, Interrupted):
+        drained = list(await steps.held_by_others(steps.targets))
+    if error is not None and drained:
+        message += f". Still drained: {labels(drained)}."
+    return steps.outcome(error, message, changed=False, drained=drained)
+
+
+async def _choose_for_undrain(steps: Steps) -> None:
+    """Set the targets.
+
+    A service may be missing for now: an agent announces a container once it is healthy.
+    """
+    try:
+        await steps.choose()
+    except ConfigError as error:
+        steps.say(str(error).partition(". ")[0])
+        steps.targets = steps.options.services
+    if not steps.options.services:  # a held service may have been removed from the agent's configuration
+        tags = (await steps.own.view()).me.tags
+        own = all_targets(tags, steps.options.role_tag)
+        held = [target for hold in holds_in(tags) for target in hold.targets]
+        if stale := [target for target in held if Target(target.service) not in own]:
+            await _release(steps, stale)
+
+
+async def _bring_back(steps: Steps) -> str:
+    options = steps.options
+    deadline = steps.host.now() + options.up_timeout
+    unready = list(steps.targets)
+    while unready:
+        problems = await steps.probe(unready, deadline)
+        if len(problems) == len(unready):
+            target, why = next(iter(problems.items()))
+            raise RolloutError(Result.UNHEALTHY, f"{target.label}: {why} after {options.up_timeout:g} s")
+        await _release(steps, [target for target in unready if target not in problems])
+        unready = list(problems)
+    holds = [hold for hold in holds_in((await steps.own.view()).me.tags) if hold.is_out]
+    held = {target: hold for target in steps.targets for hold in holds if hold.overlaps([target])}
+    notes = [
+        f"{t.label} stays drained by {hold.kind} {hold.id} ({hold.end_command})" for t, hold in held.items()
+    ]
+    if any(not hold.is_in_progress for hold in held.values()):  # only one of its instances was named
+        raise RolloutError(Result.UNCONFIRMED, "; ".join(notes))
+    if targets := [target for target in steps.targets if target not in held]:
+        await steps.warn_without_balancers()
+        poll = await steps.wait_until_used(targets, deadline)
+        where = f"in rotation at {', '.join(steps.confirmed_by)}" if steps.confirmed_by else "announced"
+        if unused := poll.having(Verdict.WITHHELD) or ({} if steps.confirmed_by else poll.reports):
+            where = f"announced, but not in rotation everywhere ({reasons(unused)})"
+        notes.insert(0, f"{labels(targets)} {where}")
+    return "; ".join(notes) or "this agent announces no service"
+
+
+async def _release(steps: Steps, targets: list[Target]) -> None:
+    holds = holds_in((await steps.own.view()).me.tags)
+    ended = [hold for hold in holds if steps.options.force or not hold.is_in_progress]
+    await steps.own.publish(None, replacing=ended, targets=targets)

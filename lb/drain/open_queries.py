@@ -1,0 +1,149 @@
+"""The queries of members that await a response, and when each gets it. This module does no I/O.
+
+`lb.drain.responder` and the simulator pass in each query and each poll of the load balancer, and send the
+responses that `OpenQueries` returns.
+"""
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from gossip.drain import hold_query, protocol
+from gossip.drain.hold_query import Request
+from gossip.serf.queries import IncomingQuery
+from lb.drain.hold_inquiry import (
+    HoldInquiry,
+    is_worth_sending,
+    legacy_request,
+    legacy_response,
+    needs_usage,
+)
+from lb.drain.leave_progress import Departures, LeaveProgress
+from lb.policy.reconciler import Reconciler
+from lb.policy.usage import Usage
+
+QUERY_NAMES = (protocol.DRAIN, protocol.USE, hold_query.NAME)
+MARGIN = 1.0
+"""Seconds before its timeout at which a query is answered in any case, because it has spent time in transit."""
+MAX_WAIT = 7.5
+"""Seconds after which a query counts as timed out, whatever timeout it has."""
+IDLE_INTERVAL, BUSY_INTERVAL = 0.01, 0.05
+"""Seconds between two polls: while a drain is being confirmed, and otherwise."""
+MAX_QUERIES = 8
+"""Repeated queries of one member that are answered together. A leaving agent sends five."""
+MAX_INQUIRIES = 2000
+INQUIRY_MEMORY = 10.0
+"""Seconds for which an inquiry waits for the member's next query."""
+TOO_FEW = "its backend has no more servers than min_backends"
+
+
+class Response(NamedTuple):
+    """A response to send to all `queries`. `leave` is the leave that it ends, if any."""
+
+    queries: list[IncomingQuery]
+    payload: bytes
+    leave: LeaveProgress | None = None
+
+
+class _OpenInquiry:
+    def __init__(self, inquiry: HoldInquiry, request: Request) -> None:
+        self.inquiry = inquiry
+        self.request = request
+        self.query: IncomingQuery | None = None  # the latest one, until it is answered
+        self.due = 0.0
+
+
+class OpenQueries:
+    """The open queries at one load balancer. Times are on the clock of its agent."""
+
+    def __init__(self, decisions: Reconciler, now: float) -> None:
+        self._decisions = decisions
+        self._departures = Departures(decisions.plan.servers, now)
+        self._leaves: dict[tuple[str, bytes], tuple[LeaveProgress, list[IncomingQuery]]] = {}
+        self._inquiries: dict[tuple[str, object], _OpenInquiry] = {}
+
+    @property
+    def leaves(self) -> list[LeaveProgress]:
+        """The members that wait for a response to `protocol.DRAIN`."""
+        return [leave for leave, _ in self._leaves.values()]
+
+    @property
+    def _asking(self) -> list[_OpenInquiry]:
+        return [each for each in self._inquiries.values() if each.query is not None]
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether no query awaits a response."""
+        return not self._leaves and not self._asking
+
+    @property
+    def needs_usage(self) -> bool:
+        """Whether `respond` needs a poll of the load balancer."""
+        return any(leave.servers for leave in self.leaves) or any(
+            needs_usage(e.request) for e in self._asking
+        )
+
+    @property
+    def next_due(self) -> float:
+        """The time by which `respond` must be called. There must be an open query."""
+        return min((*(leave.deadline for leave in self.leaves), *(each.due for each in self._asking)))
+
+    @property
+    def poll_interval(self) -> float:
+        """The seconds to wait before the next poll."""
+        progress = (*self.leaves, *(each.inquiry for each in self._asking))
+        return IDLE_INTERVAL if any(each.idle_polls for each in progress) else BUSY_INTERVAL
+
+    def add(self, query: IncomingQuery, now: float) -> None:
+        """Take a query with one of `QUERY_NAMES`. The caller must have verified its sender."""
+        member, due = query.source_node, min(query.deadline, now + MAX_WAIT) - MARGIN
+        if query.name == protocol.DRAIN:
+            if (member, query.payload) not in self._leaves:
+                leave = self._departures.begin(member, self._decisions.plan.servers, due, now, query.payload)
+                self._leaves[member, query.payload] = leave, []
+            self._leaves[member, query.payload][1][MAX_QUERIES - 1 :] = [query]
+        elif query.name == protocol.USE:
+            self._inquire(
+                query, query.payload, legacy_request(member, query.payload, self._decisions), due, now
+            )
+        elif (request := hold_query.decode(query.payload, Request)) is not None:
+            topic = request.id, request.question, request.targets
+            self._inquire(query, topic, request, min(due, now + request.wait), now)
+
+    def _inquire(self, query: IncomingQuery, topic: object, request: Request, due: float, now: float) -> None:
+        self._inquiries = {
+            key: each for key, each in self._inquiries.items() if now < each.due + INQUIRY_MEMORY
+        }
+        key = query.source_node, topic
+        if key not in self._inquiries:
+            if len(self._inquiries) >= MAX_INQUIRIES:
+                return  # the member asks again
+            inquiry = HoldInquiry(query.source_node, is_legacy=query.name == protocol.USE)
+            self._inquiries[key] = _OpenInquiry(inquiry, request)
+        entry = self._inquiries[key]
+        entry.request, entry.query, entry.due = request, query, due
+
+    def respond(self, usage: Usage | None, now: float, blocker: str = "") -> list[Response]:
+        """Return the responses that are due. `usage` is None if the poll has failed or was not needed."""
+        return [*self._end_leaves(usage, now, blocker), *self._report(usage, now, blocker)]
+
+    def _end_leaves(self, usage: Usage | None, now: float, blocker: str) -> Iterable[Response]:
+        for key, (leave, queries) in list(self._leaves.items()):
+            if usage is not None and leave.servers:
+                leave.observe(usage)
+            if not leave.servers or leave.is_final(now):
+                del self._leaves[key]
+                is_kept = leave.status != protocol.LAST and leave.name in self._decisions.kept
+                payload = leave.response(blocker or (TOO_FEW if is_kept else ""))
+                if not payload.startswith(protocol.SERVING):
+                    self._departures.release(leave, self._decisions, now)
+                yield Response(queries, payload, leave)
+
+    def _report(self, usage: Usage | None, now: float, blocker: str) -> Iterable[Response]:
+        for entry in self._asking:
+            report = entry.inquiry.report(entry.request, self._decisions, usage, now, blocker)
+            if entry.query is not None and (is_worth_sending(report) or now >= entry.due):
+                is_legacy = entry.query.name == protocol.USE
+                yield Response(
+                    [entry.query], legacy_response(report) if is_legacy else hold_query.encode(report)
+                )
+                entry.query = None
