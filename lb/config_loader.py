@@ -14,7 +14,7 @@ from gossip.agent.config.cross_checks import FOREIGN_VARIABLE, config_warnings
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.sources import explained_config
 from gossip.agent.config.systemd_unit import UNIT_PREFIX
-from gossip.drain.protocol import VERSION, TAG
+from gossip.drain.protocol import TAG, VERSION
 from gossip.errors import ConfigError
 from gossip.safe_read import parse_toml, read_text
 from gossip.settings.locations import LB_CONFIG, default_file, named_file

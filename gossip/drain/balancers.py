@@ -15,7 +15,7 @@ from gossip.drain.host import PRESENT, AgentLostError, ClusterView, Host
 
 RETURN_TIME = 10.0
 FIRST_WAIT, WAIT = 0.5, 1.5
-"""Seconds that a load balancer may delay a report that is not final: in the first round, and in later ones."""
+"""Seconds that a load balancer may delay a report that is not final: in the first round, and later."""
 TRANSIT_TIMES = (1.0, 1.0, 2.0, 4.0)
 """Seconds allowed for a query and its response to travel, by the number of rounds without a response."""
 LEGACY_TIMEOUT = 3.0

@@ -1,4 +1,4 @@
-"""The steps that ``gossip deploy``, ``drain`` and ``undrain`` have in common: drain, probe and confirm use."""
+"""The steps that ``gossip deploy``, ``drain`` and ``undrain`` share: drain, probe and confirm use."""
 
 from collections.abc import Iterable, Mapping, Sequence
 

@@ -87,6 +87,7 @@ class ConfigWatcher:
 
     async def _apply_edit(self) -> bool:
         """Apply the file's current content, and return whether it works."""
+        settings = self._config()
         try:
             content, files = await trio.to_thread.run_sync(self._read)
             before = self.source.files
@@ -101,6 +102,8 @@ class ConfigWatcher:
         except GossipError as error:
             self._reject(str(error))
             return False
+        if self._config() is not settings:  # a reload came in between, and may have added backends
+            return await self._apply_edit()
         if source.is_shared:
             self._changes.accept_edit(content)
             self._haproxy.use_state_file(

@@ -9,6 +9,7 @@ from gossip.agent.agent import Agent
 from lb.api.commands import CommandHandlers
 from lb.api.queries import QueryHandlers
 from lb.api.server import SOCKET_NAME, serve
+from lb.certificates.store import CertificateSet
 from lb.config import LbConfig
 from lb.controller import Controller
 from lb.drain.responder import DrainResponder
@@ -38,9 +39,20 @@ class Core(NamedTuple):
 
 
 class ControlPlane:
-    """Connects `core` to operators and to other members. `advice` returns hints about the configuration."""
+    """Connects `core` to operators and to other members.
 
-    def __init__(self, agent: Agent, config: LbConfig, core: Core, advice: Callable[[], str]) -> None:
+    `settings` and `certificates` return current values. `advice` returns hints about the configuration.
+    """
+
+    def __init__(
+        self,
+        agent: Agent,
+        settings: Callable[[], LbConfig],
+        core: Core,
+        advice: Callable[[], str],
+        certificates: Callable[[], CertificateSet | None],
+    ) -> None:
+        config = settings()
         target, applier, balancer, controller, failover, drains, history = core
         sources = StatusSources(
             drained=lambda: drains.members,
@@ -48,6 +60,8 @@ class ControlPlane:
             failover_blocker=lambda: failover.obstacle,
             advice=advice,
             rejected_edit=lambda: target.changes.rejected_edit,
+            routes=lambda: settings().routes,
+            certificates=certificates,
         )
         socket = CommandSocket(config.sockets.admin, config.runtime_timeout)
         self.reporter = StatusReporter(agent, controller, applier, socket, sources)
@@ -55,7 +69,7 @@ class ControlPlane:
         self._replication = DrainReplication(agent, drains, controller, outcomes)
         role = f"{config.role_tag}={config.role}"
         self.drift: DriftMonitor = DriftMonitor(
-            agent, self._replication.peers, role, config.backends, config.settle_max + GRACE
+            agent, self._replication.peers, role, lambda: settings().backends, config.settle_max + GRACE
         )
         queries = QueryHandlers(self.reporter, controller, balancer, applier, target, history)
         commands = CommandHandlers(target.changes, applier, history, drains, self._replication, outcomes)

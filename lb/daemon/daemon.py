@@ -339,7 +339,13 @@ class Daemon:
 
     def _control_plane_of(self, agent: Agent) -> ControlPlane:
         if self._control_plane is None:
-            self._control_plane = ControlPlane(agent, self._config, self._core, self._advise)
+            self._control_plane = ControlPlane(
+                agent,
+                lambda: self._config,
+                self._core,
+                self._advise,
+                lambda: None if self._https is None else self._https.certificates,
+            )
         return self._control_plane
 
     def _advise(self) -> str:

@@ -23,7 +23,7 @@ from lb.policy.usage import Usage
 
 QUERY_NAMES = (protocol.DRAIN, protocol.USE, hold_query.NAME)
 MARGIN = 1.0
-"""Seconds before its timeout at which a query is answered in any case, because it has spent time in transit."""
+"""Seconds before its timeout at which a query is answered in any case, to allow for its transit."""
 MAX_WAIT = 7.5
 """Seconds after which a query counts as timed out, whatever timeout it has."""
 IDLE_INTERVAL, BUSY_INTERVAL = 0.01, 0.05
@@ -90,8 +90,9 @@ class OpenQueries:
     @property
     def poll_interval(self) -> float:
         """The seconds to wait before the next poll."""
-        progress = (*self.leaves, *(each.inquiry for each in self._asking))
-        return IDLE_INTERVAL if any(each.idle_polls for each in progress) else BUSY_INTERVAL
+        is_confirming = any(leave.idle_polls for leave in self.leaves)
+        is_confirming |= any(each.inquiry.idle_polls for each in self._asking)
+        return IDLE_INTERVAL if is_confirming else BUSY_INTERVAL
 
     def add(self, query: IncomingQuery, now: float) -> None:
         """Take a query with one of `QUERY_NAMES`. The caller must have verified its sender."""

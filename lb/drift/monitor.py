@@ -58,7 +58,7 @@ class DriftMonitor:
         agent: Agent,
         peers: Callable[[], Collection[str]],
         role: str,
-        backends: Sequence[str],
+        backends: Callable[[], Sequence[str]],
         patience: float,
     ) -> None:
         self._agent = agent
@@ -80,7 +80,7 @@ class DriftMonitor:
         """Record that HAProxy now runs the configuration `content`."""
         if content != self._content:
             self._content = content
-            self._digests.set_local(servers_digest(content, self._backends), trio.current_time())
+            self._digests.set_local(servers_digest(content, self._backends()), trio.current_time())
             self._wake.set()
 
     async def run(self) -> None:

@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from gossip.errors import ConfigError
 from lb.haproxy.api.command_socket import HAProxyError
-from lb.haproxy.api.statistics import ServerStatistics
+from lb.haproxy.api.statistics import FIRST_CHECK, ServerStatistics
 from lb.haproxy.api.traffic import traffic
 from lb.haproxy.config.check_settings import CheckSettings, check_settings
 from lb.haproxy.config.parser import ServerName
@@ -110,7 +110,7 @@ class HAProxyBalancer:
                 responses=row.responses,
                 errors=row.errors,
                 health=Health.EXCLUDED if row.is_excluded and row.health.is_up else row.health,
-                status=", ".join(filter(None, (row.status.partition(" ")[0], row.error or row.check))),
+                status=_describe_check(row),
                 address=row.address,
                 is_checked=bool(row.check),
                 has_http_check=row.check.startswith("L7"),
@@ -180,6 +180,13 @@ class HAProxyBalancer:
         if self._held.servers:
             self._pass_holds_on()
         self._applier.want(DesiredConfig(content, plan.reason, plan.settled_in))
+
+
+def _describe_check(row: ServerStatistics) -> str:
+    """Return why a server is DOWN. After ``health down``, HAProxy still shows the last check that passed."""
+    if row.check.endswith("OK") or row.check in ("", FIRST_CHECK):
+        return "not passed yet"
+    return f"{row.error or 'failed'} ({row.check})"
 
 
 def _at_old_address(row: ServerStatistics) -> Health:

@@ -32,7 +32,7 @@ def covers(
 def holds_by_server(
     fact: MemberFact, registrations: Iterable[Registration], config: PlanConfig
 ) -> dict[ServerKey, Hold]:
-    """Return the strictest hold that keeps each of a member's `registrations` out of rotation, if any does."""
+    """Return the strictest hold that keeps each of a member's `registrations` out of rotation, if any."""
     holds = sorted(
         (hold for hold in holds_in(fact.tags) if hold.is_out), key=lambda hold: hold.forbids_traffic
     )

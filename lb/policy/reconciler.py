@@ -51,7 +51,7 @@ RESYNC_INTERVAL = 30.0
 RECENT_FAILURE_TIME = 300.0
 """Seconds for which a failed member counts towards `PolicyInputs.is_minority`."""
 UNSEEN_HOLD_TIME = 60.0
-"""Seconds after the start for which a server that was held stays disabled, until gossip mentions its member."""
+"""Seconds after the start for which a held server stays disabled unless gossip mentions its member."""
 
 
 class PlanStep(Struct, frozen=True):

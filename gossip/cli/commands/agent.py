@@ -1,5 +1,6 @@
 """``gossip agent``: run an agent. The flags are the agent's settings (docs/protocol 8.1)."""
 
+import os
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
@@ -31,7 +32,11 @@ def _without_flag() -> Iterable[str]:
 def _print_config(flags: Mapping[str, object], config_files: tuple[Path, ...]) -> int:
     from gossip.agent.config.printed import explain_agent
     from gossip.agent.config.sources import explained_config
+    from gossip.agent.config.unit_view import adopt_unit_settings
+    from gossip.escape import one_line
 
+    for note in [] if config_files else adopt_unit_settings(os.environ, "agent"):
+        click.echo(f"# {one_line(note)}")
     for line in explain_agent(explained_config(flags, config_files), flags, config_files):
         click.echo(line)
     return 0
