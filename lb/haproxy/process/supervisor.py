@@ -31,6 +31,7 @@ from lb.haproxy.api.command_socket import HAProxyError, NotListeningError, Unrea
 from lb.haproxy.api.master import Master
 from lb.haproxy.process import master_process
 from lb.haproxy.process.discovery import ProcessRecord, RunningMaster, identify
+from lb.haproxy.process.log_levels import LogLevels
 from lb.haproxy.process.master_process import Process
 
 log = logging.getLogger("lb.haproxy.supervisor")
@@ -47,7 +48,6 @@ EXTERNAL_RESTART_GRACE = 10.0
 STARTUP_MASTER_TIMEOUT = 3.0
 """Seconds to wait for the master at startup. The previous run may have died in the middle of a reload."""
 _STARTUP_ALERT = re.compile(r"\) : (config : |parsing \[|\[haproxy\.main\(\)\]|Binding \[|Starting )")
-_ROUTINE = re.compile(r" : (Proxy .* stopped|Former worker .* exited with code 0)")
 
 
 class ConflictingHAProxyError(HAProxyError):
@@ -67,6 +67,7 @@ class Supervisor:
         "_command",
         "_config",
         "_has_searched",
+        "_log_levels",
         "_master",
         "_on_exit",
         "_prepare",
@@ -99,6 +100,7 @@ class Supervisor:
         self._has_searched = False
         self.last_alert = ""  # the first alert of the master's latest burst; the later alerts are summaries
         self._alerting = False
+        self._log_levels = LogLevels()
         self.is_adopted = False
         self.starts = 0
 
@@ -290,21 +292,10 @@ class Supervisor:
 
     def _log_line(self, line: str, master: int) -> None:
         is_alert = line.startswith("[ALERT]")
-        haproxy_log.log(_level(line), "%s", line)
+        haproxy_log.log(self._log_levels.level_of(line), "%s", line)
         # The master's alerts explain why a start or reload failed. From HAProxy 3.1 on, a new worker parses
         # the configuration itself, so its startup alerts count too. All other alerts are about traffic.
         if f"({master})" in line or (is_alert and _STARTUP_ALERT.search(line)):
             if is_alert and not self._alerting:
                 self.last_alert = line.partition(" : ")[2]
             self._alerting = is_alert
-
-
-def _level(line: str) -> int:
-    """Return the log level for a line of HAProxy's log.
-
-    Alerts are only warnings, because a single failed server can cause an alert. Routine reload messages are
-    logged at debug level.
-    """
-    if line.startswith("[ALERT]"):
-        return logging.WARNING
-    return logging.DEBUG if line.startswith("[NOTICE]") or _ROUTINE.search(line) else logging.INFO
