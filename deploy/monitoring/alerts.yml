@@ -1,6 +1,54 @@
 # Metrics have no member-name label, so that unknown peers cannot create time series. To find out which member
 # an alert is about, open the agent's dashboard.
 groups:
+  - name: gossip-traffic
+    rules:
+      - alert: GossipBackendDown
+        expr: gossip_lb_serving == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "No server of backend {{ $labels.backend }} gets requests at {{ $labels.instance }}"
+          description: Requests to this backend fail. `gossip-lb status` shows why each server is out of rotation.
+
+      - alert: GossipServersDown
+        expr: gossip_lb_backend_down_servers > 0 and gossip_lb_serving > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Backend {{ $labels.backend }} at {{ $labels.instance }} has servers that are DOWN: {{ $value }}"
+          description: The other servers take the requests. `gossip-lb status` shows the failed health checks.
+
+      - alert: GossipDeployFailed
+        expr: max by (job) (gossip_holds{phase="failed"}) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A deploy failed or its process died, and its servers stay drained
+          description: Run `gossip doctor` on any member. It names the host and the command that ends the hold.
+
+      - alert: GossipCertificateExpired
+        expr: gossip_lb_certificate_expiry_timestamp_seconds < time()
+        labels: {severity: critical}
+        annotations:
+          summary: "The certificate for {{ $labels.name }} at {{ $labels.instance }} has expired"
+          description: Clients reject the certificate. Renew it, or remove it from the certificate directory.
+
+      - alert: GossipCertificateExpiring
+        expr: gossip_lb_certificates_expiring > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate at {{ $labels.instance }} is overdue for renewal"
+          description: Run `gossip-lb status` to see which certificate it is, and check your ACME client.
+
+      - alert: GossipCertificateProblem
+        expr: gossip_lb_certificate_problems > 0 or gossip_lb_hosts_without_certificate > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use a certificate, or has no certificate for a routed host"
+          description: Run `gossip-lb status` to see the file or the host.
+
   - name: gossip
     rules:
       - alert: GossipMemberFailed
@@ -8,45 +56,45 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A member failed in the last ten minutes and has not come back
-          description: The page of any agent, or `gossip top`, says which one and who noticed it.
+          description: The dashboard of any agent, or `gossip top`, names the member and who reported the failure.
 
       - alert: GossipViewsDiffer
         expr: count by (job) (count_values by (job) ("view", gossip_view_checksum)) > 1
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: Agents see different members, {{ $value }} views in all
-          description: The network may be split, or there are two clusters. `gossip doctor` looks for the fault.
+          summary: Agents disagree about the members, with {{ $value }} different views
+          description: The network may be partitioned, or there are two clusters. Run `gossip doctor`.
 
       - alert: GossipMembersFlap
         expr: max by (job) (increase(serf_member_flap[15m])) > 3
         labels: {severity: warning}
         annotations:
-          summary: Members fail and come back again and again
-          description: They, or the network, are overloaded. `gossip explain NAME` tells who could not reach them.
+          summary: Members repeatedly fail and come back
+          description: The hosts or the network may be overloaded. `gossip explain NAME` shows who could not reach a member.
 
       - alert: GossipAgentSlow
         expr: gossip_event_loop_delay_seconds > 0.5 or memberlist_health_score > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The agent {{ $labels.instance }} is too slow to be a good witness
-          description: Give it processor time, or look at its network.
+          summary: The agent {{ $labels.instance }} is too slow to detect failures reliably
+          description: Check the host's CPU load and its network.
 
       - alert: GossipAgentDown
         expr: up{job="gossip"} == 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: The agent {{ $labels.instance }} does not answer
+          summary: The agent {{ $labels.instance }} does not respond
 
       - alert: GossipRefuses
         expr: sum by (instance, reason) (rate(gossip_refused_total[5m])) > 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} refuses traffic: {{ $labels.reason }}"
-          description: The log of the agent names the sources.
+          summary: "{{ $labels.instance }} rejects traffic: {{ $labels.reason }}"
+          description: The agent's log names the sources.
 
   - name: gossip-lb
     rules:
@@ -55,20 +103,20 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} holds a change of HAProxy's servers"
-          description: http://{{ $labels.instance }}/ says what it waits for and what would end it.
+          summary: "{{ $labels.instance }} is holding back a change of HAProxy's servers"
+          description: http://{{ $labels.instance }}/ shows what gossip-lb is waiting for, and what you can do.
 
       - alert: GossipBalancerDrifts
         expr: gossip_lb_drift == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: HAProxy at {{ $labels.instance }} does not run what was decided
-          description: http://{{ $labels.instance }}/ says why.
+          summary: HAProxy at {{ $labels.instance }} is not running the desired configuration
+          description: http://{{ $labels.instance }}/ shows the reason.
 
       - alert: GossipBalancersDiffer
         expr: gossip_lb_config_drift > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} and {{ $value }} other balancers have different servers"
-          description: The log of {{ $labels.instance }} names them; one of them may be frozen.
+          summary: "{{ $labels.instance }} and {{ $value }} other load balancers have different server lists"
+          description: The log of {{ $labels.instance }} names the load balancers. One of them may be frozen.

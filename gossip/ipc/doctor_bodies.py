@@ -5,6 +5,7 @@ Serf does not have this command.
 
 from typing import Annotated
 
+from gossip.ipc.overview_bodies import HoldOverview
 from gossip.ipc.schema import TEXT, U64, Body, IpcField, listed
 
 
@@ -23,9 +24,14 @@ class DoctorFinding(Body):
 
 
 class Diagnosis(Body):
-    """The response to ``doctor``: the findings, and that `examined` out of `peers` live peers were tested."""
+    """The response to ``doctor``: the findings, and that `examined` out of `peers` live peers were tested.
+
+    `holds` lists the holds of all members. `now` is the agent's time, in milliseconds since the Unix epoch.
+    """
 
     observer: Annotated[str, IpcField("Observer", TEXT)] = ""
     examined: Annotated[int, IpcField("Examined", U64)] = 0
     peers: Annotated[int, IpcField("Peers", U64)] = 0
     findings: Annotated[tuple[DoctorFinding, ...], IpcField("Findings", listed(DoctorFinding))] = ()
+    holds: Annotated[tuple[HoldOverview, ...], IpcField("Holds", listed(HoldOverview))] = ()
+    now: Annotated[int, IpcField("Now", U64)] = 0

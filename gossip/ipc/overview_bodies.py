@@ -72,8 +72,34 @@ class Agreement(Body):
     silent: Annotated[tuple[str, ...], IpcField("Silent", TEXTS)] = ()
 
 
+class HoldOverview(Body):
+    """One hold of `member` (see `gossip.drain.holds`).
+
+    `since` is when the hold began. `text` says the kind, services and phase in words. `end_command` ends the
+    hold when an operator runs it on the member's host.
+    """
+
+    member: Annotated[str, IpcField("Member", TEXT)]
+    id: Annotated[str, IpcField("ID", TEXT)]
+    kind: Annotated[str, IpcField("Kind", TEXT)]
+    phase: Annotated[str, IpcField("Phase", TEXT)]
+    services: Annotated[str, IpcField("Services", TEXT)]
+    since: Annotated[int, IpcField("Since", U64)]
+    text: Annotated[str, IpcField("Text", TEXT)]
+    end_command: Annotated[str, IpcField("EndCommand", TEXT)]
+
+
+class HoldEvent(Body):
+    """One event in the cluster's timeline: a hold of `member` has entered `phase`, or has "ended"."""
+
+    at: Annotated[int, IpcField("At", U64)]
+    member: Annotated[str, IpcField("Member", TEXT)]
+    phase: Annotated[str, IpcField("Phase", TEXT)]
+    text: Annotated[str, IpcField("Text", TEXT)]
+
+
 class Overview(Body):
-    """The response to ``overview``. `events` holds the most recent events, newest first."""
+    """The response to ``overview``. `events` and `hold_events` list the most recent events, newest first."""
 
     observer: Annotated[str, IpcField("Observer", TEXT)] = ""
     now: Annotated[int, IpcField("Now", U64)] = 0
@@ -81,3 +107,5 @@ class Overview(Body):
     members: Annotated[tuple[MemberOverview, ...], IpcField("Members", listed(MemberOverview))] = ()
     events: Annotated[tuple[TimelineEvent, ...], IpcField("Events", listed(TimelineEvent))] = ()
     agreement: Annotated[Agreement, IpcField("Agreement", nested(Agreement))] = Agreement()
+    holds: Annotated[tuple[HoldOverview, ...], IpcField("Holds", listed(HoldOverview))] = ()
+    hold_events: Annotated[tuple[HoldEvent, ...], IpcField("HoldEvents", listed(HoldEvent))] = ()

@@ -19,12 +19,15 @@ SOCKET_NAME = ".lb.control"
 
 
 async def serve(path: Path, routes: Routes) -> None:
-    """Answer at `path` until cancelled; if nothing can listen there, the balancer works without."""
+    """Serve `routes` on the Unix socket `path` until cancelled.
+
+    If the socket cannot be opened, log a warning and return. The load balancer keeps running without it.
+    """
     try:
         listener = await open_unix_listener(path, "commands", "--config-path")
     except (ConfigError, StartError) as error:
         log.warning("commands are not answered", extra={"reason": str(error)})
         return
-    from gossip.agent.http.server import HttpServer  # not before it is needed
+    from gossip.agent.http.server import HttpServer  # imported late, to keep startup fast
 
     await HttpServer(listener, routes).run()

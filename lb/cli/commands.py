@@ -59,7 +59,7 @@ def _socket_flags() -> Iterable[click.Parameter]:
 @format_option
 @lb_config_option
 def status(output_format: str, lb_config_file: Path | None, **flags: object) -> int:
-    """Show each server's state in the cluster and in HAProxy, and what gossip-lb is doing."""
+    """Show the healthy servers of each backend, holds, certificates, and what gossip-lb is doing."""
     from lb.cli.format_status import format_status
 
     response = _show(

@@ -3,30 +3,36 @@
 from __future__ import annotations
 
 import re
-from itertools import groupby
 from textwrap import TextWrapper
 from time import localtime, strftime
 from typing import Any
 
+from gossip.cli.hold_format import hold_texts
 from gossip.escape import one_line, printable
+from gossip.ipc.overview_bodies import HoldOverview
 
 WIDTH = 80
 MAX_NAME = 24
 """A longer name is printed on its own line rather than cut, so that it can be copied."""
-MAX_CHANGES = 10
-TITLES = ("MEMBER", "GOSSIP", "HAPROXY", "SESSIONS", "SINCE")
+MAX_CHANGES = 15
+TITLES = ("MEMBER", "GOSSIP", "HAPROXY", "WEIGHT", "SHARE", "SESSIONS", "SINCE")
 MILLISECONDS = 1000
 
 
 def format_status(response: dict[str, Any], now: float) -> str:
     """Return the load balancer's status as text. `now` is in seconds since 1970."""
-    lines = [*_state(response, now)]
-    for backend, servers in groupby(response["servers"], lambda server: server["backend"]):
-        lines += ["", f"backend {printable(backend)}", *_table(list(servers), now)]
-    if not response["servers"]:
-        lines += ["", "no servers"]
-    if changes := response["changes"][:MAX_CHANGES]:
-        lines += ["", "last changes", *(line for change in changes for line in _change(change))]
+    lines = [
+        *_headline(response),
+        *backend_warnings(response),
+        *_state(response, now),
+        *_backends(response, now),
+    ]
+    for title, section in (
+        ("holds", _holds(response, now)),
+        ("certificates", _certificates(response)),
+        ("last changes", _timeline(response)),
+    ):
+        lines += ["", title, *section] if section else []
     return "\n".join(lines)
 
 
@@ -63,9 +69,59 @@ def without_repeats(reason: str) -> str:
     return reason if len(unique) == len(events) else ", ".join(unique)
 
 
+def _headline(response: dict[str, Any]) -> list[str]:
+    """Return the first line. It says OK only if the exit code is 0, too."""
+    if "headline" not in response:  # the running gossip-lb is older than this command
+        return []
+    severity = response["severity"]
+    if severity == "ok" and response["verdict"] != "ok":
+        severity = "warning"
+    return paragraph(f"{severity.upper()}: {response['headline']}")
+
+
+def _backends(response: dict[str, Any], now: float) -> list[str]:
+    """Return a section for each backend, with the worst backend first."""
+    servers: dict[str, list[dict[str, Any]]] = {}
+    for server in response["servers"]:
+        servers.setdefault(server["backend"], []).append(server)
+    lines: list[str] = []
+    for backend in response.get("backends") or [{"name": name, "summary": name} for name in servers]:
+        lines += ["", *paragraph(f"backend {backend['summary']}")]
+        if routes := backend.get("routes"):
+            lines += paragraph(f"routes: {', '.join(routes)}", "  ", "    ")
+        if rate := backend.get("responses_per_second"):
+            lines.append(f"  {rate:g} responses/s, {backend['errors_per_second']:g}/s with status 5xx")
+        if rows := servers.get(backend["name"]):
+            lines += _table(rows, now)
+    return lines
+
+
+def _holds(response: dict[str, Any], now: float) -> list[str]:
+    lines: list[str] = []
+    for fields in response.get("holds", ()):
+        hold = HoldOverview(**{name: fields[name] for name in HoldOverview.__annotations__})
+        what, how = hold_texts(hold, int(now * MILLISECONDS))
+        lines += [
+            *paragraph(what, "  ", "    "),
+            f"    {printable(how)}",
+        ]  # a wrapped command cannot be pasted
+    return lines
+
+
+def _certificates(response: dict[str, Any]) -> list[str]:
+    if not (report := response.get("certificates")):
+        return []
+    texts = [
+        *(f"PROBLEM: {problem}" for problem in report["problems"]),
+        *(f"NO CERTIFICATE: {host} has a route, but no certificate" for host in report["uncovered_hosts"]),
+        *(f"{', '.join(each['names'])}: {each['text']}" for each in report["certificates"]),
+    ]
+    return [line for text in texts or ["none"] for line in paragraph(text, "  ", "    ")]
+
+
 def _state(response: dict[str, Any], now: float) -> list[str]:
     phase = response["phase"] or "starting"
-    lines = [f"{phase} for {age(response['since'], now)}"]
+    lines = [f"state: {phase} for {age(response['since'], now)}"]
     if frozen := response["frozen"]:
         text = (
             f"FROZEN for {age(frozen['since'], now)}: {frozen['reason']}; run 'gossip-lb release' to resume"
@@ -79,7 +135,6 @@ def _state(response: dict[str, Any], now: float) -> list[str]:
         ("advice", response.get("advice", "")),
     ):
         lines += paragraph(f"{title}: {text}") if text else []
-    lines += backend_warnings(response)
     for name, reason in response.get("refused", {}).items():
         lines += paragraph(f"no server: {name}, because {reason}")
     for name, since in response.get("drifted", {}).items():
@@ -119,7 +174,7 @@ def _table(servers: list[dict[str, Any]], now: float) -> list[str]:
     widths = [
         max(len(row[column]) for row in rows if len(row[0]) <= MAX_NAME) for column in range(len(TITLES))
     ]
-    notes = ["NOTE", *("; ".join(server["notes"]) for server in servers)]
+    notes = ["NOTE", *(server.get("detail", "; ".join(server["notes"])) for server in servers)]
     return [line for row, note in zip(rows, notes, strict=True) for line in _row(row, widths, note)]
 
 
@@ -127,7 +182,9 @@ def _cells(server: dict[str, Any], now: float) -> tuple[str, ...]:
     sessions = "?" if server["sessions"] is None else str(server["sessions"])
     since = age(server["since"], now) if server["since"] else "?"
     name = server["member"] + (f":{server['instance']}" if server.get("instance") else "")
-    return printable(name), server["gossip"], server["haproxy"] or "?", sessions, since
+    weight = "?" if server.get("weight") is None else str(server["weight"])
+    share = f"{server['share']:.3g}%" if server.get("share") else "-"
+    return printable(name), server["gossip"], server["haproxy"] or "?", weight, share, sessions, since
 
 
 def _row(cells: tuple[str, ...], widths: list[int], note: str) -> list[str]:
@@ -142,8 +199,25 @@ def _row(cells: tuple[str, ...], widths: list[int], note: str) -> list[str]:
     return [*first, line.rstrip(), *paragraph(note, "      ", "      ")]
 
 
-def _change(change: dict[str, Any]) -> list[str]:
+def _timeline(response: dict[str, Any]) -> list[str]:
+    """Return the latest changes of the server list, of the servers' states and of holds, newest first."""
+    events = [
+        *((change["at"], _change(change)) for change in response["changes"]),
+        *(
+            (
+                event["at"],
+                f"{event['server']} {event['text']}" + (f": {event['reason']}" if event["reason"] else ""),
+            )
+            for event in response.get("server_events", ())
+        ),
+        *((event["at"], f"{event['member']} {event['text']}") for event in response.get("hold_events", ())),
+    ]
+    latest = sorted(events, key=lambda event: -event[0])[:MAX_CHANGES]
+    return [line for at, text in latest for line in paragraph(f"{clock(at)} {text}", "  ", "    ")]
+
+
+def _change(change: dict[str, Any]) -> str:
     successor = f" by {change['successor']}" if change["successor"] else ""
     reporters = f", reported by {', '.join(change['said_by'])}" if change["said_by"] else ""
-    text = f"{change['server']} {change['what']}: {change['reason']}{successor}{reporters}"
-    return paragraph(f"{clock(change['at'])} {text}", "  ", "    ")
+    reason = "" if change["reason"] == change["what"] else f": {change['reason']}"
+    return f"{change['server']} {change['what']}{reason}{successor}{reporters}"

@@ -40,7 +40,7 @@ SPLAY = 2.0
 REMEDY = "compare 'gossip-lb status' at both"
 
 
-class Word(Struct, frozen=True, array_like=True):
+class DigestMessage(Struct, frozen=True, array_like=True):
     """The payload of a query or response: the role of a balancer's servers, and the digest of their list."""
 
     role: bytes
@@ -109,7 +109,7 @@ class DriftMonitor:
         if ours is None or not peers:
             return
         role = re.escape(self._agent.members()[0].tags[ROLE])
-        payload = msgspec.msgpack.encode(Word(self._role, ours))
+        payload = msgspec.msgpack.encode(DigestMessage(self._role, ours))
         request = QueryRequest(
             name=QUERY, payload=payload, tags={ROLE: f"^{role}$"}, wants_acks=False, timeout=QUERY_TIMEOUT
         )
@@ -119,27 +119,27 @@ class DriftMonitor:
             log.warning("cannot ask the other balancers for their servers", extra={"reason": str(error)})
             return
         for answer in answers:
-            self._hear(answer.origin, answer.payload)
+            self._record_peer(answer.origin, answer.payload)
 
     def _answer(self, query: IncomingQuery) -> None:
         if query.name != QUERY or query.source_node == self._agent.name:
             return
-        if self._hear(query.source_node, query.payload) and self._digests.ours is not None:
-            word = Word(self._role, self._digests.ours)
+        if self._record_peer(query.source_node, query.payload) and self._digests.ours is not None:
+            message = DigestMessage(self._role, self._digests.ours)
             with suppress(LocalProtocolError):  # the query has expired; its sender queries again
-                self._agent.queries.respond(query, msgspec.msgpack.encode(word))
+                self._agent.queries.respond(query, msgspec.msgpack.encode(message))
 
-    def _hear(self, name: str, payload: bytes) -> bool:
+    def _record_peer(self, name: str, payload: bytes) -> bool:
         """Record the digest that balancer `name` sent. Return False if the message is ignored."""
         try:
-            word = msgspec.msgpack.decode(payload, type=Word)
+            message = msgspec.msgpack.decode(payload, type=DigestMessage)
         except (msgspec.MsgspecError, ValueError, RecursionError):
             return False  # the sender is not gossip-lb
-        if word.role != self._role or name not in self._peers():
+        if message.role != self._role or name not in self._peers():
             return False
         now = trio.current_time()
-        self._digests.set_peer(name, word.digest, now)
-        if word.digest == self._digests.ours:
+        self._digests.set_peer(name, message.digest, now)
+        if message.digest == self._digests.ours:
             self._digests.mark_sent(now)
         self._wake.set()
         return True

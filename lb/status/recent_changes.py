@@ -1,4 +1,4 @@
-"""The last changes of the servers, with their reasons, for those who look later than the log."""
+"""Remembers which servers were recently added, changed or removed, and why, for the status and metrics."""
 
 from __future__ import annotations
 
@@ -12,38 +12,38 @@ if TYPE_CHECKING:
     from lb.policy.reconciler import PlanStep
 
 MAX_CHANGES = 50
-"""Changes that are remembered."""
+"""Changes that are remembered. The oldest change is dropped first."""
 
 
 class PastChange(Struct, frozen=True, gc=False):
-    """A server that was added, removed or changed; `at` is monotonic seconds."""
+    """A server that was added, removed or changed. `at` is in seconds on the monotonic clock."""
 
     at: float
     server: str
     what: str
-    account: ChangeDetails
+    details: ChangeDetails
 
 
 class ChangeHistory:
-    """Remembers the latest changes, and counts all by reason."""
+    """Keeps the latest changes, newest first, and counts all changes by reason."""
 
     def __init__(self) -> None:
         self.latest: deque[PastChange] = deque(maxlen=MAX_CHANGES)
         self.counts: Counter[str] = Counter()
-        self.settled_in = 0.0  # sum of the seconds from first reports to decisions
+        self.settled_in = 0.0  # total seconds from the first report of a change to the decision
         self.decisions = 0
 
-    def note(self, step: PlanStep, now: float) -> None:
-        """Remember the changes of a decision."""
+    def record(self, step: PlanStep, now: float) -> None:
+        """Record the changes of one decision."""
         before = {server.key: server for server in step.before.servers}
         after = {server.key: server for server in step.after.servers}
-        for account in step.decision.accounts:
-            key = account.change.key
+        for details in step.decision.accounts:
+            key = details.change.key
             if (server := after.get(key) or before.get(key)) is None:
                 continue
             what = "removed" if key not in after else "changed" if key in before else "added"
-            self.latest.appendleft(PastChange(now, f"{server.backend}/{server.name}", what, account))
-            self.counts[account.change.reason] += 1
+            self.latest.appendleft(PastChange(now, f"{server.backend}/{server.name}", what, details))
+            self.counts[details.change.reason] += 1
         if step.decision.changes:
             self.settled_in += step.decision.settled_in
             self.decisions += 1

@@ -1,30 +1,50 @@
-"""A load balancer at one moment: each server as gossip and as HAProxy see it, the last changes, the wait."""
+"""Builds the load balancer's status and metrics, with the health of each backend first.
+
+The status combines three views: HAProxy's statistics, the policy's decisions, and the member list. It is
+built on request. Only the timeline and the rates need the past, so `StatusReporter.observe` receives the
+statistics that the daemon polls anyway.
+"""
 
 from __future__ import annotations
 
+import logging
+import math
 import time
 from collections import Counter, defaultdict
+from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 import trio
+from msgspec import to_builtins
 
-from gossip.agent.diagnosis.explain import WallClock, duration
+from gossip.agent.diagnosis.explain import MILLISECONDS, WallClock, duration
+from gossip.agent.diagnosis.hold_history import hold_rows
+from gossip.agent.http.api import as_fields
 from gossip.agent.http.exposition import Family, single
+from gossip.drain.health_query import HEALTH, HealthLine, Severity, encode_health
+from gossip.drain.holds import Phase, holds_in
+from gossip.errors import LocalProtocolError
 from lb.decision_log import waits_and_remedies
 from lb.haproxy.api import statistics
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.api.statistics import FULL_THROTTLE
-from lb.haproxy.api.traffic import serving, traffic
+from lb.haproxy.api.traffic import Traffic, traffic
 from lb.haproxy.config.parser import ServerName
 from lb.policy.decision import PolicyPhase, Reason, Topic
 from lb.policy.plan import Server, ServerKey
-from lb.policy.usage import Traffic
+from lb.policy.rules import DrainReason
+from lb.status.backends import BackendHealth, backend_health, counted, headline, shares
+from lb.status.certificates import CertificateReport, certificate_metrics, certificate_report
 from lb.status.recent_changes import ChangeHistory
+from lb.status.server_detail import IN_HAPROXY, DrainCause, drain_cause, drain_text
+from lb.status.server_history import ServerEvent, ServerHistory, ServerState, failure_text, server_state
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
+    from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from gossip.agent.agent import Agent
+    from gossip.ipc.overview_bodies import HoldOverview
+    from gossip.serf.queries import IncomingQuery
     from lb.certificates.store import CertificateSet
     from lb.controller import Controller
     from lb.haproxy.api.command_socket import CommandSocket
@@ -33,11 +53,27 @@ if TYPE_CHECKING:
     from lb.policy.reconciler import PlanStep
     from lb.status.recent_changes import PastChange
 
-HEALTHS = ("UP", "DOWN", "DRAIN", "MAINT", "no check")
-"""The first words of HAProxy's states; anything else counts as ``other``."""
+    Statistics = Mapping[ServerName, ServerStatistics]
 
+log = logging.getLogger("lb")
+
+HEALTHS = ("UP", "DOWN", "DRAIN", "MAINT", "no check")
+"""The beginnings of HAProxy's status texts that have a metric label. Any other status counts as ``other``."""
 GRACE = 10.0
-"""Seconds that a new decision may take until HAProxy runs it: reloads are some seconds apart."""
+"""Seconds that HAProxy may take to run a new decision before that is a problem. Reloads are rate-limited."""
+MAX_SAMPLE_AGE = 5.0
+"""Seconds for which a sample of HAProxy's statistics is recent enough to respond to ``gossip top``."""
+NO_STATISTICS = HealthLine(Severity.UNKNOWN, "HAProxy does not respond")
+_DRAIN_NOTES = (Topic.DRAINING.value, DrainReason.DRAINED.value)
+_DRAINED = (ServerState.DRAINING, ServerState.DRAINED)
+
+
+class _Sample(NamedTuple):
+    """HAProxy's statistics, and what follows from them for each server."""
+
+    rows: Statistics
+    traffic: Mapping[ServerName, Traffic]
+    shares: Mapping[ServerName, float]
 
 
 class StatusSources(NamedTuple):
@@ -64,167 +100,239 @@ class StatusReporter:
         sources: StatusSources,
     ) -> None:
         self._node = agent.driver.node
+        self._queries = agent.queries
+        self._holds = agent.cases.holds
         self._controller = controller
         self._applier = applier
         self._socket = socket
-        self._history = ChangeHistory()
-        self._sound_at = trio.current_time()  # when HAProxy was last seen to run what was decided
+        self._changes = ChangeHistory()
+        self._servers = ServerHistory()
+        self._latest: tuple[float, Statistics] = (-math.inf, {})  # the last sample, and when it was taken
+        self._in_sync_at = trio.current_time()  # when HAProxy was last seen to run the desired configuration
         self._dashboard = agent.site
         self._sources = sources
-        controller.on_decision.append(self._note)
+        controller.on_decision.append(self._record_decision)
+        agent.queries.respondents.append(self._respond)
 
-    def _note(self, step: PlanStep, now: float) -> None:
-        self._history.note(step, now)
-        if self._dashboard is not None:
-            self._dashboard.wake()
+    def observe(self, rows: Statistics) -> None:
+        """Record a sample of HAProxy's statistics for the timeline, the rates and ``gossip top``."""
+        now, backends = trio.current_time(), set(self._backend_names())
+        self._latest = now, rows
+        events = self._servers.observe({n: row for n, row in rows.items() if n.backend in backends}, now)
+        if events:
+            self._log_events(events)
+            self._wake_dashboard()
 
     async def read(self) -> dict[str, object]:
-        """Return everything for the page and for programs."""
-        known, error = await self._statistics()
-        states = traffic(known)
+        """Return the status, as ``/v1/lb`` serves it."""
+        rows, error = await self._statistics()
         controller = self._controller
         clock = WallClock(trio.current_time(), time.time())
         state = controller.decisions.state
         waits_for, remedy = waits_and_remedies(state)
-        notes: dict[ServerKey, list[str]] = defaultdict(list)
-        for note in controller.decisions.notes:
-            if note.topic is Topic.SUSPECT:
-                continue  # gossip's own column says so
-            notes[note.key].append(f"{note.topic}: {note.detail}" if note.detail else str(note.topic))
-        strays, drained = self._strays(known), self._sources.drained()
-        servers = (*controller.decisions.plan.servers, *strays)
-        for server in servers:
-            notes[server.key] += (
-                ["drained by an operator"] if server.member in self._sources.drained() else []
-            )
-            notes[server.key] += ["not in the plan"] if server in strays else []
+        backends = backend_health(self._backend_names(), rows)
+        holds, certificates = hold_rows(self._node.members()), self._certificates()
+        others = _other_problems(holds, certificates)
+        severity, text = NO_STATISTICS if error else headline(backends, others)
         return {
+            "severity": severity.value,
+            "headline": text,
+            "backends": [self._backend_row(backend, is_known=not error) for backend in backends],
+            "holds": [as_fields(hold) for hold in holds],
+            "certificates": to_builtins(certificates),
             "phase": str(state.phase) if controller.state else "",
             "since": clock.moment(controller.state_since),
             "waits_for": waits_for,
             "remedy": remedy,
             "problem": self.lasting_problem(),
-            "unserved": self._unserved(known),
-            "on_backup": sorted({name.backend for name, state in states.items() if state is Traffic.BACKUP}),
+            "frozen_because": str(self._applier.freeze or ""),
+            "unserved": sorted(
+                each.name for each in backends if not each.serving and (rows or controller.state)
+            ),
+            "on_backup": sorted(
+                {name.backend for name, each in traffic(rows).items() if each is Traffic.BACKUP}
+            ),
             "statistics_error": error,
             "refused": controller.decisions.refused(),
             "obstacle": self._sources.failover_blocker() or "",
             "advice": self._sources.advice(),
             "drifted": {name: clock.moment(since) for name, since in sorted(self._sources.drifted().items())},
-            "servers": [
-                self._row(server, known, states, notes[server.key], clock)
-                for server in sorted(servers, key=lambda each: (each.backend, each.name))
-            ],
-            "changes": [_told(change, clock) for change in self._history.latest],
+            "servers": self._server_rows(rows, clock),
+            "changes": [_change_row(change, clock) for change in self._changes.latest],
+            "server_events": [_event_row(event, clock) for event in self._servers.events],
+            "hold_events": [as_fields(event) for event in self._holds.events(clock.moment)],
         }
-
-    def _unserved(self, known: Mapping[ServerName, ServerStatistics]) -> list[str]:
-        """Return the backends for which HAProxy has no server that it would send a request to."""
-        backends = self._controller.decisions.plan.backends if known or self._controller.state else ()
-        return sorted({backend.name for backend in backends} - {name.backend for name in serving(known)})
-
-    def _strays(self, known: Iterable[ServerName]) -> list[Server]:
-        """Return the servers that HAProxy has from another plan: an earlier file, or one not replaced yet."""
-        decisions = self._controller.decisions
-        backends = {backend.name for backend in decisions.plan.backends}
-        planned = {ServerName(server.backend, server.name) for server in decisions.plan.servers}
-        return [
-            Server(name.server, name.server, name.backend, "", 0, 0, 0)
-            for name in sorted(known)
-            if name.backend in backends
-            and name not in planned
-            and name.server not in decisions.reserved_names
-        ]
 
     async def collect(self) -> list[Family]:
         """Return the metrics."""
-        known, _ = await self._statistics()
-        words = Counter(_word(each.status) for each in known.values())
-        controller, history = self._controller, self._history
-        phase = controller.decisions.state.phase
-        held = sum(note.topic is Topic.HELD for note in controller.decisions.notes)
+        rows, _ = await self._statistics()
+        families = _backend_metrics(backend_health(self._backend_names(), rows))
+        if (found := self._sources.certificates()) is not None:
+            families += certificate_metrics(
+                found, certificate_report(found, self._sources.routes(), time.time())
+            )
+        labels = Counter(_status_label(each.status) for each in rows.values())
+        counts = {label: labels[label] for label in (*HEALTHS, "other")}
+        families.append(
+            Family("gossip_lb_servers", "gauge", "Servers by their status in HAProxy.", counts, "haproxy")
+        )
+        return families + self._policy_metrics()
+
+    def _policy_metrics(self) -> list[Family]:
+        decisions, history = self._controller.decisions, self._changes
+        held = sum(note.topic is Topic.HELD for note in decisions.notes)
         changes = {reason.value: history.counts[reason] for reason in Reason}
         return [
-            Family(
-                "gossip_lb_servers",
-                "gauge",
-                "Servers by HAProxy's verdict.",
-                {word: words[word] for word in (*HEALTHS, "other")},
-                "haproxy",
-            ),
-            self._serving_metric(known),
             Family("gossip_lb_changes_total", "counter", "Changes of servers, by reason.", changes, "reason"),
             Family(
                 "gossip_lb_phase",
                 "gauge",
-                "What the balancer does: 1 for its phase.",
-                {each.value: int(each is phase) for each in PolicyPhase},
+                "1 for the current state of the load balancer, and 0 for the other states.",
+                {each.value: int(each is decisions.state.phase) for each in PolicyPhase},
                 "phase",
             ),
-            single("gossip_lb_held", "gauge", "Servers kept although gossip calls them failed.", held),
+            single(
+                "gossip_lb_held", "gauge", "Servers that are kept although their members have failed.", held
+            ),
             single(
                 "gossip_lb_drift",
                 "gauge",
-                "1 while HAProxy does not run what was decided.",
+                "1 while HAProxy is not running the desired configuration.",
                 int(bool(self.lasting_problem())),
             ),
             single(
                 "gossip_lb_config_drift",
                 "gauge",
-                "Other balancers that have other servers for longer than a change takes.",
+                "Other load balancers whose server list has differed for longer than a change takes.",
                 len(self._sources.drifted()),
             ),
-            single("gossip_lb_swaps_total", "counter", "Files replaced.", self._applier.swaps),
+            single("gossip_lb_swaps_total", "counter", "Updates of haproxy.cfg.", self._applier.swaps),
             single("gossip_lb_decisions_total", "counter", "Decisions to change servers.", history.decisions),
             single(
                 "gossip_lb_settle_seconds_total",
                 "counter",
-                "Seconds from first reports to decisions.",
+                "Total seconds from the first report of a change to the decision.",
                 history.settled_in,
             ),
         ]
 
-    def _serving_metric(self, known: Mapping[ServerName, ServerStatistics]) -> Family:
-        counts = Counter(name.backend for name in serving(known))
-        samples = {each.name: counts[each.name] for each in self._controller.decisions.plan.backends}
-        return Family("gossip_lb_serving", "gauge", "Servers that get new requests.", samples, "backend")
-
     def lasting_problem(self) -> str:
-        """Return why HAProxy does not run what was decided, unless that is only about to change."""
+        """Return why HAProxy is not running the desired configuration, or "" within `GRACE` seconds."""
         if error := self._sources.rejected_edit():
             return f"the file was edited, and haproxy refuses it: {error}"
         now = trio.current_time()
         if not self._applier.problem:
-            self._sound_at = now
-        return self._applier.problem if now - self._sound_at > GRACE else ""
+            self._in_sync_at = now
+        return self._applier.problem if now - self._in_sync_at > GRACE else ""
 
-    async def _statistics(self) -> tuple[Mapping[ServerName, ServerStatistics], str]:
-        """Return HAProxy's statistics, or no statistics and the reason."""
+    def _record_decision(self, step: PlanStep, now: float) -> None:
+        self._changes.record(step, now)
+        self._wake_dashboard()
+
+    def _wake_dashboard(self) -> None:
+        if self._dashboard is not None:
+            self._dashboard.wake()
+
+    def _respond(self, query: IncomingQuery) -> None:
+        """Respond to ``gossip top`` with the health of each backend."""
+        if query.name != HEALTH:
+            return
+        taken_at, rows = self._latest
+        lines = [backend.line for backend in backend_health(self._backend_names(), rows)]
+        lines = sorted(lines + _other_problems((), self._certificates()), key=lambda line: line.severity.rank)
+        if trio.current_time() - taken_at > MAX_SAMPLE_AGE:
+            lines = [NO_STATISTICS]
+        with suppress(LocalProtocolError):  # the query has expired, and the client will repeat it
+            self._queries.respond(query, encode_health(lines))
+
+    def _log_events(self, events: Iterable[ServerEvent]) -> None:
+        """Log the events that HAProxy does not log, or whose lines gossip-lb relays only at debug level."""
+        planned = {
+            ServerName(each.backend, each.name): each for each in self._controller.decisions.plan.servers
+        }
+        for event in events:
+            extra = {"event": "lb.health", "server": str(event.server)}
+            if event.state is ServerState.DOWN and event.previous is not ServerState.UP:
+                log.warning("server fails its health check", extra=extra | {"reason": event.reason})
+            elif event.state in _DRAINED and event.previous not in _DRAINED:
+                server = planned.get(event.server)
+                if server is not None and self._drain_cause(server) is None:
+                    log.info("server was drained in haproxy", extra=extra)
+
+    async def _statistics(self) -> tuple[Statistics, str]:
+        """Return HAProxy's current statistics and "", or no statistics and the error."""
         try:
             return await statistics.ask(self._socket), ""
         except HAProxyError as error:
             return {}, str(error)
 
-    def _row(
-        self,
-        server: Server,
-        known: Mapping[ServerName, ServerStatistics],
-        states: Mapping[ServerName, Traffic],
-        notes: list[str],
-        clock: WallClock,
+    def _backend_names(self) -> list[str]:
+        return [backend.name for backend in self._controller.decisions.plan.backends]
+
+    def _certificates(self) -> CertificateReport | None:
+        found = self._sources.certificates()
+        return None if found is None else certificate_report(found, self._sources.routes(), time.time())
+
+    def _backend_row(self, backend: BackendHealth, *, is_known: bool) -> dict[str, object]:
+        severity, text = backend.line if is_known else (Severity.UNKNOWN, f"{backend.name}: health unknown")
+        rates = self._servers.rates(backend.name) if is_known and backend.serving else None
+        return {
+            "name": backend.name,
+            "severity": severity.value,
+            "summary": text,
+            "servers": backend.servers,
+            "healthy": backend.healthy,
+            "drained": backend.drained,
+            "down": backend.down,
+            "serving": backend.serving,
+            "routes": sorted(route for route, name in self._sources.routes().items() if name == backend.name),
+            "responses_per_second": rates and rates.responses,
+            "errors_per_second": rates and rates.errors,
+        }
+
+    def _unplanned(self, names: Iterable[ServerName]) -> list[Server]:
+        """Return the servers that HAProxy still has from an earlier plan or an earlier haproxy.cfg."""
+        decisions = self._controller.decisions
+        backends = set(self._backend_names())
+        planned = {ServerName(server.backend, server.name) for server in decisions.plan.servers}
+        return [
+            Server(name.server, name.server, name.backend, "", 0, 0, 0)
+            for name in sorted(names)
+            if name.backend in backends
+            and name not in planned
+            and name.server not in decisions.reserved_names
+        ]
+
+    def _server_rows(self, rows: Statistics, clock: WallClock) -> list[dict[str, object]]:
+        decisions = self._controller.decisions
+        notes: dict[ServerKey, list[str]] = defaultdict(list)
+        for note in decisions.notes:
+            if note.topic is not Topic.SUSPECT:  # the key "gossip" shows a suspicion
+                notes[note.key].append(f"{note.topic}: {note.detail}" if note.detail else str(note.topic))
+        unplanned, drained = self._unplanned(rows), self._sources.drained()
+        servers = sorted((*decisions.plan.servers, *unplanned), key=lambda each: (each.backend, each.name))
+        for server in servers:
+            notes[server.key] += [DrainReason.DRAINED.value] if server.member in drained else []
+            notes[server.key] += ["not in the plan"] if server in unplanned else []
+        sample = _Sample(rows, traffic(rows), shares(rows))
+        return [self._server_row(server, sample, notes[server.key], clock) for server in servers]
+
+    def _server_row(
+        self, server: Server, sample: _Sample, notes: list[str], clock: WallClock
     ) -> dict[str, object]:
         member = self._node.member(server.member)
         status = "none" if member is None else member.status.name.lower()
         name = ServerName(server.backend, server.name)
-        found, state = known.get(name), states.get(name)
+        row, state = sample.rows.get(name), sample.traffic.get(name)
         changes = [] if member is None else [clock.moment(member.changed_at)]
-        changes += [] if found is None else [clock.now - duration(found.unchanged_for)]
-        if found and found.is_down and (reason := found.error or found.check):
-            notes = [*notes, f"check failed: {reason}"]
+        changes += [] if row is None else [clock.now - duration(row.unchanged_for)]
         if state in (Traffic.BACKUP, Traffic.STANDBY, Traffic.NO_WEIGHT):  # HAProxy shows these as UP
             notes = [*notes, str(state)]
-        if found and found.is_up and found.throttle < FULL_THROTTLE:
-            notes = [*notes, f"slow start: {found.throttle}%"]
+        if row and row.is_up and row.throttle < FULL_THROTTLE:
+            notes = [*notes, f"slow start: {row.throttle}%"]
+        detail = "; ".join(self._details(server, row, notes, clock) if row else notes)
+        if row and row.is_down and (reason := row.error or row.check):
+            notes = [*notes, f"check failed: {reason}"]
         return {
             "backend": server.backend,
             "name": server.name,
@@ -232,27 +340,87 @@ class StatusReporter:
             "instance": server.instance,
             "address": server.address if server.host else "",
             "gossip": "suspected" if self._node.is_suspect(server.member) else status,
-            "haproxy": found.status if found else "",
+            "haproxy": row.status if row else "",
             "gets_requests": state is not None and state.gets_requests,
-            "sessions": found.sessions if found else None,
+            "sessions": row.sessions if row else None,
+            "weight": row.weight if row else None,
+            "share": sample.shares.get(name, 0.0),
             "since": max(changes, default=0),
             "notes": notes,
+            "detail": detail,
         }
 
+    def _details(
+        self, server: Server, row: ServerStatistics, notes: list[str], clock: WallClock
+    ) -> list[str]:
+        """Return `notes` for operators: with the progress of a drain, and the reason why a server is down."""
+        state = server_state(row)
+        if row.is_down:
+            return [failure_text(row) if state else "waiting for a health check", *notes]
+        if state not in _DRAINED or not server.host:  # a server without a host is not in the plan
+            return notes
+        cause = self._drain_cause(server) or IN_HAPROXY
+        seconds = row.unchanged_for if cause.since is None else (clock.now - cause.since) / MILLISECONDS
+        return [
+            drain_text(cause, row.sessions, seconds),
+            *(note for note in notes if note not in _DRAIN_NOTES),
+        ]
 
-def _told(change: PastChange, clock: WallClock) -> dict[str, object]:
-    account = change.account
+    def _drain_cause(self, server: Server) -> DrainCause | None:
+        member = self._node.member(server.member)
+        return drain_cause(
+            server,
+            () if member is None else holds_in(member.tags),
+            self._sources.drained().get(server.member),
+            self._controller.decisions.draining.get(server.key),
+        )
+
+
+def _other_problems(
+    holds: Iterable[HoldOverview], certificates: CertificateReport | None
+) -> list[HealthLine]:
+    """Return the problems for the headline that are not about the servers of one backend."""
+    failed = sum(hold.phase == Phase.FAILED for hold in holds)
+    lines = [HealthLine(Severity.WARNING, counted(failed, "failed deploy"))] if failed else []
+    return lines + (certificates.warnings() if certificates else [])
+
+
+def _backend_metrics(backends: Sequence[BackendHealth]) -> list[Family]:
+    gauges = (
+        ("gossip_lb_backend_healthy_servers", "Servers that are neither down nor drained.", "healthy"),
+        ("gossip_lb_backend_down_servers", "Servers that HAProxy has marked DOWN.", "down"),
+        ("gossip_lb_backend_servers", "All servers, including those that are down or drained.", "servers"),
+        ("gossip_lb_serving", "Servers that get new requests.", "serving"),
+    )
+    return [
+        Family(name, "gauge", text, {each.name: getattr(each, count) for each in backends}, "backend")
+        for name, text, count in gauges
+    ]
+
+
+def _change_row(change: PastChange, clock: WallClock) -> dict[str, object]:
+    details = change.details
     return {
         "at": clock.moment(change.at),
         "server": change.server,
-        "member": account.change.member,
+        "member": details.change.member,
         "what": change.what,
-        "reason": str(account.change.reason),
-        "successor": account.change.successor,
-        "said_by": list(account.said_by),
-        "after": duration(account.seconds),
+        "reason": str(details.change.reason),
+        "successor": details.change.successor,
+        "said_by": list(details.said_by),
+        "after": duration(details.seconds),
     }
 
 
-def _word(status: str) -> str:
-    return next((word for word in HEALTHS if status.startswith(word)), "other")
+def _event_row(event: ServerEvent, clock: WallClock) -> dict[str, object]:
+    return {
+        "at": clock.moment(event.at),
+        "server": str(event.server),
+        "state": event.state.value,
+        "text": event.text,
+        "reason": event.reason,
+    }
+
+
+def _status_label(status: str) -> str:
+    return next((label for label in HEALTHS if status.startswith(label)), "other")

@@ -7,13 +7,16 @@ event handler.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
 from random import sample
 from typing import TYPE_CHECKING
 
 import trio
 
-from gossip.agent.diagnosis.findings import Observations, PeerReport, diagnose
+from gossip.agent.diagnosis.explain import duration
+from gossip.agent.diagnosis.findings import Observations, PeerReport, diagnose, failed_deploys
+from gossip.agent.diagnosis.hold_history import hold_rows
 from gossip.errors import LocalProtocolError
 from gossip.ipc.doctor_bodies import Diagnosis
 from gossip.serf.effects import Effect, QueryAcked, QueryAnswered, QueryFinished
@@ -67,8 +70,9 @@ class Doctor:
             # The other peers disappeared before they could be checked.
             tried = [member for member in peers if results[member.name][0]]
             reports = [self._report(member, results[member.name], acked) for member in tried]
-            findings = diagnose(self._observations(reports, len(alive)))
-            return Diagnosis(node.name, len(tried), len(alive), tuple(findings))
+            holds = hold_rows(node.members())
+            findings = (*diagnose(self._observations(reports, len(alive))), *failed_deploys(holds))
+            return Diagnosis(node.name, len(tried), len(alive), findings, holds, duration(time.time()))
 
     async def _check_paths(self, results: dict[str, list[int]]) -> None:
         """Ping all peers for up to `ROUNDS` rounds, until each has replied to every kind of ping."""

@@ -12,11 +12,14 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from gossip.agent.node.symptoms import WINDOW, Conflict, Delay, PeerErrors
+from gossip.drain.holds import Phase
 from gossip.ipc.doctor_bodies import DoctorFinding
 from gossip.wire.address import Address
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
+
+    from gossip.ipc.overview_bodies import HoldOverview
 
 ERROR, WARNING = "error", "warning"
 ENCRYPTION_ERROR_HINTS = ("crypt",)
@@ -90,6 +93,17 @@ def diagnose(seen: Observations) -> list[DoctorFinding]:
         *_delays(seen),
     ]
     return sorted(findings, key=lambda finding: finding.severity != ERROR)
+
+
+def failed_deploys(holds: Sequence[HoldOverview]) -> Iterator[DoctorFinding]:
+    """Yield a warning for each failed hold. The other holds are work in progress, not faults."""
+    for hold in holds:
+        if hold.phase == Phase.FAILED:
+            seen = (
+                f"the {hold.kind} of {hold.services} failed or its process died, so its servers stay drained"
+            )
+            remedy = f"repair the service, then deploy again or run '{hold.end_command}' on {hold.member}"
+            yield DoctorFinding(WARNING, "hold", hold.member, "", seen, remedy)
 
 
 # --- network paths -----------------------------------------------------------------------------------------

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
 
+from gossip.agent.diagnosis.hold_history import HoldHistory
 from gossip.serf.effects import (
     Effect,
     MemberEvent,
@@ -18,6 +19,7 @@ from gossip.serf.effects import (
     MemberLeft,
     MemberReaped,
     MemberSuspected,
+    MemberUpdated,
     SuspicionConfirmed,
     SuspicionRefuted,
 )
@@ -75,6 +77,7 @@ class MemberHistory:
     """The cases of all members, keyed by name and ordered from least to most recently updated."""
 
     def __init__(self) -> None:
+        self.holds = HoldHistory()  # kept apart, so that frequent deploys do not displace failures
         self._cases: dict[str, Case] = {}
         self._count = 0  # total number of entries in all cases
 
@@ -95,6 +98,10 @@ class MemberHistory:
         for effect in effects:
             if isinstance(effect, MemberEvent) and type(effect) in KINDS:
                 self._add(effect, now)
+            if isinstance(effect, MemberJoined | MemberUpdated):
+                self.holds.update(effect.member, now)
+            elif isinstance(effect, MemberReaped):
+                self.holds.forget(effect.member.name)
 
     def _add(self, effect: MemberEvent, now: float) -> None:
         alive = effect.member.alive

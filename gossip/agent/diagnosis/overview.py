@@ -1,4 +1,4 @@
-"""Builds a snapshot of the cluster for display: the members, active suspicions and the latest events.
+"""Builds a snapshot of the cluster for display: the members, suspicions, holds and latest events.
 
 The snapshot is built on request from data that the agent keeps anyway, so it costs nothing when unused.
 """
@@ -11,6 +11,7 @@ from statistics import median
 from typing import TYPE_CHECKING
 
 from gossip.agent.diagnosis.explain import WallClock, convert_entry
+from gossip.agent.diagnosis.hold_history import hold_rows
 from gossip.ipc.overview_bodies import ActiveSuspicion, Agreement, MemberOverview, Overview, TimelineEvent
 from gossip.serf.members import MemberStatus
 
@@ -39,6 +40,8 @@ def overview(driver: Driver, cases: MemberHistory, agreement: Agreement) -> Over
         members=member_rows(node, clock),
         events=_latest_events(node, cases, clock),
         agreement=agreement,
+        holds=hold_rows(node.members()),
+        hold_events=cases.holds.events(clock.moment),
     )
 
 

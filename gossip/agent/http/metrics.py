@@ -14,9 +14,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from zlib import crc32
 
+from gossip.agent.diagnosis.hold_history import hold_rows
 from gossip.agent.http.exposition import CONTENT_TYPE, Family, expose, single
 from gossip.agent.http.message import Request, Response
 from gossip.agent.log.handlers import dropped_lines
+from gossip.drain.holds import Phase
 from gossip.serf.effects import (
     Effect,
     MemberFailed,
@@ -101,6 +103,9 @@ class Metrics:
         by_status = Counter(member.status for member in members)
         counts = {s.name.lower(): by_status[s] for s in MemberStatus if s is not MemberStatus.NONE}
         yield Family("gossip_members", "gauge", "Members by status.", counts, "status")
+        by_phase = Counter(hold.phase for hold in hold_rows(members))
+        holds = {phase.value: by_phase[phase] for phase in Phase}
+        yield Family("gossip_holds", "gauge", "Deploys and drains of all members, by phase.", holds, "phase")
         suspects = len(node.suspects())
         yield single("gossip_suspects", "gauge", "Members under suspicion.", suspects)
         text = "Checksum of the alive and leaving members. It is equal on agents that agree."

@@ -4,10 +4,12 @@ import click
 
 from gossip.cli.go_flags import SerfCommand
 from gossip.cli.help import documented
+from gossip.cli.hold_format import hold_texts
 from gossip.cli.output import format_option, show_json
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.escape import printable
 from gossip.ipc.doctor_bodies import Diagnosis, DoctorFinding
+from gossip.ipc.overview_bodies import HoldOverview
 
 HEALTHY, HAS_FINDINGS = 0, 1
 
@@ -25,6 +27,8 @@ def doctor(output_format: str, rpc_addr: str, rpc_auth: str) -> int:
     The agent pings its peers with small and full-size UDP datagrams, and over TCP. It also reports what it
     has noticed in the last ten minutes, such as mismatched keys, duplicate names or a stalled process. The
     check takes a few seconds if something is wrong.
+
+    The deploys and drains of all members are listed too. Only a failed deploy counts as a problem.
     """
     unsupported = "does not support 'doctor': it is a Serf agent or an older gossip agent"
     with connected(rpc_addr, rpc_auth, doing="examining the agent", unsupported=unsupported) as client:
@@ -34,6 +38,8 @@ def doctor(output_format: str, rpc_addr: str, rpc_auth: str) -> int:
     else:
         for finding in diagnosis.findings:
             click.echo(printable(_line(finding)))
+        for hold in diagnosis.holds:
+            click.echo(printable(f"hold: {'; '.join(hold_texts(hold, diagnosis.now))}"))
         click.echo(printable(_summary(diagnosis)))
     return HAS_FINDINGS if diagnosis.findings else HEALTHY
 
@@ -58,6 +64,9 @@ def _as_json(diagnosis: Diagnosis) -> dict[str, object]:
         "examined": diagnosis.examined,
         "peers": diagnosis.peers,
         "findings": [_finding_json(finding) for finding in diagnosis.findings],
+        "holds": [
+            {name: getattr(hold, name) for name in HoldOverview.__annotations__} for hold in diagnosis.holds
+        ],
     }
 
 

@@ -11,15 +11,16 @@ from gossip.cli.rpc_options import agent_options, connected
 @click.command(cls=SerfCommand)
 @agent_options
 def top(rpc_addr: str, rpc_auth: str) -> None:
-    """Watch the members, their suspicions, and whether all members agree.
+    """Watch the health of each backend, deploys and drains, and the members.
 
     Press s to sort, / to filter, the arrow keys to scroll and q to quit. If the output is not a terminal, the
     cluster is printed once.
     """
+    from gossip.cli.tui.traffic import TrafficPoller
     from gossip.cli.tui.watch import watch
 
     unsupported = (
         "does not support 'top': it is a Serf agent or an older gossip agent. Use 'gossip members --watch'"
     )
     with connected(rpc_addr, rpc_auth, doing="watching the cluster", unsupported=unsupported) as client:
-        watch(client.overview)
+        watch(client.overview, TrafficPoller(client).report)

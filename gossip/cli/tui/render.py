@@ -6,10 +6,25 @@ from time import localtime, strftime
 from typing import NamedTuple
 from unicodedata import east_asian_width
 
+from gossip.cli.hold_format import age_text, hold_texts
+from gossip.cli.tui.traffic import NO_TRAFFIC, TrafficReport
+from gossip.drain.holds import HOLD
+from gossip.drain.protocol import TAG, in_name
 from gossip.escape import printable
-from gossip.ipc.overview_bodies import ActiveSuspicion, Agreement, MemberOverview, Overview, TimelineEvent
+from gossip.ipc.overview_bodies import (
+    ActiveSuspicion,
+    Agreement,
+    HoldEvent,
+    MemberOverview,
+    Overview,
+    TimelineEvent,
+)
+from gossip.serf.tags import SERVICE
 
-STYLES = {"suspected": "33", "leaving": "33", "failed": "1;31", "left": "2", "alive": "32", "title": "1"}
+STYLES = {
+    **{"suspected": "33", "leaving": "33", "failed": "1;31", "left": "2", "alive": "32", "title": "1"},
+    **{"critical": "1;31", "unknown": "33", "warning": "1;33", "ok": "1;32"},
+}
 """ANSI colours by state. The state is also written as text, so colour is never the only signal."""
 ORDER = ("suspected", "failed", "leaving", "alive", "left", "none")
 NAME_SHARE = 4
@@ -18,6 +33,10 @@ MIN_NAME = 12
 STATE, SINCE, TRIP = 9, 6, 8
 EVENT_SHARE = 4
 """Events take at most 1/`EVENT_SHARE` of the lines."""
+BACKEND_SHARE, HOLD_SHARE = 6, 4
+"""Backends take at most 1/`BACKEND_SHARE` of the lines, and holds at most 1/`HOLD_SHARE`."""
+SERVICES_SHARE = 4
+"""Services take at most 1/`SERVICES_SHARE` of the width."""
 VERBS = {
     "joined": "joined",
     "returned": "came back",
@@ -38,6 +57,14 @@ class ViewOptions(NamedTuple):
     filter: str = ""
     first: int = 0  # index of the first member on the screen
     is_typing: bool = False
+
+
+class _Columns(NamedTuple):
+    """The widths of the columns that vary, and of the screen. `services` is 0 if no member has a service."""
+
+    name: int
+    services: int
+    total: int
 
 
 def state_of(member: MemberOverview) -> str:
@@ -78,35 +105,96 @@ def matching_members(cluster: Overview, view: ViewOptions) -> list[MemberOvervie
 
 
 def render_screen(
-    cluster: Overview, view: ViewOptions, size: tuple[int, int], *, coloured: bool
+    cluster: Overview,
+    view: ViewOptions,
+    size: tuple[int, int],
+    *,
+    coloured: bool,
+    traffic: TrafficReport = NO_TRAFFIC,
 ) -> list[str]:
     """Return the lines of one screen. They fit into `size`, which is (columns, lines)."""
     width, height = size
     paint = _painted if coloured else _plain
     rows = matching_members(cluster, view)
-    events = cluster.events[: height // EVENT_SHARE]
     longest = max((len(printable(member.name)) for member in cluster.members), default=0)
     name = max(MIN_NAME, min(longest, width // NAME_SHARE))
-    above = [_summary(cluster, width, paint), *_agreement(cluster.agreement, width), ""]
-    below = ["", *(_event(each, name, width, paint) for each in events)] if events else []
+    longest = max((len(_services(member)) for member in cluster.members), default=0)
+    columns = _Columns(name, longest and max(len("SERVICES"), min(longest, width // SERVICES_SHARE)), width)
+    above = [
+        *_backends(traffic, height // BACKEND_SHARE, width, paint),
+        _summary(cluster, width, paint),
+        *_agreement(cluster.agreement, width),
+        *_holds(cluster, height // HOLD_SHARE, width, paint),
+        "",
+    ]
+    events = _timeline(cluster, columns, paint)[: height // EVENT_SHARE]
+    below = ["", *events] if events else []
     room = max(1, height - len(above) - len(below) - 2)
     shown = rows[view.first : view.first + room]
-    table = [
-        _titles(name, width, paint),
-        *(_row(member, cluster.now, name, width, paint) for member in shown),
-    ]
+    table = [_titles(columns, paint), *(_row(member, cluster, columns, paint) for member in shown)]
     table += [""] * (room + 1 - len(table))
     lines = [*above, *table, *below]
     return [*lines[: height - 1], _footer(view, len(shown), len(rows), width)]
 
 
-def render_plain(cluster: Overview, width: int) -> list[str]:
-    """Return all members and events without colours, for a pipe or a file."""
-    rows = matching_members(cluster, ViewOptions())
-    height = (len(rows) + 8) * EVENT_SHARE
-    return [
-        line for line in render_screen(cluster, ViewOptions(), (width, height), coloured=False)[:-1] if line
+def render_plain(cluster: Overview, width: int, traffic: TrafficReport = NO_TRAFFIC) -> list[str]:
+    """Return all backends, holds and members, and the latest events, without colours, for a pipe or file."""
+    height = (len(cluster.members) + 8 + 2 * len(cluster.holds) + 2 * len(traffic.lines)) * EVENT_SHARE
+    lines = render_screen(cluster, ViewOptions(), (width, height), coloured=False, traffic=traffic)
+    return [line for line in lines[:-1] if line]
+
+
+def _backends(traffic: TrafficReport, room: int, width: int, paint: Callable[[str, str], str]) -> list[str]:
+    """Return a line for each backend that fits into `room`. The first line names the load balancer."""
+    lines: list[str] = []
+    for severity, summary in traffic.lines[: max(1, room)]:
+        text = fit(printable(f"{severity.upper():8}  {summary}"), width).rstrip()
+        source = "" if lines else f"at {printable(traffic.source)}"
+        lines.append((paint(severity, text) + fit(source, max(0, width - len(text)), right=True)).rstrip())
+    return lines
+
+
+def _holds(cluster: Overview, room: int, width: int, paint: Callable[[str, str], str]) -> list[str]:
+    """Return two lines for each hold that fits into `room`, and a count of the other holds."""
+    shown = cluster.holds[: max(1, room // 2)]
+    lines = [""] if shown else []
+    for hold in shown:
+        what, how = map(printable, hold_texts(hold, cluster.now))
+        style = "failed" if hold.phase == "failed" else "leaving"
+        lines += paint(style, fit(what, width).rstrip()), fit(f"  {how}", width).rstrip()
+    if more := len(cluster.holds) - len(shown):
+        lines.append(fit(f"and {more} more; 'gossip doctor' lists all holds", width).rstrip())
+    return lines
+
+
+def _timeline(cluster: Overview, columns: _Columns, paint: Callable[[str, str], str]) -> list[str]:
+    """Return the events of members and of holds, newest first."""
+    lines = [
+        *((each.entry.at, _event(each, columns.name, columns.total, paint)) for each in cluster.events),
+        *((each.at, _hold_event(each, columns, paint)) for each in cluster.hold_events),
     ]
+    return [line for _, line in sorted(lines, key=lambda each: -each[0])]
+
+
+def _hold_event(event: HoldEvent, columns: _Columns, paint: Callable[[str, str], str]) -> str:
+    start = (
+        f"{strftime('%H:%M:%S', localtime(event.at / 1000))}  {fit(printable(event.member), columns.name)}  "
+    )
+    return start + paint(event.phase, fit(printable(event.text), max(0, columns.total - len(start))).rstrip())
+
+
+def _services(member: MemberOverview) -> str:
+    """Return the services that `member` advertises. Drained services come first, so that they are not cut."""
+    tags = sorted(filter(_is_service, member.tags), key=lambda tag: (in_name(tag) == tag, tag))
+    names = (
+        in_name(tag).removeprefix(SERVICE) + ("" if in_name(tag) == tag else " (drained)") for tag in tags
+    )
+    return printable(", ".join(names)) or ("load balancer" if TAG in member.tags else "")
+
+
+def _is_service(tag: str) -> bool:
+    """Return whether `tag` advertises a service, or is a role tag that a drain has renamed."""
+    return tag.startswith(SERVICE) or in_name(tag) != tag
 
 
 def _summary(cluster: Overview, width: int, paint: Callable[[str, str], str]) -> str:
@@ -138,21 +226,39 @@ def _agreement(agreement: Agreement, width: int) -> list[str]:
     return [fit(f"All views agree: {text}", width).rstrip()]
 
 
-def _titles(name: int, width: int, paint: Callable[[str, str], str]) -> str:
-    text = f"{'NAME':{name}}  {'STATE':{STATE}}  {'SINCE':>{SINCE}}  {'TRIP':>{TRIP}}  DETAILS"
-    return paint("title", text[:width])
+def _titles(columns: _Columns, paint: Callable[[str, str], str]) -> str:
+    services = f"{'SERVICES':{columns.services}}  " if columns.services else ""
+    text = (
+        f"{'NAME':{columns.name}}  {'STATE':{STATE}}  {'SINCE':>{SINCE}}  {'TRIP':>{TRIP}}  {services}DETAILS"
+    )
+    return paint("title", text[: columns.total])
 
 
-def _row(member: MemberOverview, now: int, name: int, width: int, paint: Callable[[str, str], str]) -> str:
-    state = state_of(member)
+def _row(
+    member: MemberOverview, cluster: Overview, columns: _Columns, paint: Callable[[str, str], str]
+) -> str:
+    state, now = state_of(member), cluster.now
     since = member.suspicion.since if member.suspicion else member.since
     age = age_text(now - since) if since else ""
     trip = "" if member.round_trip is None else f"{member.round_trip / 1000:.1f} ms"
-    tags = " ".join(f"{key}={value}" for key, value in sorted(member.tags.items()))
-    details = _suspicion_details(member.suspicion, now) if member.suspicion else printable(tags)
-    rest = width - name - STATE - SINCE - TRIP - 8
+    if member.suspicion:  # it also takes the column of the services, so that it fits 80 columns
+        details = _suspicion_details(member.suspicion, now)
+    else:
+        tags = (
+            f"{key}={value}"
+            for key, value in sorted(member.tags.items())
+            if not _has_own_display(key, cluster)
+        )
+        services = f"{fit(_services(member), columns.services)}  " if columns.services else ""
+        details = services + printable(" ".join(tags))
+    rest = columns.total - columns.name - STATE - SINCE - TRIP - 8
     cells = f"  {age:>{SINCE}}  {trip:>{TRIP}}  {fit(details, max(0, rest)).rstrip()}"
-    return f"{fit(printable(member.name), name)}  {paint(state, f'{state:{STATE}}')}{cells}".rstrip()
+    return f"{fit(printable(member.name), columns.name)}  {paint(state, f'{state:{STATE}}')}{cells}".rstrip()
+
+
+def _has_own_display(tag: str, cluster: Overview) -> bool:
+    """Return whether the screen shows `tag` in words, so that the details need not repeat it."""
+    return tag == TAG or (tag.startswith(HOLD) and bool(cluster.holds))
 
 
 def _suspicion_details(suspicion: ActiveSuspicion, now: int) -> str:
@@ -179,15 +285,6 @@ def _footer(view: ViewOptions, shown: int, matching: int, width: int) -> str:
     position = f"{view.first + 1}-{view.first + shown} of {matching}" if shown else "no member matches"
     filtered = f" matching {printable(view.filter)!r}" if view.filter else ""
     return fit(f"{position}{filtered}, by {view.sort}    s: sort  /: filter  arrows: scroll  q: quit", width)
-
-
-def age_text(milliseconds: int) -> str:
-    """Return a duration in one unit."""
-    seconds = max(0, milliseconds) // 1000
-    for unit, size, enough in (("s", 1, 60), ("min", 60, 3600), ("h", 3600, 172_800)):
-        if seconds < enough:
-            return f"{seconds // size} {unit}"
-    return f"{seconds // 86_400} d"
 
 
 def fit(text: str, width: int, *, right: bool = False) -> str:

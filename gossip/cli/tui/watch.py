@@ -8,6 +8,7 @@ import click
 
 from gossip.cli.tui.keyboard import is_usable, keyboard
 from gossip.cli.tui.render import SORTS, ViewOptions, matching_members, render_plain, render_screen
+from gossip.cli.tui.traffic import NO_TRAFFIC, TrafficReport
 from gossip.ipc.address import TcpAddress, host_text
 from gossip.ipc.bodies import Member
 from gossip.ipc.overview_bodies import MemberOverview, Overview
@@ -22,21 +23,25 @@ PLAIN_WIDTH = 200
 SCROLLS = {"up": -1, "k": -1, "down": 1, "j": 1, "home": -1_000_000, "end": 1_000_000}
 
 
-def watch(fetch: Callable[[], Overview]) -> None:
-    """Keep showing the cluster that `fetch` returns. Without a terminal, print it once."""
+def watch(
+    fetch: Callable[[], Overview], fetch_traffic: Callable[[Overview], TrafficReport] = lambda _: NO_TRAFFIC
+) -> None:
+    """Keep showing the cluster and the health of its backends. Without a terminal, print them once."""
     if not is_usable():
-        click.echo("\n".join(render_plain(_fetch_with_agreement(fetch), PLAIN_WIDTH)))
+        cluster = _fetch_with_agreement(fetch)
+        click.echo("\n".join(render_plain(cluster, PLAIN_WIDTH, fetch_traffic(cluster))))
         return
     coloured = not os.environ.get("NO_COLOR")
     view = ViewOptions()
     with keyboard() as screen:
         while True:
-            fetched_at = monotonic()
             cluster = fetch()
+            traffic = fetch_traffic(cluster)
+            fetched_at = monotonic()
             while (left := fetched_at + INTERVAL - monotonic()) > 0:
                 width, height = screen.size()
                 view = clamp_scroll(view, cluster, height)
-                screen.draw(render_screen(cluster, view, (width, height), coloured=coloured))
+                screen.draw(render_screen(cluster, view, (width, height), coloured=coloured, traffic=traffic))
                 for key in screen.keys(left):
                     if key == "q" and not view.is_typing:
                         return

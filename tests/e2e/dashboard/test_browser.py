@@ -88,9 +88,9 @@ def test_dashboard_shows_a_killed_server_as_suspected_then_failed_then_removed(v
     known = time.monotonic()
     viewer.sees("web-2", "failed")
     assert time.monotonic() - known < 1.0
-    viewer.page.wait_for_selector("#change-list li:has-text('web/web-2 removed')", timeout=TIMEOUT * 1000)
+    viewer.page.wait_for_selector("#events li:has-text('web/web-2 removed')", timeout=TIMEOUT * 1000)
     # HAProxy deletes the server a moment later, when its last session has ended.
-    viewer.page.locator("#servers tr", has_text="web-2").wait_for(state="detached", timeout=TIMEOUT * 1000)
+    viewer.page.locator("#servers tbody", has_text="web-2").wait_for(state="detached", timeout=TIMEOUT * 1000)
     viewer.picture("removed")
     assert viewer.page.evaluate("window.untouched")  # the page was never reloaded
     assert viewer.faults == []
@@ -101,8 +101,36 @@ def test_healthy_server_of_a_failed_agent_is_shown_as_held_with_the_release_cond
     viewer.sees("web-3", "failed")
     viewer.page.wait_for_selector("#phase:has-text('held')", timeout=TIMEOUT * 1000)
     assert "To end it: restart the agents" in viewer.page.inner_text("#why")
-    assert "held" in viewer.page.locator("#servers tr", has_text="web-3").inner_text()
+    assert "held" in viewer.page.locator("#servers tbody", has_text="web-3").inner_text()
     viewer.picture("held")
+
+
+@pytest.mark.parametrize("width", [1280, 390])
+def test_backend_that_is_down_leads_the_dashboard_at_any_width(tmp_path, width):
+    with balanced_site(tmp_path) as site, playwright.sync_playwright() as driver:
+        site.add("web-1")
+        site.add("web-2")
+        browser = driver.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
+        viewer = Viewer(browser.new_page(viewport={"width": width, "height": 860}), site.page)
+        viewer.page.wait_for_selector("h1:has-text('web: 2 of 2 servers healthy')", timeout=TIMEOUT * 1000)
+        for server in site.servers.values():
+            server.kill()
+        viewer.page.wait_for_selector("h1:has-text('web: 0 of 2 servers healthy')", timeout=TIMEOUT * 1000)
+        viewer.page.wait_for_selector("#events li:has-text('is down')", timeout=TIMEOUT * 1000)
+        viewer.picture(f"backend-down-{width}")
+        assert viewer.page.title() == "web: 0 of 2 servers healthy \N{EN DASH} gossip"
+        assert viewer.page.inner_text("#servers").count("health check failed: Connection refused") == 2
+        assert viewer.page.evaluate("document.documentElement.scrollWidth") <= width
+        assert viewer.faults == []
+        browser.close()
+
+
+def test_hold_is_shown_with_the_command_that_ends_it(viewer, site):
+    site.add("web-9", "hold.a=deploy failed 1 1 <img/src=x>")
+    viewer.page.wait_for_selector("#hold-list li:has-text('failed')", timeout=TIMEOUT * 1000)
+    assert "run on web-9: gossip undrain --service '<img/src=x>'" in viewer.page.inner_text("#hold-list")
+    assert "deploy of <img/src=x>: failed" in viewer.page.inner_text("#events")
+    assert viewer.page.locator("img").count() == 0
 
 
 def test_markup_in_names_and_tags_stays_text(viewer, site):

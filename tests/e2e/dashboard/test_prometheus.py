@@ -88,7 +88,8 @@ def prometheus(tmp_path_factory: pytest.TempPathFactory, site: BalancedSite) -> 
 
 
 def test_alerts_fire_for_a_killed_member_and_for_a_held_change(prometheus, site):
-    assert prometheus.firing() <= {"GossipAgentSlow", "GossipBalancerDrifts"}  # the machine may be busy
+    on_a_busy_machine = {"GossipAgentSlow", "GossipBalancerDrifts", "GossipServersDown"}
+    assert prometheus.firing() <= on_a_busy_machine
     site.kill("web-2", server_too=False)
     eventually(lambda: "GossipMemberFailed" in prometheus.firing(), TIMEOUT, "the alert")
     eventually(lambda: "GossipChangeHeld" in prometheus.firing(), TIMEOUT, "the other alert")
@@ -104,9 +105,21 @@ def test_every_query_of_the_dashboard_returns_data(prometheus, site):
     site.add("web-4")  # some graphs show only recent changes
 
     def missing() -> set[str]:
-        return {title for title, query in dashboard() if not prometheus.value(query.replace("$job", ".*"))}
+        empty = {title for title, query in dashboard() if not prometheus.value(query.replace("$job", ".*"))}
+        return empty - {"Days until a certificate expires"}  # this site has no certificates
 
     eventually(lambda: not missing(), TIMEOUT, f"data for {missing()}")
+
+
+def test_alerts_fire_for_a_failed_deploy_and_for_a_backend_that_is_down(prometheus, site):
+    site.add("web-5", "hold.a=deploy failed 1 1 shop")
+    eventually(lambda: "GossipDeployFailed" in prometheus.firing(), TIMEOUT, "the alert for the deploy")
+    assert "GossipBackendDown" not in prometheus.firing()
+    site.servers["web-1"].kill()
+    eventually(lambda: "GossipServersDown" in prometheus.firing(), TIMEOUT, "the alert for the server")
+    for server in site.servers.values():
+        server.kill()
+    eventually(lambda: "GossipBackendDown" in prometheus.firing(), TIMEOUT, "the alert for the backend")
 
 
 def test_promtool_accepts_the_rules_and_the_configuration():

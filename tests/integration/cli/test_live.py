@@ -16,10 +16,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gossip.cli.hold_format import age_text
 from gossip.cli.tui.render import (
     SORTS,
     ViewOptions,
-    age_text,
     fit,
     matching_members,
     render_plain,
@@ -162,6 +162,25 @@ def test_without_a_terminal_the_cluster_is_shown_once(cluster: Agents):
     assert "web-1" in done.stdout
     assert "\x1b" not in done.stdout
     assert agent.run("members", "--watch").stdout == agent.run("members").stdout
+
+
+def test_top_and_doctor_show_a_hold_through_its_phases(cluster: Agents):
+    agent = cluster.start(OURS, "web-1", "-tag", "out.shop=8001", "-tag", "svc.api=8002")
+    started = int(time.time() - 3 * 3600) * 1000
+    agent.run("tags", "--set", f"hold.a=deploy running {started} 1 shop")
+    running = agent.run("doctor")
+    assert running.returncode == 0
+    assert "web-1: deploy of shop: running its command (started 3 h ago)" in running.stdout
+    assert "run on web-1: gossip undrain --force --service shop" in running.stdout
+    agent.run("tags", "--set", f"hold.a=deploy failed {started} 1 shop")
+    failed = agent.run("doctor")
+    assert (failed.returncode, failed.stdout.split(": ")[:2]) == (1, ["warning", "hold (web-1)"])
+    shown = agent.run("top").stdout
+    assert "run on web-1: gossip undrain --service shop" in shown
+    assert "shop (drained), api" in shown
+    agent.run("tags", "--delete", "hold.a")
+    timeline = re.findall(r"deploy of shop: (.*)", agent.run("top").stdout)
+    assert timeline == ["ended", "failed", "running its command"]
 
 
 @pytest.mark.serf

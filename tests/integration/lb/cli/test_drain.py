@@ -18,7 +18,7 @@ def test_drain_persists_on_all_balancers_until_undrain(tmp_path, capsys):
         site.add("web-2")
         assert first.run_command("drain", "web-1") == "web-1 gets no new requests at lb-1\n"
         eventually(lambda: first.in_haproxy() == {"web-1": "DRAIN", "web-2": "UP"}, TIMEOUT, "the drain")
-        assert "drained by an operator" in first.run_command("status")
+        assert "by an operator (to undo: gossip-lb undrain" in " ".join(first.run_command("status").split())
 
         second = CliRunner(site.add_balancer(), capsys)
         eventually(

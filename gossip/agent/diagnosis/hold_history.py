@@ -1,0 +1,106 @@
+"""Lists the holds of all members for display, and records when holds begin, change their phase and end.
+
+`gossip.drain.holds` explains what a hold is. The agent bases no decisions on this module.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections import deque
+from typing import TYPE_CHECKING, NamedTuple
+
+from gossip.drain.holds import Hold, Kind, Phase, holds_in
+from gossip.ipc.overview_bodies import HoldEvent, HoldOverview
+from gossip.serf.members import MemberStatus
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from gossip.serf.members import SerfMember
+
+MAX_HOLD_EVENTS = 50
+"""Maximum number of hold events that are remembered. The oldest event is dropped first."""
+ENDED = "ended"
+"""Takes the place of the phase in the last event of a hold."""
+_PHASE_TEXTS = {
+    Phase.WAITING: "waiting for its turn",
+    Phase.CLAIMING: "waiting for its turn",
+    Phase.DRAINING: "draining",
+    Phase.RUNNING: "running its command",
+    Phase.CHECKING: "checking health",
+    Phase.FAILED: "failed",
+}
+
+
+class HoldChange(NamedTuple):
+    """A hold has entered `phase`, or has `ENDED`. `at` is in seconds on the monotonic clock."""
+
+    at: float
+    member: str
+    phase: str
+    text: str
+
+
+class HoldHistory:
+    """The latest changes of holds, newest first."""
+
+    def __init__(self) -> None:
+        self._changes: deque[HoldChange] = deque(maxlen=MAX_HOLD_EVENTS)
+        self._known: dict[str, dict[str, Hold]] = {}  # by member name and ID; only members that have holds
+
+    def update(self, member: SerfMember, now: float) -> None:
+        """Record how the holds of `member` differ from those at the previous call."""
+        before = self._known.pop(member.name, {})
+        after = {hold.id: hold for hold in holds_in(member.tags)}
+        if after:
+            self._known[member.name] = after
+        for hold in before.values():
+            if hold.id not in after:
+                self._changes.appendleft(HoldChange(now, member.name, ENDED, f"{_subject(hold)}: {ENDED}"))
+        for hold in after.values():
+            if hold.id not in before or describe(before[hold.id]) != describe(hold):
+                self._changes.appendleft(HoldChange(now, member.name, hold.phase.value, describe(hold)))
+
+    def events(self, to_unix_ms: Callable[[float], int]) -> tuple[HoldEvent, ...]:
+        """Return the changes for the timeline. `to_unix_ms` converts a time on the monotonic clock."""
+        return tuple(
+            HoldEvent(to_unix_ms(each.at), each.member, each.phase, each.text) for each in self._changes
+        )
+
+    def forget(self, name: str) -> None:
+        """Forget the holds of a member that was removed from the member list."""
+        self._known.pop(name, None)
+
+
+def hold_rows(members: Iterable[SerfMember]) -> tuple[HoldOverview, ...]:
+    """Return the holds of `members`: failed holds first, then the oldest first.
+
+    The holds of members that have left are omitted, because no agent is there to end them.
+    """
+    rows = (
+        HoldOverview(
+            member=member.name,
+            id=hold.id,
+            kind=hold.kind.value,
+            phase=hold.phase.value,
+            services=hold.services,
+            since=hold.since,
+            text=describe(hold),
+            # The member chooses the targets, and an operator will paste this command into a shell.
+            end_command=shlex.join(hold.end_command.split(" ")),
+        )
+        for member in members
+        if member.status is not MemberStatus.LEFT
+        for hold in holds_in(member.tags)
+    )
+    return tuple(sorted(rows, key=lambda row: (row.phase != Phase.FAILED, row.since, row.member)))
+
+
+def describe(hold: Hold) -> str:
+    """Return the kind, services and phase of `hold`, such as "deploy of shop: draining"."""
+    is_drained = hold.kind is Kind.DRAIN and hold.phase is Phase.RUNNING  # ``gossip drain`` has no command
+    return f"{_subject(hold)}: {'drained' if is_drained else _PHASE_TEXTS[hold.phase]}"
+
+
+def _subject(hold: Hold) -> str:
+    return f"{hold.kind} of {hold.services}"

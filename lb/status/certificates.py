@@ -1,0 +1,115 @@
+"""Reports when the certificates expire, and which routed hosts have no certificate. No I/O."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+
+from gossip.agent.diagnosis.explain import duration
+from gossip.agent.http.exposition import Family, single
+from gossip.drain.health_query import HealthLine, Severity
+from lb.status.backends import counted
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from lb.certificates.selection import Certificate, CertificateSet
+
+DAY = 86_400
+EXPIRY_WARNING = 14 * DAY
+"""Seconds before its expiry from which a certificate is a warning. ACME clients renew well before that."""
+SHORT_LIVED_WARNING = 1 / 6
+"""A short-lived certificate is a warning only when less than this fraction of its lifetime is left."""
+
+
+class Expiry(Struct, frozen=True):
+    """When the certificate for `names` expires. `not_after` is in milliseconds since 1970."""
+
+    names: tuple[str, ...]
+    not_after: int
+    days_left: int  # rounded down, so it is negative as soon as the certificate has expired
+    severity: Severity
+    text: str
+
+
+class CertificateReport(Struct, frozen=True):
+    """The served certificates in order of expiry, problems with their files, and hosts that lack one."""
+
+    certificates: tuple[Expiry, ...]
+    problems: tuple[str, ...]
+    uncovered_hosts: tuple[str, ...]
+
+    def warnings(self) -> list[HealthLine]:
+        """Return what the headline should say about the certificates."""
+        lines = [
+            HealthLine(each.severity, f"certificate for {_first_name(each.names)} {each.text}")
+            for each in self.certificates
+            if each.severity is not Severity.OK
+        ]
+        if self.uncovered_hosts:
+            hosts = counted(len(self.uncovered_hosts), "host")
+            lines.append(HealthLine(Severity.WARNING, f"{hosts} without a certificate"))
+        if self.problems:
+            lines.append(HealthLine(Severity.WARNING, counted(len(self.problems), "certificate problem")))
+        return lines
+
+
+def certificate_report(found: CertificateSet, routes: Iterable[str], now: float) -> CertificateReport:
+    """Return the report on `found`. `routes` are written like ``shop.example.com/api``."""
+    hosts = {route.partition("/")[0] for route in routes} - {"", "*"}
+    return CertificateReport(
+        tuple(_expiry(each, now) for each in sorted(found.certificates, key=lambda each: each.not_after)),
+        found.problems,
+        tuple(sorted(host for host in hosts if not found.covers(host))),
+    )
+
+
+def certificate_metrics(found: CertificateSet, report: CertificateReport) -> list[Family]:
+    """Return the metrics. Of several certificates with the same first name, the first to expire counts."""
+    last_first = sorted(found.certificates, key=lambda each: -each.not_after)
+    return [
+        Family(
+            "gossip_lb_certificate_expiry_timestamp_seconds",
+            "gauge",
+            "When each certificate expires, in seconds since 1970.",
+            {_first_name(each.names): int(each.not_after) for each in last_first},
+            "name",
+        ),
+        single(
+            "gossip_lb_certificates_expiring",
+            "gauge",
+            "Certificates that have expired, or are overdue for renewal.",
+            sum(each.severity is not Severity.OK for each in report.certificates),
+        ),
+        single(
+            "gossip_lb_certificate_problems",
+            "gauge",
+            "Problems with certificate files.",
+            len(report.problems),
+        ),
+        single(
+            "gossip_lb_hosts_without_certificate",
+            "gauge",
+            "Hosts that have a route but no certificate.",
+            len(report.uncovered_hosts),
+        ),
+    ]
+
+
+def _expiry(certificate: Certificate, now: float) -> Expiry:
+    left = certificate.not_after - now
+    days = int(left // DAY)
+    lifetime = certificate.not_after - certificate.not_before
+    if left < 0:
+        severity, text = Severity.CRITICAL, "has expired"
+    else:
+        severity = (
+            Severity.WARNING if left < min(EXPIRY_WARNING, lifetime * SHORT_LIVED_WARNING) else Severity.OK
+        )
+        text = f"expires in {counted(days, 'day') if days else 'less than a day'}"
+    return Expiry(certificate.names, duration(certificate.not_after), days, severity, text)
+
+
+def _first_name(names: tuple[str, ...]) -> str:
+    return names[0] if names else "no name"
