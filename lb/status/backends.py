@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from gossip.drain.health_query import HealthLine, Severity
-from lb.haproxy.api.traffic import Traffic, traffic
+from lb.haproxy.api.traffic import traffic
+from lb.policy.usage import Traffic
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence

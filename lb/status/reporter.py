@@ -28,11 +28,12 @@ from lb.decision_log import waits_and_remedies
 from lb.haproxy.api import statistics
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.api.statistics import FULL_THROTTLE
-from lb.haproxy.api.traffic import Traffic, traffic
+from lb.haproxy.api.traffic import traffic
 from lb.haproxy.config.parser import ServerName
 from lb.policy.decision import PolicyPhase, Reason, Topic
 from lb.policy.plan import Server, ServerKey
 from lb.policy.rules import DrainReason
+from lb.policy.usage import Traffic
 from lb.status.backends import BackendHealth, backend_health, counted, headline, shares
 from lb.status.certificates import CertificateReport, certificate_metrics, certificate_report
 from lb.status.recent_changes import ChangeHistory

@@ -140,7 +140,7 @@ class ServerHistory:
             if row.responses is not None:
                 before = self._rows.get(name, row)
                 responses[name.backend] += _increase(before.responses or 0, row.responses)
-                errors[name.backend] += _increase(before.errors or 0, row.errors or 0)
+                errors[name.backend] += _increase(before.errors, row.errors)
         self._totals.append(_Totals(now, responses, errors))
         while len(self._totals) > 1 and self._totals[1].at <= now - RATE_WINDOW:
             self._totals.popleft()
