@@ -42,6 +42,7 @@ async def deploy(host: Host, options: Options) -> Outcome:
         ConfigError: the host has no such service.
     """
     steps = await Steps.begin(host, options)
+    await steps.wait_for_join()
     await steps.choose()
     return await _Deploy(steps).run()
 

@@ -19,6 +19,7 @@ YIELD_AFTER = 3.0
 """Seconds for which a host may block others while its own server cannot be spared."""
 MIN_YIELD, MAX_YIELD = 1.0, 5.0
 """The range of the random time for which a host lets other hosts go first."""
+JOIN_TIME = 5.0
 PROBE_INTERVAL = 0.2
 NOT_ANNOUNCED = "the agent does not announce this service"
 _DEFAULT_REASONS = {
@@ -256,6 +257,13 @@ class Steps:
         """Warn if the agent knows no load balancer of any kind."""
         if not self.balancers.versions and not script_balancers(await self.own.view()):
             self.warn("this agent knows no load balancer, so none can confirm anything: see 'gossip members'")
+
+    async def wait_for_join(self) -> None:
+        """Wait a little if the agent knows no other member. It may have just started."""
+        deadline = self.host.now() + JOIN_TIME
+        while not (view := await self.own.view()).others and self.host.now() < deadline:
+            await self.host.sleep(PROBE_INTERVAL)
+        self.balancers.update(view)
 
     async def held_by_others(self, targets: Iterable[Target]) -> dict[Target, Hold]:
         """Return those `targets` that another command's hold keeps out of rotation, each with that hold."""

@@ -65,6 +65,7 @@ class ControlPlane:
         )
         socket = CommandSocket(config.sockets.admin, config.runtime_timeout)
         self.reporter = StatusReporter(agent, controller, applier, socket, sources)
+        failover.on_sample.append(self.reporter.observe)
         outcomes = Outcomes(agent, controller, applier, target, self.reporter)
         self._replication = DrainReplication(agent, drains, controller, outcomes)
         role = f"{config.role_tag}={config.role}"

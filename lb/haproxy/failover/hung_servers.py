@@ -122,6 +122,7 @@ class HungServerFailover:
         "_probes",
         "_stall_detector",
         "obstacle",
+        "on_sample",
     )
 
     def __init__(
@@ -138,6 +139,7 @@ class HungServerFailover:
         self._probes: dict[ServerName, _StallProbes] = {}
         self._hung: dict[ServerName, float] = {}  # each hung server, with the start time of its stall
         self._next_recovery_probe = 0.0  # when to probe the hung servers next
+        self.on_sample: list[Callable[[Statistics], None]] = []  # so that other components need not poll
         self.obstacle: str | None = None  # see `why_failover_is_limited`; None until HAProxy has responded
 
     async def run(self, agent: Agent) -> None:
@@ -149,6 +151,8 @@ class HungServerFailover:
                 if self.obstacle is None:
                     await self._check_prerequisites()
                 stats = await self._haproxy.runtime.statistics()
+                for listener in self.on_sample:
+                    listener(stats)
                 await self._process_sample(agent, stats)
             interval = IDLE_INTERVAL if self._stall_detector.is_idle else STATS_INTERVAL
             rows = max(len(stats), len(self._balancer.servers))  # the table also has the user's own servers
