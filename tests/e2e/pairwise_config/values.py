@@ -90,6 +90,7 @@ TYPICAL: Mapping[str, Values] = {
     "agent.user_event_size_limit": (100, 9216),
     "agent.query_size_limit": (200, 60_000),
     "agent.query_response_size_limit": (200, 60_000),
+    "lb.arrive_at_most": ("0s", "3s"),  # with "1h", a server that misses the first batch waits an hour
     "lb.default_port": (8000,),
     "lb.min_servers": (1,),
     "lb.validate_timeout": ("30s",),
