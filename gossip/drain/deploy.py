@@ -22,7 +22,7 @@ from gossip.drain.outcome import FAILURES, Options, Outcome, Result, RolloutErro
 from gossip.drain.protocol import HOLD_VERSION
 from gossip.drain.queue import Queue
 from gossip.drain.soak import Soak
-from gossip.drain.steps import Steps, reasons
+from gossip.drain.steps import PROBE_INTERVAL, Steps, reasons
 from gossip.drain.targets import endpoints
 
 VIEW_INTERVAL = 0.5
@@ -156,11 +156,27 @@ class _Deploy:
             unready = list(problems)
         failed = _failed_holds(await steps.own.view())
         await steps.own.publish(hold.in_phase(Phase.CHECKING), replacing=failed, targets=steps.targets)
-        held = await steps.held_by_others(steps.targets)
+        held = await self._wait_for_nested_drains(hold, deadline)
         notes = [f"{t.label} stays drained until '{each.end_command}'" for t, each in held.items()]
         if targets := [target for target in steps.targets if target not in held]:
             notes.insert(0, await self._confirm_use(targets, deadline))
         return "; ".join(notes)
+
+    async def _wait_for_nested_drains(self, hold: Hold, deadline: float) -> dict[Target, Hold]:
+        """Return the services that were drained before the deploy, once all later drains have ended.
+
+        If the command restarts a systemd unit that drains itself, the unit's undrain may still be running.
+        """
+        steps = self._steps
+        while True:
+            held = await steps.held_by_others(steps.targets)
+            if (nested := next((each for each in held.values() if each.since >= hold.since), None)) is None:
+                return held
+            reason = f"{nested.services} was drained during the deploy, until '{nested.end_command}'"
+            if self._host.now() >= deadline:
+                raise RolloutError(Result.UNCONFIRMED, reason)
+            steps.say(reason, "waiting")
+            await self._host.sleep(PROBE_INTERVAL)
 
     async def _confirm_use(self, targets: list[Target], deadline: float) -> str:
         steps = self._steps
@@ -234,7 +250,8 @@ class _Deploy:
                 await self._cancel_waiting_deploys(failed)
             earlier = [each for each in _failed_holds(await steps.own.view()) if each.id != hold.id]
             await steps.own.publish(failed.without(safe), replacing=earlier, targets=steps.targets)
-            broken = [target for target in steps.targets if target not in safe]
+            held = await steps.held_by_others(safe)
+            broken = [target for target in steps.targets if target not in safe or target in held]
         return broken
 
     async def _safe_targets(self, error: RolloutError) -> list[Target]:

@@ -203,7 +203,7 @@ class HoldInquiry:
         if usage.traffic is Traffic.DOWN and not (self._is_legacy and is_fresh):
             return Report(Verdict.UNHEALTHY, f"health check: {usage.status}")
         if usage.is_checked and not is_fresh:
-            return Report(Verdict.PENDING, "waiting for a health check")
+            return Report(Verdict.PENDING, "no new health check has finished yet")
         return replace(self._traffic_report(server, drained, usage), has_http_check=usage.has_http_check)
 
     def _traffic_report(self, server: Server, drained: DrainReason | None, usage: ServerUsage) -> Report:

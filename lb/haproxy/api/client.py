@@ -79,6 +79,7 @@ class HAProxy:
 
     __slots__ = (
         "_reload_timeout",
+        "_saved_states",
         "_state_file",
         "master",
         "runtime",
@@ -94,6 +95,7 @@ class HAProxy:
         self.master = Master(CommandSocket(sockets.master, runtime_timeout, sockets.other_masters))
         self.runtime = RuntimeApi(CommandSocket(sockets.admin, runtime_timeout))
         self._state_file = sockets.state_file
+        self._saved_states = EMPTY_STATE
         self._reload_timeout = reload_timeout
 
     async def processes(self) -> Processes | None:
@@ -133,13 +135,13 @@ class HAProxy:
         self._state_file = path
 
     def reset_state_file(self) -> None:
-        """Write an empty state file, so that a cold start does not restore stale server state.
+        """Write a state file with only the drains, so that a start of HAProxy restores no stale state.
 
         Raises:
             HAProxyError: the state file cannot be written.
         """
         try:
-            self._write_state(EMPTY_STATE)
+            self._write_state(self._saved_states)
         except HAProxyError as error:
             if not (isinstance(error.__cause__, OSError) and is_transient(error.__cause__)):
                 raise
@@ -167,10 +169,12 @@ class HAProxy:
             HAProxyError: the worker does not respond, or the state file cannot be written.
         """
         if not states:
+            self._saved_states = EMPTY_STATE
             self.truncate_state_file()
             return
         addresses = [row.address for row in await self.runtime.servers()]
-        self._write_state(admin_state_file(addresses, states))
+        self._saved_states = admin_state_file(addresses, states)
+        self._write_state(self._saved_states)
 
     async def load_config(
         self,
