@@ -34,12 +34,12 @@ for seed in range(int(sys.argv[1]) + 1):
 SITES = """
 import sys
 from gossip.sim.run import ScenarioRun
-from lb.sim.fleet import Balancers
+from lb.sim.fleet import BalancerFleet
 from lb.sim.generator import generate
 from tests.unit.lb.sim.test_invariants import FOUND
 for seed in (*FOUND, *range(int(sys.argv[1]) + 1)):
     trial = ScenarioRun(generate(seed, 64))
-    trial.cluster.observers.append(Balancers(trial.cluster))
+    trial.cluster.observers.append(BalancerFleet(trial.cluster))
     failure = trial.run().failure
     if failure is not None:
         print(f"seed {seed}: {failure.rule}")
