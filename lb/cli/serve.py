@@ -32,8 +32,9 @@ from lb.config_loader import (
     load_lb_config,
 )
 from lb.daemon.base_config import backends_by_service, lost_frontends, shares_file
-from lb.daemon.daemon import Daemon, make_supervisor, start_of, stop_haproxy
+from lb.daemon.daemon import Daemon
 from lb.daemon.fast_start import digest_settings, save_start
+from lb.daemon.supervision import make_supervisor, start_of, stop_haproxy
 from lb.daemon.takeover_check import carried_lines_validator
 from lb.embed import with_agent_listeners
 from lb.haproxy.api.client import HAProxy

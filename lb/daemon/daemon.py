@@ -9,7 +9,6 @@ Each task runs next to the agent. A task that fails is restarted, and does not d
 
 import logging
 from collections.abc import AsyncIterator, Callable, Sequence, Set
-from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -19,14 +18,20 @@ import trio
 from gossip.agent.agent import BackgroundTask
 from gossip.agent.service import EXIT_LEFT, Agent
 from gossip.errors import ConfigError
-from gossip.settings.setting import live_settings
 from lb.config import LbConfig
 from lb.controller import Controller, DecisionTrigger
 from lb.daemon.base_config import BaseConfig, find_base_config
 from lb.daemon.config_watcher import ConfigWatcher
 from lb.daemon.control_plane import ControlPlane, Core
-from lb.daemon.fast_start import Start
 from lb.daemon.https_files import HttpsFiles
+from lb.daemon.settings_reload import (
+    SettingsReload,
+    changed_keys,
+    open_https,
+    validate_reload,
+    with_certificates,
+)
+from lb.daemon.supervision import make_supervisor, stop_haproxy
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.balancer import HAProxyBalancer
@@ -37,16 +42,10 @@ from lb.haproxy.files.external_edit import OnForeignEdit, back_up_edit
 from lb.haproxy.files.fallback_config import FallbackConfig
 from lb.haproxy.files.history import FOLDER_NAME, History
 from lb.haproxy.files.origin import FileOrigin, read_from_disk
-from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord
-from lb.haproxy.process.graceful_stop import terminate_when_idle, wait_for_worker
-from lb.haproxy.process.inspection import files_read_by, shares_network_namespace
-from lb.haproxy.process.master_process import haproxy_command
+from lb.haproxy.process.inspection import files_read_by
 from lb.haproxy.process.outage_monitor import OutageMonitor
-from lb.haproxy.process.port_check import find_unbindable
-from lb.haproxy.process.supervisor import Supervisor
 from lb.haproxy.render.lint import health_check_note
 from lb.haproxy.render.renderer import ConfigRenderer, Rendered
-from lb.haproxy.render.template_check import check_template
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.haproxy.sync.restore import RestoredServers, restore_servers
 from lb.haproxy.sync.target import SyncTarget
@@ -59,21 +58,9 @@ from lb.state_files import DamagedError
 
 log = logging.getLogger("lb")
 
-LIVE_SETTINGS = live_settings(LbConfig)
-"""Settings that a reload changes in a running load balancer; all others need a restart."""
-
-
 NEW_BACKEND_TIMEOUT = 10.0
 """Seconds, in addition to `min_reload_interval`, for which new routes wait for a new backend's servers."""
 NEW_BACKEND_POLL_INTERVAL = 0.1
-
-
-class Reload(NamedTuple):
-    """New settings that HAProxy has validated, and what has been read from disk for them."""
-
-    source: BaseConfig
-    https: HttpsFiles | None
-    interim: BaseConfig | None = None  # the new backends with the old routes, if both have changed
 
 
 class _LatestRenderer(NamedTuple):
@@ -100,9 +87,9 @@ class Daemon:
         self._config = config
         self._file = ConfigFile(config.target, config.validator)
         source = find_base_config(config, read_from_disk(self._file))
-        self._https = _open_https(config, None)
+        self._https = open_https(config, None)
         self._https_watch = trio.CancelScope()
-        self._source = source = _with_certificates(source, self._https)
+        self._source = source = with_certificates(source, self._https)
         self._agent_plan_config = plan_config  # without the entries of the base configuration
         self._plan_config = source.with_static_entries(plan_config)
         self._haproxy = haproxy = HAProxy(
@@ -311,7 +298,7 @@ class Daemon:
                     await self._https.watch(self._apply_certificates)
 
     def _apply_certificates(self) -> None:
-        self._source = _with_certificates(self._source, self._https)
+        self._source = with_certificates(self._source, self._https)
         self._render_again("certificates changed")
 
     def _render_again(self, reason: str, plan: Plan | None = None) -> None:
@@ -367,7 +354,7 @@ class Daemon:
             log.warning("SIGUSR2: checking file and worker; haproxy is reloaded when its file changes")
             self._applier.check_now()
 
-    async def reconfigure(self, fresh: LbConfig, reload: Reload) -> None:
+    async def reconfigure(self, fresh: LbConfig, reload: SettingsReload) -> None:
         """Apply `reload`, which `prepare_reload` made from `fresh`. Log the settings that need a restart."""
         before = self._config
         if reload.interim is not None:
@@ -376,9 +363,9 @@ class Daemon:
             await self._wait_for_servers({*self._config.backends} - {*before.backends})
         self._use(reload.source, reload.https)
         self._applier.reconfigure(self._config.deployment)
-        applied = ",".join(_changed_keys(before, self._config))
+        applied = ",".join(changed_keys(before, self._config))
         log.info("load balancer configuration reloaded", extra={"changed": applied})
-        needs_restart = _changed_keys(self._config, fresh)
+        needs_restart = changed_keys(self._config, fresh)
         if self._config.backends[0] == fresh.backends[0] and {*self._config.backends} == {*fresh.backends}:
             needs_restart = [key for key in needs_restart if key != "backends"]  # the order has no effect
         if needs_restart:
@@ -397,7 +384,7 @@ class Daemon:
                 await trio.sleep(NEW_BACKEND_POLL_INTERVAL)
 
     def _use(self, source: BaseConfig, https: HttpsFiles | None) -> None:
-        source = _with_certificates(source, https)  # they may have changed since the validation
+        source = with_certificates(source, https)  # they may have changed since the validation
         self._plan_config = source.with_static_entries(self._agent_plan_config)
         self._config, self._source = source.settings, source
         if https is not self._https:
@@ -411,32 +398,13 @@ class Daemon:
         self._controller.reconfigure(self._plan_config)
         self._render_again("configuration reloaded", self._controller.decisions.plan)
 
-    def prepare_reload(self, fresh: LbConfig) -> Reload:
+    def prepare_reload(self, fresh: LbConfig) -> SettingsReload:
         """Validate the reloadable settings of `fresh`, without applying them. This method blocks.
 
         Raises:
             ConfigError: the template cannot be read or rendered, or HAProxy rejects the result.
         """
-        config = _with_live_settings(self._config, fresh)
-        found = read_from_disk(self._file)
-        source = find_base_config(config, found)
-        https = _open_https(config, self._https)
-        source = _with_certificates(source, https)
-        plan_config = source.with_static_entries(self._agent_plan_config)
-        content = check_template(source.renderer, plan_config, str(config.sockets.admin))
-        try:
-            self._file.validate(content)
-        except SwapError as error:
-            what = "template" if config.template else "settings"
-            raise ConfigError(f"cannot use the {what}: {error}") from error
-        # HAProxy's validation accepts a port that is in use, and every later update would then fail.
-        can_try = found.content is not None and shares_network_namespace(config.sockets.existing_master())
-        if can_try and (problem := find_unbindable(found.content, content, source.files.variables)):
-            raise ConfigError(problem)
-        if config.backends == self._config.backends or config.routes == self._config.routes:
-            return Reload(source, https)
-        interim = msgspec.structs.replace(config, routes=self._config.routes, backend=config.render.backend)
-        return Reload(source, https, find_base_config(interim, found))
+        return validate_reload(self._config, fresh, self._file, self._https, self._agent_plan_config)
 
     async def end(self, exit_code: int) -> None:
         """Stop HAProxy after a clean leave with ``--stop-haproxy-on-exit``.
@@ -456,34 +424,6 @@ class Daemon:
 
     def _render(self, claims: Sequence[Registration]) -> bytes:
         return self._source.renderer.render(make_plan(claims, self._plan_config).plan).content
-
-
-def _open_https(config: LbConfig, running: HttpsFiles | None) -> HttpsFiles | None:
-    """Return the files for ``[lb.https]``, or None without HTTPS. Reuse `running` if possible."""
-    if not config.https.certificates:
-        return None
-    if running is not None and running.settings == config.https:
-        return running
-    return HttpsFiles(config.https, config.target.parent)
-
-
-def _with_certificates(source: BaseConfig, files: HttpsFiles | None) -> BaseConfig:
-    return source.with_https(None if files is None else files.current)
-
-
-def _with_live_settings(running: LbConfig, fresh: LbConfig) -> LbConfig:
-    """Return `running` with the reloadable settings and the new backends of `fresh`.
-
-    The existing backends and their order stay until a restart. The first backend gets the members that name
-    no backend, so a new route must not move those members to another backend while they serve requests.
-    """
-    live = {key: getattr(fresh, key) for key in LIVE_SETTINGS}
-    backends = dict.fromkeys((*running.backends, *fresh.backends))
-    return msgspec.structs.replace(running, **live, backends=type(running.backends)(backends))
-
-
-def _changed_keys(before: LbConfig, after: LbConfig) -> list[str]:
-    return [key for key in LbConfig.__struct_fields__ if getattr(before, key) != getattr(after, key)]
 
 
 def _make_state(haproxy: HAProxy) -> None:
@@ -509,57 +449,3 @@ def _check_directories(*sockets: Path) -> None:
             raise ConfigError(
                 f"haproxy cannot create its socket {socket}: create the directory {socket.parent}"
             )
-
-
-async def stop_haproxy(supervisor: Supervisor, config: LbConfig) -> int | None:
-    """Stop the HAProxy that gossip-lb has started, and return its process ID, or None if there is none."""
-    recorded, master = ProcessRecord(config.beside(RECORD_NAME)).find(), config.sockets.master
-    if recorded is not None:
-        await trio.to_thread.run_sync(wait_for_worker, master)
-    async with trio.open_nursery() as nursery:
-        if recorded is not None:  # returns when the stop below has completed
-            nursery.start_soon(
-                trio.to_thread.run_sync, terminate_when_idle, master, recorded.pid, config.stop_timeout
-            )
-        stopped = await supervisor.stop()
-    if stopped is not None:
-        with suppress(OSError):  # otherwise the next run would wait for a response on this socket
-            master.unlink(missing_ok=True)
-    return stopped
-
-
-def make_supervisor(
-    config: LbConfig,
-    haproxy: HAProxy,
-    prepare: Callable[[], object] | None = None,
-    on_exit: Callable[[], object] = lambda: None,
-) -> Supervisor:
-    """Return a supervisor for the HAProxy that `config` describes.
-
-    It has not searched for that process yet.
-    """
-    start = start_of(config)
-    record = ProcessRecord(Path(start.record))
-    return Supervisor(
-        start.command,
-        Path(start.config),
-        haproxy.master,
-        record,
-        config.stop_timeout,
-        prepare or haproxy.reset_state_file,
-        on_exit,
-    )
-
-
-def start_of(config: LbConfig, settings: str = "") -> Start:
-    """Return how HAProxy is started. `settings` is the digest of the sources of `config`."""
-    path = Path(config.config_path).absolute()  # a symbolic link may lead elsewhere at the next reload
-    sockets = config.sockets
-    return Start(
-        settings,
-        haproxy_command(config.haproxy_binary, path, sockets.master),
-        str(path),
-        str(sockets.master),
-        str(sockets.state_file),
-        str(config.beside(RECORD_NAME)),
-    )

@@ -1,0 +1,69 @@
+"""Builds, from the settings, what starts and stops an HAProxy that gossip-lb supervises."""
+
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+
+import trio
+
+from lb.config import LbConfig
+from lb.daemon.fast_start import Start
+from lb.haproxy.api.client import HAProxy
+from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord
+from lb.haproxy.process.graceful_stop import terminate_when_idle, wait_for_worker
+from lb.haproxy.process.master_process import haproxy_command
+from lb.haproxy.process.supervisor import Supervisor
+
+
+async def stop_haproxy(supervisor: Supervisor, config: LbConfig) -> int | None:
+    """Stop the HAProxy that gossip-lb has started, and return its process ID, or None if there is none."""
+    recorded, master = ProcessRecord(config.beside(RECORD_NAME)).find(), config.sockets.master
+    if recorded is not None:
+        await trio.to_thread.run_sync(wait_for_worker, master)
+    async with trio.open_nursery() as nursery:
+        if recorded is not None:  # returns when the stop below has completed
+            nursery.start_soon(
+                trio.to_thread.run_sync, terminate_when_idle, master, recorded.pid, config.stop_timeout
+            )
+        stopped = await supervisor.stop()
+    if stopped is not None:
+        with suppress(OSError):  # otherwise the next run would wait for a response on this socket
+            master.unlink(missing_ok=True)
+    return stopped
+
+
+def make_supervisor(
+    config: LbConfig,
+    haproxy: HAProxy,
+    prepare: Callable[[], object] | None = None,
+    on_exit: Callable[[], object] = lambda: None,
+) -> Supervisor:
+    """Return a supervisor for the HAProxy that `config` describes.
+
+    It has not searched for that process yet.
+    """
+    start = start_of(config)
+    record = ProcessRecord(Path(start.record))
+    return Supervisor(
+        start.command,
+        Path(start.config),
+        haproxy.master,
+        record,
+        config.stop_timeout,
+        prepare or haproxy.reset_state_file,
+        on_exit,
+    )
+
+
+def start_of(config: LbConfig, settings: str = "") -> Start:
+    """Return how HAProxy is started. `settings` is the digest of the sources of `config`."""
+    path = Path(config.config_path).absolute()  # a symbolic link may lead elsewhere at the next reload
+    sockets = config.sockets
+    return Start(
+        settings,
+        haproxy_command(config.haproxy_binary, path, sockets.master),
+        str(path),
+        str(sockets.master),
+        str(sockets.state_file),
+        str(config.beside(RECORD_NAME)),
+    )
