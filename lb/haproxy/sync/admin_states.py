@@ -179,19 +179,22 @@ class AdminStates:
             )
             commands, after = required_commands(known, snapshot.states, self.drained, appeared, to_disable)
             after = self._with_possible_states(before, after)
-            if is_new_worker and not is_reviewed and self.drained & commands.keys():
-                # The policy may have relied on a server that this worker does not have.
+            if is_new_worker and not is_reviewed and self.drained & snapshot.states.keys():
+                # The policy may have relied on a server that this worker does not have. That also applies to
+                # a drain that the worker has restored from the state file.
                 with trio.move_on_after(REVIEW_TIMEOUT):
                     await self._review()
                 is_reviewed = True
                 continue
+            if not commands:
+                # A state that is in the state file but no longer in the record would return as an operator's.
+                await self._save(snapshot)
             await self._record(
                 before, replace(after, seen=before.seen if commands else snapshot.worker), snapshot
             )
             await self._haproxy.runtime.enable_checks(interrupted(before, snapshot.states))
             if not commands:
                 self._present = snapshot.states.keys() - set(before.retired)
-                await self._save(snapshot)
                 return changed
             returning = [
                 name

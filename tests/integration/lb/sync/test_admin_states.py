@@ -275,7 +275,8 @@ async def test_who_is_drained_is_decided_anew_for_the_worker_of_somebody_else(si
             return await site.haproxy.identity() not in (None, before)
 
         await eventually_async(is_there)
-        assert await states.reconcile() == {B: AdminState.DRAIN}
+        assert await state_of(site, A) is AdminState.DRAIN, "from the state file"
+        assert await states.reconcile() == {A: AdminState.READY, B: AdminState.DRAIN}
 
 
 @pytest.mark.haproxy
