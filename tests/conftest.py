@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import signal
+import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -45,6 +46,18 @@ def pytest_configure() -> None:
     if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
         # This handler does nothing, so pytest itself still survives a hangup, as nohup promises.
         signal.signal(signal.SIGHUP, lambda _number, _frame: None)
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _private_runtime_directory() -> Iterator[None]:
+    """Give the agents of this run their own directory for saved holds, so that no run inherits a hold."""
+    with tempfile.TemporaryDirectory(prefix="run-") as directory, pytest.MonkeyPatch.context() as patch:
+        if original := os.environ.get("XDG_RUNTIME_DIR"):  # rootless container engines keep their state here
+            for entry in Path(original).glob("*"):
+                if not entry.name.startswith("gossip-holds-"):
+                    Path(directory, entry.name).symlink_to(entry)
+        patch.setenv("XDG_RUNTIME_DIR", directory)
+        yield
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

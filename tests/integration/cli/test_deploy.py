@@ -1,4 +1,4 @@
-"""`gossip deploy`: the command runs when every balancer has let go; at the end each uses the host again."""
+"""`gossip deploy` with a load balancer of protocol version 2, which knows no holds and is scripted here."""
 
 import signal
 import subprocess
@@ -8,28 +8,29 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
+from gossip.drain.holds import HOLD
 from gossip.drain.protocol import (
     ALONE,
-    ANSWERS_USE,
     CUT,
     DRAIN,
     DRAINED,
     HELD,
     LAST,
     NOT_MINE,
+    REASON_SEPARATOR,
     SERVING,
     TAG,
     UNUSED,
     USE,
+    USE_VERSION,
     USED,
-    WORDS,
 )
 from tests.integration.agent.harness import eventually, join, running, statuses
 
 pytestmark = [pytest.mark.trio, pytest.mark.early(300)]
 
 HOSTS = (f"127.1.47.{number}" for number in range(1, 200))
-BALANCER = {"role": "lb", TAG: ANSWERS_USE}
+BALANCER = {"role": "lb", TAG: str(USE_VERSION)}
 
 
 @asynccontextmanager
@@ -63,7 +64,13 @@ async def gossip(agent, *words):
 
 
 def tags_of(agent):
-    return set(agent.members()[0].tags)
+    """Return the names of the agent's tags, without the ID of a hold."""
+    return {HOLD if tag.startswith(HOLD) else tag for tag in agent.members()[0].tags}
+
+
+def log_of(done):
+    """Return the lines of a command's log, without their times."""
+    return [line.partition("s  ")[2] for line in done.stderr.decode().splitlines()]
 
 
 async def test_the_command_runs_while_no_balancer_uses_the_host_and_it_is_in_use_again_at_the_end(tmp_path):
@@ -72,9 +79,15 @@ async def test_the_command_runs_while_no_balancer_uses_the_host_and_it_is_in_use
         members = f"{sys.executable} -m gossip members --rpc-addr={host.rpc_address}"
         done = await gossip(host, "deploy", "--service=web", "--", "sh", "-c", f"{members} > {seen}")
         assert (done.returncode, done.stdout) == (0, b"")
-        assert done.stderr.decode().splitlines() == [
-            "lb: sends no requests any more",
-            "lb: sends requests again",
+        assert log_of(done) == [
+            "warning: lb: an earlier version, which confirms no turn and no fresh check",
+            "drain: taking web out of rotation",
+            "drain: lb: drained",
+            "run: starting the command",
+            "run: the command exited with 0",
+            "check: waiting for web",
+            "check: lb: in rotation",
+            "done: web deployed and in rotation at lb",
         ]
         assert "out.web=" in seen.read_text()
         assert ",svc.api=" in seen.read_text()
@@ -87,7 +100,7 @@ async def test_a_command_that_fails_passes_its_code_on_and_the_host_serves_on(co
     async with site() as (host, _, _):
         done = await gossip(host, "deploy", "sh", "-c", f"exit {code}")
         assert done.returncode == code
-        assert done.stderr.decode().splitlines()[-1] == "api, web: announced again"
+        assert log_of(done)[-1].endswith("The command has run; api, web announced again.")
         assert tags_of(host) == {"svc.web", "svc.api"}
 
 
@@ -95,47 +108,54 @@ async def test_a_new_version_that_accepts_no_connections_stays_out():
     async with site(role="web", port="9") as (host, _, asked):
         done = await gossip(host, "deploy", "--up-timeout=1s", "--", "true")
         assert done.returncode == 124
-        [_, reason, still_out] = done.stderr.decode().splitlines()
-        assert "nothing accepts connections at 127.1.47." in reason
-        assert still_out == "role: still out; 'gossip undrain' brings it back"
-        assert tags_of(host) == {"out:role", "port"}
+        assert "nothing accepts connections at 127.1.47." in log_of(done)[-1]
+        assert "role stays drained. Deploy a working release, or run 'gossip undrain'." in log_of(done)[-1]
+        assert tags_of(host) == {"out:role", "port", HOLD}
     assert [payload for _, payload, _ in asked] == [b"*"]
 
 
 @pytest.mark.parametrize(
     ("answer", "words"),
     [
-        (SERVING + b": frozen: an operator froze it", "still sends requests (frozen: a person froze it)"),
-        (None, "no answer"),
+        (SERVING + b": frozen: an operator froze it", "frozen: an operator froze it"),
+        (None, "no response"),
     ],
 )
 async def test_a_host_that_a_balancer_does_not_let_go_is_not_touched(tmp_path, answer, words):
     async with site(drain=answer) as (host, _, _):
         done = await gossip(host, "deploy", "--drain-timeout=1s", "--", "touch", str(tmp_path / "touched"))
         assert done.returncode == 124
-        assert f"api, web is still in use after 1 s: lb: {words}" in done.stderr.decode()
+        assert log_of(done)[-1] == f"failed: still in use after 1 s (lb: {words}). Nothing was changed."
         assert tags_of(host) == {"svc.web", "svc.api"}
     assert not (tmp_path / "touched").exists()
 
 
-@pytest.mark.parametrize("answer", [LAST, NOT_MINE, CUT + b" 3"])
+@pytest.mark.parametrize("answer", [LAST, CUT + b" 3"])
 async def test_requests_that_last_too_long_and_an_only_server_do_not_stop_a_deploy(answer):
     async with site(drain=answer) as (host, _, _):
-        assert (await gossip(host, "deploy", "--drain-timeout=20s", "--", "true")).returncode == 0
+        assert (await gossip(host, "deploy", "--drain-timeout=1s", "--", "true")).returncode == 0
+
+
+async def test_a_host_that_no_balancer_has_a_server_for_is_not_touched():
+    async with site(drain=NOT_MINE) as (host, _, _):
+        done = await gossip(host, "deploy", "true")
+        assert done.returncode == 124
+        assert log_of(done)[-1].startswith("failed: no load balancer has a server for api, web")
+        assert tags_of(host) == {"svc.web", "svc.api"}
 
 
 @pytest.mark.parametrize(
     ("answer", "code", "words"),
     [
-        (UNUSED + b": haproxy calls it DOWN", 124, "lb: sends no requests yet (haproxy calls it DOWN)"),
-        (HELD + b": an operator has drained it", 0, "lb: sends no requests (a person has drained it)"),
+        (UNUSED + b": haproxy calls it DOWN", 124, "(lb: haproxy calls it DOWN)"),
+        (HELD + b": an operator has drained it", 0, "(lb: an operator has drained it)"),
     ],
 )
 async def test_a_deploy_says_why_a_balancer_does_not_use_the_host(answer, code, words):
     async with site(use=answer) as (host, _, _):
         done = await gossip(host, "deploy", "--up-timeout=1s", "--", "true")
         assert done.returncode == code
-        assert words in done.stderr.decode()
+        assert words in log_of(done)[-1]
         assert tags_of(host) == {"svc.web", "svc.api"}
 
 
@@ -144,7 +164,7 @@ async def test_a_balancer_that_answers_nothing_gets_the_time_that_its_scripts_ne
         done = await gossip(host, "deploy", "true")
         assert done.returncode == 0
         assert (
-            done.stderr.decode().count("lb: answers nothing (scripts, or an earlier version): waiting 3 s")
+            done.stderr.decode().count("lb: cannot confirm (scripts, or an earlier version): waiting 3 s")
             == 2
         )
     assert not asked
@@ -178,7 +198,10 @@ async def test_what_a_person_mistyped_is_one_line_and_changes_nothing():
     async with site() as (host, _, asked):
         done = await gossip(host, "deploy", "--service=wbe", "true")
         assert done.returncode == 2
-        assert done.stderr.decode() == "gossip: this agent has no service 'wbe': it has api, web\n"
+        assert done.stderr.decode() == (
+            "gossip: this agent has no service 'wbe': it has api, web. "
+            "To drain a member by its name, run 'gossip-lb drain NAME' on a load balancer\n"
+        )
         missing = await gossip(host, "deploy", "no-such-program")
         assert (missing.returncode, b"cannot run no-such-program: no such file" in missing.stderr) == (
             127,
@@ -190,35 +213,44 @@ async def test_what_a_person_mistyped_is_one_line_and_changes_nothing():
 async def test_the_halves_of_a_deploy_are_commands_of_their_own():
     async with site() as (host, _, _):
         assert (await gossip(host, "drain", "--service=api")).returncode == 0
-        assert tags_of(host) == {"svc.web", "out.api"}
+        assert tags_of(host) == {"svc.web", "out.api", HOLD}
         assert (await gossip(host, "undrain")).returncode == 0
         assert tags_of(host) == {"svc.web", "svc.api"}
 
 
 async def test_undrain_waits_for_a_service_that_is_not_announced_yet():
-    async with site(dc="eu") as (host, _, asked):
-        done = await gossip(host, "undrain", "--service=web")
-        assert (done.returncode, asked[0][:2]) == (0, (USE, b"web"))
-        assert b"this agent has no service 'web': it has no services; waiting for it" in done.stderr
+    async with site() as (host, _, asked):
+        tags = dict(host.members()[0].tags)
+        host.set_tags({})
+        command = [sys.executable, "-m", "gossip", "undrain", f"--rpc-addr={host.rpc_address}"]
+        process = await trio.lowlevel.open_process([*command, "--service=web"], stderr=subprocess.PIPE)
+        with trio.fail_after(20):
+            assert b"this agent has no service 'web'" in await process.stderr.receive_some()
+            host.set_tags(tags)
+            assert (await process.wait(), asked[0][:2]) == (0, (USE, b"web"))
+        await process.stderr.aclose()
 
 
 async def test_a_host_that_blocks_another_one_steps_back_for_a_moment():
     """One balancer has let this host go, the other one the other host: each waits for both."""
     async with site() as (host, _, _), running("lb-2", next(HOSTS), tags=BALANCER) as second:
-        answers = [SERVING + WORDS + ALONE, DRAINED]
-        steps = []  # whether the host was announced, from the first answer on
+        steps = []  # whether the host was announced, from the first query on
 
         def note(*_):
-            if len(answers) < 2:
+            if steps:
                 steps.append("svc.web" in tags_of(host))
 
+        def respond(query):
+            steps.append("svc.web" in tags_of(host))
+            second.queries.respond(query, DRAINED if True in steps else SERVING + REASON_SEPARATOR + ALONE)
+
         host.driver.observers.append(note)
-        second.queries.respondents.append(lambda query: second.queries.respond(query, answers.pop(0)))
+        second.queries.respondents.append(respond)
         await join(host, second)
         await eventually(lambda: len(host.members()) == 3, "the second balancer")
         done = await gossip(host, "drain")
         assert done.returncode == 0, done.stderr
-        assert b"another host is on its way out, too: letting it go first" in done.stderr
+        assert b"this host cannot be spared now: letting other hosts go first" in done.stderr
         assert "out.web" in tags_of(host)
         assert (steps[0], True in steps, steps[-1]) == (False, True, False)
 
@@ -244,7 +276,7 @@ async def test_a_deploy_waits_for_a_balancer_that_is_restarting():
                 await join(second, host)
                 assert not outcome
                 await eventually(lambda: outcome, "the end of the command")
-        assert b"lb-2: sends no requests any more" in outcome[0].stderr
+        assert b"lb-2: drained" in outcome[0].stderr
 
 
 async def test_a_balancer_that_is_leaving_is_asked_too():
@@ -255,7 +287,7 @@ async def test_a_balancer_that_is_leaving_is_asked_too():
         await eventually(lambda: statuses(host)["lb"] == "leaving", "the leave to begin")
         done = await gossip(host, "drain")
         still_there.set()
-        assert done.stderr.decode() == "lb: sends no requests any more\n"
+        assert "drain: lb: drained" in log_of(done)
     assert [name for name, _, _ in asked] == [DRAIN]
 
 

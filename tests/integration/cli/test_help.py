@@ -16,7 +16,6 @@ from tests.compat.surface import every_command
 from tests.integration.cli.programs import PROGRAMS
 
 COMMANDS = dict([*every_command("gossip", gossip), *every_command("gossip-lb", gossip_lb)])
-WITHOUT_EXAMPLES = ("gossip deploy", "gossip drain", "gossip undrain")
 
 
 @pytest.fixture
@@ -40,10 +39,7 @@ def test_every_command_has_a_whole_summary_on_one_line(path, help_of):
     assert re.search(rf"^ +{name} +{re.escape(summary)}$", help_of(parent), re.MULTILINE)
 
 
-@pytest.mark.parametrize(
-    "path",
-    [pytest.param(path, marks=pytest.mark.xfail) if path in WITHOUT_EXAMPLES else path for path in COMMANDS],
-)
+@pytest.mark.parametrize("path", COMMANDS)
 def test_every_command_has_an_example_and_exit_codes_within_80_columns(path, help_of):
     text = help_of(path)
     examples, _, exit_codes = text.partition("\nExamples:\n")[2].partition("\nExit codes:\n")

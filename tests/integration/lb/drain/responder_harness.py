@@ -1,4 +1,4 @@
-"""Helpers that test_drain_query.py shares with other test modules."""
+"""Helpers that test_responder.py shares with other test modules."""
 
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager

@@ -1,110 +1,143 @@
-"""What a member is told about the use of its servers follows from the plan and from HAProxy's statistics."""
-
-import random
+"""A report about a member's servers follows from the plan and from polls of the load balancer."""
 
 import pytest
+from msgspec.structs import replace
 
+from gossip.drain.hold_query import Question, Request, Verdict, tags_digest
+from gossip.drain.holds import Target
 from gossip.drain.protocol import HELD, NOT_MINE, UNUSED, USED
-from gossip.serf.config import SerfConfig
-from gossip.serf.effects import MemberJoined, MemberUpdated
-from gossip.serf.members import MemberStatus, SerfMember
-from gossip.serf.node import LocalMember, SerfNode
-from gossip.serf.tags import encode_tags
-from gossip.swim.config import SwimConfig
-from gossip.wire.messages import Alive
-from lb.drain.ready_query import judge
-from lb.haproxy.api.statistics import ServerStatistics
-from lb.haproxy.config.parser import ServerName
+from lb.drain.hold_inquiry import HoldInquiry, legacy_request, legacy_response
+from lb.policy.health import Health
 from lb.policy.plan import PlanConfig
 from lb.policy.reconciler import Reconciler
 from lb.policy.server_set import ServerSet, SettleConfig
+from lb.policy.usage import ServerUsage, Traffic
 from tests.unit.serf.harness import Rig
 
-UP = ServerStatistics("UP", 0, check="L4OK")
-ROWS = {ServerName("web", "a"): UP, ServerName("api", "a"): UP, ServerName("web", "b"): UP}
+UP = ServerUsage(Traffic.ACTIVE, health=Health.UP, is_checked=True)
+DOWN = ServerUsage(Traffic.DOWN, health=Health.DOWN, is_checked=True, status="DOWN, code 503")
+USAGE = {("web", "a"): UP, ("api", "a"): UP, ("web", "b"): UP}
+USE_WEB = Request(Question.USE, "id", (Target("web"),))
 
 
-def member(name, **tags):
-    alive = Alive(1, name, bytes((10, 0, 0, 9 + ord(name))), 7946, encode_tags(tags), (1, 5, 2, 2, 5, 4))
-    return SerfMember(alive, MemberStatus.ALIVE, 1, 0.0)
+class Balancer:
+    """The policy of a load balancer that knows the members a and b, with these tags."""
+
+    def __init__(self, **tags):
+        self.rig = Rig(members=("a", "b"))
+        config = PlanConfig(backends=("web", "api"))
+        self.decisions = Reconciler(ServerSet(SettleConfig()), config, lambda _: None)
+        self._incarnation = 1
+        for name, each in tags.items():
+            self.retag(name, each)
+
+    def retag(self, name, tags):
+        self._incarnation += 1
+        self.rig.retag(name, self._incarnation, **tags)
+        self.decisions.begin(self.rig.node, self._incarnation * 10.0)
+        self.decide()
+
+    def decide(self):
+        for delay in (0.0, 5.0):
+            self.decisions.handle_timeout({("b", "web", ""): Health.UP}, self._incarnation * 10.0 + delay)
+
+    def respond(self, name, payload, usage):
+        """Return the response to the query of protocol version 2."""
+        request = legacy_request(name, payload, self.decisions)
+        return legacy_response(HoldInquiry(name, is_legacy=True).report(request, self.decisions, usage, 50.0))
+
+    def verdicts(self, *polls, request=USE_WEB):
+        """Return the verdict after each poll of web/a. A poll is a time and the server's usage."""
+        inquiry = HoldInquiry("a")
+        return [
+            inquiry.report(request, self.decisions, USAGE | {("web", "a"): usage}, now).verdict
+            for now, usage in polls
+        ]
 
 
 @pytest.fixture
-def decisions():
-    """A balancer with the services web and api of `a`, and web of `b`."""
-    me = LocalMember("lb", bytes((10, 0, 0, 1)), 7946, {})
-    found = Reconciler(ServerSet(SettleConfig()), PlanConfig(backends=("web", "api")), lambda _: None)
-    found.begin(SerfNode(SerfConfig(swim=SwimConfig.lan()), me, rng=random.Random(1), now=0.0), 0.0)
-    found.observe([MemberJoined(member("a", **{"svc.web": "1", "svc.api": "2"}))], 5.0)
-    found.observe([MemberJoined(member("b", **{"svc.web": "1"}))], 5.0)
-    found.handle_timeout({}, 5.0)
-    return found
+def balancer():
+    return Balancer(a={"svc.web": "1", "svc.api": "2"}, b={"svc.web": "1"})
 
 
 @pytest.mark.parametrize("payload", [b"web", b"web api", b"*"])
-def test_a_host_is_used_when_haproxy_calls_all_its_servers_up(decisions, payload):
-    assert judge("a", payload, decisions, ROWS) == USED
+def test_a_host_is_used_when_all_its_servers_are_up(balancer, payload):
+    assert balancer.respond("a", payload, USAGE) == USED
 
 
 @pytest.mark.parametrize(
-    ("row", "words"),
+    ("server", "reason"),
     [
-        (None, b"haproxy does not have it yet"),
-        (ServerStatistics("DOWN", 0, check="L7STS", error="code 503"), b"haproxy calls it DOWN, code 503"),
-        (ServerStatistics("DRAIN", 0, check="L4OK"), b"haproxy calls it DRAIN, L4OK"),
-        (ServerStatistics("UP", 0, check="INI"), b"haproxy calls it UP, INI"),
+        (None, b"the proxy does not have"),
+        (replace(UP, address="10.9.9.9:2"), b"the proxy does not have"),
+        (DOWN, b"health check: DOWN, code 503"),
+        (replace(UP, traffic=Traffic.DRAINED), b"it is still drained"),
+        (replace(UP, health=Health.UNKNOWN), b"no new health check has finished yet"),
     ],
-)  # fmt: skip
-def test_a_server_that_haproxy_does_not_use_yet_is_named_with_its_check(decisions, row, words):
-    rows = {name: each for name, each in (ROWS | {ServerName("api", "a"): row}).items() if each}
-    assert judge("a", b"*", decisions, rows) == UNUSED + b": " + words
-    assert judge("a", b"web", decisions, rows) == USED
-
-
-def test_a_service_that_is_not_back_yet_is_unused(decisions):
-    decisions.observe([MemberUpdated(member("a", **{"out.web": "1", "svc.api": "2"}))], 6.0)
-    decisions.handle_timeout({("b", "web", ""): UP.health}, 6.0)
-    assert judge("a", b"web", decisions, ROWS) == UNUSED + b": its member is leaving"
-    assert judge("a", b"api", decisions, ROWS) == USED
-
-
-def test_a_persons_drain_outlasts_a_deploy(decisions):
-    decisions.drained = {"a": 1}
-    decisions.handle_timeout({("b", "web", ""): UP.health}, 20.0)
-    assert judge("a", b"web", decisions, ROWS).startswith(HELD)
-
-
-def test_who_has_no_server_hears_why(decisions):
-    assert judge("a", b"db", decisions, ROWS) == NOT_MINE
-    assert judge("c", b"web", decisions, ROWS) == UNUSED + b": it is not in the file yet"
-    assert judge("b", b"*", decisions, ROWS) == USED
-
-
-def test_a_host_whose_servers_are_all_other_balancers_is_not_waited_for():
-    rig = Rig(members=("a",))
-    decisions = Reconciler(ServerSet(SettleConfig()), PlanConfig(), lambda _: None)
-    decisions.begin(rig.node, rig.now)
-    rig.retag("a", 2, role="shop", port="80")
-    assert judge("a", b"*", decisions, {}) == NOT_MINE
-    for number, tags in enumerate(({"port": "80"}, {"port": "a typo"}), 3):
-        rig.retag("a", number, role="backend", **tags)
-        assert judge("a", b"*", decisions, {}).startswith(UNUSED)
-
-
-@pytest.mark.parametrize("status", ["MAINT", "DRAIN"])
-def test_what_a_person_keeps_out_at_haproxy_ends_the_wait(decisions, status):
-    rows = ROWS | {ServerName("web", "a"): ServerStatistics(status, 0)}
-    assert judge("a", b"web", decisions, rows).startswith(UNUSED)
-    assert (
-        judge("a", b"web", decisions, rows, is_late=True) == HELD + b": haproxy calls it " + status.encode()
-    )
-
-
-@pytest.mark.parametrize(
-    ("options", "reason"), [({"weight": 0}, b"weight 0"), ({"is_backup": True}, b"backup, not in use")]
 )
-def test_a_healthy_server_that_gets_no_requests_ends_the_wait_with_the_reason(decisions, options, reason):
-    rows = ROWS | {ServerName("web", "a"): ServerStatistics("UP", 0, check="L4OK", **options)}
-    assert judge("a", b"*", decisions, rows) == HELD + b": web/a is healthy: " + reason
-    rows[ServerName("api", "a")] = ServerStatistics("DOWN", 0)
-    assert judge("a", b"*", decisions, rows).startswith(UNUSED)
+def test_a_server_that_gets_no_requests_yet_is_reported_with_the_reason(balancer, server, reason):
+    usage = {name: each for name, each in (USAGE | {("api", "a"): server}).items() if each}
+    assert balancer.respond("a", b"*", usage).startswith(UNUSED + b": " + reason)
+    assert balancer.respond("a", b"web", usage) == USED
+
+
+def test_a_service_that_is_not_back_yet_is_unused(balancer):
+    balancer.retag("a", {"out.web": "1", "svc.api": "2"})
+    assert balancer.respond("a", b"web", USAGE) == UNUSED + b": its member is leaving"
+    assert balancer.respond("a", b"api", USAGE) == USED
+
+
+def test_an_operators_drain_outlasts_a_deploy(balancer):
+    balancer.decisions.drained = {"a": 1}
+    balancer.decide()
+    assert balancer.respond("a", b"web", USAGE).startswith(HELD)
+
+
+def test_a_member_without_a_server_is_told_why(balancer):
+    assert balancer.respond("a", b"db", USAGE) == NOT_MINE
+    assert balancer.respond("b", b"api", USAGE) == UNUSED + b": it is not in the configuration yet"
+    assert balancer.respond("b", b"*", USAGE) == USED
+
+
+def test_a_host_whose_servers_all_belong_to_other_balancers_is_not_waited_for():
+    balancer = Balancer(a={"role": "shop", "port": "80"})
+    assert balancer.respond("a", b"*", {}) == NOT_MINE
+    for port in ("80", "a typo"):
+        balancer.retag("a", {"role": "backend", "port": port})
+        assert balancer.respond("a", b"*", {}).startswith(UNUSED)
+
+
+@pytest.mark.parametrize("traffic", [Traffic.MAINTENANCE, Traffic.DRAINED])
+def test_a_state_that_an_operator_has_set_in_haproxy_ends_the_wait(balancer, traffic):
+    server = replace(UP, traffic=traffic)
+    assert balancer.respond("a", b"web", USAGE | {("web", "a"): server}).startswith(UNUSED)
+    manual = replace(server, is_manual=True)
+    assert balancer.respond("a", b"web", USAGE | {("web", "a"): manual}).startswith(HELD + b": an operator")
+
+
+@pytest.mark.parametrize("traffic", [Traffic.NO_WEIGHT, Traffic.STANDBY])
+def test_a_healthy_server_that_gets_no_requests_ends_the_wait_with_the_reason(balancer, traffic):
+    usage = USAGE | {("web", "a"): replace(UP, traffic=traffic)}
+    assert balancer.respond("a", b"*", usage) == HELD + b": web/a is healthy: " + traffic.encode()
+    assert balancer.respond("a", b"*", usage | {("api", "a"): DOWN}).startswith(UNUSED)
+
+
+def test_an_earlier_up_counts_only_after_a_whole_check_interval(balancer):
+    checking = replace(UP, is_checking=True)
+    polls = (0.0, checking), (5.0, checking), (6.0, UP), (8.0, UP), (8.3, UP)
+    assert balancer.verdicts(*polls) == [Verdict.PENDING] * 4 + [Verdict.YES]
+
+
+def test_a_server_that_was_down_counts_as_soon_as_it_is_up(balancer):
+    assert balancer.verdicts((0.0, DOWN), (0.1, UP)) == [Verdict.UNHEALTHY, Verdict.YES]
+
+
+@pytest.mark.parametrize("server", [replace(UP, is_failing=True), replace(UP, slow_start=50)])
+def test_a_server_is_not_confirmed_while_its_check_fails_or_its_slow_start_lasts(balancer, server):
+    assert balancer.verdicts((0.0, server), (60.0, server))[-1] is Verdict.PENDING
+
+
+def test_no_report_is_based_on_other_tags_than_the_member_has(balancer):
+    for port, verdict in (("1", Verdict.YES), ("3", Verdict.PENDING)):
+        request = replace(USE_WEB, tags=tags_digest({"svc.web": port, "svc.api": "2"}))
+        assert balancer.verdicts((0.0, DOWN), (1.0, UP), request=request)[-1] is verdict

@@ -10,14 +10,14 @@ import pytest
 import trio
 
 from gossip.agent.service import Agent
-from gossip.drain.protocol import ALONE, DRAIN, DRAINED, SERVING, TAG, WORDS, out_name
+from gossip.drain.protocol import ALONE, DRAIN, DRAINED, REASON_SEPARATOR, SERVING, TAG, out_name
 from gossip.serf.effects import Effect, QueryAnswered
 from gossip.serf.queries import QueryRequest
-from lb.drain.drain_query import FEW
+from lb.drain.open_queries import TOO_FEW
 from lb.haproxy.api import statistics
 from lb.haproxy.api.command_socket import CommandSocket
 from lb.haproxy.config.parser import ServerName
-from tests.integration.lb.drain.drain_query_harness import farm
+from tests.integration.lb.drain.responder_harness import farm
 from tests.support.real_haproxy import HOST, HAProxySite
 from tests.support.waiting import eventually_async
 
@@ -28,8 +28,9 @@ STICKY = {"if config.sticky_cookie": "if true", "{{ config.sticky_cookie }}": "S
 
 def set_budget(monkeypatch: pytest.MonkeyPatch, seconds: float) -> None:
     """Let leaves take this long: on a busy machine longer than in reality."""
-    for module in ("gossip.agent.leave_drain", "gossip.agent.agent", "lb.drain.drain_query"):
+    for module in ("gossip.agent.leave_drain", "gossip.agent.agent"):
         monkeypatch.setattr(f"{module}.BUDGET", seconds)
+    monkeypatch.setattr("lb.drain.open_queries.MAX_WAIT", seconds)
 
 
 @pytest.fixture(autouse=True)
@@ -153,7 +154,7 @@ async def test_a_deploy_asks_until_the_server_that_was_replaced_before_is_back(s
             lambda node, now: node.set_tags({out_name("role"): "backend", "port": str(port)}, now)
         )
         for _ in range(2):
-            assert await ask(second) == SERVING + WORDS + ALONE
+            assert await ask(second) == SERVING + REASON_SEPARATOR + ALONE
         await scene.scene.join_server("c", await scene.serve("c", 0))
 
         async def is_drained() -> bool:
@@ -171,7 +172,7 @@ async def test_a_deploy_hears_that_no_host_can_be_spared(site: HAProxySite) -> N
         second.driver.apply(
             lambda node, now: node.set_tags({out_name("role"): "backend", "port": str(port)}, now)
         )
-        assert await ask(second) == SERVING + WORDS + FEW.encode()
+        assert await ask(second) == SERVING + REASON_SEPARATOR + TOO_FEW.encode()
 
 
 def visit(port: int, method: str, is_over: threading.Event, served: Counter[bytes]) -> None:

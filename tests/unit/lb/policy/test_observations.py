@@ -53,8 +53,8 @@ def test_server_member_is_observed_with_its_registration() -> None:
 def test_server_drained_by_its_member_keeps_its_registration(tags: dict[str, str]) -> None:
     seen = member_reader().observe(member(**tags))
     assert (seen.status, seen.registrations, seen.drained_backends) == (MemberStatus.ALIVE, (CLAIM,), {"web"})
-    assert seen.status_of("web", seen.status) is MemberStatus.LEAVING
-    assert seen.status_of("web", MemberStatus.FAILED) is MemberStatus.LEFT
+    assert seen.status_of(CLAIM.key, seen.status) is MemberStatus.LEAVING
+    assert seen.status_of(CLAIM.key, MemberStatus.FAILED) is MemberStatus.LEFT
 
 
 def test_all_members_are_observed() -> None:
