@@ -188,7 +188,7 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     on_foreign_edit: Annotated[
         OnForeignEdit,
         Setting(
-            "After an external edit of haproxy.cfg, 'restore' reverts the edit. 'hold' keeps it and "
+            "After a manual edit of haproxy.cfg, 'restore' reverts the edit. 'hold' keeps it and "
             "stops updating the file.",
             "--on-foreign-edit",
             "POLICY",

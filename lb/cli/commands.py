@@ -24,7 +24,7 @@ UNKNOWN_CHANGE = {**NOT_REACHED, 2: "The ID is not in the history, or a flag or 
 DRAIN_EXIT_CODES = {
     **NOT_REACHED,
     2: "No member has this name, or a flag or setting is invalid.",
-    HELD: "A load balancer did not confirm. It gets the command when it is back.",
+    HELD: "A load balancer did not confirm. The command is sent to it again once it can be reached.",
 }
 
 lb_config_option = click.option(
@@ -150,8 +150,8 @@ def release(output_format: str, lb_config_file: Path | None, **flags: object) ->
 def rollback(change: int | None, output_format: str, lb_config_file: Path | None, **flags: object) -> None:
     """Restore haproxy.cfg as it was after the change ID, and freeze.
 
-    The default is the most recent version that differs from the current file. Run 'gossip-lb release' to
-    resume updates.
+    Without ID, restore the most recent version of haproxy.cfg that differs from the current file. Run
+    'gossip-lb release' to resume updates.
     """
     from lb.cli.format_outcome import format_rollback
 
@@ -173,8 +173,8 @@ def drain(name: str, output_format: str, lb_config_file: Path | None, **flags: o
     on each load balancer.
 
     'gossip drain' is different: it runs on the host itself, can drain single services, waits for requests to
-    finish, and ends when that host's agent restarts. Each drain is undone only by the 'undrain' of the same
-    program.
+    finish, and ends when that host's agent restarts. Undo 'gossip drain' with 'gossip undrain', and
+    'gossip-lb drain' with 'gossip-lb undrain'.
     """
     return _set_drained("drain", name, output_format, lb_config_file, flags)
 

@@ -1,8 +1,13 @@
-"""The load balancer's agent: the gossip agent with a balancer beside it, in one nursery.
+"""Runs `gossip-lb run` and `gossip-lb stop-haproxy`.
 
-Order of a start: the file is locked and created if necessary (a starter configuration) before gossip begins;
-HAProxy is started, adopted or looked for; then members enter as they appear. At the end the agent leaves
-first, while HAProxy still serves; HAProxy itself is stopped only on request.
+`gossip-lb run` runs the gossip agent and the load balancer's tasks in one nursery. It starts in this order:
+
+1. Lock the directory of haproxy.cfg, and write a starter configuration if the file does not exist.
+2. Start HAProxy, or find the HAProxy that is already running.
+3. Add servers as their members appear.
+
+At shutdown, the agent leaves the cluster first, while HAProxy still serves. HAProxy is stopped only if the
+settings ask for that.
 """
 
 import logging
@@ -50,31 +55,31 @@ log = logging.getLogger("lb")
 
 PROGRAM = "gossip-lb"
 MAX_LOST = 20
-"""Lines for clients that are named when they are lost."""
+"""Maximum number of removed frontend lines that the warning lists."""
 
 
 def prepare(config: LbConfig) -> None:
-    """Look at a file that somebody else wrote, and take it over if permitted; blocks.
+    """Check the existing haproxy.cfg, and take it over if the settings allow that. This function blocks.
 
     Raises:
-        ConfigError: it may not be changed, or the directory cannot be used.
-        SwapError: no copy of it can be kept.
+        ConfigError: gossip-lb may not change the file, or cannot use its directory.
+        SwapError: the backup of the file cannot be written.
     """
     others, do = backends_by_service(config)
     if others:
         log.info("backends that take only services", extra={"backends": ",".join(others), "do": do})
     file = ConfigFile(config.target, config.validator)
     try:
-        trouble = file.open()
+        problem = file.open()
     except LockedError:
         raise
     except ConfigError as error:
         if not config.names_backend or config.template or not config.target.exists():
             raise
-        way = f"--template {config.target} --config-path OTHER leaves it alone, and haproxy reads OTHER"
-        raise ConfigError(f"{error}; {way}") from error
-    if trouble:
-        log.error("haproxy's file stays as it is: it cannot be replaced now", extra={"reason": trouble})
+        advice = f"--template {config.target} --config-path OTHER leaves it alone, and haproxy reads OTHER"
+        raise ConfigError(f"{error}; {advice}") from error
+    if problem:
+        log.error("haproxy's file stays as it is: it cannot be replaced now", extra={"reason": problem})
     try:
         FallbackConfig(file).restore_original()
         found = read_from_disk(file)
@@ -88,7 +93,7 @@ def prepare(config: LbConfig) -> None:
                 f"{config.target} is gone: restore it (haproxy ran {file.good_path}), or remove both"
             )
         if not shares_file(config, found):
-            _look_at_frontends(config, found)
+            _check_lost_frontends(config, found)
             take_over(
                 file,
                 str(config.sockets.admin),
@@ -99,19 +104,19 @@ def prepare(config: LbConfig) -> None:
         file.close()
 
 
-def _look_at_frontends(config: LbConfig, found: FileOnDisk) -> None:
-    """Report what clients lose because a template was left out.
+def _check_lost_frontends(config: LbConfig, found: FileOnDisk) -> None:
+    """Warn about frontend lines that will be removed because the template or the settings have changed.
 
     Raises:
-        ConfigError: that is an ordinary haproxy.cfg, whose lines would all be lost.
+        ConfigError: the file came from a user-managed haproxy.cfg, whose lines would all be lost.
     """
     if has_managed_block(found.content or b"") and not config.template and not config.take_over:
         raise ConfigError(
-            f"{config.target} was made from a file of its owner: start with that --template again, with "
-            "--backend NAME to go on with the lines that are there, or with --take-over to replace them"
+            f"{config.target} was generated from your own haproxy.cfg: start with that --template again, "
+            "with --backend NAME to keep the file's current lines, or with --take-over to replace them"
         )
     if lost := lost_frontends(config, found):
-        do = "if that is wrong, start with the --template of before; 'gossip-lb history' has the old file"
+        do = "to keep the lines, start with the previous --template; 'gossip-lb history' has the old file"
         extra = {"file": config.target, "lost": " | ".join(lost[:MAX_LOST]), "do": do}
         log.warning("clients lose what another template, or other settings, gave them", extra=extra)
 
@@ -122,10 +127,11 @@ async def run(
     reload: "Callable[[Daemon], AgentConfig] | None" = None,
     settings: str = "",
 ) -> int:
-    """Run a load balancer with its agent until it has left; return the exit code.
+    """Run the load balancer until its agent has left the cluster, and return the exit code.
 
-    HAProxy continues to serve, unless it was started here and is configured to stop after a clean leave.
-    `settings` is the digest of all sources of `config`, for the next start of HAProxy.
+    HAProxy keeps serving afterwards, unless gossip-lb started it and `stop_haproxy_on_exit` is set.
+    `settings` is a digest of all sources of `config`. It is saved with HAProxy's start command, so that the
+    next run can tell whether that command is still valid.
 
     Raises:
         ConfigError: the file's directory, the template, or the existing HAProxy cannot be used.
@@ -134,15 +140,13 @@ async def run(
     """
     await trio.to_thread.run_sync(prepare, config)
     balancer = Daemon(config, with_agent_listeners(agent_config, config.plan()))
-    inheritance = await trio.to_thread.run_sync(balancer.open)
+    restored = await trio.to_thread.run_sync(balancer.open)
     try:
         await balancer.check()
         if config.start_haproxy and settings:
             await trio.to_thread.run_sync(save_start, start_of(config, settings), config.target)
-        balancer.begin(inheritance)
-        extra = seeds(
-            await trio.to_thread.run_sync(read_peer_cache, config.peer_cache_file), inheritance.claims
-        )
+        balancer.begin(restored)
+        extra = seeds(await trio.to_thread.run_sync(read_peer_cache, config.peer_cache_file), restored.claims)
         fresh = None if reload is None else lambda: _with_seeds(reload(balancer), extra)
         code = await _serve(_with_seeds(agent_config, extra), balancer, fresh)
         await balancer.end(code)
@@ -152,7 +156,11 @@ async def run(
 
 
 def _with_seeds(config: AgentConfig, extra: Sequence[str]) -> AgentConfig:
-    """Return the configuration with more seeds to retry; if none of these answers, the agent goes on."""
+    """Return `config` with the `extra` seeds added to `retry_join`.
+
+    If the operator configured no seeds, attempts are unlimited, so unreachable extra seeds never stop the
+    agent.
+    """
     attempts = config.retry_max_attempts if config.retry_join else 0
     retry_join = tuple(dict.fromkeys((*config.retry_join, *extra)))
     return msgspec.structs.replace(config, retry_join=retry_join, retry_max_attempts=attempts)
@@ -173,10 +181,10 @@ async def _serve(
 def stop(
     lb_overrides: Mapping[str, object], lb_config_file: Path | None, echo: Callable[[str], object]
 ) -> int:
-    """Stop the HAProxy that a gossip-lb started and left running; return 1 if there is none.
+    """Stop the HAProxy that a previous run started, and return the exit code: 1 if there is no such process.
 
     Raises:
-        ConfigError: the configuration is wrong, or a gossip-lb keeps HAProxy running.
+        ConfigError: the settings are invalid, or gossip-lb is still running.
     """
     config = load_haproxy_access(lb_overrides, lb_config_file, os.environ)
     lock = DirectoryLock(config.target.parent)
@@ -205,7 +213,10 @@ def main(
     config_files: Sequence[Path] = (),
     lb_config_file: Path | None = None,
 ) -> int:
-    """Run a load balancer from its flags; return the exit code: 0 left, 1 failed, 2 wrong configuration."""
+    """Load the settings and run the load balancer.
+
+    Return the exit code: 0 after a graceful leave, 1 after a failure, and 2 for invalid settings.
+    """
 
     def load() -> AgentConfig:
         return explained_agent_config(overrides, config_files, os.environ, lb_config_file).config
@@ -232,7 +243,7 @@ def main(
         try:
             settings = digest_settings({**overrides, **lb_overrides}, lb_config_file)
             return trio.run(run, agent_config, config, reload, settings)
-        # Messages here go through the handler: stderr itself may be stuck.
+        # Write these messages through the log handler, because stderr itself could block.
         except ConfigError as error:
             handler.say(f"{PROGRAM}: {one_line(str(error))}")
             return EXIT_USAGE

@@ -1,4 +1,6 @@
-"""Applies an operator's edits of a user-managed haproxy.cfg or template, without a signal.
+"""Applies an operator's edit of a user-managed haproxy.cfg or template, without waiting for SIGHUP.
+
+`lb.haproxy.sync.change_detector` handles manual edits of the lines that gossip-lb manages.
 
 The watcher also follows the other files that HAProxy reads, because they can change what the managed blocks
 must contain. HAProxy validates each edit first. If it rejects the edit, it keeps its current configuration,
@@ -35,9 +37,12 @@ from lb.policy.plan import Plan, PlanConfig
 log = logging.getLogger("lb")
 
 POLL_INTERVAL = 0.5
-"""Seconds between two polls. An edit counts when two polls agree, because an editor may still be writing."""
+"""Seconds between two polls.
+
+An edit is applied only once the file is unchanged between two polls, because an editor may still be writing.
+"""
 RETRY_INTERVAL = 30.0
-_EDITED = "its owner edited the file"
+_EDITED = "the operator edited the file"
 
 Stamp = tuple[str, int, int, int]
 
@@ -45,8 +50,8 @@ Stamp = tuple[str, int, int, int]
 class ConfigWatcher:
     """Watches the file from which `source` was read.
 
-    `plan_config` does not include the servers and listeners of that file. `config` returns the current
-    settings.
+    `plan_config` is the base for planning. The watcher adds the file's own servers and listeners to it after
+    each edit. `config` returns the current settings.
     """
 
     def __init__(
@@ -78,7 +83,8 @@ class ConfigWatcher:
             await trio.sleep(POLL_INTERVAL)
             before, seen = seen, await trio.to_thread.run_sync(self._poll)
             if seen != done and self._changes.has_pending_edit:
-                # An operator who has undone the edit may reload next, and the file has outdated servers.
+                # Servers are not written to the file while an edit is pending. If the operator has just
+                # undone that edit, update the servers now, before the operator reloads HAProxy.
                 self._applier.check_now()
             if seen == before and (seen != done or trio.current_time() >= retry_at):
                 done = seen
@@ -112,7 +118,7 @@ class ConfigWatcher:
         self.source = source
         self._changes.note_edit_result(None)
         self._controller.reconfigure(plan_config)
-        # Not `plan`: servers may have come and gone while HAProxy validated the edit.
+        # Use the controller's current plan, not `plan`, because servers may have changed during validation.
         self._balancer.use_renderer(source.renderer, _EDITED, self._controller.decisions.plan)
         return True
 
@@ -135,7 +141,10 @@ class ConfigWatcher:
         return content, read_file_set(self._files, config.target, variables, is_alone=config.start_haproxy)
 
     def _has_unchanged_user_lines(self, content: bytes) -> bool:
-        """Return whether the operator's lines are unchanged. The applier undoes changes to managed blocks."""
+        """Return whether the operator's lines are unchanged.
+
+        If only the managed blocks were edited, ask the `ConfigApplier` to restore them.
+        """
         if content == self._changes.expected:
             return True
         if not has_same_user_lines(content, self._changes.expected):
@@ -150,7 +159,8 @@ class ConfigWatcher:
             GossipError: the edit does not work.
         """
         try:
-            self._file.validate(content)  # unchanged, so that errors have the operator's line numbers
+            # Validate the file exactly as the operator wrote it, so that line numbers in errors match.
+            self._file.validate(content)
         except SwapError as error:
             reason = str(error).replace(str(self._file.target), str(source.followed))
             raise ConfigError(reason) from error
@@ -168,7 +178,9 @@ class ConfigWatcher:
             and extract_managed_lines(content) != extract_managed_lines(left)
         ):
             if self._config().on_foreign_edit is OnForeignEdit.HOLD:
-                raise ConfigError("marked lines were edited, too (see --on-foreign-edit)")
+                raise ConfigError(
+                    "the edit changes lines inside a block that gossip-lb manages (see --on-foreign-edit)"
+                )
             back_up_edit(self._file, left, content)
 
     def _reject(self, reason: str) -> None:

@@ -310,7 +310,7 @@ class ConfigApplier:
                 _check_ports(present, desired.content)
             await self._swap(desired.content)
         except ChangedError:
-            return 0.0  # the next round saves a copy of the external change first
+            return 0.0  # the next round saves a copy of the manual edit first
         except SwapError as error:
             failure = "configuration rejected" if isinstance(error, RejectedError) else "swap failed"
             return self._reject(desired, f"{failure}: {error}")

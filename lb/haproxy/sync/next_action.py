@@ -4,7 +4,7 @@
 rule that applies wins:
 
 1. A reload has just failed: `Rollback` to the last configuration that worked.
-2. haproxy.cfg cannot be read, or an external change must be kept: `Wait`.
+2. haproxy.cfg cannot be read, or a manual edit must be kept: `Wait`.
 3. haproxy.cfg and the worker both match: `Confirm`. But if certificate files have changed, first
    `CheckCertificates`. If HAProxy accepts the files, continue with rule 5 to reload it.
 4. Runtime API commands can add, move or remove servers: `UpdateServers`. This step never waits, so new
