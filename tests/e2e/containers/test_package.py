@@ -71,6 +71,8 @@ def test_install_upgrade_downgrade_and_removal_drop_no_requests(
             host.sh(f"(umask 077; echo {key} >/etc/gossip/gossip.key); systemctl restart 'gossip-*'")
         eventually(lambda: are_members(balancer, web), what="both are back, with another key")
         balancer.sh("apt-get remove -qq -y gossip-lb gossip", INSTALL_TIMEOUT)
+        for host in (balancer, web):
+            host.sh("rm /etc/gossip/*.toml")  # a purge keeps the files that the operator created
         web.sh("apt-get purge -qq -y gossip", INSTALL_TIMEOUT)
         balancer.sh("apt-get purge -qq -y gossip-lb gossip", INSTALL_TIMEOUT)
         # The remaining haproxy.cfg does not depend on any removed file.

@@ -18,7 +18,6 @@ from tests.e2e.containers.package_harness import (
     install_version,
     run_readme_commands,
 )
-from tests.support.readme import blocks_of
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
@@ -26,6 +25,19 @@ pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
 KEY_FILE = "/etc/gossip/gossip.key"
 SETTINGS = "/etc/gossip/agent.env"
 AS_WWW_DATA = "setpriv --reuid www-data --regid www-data --clear-groups"
+# These set-ups use variables instead of the README's TOML files, which earlier releases do not read.
+SET_UP_BALANCER = [
+    "apt install -y haproxy ./gossip_*.deb ./gossip-lb_*.deb",
+    "echo GOSSIP_LB_LISTEN=:80 >>/etc/gossip/lb.env",
+    "echo GOSSIP_LB_TAKE_OVER=true >>/etc/gossip/lb.env",
+    "systemctl enable --now haproxy gossip-lb",
+]
+SET_UP_WEB = [
+    "apt install -y ./gossip_*.deb",
+    f"echo GOSSIP_RETRY_JOIN=lb-1 >>{SETTINGS}",
+    f"echo GOSSIP_TAGS=role=backend,port=80 >>{SETTINGS}",
+    "systemctl enable --now gossip-agent",
+]
 Site = tuple[Host, Host]
 
 log = logging.getLogger(__name__)
@@ -38,10 +50,10 @@ def documented(page: str, heading: str) -> str:
 
 
 def install_site(name: str, packages: Path, *mounts: str) -> Iterator[Site]:
-    """Yield a balancer and a web server that were installed from `packages` as the README says."""
+    """Yield a balancer and a web server that were installed from `packages`."""
     with hosts(f"{PREFIX}-{os.getpid()}-{name}", build_bare_host("bookworm")) as made:
         site = [made.boot(host, "-v", f"{packages}:{FOLDER}:ro", *mounts) for host in ("lb-1", "web-1")]
-        for host, lines in zip(site, blocks_of("Serve a site"), strict=True):
+        for host, lines in zip(site, (SET_UP_BALANCER, SET_UP_WEB), strict=True):
             run_readme_commands(host, lines)
         yield site[0], site[1]
 
