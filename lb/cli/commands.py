@@ -173,7 +173,7 @@ def drain(name: str, output_format: str, lb_config_file: Path | None, **flags: o
     on each load balancer.
 
     'gossip drain' is different: it runs on the host itself, can drain single services, waits for requests to
-    finish, and ends when that host's agent restarts. Undo 'gossip drain' with 'gossip undrain', and
+    finish, and ends when that host reboots. Undo 'gossip drain' with 'gossip undrain', and
     'gossip-lb drain' with 'gossip-lb undrain'.
     """
     return _set_drained("drain", name, output_format, lb_config_file, flags)
