@@ -1,8 +1,8 @@
 """The interface between gossip-lb's decisions and a load balancer of any kind.
 
 `Balancer` is what a program must implement for `lb.run_balancer`. `DrainingBalancer` adds what is needed to
-answer members that wait for a drain. `lb.haproxy.balancer` implements it for HAProxy, and `lb.embed` derives
-it from any `Balancer`.
+answer members that wait for a drain. `lb.haproxy.balancer` implements `DrainingBalancer` for HAProxy.
+`lb.embed` has an adapter that turns any `Balancer` into a `DrainingBalancer`.
 """
 
 from collections.abc import Collection, Mapping
@@ -43,7 +43,7 @@ class DrainingBalancer(Balancer, Protocol):
     """A load balancer that can report on its drains. Several tasks call its methods at the same time."""
 
     async def disable(self, held: HeldServers) -> None:
-        """Keep sticky clients away from these drained servers too.
+        """Block all requests to the drained servers in `held`, even from clients with a sticky session.
 
         A server that is no longer held must pass a new health check before it gets requests, unless no other
         server of its backend is in rotation.

@@ -1,7 +1,10 @@
 """``gossip drain`` and ``gossip undrain``: the two halves of a deploy, for operators and systemd units.
 
-A drain takes no turn, and its hold lasts until ``gossip undrain``. Each hold keeps its services out by
-itself, so a drain and an undrain inside a deploy do not end the deploy's hold.
+A drain publishes a *hold*: a tag that keeps services out of rotation (see `gossip.drain.holds`). The hold
+lasts until ``gossip undrain``. Unlike a deploy, a drain starts without queueing behind other hosts.
+
+A service stays out of rotation as long as any hold covers it. A deploy has its own hold, so running
+``gossip drain`` and ``gossip undrain`` during a deploy does not put the service back into rotation.
 """
 
 from contextlib import suppress
@@ -33,7 +36,7 @@ async def drain(host: Host, options: Options) -> Outcome:
             drained = list(await steps.held_by_others(steps.targets))
         error = as_error(failure, Result.NOT_STARTED)
         return steps.outcome(error, f"{error}. Nothing was changed.", changed=False, drained=drained)
-    state = "drained wherever another server can replace it" if hold.keeps_serving else "drained"
+    state = "drained except where it is a backend's only server" if hold.keeps_serving else "drained"
     message = f"{hold.services} {state}, until '{hold.end_command}'"
     return steps.outcome(None, message, changed=False, drained=steps.targets)
 
@@ -77,9 +80,10 @@ async def undrain(host: Host, options: Options) -> Outcome:
 
 
 async def _choose_for_undrain(steps: Steps) -> None:
-    """Set the targets.
+    """Set `steps.targets` to the services to undrain.
 
-    A service may be missing for now: an agent announces a container once it is healthy.
+    An unknown service is not an error. It may be a container that the agent will advertise once it is
+    healthy.
     """
     try:
         await steps.choose()
@@ -110,7 +114,8 @@ async def _bring_back(steps: Steps) -> str:
     notes = [
         f"{t.label} stays drained by {hold.kind} {hold.id} ({hold.end_command})" for t, hold in held.items()
     ]
-    if any(not hold.is_in_progress for hold in held.values()):  # only one of its instances was named
+    # A drain or a failed deploy remains if it covers a whole service and the user named only one instance.
+    if any(not hold.is_in_progress for hold in held.values()):
         raise RolloutError(Result.UNCONFIRMED, "; ".join(notes))
     if targets := [target for target in steps.targets if target not in held]:
         await steps.warn_without_balancers()

@@ -1,7 +1,8 @@
 """A server's health according to the load balancer.
 
-Gossip monitors the agent, whereas the load balancer checks the server itself. When an agent fails, a server
-that has a health check is removed only if both agree. See `lb.policy.rules`.
+Gossip monitors the agent, whereas the load balancer checks the server itself. If a server has a health
+check, the failure of its agent does not remove it: the health check must report the server as DOWN too.
+See `lb.policy.rules`.
 """
 
 from collections.abc import Mapping
@@ -17,7 +18,7 @@ class Health(StrEnum):
     DRAINED = "UP, drained"  # the health check passes, and the server gets no new requests
     IDLE = "unknown, drained"  # drained, and there is no health check or no result yet
     EXCLUDED = "UP, excluded"  # gets no requests even if we undrain it: weight 0, or an external drain
-    DOWN = "DOWN"  # the health check fails, or the server has requests and responds to none
+    DOWN = "DOWN"  # the health check fails, or the server accepts requests but responds to none of them
     REFUSED = "DOWN, refused"  # DOWN, and the host refuses connections, so the process is gone
     UNCHECKED = "no check"  # the server has no health check
     UNKNOWN = "unknown"  # the load balancer did not respond, has no result yet, or uses another address

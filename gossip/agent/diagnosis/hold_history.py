@@ -86,7 +86,7 @@ def hold_rows(members: Iterable[SerfMember]) -> tuple[HoldOverview, ...]:
             services=hold.services,
             since=hold.since,
             text=describe(hold),
-            # The member chooses the targets, and an operator will paste this command into a shell.
+            # Quote the command: it has names from the member's tags, and operators paste it into a shell.
             end_command=shlex.join(hold.end_command.split(" ")),
         )
         for member in members

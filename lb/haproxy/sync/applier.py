@@ -61,7 +61,7 @@ from lb.haproxy.sync.worker_monitor import WorkerMonitor
 
 __all__ = ["ApplierSettings", "ConfigApplier", "DesiredConfig"]
 
-log = logging.getLogger("lb.deploy.deployer")  # the released name
+log = logging.getLogger("lb.deploy.deployer")  # keeps the logger name of earlier releases
 
 MAX_REASON_LENGTH = 500
 _NEW_CERTIFICATES = "certificate files changed"
@@ -112,10 +112,10 @@ class ConfigApplier:
         self._on_applied = on_applied
         self._last_alert = last_alert
         self._state = ApplierState()
-        self._is_queued = (
-            False  # work on `desired` has not begun, so a newer configuration inherits its reason
-        )
-        self._confirmed: DesiredConfig | None = None  # only for the reason and the counts in the log
+        # True while `desired` waits to be applied. If `want` replaces it meanwhile, both reasons are kept.
+        self._is_queued = False
+        # The last configuration that HAProxy was confirmed to run. The log describes changes relative to it.
+        self._confirmed: DesiredConfig | None = None
         self._requested_rollback: DesiredConfig | None = None
         self._wake = trio.Event()
         self._round_lock = trio.Lock()
@@ -123,7 +123,7 @@ class ConfigApplier:
 
     @property
     def rejected(self) -> RejectedConfig | None:
-        """The last configuration that did not work, until another one does."""
+        """The last rejected configuration. It is reset to None once HAProxy runs the desired one."""
         return self._state.rejected
 
     @property
@@ -280,7 +280,7 @@ class ConfigApplier:
         if blocker is Blocker.OLD_WORKERS and self._state.crowded_since is None:
             self._state = replace(self._state, crowded_since=observed.now)
             log.warning("reload waits for old workers", extra={"old_workers": observed.old_workers})
-        # HAProxy stays unreachable while the next attempt to reload it is waiting.
+        # Keep reporting HAProxy as unreachable during the delay between two reload attempts.
         if not (self.blocker is Blocker.UNREACHABLE and blocker is Blocker.RECENT_RELOAD):
             self.blocker = blocker
 
@@ -298,7 +298,8 @@ class ConfigApplier:
         if await self._target.updater.perform(update):
             self._target.admin_states.invalidate()  # a returning server may have been drained when it left
             if update.is_trusted:
-                # Save it now: haproxy.cfg may follow late or never, and the next update starts from it.
+                # Save the configuration now, because the next runtime update is computed from the saved copy.
+                # haproxy.cfg may be written much later, or never.
                 await self._save(update.content, this_round.reason or "", is_new=True)
 
     async def _write_file(
@@ -345,7 +346,8 @@ class ConfigApplier:
         except HAProxyError as error:
             is_user_managed = target.changes.is_user_managed
             if is_user_managed and (await target.changes.inspect_file(desired.content))[0] != desired.content:
-                return 0.0  # HAProxy has read the operator's newest edit instead
+                # The operator has edited haproxy.cfg again, so HAProxy read that edit and not `desired`.
+                return 0.0
             alert = self._last_alert()
             delay = self._reject(desired, f"{error}; haproxy says: {alert}" if alert else str(error))
             self._state = replace(self._state, needs_rollback=not is_user_managed)
@@ -459,7 +461,7 @@ class ConfigApplier:
 def _check_ports(present: bytes | None, desired: bytes) -> None:
     """Raise `RejectedError` if a new listener cannot be bound.
 
-    The reload would fail, and disturb the others.
+    Without this check, the reload would pause the existing listeners for two seconds and then fail.
     """
     if problem := find_unbindable(present, desired):
         raise RejectedError(problem)
