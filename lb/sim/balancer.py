@@ -17,13 +17,15 @@ from math import inf
 from random import Random
 from typing import TYPE_CHECKING
 
-from gossip.drain.protocol import CUT, NOT_MINE
+from gossip.drain.holds import holds_in
+from gossip.drain.protocol import CUT, NOT_MINE, TAG
 from gossip.serf.members import MemberStatus
 from gossip.sim.driver import TIME_TOLERANCE
 from gossip.sim.host import PauseMode
 from lb.drain.leave_progress import Departures
 from lb.drain.open_queries import BUSY_INTERVAL, IDLE_INTERVAL, MARGIN
 from lb.policy.health import Health
+from lb.policy.holds import HeldServers
 from lb.policy.plan import MemberFact, PlanConfig, Registration, read_registrations
 from lb.policy.reconciler import Reconciler
 from lb.policy.server_set import ServerSet, SettleConfig
@@ -32,6 +34,7 @@ from lb.sim.change_invariants import check_step
 from lb.sim.clients import Clients
 from lb.sim.haproxy import SimulatedHAProxy
 from lb.sim.history import MemberProcess, SwapHistory
+from lb.sim.responder import SimulatedResponder
 from lb.sim.roles import CONTAINER_POOLS, POOL, POOLS, is_container_host
 from lb.sim.routing import RoutingCheck
 from lb.sim.servers import ServerProcess, Servers
@@ -100,6 +103,8 @@ class SimulatedBalancer:
         self._leaves: dict[str, LeaveProgress] = {}
         # The plan and the drains that were last sent to HAProxy.
         self._applied: tuple[Plan | None, frozenset[ServerKey]] = (None, frozenset())
+        self._held: HeldServers | None = None
+        self._responder: SimulatedResponder | None = None
         seed = f"{cluster.seed}/{host.name}"
         schedule = cluster.schedule
         self.haproxy = SimulatedHAProxy(schedule, Random(f"haproxy/{seed}"), partial(servers.connect, host))
@@ -110,6 +115,7 @@ class SimulatedBalancer:
         }
         self._routing = RoutingCheck(PLAN)
         self.clients = Clients(seed, schedule, self.haproxy.send, checks, self._is_misrouted, log)
+        self.clients.has_sessions = TAG in host.tags
         self.clients.start()
 
     def start(self, host: Host) -> None:
@@ -123,7 +129,8 @@ class SimulatedBalancer:
         self.reconciler.start_from(self._configured, now)
         self._departures = Departures(self.reconciler.plan.servers, self._cluster.now)
         self.reconciler.begin(host.node, now)
-        self._applied = (None, frozenset())
+        self._applied, self._held = (None, frozenset()), None
+        self._responder = SimulatedResponder(self._cluster, host, self.reconciler, self.haproxy)
         self._routing.interrupt(self._cluster.now)
         self._wake_at = inf
         self.wake_soon()
@@ -131,7 +138,7 @@ class SimulatedBalancer:
     def stop(self) -> None:
         """Stop the load balancer process. HAProxy keeps running, and the server list is kept."""
         self._leaves.clear()
-        self.reconciler = None
+        self.reconciler = self._responder = None
 
     def set_drained(self, drained: Mapping[str, int]) -> None:
         """Set the members that an operator has drained. The setting survives restarts."""
@@ -158,6 +165,8 @@ class SimulatedBalancer:
         """Process the agent's effects. Any decision follows after the agent has finished its own work."""
         assert self.reconciler is not None, "effects of an agent that is down"
         self._routing.observe(effects, self._cluster.now)
+        if self._responder is not None:
+            self._responder.observe(effects)
         if self.reconciler.observe(effects, self._local_time(host)):
             self.wake_soon()
 
@@ -212,25 +221,33 @@ class SimulatedBalancer:
 
     def _decide(self, lb: Reconciler, healths: HealthByServer, host: Host, now: float) -> None:
         answering = [(move.host, move.port) for move in lb.moves if self._accepts(move)]
+        if lb.has_holds:
+            lb.note_usage(self.haproxy.usage() or {})
         step = lb.handle_timeout(healths, now, answering)
         if step is not None:
             self._log.append(f"{self._cluster.now:9.3f}  {host.name} {_describe(step)}")
             check_step(step, self._responds, self._is_up, self._cluster.now, self._log)
             self.history.record(step, self._member_process, self._cluster.now)
             self._configured = tuple(_registration_of(server) for server in step.after.servers)
-        self._apply(lb)
+        self._apply(lb, now)
         if step is not None:
             self.clients.update_availability()
 
-    def _apply(self, lb: Reconciler) -> None:
+    def _apply(self, lb: Reconciler, now: float) -> None:
         """Send the changed plan and drains to HAProxy, as `lb.controller` does."""
         plan, drained = self._applied
         if lb.draining.keys() != drained or plan is None:
             self.haproxy.drain(lb.draining.keys())
+        if (held := lb.held(now)) != self._held:
+            self._disable(held)
         if lb.plan != plan:
             self.haproxy.change(lb.plan)
             self.haproxy.drain(lb.draining.keys())
         self._applied = (lb.plan, frozenset(lb.draining))
+
+    def _disable(self, held: HeldServers) -> None:
+        self._held = held
+        self.haproxy.disable([each.key for each in held.servers], [each.key for each in held.unknown])
 
     def _on_new_worker(self) -> None:
         """Schedule the drains to be applied again, because a new HAProxy worker starts without any."""
@@ -240,6 +257,8 @@ class SimulatedBalancer:
     def _drain_again(self) -> None:
         if self.reconciler is not None and self._host.stall is PauseMode.NONE:
             self.haproxy.drain(self.reconciler.draining.keys())
+            if self._held is not None:
+                self._disable(self._held)
 
     # --- the real state of the simulation, for checking invariants
 
@@ -271,7 +290,18 @@ class SimulatedBalancer:
             for address, process in self._servers.of(pool)
             if self._servers.connect(self._host, address) is process
             and not self._is_withdrawn(address, process)
+            and not self._is_held(process)
         }
+
+    def _is_held(self, process: ServerProcess) -> bool:
+        """Return whether a deploy forbids requests to `process`, as far as this host knows."""
+        member = self._host.node.member(process.owner) if self._host.node is not None else None
+        if member is not None and any(hold.forbids_traffic for hold in holds_in(member.tags)):
+            return True
+        # A load balancer that is stopped, or has yet to hear of the member, cannot end the maintenance.
+        return (member is None or member.status is not MemberStatus.ALIVE) and self.haproxy.is_disabled(
+            process.owner
+        )
 
     def _is_withdrawn(self, address: SocketAddress, process: ServerProcess) -> bool:
         """Return whether `process` is a container that its agent has withdrawn, as far as this host knows."""

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
     from gossip.sim.schedule import Schedule
+    from lb.policy.plan import ServerKey
     from lb.sim.availability import AvailabilityCheck
 
 REQUEST_INTERVAL = 0.1
@@ -23,6 +24,8 @@ SLOW_SHARE, MAX_DURATION = 0.05, 3.0
 """The fraction of requests that are slow, and the maximum duration of a slow request in seconds."""
 IDEMPOTENT_SHARE = 0.6
 """The fraction of requests that are idempotent, so that HAProxy may retry them."""
+SESSIONS = 12
+"""Clients with a sticky session, in each backend. They send half of the requests."""
 
 
 class Clients:
@@ -43,6 +46,8 @@ class Clients:
         has the lines that explain a broken invariant.
         """
         self.sent = self.failed = self.wrong = 0
+        self.has_sessions = False
+        self._cookies: dict[tuple[str, int], ServerKey] = {}
         self._is_misrouted = is_misrouted
         self._rng = Random(f"clients/{seed}")
         self._schedule = schedule
@@ -72,7 +77,7 @@ class Clients:
         rng = self._rng
         duration = MAX_DURATION * rng.random() if rng.random() < SLOW_SHARE else 0.002 + 0.02 * rng.random()
         self.sent += 1
-        return SimulatedRequest(
+        request = SimulatedRequest(
             self.sent,
             backend,
             now,
@@ -80,9 +85,13 @@ class Clients:
             is_idempotent=rng.random() < IDEMPOTENT_SHARE,
             on_end=self._ended,
         )
+        request.cookie = self._cookies.get(_session(request))
+        return request
 
     def _ended(self, request: SimulatedRequest, reason: str) -> None:
         if not reason:
+            if self.has_sessions and request.number % 2 and request.sent_to is not None:
+                self._cookies[_session(request)] = request.sent_to.key
             return
         now = self._schedule.now
         if reason == WRONG:
@@ -98,3 +107,7 @@ class Clients:
             server = request.process.owner if request.process is not None else "nobody"
             detail = f"{kind} to {request.backend} at {request.since:.3f} s, last sent to {server}: {reason}"
             raise InvariantViolationError(invariant, "\n".join((detail, *self._history)), now)
+
+
+def _session(request: SimulatedRequest) -> tuple[str, int]:
+    return request.backend, request.number % (2 * SESSIONS)

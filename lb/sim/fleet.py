@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from functools import partial
 from typing import TYPE_CHECKING
 
 from gossip.sim.observer import Counting
@@ -10,7 +11,8 @@ from gossip.sim.plugins import Riders
 from lb.policy.server_set import SettleConfig
 from lb.sim.actions import SiteActions
 from lb.sim.balancer import SETTLE, SimulatedBalancer
-from lb.sim.generator import generate
+from lb.sim.deploy_generator import generate_any
+from lb.sim.deploys import Deploys
 from lb.sim.roles import cast, is_balancer
 from lb.sim.servers import Servers
 
@@ -35,10 +37,12 @@ class BalancerFleet(Counting):
         self._log: deque[str] = deque(maxlen=MAX_LINES)
         self._servers = Servers(cluster)
         self._actions = SiteActions(cluster, self._servers, self.by_host)
+        self.deploys = Deploys(cluster, self._servers, self.by_host, self._log)
 
     def started(self, host: Host, now: float) -> None:
         """Start the host's server and load balancer. A load balancer host keeps its role across restarts."""
         self._servers.started(host)
+        self.deploys.started(host)
         if host.name not in self.by_host and is_balancer(dict(host.tags)):
             args = (
                 self._cluster,
@@ -49,6 +53,7 @@ class BalancerFleet(Counting):
                 self._log,
             )
             self.by_host[host.name] = SimulatedBalancer(*args)
+            self.by_host[host.name].haproxy.on_request = partial(self.deploys.check.note_request, host.name)
         if host.name in self.by_host:
             self.by_host[host.name].start(host)
 
@@ -62,6 +67,7 @@ class BalancerFleet(Counting):
     def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
         """Pass the effects of the host's agent to its graceful leave and to its load balancer."""
         self._actions.observe(host, effects)
+        self.deploys.observe(host, effects)
         balancer = self.by_host.get(host.name)
         if balancer is not None:
             balancer.observe(host, effects)
@@ -70,6 +76,7 @@ class BalancerFleet(Counting):
         """Handle a scenario event, and wake all load balancers: a clock may have jumped past a deadline."""
         self._log.append(f"{now:9.3f}  {what}")
         self._actions.handle_event(what)
+        self.deploys.handle_event(what)
         for balancer in self.by_host.values():
             balancer.clients.update_availability()
             balancer.wake_soon()
@@ -87,4 +94,4 @@ class BalancerFleet(Counting):
         }
 
 
-RIDERS = Riders(observers=(BalancerFleet,), cast=cast, draw=generate)
+RIDERS = Riders(observers=(BalancerFleet,), cast=cast, draw=generate_any)

@@ -6,6 +6,9 @@ failed connections mark them UP or DOWN.
 A reload starts a new worker from the configuration, without any drains or health check results. The old
 worker finishes its requests and stops its health checks. A restart aborts all requests. The constants match
 the default template.
+
+A drained server still gets the requests of clients that have its cookie. A server in maintenance gets no
+requests and no health checks, and the state file keeps it in maintenance in a new worker.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ from typing import TYPE_CHECKING
 from lb.haproxy.config.parser import ServerName
 from lb.policy.health import Health
 from lb.policy.usage import ServerUsage, Traffic, Usage
-from lb.sim.servers import ConnectFailure, ServerProcess
+from lb.sim.servers import ConnectFailure, Release, ServerProcess
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping
@@ -50,6 +53,7 @@ class SimulatedRequest:
 
     __slots__ = (
         "backend",
+        "cookie",
         "duration",
         "is_idempotent",
         "is_stray",
@@ -79,6 +83,7 @@ class SimulatedRequest:
         self.duration = duration  # seconds that a server needs to respond
         self.is_idempotent = is_idempotent
         self.on_end = on_end
+        self.cookie: ServerKey | None = None  # the server of the client's sticky session
         self.retries = RETRIES
         self.tries = 0
         self.server: WorkerServer | None = None  # the server of the latest attempt
@@ -94,12 +99,15 @@ class WorkerServer:
         "errors",
         "health",
         "in_flight",
+        "is_checking",
+        "is_disabled",
         "is_drained",
         "is_unchecked",
         "is_up",
         "line",
         "name",
         "responses",
+        "server_errors",
         "streak",
     )
 
@@ -109,11 +117,14 @@ class WorkerServer:
         self.is_up = is_up
         self.is_unchecked = is_up  # UP but not yet checked, so the first failed check marks it DOWN
         self.is_drained = False
+        self.is_disabled = False  # in maintenance
+        self.is_checking = False
         self.health = Health.UNKNOWN if is_up else Health.DOWN
         self.streak = 0  # consecutive checks that contradict `is_up`
         self.errors = 0  # consecutive failed connections
         self.in_flight = 0
         self.responses = 0
+        self.server_errors = 0  # the 5xx among `responses`
 
     @property
     def address(self) -> SocketAddress:
@@ -124,6 +135,18 @@ class WorkerServer:
     def gets_requests(self) -> bool:
         """Whether the server is in rotation."""
         return self.is_up and not self.is_drained
+
+    def begin_maintenance(self) -> None:
+        """Stop all requests and health checks."""
+        self.is_disabled = self.is_drained = True
+        self.is_up = self.is_unchecked = False
+        self.streak = self.errors = 0
+        self.health = self.health if self.health.is_down else Health.UNKNOWN
+
+    def end_maintenance(self, *, is_up: bool) -> None:
+        """Resume the health checks. If `is_up`, the server is reported as healthy before any check."""
+        self.is_disabled, self.is_up = False, is_up
+        self.health = Health.UP if is_up else Health.DOWN
 
     def record_check(self, failure: ConnectFailure | None) -> None:
         """Record the result of a health check. `failure` is None if the check passed."""
@@ -158,7 +181,21 @@ class WorkerServer:
     def usage(self, old_requests: int) -> ServerUsage:
         """Return the server's usage, as `lb.haproxy.balancer` would report it."""
         traffic = Traffic.DOWN if not self.is_up else Traffic.DRAINED if self.is_drained else Traffic.ACTIVE
-        return ServerUsage(traffic, self.in_flight, old_requests, self.responses)
+        return ServerUsage(
+            Traffic.MAINTENANCE if self.is_disabled else traffic,
+            self.in_flight,
+            old_requests,
+            self.responses,
+            errors=self.server_errors,
+            health=self.reported_health,
+            status=self.health.value,
+            address=self.line.address,
+            is_checked=True,
+            has_http_check=True,
+            check_interval=INTER,
+            is_checking=self.is_checking,
+            is_failing=self.is_up and self.streak > 0,
+        )
 
 
 class SimulatedWorker:
@@ -186,10 +223,15 @@ class SimulatedHAProxy:
         connect: Callable[[SocketAddress], ServerProcess | ConnectFailure],
     ) -> None:
         self.on_worker: Callable[[], None] = lambda: None  # called when a new worker starts
+        self.on_request: Callable[[Server], None] = lambda _: None  # called when a server is sent a request
+        # address -> when the latest health check that passed there began
+        self.passed_check_at: dict[SocketAddress, float] = {}
+        self._disabled: frozenset[ServerKey] = frozenset()  # as in the state file
         self._schedule = schedule
         self._rng = rng
         self._connect = connect
         self._configured: tuple[Server, ...] = ()
+        self._drained: frozenset[ServerKey] = frozenset()
         self._worker: SimulatedWorker | None = SimulatedWorker({})
         self._old: list[SimulatedWorker] = []
 
@@ -203,6 +245,11 @@ class SimulatedHAProxy:
     def drain(self, keys: Collection[ServerKey]) -> None:
         """Drain the servers `keys` and all servers that are no longer configured. Undrain all others."""
         self._schedule.at(self._schedule.now + DRAIN_DELAY, partial(self._drain, frozenset(keys)))
+
+    def disable(self, keys: Collection[ServerKey], undecided: Collection[ServerKey]) -> None:
+        """Put exactly the servers `keys` into maintenance. The `undecided` servers keep their state."""
+        change = partial(self._disable, frozenset(keys), frozenset(undecided))
+        self._schedule.at(self._schedule.now + DRAIN_DELAY, change)
 
     def healths(self, servers: Collection[Server]) -> dict[ServerKey, Health]:
         """Return the health of those `servers` that the current worker has at the same address."""
@@ -224,6 +271,16 @@ class SimulatedHAProxy:
         found = {name: ServerUsage(Traffic.DRAINED, old_requests=count) for name, count in old.items()}
         found |= {name: server.usage(old[name]) for name, server in self._worker.table().items()}
         return {(name.backend, name.server): each for name, each in found.items()}
+
+    def is_disabled(self, member: str) -> bool:
+        """Return whether a server of `member` is in maintenance."""
+        return any(key[0] == member for key in self._disabled)
+
+    def requests_at(self, member: str) -> int:
+        """Return how many requests the servers of `member` are working on, in all workers."""
+        workers = [*self._old, self._worker] if self._worker is not None else []
+        servers = (server for worker in workers for server in (*worker.removed, *worker.servers.values()))
+        return sum(server.in_flight for server in servers if server.line.member == member)
 
     def has_server(self, backend: str, address: SocketAddress) -> bool:
         """Return whether `backend` has a configured server at `address`."""
@@ -248,6 +305,8 @@ class SimulatedHAProxy:
                 worker.servers[key] = worker_server = WorkerServer(
                     server, is_up=server.backend not in serving
                 )
+                if key in self._disabled:
+                    worker_server.begin_maintenance()
                 self._check(worker, key, worker_server)
 
     def _drain(self, keys: frozenset[ServerKey]) -> None:
@@ -256,7 +315,22 @@ class SimulatedHAProxy:
         self._worker.has_drains = True
         present = {server.key for server in self._configured}
         for key, worker_server in self._worker.servers.items():
-            worker_server.is_drained = key in keys or key not in present
+            worker_server.is_drained = key in keys or key not in present or worker_server.is_disabled
+        self._drained = keys
+
+    def _disable(self, keys: frozenset[ServerKey], undecided: frozenset[ServerKey]) -> None:
+        """Do what `lb.haproxy.sync.admin_states` does for held servers."""
+        if self._worker is None:
+            return
+        present, servers = {server.key for server in self._configured}, self._worker.servers
+        self._disabled = keys | {key for key in self._disabled if key in undecided or key not in present}
+        serving = {each.name.backend for each in servers.values() if each.gets_requests}
+        for key, server in servers.items():
+            if key in self._disabled and not server.is_disabled:
+                server.begin_maintenance()
+            elif server.is_disabled and key not in self._disabled:
+                server.end_maintenance(is_up=server.name.backend not in serving)
+                server.is_drained = key in self._drained
 
     # --- external operations
 
@@ -281,6 +355,8 @@ class SimulatedHAProxy:
             {server.key: WorkerServer(server, is_up=True) for server in self._configured}
         )
         for key, worker_server in worker.servers.items():
+            if key in self._disabled:
+                worker_server.begin_maintenance()
             first = self._schedule.now + INTER * self._rng.random()
             self._schedule.at(first, partial(self._check, worker, key, worker_server))
         self.on_worker()
@@ -289,8 +365,14 @@ class SimulatedHAProxy:
 
     def _check(self, worker: SimulatedWorker, key: ServerKey, worker_server: WorkerServer) -> None:
         if worker is self._worker and worker.servers.get(key) is worker_server:
-            found = self._connect(worker_server.address)
             now = self._schedule.now
+            if worker_server.is_disabled:
+                self._schedule.at(now + INTER, partial(self._check, worker, key, worker_server))
+                return
+            found = self._connect(worker_server.address)
+            worker_server.is_checking = True
+            if isinstance(found, ServerProcess):
+                self.passed_check_at[worker_server.address] = now
             wait = CHECK_TIMEOUT if found is ConnectFailure.SILENT else 0.0
             self._schedule.at(now + wait, partial(self._checked, worker, key, worker_server, found))
 
@@ -301,7 +383,9 @@ class SimulatedHAProxy:
         worker_server: WorkerServer,
         found: ServerProcess | ConnectFailure,
     ) -> None:
-        worker_server.record_check(found if isinstance(found, ConnectFailure) else None)
+        worker_server.is_checking = False
+        if not worker_server.is_disabled:
+            worker_server.record_check(found if isinstance(found, ConnectFailure) else None)
         delay = FASTINTER if worker_server.streak else INTER
         self._schedule.at(self._schedule.now + delay, partial(self._check, worker, key, worker_server))
 
@@ -323,7 +407,11 @@ class SimulatedHAProxy:
             s for s in worker.servers.values() if s.name.backend == request.backend and s.gets_requests
         ]
         others = [server for server in in_rotation if server is not request.server]
-        if not in_rotation:
+        sticky = worker.servers.get(request.cookie) if request.cookie and not request.tries else None
+        if sticky is not None and sticky.is_up:
+            request.server = sticky
+            self._connect_to(sticky, request, worker)
+        elif not in_rotation:
             self._end(request, worker, "503: no server")
         elif not others:
             request.server = None  # retry the same server after a delay
@@ -335,6 +423,7 @@ class SimulatedHAProxy:
     def _connect_to(self, server: WorkerServer, request: SimulatedRequest, worker: SimulatedWorker) -> None:
         server.in_flight += 1
         request.tries += 1
+        self.on_request(server.line)
         address, now = server.address, self._schedule.now
         process = self._connect(address)
         if isinstance(process, ServerProcess):
@@ -378,6 +467,7 @@ class SimulatedHAProxy:
         del process.on_death[request]
         server.in_flight -= 1
         server.responses += 1
+        server.server_errors += process.release is Release.ERRORS
         self._end(request, worker, "" if process.backend == request.backend else WRONG)
 
     def _lost(

@@ -6,12 +6,13 @@ A server starts and stops with the agent of its host, unless an operator command
 
 from __future__ import annotations
 
-from enum import Enum
+from enum import Enum, StrEnum
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING
 
 from gossip.serf.members import MemberStatus
+from gossip.serf.tags import SERVICE
 from gossip.sim.host import PauseMode
 from gossip.sim.network import TCP
 from gossip.wire.address import Address
@@ -34,16 +35,26 @@ class ConnectFailure(Enum):
     SILENT = "no answer"  # the host is frozen, powered off or unreachable
 
 
+class Release(StrEnum):
+    """How a version of an application behaves. The values appear in scenario files."""
+
+    GOOD = "good"
+    CRASH = "crash"  # exits before it listens
+    HANG = "hang"  # listens, but responds to no request and to no health check
+    ERRORS = "errors"  # passes its health check, and responds to requests with 500
+
+
 class ServerProcess:
     """One listening server process. A restarted server is a new object."""
 
-    __slots__ = ("backend", "is_running", "on_death", "owner", "released", "since", "vacant_since")
+    __slots__ = ("backend", "is_running", "on_death", "owner", "release", "released", "since", "vacant_since")
 
     def __init__(self, owner: str, backend: str, since: float, vacant_since: float = -inf) -> None:
         self.owner = owner  # the name of the member on whose host it runs
         self.backend = backend  # the backend whose application it runs
         # load balancer -> the response with which it released the server
         self.released: dict[str, bytes] = {}
+        self.release = Release.GOOD
         self.since = since
         self.vacant_since = vacant_since  # when the previous process at this address stopped
         self.is_running = True
@@ -68,12 +79,16 @@ class Servers:
         self.startup_delays: dict[str, float] = {}
         self._server_hosts: set[str] = set()  # hosts that had the server role when they started
         self.agent_only: set[str] = set()  # hosts whose server keeps running when the agent next stops
+        self.deployed: set[str] = set()  # hosts whose server only the commands of deploys start and stop
 
     def started(self, host: Host) -> None:
         """Schedule the start of the server of `host`, whose agent has just started."""
         self.agent_only.discard(host.name)
         self.cancel_release(host)
-        if host.tags.get("role") == BACKEND["role"]:
+        has_server = (
+            host.tags.get("role") == BACKEND["role"] or SERVICE + host.tags.get(POOL, "") in host.tags
+        )
+        if has_server and host.name not in self.deployed:
             self._server_hosts.add(host.name)
             for port, process in self.ports_of(host).items():
                 if process.backend == UNLABELLED:  # free the port for the host's own server
@@ -87,7 +102,7 @@ class Servers:
 
     def stopped(self, host: Host) -> None:
         """Stop the server of `host`, whose agent has just stopped, unless the server outlives the agent."""
-        if host.name not in self.agent_only and not outlives(host.tags):
+        if host.name not in self.agent_only | self.deployed and not outlives(host.tags):
             self.stop(host)
 
     def listen(self, host: Host, port: int | None = None, service: str | None = None) -> None:
@@ -157,4 +172,7 @@ class Servers:
             and not is_container_host(machine.tags)
         ):
             self.listen(machine, address[1])  # the host got the server role after it had started
-        return self._processes.get(address, ConnectFailure.REFUSED)
+        process = self._processes.get(address)
+        if process is None:
+            return ConnectFailure.REFUSED
+        return ConnectFailure.SILENT if process.release is Release.HANG else process

@@ -1,0 +1,100 @@
+"""The invariants of ``gossip deploy``, checked against what really happens on a simulated site.
+
+A deploy may break a promise only if it has said so in a warning. Each warning excuses only the load balancers
+that it names.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, NoReturn
+
+from gossip.drain.holds import holds_in
+from gossip.drain.turns import deploy_limit
+from gossip.sim.errors import InvariantViolationError
+from lb.sim.balancer import PLAN
+from lb.sim.roles import BACKEND, POOL
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from gossip.drain.outcome import Outcome
+    from lb.policy.plan import Server
+    from lb.sim.balancer import SimulatedBalancer
+    from lb.sim.deploy_host import SimulatedDeploy, Site
+
+NO_REQUEST = "no request reaches a service while its deploy's command runs, unless the deploy has warned"
+FRESH_CHECK = (
+    "exit code 0 implies a health check after the command, at every load balancer that is not absent"
+)
+MAX_UNAVAILABLE = "at most max_unavailable commands run while the cluster is connected"
+NO_DEADLOCK = "every deploy ends, and succeeds in a healthy cluster"
+
+_NO_BALANCER = "this agent knows no load balancer"
+_ABSENT = r"going on without load balancer .*\b{} \(|" + _NO_BALANCER
+_SERVING = _ABSENT + "|{}: a backend has no other server"
+_BUSY = _SERVING + "|{}: .* still open after"
+
+
+class DeployCheck:
+    """Checks the invariants for `deploys`, a list that grows during the run."""
+
+    def __init__(
+        self, site: Site, balancers: Mapping[str, SimulatedBalancer], deploys: Sequence[SimulatedDeploy]
+    ) -> None:
+        self._site = site
+        self._balancers = balancers
+        self._deploys = deploys
+
+    def note_request(self, balancer: str, server: Server) -> None:
+        """Check a request that `balancer` sends to `server` now."""
+        for deploy in self._deploys:
+            is_changing = deploy.is_command_running and deploy.name == server.member
+            if is_changing and not _has_warned(deploy, _SERVING, balancer):
+                self._fail(NO_REQUEST, f"{balancer} sent a request during the command of {deploy}")
+
+    def note_command(self, deploy: SimulatedDeploy) -> None:
+        """Check the site at the moment when the command of `deploy` starts."""
+        for name, balancer in self._balancers.items():
+            if balancer.haproxy.requests_at(deploy.name) and not _has_warned(deploy, _BUSY, name):
+                self._fail(NO_REQUEST, f"{name} has a request in flight as the command of {deploy} starts")
+        hosts = self._site.cluster.hosts
+        pool = hosts[deploy.name].tags.get(POOL)
+        peers = {name for name, host in hosts.items() if host.tags.get(POOL) == pool}
+        # The hold of a killed deploy has failed, so a later deploy, such as a rollback, goes ahead.
+        running = [d for d in self._deploys if d.is_command_running and d.is_running and d.name in peers]
+        if len({each.name for each in running}) < len(running):
+            self._fail(MAX_UNAVAILABLE, f"two commands run on one host: {', '.join(map(str, running))}")
+        for name in self._balancers:
+            connected = [each for each in running if not _has_warned(each, _ABSENT, name)]
+            if len(connected) > deploy_limit(PLAN.max_unavailable, len(peers)):
+                self._fail(MAX_UNAVAILABLE, f"{name} has allowed {', '.join(map(str, connected))}")
+
+    def note_exit(self, deploy: SimulatedDeploy, outcome: Outcome) -> None:
+        """Check the outcome of `deploy`."""
+        if outcome.exit_code or _has_warned(deploy, _NO_BALANCER, ""):
+            return
+        host = self._site.cluster.hosts[deploy.name]
+        address = host.address.host, int(host.tags.get("port", BACKEND["port"]))
+        for name, balancer in self._balancers.items():
+            is_fresh = balancer.haproxy.passed_check_at.get(address, 0.0) >= deploy.command_ended_at
+            if not is_fresh and name not in outcome.absent_balancers:
+                self._fail(FRESH_CHECK, f"{deploy} has succeeded without a health check by {name}")
+
+    def expect_ended(self, *, must_succeed: bool) -> None:
+        """Check that all deploys have ended, and have left no hold in progress behind."""
+        for deploy in self._deploys:
+            if deploy.is_running:
+                self._fail(NO_DEADLOCK, f"{deploy} is still running")
+            if must_succeed and (deploy.outcome is None or deploy.outcome.exit_code):
+                self._fail(NO_DEADLOCK, f"{deploy} has failed: {deploy.outcome and deploy.outcome.message}")
+        for host in self._site.cluster.up():
+            if any(hold.is_in_progress for hold in holds_in(host.tags)):
+                self._fail(NO_DEADLOCK, f"{host.name} still has the hold of a deploy that has ended")
+
+    def _fail(self, rule: str, detail: str) -> NoReturn:
+        raise InvariantViolationError(rule, "\n".join((detail, *self._site.log)), self._site.cluster.now)
+
+
+def _has_warned(deploy: SimulatedDeploy, pattern: str, balancer: str) -> bool:
+    return any(re.match(pattern.replace("{}", balancer), warning) for warning in deploy.warnings)

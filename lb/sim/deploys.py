@@ -1,0 +1,87 @@
+"""Runs the operator commands of a scenario that concern ``gossip deploy``.
+
+`docs/design/simulator.md` lists the commands. `lb.sim.deploy_host` simulates each deploy's process.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+from gossip.drain.outcome import Options
+from gossip.sim.cluster import NO_HOST
+from lb.sim.deploy_host import Command, SimulatedDeploy, Site
+from lb.sim.deploy_invariants import DeployCheck
+from lb.sim.hold_keeper import SimulatedHoldKeeper
+from lb.sim.servers import Release
+
+if TYPE_CHECKING:
+    from collections import deque
+    from collections.abc import Mapping, Sequence
+
+    from gossip.serf.effects import Effect
+    from gossip.sim.cluster import Cluster
+    from gossip.sim.host import Host
+    from lb.sim.balancer import SimulatedBalancer
+    from lb.sim.servers import Servers
+
+STEP_TIMEOUT = 15.0
+"""The ``--drain-timeout`` and ``--up-timeout`` of every deploy.
+
+``--turn-timeout`` keeps its long default, so that it cannot hide a deadlock.
+"""
+SOAK_TIME = 5.0
+
+
+class Deploys:
+    """All deploys of a run. `started_so_far` has them in the order of their start."""
+
+    def __init__(
+        self, cluster: Cluster, servers: Servers, balancers: Mapping[str, SimulatedBalancer], log: deque[str]
+    ) -> None:
+        self.started_so_far: list[SimulatedDeploy] = []
+        self._agents: dict[str, SimulatedHoldKeeper] = {}
+        self._site = Site(cluster, servers, self._agents, log)
+        self.check = DeployCheck(self._site, balancers, self.started_so_far)
+
+    def started(self, host: Host) -> None:
+        """Start keeping the holds of the agent that has just started on `host`."""
+        self._agents[host.name] = SimulatedHoldKeeper(self._site.cluster, host, self._site.log)
+
+    def observe(self, host: Host, effects: Sequence[Effect]) -> None:
+        """Pass the effects of an agent to the deploys on its host."""
+        for deploy in self._running_on(host.name):
+            deploy.observe(effects)
+
+    def handle_event(self, what: str) -> None:
+        """Run the scenario event `what` if it concerns deploys. Ignore any other event."""
+        actor, *words = what.split()
+        match words if actor == NO_HOST else ():
+            case ["gossip-deploy", name, release, duration, startup_time, *flags]:
+                self._start(name, Command(Release(release), float(duration), float(startup_time)), flags)
+            case ["kill-deploy", name]:
+                for deploy in self._running_on(name)[:1]:
+                    deploy.kill()
+            case ["stop-deploy", name]:
+                for deploy in self._running_on(name)[:1]:
+                    deploy.terminate()
+            case ["expect-deploys", "ended" | "succeeded" as state]:
+                self.check.expect_ended(must_succeed=state == "succeeded")
+
+    def _running_on(self, name: str) -> list[SimulatedDeploy]:
+        return [deploy for deploy in self.started_so_far if deploy.name == name and deploy.is_running]
+
+    def _start(self, name: str, command: Command, flags: Sequence[str]) -> None:
+        options = Options(
+            id=f"d{len(self.started_so_far)}",
+            drain_timeout=STEP_TIMEOUT,
+            up_timeout=STEP_TIMEOUT,
+            check="/health" if "check" in flags else "",
+            soak=SOAK_TIME if "soak" in flags else 0.0,
+        )
+        deploy = SimulatedDeploy(self._site, name, options, command)
+        deploy.on_command = partial(self.check.note_command, deploy)
+        deploy.on_exit = partial(self.check.note_exit, deploy)
+        self.started_so_far.append(deploy)
+        self._site.servers.deployed.add(name)
+        deploy.resume()

@@ -1,0 +1,75 @@
+"""The simulator's counterpart of `gossip.agent.holds`: one agent's tags, and the owners of its holds."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from gossip.agent.holds import RESTART_GRACE, WATCH_INTERVAL
+from gossip.drain.holds import holds_in, with_holds
+from gossip.drain.protocol import TAG
+from gossip.errors import LocalProtocolError
+from gossip.sim.host import PauseMode
+
+if TYPE_CHECKING:
+    from collections import deque
+    from collections.abc import Mapping
+
+    from gossip.sim.cluster import Cluster
+    from gossip.sim.host import Host
+
+
+class SimulatedHoldKeeper:
+    """Keeps the holds of the agent that has just started on `host`, until that agent stops."""
+
+    def __init__(self, cluster: Cluster, host: Host, log: deque[str]) -> None:
+        assert host.node is not None, "holds without an agent"
+        self.host = host
+        self.node = host.node
+        self.owners: set[str] = set()  # the IDs of the deploys that are connected to this agent
+        self._cluster = cluster
+        self._log = log
+        self._restored = {hold.id for hold in holds_in(host.tags)}
+        self._grace_ends = cluster.now + RESTART_GRACE
+        self._is_watching = False
+        self._watch_soon()
+
+    @property
+    def responds(self) -> bool:
+        """Whether the agent is still running, and is not paused."""
+        return self.host.node is self.node and self.host.stall is PauseMode.NONE
+
+    def set_tags(self, tags: Mapping[str, str]) -> None:
+        """Announce `tags`, save them for the agent's next start, and ping the load balancers.
+
+        Raises:
+            LocalProtocolError: the agent is leaving, or the tags are too long.
+        """
+        host, now = self.host, self.host.local_time(self._cluster.now)
+        self.node.set_tags(tags, now)
+        host.tags = tags
+        holds = ", ".join(f"{hold.id} {hold.phase}" for hold in holds_in(tags)) or "none"
+        self._log.append(f"{self._cluster.now:9.3f}  {host.name} holds: {holds}")
+        for member in self.node.members():
+            if TAG in member.tags:
+                self.node.check_member(member.name, now)
+        self._cluster.driver.flush(host)
+        self._watch_soon()
+
+    def _watch_soon(self) -> None:
+        if not self._is_watching and any(hold.is_in_progress for hold in holds_in(self.node.tags)):
+            self._is_watching = True
+            self._cluster.schedule.at(self._cluster.now + WATCH_INTERVAL, self._watch)
+
+    def _watch(self) -> None:
+        """End or fail the holds whose deploys have died."""
+        if self.host.node is not self.node:
+            return
+        self._is_watching = False
+        self._restored = self._restored - self.owners if self._cluster.now < self._grace_ends else set()
+        holds = holds_in(self.node.tags)
+        remaining = [hold if hold.id in self.owners | self._restored else hold.abandoned() for hold in holds]
+        if remaining != holds and self.responds:
+            with suppress(LocalProtocolError):  # the agent is leaving, and its successor will do this
+                self.set_tags(with_holds(self.node.tags, [hold for hold in remaining if hold is not None]))
+        self._watch_soon()

@@ -1,0 +1,91 @@
+"""The invariants of ``gossip deploy`` hold on simulated sites, and each detects a broken mechanism."""
+
+import pytest
+
+from gossip.drain import turns
+from gossip.drain.outcome import Result
+from gossip.drain.protocol import TAG, VERSION
+from gossip.sim.actions import OperatorCommand
+from gossip.sim.scenario import Scenario, read_scenario
+from lb.drain import turn_report
+from lb.drain.hold_inquiry import FreshCheck
+from lb.policy.holds import HeldServers
+from lb.policy.reconciler import Reconciler
+from lb.sim.deploy_generator import generate_any, generate_deploys
+from lb.sim.deploy_invariants import FRESH_CHECK, MAX_UNAVAILABLE, NO_DEADLOCK, NO_REQUEST
+from lb.sim.roles import BACKEND, BALANCER, OUTLIVES, POOL
+from tests.unit.lb.sim.test_invariants import play
+
+SEEDS = (2, 5, 8)
+
+
+def site(*commands, servers=3, duration=30.0):
+    """Return a site with the load balancer n0, on which all `commands` start at the same time."""
+    acts = [OperatorCommand(at=5.0, what=what) for what in commands]
+    return Scenario(
+        nodes=1 + servers,
+        start="agreed",
+        tags={"n0": BALANCER | {TAG: VERSION}, f"n1..n{servers}": BACKEND | OUTLIVES | {POOL: "web"}},
+        duration=duration,
+        acts=(*acts, OperatorCommand(at=duration, what="expect-deploys ended")),
+    )
+
+
+def everywhere(release, flags=""):
+    return [f"gossip-deploy n{number} {release} 3 0 {flags}" for number in (1, 2, 3)]
+
+
+def results(scenario):
+    failure, fleet = play(scenario)
+    assert failure is None, failure.detail
+    return [deploy.outcome.result for deploy in fleet.deploys.started_so_far]
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_invariants_hold_for_generated_deploys(seed):
+    failure, fleet = play(generate_deploys(seed, 64))
+    assert failure is None, failure.detail
+    assert fleet.deploys.started_so_far
+
+
+def test_a_third_of_the_seeds_are_deploy_scenarios_that_can_be_saved():
+    scenarios = [generate_any(seed, 64) for seed in range(30)]
+    assert sum("gossip-deploy" in scenario.text() for scenario in scenarios) == 10
+    assert [read_scenario(scenario.text()) for scenario in scenarios] == scenarios
+
+
+def test_simultaneous_deploys_all_succeed():
+    assert results(site(*everywhere("good"), "gossip-deploy n1 good 1 0", duration=40.0)) == [Result.OK] * 4
+
+
+@pytest.mark.parametrize(("release", "flags"), [("crash", ""), ("hang", ""), ("errors", "soak")])
+def test_a_bad_release_reaches_only_the_first_host(release, flags):
+    assert results(site(*everywhere(release, flags))) == [
+        Result.UNHEALTHY,
+        Result.CANCELLED,
+        Result.CANCELLED,
+    ]
+
+
+def test_request_invariant_fails_if_held_servers_are_only_drained(monkeypatch):
+    monkeypatch.setattr(Reconciler, "held", lambda _self, _now: HeldServers())
+    assert play(site(*everywhere("good")))[0].rule == NO_REQUEST
+
+
+def test_check_invariant_fails_if_an_old_result_is_believed(monkeypatch):
+    monkeypatch.setattr(FreshCheck, "has_passed", lambda _self, server, _now: server.health.is_up)
+    assert play(site("gossip-deploy n1 hang 1 0", servers=1))[0].rule == FRESH_CHECK
+
+
+def test_limit_invariant_fails_if_every_turn_is_granted(monkeypatch):
+    monkeypatch.setattr(turn_report, "turn", lambda *_: (turns.Turn.FREE, []))
+    assert play(site(*everywhere("good")))[0].rule == MAX_UNAVAILABLE
+
+
+def test_deadlock_invariant_fails_if_deploys_have_no_order(monkeypatch):
+    def wait_for_all_others(deploy, others, _limit):
+        rivals = [other for other in others if other != deploy]
+        return (turns.Turn.TAKEN if rivals else turns.Turn.FREE), rivals
+
+    monkeypatch.setattr(turn_report, "turn", wait_for_all_others)
+    assert play(site(*everywhere("good")))[0].rule == NO_DEADLOCK
