@@ -74,7 +74,7 @@ def test_request_invariant_fails_if_held_servers_are_only_drained(monkeypatch):
 
 def test_check_invariant_fails_if_an_old_result_is_believed(monkeypatch):
     monkeypatch.setattr(FreshCheck, "has_passed", lambda _self, server, _now: server.health.is_up)
-    assert play(site("gossip-deploy n1 hang 1 0", servers=1))[0].rule == FRESH_CHECK
+    assert play(site("gossip-deploy n1 hang 0.02 0", servers=1))[0].rule == FRESH_CHECK
 
 
 def test_limit_invariant_fails_if_every_turn_is_granted(monkeypatch):
