@@ -31,8 +31,6 @@ LEFTOVER_TIME = 30.0
 """Seconds to wait for processes that the command has left behind, unless they have replaced the services."""
 CANCEL_TIME = 8.0
 """Seconds for which a failure stays visible to deploys that are waiting, even if nothing stays drained."""
-UNDRAIN_TIME = 10.0
-"""Seconds to wait for the end of a drain that began during the deploy, once the services are ready."""
 SOAK_INTERVAL = 0.5
 
 
@@ -156,7 +154,6 @@ class _Deploy:
                 target, why = next(iter(problems.items()))
                 raise RolloutError(Result.UNHEALTHY, f"{target.label}: {why} after {options.up_timeout:g} s")
             unready = list(problems)
-        await self._wait_for_nested_drains(hold)
         failed = _failed_holds(await steps.own.view())
         await steps.own.publish(hold.in_phase(Phase.CHECKING), replacing=failed, targets=steps.targets)
         held = await self._wait_for_nested_drains(hold, deadline)
@@ -180,15 +177,6 @@ class _Deploy:
                 raise RolloutError(Result.UNCONFIRMED, reason)
             steps.say(reason, "waiting")
             await self._host.sleep(PROBE_INTERVAL)
-
-    async def _wait_for_nested_drains(self, hold: Hold) -> None:
-        """Wait for an undrain that runs in the background, as that of gossip-drain@.service does."""
-        steps, deadline = self._steps, self._host.now() + UNDRAIN_TIME
-        while self._host.now() < deadline and any(
-            each.kind is Kind.DRAIN and each.since > hold.since and each.overlaps(steps.targets)
-            for each in holds_in((await steps.own.view()).me.tags)
-        ):
-            await self._host.sleep(VIEW_INTERVAL)
 
     async def _confirm_use(self, targets: list[Target], deadline: float) -> str:
         steps = self._steps
