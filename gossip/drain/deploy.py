@@ -280,7 +280,7 @@ class _Deploy:
             return f"{error}. The command has run; {labels(self._steps.targets)} announced again."
         hold = self._steps.own.hold
         if hold is not None and hold.keeps_serving:
-            state = "is drained wherever another server can replace it"
+            state = "is drained except where it is a backend's only server"
         else:
             state = "stays drained"
         command = hold.end_command if hold is not None and not hold.is_in_progress else "gossip undrain"
