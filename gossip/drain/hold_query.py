@@ -12,11 +12,14 @@ from zlib import crc32
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gossip.drain import protocol
 from gossip.drain.holds import Target
 
 NAME = "lb-hold"
+MAX_PAYLOAD = 640
+"""Bytes of a request or a report. The rest of a 1,024-byte message is for Serf and for member names."""
 MAX_KNOWN_FAILURES = 48
 """IDs in `Request.known_failures`. A query has 1,024 bytes."""
 MAX_REASON = 200
@@ -94,15 +97,30 @@ Message = TypeVar("Message", Request, Report)
 
 
 def encode(message: Request | Report) -> bytes:
-    """Return the payload for a request or a report."""
-    return msgspec.json.encode(message)
+    """Return the payload for a request or a report. Serf would reject a long one, so details are left out."""
+    while len(payload := msgspec.json.encode(message)) > MAX_PAYLOAD:
+        if (shorter := _shortened(message)) == message:
+            break
+        message = shorter
+    return payload
+
+
+def _shortened(message: Request | Report) -> Request | Report:
+    """Return `message` without its least important detail."""
+    if isinstance(message, Request):
+        return replace(message, known_failures=None)
+    if message.counters and message.backends:  # the counters name the same backends
+        return replace(message, backends=())
+    if message.reason:
+        return replace(message, reason=message.reason[: len(message.reason) // 2])
+    return replace(message, backends=message.backends[:-1], counters=dict([*message.counters.items()][:-1]))
 
 
 def decode(payload: bytes, kind: type[Message]) -> Message | None:
     """Return the request or report in `payload`, or None if the payload is invalid."""
     try:
         return msgspec.json.decode(payload, type=kind)
-    except (msgspec.MsgspecError, UnicodeError):
+    except (msgspec.MsgspecError, UnicodeError, RecursionError):
         return None
 
 

@@ -39,13 +39,13 @@ class HAProxySite:
         self.config = directory / "haproxy.cfg"
         self.port = free_port()
         self.sockets = Sockets(directory / "m.sock", directory / "a.sock", directory / "state")
-        render = RenderConfig(
+        self.render_config = RenderConfig(
             frontends=(Frontend("http", (f"{HOST}:{self.port}",), "web"),),
             stats_bind=None,
             admin_socket=str(self.sockets.admin),
             state_file=str(self.sockets.state_file),
         )
-        self.renderer = Renderer(render)
+        self.renderer = Renderer(self.render_config)
         self._plan = PlanConfig(allow_loopback=True)
         self.haproxy = HAProxy(self.sockets, runtime_timeout=5.0, reload_timeout=20.0)
 

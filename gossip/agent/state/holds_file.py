@@ -30,7 +30,7 @@ def holds_path(environ: Mapping[str, str], name: str, address: str) -> Path:
 
 def read_holds(path: Path) -> list[Hold]:
     """Return the saved holds that still apply. A missing or damaged file has none."""
-    with suppress(OSError, ValueError, LookupError, TypeError, AttributeError):
+    with suppress(OSError, ValueError, LookupError, TypeError, AttributeError, RecursionError):
         if _is_private(path.parent):
             with path.open("rb") as file:
                 saved = json.loads(file.read(MAX_BYTES))

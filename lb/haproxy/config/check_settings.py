@@ -5,7 +5,7 @@ from functools import lru_cache
 from itertools import pairwise
 from typing import NamedTuple
 
-from lb.haproxy.config.parser import BACKEND_SECTIONS, Section, sections
+from lb.haproxy.config.parser import BACKEND_SECTIONS, Section, sections, unquoted
 
 DEFAULT_INTERVAL = 2.0
 """HAProxy's default for ``inter``, in seconds."""
@@ -23,20 +23,29 @@ class CheckSettings(NamedTuple):
 @lru_cache(maxsize=1)
 def check_settings(content: bytes) -> dict[str, CheckSettings]:
     """Return the settings of each backend in a configuration."""
-    inherited, found = CheckSettings(), {}
+    defaults: dict[str, CheckSettings] = {}  # by name
+    latest, found = CheckSettings(), {}
     for section in sections(content):
+        parent = section.header.words[2 if section.name else 1 :]
+        named = defaults.get(unquoted("".join(parent[1:2]))) if parent[:1] == ("from",) else None
         if section.keyword == "defaults":
-            inherited = _read(section, CheckSettings(aborts_requests=inherited.aborts_requests))
+            latest = defaults[section.name] = _read(section, named or CheckSettings())
         elif section.keyword in BACKEND_SECTIONS:
-            found[section.name] = _read(section, inherited)
+            found[section.name] = _read(section, named or latest)
     return found
 
 
 def _read(section: Section, inherited: CheckSettings) -> CheckSettings:
-    pairs = {
-        pair for line in section.lines if line.words[0].endswith("server") for pair in pairwise(line.words)
-    }
-    durations = (_DURATION.fullmatch(value) for word, value in pairs if word == "inter")
-    intervals = [int(each[1]) * _SECONDS[each[2]] for each in durations if each is not None]
-    aborts_requests = inherited.aborts_requests or ("on-marked-down", "shutdown-sessions") in pairs
-    return CheckSettings(max(intervals, default=inherited.interval), aborts_requests)
+    default, aborts_requests = inherited
+    intervals = []
+    for line in section.lines:
+        if line.words[0] in ("server", "server-template", "default-server"):
+            pairs = list(pairwise(line.words))
+            aborts_requests |= ("on-marked-down", "shutdown-sessions") in pairs
+            durations = (_DURATION.fullmatch(value) for word, value in pairs if word == "inter")
+            interval = max((int(d[1]) * _SECONDS[d[2]] for d in durations if d is not None), default=default)
+            if line.words[0] == "default-server":
+                default = interval
+            else:
+                intervals.append(interval)
+    return CheckSettings(max(intervals, default=default), aborts_requests)

@@ -1,11 +1,15 @@
 """A balancer that is not HAProxy, driven inside somebody's own program."""
 
+import sys
+
 import pytest
 import trio
 
 import gossip
 import lb
+from tests.integration.agent.harness import join, running
 from tests.support.agents import free_block
+from tests.support.real_haproxy import HOST, web_servers
 from tests.support.waiting import eventually_async
 
 
@@ -15,6 +19,7 @@ class Table:
     def __init__(self) -> None:
         self.refused = 0
         self.servers: list[str] = []
+        self.drains: list[list[str]] = []
 
     async def apply(self, plan: lb.Plan) -> None:
         if not self.refused:
@@ -23,7 +28,7 @@ class Table:
         self.servers = [server.member for server in plan.servers]
 
     async def drain(self, servers) -> None:
-        pass
+        self.drains.append([server.member for server in servers])
 
     async def healths(self):
         return {}
@@ -50,3 +55,25 @@ async def test_any_balancer_follows_the_members_and_a_refused_plan_is_tried_agai
         assert table.refused == 1
         nursery.cancel_scope.cancel()
     assert agent.driver.observers == observers  # the agent is as before
+
+
+@pytest.mark.trio
+async def test_a_deploy_waits_for_any_balancer() -> None:
+    table = Table()
+    table.refused = 1
+    async with (
+        web_servers("a", "b") as ports,
+        running("lb", HOST) as agent,
+        running("a", HOST, tags={"svc.web": str(ports["a"])}) as a,
+        running("b", HOST, tags={"svc.web": str(ports["b"])}) as b,
+        trio.open_nursery() as nursery,
+    ):
+        nursery.start_soon(lb.run_balancer, agent, table)
+        await eventually_async(lambda: agent.own_tags)
+        await join(agent, a, b)
+        await eventually_async(lambda: table.servers == ["a", "b"])
+        command = [sys.executable, "-m", "gossip", "deploy", f"--rpc-addr={a.rpc_address}", "true"]
+        done = await trio.run_process(command, capture_stderr=True)
+        assert done.stderr.endswith(b"done: web deployed and in rotation at lb\n")
+        assert (["a"] in table.drains, table.drains[-1]) == (True, [])
+        nursery.cancel_scope.cancel()

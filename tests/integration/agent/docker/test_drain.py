@@ -7,6 +7,7 @@ import trio
 
 from gossip.agent.docker.announcer import notify_balancers
 from gossip.agent.tasks.reload import Reloader
+from gossip.drain.holds import Hold, Kind, Phase, Target, with_holds
 from gossip.drain.protocol import BALANCER, ROLE
 from gossip.ipc.client import Client
 from gossip.swim.config import SwimConfig
@@ -42,6 +43,23 @@ async def test_undrain_announces_the_current_containers(tmp_path):
         assert back == {"dc": "eu", "zone": "b", "svc.web": ":32769 :32770"}
         assert follow(web=":32771") == {"dc": "eu", "zone": "b", "svc.web": ":32771"}
         assert "svc" not in file.read_text()
+
+
+async def test_a_held_service_is_never_announced_after_a_restart_of_the_agent():
+    hold = Hold("abc123", Kind.DRAIN, Phase.RUNNING, 1, (Target("web"),))
+
+    def announce(agent, ports):
+        agent.find_tags = lambda own, out: {} if {"svc.web", "out.web"} & own.keys() else {"svc.web": ports}
+        agent.set_tags(agent.driver.node.tags)
+        return agent.driver.node.tags
+
+    async with running("a", "127.1.78.13", bind="127.1.78.13:7946") as agent:
+        agent.set_tags(with_holds(announce(agent, ":32768"), [hold]))
+    async with running("a", "127.1.78.13", bind="127.1.78.13:7946") as agent:
+        assert announce(agent, ":32769") == {"out.web": ":32769", hold.tag: hold.value}
+        assert announce(agent, ":32770") == {"out.web": ":32770", hold.tag: hold.value}
+        agent.set_tags(with_holds(agent.driver.node.tags, []))
+        assert (agent.driver.node.tags, agent.own_tags) == ({"svc.web": ":32770"}, {})
 
 
 async def test_a_reload_keeps_a_service_drained():

@@ -15,6 +15,7 @@ from tests.support.waiting import eventually_async
 
 RETRIES = ("retries 3", "option redispatch 1", "retry-on conn-failure empty-response")
 NO_RETRIES = dict.fromkeys(RETRIES, "retries 0")
+STICKY = {"if backend.sticky_cookie": "if true", "{{ backend.sticky_cookie }}": "SRV"}
 
 
 class Farm:

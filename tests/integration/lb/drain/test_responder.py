@@ -17,13 +17,11 @@ from lb.drain.open_queries import TOO_FEW
 from lb.haproxy.api import statistics
 from lb.haproxy.api.command_socket import CommandSocket
 from lb.haproxy.config.parser import ServerName
-from tests.integration.lb.drain.responder_harness import farm
+from tests.integration.lb.drain.responder_harness import STICKY, farm
 from tests.support.real_haproxy import HOST, HAProxySite
 from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
-
-STICKY = {"if config.sticky_cookie": "if true", "{{ config.sticky_cookie }}": "SRV"}
 
 
 def set_budget(monkeypatch: pytest.MonkeyPatch, seconds: float) -> None:

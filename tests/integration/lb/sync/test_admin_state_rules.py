@@ -125,3 +125,25 @@ class AdminStateMachine(RuleBasedStateMachine):
 
 
 TestOurDrains = AdminStateMachine.TestCase
+
+
+def test_our_maintenance_ends_with_its_hold_and_an_operators_stays():
+    commands, record = required_commands(WorkerRecord(), {A: READY, B: MAINT}, {A, B}, (), {A, B})
+    assert (commands, record.disabled, record.manual) == ({A: MAINT}, (A,), ((B, MAINT),))
+    commands, record = required_commands(record, {A: MAINT, B: MAINT}, (), ())
+    assert (commands, record.disabled) == ({A: READY}, (A,)), "until it was seen to be ready"
+    commands, record = required_commands(record, {A: READY, B: MAINT}, (), ())
+    assert (commands, record.disabled, record.manual) == ({}, (), ((B, MAINT),))
+
+
+@given(st.lists(st.tuples(some, some, st.booleans()), max_size=6))
+def test_a_state_for_a_hold_never_becomes_an_operators_even_if_commands_are_lost(steps):
+    record, observed = WorkerRecord(), dict.fromkeys(NAMES, READY)
+    for drained, disabled, is_lost in (*steps, (set(), set(), False)):
+        commands, record = required_commands(record, observed, drained | disabled, (), disabled)
+        assert record.manual == ()
+        if not is_lost:
+            observed |= commands
+            assert observed == {
+                n: MAINT if n in disabled else DRAIN if n in drained else READY for n in NAMES
+            }

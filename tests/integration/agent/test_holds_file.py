@@ -1,0 +1,47 @@
+"""Saved holds survive a restart of the agent. Only failures survive a reboot."""
+
+import json
+
+import pytest
+
+from gossip.agent.state.holds_file import holds_path, read_holds, write_holds
+from gossip.drain.holds import Hold, Kind, Phase, Target
+
+DRAIN = Hold("a", Kind.DRAIN, Phase.RUNNING, 1, (Target("web"),))
+WAITING = Hold("b", Kind.DEPLOY, Phase.WAITING, 2, (Target("web"),))
+RUNNING = Hold("c", Kind.DEPLOY, Phase.RUNNING, 3, (Target("api", "81"),))
+
+
+@pytest.fixture
+def path(tmp_path):
+    path = holds_path({"XDG_RUNTIME_DIR": str(tmp_path)}, "web-1", "127.0.0.1:7946")
+    write_holds(path, [DRAIN, WAITING, RUNNING])
+    return path
+
+
+def test_holds_are_read_back_until_they_end(path):
+    assert read_holds(path) == [DRAIN, WAITING, RUNNING]
+    write_holds(path, [])
+    assert (read_holds(path), list(path.parent.iterdir())) == ([], [])
+
+
+def test_after_a_reboot_only_a_deploy_whose_command_had_started_remains(path):
+    path.write_text(json.dumps(json.loads(path.read_text()) | {"boot": "an earlier boot"}))
+    assert read_holds(path) == [RUNNING.in_phase(Phase.FAILED)]
+
+
+@pytest.mark.parametrize(
+    "content",
+    [b"", b"\xff", b"[]", b"{}", b'{"holds": 1}', b'{"holds": {"hold.a": []}}', b"[" * 4000],
+    ids=lambda content: repr(content[:30]),
+)
+def test_a_damaged_file_has_no_holds(path, content):
+    path.write_bytes(content)
+    assert read_holds(path) == []
+
+
+def test_a_directory_that_other_users_can_write_to_is_not_used(path):
+    path.parent.chmod(0o777)
+    assert read_holds(path) == []
+    with pytest.raises(PermissionError):
+        write_holds(path, [DRAIN])

@@ -1,0 +1,146 @@
+"""A held server goes into maintenance, and returns after a new health check. HAProxy is real."""
+
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+
+import pytest
+import trio
+
+from gossip.serf.members import MemberStatus
+from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.balancer import HAProxyBalancer
+from lb.haproxy.config.parser import ServerName
+from lb.haproxy.render.renderer import Renderer, default_template
+from lb.policy.holds import HeldServers
+from lb.policy.plan import MemberFact, PlanConfig, plan_members
+from lb.policy.usage import Traffic
+from tests.integration.lb.drain.responder_harness import STICKY
+from tests.integration.lb.sync.applier_harness import make_applier, sync_target
+from tests.support.real_haproxy import HOST, web_servers
+from tests.support.waiting import eventually_async
+
+pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
+
+A = ServerName("web", "a")
+
+
+class HeldSite:
+    """HAProxy with the servers a and b, of which a can be held."""
+
+    def __init__(self, site, facts):
+        self.site, self.target = site, sync_target(site)
+        self.balancer = HAProxyBalancer(site.renderer, make_applier(self.target), self.target)
+        self.plan = plan_members(facts, PlanConfig(allow_loopback=True)).plan
+
+    async def hold(self, *, is_held=True):
+        servers = frozenset(server for server in self.plan.servers if server.name == "a" and is_held)
+        await self.balancer.drain(servers)
+        await self.balancer.disable(HeldServers(servers))
+        await self.target.admin_states.reconcile()
+
+    async def usage(self):
+        return (await self.balancer.usage())["web", "a"]
+
+    async def has(self, traffic):
+        return (await self.usage()).traffic is traffic
+
+    async def request(self, header=""):
+        """Return the name of the server that responds, or the body of HAProxy's error page."""
+        async with await trio.open_tcp_stream(HOST, self.site.port) as stream:
+            await stream.send_all(f"POST / HTTP/1.0\r\n{header}\r\n".encode())
+            return b"".join([chunk async for chunk in stream]).partition(b"\r\n\r\n")[2].strip()
+
+
+@asynccontextmanager
+async def held_site(site, changes, delay=0.0):
+    """Yield a `HeldSite` whose template has these `changes`."""
+    text = default_template()
+    for before, after in changes.items():
+        assert before in text
+        text = text.replace(before, after)
+    site.renderer = Renderer(site.render_config, text)
+    async with web_servers("a", "b", delay=delay) as ports:
+        facts = [MemberFact(n, MemberStatus.ALIVE, HOST, {"svc.web": str(port)}) for n, port in ports.items()]
+        held = HeldSite(site, facts)
+        await held.balancer.apply(held.plan)
+        async with site.running(site.render(facts)):
+            yield held
+
+
+async def test_a_client_with_the_cookie_of_a_held_server_gets_another_server(site):
+    async with held_site(site, STICKY) as held:
+        assert {await held.request("Cookie: SRV=a\r\n") for _ in range(4)} == {b"a"}
+        await held.hold()
+        assert {await held.request("Cookie: SRV=a\r\n") for _ in range(4)} == {b"b"}
+
+
+async def test_a_server_is_down_after_its_hold_until_a_new_check_passes(site):
+    async with held_site(site, {}) as held:
+        await held.hold()
+        assert await held.has(Traffic.MAINTENANCE)
+        await held.hold(is_held=False)
+        assert await held.has(Traffic.DOWN)
+        await eventually_async(partial(held.has, Traffic.ACTIVE))
+        assert await held.target.admin_states.set_by_operator() == {}
+
+
+async def test_maintenance_waits_for_a_request_that_it_would_abort(site):
+    aborts = {"on-error mark-down": "on-marked-down shutdown-sessions"}
+    async with held_site(site, STICKY | aborts, delay=1.0) as held:
+
+        async def request():
+            assert await held.request("Cookie: SRV=a\r\n") == b"a"
+
+        async def is_busy():
+            return (await held.usage()).requests
+
+        async def is_in_maintenance():
+            await held.target.admin_states.reconcile()
+            return await held.has(Traffic.MAINTENANCE)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(request)
+            await eventually_async(is_busy)
+            await held.hold()
+            await held.balancer.mark_down([("web", "a")])
+            assert (await held.usage()).is_disabling
+        await eventually_async(is_in_maintenance)
+
+
+async def test_an_agent_check_does_not_end_a_hold_and_resumes_afterwards(site):
+    checks = []
+
+    async def say_ready(stream):
+        async with stream:
+            checks.append(trio.current_time())
+            with suppress(trio.BrokenResourceError):
+                await stream.send_all(b"ready up\n")
+
+    async with trio.open_nursery() as nursery:
+        [listener] = await nursery.start(partial(trio.serve_tcp, say_ready, 0, host=HOST))
+        agent = f" check agent-check agent-inter 50ms agent-port {listener.socket.getsockname()[1]}"
+        only_a = " check{% if server.name == 'a' %}" + agent + "{% endif %}{% if"
+        async with held_site(site, {" check{% if": only_a}) as held:
+            await eventually_async(lambda: checks)
+            await held.hold()
+            await trio.sleep(0.4)
+            assert await held.has(Traffic.MAINTENANCE)
+            await held.hold(is_held=False)
+            checks.clear()
+            await eventually_async(lambda: checks)
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_hold_survives_a_reload_by_another_process_and_still_ends(site):
+    async with held_site(site, {}) as held:
+        await held.hold()
+        before = await site.haproxy.identity()
+        await site.haproxy.master.reload(trio.current_time() + 20)
+
+        async def has_new_worker():
+            return await site.haproxy.identity() not in (None, before)
+
+        await eventually_async(has_new_worker)
+        assert (await site.haproxy.runtime.admin_snapshot()).states[A] is AdminState.MAINT
+        await held.hold(is_held=False)
+        await eventually_async(partial(held.has, Traffic.ACTIVE))

@@ -1,0 +1,56 @@
+"""Holds survive the round trip through tags, and rename exactly the services that they keep out."""
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gossip.drain.holds import Hold, Kind, Phase, Target, advertised, holds_in, with_holds
+
+TAGS = {"svc.web": ":8001 :8002", "svc.api": "9000", "role": "backend", "port": "80"}
+TARGETS = (Target("web"), Target("web", "8001"), Target("web", "[::1]:8002"), Target("api"), Target("@role"))
+holds = st.builds(
+    Hold,
+    id=st.text("0123456789abcdef", min_size=6, max_size=6),
+    kind=st.sampled_from(Kind),
+    phase=st.sampled_from(Phase),
+    since=st.integers(0, 10**14),
+    targets=st.lists(st.sampled_from(TARGETS), min_size=1, unique=True).map(tuple),
+    claim=st.integers(1, 999),
+    keeps_serving=st.booleans(),
+)
+hold_lists = st.lists(holds, max_size=3, unique_by=lambda hold: hold.id)
+
+
+@given(hold_lists)
+def test_holds_are_read_back_from_the_tags_oldest_first(written):
+    assert holds_in(with_holds(TAGS, written)) == sorted(written, key=lambda hold: (hold.since, hold.id))
+
+
+@given(hold_lists, hold_lists)
+def test_the_tags_depend_only_on_the_latest_holds(earlier, later):
+    assert with_holds(with_holds(TAGS, earlier), later) == with_holds(TAGS, later)
+
+
+@given(hold_lists)
+def test_a_tag_is_renamed_only_while_its_whole_service_is_out(written):
+    tags = with_holds(TAGS, written)
+    assert TAGS.items() <= advertised(tags).items()
+    for target in (Target("web"), Target("api"), Target("@role")):
+        assert (target.tag not in tags) == any(hold.is_out and target in hold.targets for hold in written)
+
+
+@given(st.lists(st.sampled_from([*Kind, *Phase, "1", "²", "9" * 5000, "", "=", "a=b=c", "!"]) | st.text()))
+def test_a_tag_that_is_not_a_hold_is_left_alone(words):
+    tags = {"hold.x": " ".join(words)}
+    assert with_holds(tags, []) == ({} if holds_in(tags) else tags)
+
+
+@given(holds)
+def test_an_abandoned_deploy_stays_out_only_if_its_command_had_started(hold):
+    remains = hold.abandoned()
+    if hold.kind is Kind.DRAIN:
+        assert remains == hold
+    elif hold.phase in (Phase.WAITING, Phase.CLAIMING, Phase.DRAINING):
+        assert remains is None
+    else:
+        assert remains.is_out
+        assert "--force" not in remains.end_command

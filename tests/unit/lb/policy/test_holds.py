@@ -1,0 +1,99 @@
+"""Which servers a hold takes out of rotation, and when a backend keeps a held server."""
+
+import pytest
+
+from gossip.drain.holds import Hold, Kind, Phase, Target, with_holds
+from lb.policy.health import Health
+from lb.policy.holds import HeldServers
+from lb.policy.reconciler import UNSEEN_HOLD_TIME
+from lb.policy.usage import ServerUsage, Traffic
+from tests.unit.lb.policy.reconciler_harness import BACKEND, CLAIM, node, reconciler
+from tests.unit.serf.harness import Rig
+
+WEB, NOW = {"svc.web": "80"}, 20.0
+
+
+def held(phase, target=Target("web"), tags=WEB, *, kind=Kind.DEPLOY, since=1, **more):  # noqa: B008
+    return with_holds(tags, [Hold("abc123", kind, phase, since, (target,), **more)])
+
+
+def decided(usage=None, **members):
+    """Return the policy after these members, whose servers are all UP, have got these tags."""
+    rig, decisions = Rig(members=tuple(members)), reconciler()
+    for name, tags in members.items():
+        rig.retag(name, 2, **with_holds(tags, []))
+    decisions.begin(rig.node, 0.0)
+    decisions.handle_timeout({}, 10.0)
+    for name, tags in members.items():
+        rig.retag(name, 3, **tags)
+    decisions.begin(rig.node, NOW)
+    decisions.note_usage(usage or {})
+    decisions.handle_timeout({server.key: Health.UP for server in decisions.plan.servers}, NOW)
+    return decisions
+
+
+def names(servers):
+    return {(server.member, server.port) for server in servers}
+
+
+@pytest.mark.parametrize("phase", Phase)
+@pytest.mark.parametrize("kind", Kind)
+def test_a_server_is_disabled_from_the_drain_until_the_check(phase, kind):
+    decisions = decided(a=held(phase, kind=kind), b=WEB)
+    is_out = phase in (Phase.DRAINING, Phase.RUNNING, Phase.FAILED)
+    is_stopping = is_out and kind is Kind.DEPLOY and phase is not Phase.DRAINING
+    assert decisions.has_holds is is_out
+    assert names(decisions.held(NOW).servers) == ({("a", 80)} if is_out else set())
+    assert names(decisions.held(NOW).stopping) == ({("a", 80)} if is_stopping else set())
+
+
+@pytest.mark.parametrize(
+    ("tags", "target", "ports"),
+    [
+        ({"svc.web": ":81 :82"}, Target("web", "82"), {82}),
+        ({"svc.web": ":81 :82"}, Target("web"), {81, 82}),
+        (BACKEND, Target("@role"), {80}),
+        (BACKEND | {"svc.web": "81"}, Target("@role"), set()),
+        (WEB, Target("api"), set()),
+    ],
+)
+def test_a_hold_covers_only_its_targets(tags, target, ports):
+    decisions = decided(a=held(Phase.RUNNING, target, tags), b=WEB)
+    assert names(decisions.held(NOW).servers) == {("a", port) for port in ports}
+
+
+@pytest.mark.parametrize(
+    ("tags", "is_kept"),
+    [
+        (held(Phase.DRAINING), True),
+        (held(Phase.RUNNING, keeps_serving=True), True),
+        (held(Phase.RUNNING), False),
+        (held(Phase.FAILED), False),
+    ],
+)
+def test_the_only_server_gets_requests_during_a_deploy_only_if_the_deploy_has_said_so(tags, is_kept):
+    decisions = decided(a=tags)
+    assert len(decisions.last_servers) == (decisions.min_servers if is_kept else 0)
+    assert bool(decisions.held(NOW).servers) is not is_kept
+
+
+@pytest.mark.parametrize(("early", "late"), ["ab", "ba"])
+def test_the_earlier_of_two_holds_gets_its_server_drained(early, late):
+    decisions = decided(**{early: held(Phase.DRAINING, since=1), late: held(Phase.DRAINING, since=2)})
+    assert names(decisions.held(NOW).servers) == {(early, 80)}
+
+
+@pytest.mark.parametrize("traffic", Traffic)
+def test_an_operators_own_server_replaces_a_held_server_if_it_can_take_requests(traffic):
+    usage = {("web", "a"): ServerUsage(Traffic.ACTIVE), ("web", "static"): ServerUsage(traffic)}
+    can_replace = traffic in (Traffic.ACTIVE, Traffic.BACKUP, Traffic.STANDBY)
+    assert bool(decided(usage, a=held(Phase.DRAINING)).held(NOW).servers) is can_replace
+
+
+def test_a_restored_server_keeps_its_state_for_a_while_until_gossip_mentions_its_member():
+    decisions = reconciler()
+    assert (decisions.members(), decisions.member("web-1"), decisions.config.backends) == ((), None, ("web",))
+    decisions.start_from([CLAIM], 0.0)
+    decisions.begin(node(), 0.0)
+    assert names(decisions.held(1.0).unknown) == {("web-1", 80)}
+    assert decisions.held(UNSEEN_HOLD_TIME) == HeldServers()
