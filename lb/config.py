@@ -287,8 +287,8 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     min_backends: Annotated[
         int,
         Setting(
-            "Minimum number of servers in each backend. These last servers are removed only if their "
-            "agent left and they are DOWN.",
+            "Minimum number of servers in each backend. A failure of their agents never removes these last "
+            "servers.",
             at_least=1,
         ),
     ] = SETTLE.min_backends

@@ -31,6 +31,8 @@ LEFTOVER_TIME = 30.0
 """Seconds to wait for processes that the command has left behind, unless they have replaced the services."""
 CANCEL_TIME = 8.0
 """Seconds for which a failure stays visible to deploys that are waiting, even if nothing stays drained."""
+UNDRAIN_TIME = 3.0
+"""Seconds in which a systemd unit that the command has started may end a drain from before the deploy."""
 SOAK_INTERVAL = 0.5
 
 
@@ -167,13 +169,14 @@ class _Deploy:
 
         If the command restarts a systemd unit that drains itself, the unit's undrain may still be running.
         """
-        steps = self._steps
+        steps, grace_ends = self._steps, min(deadline, self._host.now() + UNDRAIN_TIME)
         while True:
             held = await steps.held_by_others(steps.targets)
-            if (nested := next((each for each in held.values() if each.since >= hold.since), None)) is None:
+            awaited = (h for h in held.values() if h.since >= hold.since or self._host.now() < grace_ends)
+            if (nested := next(awaited, None)) is None:
                 return held
-            reason = f"{nested.services} was drained during the deploy, until '{nested.end_command}'"
-            if self._host.now() >= deadline:
+            reason = f"{nested.services} is drained until '{nested.end_command}'"
+            if self._host.now() >= deadline and nested.since >= hold.since:
                 raise RolloutError(Result.UNCONFIRMED, reason)
             steps.say(reason, "waiting")
             await self._host.sleep(PROBE_INTERVAL)

@@ -115,7 +115,7 @@ async def _bring_back(steps: Steps) -> str:
         f"{t.label} stays drained by {hold.kind} {hold.id} ({hold.end_command})" for t, hold in held.items()
     ]
     # A drain or a failed deploy remains if it covers a whole service and the user named only one instance.
-    if any(not hold.is_in_progress for hold in held.values()):
+    if any(_may_end(hold, options) for hold in held.values()):
         raise RolloutError(Result.UNCONFIRMED, "; ".join(notes))
     if targets := [target for target in steps.targets if target not in held]:
         await steps.warn_without_balancers()
@@ -129,5 +129,11 @@ async def _bring_back(steps: Steps) -> str:
 
 async def _release(steps: Steps, targets: list[Target]) -> None:
     holds = holds_in((await steps.own.view()).me.tags)
-    ended = [hold for hold in holds if steps.options.force or not hold.is_in_progress]
+    ended = [hold for hold in holds if _may_end(hold, steps.options)]
     await steps.own.publish(None, replacing=ended, targets=targets)
+
+
+def _may_end(hold: Hold, options: Options) -> bool:
+    if hold.kind is Kind.DRAIN:
+        return True
+    return options.force if hold.is_in_progress else not options.keep_failed

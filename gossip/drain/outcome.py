@@ -24,6 +24,7 @@ class Options(Struct, frozen=True, kw_only=True):
     soak: float = 0.0
     require_all_balancers: bool = False
     force: bool = False  # whether ``gossip undrain`` also ends the hold of a running deploy
+    keep_failed: bool = False  # whether ``gossip undrain`` leaves the hold of a failed deploy
 
 
 class Result(StrEnum):

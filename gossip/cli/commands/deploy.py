@@ -137,6 +137,7 @@ def drain(**flags: Any) -> int:  # noqa: ANN401
 @click.command(cls=SerfCommand)
 @check_option
 @click.option("--force", is_flag=True, help="Also end the hold of a deploy that is still running.")
+@click.option("--keep-failed", is_flag=True, help="Leave a service drained if its deploy has failed.")
 @up_timeout
 @common_options
 def undrain(**flags: Any) -> int:  # noqa: ANN401
