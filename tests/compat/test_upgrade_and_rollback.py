@@ -3,18 +3,15 @@
 import json
 import signal
 import socket
-import threading
-import time
 from pathlib import Path
-from typing import Self
 
 import pytest
 
 from tests.compat.versions import GOSSIP, agree, change_tags_and_query, program_of, replace
 from tests.support import forked
 from tests.support.agents import OURS, Agent, agents, free_block
+from tests.support.deploy_site import Client
 from tests.support.lb_cluster import BALANCER, TIMEOUT, BalancedSite, balanced_site
-from tests.support.urls import urlopen
 from tests.support.waiting import eventually
 
 RELEASED = ("931629c", "81c6da5", "432d58f")
@@ -76,32 +73,6 @@ frontend site
     default_backend web
 backend web
 """
-
-
-class Client(threading.Thread):
-    """Sends requests sequentially, each on a new connection."""
-
-    def __init__(self, url: str) -> None:
-        super().__init__()
-        self._url, self._ends = url, threading.Event()
-        self.answers, self.failures = 0, list[str]()
-
-    def run(self) -> None:
-        while not self._ends.wait(0.01):
-            try:
-                with urlopen(self._url, timeout=20) as answer:
-                    answer.read()
-                self.answers += 1
-            except OSError as error:
-                self.failures.append(f"{time.strftime('%X')} {error}")
-
-    def __enter__(self) -> Self:
-        self.start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._ends.set()
-        self.join()
 
 
 def maintain(admin_socket: Path, server: str) -> None:

@@ -279,6 +279,20 @@ async def test_a_deploy_waits_for_a_balancer_that_is_restarting():
         assert b"lb-2: drained" in outcome[0].stderr
 
 
+@pytest.mark.soak
+@pytest.mark.parametrize(("flags", "code"), [((), 0), (("--require-all-balancers",), 124)])
+async def test_an_absent_balancer_is_named_and_stops_a_deploy_only_on_request(flags, code):
+    async with site() as (host, _, _):
+        async with running("lb-2", next(HOSTS), tags=BALANCER) as second:
+            await join(host, second)
+            await second.leave()
+        await eventually(lambda: statuses(host)["lb-2"] == "left", "the leave")
+        done = await gossip(host, "deploy", *flags, "echo", "ran")
+        assert (done.returncode, done.stdout) == (code, b"" if code else b"ran\n")
+        assert b"load balancer lb-2 (left)" in done.stderr
+        assert tags_of(host) == {"svc.web", "svc.api"}
+
+
 async def test_a_balancer_that_is_leaving_is_asked_too():
     async with site() as (host, lb, asked), trio.open_nursery() as nursery:
         still_there = trio.Event()
