@@ -46,21 +46,28 @@ def acme_thumbprint(path: Path) -> str:
 def find_account_thumbprints(certificates_dir: Path) -> tuple[str, ...]:
     """Return the thumbprints of the accounts that certbot or lego keep next to `certificates_dir`.
 
-    The newest account comes first. Keys that cannot be read are skipped. A client has one account for each
-    ACME server, so a staging account is a separate result.
+    The newest account comes first. Keys that cannot be read are skipped. Accounts on a staging server are
+    returned only if there is no other account, because ``certbot --dry-run`` creates such an account.
     """
     directory = certificates_dir.absolute()
     tops = [
         directory,
         *(p.parent for p in (directory, directory.parent) if p.name in {"live", "certificates"}),
     ]
-    paths = (path for top in tops for pattern in _ACCOUNT_KEYS for path in (top / "accounts").glob(pattern))
-    found = []
+    keys = (
+        (path, path.relative_to(top / "accounts").parts[0])
+        for top in tops
+        for pattern in _ACCOUNT_KEYS
+        for path in (top / "accounts").glob(pattern)
+    )
+    staging: list[tuple[int, str]] = []
+    production: list[tuple[int, str]] = []
     with suppress(OSError):
-        for path in islice(paths, MAX_ACCOUNTS):
+        for path, server in islice(keys, MAX_ACCOUNTS):
             with suppress(ConfigError, OSError):
+                found = staging if "staging" in server else production
                 found.append((-path.stat().st_mtime_ns, acme_thumbprint(path)))
-    return tuple(dict.fromkeys(thumbprint for _, thumbprint in sorted(found)))
+    return tuple(dict.fromkeys(thumbprint for _, thumbprint in sorted(production or staging)))
 
 
 def _thumbprint(jwk: Mapping[str, object]) -> str:

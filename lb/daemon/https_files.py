@@ -123,5 +123,5 @@ class HttpsFiles:
             if len(found) > 1
             else ""
         )
-        # `certbot renew --dry-run` creates a staging account, which must not displace the real account.
+        # An account that is added later must not displace the account that renews the certificates.
         return found[-1] if found else ""

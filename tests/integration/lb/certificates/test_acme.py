@@ -52,3 +52,12 @@ def test_accounts_of_certbot_and_lego_are_found_newest_first(tmp_path, below):
     write(tmp_path / "accounts/ca/directory/2/private_key.json", b"damaged")
     os.utime(certbot, (0, 0))
     assert find_account_thumbprints(tmp_path / below) == (acme_thumbprint(lego), acme_thumbprint(certbot))
+
+
+def test_staging_account_is_found_only_if_there_is_no_other_account(tmp_path):
+    accounts = tmp_path / "staging" / "accounts"
+    key = "api.letsencrypt.org/directory/1/private_key.json"
+    staging = write(accounts / f"acme-staging-v02.{key}", b'{"kty":"RSA","n":"a","e":"b"}')
+    assert find_account_thumbprints(accounts.with_name("live")) == (acme_thumbprint(staging),)
+    production = write(accounts / f"acme-v02.{key}", b'{"kty":"RSA","n":"c","e":"b"}')
+    assert find_account_thumbprints(accounts.with_name("live")) == (acme_thumbprint(production),)
