@@ -49,5 +49,19 @@ def build_bare_host(suite: str, target: str = "bare") -> str:
     )
 
 
+def build_reference_host() -> str:
+    """Build the image of a bare host with the reference site's third-party programs, and return its name."""
+    images = Images(PREFIX)
+    images.bootstrap()
+    return images.build(
+        "",
+        *("--build-arg", f"BASE={build_bare_host('bookworm', 'managed')}"),
+        tag=f"{PREFIX}-reference",
+        file="tests/e2e/containers/reference.Dockerfile",
+        context="deploy/systemd",
+    )
+
+
 if __name__ == "__main__" and not missing():
     build_host(build_site())
+    build_reference_host()
