@@ -5,12 +5,14 @@ from __future__ import annotations
 from random import Random
 from typing import TYPE_CHECKING
 
+from gossip.drain.holds import Phase
 from gossip.drain.protocol import TAG, VERSION
 from gossip.serf.tags import SERVICE
 from gossip.sim.actions import Link, OperatorCommand, Partition
 from gossip.sim.network import Conditions
 from gossip.sim.scenario import Scenario
 from gossip.sim.swarm import check_size
+from lb.sim.deploys import DEPLOYING_HOST
 from lb.sim.generator import generate
 from lb.sim.roles import BACKEND, BALANCER, OUTLIVES, POOL, POOLS
 from lb.sim.servers import Release
@@ -24,11 +26,15 @@ FIRST_DEPLOY_AT = 5.0
 SERVER_COUNTS = (1, 2, 2, 3, 3, 4, 4, 8)
 """The sizes of the backend. With eight servers, two deploys may run at a time."""
 TYPICAL_DEPLOY_TIME = 5.0
-"""Seconds per deploy over which the faults are spread, so that they hit every phase."""
+"""Seconds per deploy over which the faults are spread."""
 TIME_PER_DEPLOY, RECOVERY_TIME = 20.0, 60.0
 """Seconds after which the deploys must have ended: for each deploy, and once more if anything goes wrong."""
 COMMAND_TIMES, STARTUP_TIMES = (0.1, 1.0, 4.0), (0, 0, 2)
+SLOW_SHARE, SLOW_COMMAND_TIME = 0.2, 45.0
+"""The fraction of scenarios with a command that outlasts the failure detection, and its duration."""
 MAX_FAULTS = 4
+AIMED_SHARE = 0.6
+"""The fraction of faults that begin within a second after some deploy has entered a certain phase."""
 MAX_OUTAGES = (0.5, 3.0, 12.0, 40.0)
 """Upper bounds for the duration of a fault, in seconds. Each fault uses one of them, chosen at random."""
 
@@ -48,7 +54,8 @@ def generate_deploys(seed: int, max_nodes: int) -> Scenario:
     servers = [f"n{i}" for i in range(len(balancers), nodes)]
     server_tags = rng.choice((BACKEND, {SERVICE + POOLS[0]: BACKEND["port"]})) | {POOL: POOLS[0]} | OUTLIVES
     release = rng.choice((Release.GOOD, rng.choice(list(Release))))
-    acts: list[AnyAction] = [*_deploys(servers, release, rng)]
+    slow_time = SLOW_COMMAND_TIME if rng.random() < SLOW_SHARE else 0.0
+    acts: list[AnyAction] = [*_deploys(servers, release, slow_time, rng)]
     count = len(acts)
     for _ in range(rng.choice((0, 1, 2, MAX_FAULTS))):
         at = round(FIRST_DEPLOY_AT - 1 + rng.random() * TYPICAL_DEPLOY_TIME * rng.randint(1, count), 2)
@@ -56,6 +63,7 @@ def generate_deploys(seed: int, max_nodes: int) -> Scenario:
     loss = rng.choice((0.0, 0.0, 0.02, 0.1))
     is_healthy = release is Release.GOOD and len(acts) == count and loss < 0.1
     end = max(act.at for act in acts) + TIME_PER_DEPLOY * count + (0.0 if is_healthy else RECOVERY_TIME)
+    end += slow_time
     acts.append(OperatorCommand(at=end, what=f"expect-deploys {'succeeded' if is_healthy else 'ended'}"))
     return Scenario(
         name=f"deploys {seed}",
@@ -72,8 +80,11 @@ def generate_deploys(seed: int, max_nodes: int) -> Scenario:
     )
 
 
-def _deploys(servers: list[str], release: Release, rng: Random) -> list[OperatorCommand]:
-    """Return deploys of `release` to all or some `servers`, and further deploys of a good release."""
+def _deploys(servers: list[str], release: Release, slow_time: float, rng: Random) -> list[OperatorCommand]:
+    """Return deploys of `release` to all or some `servers`, and further deploys of a good release.
+
+    The command of the first deploy takes `slow_time` seconds, unless that is 0.
+    """
     spread = rng.choice((0.0, 0.0, 1.0, 10.0))
     hosts = rng.choice((servers, rng.sample(servers, rng.randint(1, len(servers)))))
     starts = [(spread * rng.random(), host, release) for host in hosts]
@@ -81,30 +92,38 @@ def _deploys(servers: list[str], release: Release, rng: Random) -> list[Operator
         (rng.choice((0.0, 5.0, 30.0)) * rng.random(), rng.choice(hosts), Release.GOOD)
         for _ in range(rng.randint(0, 2))
     ]
+    times = [slow_time or rng.choice(COMMAND_TIMES), *rng.choices(COMMAND_TIMES, k=len(starts) - 1)]
     flags = " check" * (rng.random() < 0.5) + " soak" * (release is Release.ERRORS or rng.random() < 0.2)
     return [
         OperatorCommand(
             at=round(FIRST_DEPLOY_AT + delay, 2),
-            what=f"gossip-deploy {host} {version} "
-            f"{rng.choice(COMMAND_TIMES)} {rng.choice(STARTUP_TIMES)}{flags}",
+            what=f"gossip-deploy {host} {version} {time} {rng.choice(STARTUP_TIMES)}{flags}",
         )
-        for delay, host, version in starts
+        for (delay, host, version), time in zip(sorted(starts), times, strict=True)
     ]
 
 
 def _fault(at: float, servers: list[str], balancers: list[str], rng: Random) -> AnyAction:
     server, balancer = rng.choice(servers), rng.choice(balancers)
     either, lasts = rng.choice((server, balancer)), round(0.1 + rng.choice(MAX_OUTAGES) * rng.random(), 2)
+    is_aimed = rng.random() < AIMED_SHARE
+    target = DEPLOYING_HOST if is_aimed else server
     commands = (
-        f"restart-agent {server} {lasts}",
-        f"kill-agent {server} {lasts}",
+        f"restart-agent {target} {lasts}",
+        f"kill-agent {target} {lasts}",
+        f"kill-server {server} {lasts}",
+        f"isolate {target} {lasts}",
+        f"isolate {balancer} {lasts}",
         f"restart {balancer} {lasts} 0",
         f"kill {balancer} {lasts} 0",
         f"reload {balancer}",
         f"restart-haproxy {balancer}",
-        f"kill-deploy {server}",
-        f"stop-deploy {server}",
+        f"kill-deploy {target}",
+        f"stop-deploy {target}",
     )
+    if is_aimed:
+        trigger = f"in-phase {rng.choice(list(Phase))} {round(rng.random() ** 2, 2)}"
+        return OperatorCommand(at=rng.choice((0.0, at)), what=f"{trigger} {rng.choice(commands)}")
     lost = rng.choice((Conditions(loss=1.0, only="udp"), Conditions(loss=0.5)))
     faults: list[AnyAction] = [
         Partition(at=at, one=rng.choice(((either,), (server, balancer))), lasts=lasts),

@@ -8,8 +8,11 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from gossip.drain.holds import Phase
 from gossip.drain.outcome import Options
 from gossip.sim.cluster import NO_HOST
+from gossip.sim.executor import BLOCKED
+from gossip.sim.network import NetworkFault
 from lb.sim.deploy_host import Command, SimulatedDeploy, Site
 from lb.sim.deploy_invariants import DeployCheck
 from lb.sim.hold_keeper import SimulatedHoldKeeper
@@ -31,6 +34,8 @@ STEP_TIMEOUT = 15.0
 ``--turn-timeout`` keeps its long default, so that it cannot hide a deadlock.
 """
 SOAK_TIME = 5.0
+DEPLOYING_HOST = "@"
+"""In the command of ``in-phase``, this stands for the host whose hold has entered the phase."""
 
 
 class Deploys:
@@ -41,12 +46,14 @@ class Deploys:
     ) -> None:
         self.started_so_far: list[SimulatedDeploy] = []
         self._agents: dict[str, SimulatedHoldKeeper] = {}
+        self._triggers: list[tuple[Phase, float, str]] = []  # the phase, the delay and the command
         self._site = Site(cluster, servers, self._agents, log)
         self.check = DeployCheck(self._site, balancers, self.started_so_far)
 
     def started(self, host: Host) -> None:
         """Start keeping the holds of the agent that has just started on `host`."""
         self._agents[host.name] = SimulatedHoldKeeper(self._site.cluster, host, self._site.log)
+        self._agents[host.name].on_phase = partial(self._trigger, host.name)
 
     def observe(self, host: Host, effects: Sequence[Effect]) -> None:
         """Pass the effects of an agent to the deploys on its host."""
@@ -65,8 +72,28 @@ class Deploys:
             case ["stop-deploy", name]:
                 for deploy in self._running_on(name)[:1]:
                     deploy.terminate()
+            case ["in-phase", phase, delay, *command]:
+                self._triggers.append((Phase(phase), float(delay), " ".join(command)))
+            case ["isolate", name, duration]:
+                self._isolate(name, float(duration))
             case ["expect-deploys", "ended" | "succeeded" as state]:
                 self.check.expect_ended(must_succeed=state == "succeeded")
+
+    def _trigger(self, name: str, entered: Phase) -> None:
+        """Schedule the commands that wait for the phase which a hold of the host `name` has `entered`."""
+        cluster = self._site.cluster
+        for phase, delay, command in self._triggers:
+            if phase is entered:
+                what = command.replace(DEPLOYING_HOST, name)
+                cluster.schedule.at(cluster.now + delay, partial(cluster.note, NO_HOST, what))
+        self._triggers = [each for each in self._triggers if each[0] is not entered]
+
+    def _isolate(self, name: str, duration: float) -> None:
+        cluster = self._site.cluster
+        others = tuple(other for other in cluster.hosts if other != name)
+        fault = NetworkFault(BLOCKED, (name,), others, both_ways=True)
+        cluster.network.impose(fault)
+        cluster.schedule.at(cluster.now + duration, partial(cluster.network.lift, fault))
 
     def _running_on(self, name: str) -> list[SimulatedDeploy]:
         return [deploy for deploy in self.started_so_far if deploy.name == name and deploy.is_running]

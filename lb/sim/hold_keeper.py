@@ -13,8 +13,9 @@ from gossip.sim.host import PauseMode
 
 if TYPE_CHECKING:
     from collections import deque
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
 
+    from gossip.drain.holds import Phase
     from gossip.sim.cluster import Cluster
     from gossip.sim.host import Host
 
@@ -27,6 +28,7 @@ class SimulatedHoldKeeper:
         self.host = host
         self.node = host.node
         self.owners: set[str] = set()  # the IDs of the deploys that are connected to this agent
+        self.on_phase: Callable[[Phase], None] = lambda _: None  # called when a hold enters a phase
         self._cluster = cluster
         self._log = log
         self._restored = {hold.id for hold in holds_in(host.tags)}
@@ -47,6 +49,9 @@ class SimulatedHoldKeeper:
         """
         host, now = self.host, self.host.local_time(self._cluster.now)
         self.node.set_tags(tags, now)
+        for hold in holds_in(tags):
+            if hold not in holds_in(host.tags):
+                self.on_phase(hold.phase)
         host.tags = tags
         holds = ", ".join(f"{hold.id} {hold.phase}" for hold in holds_in(tags)) or "none"
         self._log.append(f"{self._cluster.now:9.3f}  {host.name} holds: {holds}")
