@@ -198,6 +198,7 @@ class Steps:
                     Result.NOT_STARTED, f"the drain was not confirmed ({reasons(poll.pending)})"
                 )
             await poll.ask(await self.held_view())
+        self._require_present(poll, Result.NOT_STARTED)
 
     def _require_drained(self, poll: Poll, timeout: float) -> None:
         busy = poll.having(Verdict.BUSY)
@@ -207,8 +208,12 @@ class Steps:
 
     def require_balancers(self, poll: Poll, result: Result) -> None:
         """Check that the load balancers that took part in `poll` are enough to go on."""
-        absent = {name: status for name, status in self.balancers.absent.items() if name not in poll.reports}
         self.confirmed_by = tuple(sorted(poll.reports.keys() - poll.having(Verdict.NOT_MINE).keys()))
+        self._require_present(poll, result)
+
+    def _require_present(self, poll: Poll, result: Result) -> None:
+        """Warn about the load balancers that `poll` has given up on, or fail if the command needs them."""
+        absent = {name: status for name, status in self.balancers.absent.items() if name not in poll.reports}
         names = ", ".join(f"{name} ({status})" for name, status in sorted(absent.items()))
         if absent and (self.options.require_all_balancers or absent.keys() == self.balancers.versions.keys()):
             advice = f"start it, or remove it with 'gossip force-leave --prune {min(absent)}'"

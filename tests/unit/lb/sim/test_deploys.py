@@ -67,6 +67,13 @@ def test_a_bad_release_reaches_only_the_first_host(release, flags):
     ]
 
 
+def test_command_does_not_run_if_the_only_balancer_goes_absent_at_the_end_of_the_drain():
+    scenario = site(
+        "in-phase draining 0.5 isolate @ 70", "gossip-deploy n1 good 1 0 patient", servers=2, duration=70.0
+    )
+    assert results(scenario) == [Result.NOT_STARTED]
+
+
 def test_request_invariant_fails_if_held_servers_are_only_drained(monkeypatch):
     monkeypatch.setattr(Reconciler, "held", lambda _self, _now: HeldServers())
     assert play(site(*everywhere("good")))[0].rule == NO_REQUEST
