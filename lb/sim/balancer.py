@@ -238,7 +238,7 @@ class SimulatedBalancer:
         plan, drained = self._applied
         if lb.draining.keys() != drained or plan is None:
             self.haproxy.drain(lb.draining.keys())
-        if (held := lb.held(now)) != self._held:
+        if (held := lb.held(now)) != self._held or lb.plan != plan:
             self._disable(held)
         if lb.plan != plan:
             self.haproxy.change(lb.plan)

@@ -12,7 +12,7 @@ from gossip.sim.actions import Link, OperatorCommand, Partition
 from gossip.sim.network import Conditions
 from gossip.sim.scenario import Scenario
 from gossip.sim.swarm import check_size
-from lb.sim.deploys import DEPLOYING_HOST
+from lb.sim.deploys import DEPLOYING_HOST, LONG_DRAIN_TIMEOUT
 from lb.sim.generator import generate
 from lb.sim.roles import BACKEND, BALANCER, OUTLIVES, POOL, POOLS
 from lb.sim.servers import Release
@@ -32,6 +32,8 @@ TIME_PER_DEPLOY, RECOVERY_TIME = 20.0, 60.0
 COMMAND_TIMES, STARTUP_TIMES = (0.1, 1.0, 4.0), (0, 0, 2)
 SLOW_SHARE, SLOW_COMMAND_TIME = 0.2, 45.0
 """The fraction of scenarios with a command that outlasts the failure detection, and its duration."""
+PATIENT_SHARE = 0.3
+"""The fraction of scenarios whose deploys have `LONG_DRAIN_TIMEOUT`."""
 MAX_FAULTS = 4
 AIMED_SHARE = 0.6
 """The fraction of faults that begin within a second after some deploy has entered a certain phase."""
@@ -55,7 +57,9 @@ def generate_deploys(seed: int, max_nodes: int) -> Scenario:
     server_tags = rng.choice((BACKEND, {SERVICE + POOLS[0]: BACKEND["port"]})) | {POOL: POOLS[0]} | OUTLIVES
     release = rng.choice((Release.GOOD, rng.choice(list(Release))))
     slow_time = SLOW_COMMAND_TIME if rng.random() < SLOW_SHARE else 0.0
-    acts: list[AnyAction] = [*_deploys(servers, release, slow_time, rng)]
+    is_patient = len(servers) < max(SERVER_COUNTS) and rng.random() < PATIENT_SHARE
+    flags = " check" * (rng.random() < 0.5) + " soak" * (release is Release.ERRORS or rng.random() < 0.2)
+    acts: list[AnyAction] = [*_deploys(servers, release, slow_time, flags + " patient" * is_patient, rng)]
     count = len(acts)
     for _ in range(rng.choice((0, 1, 2, MAX_FAULTS))):
         at = round(FIRST_DEPLOY_AT - 1 + rng.random() * TYPICAL_DEPLOY_TIME * rng.randint(1, count), 2)
@@ -63,7 +67,7 @@ def generate_deploys(seed: int, max_nodes: int) -> Scenario:
     loss = rng.choice((0.0, 0.0, 0.02, 0.1))
     is_healthy = release is Release.GOOD and len(acts) == count and loss < 0.1
     end = max(act.at for act in acts) + TIME_PER_DEPLOY * count + (0.0 if is_healthy else RECOVERY_TIME)
-    end += slow_time
+    end += slow_time + (LONG_DRAIN_TIMEOUT * count if is_patient and not is_healthy else 0.0)
     acts.append(OperatorCommand(at=end, what=f"expect-deploys {'succeeded' if is_healthy else 'ended'}"))
     return Scenario(
         name=f"deploys {seed}",
@@ -80,7 +84,9 @@ def generate_deploys(seed: int, max_nodes: int) -> Scenario:
     )
 
 
-def _deploys(servers: list[str], release: Release, slow_time: float, rng: Random) -> list[OperatorCommand]:
+def _deploys(
+    servers: list[str], release: Release, slow_time: float, flags: str, rng: Random
+) -> list[OperatorCommand]:
     """Return deploys of `release` to all or some `servers`, and further deploys of a good release.
 
     The command of the first deploy takes `slow_time` seconds, unless that is 0.
@@ -93,7 +99,6 @@ def _deploys(servers: list[str], release: Release, slow_time: float, rng: Random
         for _ in range(rng.randint(0, 2))
     ]
     times = [slow_time or rng.choice(COMMAND_TIMES), *rng.choices(COMMAND_TIMES, k=len(starts) - 1)]
-    flags = " check" * (rng.random() < 0.5) + " soak" * (release is Release.ERRORS or rng.random() < 0.2)
     return [
         OperatorCommand(
             at=round(FIRST_DEPLOY_AT + delay, 2),

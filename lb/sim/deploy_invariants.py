@@ -11,7 +11,10 @@ from typing import TYPE_CHECKING, NoReturn
 
 from gossip.drain.holds import holds_in
 from gossip.drain.turns import deploy_limit
+from gossip.serf.members import MemberStatus
+from gossip.sim.cluster import TICK
 from gossip.sim.errors import InvariantViolationError
+from lb.drain.turn_report import ABSENT_TIME
 from lb.sim.balancer import PLAN
 from lb.sim.roles import BACKEND, POOL
 
@@ -45,6 +48,24 @@ class DeployCheck:
         self._site = site
         self._balancers = balancers
         self._deploys = deploys
+        self._lost: set[tuple[str, SimulatedDeploy]] = set()  # (load balancer, a deploy that it has lost)
+
+    def note_tick(self) -> None:
+        """Note the deploys that no longer have a turn, because a load balancer has lost their agents.
+
+        The agent has been gone for `ABSENT_TIME`, or a restarted load balancer has joined without finding it.
+        """
+        for deploy in (each for each in self._deploys if each.is_command_running):
+            for name in self._balancers:
+                host = self._site.cluster.hosts[name]
+                if host.node is None or len(host.node.members()) == 1:
+                    continue
+                member, now = host.node.member(deploy.name), self._site.cluster.now + host.offset
+                if member is None or (
+                    member.status in (MemberStatus.FAILED, MemberStatus.LEFT)
+                    and now + TICK >= member.changed_at + ABSENT_TIME
+                ):
+                    self._lost.add((name, deploy))
 
     def note_request(self, balancer: str, server: Server) -> None:
         """Check a request that `balancer` sends to `server` now."""
@@ -66,7 +87,9 @@ class DeployCheck:
         if len({each.name for each in running}) < len(running):
             self._fail(MAX_UNAVAILABLE, f"two commands run on one host: {', '.join(map(str, running))}")
         for name in self._balancers:
-            connected = [each for each in running if not _has_warned(each, _ABSENT, name)]
+            connected = [
+                d for d in running if not _has_warned(d, _ABSENT, name) and (name, d) not in self._lost
+            ]
             if len(connected) > deploy_limit(PLAN.max_unavailable, len(peers)):
                 self._fail(MAX_UNAVAILABLE, f"{name} has allowed {', '.join(map(str, connected))}")
 

@@ -29,10 +29,12 @@ if TYPE_CHECKING:
     from lb.sim.servers import Servers
 
 STEP_TIMEOUT = 15.0
-"""The ``--drain-timeout`` and ``--up-timeout`` of every deploy.
+"""The ``--drain-timeout`` and ``--up-timeout`` of a deploy.
 
 ``--turn-timeout`` keeps its long default, so that it cannot hide a deadlock.
 """
+LONG_DRAIN_TIMEOUT = 60.0
+"""With this ``--drain-timeout``, a deploy waits until an unreachable load balancer counts as absent."""
 SOAK_TIME = 5.0
 DEPLOYING_HOST = "@"
 """In the command of ``in-phase``, this stands for the host whose hold has entered the phase."""
@@ -101,7 +103,7 @@ class Deploys:
     def _start(self, name: str, command: Command, flags: Sequence[str]) -> None:
         options = Options(
             id=f"d{len(self.started_so_far)}",
-            drain_timeout=STEP_TIMEOUT,
+            drain_timeout=LONG_DRAIN_TIMEOUT if "patient" in flags else STEP_TIMEOUT,
             up_timeout=STEP_TIMEOUT,
             check="/health" if "check" in flags else "",
             soak=SOAK_TIME if "soak" in flags else 0.0,

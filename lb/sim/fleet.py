@@ -81,6 +81,10 @@ class BalancerFleet(Counting):
             balancer.clients.update_availability()
             balancer.wake_soon()
 
+    def ticked(self, now: float) -> None:
+        """Let the invariants of deploys inspect the load balancers' member lists."""
+        self.deploys.check.note_tick()
+
     def counts(self) -> dict[str, int]:
         """Return the totals of all load balancers. `lb.sim.history` defines the counts of swaps."""
         histories = [balancer.history for balancer in self.by_host.values()]
