@@ -72,7 +72,7 @@ HAPROXY_3.0 := trixie 3.0.11-1+deb13u4
 HAPROXY_3.2 := sid 3.2.26-1
 HAPROXY_3.4 := experimental 3.4.7-1
 HAPROXY ?= 3.4
-HAPROXY_TESTS ?= tests/integration/lb/haproxy/test_client.py tests/integration/lb/haproxy/test_supervisor.py tests/integration/lb/sync/test_applier.py tests/integration/lb/sync/test_runtime_update.py
+HAPROXY_TESTS ?= tests/integration/lb/haproxy/test_client.py tests/integration/lb/haproxy/test_supervisor.py tests/integration/lb/sync/test_applier.py tests/integration/lb/sync/test_runtime_update.py tests/integration/lb/sync/test_maintenance.py
 
 haproxy-versions: $(VENV)/ready peers $(HAPROXY:%=.haproxy/%/haproxy)  ## the quick tests of HAProxy with newer ones (HAPROXY="3.0 3.2 3.4")
 	for version in $(HAPROXY); do \

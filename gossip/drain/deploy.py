@@ -192,7 +192,9 @@ class _Deploy:
         if steps.balancers.versions and poll.reports and not steps.confirmed_by:
             raise RolloutError(Result.UNCONFIRMED, f"no load balancer uses it ({reasons(poll.reports)})")
         current = [
-            r for n, r in poll.having(Verdict.YES).items() if steps.balancers.versions[n] >= HOLD_VERSION
+            r
+            for n, r in poll.having(Verdict.YES).items()
+            if steps.balancers.versions[n] >= HOLD_VERSION and steps.own.has_tag
         ]
         if not steps.options.check and not all(report.has_http_check for report in current):
             steps.warn(
