@@ -12,6 +12,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
+from importlib import import_module
 from pathlib import Path
 
 from gossip.drain.holds import holds_in
@@ -186,10 +187,13 @@ class Site:
         ]
 
     def deploy_at_once(self, release: str, *options: str) -> dict[str, forked.Forked]:
-        """Start `gossip deploy` on every host. A lock holds the processes back until all of them exist."""
+        """Start `gossip deploy` on every host. A lock holds the processes back until all are ready."""
         with (self._folder / START_LOCK).open("a") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
-            return {host.name: host.deploy(release, *options) for host in self.hosts}
+            deploys = {host.name: host.deploy(release, *options) for host in self.hosts}
+            ready = [host.folder / f"{deploys[host.name].pid}.ready" for host in self.hosts]
+            eventually(lambda: all(map(Path.exists, ready)), what="the deploys' imports")
+        return deploys
 
     def hosts_out(self) -> set[str]:
         """Return the hosts that are not UP at one or both of the HAProxys that respond."""
@@ -226,9 +230,13 @@ def running_site(folder: Path, hosts: int, import_time: float) -> Iterator[Site]
 def _enter(folder: Path) -> None:
     """Give a forked program its own session, so that it gets a service's share of CPU time.
 
-    The program then waits while `Site.deploy_at_once` holds its lock.
+    After its imports, the program waits while `Site.deploy_at_once` holds its lock.
     """
     os.setsid()
+    import_module("gossip.cli.commands.deploy")
+    import_module("gossip.cli.deploy_host")
+    import_module("gossip.drain.deploy")
     os.chdir(folder)
+    Path(f"{os.getpid()}.ready").touch()
     with (folder.parent / START_LOCK).open("a") as lock:
         fcntl.flock(lock, fcntl.LOCK_SH)

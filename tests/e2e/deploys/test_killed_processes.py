@@ -73,7 +73,7 @@ def save_status(site: Site, path: Path) -> None:
 
 
 @pytest.mark.parametrize("phase", ["waiting", "draining", "running", "checking"])
-@pytest.mark.parametrize("victim", ["agent", "gossip-lb", "haproxy", "deploy"])
+@pytest.mark.parametrize("victim", ["haproxy", "deploy", "agent", "gossip-lb"])
 def test_killed_process_ends_no_drain(site: Site, victim: str, phase: str, tmp_path: Path) -> None:
     host, other, *_ = site.hosts
     release = f"{victim}-{phase}"
