@@ -1,4 +1,4 @@
-"""The real `gossip.drain.host.Host`: an agent behind its IPC socket, this machine's clock, and signals.
+"""The real `gossip.drain.host.DeployHost`: an agent behind its IPC socket, this machine's clock, and signals.
 
 Every method blocks and none suspends, so `run_blocking` needs no event loop.
 """

@@ -10,8 +10,8 @@ from collections.abc import Collection, Mapping
 from msgspec.structs import replace
 
 from gossip.drain import hold_query, protocol
-from gossip.drain.hold_query import Question, Report, Request, Verdict
-from gossip.drain.host import PRESENT, AgentLostError, ClusterView, Host
+from gossip.drain.hold_query import HoldRequest, Question, Report, Verdict
+from gossip.drain.host import PRESENT, AgentLostError, ClusterView, DeployHost
 
 RETURN_TIME = 10.0
 FIRST_WAIT, WAIT = 0.5, 1.5
@@ -49,7 +49,7 @@ class Balancers:
         absent: the load balancers that the command no longer waits for, each with its status.
     """
 
-    def __init__(self, host: Host, view: ClusterView, recently_gone: Collection[str]) -> None:
+    def __init__(self, host: DeployHost, view: ClusterView, recently_gone: Collection[str]) -> None:
         """Start with the load balancers in `view`. Those that went long ago are absent from the start."""
         self.versions = known_balancers(view)
         self.absent: dict[str, str] = {}
@@ -77,7 +77,9 @@ class Balancers:
 class Poll:
     """One question to all load balancers that understand it."""
 
-    def __init__(self, host: Host, balancers: Balancers, request: Request, *, has_tag: bool = True) -> None:
+    def __init__(
+        self, host: DeployHost, balancers: Balancers, request: HoldRequest, *, has_tag: bool = True
+    ) -> None:
         """Prepare to send `request`. If the hold has no tag, only the queries of version 2 can be used."""
         self.reports: dict[str, Report] = {}
         self._host = host

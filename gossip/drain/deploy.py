@@ -17,8 +17,8 @@ from msgspec.structs import replace
 
 from gossip.drain.hold_query import Question, Verdict
 from gossip.drain.holds import Hold, Kind, Phase, Target, holds_in, labels
-from gossip.drain.host import PRESENT, AgentLostError, ClusterView, Host, Interrupted
-from gossip.drain.outcome import FAILURES, Options, Outcome, Result, RolloutError, as_error
+from gossip.drain.host import PRESENT, AgentLostError, ClusterView, DeployHost, Interrupted
+from gossip.drain.outcome import FAILURES, DeployOutcome, Options, Result, RolloutError, as_error
 from gossip.drain.protocol import HOLD_VERSION
 from gossip.drain.queue import Queue
 from gossip.drain.soak import Soak
@@ -36,7 +36,7 @@ UNDRAIN_TIME = 3.0
 SOAK_INTERVAL = 0.5
 
 
-async def deploy(host: Host, options: Options) -> Outcome:
+async def deploy(host: DeployHost, options: Options) -> DeployOutcome:
     """Run the host's command with its services drained.
 
     Raises:
@@ -58,7 +58,7 @@ class _Deploy:
         self._untouched: set[Target] = set()  # known to run the same processes as before the command
         self._healthy: set[Target] = set()  # have passed the local check after the command
 
-    async def run(self) -> Outcome:
+    async def run(self) -> DeployOutcome:
         steps, error = self._steps, None
         try:
             hold = await self._take_out()

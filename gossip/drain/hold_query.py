@@ -1,8 +1,8 @@
 """The query that the owner of a hold sends to the load balancers, and their reports. Both are JSON.
 
-A load balancer responds as soon as it has nothing left to wait for, and otherwise after `Request.wait`. The
-owner repeats the query until every report is final. A request names the version of the member's tags that it
-is about, so a load balancer never reports on the basis of an earlier phase, claim or port.
+A load balancer responds as soon as it has nothing left to wait for, and otherwise after `HoldRequest.wait`.
+The owner repeats the query until every report is final. A request names the version of the member's tags that
+it is about, so a load balancer never reports on the basis of an earlier phase, claim or port.
 """
 
 from collections.abc import Mapping
@@ -21,7 +21,7 @@ NAME = "lb-hold"
 MAX_PAYLOAD = 640
 """Bytes of a request or a report. The rest of a 1,024-byte message is for Serf and for member names."""
 MAX_KNOWN_FAILURES = 48
-"""IDs in `Request.known_failures`. A query has 1,024 bytes."""
+"""IDs in `HoldRequest.known_failures`. A query has 1,024 bytes."""
 MAX_REASON = 200
 MAX_BACKENDS = 8
 """Backends in one report. A response has 1,024 bytes."""
@@ -59,7 +59,7 @@ class Verdict(StrEnum):
         return self in (Verdict.YES, Verdict.NOT_MINE, Verdict.ONLY, Verdict.WITHHELD)
 
 
-class Request(Struct, frozen=True, omit_defaults=True):
+class HoldRequest(Struct, frozen=True, omit_defaults=True):
     """A question about the servers of the member that asks."""
 
     question: Question
@@ -93,10 +93,10 @@ class Report(Struct, frozen=True, omit_defaults=True):
     counters: Mapping[str, Counters] = {}  # by backend, with `Question.USE`
 
 
-Message = TypeVar("Message", Request, Report)
+Message = TypeVar("Message", HoldRequest, Report)
 
 
-def encode(message: Request | Report) -> bytes:
+def encode(message: HoldRequest | Report) -> bytes:
     """Return the payload for a request or a report. Serf would reject a long one, so details are left out."""
     while len(payload := msgspec.json.encode(message)) > MAX_PAYLOAD:
         if (shorter := _shortened(message)) == message:
@@ -105,9 +105,9 @@ def encode(message: Request | Report) -> bytes:
     return payload
 
 
-def _shortened(message: Request | Report) -> Request | Report:
+def _shortened(message: HoldRequest | Report) -> HoldRequest | Report:
     """Return `message` without its least important detail."""
-    if isinstance(message, Request):
+    if isinstance(message, HoldRequest):
         return replace(message, known_failures=None)
     if message.counters and message.backends:  # the counters name the same backends
         return replace(message, backends=())

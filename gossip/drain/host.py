@@ -1,7 +1,7 @@
 """What a deploy needs from the host that it runs on.
 
-`gossip.drain.deploy` and `gossip.drain.manual` do no I/O: they await the methods of a `Host`. The command
-line implements these methods with blocking calls, and the simulator with virtual time.
+`gossip.drain.deploy` and `gossip.drain.manual` do no I/O: they await the methods of a `DeployHost`. The
+command line implements these methods with blocking calls, and the simulator with virtual time.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -19,7 +19,10 @@ class AgentLostError(GossipError):
 
 
 class Interrupted(BaseException):
-    """A signal asks the process to end. Any method of a `Host` may raise this, except `wait_for_command`."""
+    """A signal asks the process to end.
+
+    Any method of a `DeployHost` may raise this, except `wait_for_command`.
+    """
 
     def __init__(self, exit_code: int, reason: str = "interrupted") -> None:
         super().__init__(reason)
@@ -43,7 +46,7 @@ class ClusterView(NamedTuple):
     connection: int = 0  # changes whenever the connection to the agent was lost and is new
 
 
-class Host(Protocol):
+class DeployHost(Protocol):
     """The agent, the clock, the services and the command of one deploy. Times are in seconds."""
 
     def now(self) -> float:

@@ -11,14 +11,14 @@ from contextlib import suppress
 
 from gossip.drain.hold_query import Verdict
 from gossip.drain.holds import Hold, Kind, Phase, Target, holds_in, labels
-from gossip.drain.host import AgentLostError, Host, Interrupted
-from gossip.drain.outcome import FAILURES, Options, Outcome, Result, RolloutError, as_error
+from gossip.drain.host import AgentLostError, DeployHost, Interrupted
+from gossip.drain.outcome import FAILURES, DeployOutcome, Options, Result, RolloutError, as_error
 from gossip.drain.steps import Steps, reasons
 from gossip.drain.targets import all_targets
 from gossip.errors import ConfigError
 
 
-async def drain(host: Host, options: Options) -> Outcome:
+async def drain(host: DeployHost, options: Options) -> DeployOutcome:
     """Take the host's services out of rotation, and leave them out.
 
     Raises:
@@ -56,7 +56,7 @@ async def _take_out(steps: Steps) -> Hold:
     return running
 
 
-async def undrain(host: Host, options: Options) -> Outcome:
+async def undrain(host: DeployHost, options: Options) -> DeployOutcome:
     """End the drains and failed deploys of the host's services, and wait until the services are in rotation.
 
     Raises:

@@ -61,7 +61,7 @@ def as_error(failure: BaseException, without_agent: Result) -> RolloutError:
     return RolloutError(without_agent, str(failure))
 
 
-class Outcome(Struct, frozen=True):
+class DeployOutcome(Struct, frozen=True):
     """What is true when a command has ended. The field names are the keys of ``--format json``."""
 
     id: str

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 
 from gossip.drain.holds import Hold, Phase, Target, holds_in, with_holds
-from gossip.drain.host import AgentLostError, ClusterView, Host
+from gossip.drain.host import AgentLostError, ClusterView, DeployHost
 from gossip.drain.protocol import out_name
 from gossip.errors import LocalProtocolError
 from gossip.serf.tags import encode_tags
@@ -21,7 +21,7 @@ class OwnHold:
         has_tag: False if the tags have no room for the hold. Only the services' tags are renamed then.
     """
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: DeployHost) -> None:
         self.hold: Hold | None = None
         self.has_tag = True
         self._host = host

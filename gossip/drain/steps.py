@@ -5,10 +5,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from msgspec.structs import replace
 
 from gossip.drain.balancers import RETURN_TIME, Balancers, Poll, script_balancers
-from gossip.drain.hold_query import Question, Report, Request, Verdict
+from gossip.drain.hold_query import HoldRequest, Question, Report, Verdict
 from gossip.drain.holds import Hold, Kind, Phase, Target, advertised, holds_in
-from gossip.drain.host import ClusterView, Host
-from gossip.drain.outcome import Options, Outcome, Result, RolloutError
+from gossip.drain.host import ClusterView, DeployHost
+from gossip.drain.outcome import DeployOutcome, Options, Result, RolloutError
 from gossip.drain.own_hold import OwnHold, has_room
 from gossip.drain.protocol import HOLD_VERSION, USE_VERSION
 from gossip.drain.targets import choose_targets, endpoints, no_such_service
@@ -35,7 +35,7 @@ class Steps:
     A step raises `RolloutError` if the command cannot go on. Create an instance with `begin`.
     """
 
-    def __init__(self, host: Host, options: Options, own: OwnHold, balancers: Balancers) -> None:
+    def __init__(self, host: DeployHost, options: Options, own: OwnHold, balancers: Balancers) -> None:
         self.host = host
         self.options = options
         self.own = own
@@ -48,7 +48,7 @@ class Steps:
         self._latest: dict[str, str] = {}  # the last line about each subject, in this phase
 
     @classmethod
-    async def begin(cls, host: Host, options: Options) -> "Steps":
+    async def begin(cls, host: DeployHost, options: Options) -> "Steps":
         """Find the load balancers. Raises `AgentLostError` at once if the agent does not respond."""
         own = OwnHold(host)
         view = await own.view(timeout=0.0)
@@ -81,11 +81,11 @@ class Steps:
 
     def outcome(
         self, error: RolloutError | None, message: str, *, changed: bool, drained: Iterable[Target]
-    ) -> Outcome:
+    ) -> DeployOutcome:
         """Return the outcome of the command, and log `message` as its last line."""
         self.enter("")
         self.host.log(f"{'failed' if error else 'done'}: {message}")
-        return Outcome(
+        return DeployOutcome(
             id=self.options.id,
             result=error.result if error else Result.OK,
             exit_code=error.exit_code if error else 0,
@@ -138,7 +138,7 @@ class Steps:
         self, question: Question, targets: Iterable[Target], known_failures: tuple[str, ...] | None = ()
     ) -> Poll:
         """Return a poll of all load balancers about `targets`."""
-        request = Request(question, self.options.id, tuple(targets), known_failures=known_failures)
+        request = HoldRequest(question, self.options.id, tuple(targets), known_failures=known_failures)
         return Poll(self.host, self.balancers, request, has_tag=self.own.has_tag)
 
     async def held_view(self) -> ClusterView:

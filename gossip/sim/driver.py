@@ -24,7 +24,7 @@ from msgspec.structs import replace
 
 from gossip.serf.effects import ContactSeed, LeaveAnnounced, LeaveFinished, ResolveSeeds
 from gossip.sim.host import MAX_BACKLOG, Host, PauseMode, StopReason
-from gossip.sim.streams import Streams
+from gossip.sim.streams import SimulatedStreams
 from gossip.swim.effects import OpenPushPull, OpenStreamPing, SendPacket
 
 if TYPE_CHECKING:
@@ -65,7 +65,7 @@ class Driver:
         self.trace = trace
         self.packets = 0  # total number of packets sent
         self.processor: Processor | None = None  # if None, the agents' work takes no simulated time
-        self.streams = Streams(schedule, network, self.at.get, self.flush, path)
+        self.streams = SimulatedStreams(schedule, network, self.at.get, self.flush, path)
         self._schedule = schedule
         self._network = network
         self._path = path

@@ -104,7 +104,7 @@ class TcpExchange:
             self.on_end(reply)
 
 
-class Streams:
+class SimulatedStreams:
     """Opens and serves the TCP connections of all hosts."""
 
     def __init__(

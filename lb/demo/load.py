@@ -21,7 +21,7 @@ MAX_IDLE = 50
 _CHUNK = 16384
 
 
-class Target(Struct, frozen=True):
+class LoadTarget(Struct, frozen=True):
     """The destination of the requests."""
 
     host: str
@@ -49,7 +49,7 @@ class Tally:
 class ClientConnection:
     """A connection to the load balancer. The first request opens it."""
 
-    def __init__(self, target: Target) -> None:
+    def __init__(self, target: LoadTarget) -> None:
         self._target = target
         self._stream: trio.SocketStream | None = None
 
@@ -90,7 +90,7 @@ class ClientConnection:
 class Load:
     """Sends requests to one target and counts the results in `tally`."""
 
-    def __init__(self, target: Target) -> None:
+    def __init__(self, target: LoadTarget) -> None:
         self.tally = Tally()
         self._target = target
         self._stopped = trio.Event()

@@ -12,10 +12,10 @@ import click
 import trio
 
 from lb.demo.cluster import DemoCluster
-from lb.demo.load import Load, Target
+from lb.demo.load import Load, LoadTarget
 from lb.demo.log_reader import LogReader
 from lb.demo.sandbox import HTTP_PORT, NoFreeAddressesError, Sandbox, choose_block
-from lb.demo.scenario import ExpectationError, Scenario, inspection_commands
+from lb.demo.scenario import DemoScenario, ExpectationError, inspection_commands
 from lb.demo.screen import INTRODUCTION, NEXT_STEP, Screen, summary
 from lb.demo.timeline import Timeline, TimelineLine
 
@@ -61,8 +61,8 @@ class DemoRun:
         self.timeline = Timeline(self._show)
         self.log_reader = LogReader(self.timeline)
         self.cluster = DemoCluster(sandbox, self.log_reader)
-        self.load = Load(Target(sandbox.lb_host, HTTP_PORT))
-        self.scenario = Scenario(self.cluster, self.load, self.log_reader, self.timeline)
+        self.load = Load(LoadTarget(sandbox.lb_host, HTTP_PORT))
+        self.scenario = DemoScenario(self.cluster, self.load, self.log_reader, self.timeline)
 
     async def run(self, *, keep: bool, rate: float) -> int:
         """Run the scenario, print the summary and clean up. Return the exit code."""

@@ -35,7 +35,7 @@ class SummaryRow(Struct, frozen=True):
     result: str
 
 
-class Scenario:
+class DemoScenario:
     """Runs the demo's steps on `cluster` while `load` sends requests."""
 
     def __init__(self, cluster: DemoCluster, load: Load, log_reader: LogReader, timeline: Timeline) -> None:

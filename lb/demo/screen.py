@@ -8,7 +8,7 @@ import trio
 
 from lb.demo.load import Tally
 from lb.demo.log_reader import LogReader
-from lb.demo.scenario import Scenario, SummaryRow
+from lb.demo.scenario import DemoScenario, SummaryRow
 from lb.demo.timeline import Timeline
 
 if TYPE_CHECKING:
@@ -32,7 +32,9 @@ _STYLES = {"alive": "green", "leaving": "yellow", "left": "bright_black", "faile
 class Screen:
     """A live view of the members, their request rates and the latest events."""
 
-    def __init__(self, scenario: Scenario, log_reader: LogReader, tally: Tally, timeline: Timeline) -> None:
+    def __init__(
+        self, scenario: DemoScenario, log_reader: LogReader, tally: Tally, timeline: Timeline
+    ) -> None:
         self._scenario = scenario
         self._log_reader = log_reader
         self._tally = tally

@@ -13,9 +13,9 @@ from gossip.drain.hold_query import (
     MAX_BACKENDS,
     MAX_REASON,
     Counters,
+    HoldRequest,
     Question,
     Report,
-    Request,
     Verdict,
     tags_digest,
 )
@@ -74,7 +74,7 @@ class HoldInquiry:
         self._checks: dict[Server, FreshCheck] = {}
 
     def report(
-        self, request: Request, decisions: Reconciler, usage: Usage | None, now: float, blocker: str = ""
+        self, request: HoldRequest, decisions: Reconciler, usage: Usage | None, now: float, blocker: str = ""
     ) -> Report:
         """Return the report as of `now`.
 
@@ -122,7 +122,7 @@ class HoldInquiry:
 
     def _drain_report(
         self,
-        request: Request,
+        request: HoldRequest,
         fact: MemberFact,
         servers: Sequence[Server],
         decisions: Reconciler,
@@ -219,7 +219,7 @@ class HoldInquiry:
         return Report(Verdict.YES, "" if usage.is_checked else "without a health check")
 
 
-def needs_usage(request: Request) -> bool:
+def needs_usage(request: HoldRequest) -> bool:
     """Return whether the report for `request` depends on a poll of the load balancer."""
     return request.question in (Question.DRAIN, Question.USE)
 
@@ -260,12 +260,12 @@ def _counters(backend: str, servers: Sequence[Server], decisions: Reconciler, us
     return Counters(*(count for pair in totals for count in pair))
 
 
-def legacy_request(member: str, payload: bytes, decisions: Reconciler) -> Request:
+def legacy_request(member: str, payload: bytes, decisions: Reconciler) -> HoldRequest:
     """Return the request that a `protocol.USE` query stands for."""
     if (names := protocol.names_of(payload)) is not None:
-        return Request(Question.USE, "", tuple(Target(name) for name in sorted(names)))
+        return HoldRequest(Question.USE, "", tuple(Target(name) for name in sorted(names)))
     found = decisions.member(member)
-    return Request(Question.USE, "", all_targets(found.tags if found else {}, decisions.config.role_tag))
+    return HoldRequest(Question.USE, "", all_targets(found.tags if found else {}, decisions.config.role_tag))
 
 
 def legacy_response(report: Report) -> bytes:

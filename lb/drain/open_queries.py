@@ -1,14 +1,14 @@
 """The queries of members that await a response, and when each gets it. This module does no I/O.
 
 `lb.drain.responder` and the simulator pass in each query and each poll of the load balancer, and send the
-responses that `OpenQueries` returns.
+responses that `DrainQueries` returns.
 """
 
 from collections.abc import Iterable
 from typing import NamedTuple
 
 from gossip.drain import hold_query, protocol
-from gossip.drain.hold_query import Request
+from gossip.drain.hold_query import HoldRequest
 from gossip.serf.queries import IncomingQuery
 from lb.drain.hold_inquiry import (
     HoldInquiry,
@@ -36,7 +36,7 @@ INQUIRY_MEMORY = 10.0
 TOO_FEW = "its backend has no more servers than min_backends"
 
 
-class Response(NamedTuple):
+class PendingResponse(NamedTuple):
     """A response to send to all `queries`. `leave` is the leave that it ends, if any."""
 
     queries: list[IncomingQuery]
@@ -45,14 +45,14 @@ class Response(NamedTuple):
 
 
 class _OpenInquiry:
-    def __init__(self, inquiry: HoldInquiry, request: Request) -> None:
+    def __init__(self, inquiry: HoldInquiry, request: HoldRequest) -> None:
         self.inquiry = inquiry
         self.request = request
         self.query: IncomingQuery | None = None  # the latest one, until it is answered
         self.due = 0.0
 
 
-class OpenQueries:
+class DrainQueries:
     """The open queries at one load balancer. Times are on the clock of its agent."""
 
     def __init__(self, decisions: Reconciler, now: float) -> None:
@@ -106,11 +106,13 @@ class OpenQueries:
             self._inquire(
                 query, query.payload, legacy_request(member, query.payload, self._decisions), due, now
             )
-        elif (request := hold_query.decode(query.payload, Request)) is not None:
+        elif (request := hold_query.decode(query.payload, HoldRequest)) is not None:
             topic = request.id, request.question, request.targets
             self._inquire(query, topic, request, min(due, now + request.wait), now)
 
-    def _inquire(self, query: IncomingQuery, topic: object, request: Request, due: float, now: float) -> None:
+    def _inquire(
+        self, query: IncomingQuery, topic: object, request: HoldRequest, due: float, now: float
+    ) -> None:
         self._inquiries = {
             key: each for key, each in self._inquiries.items() if now < each.due + INQUIRY_MEMORY
         }
@@ -123,11 +125,11 @@ class OpenQueries:
         entry = self._inquiries[key]
         entry.request, entry.query, entry.due = request, query, due
 
-    def respond(self, usage: Usage | None, now: float, blocker: str = "") -> list[Response]:
+    def respond(self, usage: Usage | None, now: float, blocker: str = "") -> list[PendingResponse]:
         """Return the responses that are due. `usage` is None if the poll has failed or was not needed."""
         return [*self._end_leaves(usage, now, blocker), *self._report(usage, now, blocker)]
 
-    def _end_leaves(self, usage: Usage | None, now: float, blocker: str) -> Iterable[Response]:
+    def _end_leaves(self, usage: Usage | None, now: float, blocker: str) -> Iterable[PendingResponse]:
         for key, (leave, queries) in list(self._leaves.items()):
             if usage is not None and leave.servers:
                 leave.observe(usage)
@@ -137,14 +139,14 @@ class OpenQueries:
                 payload = leave.response(blocker or (TOO_FEW if is_kept else ""))
                 if not payload.startswith(protocol.SERVING):
                     self._departures.release(leave, self._decisions, now)
-                yield Response(queries, payload, leave)
+                yield PendingResponse(queries, payload, leave)
 
-    def _report(self, usage: Usage | None, now: float, blocker: str) -> Iterable[Response]:
+    def _report(self, usage: Usage | None, now: float, blocker: str) -> Iterable[PendingResponse]:
         for entry in self._asking:
             report = entry.inquiry.report(entry.request, self._decisions, usage, now, blocker)
             if entry.query is not None and (is_worth_sending(report) or now >= entry.due):
                 is_legacy = entry.query.name == protocol.USE
-                yield Response(
+                yield PendingResponse(
                     [entry.query], legacy_response(report) if is_legacy else hold_query.encode(report)
                 )
                 entry.query = None

@@ -15,7 +15,7 @@ from gossip.settings.duration import Seconds
 from gossip.wire.address import unpack_address
 from lb.balancer import DrainingBalancer
 from lb.drain.leave_progress import LeaveProgress
-from lb.drain.open_queries import BUSY_INTERVAL, MARGIN, QUERY_NAMES, OpenQueries, Response
+from lb.drain.open_queries import BUSY_INTERVAL, MARGIN, QUERY_NAMES, DrainQueries, PendingResponse
 from lb.policy.reconciler import Reconciler
 
 MIN_POLL_TIME = 0.5
@@ -37,7 +37,7 @@ class DrainResponder:
         self._agent = agent
         self._balancer = balancer
         self._blocker = blocker
-        self._queries = OpenQueries(decisions, trio.current_time())
+        self._queries = DrainQueries(decisions, trio.current_time())
         self._has_queries = trio.Event()
         self._logged_until: dict[str, float] = {}  # each leave is logged once, although it asks repeatedly
 
@@ -89,7 +89,7 @@ class DrainResponder:
         with trio.move_on_after(MIN_POLL_TIME):
             await self._balancer.mark_down(leave.servers)
 
-    def _send(self, response: Response) -> None:
+    def _send(self, response: PendingResponse) -> None:
         for query in response.queries:
             with suppress(LocalProtocolError):  # this query has timed out
                 self._agent.queries.respond(query, response.payload)

@@ -5,7 +5,7 @@ Everything follows from the members' current tags, so a load balancer that resta
 
 from collections.abc import Iterator, Sequence
 
-from gossip.drain.hold_query import Report, Request, Verdict
+from gossip.drain.hold_query import HoldRequest, Report, Verdict
 from gossip.drain.holds import Phase, holds_in
 from gossip.drain.turns import Deploy, Turn, deploy_limit, turn
 from gossip.serf.members import MemberStatus
@@ -20,7 +20,7 @@ MAX_NAMES = 3
 
 
 def turn_report(
-    member: str, request: Request, backends: Sequence[str], decisions: Reconciler, now: float
+    member: str, request: HoldRequest, backends: Sequence[str], decisions: Reconciler, now: float
 ) -> Report:
     """Return whether the deploy of `member` may start in all its `backends`."""
     reports = [Report(Verdict.YES)]

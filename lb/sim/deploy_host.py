@@ -1,4 +1,4 @@
-"""The simulated `gossip.drain.host.Host`: runs the real ``gossip deploy`` coroutine on virtual time.
+"""The simulated `gossip.drain.host.DeployHost`: runs the real ``gossip deploy`` coroutine on virtual time.
 
 The deploy changes the tags of a simulated agent, and its Serf queries cross the simulated network. Its
 command stops the host's server, and starts the new release.
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections import deque
     from collections.abc import Callable, Collection, Generator, Mapping, Sequence
 
-    from gossip.drain.outcome import Options, Outcome
+    from gossip.drain.outcome import DeployOutcome, Options
     from gossip.drain.targets import Endpoint
     from gossip.serf.effects import Effect
     from gossip.sim.cluster import Cluster
@@ -66,9 +66,9 @@ class SimulatedDeploy:
         self.name = name
         self.options = options
         self.on_command: Callable[[], None] = lambda: None  # called when the command starts
-        self.on_exit: Callable[[Outcome], None] = lambda _: None
+        self.on_exit: Callable[[DeployOutcome], None] = lambda _: None
         self.is_running = True
-        self.outcome: Outcome | None = None  # stays None if the process is killed or finds no agent
+        self.outcome: DeployOutcome | None = None  # stays None if the process is killed or finds no agent
         self.warnings: list[str] = []
         self.is_command_running = False
         self.command_ended_at = 0.0
@@ -146,7 +146,7 @@ class SimulatedDeploy:
         self._agent = None
         return AgentLostError(str(reason))
 
-    # --- the methods of `gossip.drain.host.Host`
+    # --- the methods of `gossip.drain.host.DeployHost`
 
     def now(self) -> float:
         """Return the monotonic time."""

@@ -21,7 +21,7 @@ from lb.sim.roles import BACKEND, POOL
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from gossip.drain.outcome import Outcome
+    from gossip.drain.outcome import DeployOutcome
     from lb.policy.plan import Server
     from lb.sim.balancer import SimulatedBalancer
     from lb.sim.deploy_host import SimulatedDeploy, Site
@@ -93,7 +93,7 @@ class DeployCheck:
             if len(connected) > deploy_limit(PLAN.max_unavailable, len(peers)):
                 self._fail(MAX_UNAVAILABLE, f"{name} has allowed {', '.join(map(str, connected))}")
 
-    def note_exit(self, deploy: SimulatedDeploy, outcome: Outcome) -> None:
+    def note_exit(self, deploy: SimulatedDeploy, outcome: DeployOutcome) -> None:
         """Check the outcome of `deploy`."""
         if outcome.exit_code or _has_warned(deploy, _NO_BALANCER, ""):
             return

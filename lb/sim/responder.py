@@ -1,4 +1,4 @@
-"""The simulator's counterpart of `lb.drain.responder`: passes Serf queries to the real `OpenQueries`."""
+"""The simulator's counterpart of `lb.drain.responder`: passes Serf queries to the real `DrainQueries`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from gossip.errors import LocalProtocolError
 from gossip.serf.effects import QueryReceived
 from gossip.sim.host import PauseMode
-from lb.drain.open_queries import QUERY_NAMES, OpenQueries
+from lb.drain.open_queries import QUERY_NAMES, DrainQueries
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -31,7 +31,7 @@ class SimulatedResponder:
         self._node = host.node
         self._decisions = decisions
         self._haproxy = haproxy
-        self._queries = OpenQueries(decisions, cluster.now + host.offset)
+        self._queries = DrainQueries(decisions, cluster.now + host.offset)
         self._is_polling = False
 
     def observe(self, effects: Sequence[Effect]) -> None:

@@ -17,7 +17,7 @@ import trio
 from gossip.agent import service
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.service import Agent
-from lb.demo.load import Load, Target
+from lb.demo.load import Load, LoadTarget
 from lb.haproxy.config.parser import configured_servers, is_unedited_generated
 from lb.haproxy.files.config_file import content_digest
 from lb.haproxy.process.validate import Validator
@@ -43,7 +43,7 @@ class CrashingBalancer:
 
     def __init__(self, site: HAProxySite) -> None:
         self.site = site
-        self.load = Load(Target(HOST, site.port))
+        self.load = Load(LoadTarget(HOST, site.port))
         self.ports: dict[str, int] = {}
         self.mover: Agent
         self.kills = 0

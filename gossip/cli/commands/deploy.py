@@ -14,10 +14,10 @@ from gossip.errors import CommandFailedError, ConfigError, os_reason
 from gossip.settings.duration import parse_duration
 
 if TYPE_CHECKING:
-    from gossip.drain.host import Host
-    from gossip.drain.outcome import Options, Outcome
+    from gossip.drain.host import DeployHost
+    from gossip.drain.outcome import DeployOutcome, Options
 
-    Procedure = Callable[[Host, Options], Coroutine[None, None, Outcome]]
+    Procedure = Callable[[DeployHost, Options], Coroutine[None, None, DeployOutcome]]
 
 ID_BYTES = 3
 P = ParamSpec("P")

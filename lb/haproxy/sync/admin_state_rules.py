@@ -23,15 +23,8 @@ def required_commands(
 ) -> tuple[dict[ServerName, AdminState], WorkerRecord]:
     """Return the states to set, and the record that describes the worker once they are set.
 
-    HAProxy adds and deletes a server through the MAINT state. If those commands were cut short, the server is
-    still ``in_transition``, and its MAINT state is ended instead of being recorded as an operator's.
-
-    Args:
-        record: who has set which state so far.
-        observed: the worker's states. None stands for a server that haproxy.cfg disables.
-        to_drain: the servers that should get no new requests. Servers that await deletion are drained too.
-        appeared: the servers that HAProxy has just created, and which have therefore lost their states.
-        to_disable: the servers that should be in maintenance.
+    In `observed`, None stands for a server that haproxy.cfg disables. The servers that have `appeared` were
+    just created by HAProxy, and have lost their states. Servers that await deletion are drained.
     """
     ours, manual, retired = set(record.drained), dict(record.manual), set(record.retired)
     absent_manual = {name: state for name, state in manual.items() if name not in observed or name in retired}
@@ -42,22 +35,18 @@ def required_commands(
     present_manual: dict[ServerName, AdminState] = {}
     commands: dict[ServerName, AdminState] = {}
     stuck = set(interrupted(record, observed))
+    our_maintenance = stuck.union(record.disabled)
     for name, state in observed.items():
         if state is None:
             continue
         is_manual_drain = state is AdminState.DRAIN and name not in ours
-        if is_manual_drain or (
-            state is AdminState.MAINT and name not in stuck and name not in record.disabled
-        ):
+        if is_manual_drain or (state is AdminState.MAINT and name not in our_maintenance):
             wanted, is_ours = AdminState(state), False
         elif name in manual and name not in retired and (name in appeared or name in stuck):
             wanted, is_ours = manual[name], False
         else:
-            wanted = AdminState.DRAIN if name in to_drain or name in retired else AdminState.READY
-            wanted = AdminState.MAINT if name in to_disable and name not in retired else wanted
-            is_ours = (
-                AdminState.DRAIN in (state, wanted) or name in record.disabled or wanted is AdminState.MAINT
-            )
+            wanted = AdminState.DRAIN if name in retired else _policy_state(name, to_drain, to_disable)
+            is_ours = wanted is not AdminState.READY or state is AdminState.DRAIN or name in record.disabled
             disabled += [name] if is_ours and AdminState.MAINT in (state, wanted) else []
         if is_ours:
             drained.append(name)
@@ -76,8 +65,20 @@ def required_commands(
     )
 
 
+def _policy_state(
+    name: ServerName, to_drain: Collection[ServerName], to_disable: Collection[ServerName]
+) -> AdminState:
+    if name in to_disable:
+        return AdminState.MAINT
+    return AdminState.DRAIN if name in to_drain else AdminState.READY
+
+
 def interrupted(record: WorkerRecord, observed: Mapping[ServerName, AdminState | None]) -> list[ServerName]:
-    """Return the servers that are still wanted, and that unfinished commands have left in maintenance."""
+    """Return the servers that are still wanted, and that unfinished commands have left in maintenance.
+
+    HAProxy adds and deletes a server through the MAINT state. If those commands were cut short, that state
+    must be ended instead of being recorded as an operator's.
+    """
     retired = set(record.retired)
     return [
         name

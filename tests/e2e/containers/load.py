@@ -9,7 +9,7 @@ from pathlib import Path
 
 import trio
 
-from lb.demo.load import Load, Tally, Target
+from lb.demo.load import Load, LoadTarget, Tally
 from tests.e2e.containers.engine import Address, Images, Standalone, docker
 from tests.e2e.containers.sender import send
 from tests.support.waiting import eventually
@@ -20,7 +20,7 @@ SENDER = Path(__file__).with_name("sender.py")
 @contextmanager
 def requests(address: Address, rate: float) -> Iterator[Tally]:
     """Send `rate` requests per second, half of them on new connections, and yield the tally."""
-    load = Load(Target(*address))
+    load = Load(LoadTarget(*address))
     started = threading.Event()
     token: list[trio.lowlevel.TrioToken] = []
 

@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager, suppress
 import trio
 
 from lb.demo.http import HttpError
-from lb.demo.load import ClientConnection, Target
+from lb.demo.load import ClientConnection, LoadTarget
 from tests.e2e.containers.engine import Address
 
 REQUEST_TIMEOUT = 2.0
@@ -33,7 +33,7 @@ class Outage:
 async def _ask(address: Address, outage: Outage) -> None:
     outage.sent += 1
     outage.failed += 1
-    connection = ClientConnection(Target(*address))
+    connection = ClientConnection(LoadTarget(*address))
     with (
         suppress(OSError, trio.BrokenResourceError, trio.TooSlowError, HttpError),
         trio.fail_after(REQUEST_TIMEOUT),

@@ -11,7 +11,7 @@ from random import Random
 
 import trio
 
-from lb.demo.load import Load, Target
+from lb.demo.load import Load, LoadTarget
 
 CLIENTS = 10
 """The number of keep-alive clients. They send often, because an idle connection may be closed at any time."""
@@ -28,13 +28,13 @@ async def send(load: Load, rate: float) -> None:
 
 
 async def main(host: str, port: str, rate: str, *others: str) -> None:
-    load = Load(Target(host, int(port)))
+    load = Load(LoadTarget(host, int(port)))
     with trio.open_signal_receiver(signal.SIGTERM) as signals:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(send, load, float(rate))
             loads = [load]
             for method, path, its_rate in zip(*[iter(others)] * 3, strict=True):
-                loads.append(other := Load(Target(host, int(port), method, path)))
+                loads.append(other := Load(LoadTarget(host, int(port), method, path)))
                 other.tally = load.tally
                 fresh = 0.5 if float(its_rate) >= CLIENTS else 1.0
                 nursery.start_soon(other.run_open_loop, float(its_rate), fresh, Random(2))

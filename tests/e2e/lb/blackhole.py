@@ -15,7 +15,7 @@ from random import Random
 import trio
 
 from gossip.serf.members import MemberStatus
-from lb.demo.load import Load, Target
+from lb.demo.load import Load, LoadTarget
 from lb.demo.web import WebServer
 from lb.policy.plan import MemberFact
 from tests.support.real_haproxy import HOST, HAProxySite
@@ -47,7 +47,7 @@ async def perform(directory: Path) -> dict[str, object]:
         MemberFact(f"h{n}", MemberStatus.ALIVE, address(n), {"role": "backend", "port": str(PORT)})
         for n in numbers
     ]
-    load = Load(Target(HOST, site.port))
+    load = Load(LoadTarget(HOST, site.port))
     async with trio.open_nursery() as nursery:
         for n in numbers:
             await nursery.start(partial(WebServer(f"h{n}", ANSWER_DELAY).run, address(n), PORT))

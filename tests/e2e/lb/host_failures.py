@@ -19,7 +19,7 @@ from typing import Any
 import trio
 from msgspec import Struct, json
 
-from lb.demo.load import ClientConnection, Load, Target
+from lb.demo.load import ClientConnection, Load, LoadTarget
 from lb.haproxy.api.client import HAProxy, Sockets
 from lb.haproxy.config.parser import configured_servers
 from tests.compat.versions import program_of
@@ -84,7 +84,7 @@ class Request(Struct, frozen=True):
 class RecordingLoad(Load):
     """A load generator that records every request."""
 
-    def __init__(self, target: Target) -> None:
+    def __init__(self, target: LoadTarget) -> None:
         super().__init__(target)
         self.requests: list[Request] = []
         self._answered = 0
@@ -217,7 +217,7 @@ async def perform(case: Case, folder: Path) -> dict[str, object]:
         site.start_balancer(case.version)
         await eventually_async(site.haproxy.identity, TIMEOUT)
         victims, doomed = await populate(site, case)
-        load = RecordingLoad(Target(site.front, FRONT))
+        load = RecordingLoad(LoadTarget(site.front, FRONT))
         nursery.start_soon(load.run_open_loop, case.rate, 0.5, Random(4))
         await trio.sleep(case.before)
         swaps, before = len(site.swaps()), await site.haproxy.master.processes()

@@ -13,7 +13,7 @@ from statistics import median
 import pytest
 import trio
 
-from lb.demo.load import Load, Target
+from lb.demo.load import Load, LoadTarget
 from lb.haproxy.files.config_file import ConfigFile, content_digest
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync.applier import ApplierSettings, DesiredConfig
@@ -106,7 +106,7 @@ async def test_50_swaps_by_reload_under_50_000_requests_lose_none(
             applier = make_applier(
                 sync_target(site, file), ApplierSettings(min_reload_interval=0.0, mode=Mode.RELOAD)
             )
-            load = Load(Target(HOST, site.port))
+            load = Load(LoadTarget(HOST, site.port))
             reloads: list[float] = []
             async with trio.open_nursery() as nursery:
                 for _ in range(10):

@@ -9,7 +9,7 @@ from random import Random
 import pytest
 import trio
 
-from lb.demo.load import Load, Target
+from lb.demo.load import Load, LoadTarget
 from lb.demo.web import WebServer
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
@@ -72,7 +72,7 @@ async def test_a_server_beside_a_thousand_others_serves_soon(
 ) -> None:
     site = HAProxySite(tmp_path)
     many = {f"s{number}": 1 + number for number in range(1000)}  # nobody listens there
-    load = Load(Target(HOST, site.port))
+    load = Load(LoadTarget(HOST, site.port))
     async with (
         web_servers("new") as ports,
         applying(site, site.content(many), mode=mode) as applier,
@@ -93,7 +93,7 @@ async def test_reloads_cut_no_long_request_and_leave_nothing_behind(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     site = HAProxySite(tmp_path)
-    load = Load(Target(HOST, site.port))
+    load = Load(LoadTarget(HOST, site.port))
     async with web_servers("slow", delay=1.0) as slow, web_servers("quick") as quick:
         contents = [site.content(slow), site.content(slow | quick)]
         async with applying(site, contents[0], mode=Mode.RELOAD) as applier:
@@ -124,7 +124,7 @@ async def test_a_member_that_is_announced_before_its_server_listens_fails_no_req
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     site, late = HAProxySite(tmp_path), WebServer("late")
-    load = Load(Target(HOST, site.port))
+    load = Load(LoadTarget(HOST, site.port))
     async with (
         web_servers("a") as ports,
         applying(site, site.content(ports)) as applier,

@@ -14,7 +14,7 @@ from random import Random
 import pytest
 import trio
 
-from lb.demo.load import Load, Target
+from lb.demo.load import Load, LoadTarget
 from lb.haproxy.render.renderer import default_template
 from lb.haproxy.sync.worker_record import RECORD_NAME
 from tests.e2e.lb.acceptance_harness import show
@@ -37,7 +37,7 @@ class LoadedSite(HAProxySite):
 
     def __init__(self, directory: Path, cluster: agents.Agents) -> None:
         super().__init__(directory)
-        self.load = Load(Target(HOST, self.port))
+        self.load = Load(LoadTarget(HOST, self.port))
         self.cluster = cluster
         self.log = directory / "lb.log"
         self.bugs = directory / "bugs"

@@ -11,7 +11,7 @@ from random import Random
 import pytest
 import trio
 
-from lb.demo.load import Load, Target
+from lb.demo.load import Load, LoadTarget
 from lb.haproxy.config.managed_block import remove_managed_blocks
 from tests.e2e.lb.acceptance_harness import show, wait_listening
 from tests.integration.lb.run_harness import balancing
@@ -48,7 +48,7 @@ async def test_a_stop_and_a_kill_lose_no_request(tmp_path: Path, capsys: pytest.
         async with balancing(site, **FLAGS) as scene, trio.open_nursery() as nursery:
             agents = {name: await scene.join_server(name, webs[name][1]) for name in names}
             await scene.runs(*names)
-            load = Load(Target(HOST, site.port))
+            load = Load(LoadTarget(HOST, site.port))
             nursery.start_soon(load.run_open_loop, 50.0, 1.0, Random(1))
             agents["a"].request_leave()
             webs["a"][0].send_signal(signal.SIGTERM)

@@ -8,9 +8,9 @@ from gossip.drain.hold_query import (
     MAX_KNOWN_FAILURES,
     MAX_REASON,
     Counters,
+    HoldRequest,
     Question,
     Report,
-    Request,
     Verdict,
     decode,
     encode,
@@ -28,21 +28,21 @@ counts = st.integers(0, 2**48)
 @example(b'{"verdict":"yes","reason":"\xff"}')
 @example(b"cut " + b"9" * 1000)
 def test_an_arbitrary_payload_is_rejected_without_an_exception(payload):
-    assert decode(payload, Request) is None
+    assert decode(payload, HoldRequest) is None
     assert decode(payload, Report) is None
     assert legacy_report(payload).verdict in Verdict
 
 
 def test_a_deeply_nested_payload_is_rejected():
     assert (
-        decode(b'{"x":' + b"[" * 1019, Request) is None
+        decode(b'{"x":' + b"[" * 1019, HoldRequest) is None
     )  # not an example: Hypothesis raises the recursion limit
 
 
 def test_ordinary_messages_arrive_unchanged():
-    request = Request(Question.TURN, "abc123", (Target("web", "80"),), 7, 1.5, ("def456",))
+    request = HoldRequest(Question.TURN, "abc123", (Target("web", "80"),), 7, 1.5, ("def456",))
     report = Report(Verdict.YES, "x" * MAX_REASON, ("api", "web"), counters={"web": Counters(9, 1, 90, 0)})
-    assert decode(encode(request), Request) == request
+    assert decode(encode(request), HoldRequest) == request
     assert decode(encode(report), Report) == report
 
 
@@ -65,8 +65,8 @@ def test_every_report_fits_and_keeps_its_verdict(verdict, reason, counters):
 def test_every_request_fits_and_never_forgets_a_known_failure(services, failures):
     targets = tuple(Target(f"app-{number}") for number in range(services))
     known = tuple(f"{number:06x}" for number in range(failures))
-    payload = encode(Request(Question.TURN, "abc123", targets, 2**32 - 1, 1.5, known))
+    payload = encode(HoldRequest(Question.TURN, "abc123", targets, 2**32 - 1, 1.5, known))
     assert len(payload) <= ROOM
-    request = decode(payload, Request)
+    request = decode(payload, HoldRequest)
     assert request.targets == targets
     assert request.known_failures in (known, None)

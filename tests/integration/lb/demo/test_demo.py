@@ -19,12 +19,12 @@ from lb.cli import run as gossip_lb
 from lb.demo import load as load_module
 from lb.demo.cluster import DemoCluster
 from lb.demo.http import MAX_BODY_BYTES, HttpError, make_request, make_response, parse_response_head
-from lb.demo.load import ClientConnection, Load, Target
+from lb.demo.load import ClientConnection, Load, LoadTarget
 from lb.demo.log_reader import LogReader
 from lb.demo.processes import ChildProcesses
 from lb.demo.runner import DemoRun, run_demo
 from lb.demo.sandbox import NoFreeAddressesError, Sandbox, choose_block
-from lb.demo.scenario import ExpectationError, Scenario, SummaryRow, inspection_commands
+from lb.demo.scenario import DemoScenario, ExpectationError, SummaryRow, inspection_commands
 from lb.demo.screen import Screen, summary
 from lb.demo.timeline import Timeline, TimelineLine
 from lb.demo.web import WebServer, serve_until_signal
@@ -72,7 +72,7 @@ def test_largest_body_is_accepted() -> None:
 
 
 async def answered(port: int, *, closes: bool = False) -> tuple[int, str, bool]:
-    connection = ClientConnection(Target(HOST, port))
+    connection = ClientConnection(LoadTarget(HOST, port))
     try:
         return await connection.get(closes=closes)
     finally:
@@ -82,7 +82,7 @@ async def answered(port: int, *, closes: bool = False) -> tuple[int, str, bool]:
 @pytest.mark.trio
 async def test_server_responds_with_its_name_and_supports_keep_alive() -> None:
     async with web_servers("web-1") as ports:
-        connection = ClientConnection(Target(HOST, ports["web-1"]))
+        connection = ClientConnection(LoadTarget(HOST, ports["web-1"]))
         assert await connection.get(closes=False) == (200, "web-1", True)
         assert await connection.get(closes=False) == (200, "web-1", True)
         assert await connection.get(closes=True) == (200, "web-1", False)
@@ -185,7 +185,7 @@ class trio_listener:  # noqa: N801 - used like a function
 @pytest.mark.trio
 async def test_open_loop_keeps_its_rate_when_responses_are_slow() -> None:
     async with web_servers("web-1", delay=0.2) as ports:
-        load = Load(Target(HOST, ports["web-1"]))
+        load = Load(LoadTarget(HOST, ports["web-1"]))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(load.run_open_loop, 100.0, 0.3, Random(1))
             start = trio.current_time()
@@ -202,7 +202,7 @@ async def test_open_loop_keeps_its_rate_when_responses_are_slow() -> None:
 async def test_open_loop_counts_requests_over_the_limit_as_failed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(load_module, "MAX_IN_FLIGHT", 3)
     async with web_servers("web-1", delay=0.5) as ports:
-        load = Load(Target(HOST, ports["web-1"]))
+        load = Load(LoadTarget(HOST, ports["web-1"]))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(load.run_open_loop, 1000.0, 0.0, Random(1))
             await eventually_async(lambda: load.tally.failures["too many in flight"] > 0)
@@ -214,7 +214,7 @@ async def test_open_loop_counts_requests_over_the_limit_as_failed(monkeypatch: p
 async def test_idle_connections_of_the_load_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(load_module, "MAX_IDLE", 1)
     async with web_servers("web-1", delay=0.05) as ports:
-        load = Load(Target(HOST, ports["web-1"]))
+        load = Load(LoadTarget(HOST, ports["web-1"]))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(load.run_open_loop, 500.0, 0.0, Random(1))
             await eventually_async(lambda: load.tally.answered >= 30)
@@ -249,7 +249,7 @@ async def _serve_once(reply: bytes, port: int, task_status) -> None:
 )
 async def test_anything_but_a_complete_200_response_counts_as_failed(reply: bytes, reason: str) -> None:
     port = free_port()
-    load = Load(Target(HOST, port))
+    load = Load(LoadTarget(HOST, port))
     async with trio.open_nursery() as nursery:
         await nursery.start(_serve_once, reply, port)
         nursery.start_soon(partial(load.run_client, keep_alive=False, think=lambda: 0.01))
@@ -262,11 +262,11 @@ async def test_anything_but_a_complete_200_response_counts_as_failed(reply: byte
 
 @pytest.mark.trio
 async def test_refused_connection_and_timeout_count_as_failed(monkeypatch: pytest.MonkeyPatch) -> None:
-    load = Load(Target(HOST, 1))
-    await load._request(ClientConnection(Target(HOST, 1)), closes=True)
+    load = Load(LoadTarget(HOST, 1))
+    await load._request(ClientConnection(LoadTarget(HOST, 1)), closes=True)
     monkeypatch.setattr(load_module, "REQUEST_TIMEOUT", 0.05)
     async with web_servers("web-1", delay=5.0) as ports:
-        connection = ClientConnection(Target(HOST, ports["web-1"]))
+        connection = ClientConnection(LoadTarget(HOST, ports["web-1"]))
         await load._request(connection, closes=True)
         connection.close()
     assert load.tally.failures["timed out"] == 1
@@ -275,13 +275,13 @@ async def test_refused_connection_and_timeout_count_as_failed(monkeypatch: pytes
 
 @pytest.mark.trio
 async def test_reset_connection_counts_as_failed() -> None:
-    load = Load(Target(HOST, 1))
+    load = Load(LoadTarget(HOST, 1))
 
     class Broken(ClientConnection):
         async def get(self, *, closes: bool) -> tuple[int, str, bool]:
             raise trio.BrokenResourceError
 
-    await load._request(Broken(Target(HOST, 1)), closes=True)
+    await load._request(Broken(LoadTarget(HOST, 1)), closes=True)
     assert load.tally.failures == {"connection lost": 1}
 
 
@@ -385,12 +385,12 @@ def test_log_reader_records_members_updates_and_errors() -> None:
     assert log_reader.last_output == "Traceback"
 
 
-def make_scenario(tmp_path: Path) -> tuple[Scenario, Load, LogReader]:
+def make_scenario(tmp_path: Path) -> tuple[DemoScenario, Load, LogReader]:
     timeline = quiet()
     log_reader = LogReader(timeline)
-    load = Load(Target(HOST, 1))
+    load = Load(LoadTarget(HOST, 1))
     return (
-        Scenario(DemoCluster(Sandbox(1, tmp_path), log_reader), load, log_reader, timeline),
+        DemoScenario(DemoCluster(Sandbox(1, tmp_path), log_reader), load, log_reader, timeline),
         load,
         log_reader,
     )
@@ -600,10 +600,10 @@ def test_demo_fails_if_the_scenario_times_out(
 def test_keep_leaves_the_cluster_running_until_interrupted(
     folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    async def run_no_steps(self: Scenario, _nursery: trio.Nursery, _start_load: object) -> None:
+    async def run_no_steps(self: DemoScenario, _nursery: trio.Nursery, _start_load: object) -> None:
         self.step = "nothing"
 
-    monkeypatch.setattr(Scenario, "run", run_no_steps)
+    monkeypatch.setattr(DemoScenario, "run", run_no_steps)
     demo_run = DemoRun(Sandbox(choose_block(Random()), folder), is_live=True)
 
     async def run() -> int:

@@ -6,7 +6,7 @@ from functools import partial
 
 import trio
 
-from lb.demo.load import Load, Target
+from lb.demo.load import Load, LoadTarget
 from lb.demo.web import WebServer
 from lb.haproxy.render.renderer import default_template
 from tests.integration.lb.run_harness import Balanced, balancing
@@ -23,7 +23,7 @@ class Farm:
 
     def __init__(self, scene: Balanced, nursery: trio.Nursery) -> None:
         self.scene = scene
-        self.loads = [Load(Target(HOST, scene.site.port, method)) for method in ("GET", "POST")]
+        self.loads = [Load(LoadTarget(HOST, scene.site.port, method)) for method in ("GET", "POST")]
         self._nursery = nursery
         self._running: dict[str, trio.CancelScope] = {}
 

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from gossip.drain.hold_query import Question, Request, Verdict, tags_digest
+from gossip.drain.hold_query import HoldRequest, Question, Verdict, tags_digest
 from gossip.drain.holds import Target
 from gossip.drain.protocol import HELD, NOT_MINE, UNUSED, USED
 from lb.drain.hold_inquiry import HoldInquiry, legacy_request, legacy_response
@@ -17,7 +17,7 @@ from tests.unit.serf.harness import Rig
 UP = ServerUsage(Traffic.ACTIVE, health=Health.UP, is_checked=True)
 DOWN = ServerUsage(Traffic.DOWN, health=Health.DOWN, is_checked=True, status="DOWN, code 503")
 USAGE = {("web", "a"): UP, ("api", "a"): UP, ("web", "b"): UP}
-USE_WEB = Request(Question.USE, "id", (Target("web"),))
+USE_WEB = HoldRequest(Question.USE, "id", (Target("web"),))
 
 
 class Balancer:

@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 import trio
 
-from lb.demo.load import Load, Target
+from lb.demo.load import Load, LoadTarget
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError, UnreachableError
 from lb.haproxy.api.master import ReloadError
@@ -122,7 +122,7 @@ async def test_reload_applies_a_new_port_and_keeps_a_dead_server_down(site: HAPr
 @pytest.mark.trio
 async def test_drained_servers_get_no_requests_and_stay_drained_after_a_reload(site: HAProxySite) -> None:
     async with web_servers("a", "b") as ports, site.running(site.content(ports)):
-        load = Load(Target(HOST, site.port))
+        load = Load(LoadTarget(HOST, site.port))
         await site.haproxy.runtime.set_states([web("a")], AdminState.DRAIN)
         site.config.write_bytes(site.content({**ports, "c": DEAD + 2}))
         await site.haproxy.load_config(site.content({**ports, "c": DEAD + 2}))
@@ -157,7 +157,7 @@ async def test_error_for_an_unknown_server_names_the_requested_state(site: HAPro
 @pytest.mark.trio
 async def test_five_reloads_under_load_drop_no_requests(site: HAProxySite) -> None:
     async with web_servers("a", "b") as ports, site.running(site.content(ports)):
-        load = Load(Target(HOST, site.port))
+        load = Load(LoadTarget(HOST, site.port))
         async with trio.open_nursery() as nursery:
             for _ in range(4):
                 nursery.start_soon(partial(load.run_client, keep_alive=True))

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from lb.demo.load import ClientConnection, Target
+from lb.demo.load import ClientConnection, LoadTarget
 from lb.haproxy.api.command_socket import UnreachableError
 from lb.haproxy.process.graceful_stop import main
 from lb.haproxy.process.master_process import haproxy_command
@@ -62,7 +62,7 @@ async def first_response(client: ClientConnection) -> None:
 @pytest.mark.haproxy
 async def test_stop_finishes_the_last_request_without_waiting_for_idle_connections(tmp_path: Path) -> None:
     site = HAProxySite(tmp_path)
-    idle, busy = (ClientConnection(Target(HOST, site.port)) for _ in range(2))
+    idle, busy = (ClientConnection(LoadTarget(HOST, site.port)) for _ in range(2))
     async with web_servers("slow", delay=1.0) as ports, serving(site, ports) as haproxy:
         await first_response(idle)
         began = trio.current_time()
@@ -80,7 +80,7 @@ async def test_stop_finishes_the_last_request_without_waiting_for_idle_connectio
 async def test_stop_during_a_reload_is_also_graceful(tmp_path: Path) -> None:
     site = HAProxySite(tmp_path)
     async with web_servers("slow", delay=1.0) as ports, serving(site, ports) as haproxy:
-        client = ClientConnection(Target(HOST, site.port))
+        client = ClientConnection(LoadTarget(HOST, site.port))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(first_response, client)
             await trio.sleep(0.1)

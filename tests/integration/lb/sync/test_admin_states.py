@@ -8,7 +8,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from lb.demo.load import Load, Target
+from lb.demo.load import Load, LoadTarget
 from lb.haproxy.api import statistics
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import CommandSocket
@@ -187,7 +187,7 @@ async def test_a_server_that_comes_drained_is_so_at_once_and_can_be_made_ready(s
 async def test_one_server_serves_while_two_take_turns(site):
     async with web_servers("a", "b") as ports, site.running(site.content(ports)):
         load, states = (
-            Load(Target(HOST, site.port)),
+            Load(LoadTarget(HOST, site.port)),
             sync_target(site).admin_states,
         )
         async with trio.open_nursery() as nursery:

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 import trio
 
-from lb.demo.load import Load, Target
+from lb.demo.load import Load, LoadTarget
 from lb.haproxy.config.parser import ServerName, configured_servers
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync.applier import MAX_REASON_LENGTH, ApplierSettings, DesiredConfig
@@ -342,7 +342,7 @@ async def test_reload_waits_for_old_workers_but_not_for_ever(
 ) -> None:
     config = msgspec.structs.replace(QUICK, max_old_workers=1, max_old_workers_wait=1.0, mode=Mode.RELOAD)
     async with web_servers("a", delay=5.0) as ports, site.running(site.content(ports)):
-        load = Load(Target(HOST, site.port))
+        load = Load(LoadTarget(HOST, site.port))
         async with trio.open_nursery() as nursery, applying(site, config) as applier:
             nursery.start_soon(partial(load.run_client, keep_alive=True))
             await eventually_async(lambda: load.tally.sent == 1)

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from lb.demo.http import make_response
-from lb.demo.load import Load, Target
+from lb.demo.load import Load, LoadTarget
 from lb.haproxy.config.parser import ServerName
 from tests.integration.lb.run_harness import Balanced, balancing
 from tests.integration.lb.sync.external_changes_harness import command
@@ -24,7 +24,7 @@ SILENT = ServerName("web", "silent")
 @asynccontextmanager
 async def with_unresponsive_server(site: HAProxySite, port: int) -> AsyncIterator[tuple[Balanced, Load]]:
     """Send load to two healthy servers and to one unresponsive server at `port`."""
-    load = Load(Target(HOST, site.port))
+    load = Load(LoadTarget(HOST, site.port))
     async with web_servers("a", "b") as ports, balancing(site) as scene, trio.open_nursery() as nursery:
         for name, at in (ports | {"silent": port}).items():
             await scene.join_server(name, at)
@@ -74,7 +74,7 @@ async def test_only_server_keeps_its_requests(site: HAProxySite, is_down: bool) 
             await scene.join("witness")
             await scene.join_server("silent", frozen.getsockname()[1])
             await scene.runs("silent")
-            load = Load(Target(HOST, site.port))
+            load = Load(LoadTarget(HOST, site.port))
             nursery.start_soon(partial(load.run_open_loop, 20.0, 1.0, Random(1)))
             await eventually_async(partial(waiting_requests, scene))
             if is_down:

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 import trio
 
-from lb.demo.load import ClientConnection, Load, Target
+from lb.demo.load import ClientConnection, Load, LoadTarget
 from lb.haproxy.config.parser import ServerName, renew_digest
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync import server_diff
@@ -80,7 +80,7 @@ async def replaced_under_a_request(
 ) -> AsyncIterator[tuple[ConfigApplier, Load]]:
     """Replace a server by another while it still answers a request."""
     old, new = site.content(slow), site.content(quick)
-    load = Load(Target(HOST, site.port))
+    load = Load(LoadTarget(HOST, site.port))
     async with site.running(old), trio.open_nursery() as nursery, applying(site) as applier:
         await start(site, applier, old)
         nursery.start_soon(partial(load.run_client, keep_alive=True))
@@ -239,7 +239,7 @@ async def test_a_server_that_returns_serves_even_if_it_was_deleted_a_moment_ago(
 ) -> None:
     async with web_servers("slow", delay=1.0) as slow, web_servers("b") as quick:
         both, one = site.content({**slow, **quick}), site.content(quick)
-        load = Load(Target(HOST, site.port))
+        load = Load(LoadTarget(HOST, site.port))
         async with site.running(both), trio.open_nursery() as nursery:
             async with applying(site) as applier:
                 await start(site, applier, both)
@@ -390,7 +390,7 @@ async def test_drain_reaches_the_clients_of_an_old_worker(site: HAProxySite) -> 
         await stack.enter_async_context(site.running(site.content(ports)))
         applier = await stack.enter_async_context(applying(site, config))
         await start(site, applier, site.content(ports))
-        clients = [ClientConnection(Target(HOST, site.port)) for _ in range(12)]
+        clients = [ClientConnection(LoadTarget(HOST, site.port)) for _ in range(12)]
         for client in clients:
             stack.callback(client.close)
         assert {await _name(client) for client in clients} == {"a", "b"}
