@@ -52,7 +52,7 @@ check: $(VENV)/ready  ## style, types, layers
 PURE := gossip/wire gossip/swim gossip/serf lb/policy lb/haproxy/render
 OWN := $(subst haproxy/,,$(subst gossip/,,$(PURE:%=--ignore tests/unit/%)))
 
-SITES := tests/e2e/availability tests/e2e/containers
+SITES := tests/e2e/availability tests/e2e/containers tests/e2e/deploys
 BY_FILE := $(BIN)/python -m pytest -q --dist loadfile --no-loadscope-reorder
 
 pure: $(VENV)/ready peers  ## the tests of the pure parts, which must cover them
