@@ -309,7 +309,8 @@ async def test_drained_servers_are_set_at_once_and_again_in_a_new_worker(
             return await drained() == ["a"]
 
         await eventually_async(only_a)
-        site.haproxy.reset_state_file()
+        await eventually_async(lambda: " a " in site.sockets.state_file.read_text())
+        site.haproxy.truncate_state_file()  # as with a configuration that loads no state file
         await site.haproxy.master.reload(trio.current_time() + 20)
         await eventually_async(only_a)
         applier._target.admin_states.drain(set())
