@@ -108,8 +108,8 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     services: Annotated[
         dict[str, str],
         Setting(
-            "Advertise a service on this host (as the tag svc.NAME). Load balancers add it as a server "
-            "to the backend NAME. Append @WEIGHT for a weight (0 to 256) or a share, as in web=8001@5%.",
+            "Advertise a service for the backend NAME (tag svc.NAME). "
+            "Append a weight or a share if needed: web=8001@5%.",
             "--service",
             "NAME=[IP:]PORT",
             adds=True,
