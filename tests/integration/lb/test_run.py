@@ -37,7 +37,8 @@ pytestmark = pytest.mark.haproxy
 async def test_servers_follow_members_that_come_change_fail_and_leave(
     site: HAProxySite, caplog: pytest.LogCaptureFixture
 ) -> None:
-    caplog.set_level("DEBUG")  # HAProxy's routine lines have this level
+    caplog.set_level("INFO")
+    caplog.set_level("DEBUG", "haproxy")  # HAProxy's routine lines have this level
     async with web_servers("a", "b", "b later") as ports, balancing(site) as scene:
         await scene.runs()
         leaver = await scene.join_server("a", ports["a"])
