@@ -9,23 +9,37 @@ from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 import trio
 
+from gossip.agent.node.driver import Driver
 from gossip.agent.state.holds_file import write_holds
 from gossip.drain.holds import Hold, holds_in, owner_event, with_holds
 from gossip.drain.protocol import BALANCER, ROLE, TAG
 from gossip.errors import LocalProtocolError, os_reason
-
-if TYPE_CHECKING:
-    from gossip.agent.agent import Agent
+from gossip.serf.members import SerfMember
 
 RESTART_GRACE = 10.0
 """Seconds after the agent's start in which a running deploy must reconnect."""
 WATCH_INTERVAL = 0.25
 
 log = logging.getLogger("gossip.agent")
+
+
+class HoldingAgent(Protocol):
+    """The parts of `gossip.agent.agent.Agent` that this module uses."""
+
+    driver: Driver
+
+    def members(self) -> list[SerfMember]:
+        """Return all known members."""
+
+    def set_tags(self, tags: Mapping[str, str]) -> int:
+        """Replace the agent's tags."""
+
+    def check_member(self, name: str) -> bool:
+        """Probe a member now."""
 
 
 class HoldKeeper:
@@ -38,7 +52,7 @@ class HoldKeeper:
         self._restored = {hold.id for hold in self._holds}
         self._changed = trio.Event()
 
-    def note(self, agent: "Agent") -> None:
+    def note(self, agent: HoldingAgent) -> None:
         """Save and announce the holds in the agent's tags, if they have changed."""
         if (holds := holds_in(agent.driver.node.tags)) == self._holds:
             return
@@ -52,7 +66,7 @@ class HoldKeeper:
             extra = {"file": self._path, "reason": os_reason(error)}
             log.warning("cannot save the holds: a restart of the agent would end a drain", extra=extra)
 
-    async def run(self, agent: "Agent") -> None:
+    async def run(self, agent: HoldingAgent) -> None:
         """End or fail abandoned holds, until cancelled."""
         grace_ends = trio.current_time() + RESTART_GRACE
         while True:
@@ -66,7 +80,7 @@ class HoldKeeper:
             self._changed = trio.Event()
             await self._changed.wait()
 
-    def _abandon(self, agent: "Agent", hold: Hold) -> None:
+    def _abandon(self, agent: HoldingAgent, hold: Hold) -> None:
         remains = hold.abandoned()
         others = [each for each in self._holds if each.id != hold.id]
         with suppress(LocalProtocolError):  # the agent is leaving, and its successor will do this
@@ -76,7 +90,7 @@ class HoldKeeper:
             log.warning("the process of a deploy has died", extra=extra)
 
 
-def notify_balancers(agent: "Agent") -> None:
+def notify_balancers(agent: HoldingAgent) -> None:
     """Ping every load balancer. The ping carries the new tags, which gossip may take a second to deliver."""
     for member in agent.members():
         if member.tags.get(ROLE) == BALANCER or TAG in member.tags:

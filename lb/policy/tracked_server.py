@@ -93,7 +93,10 @@ class TrackedServer:
             return False
         if status is not self.status:
             self.confirmed_since = None
-        if status is MemberStatus.ALIVE and self.status not in (MemberStatus.ALIVE, MemberStatus.NONE):
+        # A server that was never released has had no reason to stop, so its health check result still holds.
+        has_stayed = self.status is MemberStatus.LEAVING and self.released_until == -math.inf
+        was_away = self.status not in (MemberStatus.ALIVE, MemberStatus.NONE) and not has_stayed
+        if status is MemberStatus.ALIVE and was_away:
             self.returned_at, self.released_until = now, -math.inf
         self.status, self.registration, self.changed_at = status, registration, now
         self.said_by = said_by or (self.member,)

@@ -10,12 +10,12 @@ from collections import deque
 from typing import TYPE_CHECKING, NamedTuple
 
 from gossip.drain.holds import Hold, Kind, Phase, holds_in
-from gossip.ipc.overview_bodies import HoldEvent, HoldOverview
 from gossip.serf.members import MemberStatus
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
+    from gossip.ipc.overview_bodies import HoldEvent, HoldOverview
     from gossip.serf.members import SerfMember
 
 MAX_HOLD_EVENTS = 50
@@ -63,6 +63,8 @@ class HoldHistory:
 
     def events(self, to_unix_ms: Callable[[float], int]) -> tuple[HoldEvent, ...]:
         """Return the changes for the timeline. `to_unix_ms` converts a time on the monotonic clock."""
+        from gossip.ipc.overview_bodies import HoldEvent  # an idle agent does not load the IPC types
+
         return tuple(
             HoldEvent(to_unix_ms(each.at), each.member, each.phase, each.text) for each in self._changes
         )
@@ -77,6 +79,8 @@ def hold_rows(members: Iterable[SerfMember]) -> tuple[HoldOverview, ...]:
 
     The holds of members that have left are omitted, because no agent is there to end them.
     """
+    from gossip.ipc.overview_bodies import HoldOverview  # an idle agent does not load the IPC types
+
     rows = (
         HoldOverview(
             member=member.name,

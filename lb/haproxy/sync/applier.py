@@ -37,6 +37,7 @@ from lb.haproxy.config.parser import configured_servers, embedded_digest
 from lb.haproxy.files.config_file import ChangedError, RejectedError, content_digest
 from lb.haproxy.files.directory import SwapError
 from lb.haproxy.process.port_check import find_unbindable
+from lb.haproxy.sync.change_detector import has_same_user_lines
 from lb.haproxy.sync.freeze import Freeze, read_freeze, remove_freeze, write_freeze
 from lb.haproxy.sync.next_action import (
     Action,
@@ -306,6 +307,9 @@ class ConfigApplier:
         self, present: bytes | None, this_round: _Round, *, needs_reload: bool
     ) -> float | None:
         desired = this_round.desired
+        newer = self.desired if self.desired is not desired and self._target.changes.is_user_managed else None
+        if newer is not None and not has_same_user_lines(desired.content, newer.content):
+            return 0.0  # an edit was accepted during this round, and only the newer configuration has it
         try:
             if needs_reload:
                 _check_ports(present, desired.content)

@@ -154,7 +154,9 @@ def test_members_in_nomad_get_each_other_as_seeds_with_their_ports():
 def test_systemd_accepts_the_units(unit, tmp_path):
     if not shutil.which("systemd-analyze"):
         pytest.skip("systemd-analyze IS NOT INSTALLED: apt-get install systemd")
-    copy = tmp_path / unit.name
+    # An instance of a template needs the application's unit, which it is bound to.
+    (tmp_path / "shop.service").write_text("[Service]\nExecStart=/bin/true\n")
+    copy = tmp_path / unit.name.replace("@.", "@shop.")
     copy.write_text(
         unit.read_text().replace("/usr/bin/gossip-lb", "/bin/true").replace("/usr/bin/gossip", "/bin/true")
     )
@@ -165,7 +167,7 @@ def test_systemd_accepts_the_units(unit, tmp_path):
         check=False,
         timeout=60,
     )
-    complaints = [line for line in done.stderr.splitlines() if unit.name in line]
+    complaints = [line for line in done.stderr.splitlines() if copy.name in line]
     assert (done.returncode, complaints) == (0, [])
 
 

@@ -330,6 +330,7 @@ def test_released_server_does_not_take_over_from_an_unreleased_one(returning):
     lb = Balancer("web-1", "web-2")
     for member in returning:
         lb.observe(member, LEAVING)
+        lb.release(member)
         lb.observe(member, ALIVE)
         lb.advance(0.3)
     for member in returning if len(returning) == 2 else ("web-2", "web-1"):

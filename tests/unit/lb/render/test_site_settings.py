@@ -12,8 +12,15 @@ from lb.config_loader import conflict_warnings, load_lb_config
 from lb.daemon.base_config import find_base_config
 from lb.haproxy.config.parser import sections
 from lb.haproxy.files.origin import FileOnDisk
-from lb.haproxy.render.backend_settings import BackendSettings
-from lb.haproxy.render.https import Https, HttpsSettings
+from lb.haproxy.render.backend_settings import BackendSettings, max_unavailable_text
+from lb.haproxy.render.https import (
+    MAX_TRUSTED_PROXIES,
+    Https,
+    HttpsSettings,
+    check_trusted_proxies,
+    forwarding_rules,
+    is_https_line,
+)
 from lb.haproxy.render.renderer import Renderer, default_template
 from lb.haproxy.render.template_check import sample
 
@@ -168,3 +175,48 @@ def test_a_template_that_would_ignore_a_setting_is_rejected() -> None:
 def test_trusted_proxies_without_https_is_a_warning() -> None:
     (warning,) = conflict_warnings({"trusted_proxies": ("10.0.0.1",)}, None, {})
     assert warning.startswith("trusted_proxies has no effect without [lb.https]")
+
+
+@pytest.mark.parametrize(
+    ("settings", "message"),
+    [
+        ({"listen": ()}, "listen is empty"),
+        ({"redirect_port": 70000}, "redirect_port"),
+        ({"acme_account": "/account", "acme_thumbprint": "a" * 43}, "both given"),
+    ],
+)
+def test_contradictory_https_settings_are_rejected(settings, message):
+    with pytest.raises(ConfigError, match=message):
+        HttpsSettings(certificates="/certificates", **settings)
+
+
+def test_a_challenge_is_answered_before_there_is_a_certificate():
+    [rule] = Https(HttpsSettings(certificates="/c"), "/list", (), "a" * 43).rules()
+    assert f".{'a' * 43}" in rule
+    assert is_https_line(rule)
+    assert not is_https_line("http-request deny")
+
+
+def test_the_operators_own_forwardfor_is_not_repeated():
+    [rule] = forwarding_rules((), is_edge=False, has_forwardfor=True)
+    assert "X-Forwarded-Proto" in rule
+
+
+@pytest.mark.parametrize(
+    ("networks", "message"),
+    [(("10.0.0.1",) * (MAX_TRUSTED_PROXIES + 1), "exceed the limit"), (("proxy",), "not an address")],
+)
+def test_invalid_trusted_proxies_are_rejected(networks, message):
+    with pytest.raises(ConfigError, match=message):
+        check_trusted_proxies(networks)
+
+
+def test_max_unavailable_must_be_a_number_or_a_text():
+    with pytest.raises(ValueError, match="expected a number or a percentage"):
+        max_unavailable_text([1])
+
+
+def test_a_template_that_would_ignore_the_tunnel_timeout_is_rejected(tmp_path):
+    template = default_template().replace("config.timeout_tunnel", "'1h'")
+    with pytest.raises(ConfigError, match="has no effect on the template"):
+        render(load(tmp_path, '[lb.haproxy]\ntimeout_tunnel = "7s"\n'), template=template)
