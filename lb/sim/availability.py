@@ -5,7 +5,8 @@ A server *could answer* if all of these are true:
 - It has been accepting connections for at least `ARRIVAL_TIME`.
 - It is still running, and HAProxy can reach it.
 - The load balancer knows about it: its member is alive, or it is configured, or it is the backend's last
-  server. Being drained does not matter.
+  server. Being drained does not matter, unless gossip-lb is not running, because nothing can end a drain
+  then.
 
 When a server dies without warning, the servers that were out of rotation get `FAILOVER_TIME` to take over. A
 server that the load balancer has released as drained gets no such allowance. Another server must be serving

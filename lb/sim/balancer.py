@@ -290,6 +290,7 @@ class SimulatedBalancer:
             for address, process in self._servers.of(pool)
             if self._servers.connect(self._host, address) is process
             and not self._is_withdrawn(address, process)
+            and not (self.reconciler is None and self.haproxy.is_drained(pool, address))
             and not self._is_held(process)
         }
 

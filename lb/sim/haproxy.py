@@ -282,6 +282,13 @@ class SimulatedHAProxy:
         servers = (server for worker in workers for server in (*worker.removed, *worker.servers.values()))
         return sum(server.in_flight for server in servers if server.line.member == member)
 
+    def is_drained(self, backend: str, address: SocketAddress) -> bool:
+        """Return whether the current worker has drained the server of `backend` at `address`."""
+        servers = self._worker.servers.values() if self._worker is not None else ()
+        return any(
+            each.is_drained and (each.name.backend, each.address) == (backend, address) for each in servers
+        )
+
     def has_server(self, backend: str, address: SocketAddress) -> bool:
         """Return whether `backend` has a configured server at `address`."""
         return any((s.backend, s.host, s.port) == (backend, *address) for s in self._configured)

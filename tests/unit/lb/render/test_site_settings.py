@@ -181,6 +181,7 @@ def test_trusted_proxies_without_https_is_a_warning() -> None:
     ("settings", "message"),
     [
         ({"listen": ()}, "listen is empty"),
+        ({"acme_thumbprint": "short"}, "expected 43"),
         ({"redirect_port": 70000}, "redirect_port"),
         ({"acme_account": "/account", "acme_thumbprint": "a" * 43}, "both given"),
     ],
@@ -195,6 +196,7 @@ def test_a_challenge_is_answered_before_there_is_a_certificate():
     assert f".{'a' * 43}" in rule
     assert is_https_line(rule)
     assert not is_https_line("http-request deny")
+    assert not list(Https(HttpsSettings(certificates="/c"), "/list").rules())
 
 
 def test_the_operators_own_forwardfor_is_not_repeated():
@@ -220,3 +222,8 @@ def test_a_template_that_would_ignore_the_tunnel_timeout_is_rejected(tmp_path):
     template = default_template().replace("config.timeout_tunnel", "'1h'")
     with pytest.raises(ConfigError, match="has no effect on the template"):
         render(load(tmp_path, '[lb.haproxy]\ntimeout_tunnel = "7s"\n'), template=template)
+
+
+def test_a_health_check_host_with_a_space_is_rejected():
+    with pytest.raises(ConfigError, match="health_check_host"):
+        BackendSettings(health_check_host="shop example")
