@@ -181,9 +181,14 @@ def test_other_tag_changes_do_not_affect_containers(agent: Agent, start: Start) 
 def test_a_drained_service_stays_drained_while_all_its_containers_are_replaced(
     agent: Agent, start: Start
 ) -> None:
+    def tags_without_holds() -> dict[str, str]:
+        return {
+            tag: value for tag, value in agent.members()["host"].tags.items() if not tag.startswith("hold.")
+        }
+
     def wait_for_tag(name: str, value: str) -> None:
         expected = {"dc": "eu", "svc.db": "5432", name: value}
-        eventually(lambda: agent.members()["host"].tags == expected, 20, f"{name}={value}")
+        eventually(lambda: tags_without_holds() == expected, 20, f"{name}={value}")
 
     with start() as old:
         wait_for_registrations(agent, old)

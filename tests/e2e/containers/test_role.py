@@ -79,6 +79,7 @@ def test_play_installs_a_site_and_is_idempotent(
     assert {host.sh("stat -c '%U %a' /etc/gossip/gossip.key") for host in site} == {"root 600"}
 
 
+@pytest.mark.soak
 def test_play_upgrades_from_a_repository_without_failed_requests(
     site: list[Host], packages: Path, tmp_path: Path
 ) -> None:
