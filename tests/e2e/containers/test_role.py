@@ -71,7 +71,13 @@ def site(packages: Path, files: tuple[str, str], tmp_path_factory) -> Iterator[l
 def test_play_installs_a_site_and_is_idempotent(
     site: list[Host], files: tuple[str, str], tmp_path: Path
 ) -> None:
-    eventually(lambda: site[0].sh("gossip-lb status").count(" UP ") == 2, what="both web servers are in use")
+    def status() -> str:
+        return site[0].sh("gossip-lb status")
+
+    # Count only the rows of the table. The list of changes may mention UP too.
+    eventually(
+        lambda: len(re.findall(r" alive +UP ", status())) == 2, what=lambda: f"two UP servers: {status()}"
+    )
     with requests((site[0].address, 80), RATE) as tally:
         assert play_site(site, tmp_path, *files) == [0, 0, 0]
     assert tally.failed == 0, tally.failures
