@@ -74,7 +74,6 @@ def test_play_installs_a_site_and_is_idempotent(
     def status() -> str:
         return site[0].sh("gossip-lb status")
 
-    # Count only the rows of the table. The list of changes may mention UP too.
     eventually(
         lambda: len(re.findall(r" alive +UP ", status())) == 2, what=lambda: f"two UP servers: {status()}"
     )
