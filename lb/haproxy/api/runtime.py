@@ -134,8 +134,7 @@ class RuntimeApi:
         Raises:
             UnreachableError: the worker does not respond.
         """
-        for line in _batch_commands(f"shutdown session {session}" for session in sessions):
-            await self._socket.ask(line)
+        await self._send(f"shutdown session {session}" for session in sessions)
 
     async def retries_after_shutdown(self) -> bool:
         """Return whether the worker retries a retryable request on another server after ``shutdown session``.
@@ -224,8 +223,7 @@ class RuntimeApi:
         Raises:
             UnreachableError: the worker does not respond.
         """
-        for line in _batch_commands(map(enable_checks, servers)):
-            await self._socket.ask(line)
+        await self._send(map(enable_checks, servers))
 
     async def change_servers(self, change: ServerChange, rows: Collection[ServerRow]) -> None:
         """Add servers, change addresses and weights, and drain the servers that `change` removes.
@@ -264,8 +262,7 @@ class RuntimeApi:
         if servers:
             found = await self.statistics()
             idle = [name for name in servers if name in found and not found[name].sessions]
-            for line in _batch_commands(map(delete_command, idle)):
-                await self._socket.ask(line)
+            await self._send(map(delete_command, idle))
 
 
 def _parse_identity(response: str) -> WorkerIdentity:
