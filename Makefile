@@ -8,7 +8,7 @@ UNPACK := tests/tools/unpack_peer.sh .peers
 export PATH := $(PATH):$(CURDIR)/.peers/usr/sbin:$(CURDIR)/.peers/usr/bin
 export PYTHONDONTWRITEBYTECODE =
 
-.PHONY: help demo test quick quick-tests fmt check unit programs pure images sites haproxy-versions haproxy-all peers soak accept-lb accept-containers accept-page bench bench-dense bench-guard bench-accept fuzz papers package lock clean
+.PHONY: help demo test quick quick-tests fmt check unit programs pure images sites haproxy-versions haproxy-all peers soak accept-lb accept-containers accept-page bench bench-dense bench-guard bench-accept bench-lb fuzz papers package lock clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*##/\t/' | expand -t 14
@@ -115,6 +115,16 @@ bench-guard:  ## fail if a ratio to Serf got worse than the committed baseline (
 
 bench-accept: $(VENV)/ready peers  ## make today's ratios the baseline
 	$(BIN)/python -m benchmarks.comparison bench-guard --accept
+
+TRAEFIK := 3.7.1
+
+bench-lb: $(VENV)/ready peers .peers/traefik/bin/traefik  ## the load balancer beside Traefik, and its growth (ARGS="--only rest --runs 1"; idle machine)
+	$(BIN)/python -m benchmarks.balancer $(ARGS)
+
+.peers/traefik/bin/traefik:
+	@command -v micromamba >/dev/null || \
+	  { echo "make bench-lb: micromamba, which fetches Traefik, is missing: https://mamba.readthedocs.io says how to install it" >&2; exit 1; }
+	micromamba create -q -y -p $(CURDIR)/.peers/traefik --override-channels -c conda-forge traefik=$(TRAEFIK)
 
 fuzz: $(VENV)/ready  ## long: random bytes for every reader of bytes and files, FUZZ_SECONDS (60) for each
 	$(BIN)/pip install -q --require-hashes -r requirements-fuzz.lock

@@ -1,0 +1,87 @@
+"""The samples of a benchmark run, as a Markdown table and as a JSON file."""
+
+import json
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from statistics import median
+
+from benchmarks.comparison.figures import Unit
+from benchmarks.comparison.results import Origin
+
+OURS = "ours"
+"""The contender whose median is the numerator of each ratio."""
+
+
+@dataclass(frozen=True)
+class Figure:
+    """One row of a table. Lower values are better."""
+
+    label: str
+    unit: Unit
+
+    def __str__(self) -> str:
+        """Return the label with the unit."""
+        return f"{self.label}, {self.unit.name}" if self.unit.name else self.label
+
+
+@dataclass(frozen=True)
+class Sample:
+    """One measured value, in seconds, bytes or as a count. `note` is stored only in the JSON file."""
+
+    figure: Figure
+    contender: str
+    value: float
+    note: str = ""
+
+
+class Report:
+    """Collects samples. `file` is rewritten after each addition, so an aborted benchmark loses none."""
+
+    def __init__(self, origin: Origin, file: Path) -> None:
+        self._origin = origin
+        self._file = file
+        self._samples: list[tuple[int, Sample]] = []
+
+    def add(self, run: int, samples: Sequence[Sample]) -> None:
+        """Add the samples that one part measured in the run with the number `run`."""
+        self._samples += [(run, sample) for sample in samples]
+        rows = [{"run": run, **asdict(each), "figure": each.figure.label} for run, each in self._samples]
+        self._file.parent.mkdir(exist_ok=True)
+        self._file.write_text(json.dumps({**self._origin._asdict(), "samples": rows}, indent=1) + "\n")
+
+    def __str__(self) -> str:
+        """Return the caption and the tables."""
+        caption = f"{self._origin}. Each cell is the median of all samples, followed by their range."
+        return "\n\n".join([caption, *tables([sample for _, sample in self._samples])])
+
+
+def tables(samples: Sequence[Sample]) -> list[str]:
+    """Return one Markdown table for each set of contenders. Rows are in the order of their first samples."""
+    values: dict[Figure, dict[str, list[float]]] = {}
+    for sample in samples:
+        values.setdefault(sample.figure, {}).setdefault(sample.contender, []).append(sample.value)
+    rows: dict[str, list[str]] = {}
+    peer = ""
+    for figure, measured in values.items():
+        # A figure that only we have, such as the CPU time of one container, continues the current table.
+        peer = next((name for name in measured if name != OURS), peer)
+        rows.setdefault(peer, []).append(_row(figure, measured.get(OURS, []), measured.get(peer, [])))
+    return [
+        "\n".join([f"| | {OURS} | {peer} | ratio | samples |", "|---|--:|--:|--:|--:|", *lines])
+        for peer, lines in rows.items()
+    ]
+
+
+def _row(figure: Figure, ours: Sequence[float], theirs: Sequence[float]) -> str:
+    ratio = f"{median(ours) / median(theirs):.2f}" if ours and theirs and median(theirs) else ""
+    count = str(max(len(ours), len(theirs)))
+    cells = (str(figure), _cell(figure.unit, ours), _cell(figure.unit, theirs), ratio, count)
+    return f"| {' | '.join(cells)} |"
+
+
+def _cell(unit: Unit, values: Sequence[float]) -> str:
+    if not values:
+        return ""
+    middle, low, high = (unit.text(pick(values)) for pick in (median, min, max))
+    return middle if low == high else f"{middle} ({low} to {high})"
