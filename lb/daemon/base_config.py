@@ -8,7 +8,7 @@ A user-managed file is watched, so an edit takes effect without a signal. The fi
 
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 import msgspec
@@ -30,7 +30,7 @@ from lb.haproxy.process.inspection import environment, files_read_by
 from lb.haproxy.render.https import Https, is_https_line
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import ConfigRenderer, Renderer
-from lb.haproxy.render.routes import PATH_VARIABLE
+from lb.haproxy.render.routes import KEY_PREFIX, VARIABLE_PREFIX
 from lb.policy.plan import PlanConfig, make_plan
 from lb.policy.validation import WILDCARDS
 
@@ -130,22 +130,30 @@ def lost_frontends(config: LbConfig, found: FileOnDisk) -> tuple[str, ...]:
     if found.content is None or found.is_user_managed or config.template:
         return ()
     renderer = find_base_config(config, found).renderer
-    kept = _frontend_lines(renderer.render(make_plan((), config.plan()).plan).content)
-    lost = (line for key, line in _frontend_lines(found.content).items() if key not in kept)
+    kept = {key for key, _ in _frontend_lines(renderer.render(make_plan((), config.plan()).plan).content)}
+    # Earlier versions and custom templates write each route as a rule of its own.
+    kept |= {_route_rule_key(f"use_backend {r.backend} if {r.short_condition}") for r in config.render.routes}
+    lost = (line for key, line in _frontend_lines(found.content) if key not in kept)
     # The lines for HTTPS depend on the certificates, which have not been read yet.
     return tuple(line for line in lost if not (config.https.certificates and is_https_line(line)))
 
 
-def _frontend_lines(content: bytes) -> dict[str, str]:
-    """Return the lines of all frontends, by a key that ignores how each version implements routes."""
-    lines = (
-        f"{section}: {' '.join(line.words)}"
-        for section in sections(content)
-        if section.keyword in ("frontend", "listen")
-        for line in section.lines
-        if line.words[:1] != ("http-request",) or PATH_VARIABLE not in "".join(line.words)
-    )
-    return {_ROUTE_SAMPLE.sub("{", line): line for line in lines}
+def _frontend_lines(content: bytes) -> Iterator[tuple[str, str]]:
+    """Yield a key and a description for each frontend line. Keys ignore how a version implements routes."""
+    for section in sections(content):
+        for line in section.lines if section.keyword in ("frontend", "listen") else ():
+            text = " ".join(line.words)
+            described = f"{section}: {text}"
+            if text.startswith(KEY_PREFIX):
+                yield text, text
+            elif text.startswith("use_backend ") and _ROUTE_SAMPLE.search(text):
+                yield _route_rule_key(text), described
+            elif VARIABLE_PREFIX not in text and not text.startswith("."):
+                yield described, described
+
+
+def _route_rule_key(rule: str) -> str:
+    return _ROUTE_SAMPLE.sub("{", rule)
 
 
 def backends_by_service(config: LbConfig) -> tuple[tuple[str, ...], str]:

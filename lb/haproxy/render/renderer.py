@@ -23,7 +23,7 @@ from lb.haproxy.api.old_worker_routing import use_server_rule
 from lb.haproxy.config.parser import BLANK_DIGEST, count_digests, set_digest
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.https import Https, check_trusted_proxies, forwarding_rules
-from lb.haproxy.render.routes import NO_ROUTE, Route, route_rules
+from lb.haproxy.render.routes import NO_ROUTE, Route, route_lookup, route_rules, route_table
 from lb.haproxy.render.values import (
     UNPRINTABLE,
     check_balance,
@@ -250,6 +250,8 @@ class Renderer:
                 stats_name=stats_name,
                 no_route=NO_ROUTE,
                 route_rules=route_rules(self._config.routes),
+                route_lookup=route_lookup(self._config.routes),
+                route_table=route_table(self._config.routes),
                 backends=backends,
                 digest=BLANK_DIGEST,
                 backends_digest=plan.digest,
@@ -320,10 +322,11 @@ def refuse_unsafe(value: object) -> str:
 
 def _check_support(config: RenderConfig, template: str) -> None:
     """Reject settings that `template` would ignore, because it does not print their variables."""
-    if config.routes and "config.routes" not in template:
+    route_variables = ("route_lookup", "route_table") if "route_lookup" in template else ("config.routes",)
+    if config.routes and not all(variable in template for variable in route_variables):
         raise ConfigError(
-            "routes have no effect on the template: print config.routes as 'gossip-lb template' does, or "
-            "remove the routes"
+            "routes have no effect on the template: print route_lookup and route_table as "
+            "'gossip-lb template' does, or remove the routes"
         )
     needed = [("[lb.https]", "frontend.rules")] if config.https else []
     if config.timeout_tunnel != DEFAULT_TUNNEL_TIMEOUT:

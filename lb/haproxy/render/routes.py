@@ -1,4 +1,4 @@
-"""Parse the route table, and translate it into HAProxy conditions. The module does no I/O.
+"""Parse the route table, and translate it into HAProxy rules. The module does no I/O.
 
 A route sends requests for a host, or for a path on that host, to a backend. Only the operator of the load
 balancer writes routes; members cannot. The most specific host wins (exact name, then the longest wildcard,
@@ -6,11 +6,25 @@ then ``*``), and within a host the longest path.
 
 HAProxy compares a normalized copy of the request path with the routes, and forwards the original path.
 `_NORMALIZED_PATH` makes that copy, and `_normalize_path` applies the same rules to the path of a route.
+
+A request costs the same however many routes there are, because HAProxy looks it up in a map. A map needs a
+file, and that file is haproxy.cfg itself, so that routes and backends are always replaced together::
+
+    .if 0
+    route:shop.example.com:/api/ api
+    route:*.example.com: web
+    .endif
+
+The configuration parser skips this block (`route_table`). The map parser reads every line of the file as a
+key and a value, but only these keys can match a request. `route_lookup` searches for the longest key that is
+a prefix of ``route:HOST:PATH``: first with the request's host, then with each wildcard that could match it.
+
+Custom templates may instead print one ``use_backend`` rule for each `Route`, which HAProxy tries in order.
 """
 
 import posixpath
 import re
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import NamedTuple
 from urllib.parse import quote, unquote_to_bytes
 
@@ -21,7 +35,7 @@ from gossip.settings.lenient import bare, key_value_pairs, quoted
 
 ALL = "*"
 MAX_ROUTES = 1000
-"""HAProxy compares a request with the routes one after the other."""
+"""A template that prints each route's condition makes HAProxy try the routes one after the other."""
 MAX_PATH = 1024
 """Characters of a route's path, after percent-encoding."""
 MAX_PARENT_SEGMENTS = 8
@@ -64,24 +78,37 @@ _NORMALIZED_PATH = "'{}'".format(
     )
 )
 """HAProxy's sample expression for the normalized request path. It needs no PCRE."""
-PATH_VARIABLE = "txn.route_path"
+VARIABLE_PREFIX = "txn.route_"
+"""The start of the name of every HAProxy variable that routes use."""
+PATH_VARIABLE = f"{VARIABLE_PREFIX}path"
 """The HAProxy variable in which `route_rules` store the normalized request path."""
 _PATH_RULES = (
     f"http-request set-var({PATH_VARIABLE}) {_NORMALIZED_PATH}",
     f"http-request deny deny_status 400 if {{ var({PATH_VARIABLE}) -m str .. }}",
 )
+KEY_PREFIX = "route:"
+"""The start of every key in `route_table`. No keyword of HAProxy is a prefix of such a key."""
+_HOST_VARIABLE = f"{VARIABLE_PREFIX}host"
+_ENCODED_PATH_VARIABLE = f"{VARIABLE_PREFIX}encoded_path"
+_BACKEND_VARIABLE = f"{VARIABLE_PREFIX}backend"
+_ENCODE_PATH_RULE = (
+    f"http-request set-var({_ENCODED_PATH_VARIABLE}) "
+    f"var({PATH_VARIABLE}),bytes(0,{MAX_PATH + 1}),url_enc,regsub(%2F,/,g)"
+)
+"""Encodes the path as `_key` does, because a key in a map cannot contain spaces or escapes."""
 
 
 class Route(Struct, frozen=True):
     """Requests that meet HAProxy's `condition` ("" for all requests) go to `backend`.
 
     `condition` stands alone. `short_condition` is equivalent and faster, but needs the lines of
-    `route_rules` in the same frontend.
+    `route_rules` in the same frontend. `key` stands for the same requests in `route_table`.
     """
 
     backend: str
     condition: str
     short_condition: str = ""
+    key: str = ""
 
 
 class _Pattern(NamedTuple):
@@ -126,6 +153,7 @@ def parse_routes(table: Mapping[str, str], backends: Container[str]) -> tuple[Ro
             routes[pattern],
             _condition(pattern, _NORMALIZED_PATH),
             _condition(pattern, f"var({PATH_VARIABLE})"),
+            _key(pattern),
         )
         for pattern in sorted(routes, key=_precedence)
     )
@@ -134,6 +162,35 @@ def parse_routes(table: Mapping[str, str], backends: Container[str]) -> tuple[Ro
 def route_rules(routes: Iterable[Route]) -> tuple[str, ...]:
     """Return the frontend lines that the short conditions of `routes` need; none if no route has a path."""
     return _PATH_RULES if any(PATH_VARIABLE in route.short_condition for route in routes) else ()
+
+
+def route_lookup(routes: Sequence[Route]) -> tuple[str, ...]:
+    """Return the frontend lines that choose a backend from `route_table`. They include `route_rules`.
+
+    There is one lookup for all exact hosts, one for all wildcards with the same number of labels, and one
+    for ``*``.
+    """
+    if not routes:
+        return ()
+    path_rules = route_rules(routes)
+    hosts = [route.key.removeprefix(KEY_PREFIX).partition(":")[0] for route in routes]
+    hosts.sort(key=lambda host: (host.startswith(ALL), -host.count(".")))
+    is_found = f"{{ var({_BACKEND_VARIABLE}) -m found }}"
+    return (
+        *((*path_rules, _ENCODE_PATH_RULE) if path_rules else ()),
+        f"http-request set-var({_HOST_VARIABLE}) {REQUEST_HOST}",
+        *(
+            f'http-request set-var({_BACKEND_VARIABLE}) "{host_key},concat(:,{_ENCODED_PATH_VARIABLE}),'
+            f"map_beg('${{.FILE}}')\" unless {is_found}"
+            for host_key in dict.fromkeys(map(_host_key_expression, hosts))
+        ),
+        f"use_backend %[var({_BACKEND_VARIABLE})] if {is_found}",
+    )
+
+
+def route_table(routes: Sequence[Route]) -> tuple[str, ...]:
+    """Return the lines that `route_lookup` searches. They go anywhere in haproxy.cfg, once."""
+    return (".if 0", *(f"{route.key} {route.backend}" for route in routes), ".endif") if routes else ()
 
 
 def backends_of(routes: Mapping[str, str]) -> tuple[str, ...]:
@@ -248,6 +305,24 @@ def _precedence(pattern: _Pattern) -> tuple[int, str, int, str]:
     host, path = pattern
     host_rank = _MAX_HOST + 3 - len(host) if host.startswith(ALL) else 0
     return host_rank, host, -len(path), path
+
+
+def _key(pattern: _Pattern) -> str:
+    """Return the key of `pattern` in `route_table`. A colon ends the host, which cannot contain one."""
+    host, path = pattern
+    decoded = unquote_to_bytes(_KEPT_ESCAPE.sub(lambda escape: quote(escape[0]), path))
+    return f"{KEY_PREFIX}{host}:{quote(decoded)}{'/' if path else ''}"
+
+
+def _host_key_expression(host: str) -> str:
+    """Return HAProxy's expression for the start of a request's key among routes with hosts like `host`."""
+    if host == ALL:
+        return f"str({KEY_PREFIX}{ALL})"
+    exact = f"str({KEY_PREFIX}),concat(,{_HOST_VARIABLE})"
+    if not host.startswith(ALL):
+        return exact
+    # A star replaces all but the last labels. A host with too few labels stays as it is.
+    return rf"{exact},regsub(':.*(([.][^.]*){{{host.count('.')}}})\$',':{ALL}\\1')"
 
 
 def _condition(pattern: _Pattern, request_path: str) -> str:

@@ -12,6 +12,7 @@ from lb.haproxy.render.routes import Route
 from lb.policy.plan import make_plan
 from tests.integration.lb.run_harness import balancing, lb_config
 from tests.integration.lb.user_config_harness import FLAGS, get, write
+from tests.support.paths import ROOT
 from tests.support.real_haproxy import HAProxySite, web_servers
 
 pytestmark = pytest.mark.haproxy
@@ -54,8 +55,17 @@ def test_routes_written_by_the_previous_release_are_not_reported_as_lost(site: H
     config = lb_config(site, routes={"a.example/api": "web"})
     released = "{ req.hdr(host),host_only,lower,rtrim(.) -m str a.example } { path,concat(/) -m beg /api/ }"
     render = with_routes(config.render, [Route("web", released, released)])
-    site.config.write_bytes(Renderer(render).render(make_plan([], config.plan()).plan).content)
+    template = (ROOT / "tests/compat/files/template-432d58f.j2").read_text()
+    site.config.write_bytes(Renderer(render, template).render(make_plan([], config.plan()).plan).content)
     prepare(config)
     assert "clients lose" not in caplog.text
     prepare(lb_config(site, routes={"a.example/other": "web"}))
     assert "clients lose" in caplog.text
+
+
+def test_only_the_removed_route_is_reported_as_lost(site: HAProxySite, caplog) -> None:
+    config = lb_config(site, routes={"a.example": "web", "*.example/api": "web"})
+    site.config.write_bytes(Renderer(config.render).render(make_plan([], config.plan()).plan).content)
+    prepare(lb_config(site, routes={"a.example": "web"}))
+    [record] = [r for r in caplog.records if r.getMessage().startswith("clients lose")]
+    assert record.lost == "route:*.example:/api/ web"

@@ -469,12 +469,7 @@ async def test_reload_signal_applies_routes_and_new_backends(site: HAProxySite) 
         await eventually_async(partial(is_ready, site))
         config.write_text(config.read_text().replace("a.example", "b.example"))
         running.send_signal(signal.SIGHUP)
-        await eventually_async(
-            lambda: (
-                "use_backend api if { req.hdr(host),field(1,:),lower,rtrim(.) -m str b.example }"
-                in site.config.read_text()
-            )
-        )
+        await eventually_async(lambda: "\nroute:b.example: api\n" in site.config.read_text())
         config.write_text(config.read_text().replace("api", "new"))
         running.send_signal(signal.SIGHUP)
         await eventually_async(lambda: "\nbackend new\n" in site.config.read_text())

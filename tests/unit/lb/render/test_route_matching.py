@@ -4,7 +4,7 @@ import re
 import socket
 import subprocess
 import time
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from hashlib import sha1
 from urllib.parse import unquote_to_bytes
 
@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from lb.config_loader import load_lb_config
 from lb.haproxy.render.renderer import Renderer, default_template
-from lb.haproxy.render.routes import MAX_PARENT_SEGMENTS
+from lb.haproxy.render.routes import MAX_PARENT_SEGMENTS, MAX_PATH
 from lb.policy.plan import make_plan
 from tests.support.paths import ROOT
 from tests.support.real_haproxy import HOST, free_port
@@ -25,20 +25,32 @@ HOSTS = ("a.example", "x.a.example", "*.a.example", "*.example", "*")
 PATHS = ("/api", "/api/v2", "/caf%c3%a9", "/a%2Fb", "/a%20b", "/a+b", "/100%25", "/api%3Bx")
 ROUTES = [*(host + path for host in HOSTS for path in PATHS), "a.example", "*.a.example", "*"]
 TABLE = {route: f"b{number}" for number, route in enumerate(ROUTES)}
+RELEASED = (ROOT / "tests/compat/files/template-432d58f.j2").read_text()
+PRINT_RULES = "{% for rule in route_rules %}\n    {{ rule|safe }}\n{% endfor %}\n"
 TEMPLATES = {
     "built-in": default_template(),
-    "released": (ROOT / "tests" / "compat/files/template-432d58f.j2").read_text(),
+    "released": RELEASED,
+    "short conditions": RELEASED.replace("route.condition", "route.short_condition").replace(
+        "{% for route in", PRINT_RULES + "{% for route in"
+    ),
 }
 
 
 @pytest.fixture(scope="module", params=TEMPLATES)
 def haproxy(request, tmp_path_factory):
-    """Yield the template's name and HAProxy's port. Backends reply with their name and a hash of the URL."""
-    directory, port = tmp_path_factory.mktemp("routes"), free_port()
-    flags = {"routes": TABLE, "listen": (f"{HOST}:{port}",), "stats_bind": ""}
+    """Yield the template's name and HAProxy's port."""
+    with serving(TABLE, request.param, tmp_path_factory.mktemp("routes")) as port:
+        yield request.param, port
+
+
+@contextmanager
+def serving(table, template, directory):
+    """Run HAProxy and yield its port. Backends reply with their name and a hash of the URL."""
+    port = free_port()
+    flags = {"routes": table, "listen": (f"{HOST}:{port}",), "stats_bind": ""}
     files = {"admin_socket": f"{directory}/a.sock", "state_file": f"{directory}/state"}
     config = load_lb_config(flags | files, None, {})
-    rendered = Renderer(config.render, TEMPLATES[request.param]).render(make_plan([], config.plan()).plan)
+    rendered = Renderer(config.render, TEMPLATES[template]).render(make_plan([], config.plan()).plan)
     reply = rb'\g<0>\n    http-request return status 200 hdr reply "%[be_name] %[url,sha1,hex]" if TRUE'
     (directory / "haproxy.cfg").write_bytes(re.sub(rb"(?m)^backend .*", reply, rendered.content))
     (directory / "state").write_text("1\n")
@@ -49,7 +61,7 @@ def haproxy(request, tmp_path_factory):
                 with suppress(ConnectionRefusedError), socket.create_connection((HOST, port)):
                     break
                 time.sleep(0.01)
-            yield request.param, port
+            yield port
         finally:
             process.kill()
 
@@ -57,7 +69,8 @@ def haproxy(request, tmp_path_factory):
 def reply_to(port, host, target):
     """Return the reply of the backend, or the status code if no backend replied."""
     with socket.create_connection((HOST, port), timeout=20) as connection, connection.makefile() as stream:
-        connection.sendall(f"GET {target} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
+        version = "HTTP/1.0" if host is None else f"HTTP/1.1\r\nHost: {host}"
+        connection.sendall(f"GET {target} {version}\r\nConnection: close\r\n\r\n".encode())
         response = stream.read()
     found = re.search(r"(?m)^reply: (.*)", response)
     return found[1] if found else response.split()[1]
@@ -147,5 +160,36 @@ def test_path_with_too_many_parent_segments_matches_no_path_route(haproxy):
     at_limit = "/api" + "/x/.." * MAX_PARENT_SEGMENTS
     assert reply_to(port, "a.example", at_limit) == reply_of("a.example/api", at_limit)
     beyond = f"{at_limit}/.."
-    expected = "400" if template == "built-in" else reply_of("a.example", beyond)
+    expected = reply_of("a.example", beyond) if template == "released" else "400"
     assert reply_to(port, "a.example", beyond) == expected
+
+
+LONGEST_PATH = "/" + "a" * (MAX_PATH - 1)
+ANY_HOSTS = (*HOSTS, "*.x.a.example", "*.long-name.example", "example", "bind", "backend.example")
+ANY_PATHS = ("", *PATHS, "/api/v2/api", "/a:b@c~", "/%0A%23%24", "/%00", "/%FF", LONGEST_PATH)
+REQUEST_HOSTS = (
+    *(host.replace("*", label) for host in ANY_HOSTS for label in ("*", "z", "Z.y", "")),
+    *(None, "A.example.:80", "z..example", "a.example/api", "route:a.example", "z" * 7000 + ".a.example"),
+)
+REQUEST_TARGETS = (
+    *(path + end for path in ANY_PATHS for end in ("/", "/x", "x", "/../api", "?/") if path or "/" in end[0]),
+    *("/a%3Ab%40c%7e", "/%ff", "/api/" + "%ff" * 2000),
+)
+
+
+@settings(max_examples=6, deadline=None)
+@given(
+    routes=st.sets(
+        st.tuples(st.sampled_from(ANY_HOSTS), st.sampled_from(ANY_PATHS)), min_size=1, max_size=60
+    ),
+    rng=st.randoms(use_true_random=True),
+)
+def test_lookup_chooses_the_same_backend_as_one_rule_for_each_route(tmp_path_factory, routes, rng):
+    table = {host + path: f"b{number}" for number, (host, path) in enumerate(sorted(routes))}
+    with (
+        serving(table, "built-in", tmp_path_factory.mktemp("lookup")) as lookup,
+        serving(table, "short conditions", tmp_path_factory.mktemp("rules")) as rules,
+    ):
+        for _ in range(100):
+            request = rng.choice(REQUEST_HOSTS), rng.choice(REQUEST_TARGETS)
+            assert reply_to(lookup, *request) == reply_to(rules, *request), request

@@ -28,6 +28,7 @@ CONDITION = re.compile(
     r"(\{ req\.hdr\(host\)\S+ -m (str|end) [a-z0-9_.-]{1,254} \})?"
     r" ?(\{ var\(txn\.route_path\) -m beg (/([A-Za-z0-9_.~:@+%-]|\\x[0-9A-F]{2})+)+/ \})?"
 )
+KEY = re.compile(r"route:[a-z0-9_.*-]+:[A-Za-z0-9_.~%/-]*")
 HOSTILE = (
     *("a b", "a\nbackend evil", "a\r", 'a"b', "a'b", "a#b", "a{b", "a}b", "{{ 7 * 7 }}", "${HOME}", "a\\b"),
     *(
@@ -106,6 +107,7 @@ def test_any_text_is_rejected_with_advice_or_round_trips_and_stays_one_word(valu
     else:
         assert parse_route_table(table) == table
         assert all(CONDITION.fullmatch(route.short_condition) for route in parse(table))
+        assert all(KEY.fullmatch(route.key) for route in parse(table))
         return
     assert message.isprintable()
     assert "write " in message
@@ -198,11 +200,21 @@ def test_the_number_of_routes_is_limited():
         parse({**table, "more.example": "web"})
 
 
-def test_template_that_ignores_routes_is_rejected():
+def test_the_number_of_rules_does_not_grow_with_the_routes():
+    def rules(count):
+        forms = ("{}.example", "{}.example/api", "*.{}.example", "*.{}.a.example/api", "/{}")
+        content = file_for({forms[number % 5].format(number): f"b{number % 10}" for number in range(count)})
+        return re.findall(rb"(?m)^ +(?:acl|http-request|use_backend) .*", content)
+
+    assert rules(MAX_ROUTES) == rules(10)
+
+
+@pytest.mark.parametrize("template", ["{{ digest }}", "{{ route_lookup }}", "{{ route_table }}"])
+def test_template_that_ignores_routes_is_rejected(template):
     config = with_routes(RenderConfig(), parse(SITE))
     Renderer(config, default_template())
     with pytest.raises(ConfigError, match="routes have no effect on the template"):
-        Renderer(config, "{{ digest }}")
+        Renderer(config, template)
 
 
 async def answer(site: HAProxySite, host: str, path: str = "/") -> str:
