@@ -1,0 +1,1 @@
+"""Measures how the cost of gossip-lb and HAProxy grows with the number of servers and routes."""

@@ -1,0 +1,122 @@
+"""Runs one trial inside new namespaces, and prints its figures as JSON.
+
+Usage: ``python -m benchmarks.balancer.growth.trial servers|routes NUMBER``
+"""
+
+import json
+import os
+import socket
+import sys
+import tempfile
+import time
+from pathlib import Path
+from statistics import median
+
+from benchmarks.balancer.growth.instruments import StallMeter, cpu_with_children, wakeups
+from benchmarks.balancer.growth.report import Figures
+from benchmarks.balancer.growth.site import BALANCER, PROXY_PORT, RESPONSE_BODY, SPARE_HOSTS, TIMEOUT, Site
+from benchmarks.comparison.namespace import raise_loopback
+from benchmarks.comparison.proc import cpu_seconds, memory
+
+MIB = 2**20
+SETTLE_SECONDS = 3.0
+REST_SECONDS = 10.0
+AFTERMATH_SECONDS = 1.5
+"""How long the CPU time still counts after a new server has appeared in haproxy.cfg."""
+STATUS_READS = 2
+CONNECTIONS, REQUESTS_PER_CONNECTION, REQUEST_ROUNDS = 10, 200, 5
+
+
+def measure_servers(folder: Path, size: int) -> Figures:
+    """Take a site with `size` servers through arrival, rest, single new servers and an outage."""
+    site = Site(folder, size)
+    with StallMeter(site.pid, BALANCER) as arrival:
+        site.announce_all()
+        time.sleep(SETTLE_SECONDS)
+    rest = _measure_rest(site)
+    new_servers = _measure_new_servers(site, rest)
+    with StallMeter(site.pid, BALANCER) as outage:
+        site.kill_fragile_application()
+        for _ in range(STATUS_READS):
+            time.sleep(1)
+            site.read_status()
+    return {
+        **rest,
+        **new_servers,
+        "arrival_stall_cpu": arrival.cpu * 1000,
+        "outage_stall_cpu": outage.cpu * 1000,
+        "outage_stall": outage.elapsed * 1000,
+    }
+
+
+def _measure_rest(site: Site) -> Figures:
+    worker = site.worker_pid()
+    used, haproxy_used, slept = cpu_with_children(site.pid), cpu_seconds(worker), wakeups(site.pid)
+    time.sleep(REST_SECONDS)
+    woken = sum(count - slept.get(thread, 0) for thread, count in wakeups(site.pid).items())
+    return {
+        "rest_cpu": (cpu_with_children(site.pid) - used) * 1000 / REST_SECONDS,
+        "rest_wakeups": woken / REST_SECONDS,
+        "haproxy_rest_cpu": (cpu_seconds(worker) - haproxy_used) * 1000 / REST_SECONDS,
+        "memory": memory(site.pid).resident / MIB,
+        "haproxy_memory": memory(worker).resident / MIB,
+    }
+
+
+def _measure_new_servers(site: Site, rest: Figures) -> Figures:
+    """Return the mean CPU time of one new server, beyond what the same time at `rest` would have cost.
+
+    HAProxy's figure is imprecise on a large site, where the health checks cost far more than the change.
+    """
+    worker = site.worker_pid()
+    started, used, haproxy_used = time.monotonic(), cpu_with_children(site.pid), cpu_seconds(worker)
+    for spare in range(SPARE_HOSTS):
+        site.add_server(spare)
+        time.sleep(AFTERMATH_SECONDS)
+    elapsed = time.monotonic() - started
+    own = (cpu_with_children(site.pid) - used) * 1000 - rest["rest_cpu"] * elapsed
+    haproxy = (cpu_seconds(worker) - haproxy_used) * 1000 - rest["haproxy_rest_cpu"] * elapsed
+    return {"new_server_cpu": own / SPARE_HOSTS, "haproxy_new_server_cpu": haproxy / SPARE_HOSTS}
+
+
+def measure_routes(folder: Path, count: int) -> Figures:
+    """Return HAProxy's CPU time for a request that matches the last of `count` routes."""
+    hosts = [f"site-{number:04}.example.com" for number in range(count)]
+    site = Site(folder, 10, hosts)
+    site.announce_all()
+    worker = site.worker_pid()
+    connections = [socket.create_connection((BALANCER.host, PROXY_PORT), TIMEOUT) for _ in range(CONNECTIONS)]
+    costs = []
+    for _ in range(REQUEST_ROUNDS):
+        used = cpu_seconds(worker)
+        for _ in range(REQUESTS_PER_CONNECTION):
+            _request_on_each(connections, hosts[-1])
+        costs.append((cpu_seconds(worker) - used) / (CONNECTIONS * REQUESTS_PER_CONNECTION))
+    return {"request_cpu": median(costs) * 1e6}
+
+
+def _request_on_each(connections: list[socket.socket], host: str) -> None:
+    for connection in connections:
+        connection.sendall(f"GET /a/b HTTP/1.1\r\nHost: {host}\r\n\r\n".encode())
+    for connection in connections:
+        response = b""
+        while not response.endswith(RESPONSE_BODY):
+            chunk = connection.recv(4096)
+            response += chunk
+            if not chunk or not response.startswith(b"HTTP/1.1 200"):
+                raise ConnectionError(f"unexpected response for {host}: {response!r}")
+
+
+def main(kind: str, size: str) -> None:
+    """Run the trial. When this process exits, the kernel kills all other processes in its PID namespace."""
+    if os.getpid() != 1:
+        sys.exit("a trial needs its own namespaces: run 'python -m benchmarks.balancer.growth'")
+    raise_loopback()
+    measure = {"servers": measure_servers, "routes": measure_routes}[kind]
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder:
+        figures = measure(Path(folder), int(size))
+    print(json.dumps({name: round(value, 2) for name, value in figures.items()}))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
