@@ -22,7 +22,7 @@ batches, and HAProxy retries the requests. Connections are closed through the ke
 """
 
 import logging
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Container, Mapping
 from contextlib import suppress
 from functools import partial
 from math import ceil
@@ -175,11 +175,8 @@ class HungServerFailover:
         if self._hung and now >= self._next_recovery_probe:
             self._next_recovery_probe = now + RECOVERY_PROBE_INTERVAL
             await self._release_recovered({name: servers[name] for name in self._hung}, stats)
-        replaceable = [
-            name
-            for name in stalled.keys() - self._hung
-            if _has_substitute(name, stats, {*stalled, *self._hung})
-        ]
+        with_substitute = _working_backends(stats, {*stalled, *self._hung}) if stalled else ()
+        replaceable = [name for name in stalled.keys() - self._hung if name.backend in with_substitute]
         node = agent.driver.node
         suspected = {
             name: servers[name]
@@ -312,7 +309,6 @@ async def _find_unresponsive(
     return frozenset(timed_out | {name for name, endpoint in endpoints.items() if endpoint in unresponsive})
 
 
-def _has_substitute(name: ServerName, stats: Statistics, stalled: Iterable[ServerName]) -> bool:
-    """Return whether the server's backend has another server that is UP and not `stalled`."""
-    others = {other for other in stats if other.backend == name.backend} - {name, *stalled}
-    return any(stats[other].is_up for other in others)
+def _working_backends(stats: Statistics, stalled: Container[ServerName]) -> set[str]:
+    """Return the backends that have a server that is UP and not `stalled`."""
+    return {name.backend for name, row in stats.items() if name not in stalled and row.is_up}
