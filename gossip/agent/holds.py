@@ -16,9 +16,7 @@ import trio
 from gossip.agent.node.driver import Driver
 from gossip.agent.state.holds_file import write_holds
 from gossip.drain.holds import Hold, holds_in, owner_event, with_holds
-from gossip.drain.protocol import BALANCER, ROLE, TAG
 from gossip.errors import LocalProtocolError, os_reason
-from gossip.serf.members import SerfMember
 
 RESTART_GRACE = 10.0
 """Seconds after the agent's start in which a running deploy must reconnect."""
@@ -32,14 +30,8 @@ class HoldingAgent(Protocol):
 
     driver: Driver
 
-    def members(self) -> list[SerfMember]:
-        """Return all known members."""
-
     def set_tags(self, tags: Mapping[str, str]) -> int:
         """Replace the agent's tags."""
-
-    def check_member(self, name: str) -> bool:
-        """Probe a member now."""
 
 
 class HoldKeeper:
@@ -53,12 +45,11 @@ class HoldKeeper:
         self._changed = trio.Event()
 
     def note(self, agent: HoldingAgent) -> None:
-        """Save and announce the holds in the agent's tags, if they have changed."""
+        """Save the holds in the agent's tags, if they have changed."""
         if (holds := holds_in(agent.driver.node.tags)) == self._holds:
             return
         self._holds = holds
         self._changed.set()
-        notify_balancers(agent)
         try:
             if self._path is not None:
                 write_holds(self._path, holds)
@@ -88,10 +79,3 @@ class HoldKeeper:
             advice = f"check the services, then run '{remains.end_command}'" if remains else "nothing"
             extra = {"id": hold.id, "services": hold.services, "phase": hold.phase.value, "do": advice}
             log.warning("the process of a deploy has died", extra=extra)
-
-
-def notify_balancers(agent: HoldingAgent) -> None:
-    """Ping every load balancer. The ping carries the new tags, which gossip may take a second to deliver."""
-    for member in agent.members():
-        if member.tags.get(ROLE) == BALANCER or TAG in member.tags:
-            agent.check_member(member.name)

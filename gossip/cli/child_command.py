@@ -21,7 +21,7 @@ SIGNALLED = 128
 DEPLOY_VARIABLE = "INSIDE_GOSSIP_DEPLOY"
 """The environment variable that gives the command the ID of its deploy."""
 PR_SET_CHILD_SUBREAPER = 36
-POLL_INTERVAL = 0.02
+MIN_POLL_INTERVAL, MAX_POLL_INTERVAL = 0.001, 0.02
 
 
 class ChildCommand:
@@ -52,9 +52,10 @@ class ChildCommand:
 
     def wait(self, seconds: float) -> int | None:
         """Return the exit code as a shell would, or None if the command is still running after `seconds`."""
-        deadline = time.monotonic() + seconds
+        deadline, interval = time.monotonic() + seconds, MIN_POLL_INTERVAL
         while self._reap() is None and time.monotonic() < deadline:
-            time.sleep(POLL_INTERVAL)
+            time.sleep(interval)
+            interval = min(2 * interval, MAX_POLL_INTERVAL)
         return self._exit_code
 
     def terminate(self) -> None:

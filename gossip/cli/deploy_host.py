@@ -121,11 +121,11 @@ class RealHost:
             return {m.name for m in view.members if m.status not in PRESENT and m.since > earliest}
         return ()
 
-    async def change_tags(self, tags: Mapping[str, str], delete: Sequence[str]) -> None:
+    async def change_tags(self, tags: Mapping[str, str], delete: Sequence[str], *, wait: bool) -> None:
         """Change the agent's tags in one step."""
         with self._connected() as client:
             try:
-                client.change_tags(tags, delete=delete)
+                client.change_tags(tags, delete=delete, wait=wait)
             except CommandRefusedError as error:
                 if BROADCAST_TIMEOUT not in str(error):
                     raise

@@ -2,11 +2,9 @@
 
 import socket
 from contextlib import suppress
-from http.client import HTTPConnection, HTTPException
 from ipaddress import ip_address
 from pathlib import Path
 from sys import byteorder
-from urllib.parse import urlsplit
 
 from gossip.drain.targets import Endpoint
 from gossip.errors import os_reason
@@ -23,29 +21,34 @@ def probe(endpoint: Endpoint, check: str) -> str:
     `check` is a path, or an ``http://`` URL whose host is sent as the Host header. The request always goes to
     `endpoint`. Without a `check`, an accepted connection is enough.
     """
-    where = host_port(*endpoint)
     try:
         connection = socket.create_connection(endpoint, CONNECT_TIMEOUT)
     except OSError:
-        return f"nothing accepts connections at {where}"
+        return f"nothing accepts connections at {host_port(*endpoint)}"
     with connection:
-        if not check:
-            return ""
-        url = urlsplit(check)
-        path = (url.path or "/") + (f"?{url.query}" if url.query else "")
-        client = HTTPConnection(*endpoint)
-        client.sock = connection
-        connection.settimeout(RESPONSE_TIMEOUT)
-        try:
-            client.request("GET", path, headers={"Host": url.netloc or where, "User-Agent": "gossip-deploy"})
-            with client.getresponse() as response:
-                status = response.status
-        except TimeoutError:
-            return f"GET {path} at {where} gets no response"
-        except OSError as error:
-            return f"GET {path} at {where} fails: {os_reason(error)}"
-        except HTTPException:
-            return f"GET {path} at {where} gets a response that is not HTTP"
+        return _request(connection, endpoint, check) if check else ""
+
+
+def _request(connection: socket.socket, endpoint: Endpoint, check: str) -> str:
+    """Request `check` over `connection`, and return why the response is not a success, or ""."""
+    from http.client import HTTPConnection, HTTPException  # slow to import, and needed only with --check
+    from urllib.parse import urlsplit
+
+    where, url = host_port(*endpoint), urlsplit(check)
+    path = (url.path or "/") + (f"?{url.query}" if url.query else "")
+    client = HTTPConnection(*endpoint)
+    client.sock = connection
+    connection.settimeout(RESPONSE_TIMEOUT)
+    try:
+        client.request("GET", path, headers={"Host": url.netloc or where, "User-Agent": "gossip-deploy"})
+        with client.getresponse() as response:
+            status = response.status
+    except TimeoutError:
+        return f"GET {path} at {where} gets no response"
+    except OSError as error:
+        return f"GET {path} at {where} fails: {os_reason(error)}"
+    except HTTPException:
+        return f"GET {path} at {where} gets a response that is not HTTP"
     return "" if 200 <= status < 400 else f"GET {path} at {where} returns {status}"
 
 

@@ -31,6 +31,8 @@ LEFTOVER_TIME = 30.0
 """Seconds to wait for processes that the command has left behind, unless they have replaced the services."""
 CANCEL_TIME = 8.0
 """Seconds for which a failure stays visible to deploys that are waiting, even if nothing stays drained."""
+RECHECK_TIME = 8.0
+"""Seconds to find out which of several services pass their health checks, after one of them has failed."""
 UNDRAIN_TIME = 3.0
 """Seconds in which a systemd unit that the command has started may end a drain from before the deploy."""
 SOAK_INTERVAL = 0.5
@@ -146,14 +148,8 @@ class _Deploy:
         steps.enter("check", f"waiting for {hold.services}")
         deadline = self._host.now() + options.up_timeout
         self._untouched = set()
-        unready = list(steps.targets)
-        while unready:
-            problems = await steps.probe(unready, deadline)
-            self._healthy.update(target for target in unready if target not in problems)
-            if len(problems) == len(unready):
-                target, why = next(iter(problems.items()))
-                raise RolloutError(Result.UNHEALTHY, f"{target.label}: {why} after {options.up_timeout:g} s")
-            unready = list(problems)
+        while unready := [target for target in steps.targets if target not in self._healthy]:
+            self._healthy.update(await steps.wait_for_ready(unready, deadline))
         failed = _failed_holds(await steps.own.view())
         await steps.own.publish(hold.in_phase(Phase.CHECKING), replacing=failed, targets=steps.targets)
         held = await self._wait_for_nested_drains(hold, deadline)
@@ -210,7 +206,7 @@ class _Deploy:
         passing = set()
         for target in targets if len(targets) > 1 else ():
             with suppress(RolloutError):
-                await self._steps.wait_until_used([target], self._host.now() + CANCEL_TIME / len(targets))
+                await self._steps.wait_until_used([target], self._host.now() + RECHECK_TIME / len(targets))
                 passing.add(target)
         return passing
 

@@ -77,8 +77,11 @@ class DeployHost(Protocol):
         """Return the members that left or failed in the last `seconds`, if the agent knows that."""
         ...
 
-    async def change_tags(self, tags: Mapping[str, str], delete: Sequence[str]) -> None:
-        """Change the agent's tags in one step. Raises `AgentLostError`."""
+    async def change_tags(self, tags: Mapping[str, str], delete: Sequence[str], *, wait: bool) -> None:
+        """Change the agent's tags in one step. If `wait`, return only once the change is gossiped.
+
+        Raises `AgentLostError`.
+        """
         ...
 
     async def query(

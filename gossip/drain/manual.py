@@ -103,12 +103,9 @@ async def _bring_back(steps: Steps) -> str:
     deadline = steps.host.now() + options.up_timeout
     unready = list(steps.targets)
     while unready:
-        problems = await steps.probe(unready, deadline)
-        if len(problems) == len(unready):
-            target, why = next(iter(problems.items()))
-            raise RolloutError(Result.UNHEALTHY, f"{target.label}: {why} after {options.up_timeout:g} s")
-        await _release(steps, [target for target in unready if target not in problems])
-        unready = list(problems)
+        ready = await steps.wait_for_ready(unready, deadline)
+        await _release(steps, ready)
+        unready = [target for target in unready if target not in ready]
     holds = [hold for hold in holds_in((await steps.own.view()).me.tags) if hold.is_out]
     held = {target: hold for target in steps.targets for hold in holds if hold.overlaps([target])}
     notes = [

@@ -96,10 +96,12 @@ class OwnHold:
 
     async def _change(self, tags: Mapping[str, str], wanted: Mapping[str, str]) -> None:
         changed = {tag: value for tag, value in wanted.items() if tags.get(tag) != value}
-        if deleted := [tag for tag in tags if tag not in wanted]:
-            await self._host.change_tags(changed, deleted)
-        elif changed:
-            await self._host.change_tags(changed, ())
+        deleted = [tag for tag in tags if tag not in wanted]
+        if changed or deleted:
+            # Load balancers get every change directly. Other hosts need only failures in time: a rollback
+            # that starts before its host knows of the failure would be cancelled by that failure.
+            has_failure = any(hold.phase is Phase.FAILED for hold in holds_in(changed))
+            await self._host.change_tags(changed, deleted, wait=has_failure)
 
 
 def has_room(tags: Mapping[str, str], hold: Hold) -> bool:

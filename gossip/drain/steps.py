@@ -232,6 +232,14 @@ class Steps:
                 self.say(f"waiting: {why}", target.label)
             await self.host.sleep(PROBE_INTERVAL)
 
+    async def wait_for_ready(self, targets: Sequence[Target], deadline: float) -> list[Target]:
+        """Return the ready `targets` as soon as there are any. Raise `RolloutError` at `deadline`."""
+        problems = await self.probe(targets, deadline)
+        if ready := [target for target in targets if target not in problems]:
+            return ready
+        target, why = next(iter(problems.items()))
+        raise RolloutError(Result.UNHEALTHY, f"{target.label}: {why} after {self.options.up_timeout:g} s")
+
     async def _problem(self, target: Target, tags: Mapping[str, str], host: str) -> str:
         found = endpoints(tags, host, [target])
         if not found and not (target.is_role and target.tag in advertised(tags)):

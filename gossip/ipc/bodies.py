@@ -23,6 +23,7 @@ from gossip.ipc.query_bodies import (
 )
 from gossip.ipc.schema import (
     BYTES,
+    EXTRA_FLAG,
     FLAG,
     PORT,
     TAGS,
@@ -79,6 +80,7 @@ class TagChange(Body):
 
     tags: Annotated[Mapping[str, str], IpcField("Tags", TAGS)]
     delete: Annotated[tuple[str, ...], IpcField("DeleteTags", TEXTS)] = ()
+    no_wait: Annotated[bool, IpcField("NoWait", EXTRA_FLAG)] = False  # respond before the change is gossiped
 
 
 class StreamFilter(Body):

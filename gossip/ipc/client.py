@@ -195,9 +195,12 @@ class Client:
         """Mark the failed member `node` as left. With `prune`, also remove it from the member list."""
         self._request(Command.FORCE_LEAVE, ForceLeave(node, prune), slow=True)
 
-    def change_tags(self, tags: Mapping[str, str], *, delete: Sequence[str] = ()) -> None:
-        """Remove the agent's tags in `delete`, then set `tags`. This returns once the change is gossiped."""
-        self._request(Command.TAGS, TagChange(tags, tuple(delete)), slow=True)
+    def change_tags(self, tags: Mapping[str, str], *, delete: Sequence[str] = (), wait: bool = True) -> None:
+        """Remove the agent's tags in `delete`, then set `tags`.
+
+        If `wait`, return once the change is gossiped. Serf's agent always waits for that.
+        """
+        self._request(Command.TAGS, TagChange(tags, tuple(delete), not wait), slow=True)
 
     def send_event(self, name: str, payload: bytes = b"", *, coalesce: bool = True) -> None:
         """Send a user event to all members."""

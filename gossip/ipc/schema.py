@@ -36,6 +36,7 @@ class IpcType(NamedTuple):
 
     read: Callable[[Fields, str], object]
     write: Callable[[Any], object] | None = None
+    is_optional: bool = False  # the key is left out if the value is zero
 
 
 class IpcField(NamedTuple):
@@ -82,8 +83,12 @@ class Body(metaclass=_BodyMeta):
 
     def to_fields(self) -> Fields:
         """Return the body as a map for encoding."""
-        writers = _layout(type(self)).writers
-        return {key: write(self[index]) if write else self[index] for key, index, write in writers}
+        layout = _layout(type(self))
+        fields = {key: write(self[index]) if write else self[index] for key, index, write in layout.writers}
+        for key in layout.optional_keys:
+            if not fields[key]:
+                del fields[key]
+        return fields
 
 
 class _Layout(NamedTuple):
@@ -92,6 +97,7 @@ class _Layout(NamedTuple):
     readers: tuple[tuple[str, Callable[[Fields, str], object]], ...]
     writers: tuple[tuple[str, int, Callable[[Any], object] | None], ...]
     """The key, tuple index and conversion of each field, sorted by key in ASCII order as Serf sends them."""
+    optional_keys: tuple[str, ...]
 
 
 @cache
@@ -100,6 +106,7 @@ def _layout(kind: type[Body]) -> _Layout:
     return _Layout(
         tuple((wire.key, wire.type.read) for wire in wires),
         tuple(sorted((wire.key, index, wire.type.write) for index, wire in enumerate(wires))),
+        tuple(wire.key for wire in wires if wire.type.is_optional),
     )
 
 
@@ -122,7 +129,7 @@ def nested(kind: type[Body]) -> IpcType:
 
 def nullable(inner: IpcType) -> IpcType:
     """Return a variant of the wire type `inner` that reads nil as None instead of as the zero value."""
-    read, write = inner
+    read, write = inner.read, inner.write
     return IpcType(
         lambda fields, key: None if fields.get(key) is None else read(fields, key),
         lambda value: None if value is None else write(value) if write else value,
@@ -147,6 +154,8 @@ def _list_or_nil(value: tuple[object, ...]) -> object:
 
 TEXT = IpcType(text)
 FLAG = IpcType(flag)
+EXTRA_FLAG = IpcType(flag, is_optional=True)
+"""A flag that Serf does not have. While it is false, the body is exactly the one that Serf sends."""
 REAL = IpcType(real)
 BYTES = IpcType(raw_bytes)
 PAYLOAD = IpcType(raw_bytes, _nil_if_empty)

@@ -61,6 +61,7 @@ VERBS = (
     "move",
     "check_member",
     "stream_ping_accepted",
+    "send_status",
 )
 """The methods that change a node's state. Recordings store their indexes, so only append to this tuple."""
 

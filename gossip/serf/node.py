@@ -43,7 +43,10 @@ from gossip.serf.seeds import Seeds
 from gossip.serf.tags import decode_tags, encode_tags
 from gossip.swim.context import Runtime
 from gossip.swim.node import SwimNode
-from gossip.wire.messages import PROTOCOL_VERSIONS, Ack, Alive, Ping, PushPull
+from gossip.wire.codec import encode
+from gossip.wire.messages import PROTOCOL_VERSIONS, USER, Ack, Alive, Dead, Ping, PushPull
+from gossip.wire.serf_codec import encode_serf
+from gossip.wire.serf_messages import LeaveIntent
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -350,6 +353,20 @@ class SerfNode:
         self._swim.move(addr, now)
         self._roster.updated(self._swim.table.me.alive)
 
+    def send_status(self, names: Sequence[str]) -> None:
+        """Send the members in `names` a copy of this node's latest broadcast about itself.
+
+        That broadcast is its alive message, its leave intent or its leave message. Unknown names are ignored.
+        """
+        me = self._swim.table.me
+        if me.is_gone:
+            message = encode(Dead(me.incarnation, me.name, me.name))
+        elif self._intents.has_announced_leave:
+            message = USER + encode_serf(LeaveIntent(self._roster.members[me.name].status_ltime, me.name))
+        else:
+            message = encode(me.alive)
+        self._swim.send_to_members(names, message)
+
     def user_event(self, name: str, payload: bytes, *, coalesce: bool, now: float) -> None:
         """Send a user event to all members, including this node.
 
@@ -361,16 +378,18 @@ class SerfNode:
         self._broadcasts.send(self._broadcasts.events, encoded)
         self._swim.wake(now)
 
-    def query(self, request: QueryRequest, now: float) -> int:
+    def query(self, request: QueryRequest, now: float, names: Sequence[str] = ()) -> int:
         """Send a query to all members, including this node; return the token that its effects will carry.
 
         Replies are emitted as `QueryAcked` and `QueryAnswered`. `QueryFinished` is emitted at the deadline.
+        The members in `names` also get the query directly, without waiting for gossip.
 
         Raises:
             LocalProtocolError: the query is too large, or too many queries are running; nothing was sent.
         """
         query, token = self._queries.ask(request, now)
         self._broadcasts.send(self._broadcasts.queries, query)
+        self._swim.send_to_members(names, USER + query)
         self._swim.wake(now)
         return token
 

@@ -325,6 +325,11 @@ class SwimNode:
         """Send an upper-layer message to one address, without piggybacked broadcasts."""
         self._piggyback.send_alone(to, USER + payload)
 
+    def send_to_members(self, names: Sequence[str], message: bytes) -> None:
+        """Send an encoded message to each known member in `names`, without piggybacked broadcasts."""
+        for member in filter(None, map(self.table.by_name.get, names)):
+            self._piggyback.send_to_member(member, (message,))
+
     def wake(self, now: float) -> None:
         """Arm the gossip timer. The upper layer calls this after it has queued broadcasts."""
         self._after_input(now)

@@ -26,8 +26,10 @@ MARGIN = 1.0
 """Seconds before its timeout at which a query is answered in any case, to allow for its transit."""
 MAX_WAIT = 7.5
 """Seconds after which a query counts as timed out, whatever timeout it has."""
-IDLE_INTERVAL, BUSY_INTERVAL = 0.01, 0.05
-"""Seconds between two polls: while a drain is being confirmed, and otherwise."""
+FAST_INTERVAL, SLOW_INTERVAL = 0.01, 0.05
+"""Seconds between two polls: while a response is expected soon, and otherwise."""
+FAST_PERIOD = 0.6
+"""Seconds after a new question in which its response is expected. This covers one health check interval."""
 MAX_QUERIES = 8
 """Repeated queries of one member that are answered together. A leaving agent sends five."""
 MAX_INQUIRIES = 2000
@@ -45,7 +47,8 @@ class PendingResponse(NamedTuple):
 
 
 class _OpenInquiry:
-    def __init__(self, inquiry: HoldInquiry, request: HoldRequest) -> None:
+    def __init__(self, inquiry: HoldInquiry, request: HoldRequest, now: float) -> None:
+        self.began = now
         self.inquiry = inquiry
         self.request = request
         self.query: IncomingQuery | None = None  # the latest one, until it is answered
@@ -87,12 +90,13 @@ class DrainQueries:
         """The time by which `respond` must be called. There must be an open query."""
         return min((*(leave.deadline for leave in self.leaves), *(each.due for each in self._asking)))
 
-    @property
-    def poll_interval(self) -> float:
-        """The seconds to wait before the next poll."""
+    def poll_interval(self, now: float) -> float:
+        """Return the seconds to wait before the next poll."""
         is_confirming = any(leave.idle_polls for leave in self.leaves)
         is_confirming |= any(each.inquiry.idle_polls for each in self._asking)
-        return IDLE_INTERVAL if is_confirming else BUSY_INTERVAL
+        began = (*(leave.began for leave in self.leaves), *(each.began for each in self._asking))
+        is_new = any(now < each + FAST_PERIOD for each in began)
+        return FAST_INTERVAL if is_confirming or is_new else SLOW_INTERVAL
 
     def add(self, query: IncomingQuery, now: float) -> None:
         """Take a query with one of `QUERY_NAMES`. The caller must have verified its sender."""
@@ -121,7 +125,7 @@ class DrainQueries:
             if len(self._inquiries) >= MAX_INQUIRIES:
                 return  # the member asks again
             inquiry = HoldInquiry(query.source_node, is_legacy=query.name == protocol.USE)
-            self._inquiries[key] = _OpenInquiry(inquiry, request)
+            self._inquiries[key] = _OpenInquiry(inquiry, request, now)
         entry = self._inquiries[key]
         entry.request, entry.query, entry.due = request, query, due
 

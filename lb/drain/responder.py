@@ -15,7 +15,7 @@ from gossip.settings.duration import Seconds
 from gossip.wire.address import unpack_address
 from lb.balancer import DrainingBalancer
 from lb.drain.leave_progress import LeaveProgress
-from lb.drain.open_queries import BUSY_INTERVAL, MARGIN, QUERY_NAMES, DrainQueries, PendingResponse
+from lb.drain.open_queries import MARGIN, QUERY_NAMES, SLOW_INTERVAL, DrainQueries, PendingResponse
 from lb.policy.reconciler import Reconciler
 
 MIN_POLL_TIME = 0.5
@@ -59,7 +59,7 @@ class DrainResponder:
         Once this load balancer has left, those members would stop while it still sends them requests.
         """
         while self._queries.leaves:  # noqa: ASYNC110 - it changes with each poll
-            await trio.sleep(BUSY_INTERVAL)
+            await trio.sleep(SLOW_INTERVAL)
 
     def _receive(self, query: IncomingQuery) -> None:
         if query.name in QUERY_NAMES:
@@ -83,7 +83,9 @@ class DrainResponder:
                 await self._mark_down(response.leave)
             self._send(response)
         # With a thousand servers a poll is slow, so leave half of the time to other tasks.
-        await trio.sleep(max(self._queries.poll_interval, trio.current_time() - start))
+        now = trio.current_time()
+        interval = 0.0 if self._queries.is_empty else self._queries.poll_interval(now)
+        await trio.sleep(max(interval, now - start))
 
     async def _mark_down(self, leave: LeaveProgress) -> None:
         with trio.move_on_after(MIN_POLL_TIME):

@@ -32,7 +32,7 @@ Script = Iterator[float | str]
 KILL_TIMEOUT = 10.0
 """Seconds after which an agent that has not stopped is killed, as Docker does."""
 QUERY_DELAY = 0.15
-"""Seconds that gossip takes to deliver a leaving agent's drain query to a load balancer."""
+"""Seconds that gossip takes to deliver a leaving agent's drain query, if the direct copy is lost."""
 PORT_OVERLAP = 3.0
 """Seconds for which a server that changes its port listens on both."""
 

@@ -23,7 +23,7 @@ from gossip.serf.members import MemberStatus
 from gossip.sim.driver import TIME_TOLERANCE
 from gossip.sim.host import PauseMode
 from lb.drain.leave_progress import Departures
-from lb.drain.open_queries import BUSY_INTERVAL, IDLE_INTERVAL, MARGIN
+from lb.drain.open_queries import FAST_INTERVAL, MARGIN, SLOW_INTERVAL
 from lb.policy.health import Health
 from lb.policy.holds import HeldServers
 from lb.policy.plan import MemberFact, PlanConfig, Registration, read_registrations
@@ -181,7 +181,7 @@ class SimulatedBalancer:
             if progress.status == NOT_MINE or progress.is_final(now):
                 self._respond(self.reconciler, progress, leave)
                 return
-        delay = IDLE_INTERVAL if progress.idle_polls else BUSY_INTERVAL
+        delay = FAST_INTERVAL if progress.idle_polls else SLOW_INTERVAL
         self._cluster.schedule.at(now + delay, partial(self._poll_drain, progress, leave, life))
 
     def _respond(self, lb: Reconciler, progress: LeaveProgress, leave: Leave) -> None:

@@ -12,6 +12,7 @@ from types import coroutine
 from typing import TYPE_CHECKING, NamedTuple
 
 from gossip.drain.deploy import deploy
+from gossip.drain.direct import query_recipients
 from gossip.drain.host import PRESENT, AgentLostError, ClusterView, Interrupted, MemberView
 from gossip.errors import LocalProtocolError
 from gossip.serf.effects import QueryAnswered
@@ -31,6 +32,8 @@ if TYPE_CHECKING:
 
 MAX_BROADCAST_TIME = 0.5
 """The maximum seconds for which a change of tags blocks, while the agent gossips the change."""
+MAX_REQUEST_TIME = 0.02
+"""The maximum seconds for which a change of tags blocks if it does not wait for the broadcast."""
 PROBE_TIMEOUT = 1.0
 TERMINATED = 143
 """The exit code after SIGTERM."""
@@ -183,7 +186,7 @@ class SimulatedDeploy:
         members, earliest = self._connected().node.members(), self.wall_time() - seconds
         return {m.name for m in members if m.status.name.lower() not in PRESENT and m.changed_at > earliest}
 
-    async def change_tags(self, tags: Mapping[str, str], delete: Sequence[str]) -> None:
+    async def change_tags(self, tags: Mapping[str, str], delete: Sequence[str], *, wait: bool) -> None:
         """Change the agent's tags in one step."""
         agent = self._connected()
         try:
@@ -192,7 +195,7 @@ class SimulatedDeploy:
             )
         except LocalProtocolError as error:
             raise self._disconnect(error) from None
-        await _suspend(MAX_BROADCAST_TIME * self._rng.random())
+        await _suspend((MAX_BROADCAST_TIME if wait else MAX_REQUEST_TIME) * self._rng.random())
         self._connected()
 
     async def query(
@@ -204,7 +207,8 @@ class SimulatedDeploy:
             name=name, payload=payload, nodes=tuple(members), wants_acks=False, timeout=seconds
         )
         try:
-            token = agent.node.query(request, agent.host.local_time(self._cluster.now))
+            now = agent.host.local_time(self._cluster.now)
+            token = agent.node.query(request, now, query_recipients(agent.node, request))
         except LocalProtocolError as error:
             raise self._disconnect(error) from None
         self._awaited, self._responses = (token, members), {}

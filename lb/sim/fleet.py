@@ -6,6 +6,7 @@ from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING
 
+from gossip.drain.direct import notify_balancers
 from gossip.sim.observer import Counting
 from gossip.sim.plugins import Riders
 from lb.policy.server_set import SettleConfig
@@ -65,7 +66,9 @@ class BalancerFleet(Counting):
             self.by_host[host.name].stop()
 
     def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
-        """Pass the effects of the host's agent to its graceful leave and to its load balancer."""
+        """Pass the effects of the host's agent to the load balancers, its graceful leave and its deploys."""
+        if host.node is not None:
+            notify_balancers(host.node, effects)
         self._actions.observe(host, effects)
         self.deploys.observe(host, effects)
         balancer = self.by_host.get(host.name)

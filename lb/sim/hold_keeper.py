@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 
 from gossip.agent.holds import RESTART_GRACE, WATCH_INTERVAL
 from gossip.drain.holds import holds_in, with_holds
-from gossip.drain.protocol import TAG
 from gossip.errors import LocalProtocolError
 from gossip.sim.host import PauseMode
 
@@ -42,7 +41,7 @@ class SimulatedHoldKeeper:
         return self.host.node is self.node and self.host.stall is PauseMode.NONE
 
     def set_tags(self, tags: Mapping[str, str]) -> None:
-        """Announce `tags`, save them for the agent's next start, and ping the load balancers.
+        """Announce `tags`, and save them for the agent's next start.
 
         Raises:
             LocalProtocolError: the agent is leaving, or the tags are too long.
@@ -55,9 +54,6 @@ class SimulatedHoldKeeper:
         host.tags = tags
         holds = ", ".join(f"{hold.id} {hold.phase}" for hold in holds_in(tags)) or "none"
         self._log.append(f"{self._cluster.now:9.3f}  {host.name} holds: {holds}")
-        for member in self.node.members():
-            if TAG in member.tags:
-                self.node.check_member(member.name, now)
         self._cluster.driver.flush(host)
         self._watch_soon()
 

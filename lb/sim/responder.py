@@ -48,12 +48,12 @@ class SimulatedResponder:
         self._is_polling = not self._queries.is_empty
         if node is None or node is not self._node or not self._is_polling:
             return
+        now = host.local_time(self._cluster.now)
         if host.stall is PauseMode.NONE:
-            now = host.local_time(self._cluster.now)
             usage = self._haproxy.usage() if self._queries.needs_usage else None
             for response in self._queries.respond(usage, now):
                 for query in response.queries:
                     with suppress(LocalProtocolError):  # this query has timed out
                         node.respond(query, response.payload, now)
             self._cluster.driver.flush(host)
-        self._cluster.schedule.at(self._cluster.now + self._queries.poll_interval, self._poll)
+        self._cluster.schedule.at(self._cluster.now + self._queries.poll_interval(now), self._poll)

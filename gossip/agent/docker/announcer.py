@@ -10,7 +10,6 @@ from gossip.agent.docker.containers import ContainerServer
 from gossip.agent.docker.sockets import candidate_sockets
 from gossip.agent.docker.tag_budget import Allocation, allocate
 from gossip.agent.docker.watcher import Watcher
-from gossip.agent.holds import notify_balancers
 from gossip.errors import LocalProtocolError
 from gossip.serf.tags import SERVICE
 
@@ -63,7 +62,6 @@ class Announcer:
         self._wanted = servers
         if self._announced - servers:
             self.announce()
-            notify_balancers(self._agent)
         elif servers != self._announced:
             self._has_additions.set()
 

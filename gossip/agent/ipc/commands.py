@@ -130,7 +130,7 @@ async def change_tags(agent: Agent, request: IpcRequest) -> None:
     except OSError as error:
         reason = os_reason(error)
         raise CommandError(f"tags not changed: cannot write tags_file {path}: {reason}") from None
-    if not await agent.driver.broadcast_done(token, agent.config.broadcast_timeout):
+    if not wanted.no_wait and not await agent.driver.broadcast_done(token, agent.config.broadcast_timeout):
         raise CommandError("timeout waiting for update broadcast")
 
 

@@ -9,6 +9,8 @@ import trio
 from gossip.agent.leave_drain import BUDGET, RETURN_TIME, SCRIPT_TIME
 from gossip.drain.protocol import CUT, DRAIN, DRAINED, TAG
 from gossip.serf.members import MemberStatus
+from gossip.serf.queries import QueryRequest
+from gossip.swim.config import SwimConfig
 from tests.integration.agent.harness import eventually, join, running, statuses
 
 pytestmark = pytest.mark.trio
@@ -44,6 +46,21 @@ def logged(caplog):
     return {
         r.getMessage(): r for r in caplog.records if r.name == "gossip.agent" and r.levelno >= logging.INFO
     }
+
+
+async def test_load_balancer_gets_changes_and_queries_without_gossip(monkeypatch):
+    an_hour = partial(SwimConfig, gossip_interval=3600.0, probe_interval=3600.0)
+    monkeypatch.setattr(SwimConfig, "local", an_hour)
+    async with running("lb", "127.1.40.91", tags=TAGGED) as balancer, running("db", "127.1.40.92") as seed:
+        heard = respond_with(balancer)
+        await join(seed, balancer)
+        async with running("web", "127.1.40.93") as web:
+            await join(web, seed)
+            await eventually(lambda: "web" in statuses(balancer), "the join")
+            web.set_tags({"svc.web": "80"})
+            await eventually(lambda: balancer.driver.node.member("web").tags, "the new tags")
+            web.queries.ask(QueryRequest(name=DRAIN, nodes=("lb",)), lambda _: None)
+            await eventually(lambda: heard, "the query")
 
 
 async def test_no_query_is_sent_without_load_balancers(caplog):

@@ -42,6 +42,7 @@ CALLS = st.one_of(
     st.tuples(st.just("stream_ping_failed"), st.integers(0, 6), st.text(max_size=5), st.booleans()),
     st.tuples(st.just("check_paths"), NAMES),
     st.tuples(st.just("check_member"), NAMES),
+    st.tuples(st.just("send_status"), st.lists(NAMES, max_size=3)),
     st.tuples(st.just("join"), st.lists(NAMES, max_size=3), st.booleans()),
     st.tuples(st.just("keep_joining"), st.lists(NAMES, max_size=3), st.integers(0, 3)),
     st.tuples(st.just("remember_seeds"), st.lists(NAMES, max_size=3)),
@@ -65,8 +66,8 @@ def feed(recorded: Recorded, step: tuple[object, ...]) -> None:
             node.force_leave(name, prune=prune, now=now)
         case ("user_event", name, payload, coalesce):
             node.user_event(name, payload, coalesce=coalesce, now=now)
-        case ("push_pull_now", names):
-            node.push_pull_now(names)
+        case ("push_pull_now" | "send_status" as verb, names):
+            getattr(node, verb)(names)
         case ("receive_user_message", payload):
             node.receive_user_message(payload, now)
         case ("respond", payload):

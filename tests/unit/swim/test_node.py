@@ -632,6 +632,13 @@ def test_an_unknown_timer_raises_an_assertion_error():
         rig.node.handle_timeout(Timer(), rig.now)
 
 
+def test_send_to_members_sends_one_packet_to_each_known_member():
+    rig = Rig(members=("n1", "n2"))
+    rig.clear_records()
+    rig.node.send_to_members(["n2", "unknown"], b"\x08payload")
+    assert [(packet.to, packet.parts) for packet in rig.packets()] == [(address_of("n2"), (b"\x08payload",))]
+
+
 def test_send_user_sends_one_message_without_piggyback():
     rig = Rig(members=("n1", "n2"))
     rig.clear_records()

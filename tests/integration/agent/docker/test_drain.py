@@ -1,17 +1,12 @@
 """A drained service stays drained while its containers change."""
 
-from functools import partial
-
 import msgspec
 import trio
 
-from gossip.agent.docker.announcer import notify_balancers
 from gossip.agent.tasks.reload import Reloader
 from gossip.drain.holds import Hold, Kind, Phase, Target, with_holds
-from gossip.drain.protocol import BALANCER, ROLE
 from gossip.ipc.client import Client
-from gossip.swim.config import SwimConfig
-from tests.integration.agent.harness import eventually, join, running
+from tests.integration.agent.harness import eventually, running
 
 
 async def test_undrain_announces_the_current_containers(tmp_path):
@@ -75,15 +70,3 @@ async def test_a_reload_keeps_a_service_drained():
             await eventually(lambda: agent.own_tags == {"dc": "us"}, "the reload")
             nursery.cancel_scope.cancel()
         assert agent.driver.node.tags == {"dc": "us", "out.web": ":32768"}
-
-
-async def test_balancers_learn_of_a_withdrawal_before_the_next_round_of_gossip(monkeypatch):
-    an_hour = partial(SwimConfig, gossip_interval=3600.0, probe_interval=3600.0)
-    monkeypatch.setattr(SwimConfig, "local", an_hour)
-    balancer = {ROLE: BALANCER}
-    async with running("a", "127.1.78.11") as a, running("lb", "127.1.78.12", tags=balancer) as lb:
-        await join(a, lb)
-        await eventually(lambda: len(a.members()) == 2, "the balancer")
-        a.set_tags({"svc.web": ":32768"})
-        notify_balancers(a)
-        await eventually(lambda: lb.driver.node.member("a").tags == {"svc.web": ":32768"}, "the new tags")

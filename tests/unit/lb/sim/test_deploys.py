@@ -69,7 +69,7 @@ def test_a_bad_release_reaches_only_the_first_host(release, flags):
 
 def test_command_does_not_run_if_the_only_balancer_goes_absent_at_the_end_of_the_drain():
     scenario = site(
-        "in-phase draining 0.5 isolate @ 70", "gossip-deploy n1 good 1 0 patient", servers=2, duration=70.0
+        "in-phase running 0 isolate @ 70", "gossip-deploy n1 good 1 0 patient", servers=2, duration=70.0
     )
     assert results(scenario) == [Result.NOT_STARTED]
 
