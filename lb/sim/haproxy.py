@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from lb.policy.plan import Plan, Server, ServerKey
     from lb.sim.servers import SocketAddress
 
-INTER, FASTINTER, FALL, RISE = 0.5, 0.1, 2, 2
+INTER, FASTINTER, FALL, RISE = 0.5, 0.1, 2, 1
 CHECK_TIMEOUT = 0.3
 CONNECT_TIMEOUT = 0.5
 ERROR_LIMIT = 3

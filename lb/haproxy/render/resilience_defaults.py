@@ -37,13 +37,13 @@ SLOW_CHECK_TIMEOUT = "timeout check 2s"
 """The timeout for application-level checks. An application that takes 400 ms to respond is not down."""
 RULE = "http-request disable-l7-retry unless { method GET HEAD OPTIONS PUT DELETE TRACE }"
 """Uses an anonymous ACL, because a named ACL could clash with one of the operator's."""
-FIRST_CHECK = ("max-spread-checks", "100ms")
+FIRST_CHECK = ("max-spread-checks", "10ms")
 """Limits the delay before a server's first check. A server added at run time would wait a whole `inter`."""
 SERVER_KEYWORDS = {
     "inter": "500ms",
     "fastinter": "100ms",
     "fall": "2",
-    "rise": "2",
+    "rise": "1",
     "observe": "layer4",
     "error-limit": "3",
     "on-error": "mark-down",

@@ -79,7 +79,7 @@ def test_the_backends_digest_is_the_plans_and_does_not_depend_on_the_template():
         "option redispatch 1",
         "retry-on conn-failure empty-response",
         "http-request disable-l7-retry unless idempotent",
-        "default-server inter 500ms fastinter 100ms fall 2 rise 2 observe layer4 error-limit 3 "
+        "default-server inter 500ms fastinter 100ms fall 2 rise 1 observe layer4 error-limit 3 "
         "on-error mark-down",
         "server-state-file /var/lib/gossip-lb/server-state",
         "load-server-state-from-file global",

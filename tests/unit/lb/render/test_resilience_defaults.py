@@ -34,7 +34,7 @@ def test_user_options_in_the_section_or_its_defaults_win(own: str, ours: str) ->
 def test_default_server_options_are_merged_by_keyword() -> None:
     found = protection("default-server inter 3s check", "default-server fall 9")
     assert (
-        "default-server fastinter 100ms rise 2 observe layer4 error-limit 3 on-error mark-down" in found.lines
+        "default-server fastinter 100ms rise 1 observe layer4 error-limit 3 on-error mark-down" in found.lines
     )
     everything = "inter 1 fastinter 1 fall 1 rise 1 observe layer7 error-limit 1 on-error fastinter"
     assert not any("default-server" in line for line in protection(f"default-server {everything}").lines)
