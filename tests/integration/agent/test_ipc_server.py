@@ -253,6 +253,8 @@ async def test_broadcasting_commands_report_timeouts(monkeypatch):
     async with running("a", "127.1.21.14") as a, ipc(a) as client:
         assert await client.ask("tags", 2, {"Tags": {"a": "1"}}) == "timeout waiting for update broadcast"
         assert await client.ask("force-leave", 3, {"Node": "x"}) == "timed out broadcasting node removal"
+        assert await client.ask("tags", 4, {"Tags": {"a": "2"}, "NoWait": True}) == ""
+        assert a.driver.node.tags == {"a": "2"}
 
 
 async def test_a_failed_member_is_forced_out_and_pruned():
