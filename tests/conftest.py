@@ -7,6 +7,7 @@ import shutil
 import signal
 import tempfile
 from collections.abc import Callable, Iterator
+from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -88,7 +89,7 @@ def _put_longest_first(items: list[pytest.Item]) -> None:
         if not item.get_closest_marker("skip"):
             limit = item.get_closest_marker("early") or item.get_closest_marker("timeout")
             waits = any(map(item.get_closest_marker, ("serf", "haproxy")))
-            longest, did_wait, count = weights.get(item.path, (0, False, 0))
+            longest, did_wait, count = weights.get(item.path, (-inf, False, 0))
             weights[item.path] = max(longest, limit.args[0] if limit else 0), did_wait or waits, count + 1
     items.sort(key=lambda item: weights.get(item.path, (0, False, 0)), reverse=True)
 

@@ -1,4 +1,9 @@
-"""Scales and updates the stack from deploy/swarm under load."""
+"""Scales and updates the stack from deploy/swarm under load.
+
+These tests must not run next to other containers. When an engine leaves a swarm, it forgets the DNS names of
+all its running containers (https://github.com/moby/moby/issues/45144). So ``make test`` skips them, and
+``make accept-containers`` runs them last.
+"""
 
 import tempfile
 from collections.abc import Callable, Iterator
@@ -12,7 +17,7 @@ from tests.e2e.containers.second_engine import second_engine, unavailable_reason
 from tests.e2e.containers.swarm import Stack, stack, state
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.docker, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.early(-1), pytest.mark.timeout(900)]
 
 RATE = 100.0
 REACH_ALL = r"""
@@ -74,7 +79,6 @@ def are_replaced(site: Stack, before: set[str]) -> bool:
     return not now & before and are_members(site, len(before))
 
 
-@pytest.mark.soak
 def test_draining_a_node_drops_no_requests(deployed: Stack, images: Images, short_folder: Path) -> None:
     if reason := unavailable_reason():
         pytest.skip(reason)
