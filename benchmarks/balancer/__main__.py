@@ -1,35 +1,91 @@
 """``make bench-lb``: measure the load balancer, print the medians, and save all samples in build/.
 
-python -m benchmarks.balancer                          # every part, three runs
-python -m benchmarks.balancer --only deploy --runs 1
+    python -m benchmarks.balancer                          # every part, three runs
+    python -m benchmarks.balancer --only rest --runs 1
+
+benchmarks/README.md describes the parts and their prerequisites.
 """
 
 import argparse
+import os
+import subprocess
 import sys
-from collections.abc import Sequence
+import time
+from collections.abc import Iterable, Sequence
 
-from benchmarks.balancer import deploy
-from benchmarks.balancer.report import Report
+from benchmarks.balancer import deploy, failures, rest, start
+from benchmarks.balancer.report import Report, Sample
+from benchmarks.balancer.site import images
+from benchmarks.balancer.stacks import GOSSIP, TRAEFIK, TRAEFIK_PROGRAM
 from benchmarks.comparison.__main__ import SAMPLE_DIRECTORY, stop_on_signals
+from benchmarks.comparison.cluster import TrialFailedError
 from benchmarks.comparison.results import Origin
+from tests.e2e.containers import engine
+from tests.support.waiting import WaitTimeoutError
 
-PARTS = {"deploy": deploy.measure}
+CONTAINER_PARTS = {"start": start.measure, "rest": rest.measure, "failures": failures.measure}
+PARTS = (*CONTAINER_PARTS, "deploy")
 RUNS = 3
 
 
-def main(arguments: Sequence[str]) -> int:
-    """Run the benchmark and return the exit code."""
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.balancer")
+def parse_arguments(arguments: Sequence[str]) -> tuple[Sequence[str], int]:
+    """Return the selected parts and the number of runs. Exit with code 2 if the benchmark cannot run."""
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.balancer", description="compare with Traefik")
     parser.add_argument("--runs", type=int, default=RUNS, help=f"runs of each part [{RUNS}]")
-    parser.add_argument("--only", choices=PARTS, help="run only this part")
+    parser.add_argument("--only", action="append", choices=PARTS, help="run only this part; repeatable")
     options = parser.parse_args(arguments)
+    parts = [part for part in PARTS if part in (options.only or PARTS)]
+    if options.runs < 1:
+        parser.error(f"--runs must be at least 1, not {options.runs}")
+    if CONTAINER_PARTS.keys() & parts:
+        if reason := engine.missing():
+            parser.error(reason)
+        if not TRAEFIK_PROGRAM.exists():
+            parser.error(f"{TRAEFIK_PROGRAM} is missing: 'make bench-lb' installs it")
+    return parts, options.runs
+
+
+def measure(part: str, run: int) -> Iterable[Sample]:
+    """Return the samples of one part. The contenders take turns at going first."""
+    if part in CONTAINER_PARTS:
+        return CONTAINER_PARTS[part]((GOSSIP, TRAEFIK) if run % 2 else (TRAEFIK, GOSSIP))
+    return deploy.measure()
+
+
+def compare(parts: Sequence[str], runs: int) -> bool:
+    """Run the parts and print the report, even if interrupted. Return whether all parts finished."""
+    origin = Origin.here()
+    if CONTAINER_PARTS.keys() & parts:
+        print("building the images", file=sys.stderr)
+        images()
+    file = SAMPLE_DIRECTORY / f"bench-lb-{'-'.join(parts)}.json"
+    report, finished = Report(origin, file), True
+    try:
+        for run in range(1, runs + 1):
+            for part in parts:
+                began, outcome = time.monotonic(), "done"
+                try:
+                    for sample in measure(part, run):
+                        report.add(run, sample)
+                except (
+                    TrialFailedError,
+                    WaitTimeoutError,
+                    engine.EngineError,
+                    subprocess.TimeoutExpired,
+                ) as error:
+                    finished, outcome = False, f"FAILED: {error}"
+                took = f"{time.monotonic() - began:.0f} s, load {os.getloadavg()[0]:.1f}"
+                print(f"run {run}, {part} ({took}): {outcome}", file=sys.stderr)
+    finally:
+        print(f"\n{report}\n\nAll samples are in {file}.", flush=True)
+    return finished
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Run the benchmark. Return 0 on success, and 1 if a part failed."""
+    parts, runs = parse_arguments(arguments)
     stop_on_signals()
-    report = Report(Origin.here(), SAMPLE_DIRECTORY / f"bench-lb-{options.only or 'all'}.json")
-    for run in range(options.runs):
-        for part in [options.only] if options.only else PARTS:
-            report.add(run, PARTS[part]())
-    print(report)
-    return 0
+    return 0 if compare(parts, runs) else 1
 
 
 if __name__ == "__main__":

@@ -22,7 +22,9 @@ from tests.support.urls import urlopen
 from tests.support.waiting import NotReadyError, eventually
 
 MEMBERS = 10
-"""The number of members with a service. Each of them deploys once."""
+"""The number of members with a service."""
+DEPLOYS = 6
+"""Deploys per run, each on another member."""
 BALANCER = "127.9.2.1"
 BALANCER_PORT = 8080
 SERVICE_PORT = 8000
@@ -67,7 +69,7 @@ def _time_commands(directory: Path) -> Iterator[tuple[str, float]]:
     rng = Random()
     with Cluster(contender.OURS, MEMBERS) as cluster:
         _start(cluster, directory)
-        for agent in cluster.agents:
+        for agent in cluster.agents[:DEPLOYS]:
             deploy = [contender.OURS.program, "deploy", f"--rpc-addr={agent.host}:7373", "--", "true"]
             for name, command in ((OURS, deploy), (FLOOR, contender.OURS.members(agent.host))):
                 time.sleep(rng.uniform(*DELAY))

@@ -6,11 +6,13 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from statistics import median
 
-from benchmarks.comparison.figures import Unit
+from benchmarks.comparison.figures import WHOLE_MILLISECONDS, Unit
 from benchmarks.comparison.results import Origin
 
 OURS = "ours"
 """The contender whose median is the numerator of each ratio."""
+MAX_LATENESS = 0.05
+"""Seconds by which the load generator may miss its schedule without a warning."""
 
 
 @dataclass(frozen=True)
@@ -35,6 +37,10 @@ class Sample:
     note: str = ""
 
 
+LATENESS = Figure("longest delay of the load generator", WHOLE_MILLISECONDS)
+"""This figure describes the measurement, so it is not in the tables. A sample's note names the part."""
+
+
 class Report:
     """Collects samples. `file` is rewritten after each addition, so an aborted benchmark loses none."""
 
@@ -43,17 +49,24 @@ class Report:
         self._file = file
         self._samples: list[tuple[int, Sample]] = []
 
-    def add(self, run: int, samples: Sequence[Sample]) -> None:
-        """Add the samples that one part measured in the run with the number `run`."""
-        self._samples += [(run, sample) for sample in samples]
+    def add(self, run: int, sample: Sample) -> None:
+        """Add a sample of the run with the number `run`."""
+        self._samples.append((run, sample))
         rows = [{"run": run, **asdict(each), "figure": each.figure.label} for run, each in self._samples]
         self._file.parent.mkdir(exist_ok=True)
         self._file.write_text(json.dumps({**self._origin._asdict(), "samples": rows}, indent=1) + "\n")
 
     def __str__(self) -> str:
-        """Return the caption and the tables."""
+        """Return the caption, the tables, and a warning for each measurement whose load was late."""
         caption = f"{self._origin}. Each cell is the median of all samples, followed by their range."
-        return "\n\n".join([caption, *tables([sample for _, sample in self._samples])])
+        warnings = [
+            f"Warning: the load generator was up to {sample.value * 1e3:.0f} ms late in run {run} of "
+            f"{sample.note} ({sample.contender}). Repeat this part on an idle machine."
+            for run, sample in self._samples
+            if sample.figure == LATENESS and sample.value > MAX_LATENESS
+        ]
+        results = [sample for _, sample in self._samples if sample.figure != LATENESS]
+        return "\n\n".join([caption, *tables(results), *warnings])
 
 
 def tables(samples: Sequence[Sample]) -> list[str]:
