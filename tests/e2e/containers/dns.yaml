@@ -5,4 +5,4 @@ services:
     read_only: true
     entrypoint: [haproxy, -W, -db, -f, /etc/haproxy/dns.cfg]
     healthcheck: {disable: true}
-    volumes: ["./benchmarks/containers/dns.cfg:/etc/haproxy/dns.cfg:ro"]
+    volumes: ["./tests/e2e/containers/dns.cfg:/etc/haproxy/dns.cfg:ro"]

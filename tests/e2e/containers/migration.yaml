@@ -1,3 +1,4 @@
+# A site whose web image can be exchanged for one with Serf. It uses no encryption key.
 x-member: &member
   read_only: true
   tmpfs: [/run]
@@ -10,7 +11,7 @@ x-member: &member
 services:
   haproxy:
     <<: *member
-    image: ${HAPROXY_IMAGE}
+    image: ${IMAGE_PREFIX}-haproxy
     volumes: ["haproxy:/run/haproxy"]
   web:
     <<: *member

@@ -1,1 +1,0 @@
-"""Compares ways to keep HAProxy in sync with containers under load: gossip, Serf with scripts, and DNS."""
