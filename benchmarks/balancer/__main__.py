@@ -14,6 +14,7 @@ import time
 from collections.abc import Iterable, Sequence
 
 from benchmarks.balancer import deploy, failures, rest, start
+from benchmarks.balancer.growth import __main__ as growth
 from benchmarks.balancer.report import Report, Sample
 from benchmarks.balancer.site import images
 from benchmarks.balancer.stacks import GOSSIP, TRAEFIK, TRAEFIK_PROGRAM
@@ -24,7 +25,9 @@ from tests.e2e.containers import engine
 from tests.support.waiting import WaitTimeoutError
 
 CONTAINER_PARTS = {"start": start.measure, "rest": rest.measure, "failures": failures.measure}
-PARTS = (*CONTAINER_PARTS, "deploy")
+GROWTH = "growth"
+"""This part has no peer. It repeats its own trials and prints its own tables."""
+PARTS = (*CONTAINER_PARTS, "deploy", GROWTH)
 RUNS = 3
 
 
@@ -85,7 +88,9 @@ def main(arguments: Sequence[str]) -> int:
     """Run the benchmark. Return 0 on success, and 1 if a part failed."""
     parts, runs = parse_arguments(arguments)
     stop_on_signals()
-    return 0 if compare(parts, runs) else 1
+    compared = [part for part in parts if part != GROWTH]
+    code = 1 if compared and not compare(compared, runs) else 0
+    return max(code, growth.main([f"--runs={runs}"])) if GROWTH in parts else code
 
 
 if __name__ == "__main__":
