@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from random import Random
 
-from benchmarks.balancer.application.app import BROKEN, SLOW_SECONDS
+from benchmarks.balancer.application.app import BROKEN, SLOW_PATH, SLOW_SECONDS
 from benchmarks.balancer.load import Exchange, Load, Request, lateness, open_loop
 from benchmarks.balancer.report import Figure, Sample
 from benchmarks.balancer.site import Site, open_site, wait_for_health
@@ -23,12 +23,12 @@ from tests.e2e.containers.engine import Container, docker
 APPLICATIONS = 4
 """The number of containers at first. Three are left after the start, the stop and the kill."""
 RATE = 100.0
-MIX = {Request("GET"): 85, Request("POST"): 10, Request("GET", "/slow"): 4, Request("POST", "/slow"): 1}
+MIX = {Request("GET"): 85, Request("POST"): 10, Request("GET", SLOW_PATH): 4, Request("POST", SLOW_PATH): 1}
 """How often each request occurs among 100."""
 PAUSE = 8.0
 """Seconds for which a container is paused. Requests that it gets in the first 3 s reach their timeout."""
 PORT_CLOSED = Figure("proxy restart: port closed", SECONDS)
-OUTAGE = Figure("proxy restart: no successful response", SECONDS)
+OUTAGE = Figure("proxy restart: no new request served", SECONDS)
 
 
 @dataclass
@@ -108,7 +108,8 @@ def _measure_stack(stack: Stack, requests: Sequence[Request]) -> Iterator[Sample
                 if act is Scenarios.restart:
                     connected = (each.connected for each in load.exchanges if each.connected)
                     yield Sample(PORT_CLOSED, stack.name, longest_gap(connected, began, end))
-                    served = (each.ended for each in ended if each.server)
+                    # A proxy that shuts down still finishes its slow requests, but it serves no new client.
+                    served = (each.ended for each in ended if each.server and each.request.path != SLOW_PATH)
                     yield Sample(OUTAGE, stack.name, longest_gap(served, began, end))
                 began = end
             yield lateness(stack.name, load.sent_since(first), "failures")

@@ -4,6 +4,7 @@ Requests start on a fixed schedule, however long the responses take. Each reques
 is never repeated. All times are Unix times, because they are compared with the times of Docker's events.
 """
 
+import os
 import threading
 import time
 from collections.abc import Iterable, Iterator, Sequence
@@ -14,7 +15,6 @@ from itertools import cycle, takewhile
 import trio
 
 from benchmarks.balancer.report import LATENESS, Sample
-from gossip.errors import os_reason
 from lb.demo.http import END_OF_HEAD, HttpError, parse_response_head
 from tests.e2e.containers.engine import Address, Container
 from tests.support.waiting import eventually
@@ -131,7 +131,7 @@ async def _perform(address: Address, exchange: Exchange) -> None:
     except trio.BrokenResourceError:
         exchange.failure = "connection lost"
     except OSError as error:
-        exchange.failure = os_reason(error)
+        exchange.failure = os.strerror(error.errno or 0).lower()  # Trio's own text includes the address
     except HttpError as error:
         exchange.failure = str(error)
     exchange.ended = time.time()
