@@ -10,10 +10,11 @@ from __future__ import annotations
 import math
 from hashlib import sha256
 from typing import TYPE_CHECKING
+from weakref import WeakKeyDictionary
 
 from msgspec import Struct
 
-from lb.haproxy.config.parser import configured_servers, weights
+from lb.haproxy.config.outline import BackendServers, outline
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
@@ -28,19 +29,26 @@ RESEND_INTERVAL = 300.0
 RECHECK_INTERVAL = 30.0
 """Minimum seconds between queries that recheck a difference. A response can be lost, too."""
 
+_listings: WeakKeyDictionary[BackendServers, dict[int, str]] = WeakKeyDictionary()
+
 
 def servers_digest(content: bytes, backends: Sequence[str]) -> bytes:
     """Return a digest of the servers that `content` has in `backends`.
 
     The names of backends and servers are ignored, because they can differ between user-managed files.
     """
-    weight_of = weights(content)
-    servers = sorted(
-        (backends.index(server.name.backend), server.host, server.port, weight_of[server.name])
-        for server in configured_servers(content)
-        if server.name.backend in backends and server.host is not None
-    )
-    return sha256(repr(servers).encode()).digest()[:DIGEST_BYTES]
+    parsed = outline(content).backends
+    listings = (_listing(parsed[name], index) for index, name in enumerate(backends) if name in parsed)
+    return sha256(f"[{', '.join(filter(None, listings))}]".encode()).digest()[:DIGEST_BYTES]
+
+
+def _listing(backend: BackendServers, index: int) -> str:
+    """Return the part of the digest's input for one backend. All releases must compute the same text."""
+    known = _listings.setdefault(backend, {})
+    if index not in known:
+        lines = (line for line in backend.by_text.values() if line.address.host is not None)
+        known[index] = repr(sorted((index, s.address.host, s.address.port, s.weight) for s in lines))[1:-1]
+    return known[index]
 
 
 class PeerDigest(Struct, frozen=True):

@@ -13,7 +13,7 @@ reload, and only the worker's Runtime API can report what is loaded. A reload ha
 """
 
 import os
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from pathlib import Path
 from types import MappingProxyType
@@ -29,19 +29,21 @@ from lb.haproxy.api.master import POLL_INTERVAL, Master, Processes, ReloadError
 from lb.haproxy.api.old_worker_routing import reroute_commands
 from lb.haproxy.api.runtime import RuntimeApi, WorkerIdentity
 from lb.haproxy.api.server_commands import shutdown_sessions_command
+from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.api.servers_state import (
     AdminState,
-    ServerRow,
     describe_difference,
     servers_to_compare,
 )
 from lb.haproxy.api.state_file import EMPTY_STATE, admin_state_file, build_state_file, new_server_lines
+from lb.haproxy.config.outline import differing_keys
 from lb.haproxy.config.parser import (
     ServerName,
     configured_servers,
     digest_variable,
     embedded_digest,
 )
+from lb.offload import offload, servers_in
 
 DEFAULT_RELOAD_TIMEOUT = 5.0
 """Seconds to wait for a reload. Longer than the 2.2 s that the master takes to give up binding a listener."""
@@ -172,8 +174,9 @@ class HAProxy:
             self._saved_states = EMPTY_STATE
             self.truncate_state_file()
             return
-        addresses = [row.address for row in await self.runtime.servers()]
-        self._saved_states = admin_state_file(addresses, states)
+        present = (await self.runtime.table(())).addresses
+        addresses = [present[name] for name in states if name in present]
+        self._saved_states = await offload(len(addresses), admin_state_file, addresses, states)
         self._write_state(self._saved_states)
 
     async def load_config(
@@ -237,13 +240,20 @@ class HAProxy:
         except HAProxyError as error:
             return str(error)
 
-    async def describe_server_mismatch(self, content: bytes) -> str:
+    async def describe_server_mismatch(self, content: bytes, backends: Collection[str] | None = None) -> str:
         """Describe how the worker's servers differ from the servers in `content`. Return "" if they match.
+
+        With `backends`, a partial read is enough to find a match (see `lb.haproxy.api.server_table`).
 
         Raises:
             HAProxyError: the worker does not respond.
         """
-        return self.compare(content, await self.runtime.servers())
+        difference = await self.compare(content, await self.runtime.table(backends))
+        return (
+            await self.describe_server_mismatch(content)
+            if difference and backends is not None
+            else difference
+        )
 
     async def lacks_servers(self, content: bytes) -> bool:
         """Return whether `content` has servers that the worker cannot send requests to until a reload.
@@ -251,23 +261,14 @@ class HAProxy:
         A server whose address has changed counts only if no other server in its backend is in rotation.
         """
         try:
-            expected, rows = servers_to_compare(content, await self.runtime.servers())
+            table = await self.runtime.table()
         except HAProxyError:
             return False
-        running = {row.address.name: row.address for row in rows}
-        moved = {p.name for p in expected if p.host is not None and running.get(p.name) != p}
-        unchanged = {server.name for server in expected} - moved
-        backends_in_service = {
-            row.address.name.backend for row in rows if row.is_serving and row.address.name in unchanged
-        }
-        return any(name not in running or name.backend not in backends_in_service for name in moved)
+        return await offload(servers_in(content), _lacks_servers, content, table)
 
-    def compare(self, content: bytes, rows: Iterable[ServerRow]) -> str:
-        """Describe how `rows` differ from the servers in `content`. Extra drained servers are ignored."""
-        expected, actual = servers_to_compare(content, rows)
-        names = {server.name for server in expected}
-        being_removed = {row.address.name for row in actual if row.is_drained} - names
-        return describe_difference(expected, [row for row in actual if row.address.name not in being_removed])
+    async def compare(self, content: bytes, table: ServerTable) -> str:
+        """Describe how `table` differs from the servers in `content`. Extra drained servers are ignored."""
+        return await offload(max(servers_in(content), len(table.addresses)), _compare, content, table)
 
     async def shutdown_old_worker_sessions(self, servers: Collection[ServerName]) -> None:
         """Shut down the sessions that old workers, left over from reloads, still have with `servers`.
@@ -318,11 +319,7 @@ class HAProxy:
         """Return the state file for the next worker. It is empty if the current worker does not respond."""
         with suppress(UnreachableError):
             table = await self.runtime.servers_table()
-            new = new_server_lines(table, configured_servers(content), states)
-            return (
-                build_state_file(table, content, before)
-                + "".join(f"{line}\n" for line in new.values()).encode()
-            )
+            return await offload(servers_in(content), _state_file, table, content, before, states)
         return EMPTY_STATE
 
     def _write_state(self, state: bytes) -> None:
@@ -332,6 +329,31 @@ class HAProxy:
             raise HAProxyError(
                 f"cannot write the state file {self._state_file}: {error.strerror} (see --state-file)"
             ) from error
+
+
+def _compare(content: bytes, table: ServerTable) -> str:
+    expected, backends = servers_to_compare(content)
+    names = differing_keys(expected, table.addresses)
+    rows = table.named_rows([name for name in names if name in expected or name.backend in backends])
+    return describe_difference(
+        [expected[name] for name in names if name in expected],
+        [row for row in rows if row.address.name in expected or not row.is_drained],
+    )
+
+
+def _lacks_servers(content: bytes, table: ServerTable) -> bool:
+    expected, running = servers_to_compare(content)[0], table.addresses
+    moved = {name for name, each in expected.items() if each.host is not None and running.get(name) != each}
+    unchanged = table.named_rows(expected.keys() - moved)
+    backends_in_service = {row.address.name.backend for row in unchanged if row.is_serving}
+    return any(name not in running or name.backend not in backends_in_service for name in moved)
+
+
+def _state_file(
+    table: str, content: bytes, before: bytes | None, states: Mapping[ServerName, AdminState]
+) -> bytes:
+    new = new_server_lines(table, configured_servers(content), states)
+    return build_state_file(table, content, before) + "".join(f"{line}\n" for line in new.values()).encode()
 
 
 def _abbreviate(digest: str | None) -> str:

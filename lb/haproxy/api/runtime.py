@@ -5,9 +5,7 @@ a second command.
 """
 
 import re
-from collections.abc import Collection, Container, Iterable, Iterator, Mapping
-
-from msgspec import Struct
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
 
 from lb.haproxy.api import statistics
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
@@ -21,16 +19,24 @@ from lb.haproxy.api.server_commands import (
     require_safe_name,
     update_instead_of_add,
 )
-from lb.haproxy.api.servers_state import AdminState, ServerRow, parse_admin_states, parse_servers
+from lb.haproxy.api.server_table import (
+    COMMAND,
+    TABLE_TIMEOUT,
+    ServerTable,
+    TableReader,
+    WorkerIdentity,
+    parse_identity,
+)
+from lb.haproxy.api.servers_state import AdminState, ServerRow, parse_servers
 from lb.haproxy.api.statistics import ServerStatistics
 from lb.haproxy.config.parser import DIGEST_VARIABLE, ServerName
+
+__all__ = ["RuntimeApi", "WorkerIdentity"]
 
 MAX_BATCH = 100
 """The maximum number of commands in one line. A line of 100 commands was measured at 1.3 ms."""
 MAX_BATCH_BYTES = 7000
 """The maximum length of one command line. It fits even if ``tune.bufsize`` is half of its default."""
-TABLE_TIMEOUT = 5.0
-"""Seconds to wait for ``show servers state``, which was measured at 1.1 to 1.6 s with 1,000 servers."""
 
 LAST_VERSION_WITH_SHUTDOWN_RETRY = (2, 6)
 """The newest HAProxy version that was seen to retry a request after ``shutdown session``.
@@ -41,31 +47,14 @@ Versions 3.0 and 3.2 close the client connection instead.
 _SESSION = re.compile(r"^(0x[0-9a-f]+): .*? be=(\S+) srv=(\S+) ", re.MULTILINE)
 
 
-class WorkerIdentity(Struct, frozen=True):
-    """Identifies a worker by its pid (in its own PID namespace) and its start time (Unix seconds)."""
-
-    pid: int
-    started: int
-
-
-class AdminSnapshot(Struct, frozen=True):
-    """The admin state of each server, and the worker that reported these states."""
-
-    worker: WorkerIdentity
-    states: Mapping[ServerName, AdminState | None]
-
-
 class RuntimeApi:
     """A client for the worker's admin socket."""
 
-    __slots__ = ("_socket",)
+    __slots__ = ("_reader", "_socket")
 
     def __init__(self, socket: CommandSocket) -> None:
         self._socket = socket
-
-    @property
-    def _table_timeout(self) -> float:
-        return max(TABLE_TIMEOUT, self._socket.timeout)
+        self._reader = TableReader(socket)
 
     async def digest(self, variable: str = DIGEST_VARIABLE) -> str | None:
         """Return the digest of the worker's configuration, or None if `variable` is not set.
@@ -73,11 +62,7 @@ class RuntimeApi:
         Raises:
             UnreachableError: the worker does not respond.
         """
-        response = await self._socket.ask(f"get var proc.{variable};show env {variable}")
-        # The environment variable holds the digest of the file that the worker loaded. The process variable
-        # is set by later runtime updates, so it takes precedence.
-        found = re.search(rf"^proc\.{variable}: .*<(\w+)>|^{variable}=(.*)", response, re.MULTILINE)
-        return None if found is None else found[1] or found[2]
+        return _parse_digest(await self._socket.ask(_digest_command(variable)), variable)
 
     async def set_digest(self, variable: str, digest: str) -> None:
         """Store `digest` in the worker, to record which configuration its servers now match.
@@ -96,20 +81,26 @@ class RuntimeApi:
             UnreachableError: the worker does not respond.
             HAProxyError: the response contains no pid.
         """
-        return _parse_identity(await self._socket.ask("show info"))
+        return parse_identity(await self._socket.ask("show info"))
 
-    async def admin_snapshot(self) -> AdminSnapshot:
-        """Return the admin states of all servers, together with the identity of the worker.
-
-        Both are read in one request, because after a reload a different worker could receive a second
-        request.
+    async def table(self, backends: Collection[str] | None = None) -> ServerTable:
+        """Return the worker's identity and servers. `lb.haproxy.api.server_table` explains `backends`.
 
         Raises:
             HAProxyError: the worker does not respond, or the response is invalid.
         """
-        response = await self._socket.ask("show info;show servers state", self._table_timeout)
-        info, _, table = response.partition("\n\n")
-        return AdminSnapshot(_parse_identity(info), parse_admin_states(table))
+        return (await self._reader.read(backends))[0]
+
+    async def describe(
+        self, backends: Collection[str] | None, variables: Sequence[str]
+    ) -> tuple[ServerTable, Version, Mapping[str, str | None]]:
+        """Return what `table`, `version` and `digest` (for each of `variables`) return, in one request.
+
+        Raises:
+            HAProxyError: the worker does not respond, or the response is invalid.
+        """
+        table, response = await self._reader.read(backends, [_digest_command(each) for each in variables])
+        return table, _parse_version(response), {each: _parse_digest(response, each) for each in variables}
 
     async def statistics(self) -> Mapping[ServerName, ServerStatistics]:
         """Return the statistics of all servers.
@@ -150,18 +141,17 @@ class RuntimeApi:
         Raises:
             UnreachableError: the worker does not respond.
         """
-        found = re.search(r"^Version: (\d+)\.(\d+)", await self._socket.ask("show info"), re.MULTILINE)
-        return (0, 0) if found is None else (int(found[1]), int(found[2]))
+        return _parse_version(await self._socket.ask("show info"))
 
     async def servers_table(self) -> str:
         """Return the raw response to ``show servers state``."""
-        return await self._socket.ask("show servers state", self._table_timeout)
+        return await self._socket.ask(COMMAND, max(TABLE_TIMEOUT, self._socket.timeout))
 
     async def servers(self) -> tuple[ServerRow, ...]:
         """Return all servers and their state."""
         return parse_servers(await self.servers_table())
 
-    async def set_states(self, servers: Iterable[ServerName], state: AdminState) -> None:
+    async def set_states(self, servers: Collection[ServerName], state: AdminState) -> None:
         """Set the admin state of each server. The change affects traffic within milliseconds.
 
         Raises:
@@ -171,9 +161,10 @@ class RuntimeApi:
         """
         commands = [f"set server {require_safe_name(name)} state {state}" for name in servers]
         errors: list[str] = []
-        for line in _batch_commands(commands):
-            response = await self._socket.ask(line)
-            errors += [line for line in response.splitlines() if line.strip()]
+        with self._reader.changing(servers):
+            for line in _batch_commands(commands):
+                response = await self._socket.ask(line)
+                errors += [line for line in response.splitlines() if line.strip()]
         if errors:
             raise HAProxyError(f"haproxy refused to set servers to {state}: {errors[0][:200]}")
 
@@ -194,14 +185,16 @@ class RuntimeApi:
         Raises:
             HAProxyError: the worker does not respond.
         """
-        rows = await self.servers()
-        serving = {row.address.name.backend for row in rows if row.is_serving}
-        checked = {row.address.name for row in rows if row.has_check and row.address.name.backend in serving}
-        await self._send(
-            f"set server {require_safe_name(name)} state drain"
-            + f";set server {name} health down" * (name in checked)
-            for name in servers
-        )
+        backends = {name.backend for name in servers}
+        table = await self.table(backends)
+        serving = {backend for backend in backends if any(row.is_serving for row in table.rows(backend))}
+        checked = {row.address.name for row in table.named_rows(servers) if row.has_check}
+        with self._reader.changing(servers):
+            await self._send(
+                f"set server {require_safe_name(name)} state drain"
+                + f";set server {name} health down" * (name in checked and name.backend in serving)
+                for name in servers
+            )
 
     async def set_agent_checks(self, servers: Iterable[ServerName], *, enabled: bool) -> None:
         """Start or stop the agent checks of those `servers` that have one. An agent's "ready" ends a drain.
@@ -225,31 +218,36 @@ class RuntimeApi:
         """
         await self._send(map(enable_checks, servers))
 
-    async def change_servers(self, change: ServerChange, rows: Collection[ServerRow]) -> None:
+    async def change_servers(self, change: ServerChange, table: ServerTable) -> None:
         """Add servers, change addresses and weights, and drain the servers that `change` removes.
 
-        Call `delete` for the removed servers once they are idle. `rows` are the worker's servers before the
-        change.
+        Call `delete` for the removed servers once they are idle. `table` has the worker's servers before the
+        change, and must be current for the backends that change.
 
         Raises:
             HAProxyError: the worker rejected a command. The other commands in the same line were executed.
         """
-        present = {row.address.name for row in rows}
-        staying = [row for row in rows if row.address.name not in change.removed]
-        serving = {row.address.name.backend for row in staying if row.is_serving}
-        readded = [new for new in change.added if new.address.name in present]
+        removed = set(change.removed)
+        serving = {
+            backend
+            for backend in {new.address.name.backend for new in change.added}
+            if any(row.is_serving and row.address.name not in removed for row in table.rows(backend))
+        }
+        readded = [new for new in change.added if new.address.name in table.addresses]
         if readded:
             # A server can already be in rotation if an earlier runtime update added it and haproxy.cfg was
             # not written afterwards. Do not delete and re-add that server: it would start as DOWN.
+            rows = table.named_rows([new.address.name for new in readded])
             in_use = {row.address for row in rows if row.is_serving}
             await self.delete([new.address.name for new in readded if new.address not in in_use])
-            remaining = {row.address.name for row in await self.servers()}
+            remaining = (await self.table(())).addresses
             readded = [new for new in readded if new.address.name in remaining]
             change = update_instead_of_add(readded, change)
-        await self.set_states(ready_servers(change.removed, rows), AdminState.DRAIN)
-        for line in _batch_commands(commands(change, serving)):
-            if error := first_error(await self._socket.ask(line)):
-                raise HAProxyError(f"haproxy refused to change its servers: {error[:200]}")
+        await self.set_states(ready_servers(change.removed, table), AdminState.DRAIN)
+        with self._reader.changing(change.servers):
+            for line in _batch_commands(commands(change, serving)):
+                if error := first_error(await self._socket.ask(line)):
+                    raise HAProxyError(f"haproxy refused to change its servers: {error[:200]}")
         for new in readded:
             await self.set_states([new.address.name], new.state)
 
@@ -262,15 +260,24 @@ class RuntimeApi:
         if servers:
             found = await self.statistics()
             idle = [name for name in servers if name in found and not found[name].sessions]
-            await self._send(map(delete_command, idle))
+            with self._reader.changing(idle):
+                await self._send(map(delete_command, idle))
 
 
-def _parse_identity(response: str) -> WorkerIdentity:
-    fields = dict(line.split(": ", 1) for line in response.splitlines() if ": " in line)
-    try:
-        return WorkerIdentity(int(fields["Pid"]), int(fields.get("Start_time_sec", 0)))
-    except (KeyError, ValueError) as error:
-        raise HAProxyError(f"haproxy's response to 'show info' contains no pid: {response[:80]!r}") from error
+def _digest_command(variable: str) -> str:
+    return f"get var proc.{variable};show env {variable}"
+
+
+def _parse_digest(response: str, variable: str) -> str | None:
+    # The environment variable holds the digest of the file that the worker loaded. The process variable
+    # is set by later runtime updates, so it takes precedence.
+    found = re.search(rf"^proc\.{variable}: .*<(\w+)>|^{variable}=(.*)", response, re.MULTILINE)
+    return None if found is None else found[1] or found[2]
+
+
+def _parse_version(response: str) -> Version:
+    found = re.search(r"^Version: (\d+)\.(\d+)", response, re.MULTILINE)
+    return (0, 0) if found is None else (int(found[1]), int(found[2]))
 
 
 def _batch_commands(commands: Iterable[str]) -> Iterator[str]:
@@ -286,6 +293,6 @@ def _batch_commands(commands: Iterable[str]) -> Iterator[str]:
         yield line
 
 
-def ready_servers(servers: Collection[ServerName], rows: Iterable[ServerRow]) -> list[ServerName]:
+def ready_servers(servers: Iterable[ServerName], table: ServerTable) -> list[ServerName]:
     """Return the `servers` that no command has drained or put into maintenance."""
-    return [r.address.name for r in rows if r.address.name in servers and r.admin_state is AdminState.READY]
+    return [name for name in servers if table.states.get(name) is AdminState.READY]

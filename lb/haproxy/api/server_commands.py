@@ -54,6 +54,12 @@ class ServerChange(Struct, frozen=True):
     weighted: tuple[tuple[ServerName, int], ...] = ()
     dynamic_cookie_backends: frozenset[str] = frozenset()  # the backends that use dynamic cookies
 
+    @property
+    def servers(self) -> list[ServerName]:
+        """The names of all servers that change."""
+        addresses = (*(new.address for new in self.added), *self.moved)
+        return [*(each.name for each in addresses), *self.removed, *(name for name, _ in self.weighted)]
+
 
 def commands(change: ServerChange, serving: Container[str]) -> Iterator[str]:
     """Yield one command line for each server that is added or gets a new address or weight.

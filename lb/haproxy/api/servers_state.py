@@ -1,20 +1,14 @@
 """Parses the response to ``show servers state``, and compares it with a configuration. No I/O."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from enum import StrEnum
 
 from msgspec import Struct
 
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.config.managed_block import extract_managed_lines, has_managed_block
-from lb.haproxy.config.parser import (
-    BACKEND_SECTIONS,
-    ServerAddress,
-    ServerName,
-    canonical_host,
-    configured_servers,
-    sections,
-)
+from lb.haproxy.config.outline import outline
+from lb.haproxy.config.parser import ServerAddress, ServerName, canonical_host
 from lb.policy.health import Health
 
 STATE_VERSION = "1"
@@ -23,7 +17,6 @@ _CHECK_CONFIGURED = 0x02  # CHK_ST_CONFIGURED
 DRAINED_BY_COMMAND = 0x08  # SRV_ADMF_FDRAIN
 MAINTENANCE_BY_COMMAND = 0x01  # SRV_ADMF_FMAINT
 _DISABLED = 0x04  # SRV_ADMF_CMAINT
-_BY_COMMAND = DRAINED_BY_COMMAND | MAINTENANCE_BY_COMMAND | _DISABLED
 _UNRESOLVED = 0x20  # SRV_ADMF_RMAINT
 _MAINTENANCE = 0x01 | 0x02 | 0x04 | 0x20 | 0x40  # forced, inherited, by configuration, resolution, host name
 
@@ -36,17 +29,14 @@ class AdminState(StrEnum):
     MAINT = "maint"
 
 
-def _admin_state(bits: int) -> AdminState | None:
+def admin_state(bits: int) -> AdminState | None:
     """Return the admin state for the ``srv_admin_state`` `bits`, or None if haproxy.cfg says ``disabled``."""
     if bits & MAINTENANCE_BY_COMMAND:
         return None if bits & _DISABLED else AdminState.MAINT
     return AdminState.DRAIN if bits & DRAINED_BY_COMMAND else AdminState.READY
 
 
-_STATE_BY_BITS = tuple(map(_admin_state, range(_BY_COMMAND + 1)))
-
-
-class ServerRow(Struct, frozen=True):
+class ServerRow(Struct, frozen=True, gc=False):
     """One line of ``show servers state``."""
 
     address: ServerAddress
@@ -107,46 +97,34 @@ def parse_servers(table: str) -> tuple[ServerRow, ...]:
     lines = table.strip().splitlines()
     if len(lines) < 2 or lines[0] != STATE_VERSION or not lines[1].startswith("# "):
         raise HAProxyError(f"haproxy's response to 'show servers state' is not a table: {table[:80]!r}")
-    columns = lines[1][2:].split(" ")
-    return tuple(_parse_row(columns, line) for line in lines[2:] if line.strip())
+    return tuple(parse_row(line) for line in lines[2:] if line.strip())
 
 
-def parse_admin_states(table: str) -> dict[ServerName, AdminState | None]:
-    """Return each server's admin state, or None for a server that is ``disabled`` in haproxy.cfg.
-
-    The other columns are not parsed, because this function runs every second, even with 1,000 servers.
+def parse_row(line: str) -> ServerRow:
+    """Parse one row of ``show servers state``. Format version 1 fixes the positions of the columns.
 
     Raises:
-        HAProxyError: `table` is not a response to ``show servers state``.
+        HAProxyError: the row is invalid.
     """
-    lines = table.strip().splitlines()
-    if lines[:1] != [STATE_VERSION]:
-        raise HAProxyError(f"haproxy's response to 'show servers state' is not a table: {table[:80]!r}")
-    found = {}
+    row = line.split(" ")
     try:
-        for line in lines[2:]:
-            _, backend, _, server, _, _, bits, _ = line.split(" ", 7)
-            found[ServerName(backend, server)] = _STATE_BY_BITS[int(bits) & _BY_COMMAND]
-    except ValueError as error:
+        address = ServerAddress(ServerName(row[1], row[3]), canonical_host(row[4]), int(row[18]))
+        return ServerRow(address, int(row[5]), int(row[6]), line, int(row[11]), int(row[13]))
+    except (IndexError, ValueError) as error:
         raise HAProxyError(f"haproxy's server state table has an invalid line: {line!r}") from error
-    return found
 
 
-def servers_to_compare(
-    content: bytes, rows: Iterable[ServerRow]
-) -> tuple[tuple[ServerAddress, ...], tuple[ServerRow, ...]]:
-    """Return the configured servers and the worker's `rows` that are expected to match each other.
+def servers_to_compare(content: bytes) -> tuple[Mapping[ServerName, ServerAddress], frozenset[str]]:
+    """Return the servers that a worker with `content` must have, and the backends that may have no others.
 
     In a user-managed haproxy.cfg, only the servers in managed blocks are compared. In a generated file, all
     servers are compared. Backends that `content` does not define are ignored, because they come from other
     files that the same HAProxy loads.
     """
-    if not has_managed_block(content):
-        backends = {section.name for section in sections(content) if section.keyword in BACKEND_SECTIONS}
-        return configured_servers(content), tuple(r for r in rows if r.address.name.backend in backends)
-    managed = configured_servers(extract_managed_lines(content))
-    names = {address.name for address in managed}
-    return managed, tuple(row for row in rows if row.address.name in names)
+    if has_managed_block(content):
+        return outline(extract_managed_lines(content)).addresses, frozenset()
+    parsed = outline(content)
+    return parsed.addresses, frozenset(parsed.backends)
 
 
 def describe_difference(expected: Iterable[ServerAddress], rows: Iterable[ServerRow]) -> str:
@@ -162,15 +140,3 @@ def describe_difference(expected: Iterable[ServerAddress], rows: Iterable[Server
     ]
     parts = (("missing", missing), ("not in the file", extra), ("at another address", moved))
     return "; ".join(f"{label}: {', '.join(sorted(names)[:5])}" for label, names in parts if names)
-
-
-def _parse_row(columns: list[str], line: str) -> ServerRow:
-    row = dict(zip(columns, line.split(" "), strict=False))
-    try:
-        name = ServerName(row["be_name"], row["srv_name"])
-        address = ServerAddress(name, canonical_host(row["srv_addr"]), int(row["srv_port"]))
-        bits = (int(row["srv_op_state"]), int(row["srv_admin_state"]))
-        check = (int(row["srv_check_result"]), int(row["srv_check_state"]))
-        return ServerRow(address, *bits, line, *check)
-    except (KeyError, ValueError) as error:
-        raise HAProxyError(f"haproxy's server state table has an invalid line: {line!r}") from error

@@ -111,7 +111,7 @@ def build_state_file(table: str, content: bytes, before: bytes | None) -> bytes:
         name = row.address.name
         is_named = ServerAddress(name, None, row.address.port) in wanted  # configured by host name
         if not row.is_unresolved and (is_named or row.address in wanted):
-            fields = _parse_fields(table, row) | {"srv_fqdn": "-"} | ({"srv_addr": "-"} if is_named else {})
+            fields = _parse_fields(row) | {"srv_fqdn": "-"} | ({"srv_addr": "-"} if is_named else {})
             if (
                 old is None
                 or row.is_in_maintenance
@@ -176,9 +176,8 @@ def _state_lines(
     return lines
 
 
-def _parse_fields(table: str, row: ServerRow) -> dict[str, str]:
-    columns = table.strip().split("\n", 2)[1][2:].split(" ")
-    return dict(zip(columns, row.line.split(" "), strict=False))
+def _parse_fields(row: ServerRow) -> dict[str, str]:
+    return dict(zip(COLUMNS, row.line.split(" "), strict=False))
 
 
 def _format_line(fields: Mapping[str, str]) -> str:

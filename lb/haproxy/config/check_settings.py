@@ -5,7 +5,7 @@ from functools import lru_cache
 from itertools import pairwise
 from typing import NamedTuple
 
-from lb.haproxy.config.parser import BACKEND_SECTIONS, Section, sections, unquoted
+from lb.haproxy.config.parser import BACKEND_SECTIONS, Section, abridged, sections, unquoted
 
 DEFAULT_INTERVAL = 2.0
 """HAProxy's default for ``inter``, in seconds."""
@@ -25,7 +25,7 @@ def check_settings(content: bytes) -> dict[str, CheckSettings]:
     """Return the settings of each backend in a configuration."""
     defaults: dict[str, CheckSettings] = {}  # by name
     latest, found = CheckSettings(), {}
-    for section in sections(content):
+    for section in sections(abridged(content, b"inter", b"on-marked-down")):
         parent = section.header.words[2 if section.name else 1 :]
         named = defaults.get(unquoted("".join(parent[1:2]))) if parent[:1] == ("from",) else None
         if section.keyword == "defaults":

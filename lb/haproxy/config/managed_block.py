@@ -5,7 +5,7 @@ The markers count as part of the block. All other lines are user lines and are p
 removing the managed blocks restores the original file.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from io import BytesIO
 from itertools import accumulate
 
@@ -15,6 +15,8 @@ from lb.haproxy.config.parser import (
     DIGEST_LINES,
     SECTIONS,
     WHITESPACE,
+    abridged,
+    split_runs,
     split_words,
     unquoted,
 )
@@ -28,7 +30,7 @@ STATE_KEYWORDS = ("load-server-state-from-file", "server-state-file-name")
 
 def has_managed_block(content: bytes) -> bool:
     """Return whether `content` contains a managed block."""
-    return any(_is_marker(BEGIN, line) for line in BytesIO(content))
+    return BEGIN.encode() in content and any(_is_marker(BEGIN, line) for line in BytesIO(abridged(content)))
 
 
 def remove_managed_blocks(content: bytes) -> bytes:
@@ -37,7 +39,7 @@ def remove_managed_blocks(content: bytes) -> bytes:
     Raises:
         ConfigError: a begin or end marker is missing, so managed lines cannot be told from user lines.
     """
-    return b"".join(line for line, is_managed in _classify_lines(content) if not is_managed)
+    return b"".join(text for text, is_managed in _classify(_lines_and_runs(content)) if not is_managed)
 
 
 def blank_managed_lines(content: bytes) -> bytes:
@@ -78,8 +80,8 @@ def extract_managed_lines(content: bytes) -> bytes:
         ConfigError: a begin or end marker is missing.
     """
     kept: list[str] = []
-    for line, is_managed in _classify_lines(content):
-        words = _words(line)
+    for text, is_managed in _classify(_lines_and_runs(content)):
+        words = _words(text[: text.find(b"\n") + 1] or text)
         if words and words[0] in SECTIONS:
             kept.append(
                 " ".join(
@@ -87,7 +89,7 @@ def extract_managed_lines(content: bytes) -> bytes:
                 )
             )
         elif words and is_managed:
-            kept.append(line.decode("utf-8", "replace").rstrip("\n"))
+            kept.append(text.decode("utf-8", "replace").rstrip("\n"))
     return "".join(f"{line}\n" for line in kept).encode()
 
 
@@ -100,11 +102,9 @@ def insert_managed_blocks(base: bytes, parts: Mapping[int, Sequence[str]]) -> by
     if base and not base.endswith(b"\n"):
         raise ConfigError("the last line has no line break, so the file may be truncated: add a line break")
     user_lines = list(BytesIO(base))
-    merged: list[bytes] = []
-    for number in range(len(user_lines) + 1):
-        merged += [f"{line}\n".encode() for line in parts.get(number, ())]
-        merged += user_lines[number : number + 1]
-    return b"".join(merged)
+    for number in sorted(parts, reverse=True):
+        user_lines.insert(number, "\n".join((*parts[number], "")).encode())
+    return b"".join(user_lines)
 
 
 def make_managed_block(lines: Sequence[str], indent: str) -> tuple[str, ...]:
@@ -156,17 +156,29 @@ def _needs_gossip_lb(line: bytes) -> bool:
 
 def _classify_lines(content: bytes) -> Iterator[tuple[bytes, bool]]:
     """Yield each line together with whether it belongs to a managed block."""
-    begin_line = 0
-    for number, line in enumerate(BytesIO(content), 1):
-        if _is_marker(BEGIN, line):
+    return _classify(BytesIO(content))
+
+
+def _lines_and_runs(content: bytes) -> Iterator[bytes]:
+    """Yield each run of ``server`` lines as a whole, and each other line by itself."""
+    for index, piece in enumerate(split_runs(content)):
+        yield from (piece,) if index % 2 else BytesIO(piece)
+
+
+def _classify(texts: Iterable[bytes]) -> Iterator[tuple[bytes, bool]]:
+    """Yield each line or run together with whether it belongs to a managed block."""
+    begin_line, number = 0, 1
+    for text in texts:
+        if _is_marker(BEGIN, text):
             if begin_line:
                 break
             begin_line = number
-        yield line, bool(begin_line)
-        if _is_marker(END, line):
+        yield text, bool(begin_line)
+        if _is_marker(END, text):
             if not begin_line:
                 raise ConfigError(f"line {number}: '{END}' has no beginning: remove it")
             begin_line = 0
+        number += text.count(b"\n")
     if begin_line:
         raise ConfigError(
             f"line {begin_line}: '{BEGIN}' has no end: write '{END}' below the lines of gossip-lb"

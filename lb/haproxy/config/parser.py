@@ -8,6 +8,9 @@ are not UTF-8 become U+FFFD.
 The digest is the SHA-256 of the whole file, computed with the digest fields set to `BLANK_DIGEST`. A
 ``setenv`` line stores it in the file. That line shows whether the file was edited after gossip-lb wrote it,
 and lets a running worker report which file it loaded.
+
+Nearly all lines of a large file are in *runs*: consecutive, indented ``server`` lines. `split_runs` finds
+them without parsing them, so that work on the other lines does not grow with the number of servers.
 """
 
 import re
@@ -69,6 +72,10 @@ _MARKS_DIGEST = re.compile(_SETENV % rb"GOSSIP_LB_MARKS" + rb"([0-9a-f]{64})" + 
 WHITESPACE = " \t\r\v\f"
 """The characters that HAProxy treats as whitespace. Python's definition includes more characters."""
 _WORD = re.compile(r"""(?:\\.|'[^']*'|"(?:\\.|[^"\\])*"|[^\s#\\'"])+|#.*|\S""", re.ASCII)
+_NOT_PLAIN = re.compile(r"""[^\t -~]|[#\\'"]""")
+_RUN = re.compile(rb"^((?:[ \t]+server[ \t]+[A-Za-z0-9_.:-]+[ \t]+[^\s#].*\n)+)", re.MULTILINE)
+_OCTET = r"(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"
+_IPV4 = re.compile(rf"{_OCTET}\.{_OCTET}\.{_OCTET}\.{_OCTET}")
 _QUOTING = re.compile(r"""'([^']*)'|\\(.)|["']""")
 _FAMILY = re.compile(r"^(?:ipv[46]|tcp[46]?)@")
 _FLAG = re.compile(
@@ -80,7 +87,7 @@ _FLAG = re.compile(
 _RANGE = re.compile(r"(?:([0-9]{1,6})-)?([0-9]{1,6})")
 
 
-class ServerName(Struct, frozen=True, order=True):
+class ServerName(Struct, frozen=True, order=True, gc=False, cache_hash=True):
     """A server's backend and name, which identify the server in Runtime API commands."""
 
     backend: str
@@ -91,7 +98,7 @@ class ServerName(Struct, frozen=True, order=True):
         return f"{self.backend}/{self.server}"
 
 
-class ServerAddress(Struct, frozen=True, order=True):
+class ServerAddress(Struct, frozen=True, order=True, gc=False):
     """A server's name and address. `host` is None if HAProxy has to resolve the address."""
 
     name: ServerName
@@ -99,7 +106,7 @@ class ServerAddress(Struct, frozen=True, order=True):
     port: int
 
 
-class Line(Struct, frozen=True):
+class Line(Struct, frozen=True, gc=False):
     """A non-empty line: its number (starting at 1), its text, and its words without the comment.
 
     `file` is "" for a line of the main configuration file.
@@ -131,6 +138,8 @@ class Section(Struct, frozen=True):
 
 def split_words(line: str) -> tuple[str, ...]:
     """Split a line into words, keeping quotes and escapes and dropping any comment."""
+    if not _NOT_PLAIN.search(line):
+        return tuple(line.split())
     words: list[str] = []
     for found in _WORD.finditer(line):
         if found[0].startswith("#"):
@@ -142,6 +151,22 @@ def split_words(line: str) -> tuple[str, ...]:
 def unquoted(word: str) -> str:
     """Remove quotes and escapes from a word, as HAProxy does. Variables are not expanded."""
     return _QUOTING.sub(lambda found: found[1] or found[2] or "", word)
+
+
+@lru_cache(maxsize=4)  # the desired file before and after it gets its digest, and its managed lines
+def split_runs(content: bytes) -> tuple[bytes, ...]:
+    """Split `content` into pieces of whole lines. The pieces at the odd positions are the runs."""
+    return tuple(_RUN.split(content))
+
+
+def abridged(content: bytes, *keywords: bytes) -> bytes:
+    """Return `content` with each run reduced to its first line, unless it may contain one of `keywords`."""
+    signs = (*keywords, b'"', b"'", b"\\") if keywords else ()  # quotes and escapes can hide a keyword
+    pieces = list(split_runs(content))
+    pieces[1::2] = [
+        run if any(sign in run for sign in signs) else run[: run.index(b"\n") + 1] for run in pieces[1::2]
+    ]
+    return b"".join(pieces)
 
 
 @lru_cache(maxsize=2)  # each update parses the current and the next configuration several times
@@ -183,30 +208,36 @@ def _unknown_headers(texts: list[str]) -> frozenset[int]:
         content_lines, content_lines[1:], content_lines[2:], strict=False
     ):
         is_outdented = before[0] in WHITESPACE and text[0] not in WHITESPACE and after[0] in WHITESPACE
-        words = split_words(text)
-        if is_outdented and not _DIRECTIVE.fullmatch(words[0]) and _HEADER.fullmatch(" ".join(words[:2])):
+        words = split_words(text) if is_outdented else ()
+        if words and not _DIRECTIVE.fullmatch(words[0]) and _HEADER.fullmatch(" ".join(words[:2])):
             found.add(number)
     return frozenset(found)
 
 
 def configured_servers(content: bytes) -> tuple[ServerAddress, ...]:
     """Return the servers of all backends in a configuration that HAProxy accepts."""
-    servers = [
-        ServerAddress(ServerName(section.name, words[1]), *_split_address(words[2]))
-        for section, words in _server_lines(content)
-    ]
-    servers += _templated_servers(content)
-    return tuple(sorted(servers, key=lambda server: (server.name, server.host or "", server.port)))
+    servers = [server_address(section.name, words) for section, words in _server_lines(content)]
+    servers += templated_servers(content)
+    return tuple(sorted(servers, key=lambda s: (s.name.backend, s.name.server, s.host or "", s.port)))
+
+
+def server_address(backend: str, words: Sequence[str]) -> ServerAddress:
+    """Return the server that a ``server`` line of at least three `words` defines in `backend`."""
+    return ServerAddress(ServerName(backend, unquoted(words[1])), *_split_address(unquoted(words[2])))
 
 
 def weights(content: bytes) -> dict[ServerName, int]:
-    """Return the weight in each ``server`` line, or `DEFAULT_WEIGHT` if it is missing or not a number."""
-    found: dict[ServerName, int] = {}
-    for section, words in _server_lines(content):
-        text = server_options(words[3:]).get("weight", "")
-        is_number = text.isdecimal() and len(text) <= 3
-        found[ServerName(section.name, words[1])] = int(text) if is_number else DEFAULT_WEIGHT
-    return found
+    """Return the `server_weight` of each ``server`` line."""
+    return {
+        ServerName(section.name, unquoted(words[1])): server_weight(words[3:])
+        for section, words in _server_lines(content)
+    }
+
+
+def server_weight(options: Sequence[str]) -> int:
+    """Return the weight among a server's `options`, or `DEFAULT_WEIGHT` if it is missing or not a number."""
+    text = server_options(options).get("weight", "")
+    return int(text) if text.isdecimal() and len(text) <= 3 else DEFAULT_WEIGHT
 
 
 def server_options(words: Sequence[str]) -> dict[str, str]:
@@ -222,33 +253,47 @@ def server_options(words: Sequence[str]) -> dict[str, str]:
 def set_digest(blank: bytes) -> tuple[bytes, str]:
     """Replace `BLANK_DIGEST` in `blank` with the file's digest. Return the new content and the digest."""
     digest = file_digest(blank)
-    return _BLANK_FIELD.sub(rb"\g<1>" + digest.encode(), blank), digest
+    return _fill(_BLANK_FIELD, digest, blank), digest
 
 
 def renew_digest(content: bytes) -> bytes:
     """Return `content` with its digest fields updated to match the rest of the file."""
-    return set_digest(_DIGEST_FIELD.sub(rb"\g<1>" + BLANK_DIGEST.encode(), content))[0]
+    return set_digest(_fill(_DIGEST_FIELD, BLANK_DIGEST, content))[0]
 
 
 def file_digest(content: bytes) -> str:
     """Compute the digest of `content` in hex. The current value of its digest fields is ignored."""
-    return sha256(_DIGEST_FIELD.sub(rb"\g<1>" + BLANK_DIGEST.encode(), content)).hexdigest()
+    return sha256(_fill(_DIGEST_FIELD, BLANK_DIGEST, content)).hexdigest()
+
+
+def _fill(field: re.Pattern[bytes], digest: str, content: bytes) -> bytes:
+    pieces = list(split_runs(content))
+    pieces[::2] = [field.sub(rb"\g<1>" + digest.encode(), piece) for piece in pieces[::2]]
+    return b"".join(pieces)
+
+
+@lru_cache(maxsize=8)  # each update compares the digests of the recent configurations several times
+def _find_digest(content: bytes) -> tuple[str, str | None]:
+    """Return the variable that holds the digest of `content`, and the value that `content` gives it."""
+    if MANAGED_BLOCK_DIGEST_VARIABLE.encode() in content and (found := _MARKS_DIGEST.search(content)):
+        return MANAGED_BLOCK_DIGEST_VARIABLE, found[1].decode()
+    found = _LB_DIGEST.search(content)
+    return DIGEST_VARIABLE, found[1].decode() if found else None
 
 
 def embedded_digest(content: bytes) -> str | None:
     """Return the digest written in `content`, or None. In an unedited file, it equals `file_digest`."""
-    found = _MARKS_DIGEST.search(content) or _LB_DIGEST.search(content)
-    return found[1].decode() if found else None
+    return _find_digest(content)[1]
 
 
 def digest_variable(content: bytes) -> str:
     """Return the name of the environment variable that holds the digest of `content`."""
-    return MANAGED_BLOCK_DIGEST_VARIABLE if _MARKS_DIGEST.search(content) else DIGEST_VARIABLE
+    return _find_digest(content)[0]
 
 
 def count_digests(content: bytes) -> int:
     """Return how many lines set `DIGEST_VARIABLE`. A generated file needs exactly one to be verifiable."""
-    return len(_LB_DIGEST.findall(content))
+    return len(_LB_DIGEST.findall(abridged(content)))
 
 
 def is_unedited_generated(content: bytes) -> bool:
@@ -258,6 +303,8 @@ def is_unedited_generated(content: bytes) -> bool:
 
 def canonical_host(text: str) -> str | None:
     """Return the canonical form of an IP address, or None if `text` is not an IP address."""
+    if _IPV4.fullmatch(text):
+        return text
     try:
         return str(ip_address(text))
     except ValueError:
@@ -270,20 +317,20 @@ def _server_lines(content: bytes, keyword: str = "server") -> Iterator[tuple[Sec
         if section.keyword in BACKEND_SECTIONS:
             for line in section.lines:
                 if line.words[0] == keyword and len(line.words) > 2:
-                    yield section, (keyword, *map(unquoted, line.words[1:3]), *line.words[3:])
+                    yield section, line.words
 
 
-def _templated_servers(content: bytes) -> Iterator[ServerAddress]:
+def templated_servers(content: bytes) -> Iterator[ServerAddress]:
     """Yield the servers that ``server-template PREFIX NUMBER`` (or ``FIRST-LAST``) creates.
 
     Their `host` is None, because HAProxy resolves their addresses.
     """
     for section, words in _server_lines(content, "server-template"):
-        if (found := _RANGE.fullmatch(words[2])) is not None:
+        if (found := _RANGE.fullmatch(unquoted(words[2]))) is not None:
             first, last = (int(found[1] or 1), int(found[2]))
             _, port = _split_address(unquoted("".join(words[3:4])))
             for number in range(first, min(last, first + MAX_TEMPLATE_SERVERS - 1) + 1):
-                yield ServerAddress(ServerName(section.name, f"{words[1]}{number}"), None, port)
+                yield ServerAddress(ServerName(section.name, f"{unquoted(words[1])}{number}"), None, port)
 
 
 def _split_address(text: str) -> tuple[str | None, int]:

@@ -14,6 +14,7 @@ import logging
 import os
 from collections.abc import Collection
 from contextlib import suppress
+from functools import lru_cache
 from pathlib import Path
 from secrets import token_hex
 from time import gmtime, perf_counter, strftime
@@ -364,6 +365,7 @@ class ConfigFile:
         return ""
 
 
+@lru_cache(maxsize=2)  # each update needs the digests of the old and the new content several times
 def content_digest(content: bytes) -> str:
     """Return the sha256 of the whole content, in hex."""
     return hashlib.sha256(content).hexdigest()

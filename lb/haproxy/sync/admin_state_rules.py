@@ -5,7 +5,7 @@ lasts until the operator ends it. HAProxy forgets that state when the server is 
 host reboots, and when another process reloads or restarts HAProxy. gossip-lb then sets the state again.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Container, Mapping
 
 from msgspec.structs import replace
 
@@ -36,9 +36,8 @@ def required_commands(
     commands: dict[ServerName, AdminState] = {}
     stuck = set(interrupted(record, observed))
     our_maintenance = stuck.union(record.disabled)
-    for name, state in observed.items():
-        if state is None:
-            continue
+    was_disabled, named = set(record.disabled), our_maintenance.union(manual, retired, to_drain, to_disable)
+    for name, state in _notable(observed, named):
         is_manual_drain = state is AdminState.DRAIN and name not in ours
         if is_manual_drain or (state is AdminState.MAINT and name not in our_maintenance):
             wanted, is_ours = AdminState(state), False
@@ -46,7 +45,7 @@ def required_commands(
             wanted, is_ours = manual[name], False
         else:
             wanted = AdminState.DRAIN if name in retired else _policy_state(name, to_drain, to_disable)
-            is_ours = wanted is not AdminState.READY or state is AdminState.DRAIN or name in record.disabled
+            is_ours = wanted is not AdminState.READY or state is AdminState.DRAIN or name in was_disabled
             disabled += [name] if is_ours and AdminState.MAINT in (state, wanted) else []
         if is_ours:
             drained.append(name)
@@ -63,6 +62,16 @@ def required_commands(
         disabled=tuple(disabled),
         manual=(*remembered, *present_manual.items()),
     )
+
+
+def _notable(
+    observed: Mapping[ServerName, AdminState | None], named: Container[ServerName]
+) -> list[tuple[ServerName, AdminState]]:
+    """Return the servers that are `named` or not ready. All others stay ready, and need no record."""
+    ready = AdminState.READY
+    return [
+        (name, state) for name, state in observed.items() if (state is not ready or name in named) and state
+    ]
 
 
 def _policy_state(

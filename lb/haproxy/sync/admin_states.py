@@ -20,10 +20,12 @@ from msgspec.structs import replace
 
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError, UnreachableError
-from lb.haproxy.api.runtime import AdminSnapshot, ready_servers
+from lb.haproxy.api.runtime import ready_servers
 from lb.haproxy.api.server_commands import ServerChange
-from lb.haproxy.api.servers_state import AdminState, ServerRow
-from lb.haproxy.config.parser import ServerName, configured_servers
+from lb.haproxy.api.server_table import ServerTable
+from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.config.outline import outline
+from lb.haproxy.config.parser import ServerName
 from lb.haproxy.sync.admin_state_rules import initial_states, interrupted, required_commands
 from lb.haproxy.sync.record_store import WorkerRecordStore
 from lb.haproxy.sync.worker_record import MAX_STATES, WorkerRecord
@@ -66,7 +68,7 @@ class AdminStates:
             maxlen=MAX_RECENT
         )  # records that were replaced, and when
         self._removed: tuple[ServerName, ...] = ()  # from the plan, oldest first
-        self._present: Collection[ServerName] | None = None  # at the last poll
+        self._present: set[ServerName] | None = None  # at the last poll
         self._unconfirmed: set[ServerName] = set()  # named in commands whose response did not arrive
         self._unconfirmed_until = math.inf
         self._is_reloading = False
@@ -154,32 +156,45 @@ class AdminStates:
         await self._store.update(drained=record.drained)
         return states
 
-    async def reconcile(self) -> dict[ServerName, AdminState]:
+    async def affected_backends(self, also: Iterable[ServerName] = ()) -> set[str]:
+        """Return the backends in which a reconciliation may have to set a state, and those of `also`."""
+        record = await self._store.read()
+        names = self.drained.union(
+            self._disabled, self._unconfirmed, record.drained, record.in_transition, dict(record.manual)
+        )
+        return {name.backend for name in (*names.intersection(self._present or ()), *record.retired, *also)}
+
+    async def reconcile(self, *, is_full: bool = True) -> dict[ServerName, AdminState]:
         """Give each server the state that it should have, and return the states that were set.
+
+        Without `is_full`, an operator's new states are certain to be noticed only in `affected_backends`.
 
         Raises:
             HAProxyError: the worker does not respond, rejects a command, or does not keep a state.
         """
         async with self.lock:
-            return await self.reconcile_locked()
+            backends = None if is_full or self._present is None else await self.affected_backends()
+            return await self.reconcile_locked(await self._haproxy.runtime.table(backends))
 
-    async def reconcile_locked(self) -> dict[ServerName, AdminState]:
-        """Do what `reconcile` does, for a caller that holds `lock`."""
+    async def reconcile_locked(self, snapshot: ServerTable) -> dict[ServerName, AdminState]:
+        """Do what `reconcile` does, for a caller that holds `lock` and has just read `snapshot`."""
         changed: dict[ServerName, AdminState] = {}
+        commands: dict[ServerName, AdminState] = {}
         is_reviewed = False
-        for _ in range(MAX_PASSES):
+        for attempt in range(MAX_PASSES):
+            if attempt:
+                snapshot = await self._haproxy.runtime.table(await self.affected_backends(commands))
             before = await self._store.read()
-            snapshot = await self._haproxy.runtime.admin_snapshot()
             is_new_worker = snapshot.worker != (before.seen or before.worker)
             self._saved = None if is_new_worker else self._saved
             known = self._with_recent_states(before) if is_new_worker else before
-            appeared, to_disable = (
-                self._appeared(snapshot, is_new_worker=is_new_worker),
-                await self._to_disable(before),
-            )
+            appeared = self._appeared(snapshot, is_new_worker=is_new_worker)
+            to_disable = await self._to_disable(before)
             commands, after = required_commands(known, snapshot.states, self.drained, appeared, to_disable)
+            if not snapshot.is_current({name.backend for name in commands}):
+                continue  # a command could undo a state that an operator has set since the last full read
             after = self._with_possible_states(before, after)
-            if is_new_worker and not is_reviewed and self.drained & snapshot.states.keys():
+            if is_new_worker and not is_reviewed and not self.drained.isdisjoint(snapshot.states):
                 # The policy may have relied on a server that this worker does not have. That also applies to
                 # a drain that the worker has restored from the state file.
                 with trio.move_on_after(REVIEW_TIMEOUT):
@@ -194,23 +209,20 @@ class AdminStates:
             )
             await self._haproxy.runtime.enable_checks(interrupted(before, snapshot.states))
             if not commands:
-                self._present = snapshot.states.keys() - set(before.retired)
+                self._present = set(snapshot.states).difference(before.retired)
                 return changed
             returning = [
-                name
-                for name in commands
-                if name in known.disabled and snapshot.states[name] is AdminState.MAINT
+                n for n in known.disabled if n in commands and snapshot.states[n] is AdminState.MAINT
             ]
             await self._send(commands, returning)
             changed |= commands
-        name = next(iter(changed))
+        name = next(iter(changed or commands))
         raise HAProxyError(f"haproxy does not keep the state of {name}: another process is changing it")
 
-    async def _save(self, snapshot: AdminSnapshot) -> None:
+    async def _save(self, snapshot: ServerTable) -> None:
         """Write the states to HAProxy's state file, so that a reload by another process keeps them."""
-        states = {
-            name: state for name, state in snapshot.states.items() if state and state is not AdminState.READY
-        }
+        ready = AdminState.READY
+        states = {name: state for name, state in snapshot.states.items() if state is not ready and state}
         if not self._is_reloading and states != self._saved:
             with suppress(HAProxyError):  # a new worker then gets the states a moment after its start
                 await self._haproxy.save_states(states)
@@ -229,13 +241,13 @@ class AdminStates:
             disabled=tuple(dict.fromkeys(name for each in records for name in each.disabled)),
         )
 
-    def _appeared(self, snapshot: AdminSnapshot, *, is_new_worker: bool) -> Collection[ServerName]:
+    def _appeared(self, snapshot: ServerTable, *, is_new_worker: bool) -> Collection[ServerName]:
         """Return the servers that HAProxy has created since the last poll. They have lost their states."""
         if is_new_worker:
             return snapshot.states.keys()
-        return () if self._present is None else snapshot.states.keys() - set(self._present)
+        return () if self._present is None else set(snapshot.states) - self._present
 
-    async def _record(self, before: WorkerRecord, after: WorkerRecord, snapshot: AdminSnapshot) -> None:
+    async def _record(self, before: WorkerRecord, after: WorkerRecord, snapshot: ServerTable) -> None:
         await self._store.update(
             drained=after.drained,
             disabled=after.disabled,
@@ -245,7 +257,8 @@ class AdminStates:
         )
         if (before.drained, before.disabled) != (after.drained, after.disabled):
             self._recent.append((trio.current_time(), before))
-        if dropped := dict(before.manual).keys() - dict(after.manual).keys() - snapshot.states.keys():
+        ended = dict(before.manual).keys() - dict(after.manual).keys()
+        if dropped := [name for name in ended if name not in snapshot.states]:
             extra = {"servers": len(dropped), "first": str(min(dropped)), "limit": MAX_STATES}
             log.warning("manual states of removed servers dropped", extra=extra)
 
@@ -264,9 +277,7 @@ class AdminStates:
                 await runtime.set_agent_checks(names, enabled=state is AdminState.READY)
 
     @asynccontextmanager
-    async def changing_servers(
-        self, change: ServerChange, servers: Iterable[ServerRow]
-    ) -> AsyncIterator[None]:
+    async def changing_servers(self, change: ServerChange, servers: ServerTable) -> AsyncIterator[None]:
         """Wrap the commands that add and remove servers. `servers` are the worker's before the change."""
         record, added = await self._store.read(), dict.fromkeys(new.address.name for new in change.added)
         await self._store.update(
@@ -329,10 +340,11 @@ class AdminStates:
         Such a server left, and came back before haproxy.cfg could be changed.
         """
         record = await self._store.read()
-        configured = {server.name for server in configured_servers(content)} if record.retired else set()
+        configured = outline(content).addresses if record.retired else {}
         returned = [name for name in record.retired if name in configured]
         if returned:
-            ours = [name for name in returned if name not in dict(record.manual)]
+            manual = dict(record.manual)
+            ours = [name for name in returned if name not in manual]
             await self._store.update(
                 retired=tuple(name for name in record.retired if name not in configured),
                 drained=tuple(dict.fromkeys((*record.drained, *ours))),
@@ -351,6 +363,6 @@ class AdminStates:
             removed = (await self._store.read()).retired
             with self._commanding(removed):
                 await self._haproxy.runtime.delete(removed)
-            present = {row.address.name for row in await self._haproxy.runtime.servers()}
+            present = (await self._haproxy.runtime.table({name.backend for name in removed})).addresses
             removed = (await self._store.read()).retired
             await self._store.update(retired=tuple(name for name in removed if name in present))

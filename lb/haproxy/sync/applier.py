@@ -17,6 +17,8 @@ configuration is retried with exponential backoff, and a different configuration
 
 A round starts when the desired configuration or a certificate file changes, when a new worker appears, and
 every ``reconcile_interval``. So one loop repairs a crash, a manual edit, and a reload by another process.
+Only the first round for a new configuration looks at no more backends than it changes. Every other round
+compares all servers, and there is such a round every ``reconcile_interval``, however often servers change.
 Drains do not wait for a round: `lb.haproxy.sync.worker_monitor` applies them in a second task.
 """
 
@@ -33,7 +35,8 @@ from msgspec.structs import replace
 from gossip.backoff import Backoff
 from gossip.settings.duration import Seconds
 from lb.haproxy.api.command_socket import HAProxyError, UnreachableError
-from lb.haproxy.config.parser import configured_servers, embedded_digest
+from lb.haproxy.config.outline import differing_keys, outline
+from lb.haproxy.config.parser import embedded_digest
 from lb.haproxy.files.config_file import ChangedError, RejectedError, content_digest
 from lb.haproxy.files.directory import SwapError
 from lb.haproxy.process.port_check import find_unbindable
@@ -59,6 +62,7 @@ from lb.haproxy.sync.next_action import (
 from lb.haproxy.sync.runtime_update import ServerUpdate
 from lb.haproxy.sync.target import SyncTarget
 from lb.haproxy.sync.worker_monitor import WorkerMonitor
+from lb.offload import offload, servers_in
 
 __all__ = ["ApplierSettings", "ConfigApplier", "DesiredConfig"]
 
@@ -118,6 +122,8 @@ class ConfigApplier:
         # The last configuration that HAProxy was confirmed to run. The log describes changes relative to it.
         self._confirmed: DesiredConfig | None = None
         self._requested_rollback: DesiredConfig | None = None
+        self._attempted: DesiredConfig | None = None  # the configuration of the last round
+        self._full_check_at = -math.inf  # when all of the worker's servers must be compared again
         self._wake = trio.Event()
         self._round_lock = trio.Lock()
         self._round_ended = trio.Event()
@@ -147,6 +153,7 @@ class ConfigApplier:
 
     def check_now(self) -> None:
         """Compare haproxy.cfg, the worker and the server states with what they should be, without delay."""
+        self._full_check_at = -math.inf
         self._wake.set()
         self._target.admin_states.invalidate()
 
@@ -215,11 +222,22 @@ class ConfigApplier:
                     delay = await self._run_round()
                 self._round_ended.set()
                 self._round_ended = trio.Event()
-                with trio.move_on_after(delay):
+                with trio.move_on_at(min(trio.current_time() + delay, self._full_check_at)):
                     await self._wake.wait()
 
     async def _run_round(self) -> float:
         """Act until nothing more can be done now, and return the seconds until the next round."""
+        is_full = self.desired is self._attempted or trio.current_time() >= self._full_check_at
+        self._attempted = self.desired
+        if is_full:
+            self._full_check_at = math.inf  # unless `check_now` is called during this round
+        try:
+            return await self._apply_desired(is_full=is_full)
+        finally:
+            next_check = trio.current_time() + self._settings.reconcile_interval
+            self._full_check_at = min(self._full_check_at, next_check)
+
+    async def _apply_desired(self, *, is_full: bool) -> float:
         if self.freeze is not None and self._requested_rollback is None:
             self.blocker, self.problem = Blocker.FROZEN, str(self.freeze)
             return self._settings.reconcile_interval
@@ -229,7 +247,7 @@ class ConfigApplier:
         this_round = _Round(desired, trio.current_time())
         self._state = replace(self._state, updates=0)
         while True:
-            observed = await self._target.observe(desired.content, self._settings)
+            observed = await self._target.observe(desired.content, self._settings, is_full=is_full)
             action = next_action(desired.content, observed, self._state, self._settings)
             if (delay := await self._execute(action, observed, this_round)) is not None:
                 return delay
@@ -312,7 +330,7 @@ class ConfigApplier:
             return 0.0  # an edit was accepted during this round, and only the newer configuration has it
         try:
             if needs_reload:
-                _check_ports(present, desired.content)
+                await offload(servers_in(desired.content), _check_ports, present, desired.content)
             await self._swap(desired.content)
         except ChangedError:
             return 0.0  # the next round saves a copy of the manual edit first
@@ -397,7 +415,9 @@ class ConfigApplier:
         )
         await self._target.admin_states.cancel_removals(desired.content)
         if this_round.reason is not None:
-            _log_applied(this_round, history_id, previous.content if previous else this_round.previous_file)
+            before = (previous.content if previous else this_round.previous_file) or b""
+            size = servers_in(before) + servers_in(desired.content)
+            _log_applied(this_round, history_id, await offload(size, _count_changes, before, desired.content))
         return self._settings.reconcile_interval
 
     # --- steps that several actions share
@@ -471,17 +491,24 @@ def _check_ports(present: bytes | None, desired: bytes) -> None:
         raise RejectedError(problem)
 
 
-def _log_applied(this_round: _Round, history_id: int, previous: bytes | None) -> None:
+def _count_changes(before: bytes, after: bytes) -> tuple[int, int, int]:
+    """Return how many servers were added, were removed, and got another address."""
+    old, new = outline(before).addresses, outline(after).addresses
+    names = differing_keys(old, new)
+    added, removed = sum(name not in old for name in names), sum(name not in new for name in names)
+    return added, removed, len(names) - added - removed
+
+
+def _log_applied(this_round: _Round, history_id: int, counts: tuple[int, int, int]) -> None:
     desired = this_round.desired
-    old = {server.name: server for server in configured_servers(previous or b"")}
-    new = {server.name: server for server in configured_servers(desired.content)}
+    added, removed, changed = counts
     extra = {
         "event": "lb.swap",
         "id": history_id,
         "path": "runtime" if this_round.reload_seconds is None else "reload",
-        "added": len(new.keys() - old.keys()),
-        "removed": len(old.keys() - new.keys()),
-        "changed": sum(new[name] != old[name] for name in new.keys() & old.keys()),
+        "added": added,
+        "removed": removed,
+        "changed": changed,
         "digest": embedded_digest(desired.content) or content_digest(desired.content),
         "settle": Seconds(desired.settled_in),
         "reload": Seconds(this_round.reload_seconds or 0.0),

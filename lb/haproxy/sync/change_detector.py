@@ -20,7 +20,7 @@ from lb.haproxy.config.managed_block import has_managed_block, remove_managed_bl
 from lb.haproxy.files.config_file import ConfigFile, Swapped
 from lb.haproxy.files.directory import SwapError
 from lb.haproxy.files.external_edit import RUNTIME, back_up_edit
-from lb.haproxy.files.origin import read_from_disk
+from lb.haproxy.files.origin import FileOnDisk
 
 log = logging.getLogger("lb.deploy.custody")  # the released name
 
@@ -135,13 +135,13 @@ class ChangeDetector:
         self._last_change, self._logged_difference, self._saved = None, "", ()
 
     def _inspect_file(self, desired: bytes) -> tuple[bytes | None, ExternalChange | None]:
-        on_disk = read_from_disk(self._file)
-        content = on_disk.content
+        content = self._file.read()
         if self._expected is None:
-            self._expected = on_disk.left
-        if content in (self._expected, desired):
-            self._expected = content
-            return content, None
+            self._expected = FileOnDisk(content, self._file.read_good()).left
+        for known in (desired, self._expected):
+            if content == known:
+                self._expected = known  # unlike the copy from the disk, this object is quick to look up
+                return known, None
         return content, ExternalChange(self._classify(content))
 
     def _classify(self, content: bytes | None) -> ChangeKind:

@@ -13,7 +13,8 @@ restart of gossip-lb needs no reload.
 
 import logging
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import AsyncGenerator, Collection, Mapping
+from contextlib import aclosing
 from enum import Enum, auto
 
 import trio
@@ -22,7 +23,7 @@ from msgspec import Struct
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.runtime import WorkerIdentity
 from lb.haproxy.api.server_commands import Version
-from lb.haproxy.api.servers_state import ServerRow, parse_servers
+from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.config.parser import digest_variable, embedded_digest
 from lb.haproxy.files.config_file import ConfigFile, content_digest
 from lb.haproxy.files.directory import SwapError
@@ -39,11 +40,14 @@ SHORT_DIGEST = 12
 class WorkerSnapshot(Struct, frozen=True):
     """What the worker reports about itself."""
 
-    identity: WorkerIdentity
+    table: ServerTable
     version: Version
     digests: Mapping[str, str | None]  # by the name of the variable
-    table: str  # the response to ``show servers state``
-    servers: tuple[ServerRow, ...]
+
+    @property
+    def identity(self) -> WorkerIdentity:
+        """The worker's identity."""
+        return self.table.worker
 
     def shows(self, content: bytes) -> bool:
         """Return whether the worker reports the digest of `content`."""
@@ -70,7 +74,7 @@ class Mismatch(Struct, frozen=True):
 class RunningConfig:
     """Identifies the configuration of the worker behind `haproxy`, which reads `file`."""
 
-    __slots__ = ("_broken", "_file", "_haproxy", "_recent", "_store", "_version")
+    __slots__ = ("_broken", "_file", "_haproxy", "_recent", "_store")
 
     def __init__(self, file: ConfigFile, haproxy: HAProxy, store: WorkerRecordStore) -> None:
         self._file = file
@@ -78,7 +82,6 @@ class RunningConfig:
         self._store = store
         self._recent: deque[bytes] = deque(maxlen=MAX_RECENT)  # most recently used first
         self._broken: WorkerIdentity | None = None  # a worker in which a runtime update failed
-        self._version: tuple[WorkerIdentity, Version] | None = None
 
     def note_file(self, content: bytes | None) -> None:
         """Remember that haproxy.cfg has `content`, which a worker may load from now on."""
@@ -87,21 +90,19 @@ class RunningConfig:
                 self._recent.remove(content)
             self._recent.appendleft(content)
 
-    async def snapshot(self, desired: bytes) -> WorkerSnapshot:
+    async def snapshot(self, desired: bytes, backends: Collection[str] | None = None) -> WorkerSnapshot:
         """Query the worker, for a comparison with `desired` or with any recent configuration.
+
+        `lb.haproxy.api.server_table` explains `backends`.
 
         Raises:
             HAProxyError: the worker does not respond.
         """
         runtime = self._haproxy.runtime
-        identity = await runtime.identity()
-        if self._version is None or self._version[0] != identity:
-            self._version = identity, await runtime.version()
-        version = self._version[1]
+        if backends is None:
+            await runtime.identity()  # notices a hung worker sooner, because the table has a long timeout
         variables = {digest_variable(content) for content in (desired, *self._recent)}
-        digests = {variable: await runtime.digest(variable) for variable in sorted(variables)}
-        table = await runtime.servers_table()
-        return WorkerSnapshot(identity, version, digests, table, parse_servers(table))
+        return WorkerSnapshot(*await runtime.describe(backends, sorted(variables)))
 
     async def mismatch(self, content: bytes, worker: WorkerSnapshot) -> Mismatch | None:
         """Return None if `worker` is known to run `content`. Content without a digest needs none."""
@@ -115,7 +116,7 @@ class RunningConfig:
             return Mismatch(MismatchKind.UNTRUSTED, "a change of its servers did not complete")
         if not await self.is_trusted(content, worker.identity):
             return Mismatch(MismatchKind.UNTRUSTED, "haproxy was reloaded or started by another process")
-        difference = self._haproxy.compare(content, worker.servers)
+        difference = await self._haproxy.compare(content, worker.table)
         return Mismatch(MismatchKind.SERVERS, difference) if difference else None
 
     async def identify(self, worker: WorkerSnapshot) -> tuple[bytes, bool] | None:
@@ -125,16 +126,25 @@ class RunningConfig:
         """
         if worker.identity == self._broken:
             return None
-        known = (*self._recent, await self.last_good())
         # An operator's edit has the digest of the file that it began as, so there may be several.
-        shown = [content for content in dict.fromkeys(known) if content and worker.shows(content)]
-        for content in shown:
-            if await self.is_trusted(content, worker.identity):
-                self.note_file(content)
-                return content, True
+        shown: list[bytes] = []
+        async with aclosing(self._known_configs()) as known:
+            async for content in known:
+                if worker.shows(content) and content not in shown:
+                    shown.append(content)
+                    if await self.is_trusted(content, worker.identity):
+                        self.note_file(content)
+                        return content, True
         if shown:
             self.note_file(shown[0])
         return (shown[0], False) if shown else None
+
+    async def _known_configs(self) -> AsyncGenerator[bytes, None]:
+        """Yield the configurations that a worker may run. The one on the disk is read last, if at all."""
+        for content in tuple(self._recent):
+            yield content
+        if good := await self.last_good():
+            yield good
 
     async def is_trusted(self, content: bytes, worker: WorkerIdentity | None) -> bool:
         """Return whether `worker` is known to have loaded `content`, or to have been updated to it."""
@@ -161,8 +171,11 @@ class RunningConfig:
         await self._store.update(worker=worker, content=content_digest(content), coming="", retired=())
 
     async def begin_update(self, content: bytes) -> None:
-        """Trust the worker with `content` too, so that a crash during the update needs no reload."""
-        await self._store.update(coming=content_digest(content))
+        """Trust the worker with `content` too, so that a crash during the update needs no reload.
+
+        The record is stored by `AdminStates.changing_servers`, which saves one write before the commands.
+        """
+        await self._store.stage(coming=content_digest(content))
 
     async def finish_update(self, content: bytes) -> None:
         """Make the worker report the digest of `content`, and trust it with that configuration alone.

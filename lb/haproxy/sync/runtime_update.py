@@ -10,6 +10,7 @@ If anything fails, the worker is no longer trusted, and a reload of the same con
 """
 
 import logging
+from collections.abc import Iterator
 from enum import StrEnum
 
 import trio
@@ -20,12 +21,14 @@ from gossip.errors import ConfigError
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.api.runtime import WorkerIdentity
-from lb.haproxy.api.server_commands import ServerChange
+from lb.haproxy.api.server_commands import ServerChange, Version
+from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.config.parser import renew_digest
 from lb.haproxy.sync.admin_states import AdminStates
 from lb.haproxy.sync.running_config import RunningConfig, WorkerSnapshot
 from lb.haproxy.sync.server_diff import find_change, with_servers_of
+from lb.offload import offload, servers_in
 
 log = logging.getLogger("lb.deploy.runtime_path")  # the released name
 
@@ -62,18 +65,8 @@ class RuntimeUpdater:
         identified = await self._running.identify(worker)
         if identified is None:
             return None
-        running, is_trusted = identified
-        present = {row.address.name: row.address for row in worker.servers}
-        try:
-            for content in (desired, with_servers_of(desired, running, worker.version)):
-                change = find_change(running, content, present, worker.version, is_certain=is_trusted)
-                if change is not None:
-                    is_same = content == running or (content != desired and content == renew_digest(running))
-                    is_done = change == ServerChange() and (is_same or not is_trusted)
-                    return ServerUpdate(worker.identity, change, content, is_done, is_trusted)
-        except ConfigError:
-            pass  # a managed block is damaged, which a reload repairs
-        return None
+        size = max(servers_in(desired), len(worker.table.addresses))
+        return await offload(size, _closest_update, desired, worker, *identified)
 
     async def perform(self, update: ServerUpdate) -> bool:
         """Send the commands of `update`, and return whether they worked.
@@ -85,9 +78,11 @@ class RuntimeUpdater:
                 async with self._admin_states.lock:
                     # A returning server may have been deleted since the plan was made. It then has to be
                     # added.
-                    worker = await self._running.snapshot(update.content)
+                    backends = {name.backend for name in update.change.servers}
+                    backends |= await self._admin_states.affected_backends()
+                    worker = await self._running.snapshot(update.content, backends)
                     update = await self.plan(update.content, worker) or update
-                    await self._send(update)
+                    await self._send(update, worker.table)
                 await self._admin_states.delete_removed()
         except HAProxyError as error:
             self._running.distrust(update.worker)
@@ -95,21 +90,43 @@ class RuntimeUpdater:
             return False
         return True
 
-    async def _send(self, update: ServerUpdate) -> None:
+    async def _send(self, update: ServerUpdate, table: ServerTable) -> None:
         states, runtime = self._admin_states, self._haproxy.runtime
         if not update.is_trusted:
             await states.cancel_removals(update.content)  # the plan counts these servers as present
-        await states.reconcile_locked()  # learns the states that an operator has just set
+        if await states.reconcile_locked(table):  # learns the states that an operator has just set
+            table = await runtime.table(())
         initial = await states.initial_states()
         added = (replace(s, state=initial.get(s.address.name, AdminState.READY)) for s in update.change.added)
         change = replace(update.change, added=tuple(added))
-        servers = await runtime.servers()
         if update.is_trusted:
             await self._running.begin_update(update.content)
-        async with states.changing_servers(change, servers):
-            await runtime.change_servers(change, servers)
-        if difference := await self._haproxy.describe_server_mismatch(update.content):
+        async with states.changing_servers(change, table):
+            await runtime.change_servers(change, table)
+        if difference := await self._haproxy.describe_server_mismatch(update.content, ()):
             raise HAProxyError(f"its servers are not those of the file: {difference}")
-        await states.reconcile_locked()
+        await states.reconcile_locked(await runtime.table(()))
         if update.is_trusted:
             await self._running.finish_update(update.content)
+
+
+def _closest_update(
+    desired: bytes, worker: WorkerSnapshot, running: bytes, is_trusted: bool
+) -> ServerUpdate | None:
+    present = worker.table.addresses
+    try:
+        for content in _targets(desired, running, worker.version):
+            change = find_change(running, content, present, worker.version, is_certain=is_trusted)
+            if change is not None:
+                is_same = content == running or (content != desired and content == renew_digest(running))
+                is_done = change == ServerChange() and (is_same or not is_trusted)
+                return ServerUpdate(worker.identity, change, content, is_done, is_trusted)
+    except ConfigError:
+        pass  # a managed block is damaged, which a reload repairs
+    return None
+
+
+def _targets(desired: bytes, running: bytes, version: Version) -> Iterator[bytes]:
+    """Yield the configurations that commands may reach, best first. The second one is slow to build."""
+    yield desired
+    yield with_servers_of(desired, running, version)

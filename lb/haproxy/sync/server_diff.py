@@ -17,19 +17,18 @@ from msgspec import Struct
 from gossip.errors import ConfigError
 from lb.haproxy.api.server_commands import SAFE_TOKEN, NewServer, ServerChange, Version
 from lb.haproxy.config.managed_block import has_managed_block, managed_line_numbers
+from lb.haproxy.config.outline import Outline, differing_keys, differing_servers, outline
 from lb.haproxy.config.parser import (
     BACKEND_SECTIONS,
-    DIGEST_LINES,
     Line,
     Section,
     ServerAddress,
     ServerName,
-    configured_servers,
     renew_digest,
     sections,
     unquoted,
 )
-from lb.haproxy.config.user_config import CONDITIONAL_DEPTH, Proxy, UserConfig
+from lb.haproxy.config.user_config import Proxy, UserConfig
 from lb.policy.validation import is_server_name, parse_weight
 
 OMITTED = ("tcp-ut",)
@@ -85,9 +84,12 @@ def find_change(
     only `wanted` lists is assumed to have the options in `wanted`. A change that this HAProxy `version` is
     known to reject needs a reload.
     """
-    if list(_non_server_lines(running)) != list(_non_server_lines(wanted)):
+    first, second = outline(running), outline(wanted)
+    if first.other_lines != second.other_lines:
         return None
-    old, new = _servers(running), _servers(wanted)
+    candidates = differing_servers(first, second)
+    candidates |= set() if present is None else differing_keys(first.addresses, present)
+    old, new = _servers(first, candidates), _servers(second, candidates)
     old = _as_present(old if is_certain else {**new, **old}, present)
     changed = [(old[name], new[name]) for name in sorted(new.keys() & old.keys()) if old[name] != new[name]]
     added = [new[name] for name in sorted(new.keys() - old.keys())]
@@ -139,16 +141,17 @@ def with_servers_of(wanted: bytes, running: bytes, version: Version = COOKIES_SI
     Raises:
         ConfigError: a managed block in one of the files is damaged.
     """
-    old, new = _servers(running), _servers(wanted)
+    old, new = (_servers(each, each.addresses) for each in (outline(running), outline(wanted)))
     wanted_lines = _managed_lines(wanted)
     backends = {section.name for section in sections(wanted) if section.keyword in BACKEND_SECTIONS}
     texts = dict(enumerate(running.decode("utf-8", "surrogateescape").split("\n"), 1))
+    marked = managed_line_numbers(running) if has_managed_block(running) else frozenset()
     for section in sections(running):
         if section.keyword in BACKEND_SECTIONS and section.name in backends:
             added = [wanted_lines[n].text for n in wanted_lines if n.backend == section.name and n not in old]
             if version < COOKIES_SINCE:
                 added = [COOKIE.sub("", text) for text in added]
-            end = _end_of(section, running)
+            end = _end_of(section, marked)
             texts[end] = "\n".join((texts[end], *added))
     for name, line in _managed_lines(running).items():
         if name in new and name in wanted_lines and old[name].can_become(new[name]):
@@ -172,34 +175,16 @@ def _managed_lines(content: bytes) -> Mapping[ServerName, Line]:
     }
 
 
-def _end_of(section: Section, content: bytes) -> int:
+def _end_of(section: Section, marked: frozenset[int]) -> int:
     """Return the line after which to add servers: the section's last managed line, or else its last line."""
     numbers = [section.header.number, *(line.number for line in section.lines)]
-    marked = managed_line_numbers(content) if has_managed_block(content) else frozenset()
     return max([number for number in numbers if number in marked] or numbers)
 
 
-def _non_server_lines(content: bytes) -> Iterator[tuple[str, ...]]:
-    """Yield all lines except the digest, comments and servers. Servers inside an ``.if`` are included."""
-    for section in sections(content):
-        yield section.header.words
-        depth = 0
-        for line in section.lines:
-            depth += CONDITIONAL_DEPTH.get(line.words[0], 0)
-            is_digest = line.words[:2] in DIGEST_LINES
-            if not is_digest and (depth or not _is_server(section, line.words)):
-                yield line.words
-
-
-def _servers(content: bytes) -> Mapping[ServerName, _Server]:
-    addresses = {address.name: address for address in configured_servers(content)}
-    found = {}
-    for section in sections(content):
-        for line in section.lines:
-            if _is_server(section, line.words):
-                name = ServerName(section.name, unquoted(line.words[1]))
-                found[name] = _Server(addresses[name], line.words[3:])
-    return found
+def _servers(parsed: Outline, names: Iterable[ServerName]) -> Mapping[ServerName, _Server]:
+    """Return those of the `names` that have a ``server`` line."""
+    lines = (parsed.backends[n.backend].lines.get(n) for n in names if n.backend in parsed.backends)
+    return {line.address.name: _Server(line.address, line.options) for line in lines if line is not None}
 
 
 def _is_server(section: Section, words: tuple[str, ...]) -> bool:
@@ -211,7 +196,8 @@ def explain_reloads(content: bytes, version: Version) -> Iterator[str]:
 
     The backend's last server is taken as representative of the servers that will join.
     """
-    last = {name.backend: server for name, server in _servers(content).items()}
+    parsed = outline(content)
+    last = {name.backend: server for name, server in _servers(parsed, parsed.addresses).items()}
     for backend, proxy in _proxies(content, last).items():
         rejected = _first_rejected(_new_server(last[backend], proxy).options, version)
         remedy = f"without '{rejected}'"
@@ -253,7 +239,7 @@ def _first_rejected(options: Iterable[str], version: Version) -> str:
 
 def _proxies(content: bytes, backends: Iterable[str]) -> Mapping[str, Proxy]:
     """Return the parsed sections of `backends`, except those whose settings cannot be determined."""
-    file = UserConfig(content)
+    file = UserConfig(outline(content).abridged)
     found = {}
     for name in backends:
         with suppress(ConfigError):  # the backend is inside an `.if` block

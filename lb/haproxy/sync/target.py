@@ -13,7 +13,7 @@ from lb.haproxy.sync.certificate_files import CertificateFiles
 from lb.haproxy.sync.change_detector import ChangeDetector
 from lb.haproxy.sync.next_action import ApplierSettings, Observation
 from lb.haproxy.sync.record_store import WorkerRecordStore
-from lb.haproxy.sync.running_config import Mismatch, MismatchKind, RunningConfig
+from lb.haproxy.sync.running_config import Mismatch, MismatchKind, RunningConfig, WorkerSnapshot
 from lb.haproxy.sync.runtime_update import Mode, RuntimeUpdater
 
 
@@ -45,21 +45,26 @@ class SyncTarget:
         self.admin_states = AdminStates(haproxy, store, review)
         self.updater = RuntimeUpdater(haproxy, self.running, self.admin_states)
 
-    async def observe(self, desired: bytes, settings: ApplierSettings) -> Observation:
-        """Read haproxy.cfg, query the worker, and compare both with `desired`."""
+    async def observe(
+        self, desired: bytes, settings: ApplierSettings, *, is_full: bool = True
+    ) -> Observation:
+        """Read haproxy.cfg, query the worker, and compare both with `desired`.
+
+        Without `is_full`, servers that another process has changed may go unnoticed.
+        """
         file, change = await self.changes.inspect_file(desired)
         self.running.note_file(self.changes.expected)
         await self.certificates.follow(desired)
         update, new_certificates, old_workers = None, None, 0
         try:
-            worker = await self.running.snapshot(desired)
-        except HAProxyError as error:
-            mismatch: Mismatch | None = Mismatch(MismatchKind.NO_RESPONSE, str(error))
-        else:
-            mismatch = await self.running.mismatch(desired, worker)
+            worker, mismatch = await self._compare_worker(desired, is_full=is_full)
             was_applied = change is None and file == desired and embedded_digest(desired) is not None
             if was_applied and mismatch is not None and mismatch.kind is MismatchKind.SERVERS:
-                change = await self.changes.note_changed_servers(mismatch.description, worker.table)
+                table = await self.haproxy.runtime.servers_table()
+                change = await self.changes.note_changed_servers(mismatch.description, table)
+        except HAProxyError as error:
+            mismatch = Mismatch(MismatchKind.NO_RESPONSE, str(error))
+        else:
             if mismatch is not None and settings.mode is Mode.AUTO:
                 update = await self.updater.plan(desired, worker)
             if mismatch is None and file == desired:
@@ -78,6 +83,15 @@ class SyncTarget:
             and await self.haproxy.lacks_servers(desired),
             now=trio.current_time(),
         )
+
+    async def _compare_worker(
+        self, desired: bytes, *, is_full: bool
+    ) -> tuple[WorkerSnapshot, Mismatch | None]:
+        worker = await self.running.snapshot(desired, None if is_full else ())
+        mismatch = await self.running.mismatch(desired, worker)
+        if not is_full and mismatch is not None and mismatch.kind is MismatchKind.SERVERS:
+            return await self._compare_worker(desired, is_full=True)  # the difference may be gone by now
+        return worker, mismatch
 
     async def reload(self, content: bytes, *, must_reload: bool = False) -> float:
         """Make HAProxy load `content`, which haproxy.cfg must already have. Return the seconds it took.

@@ -141,6 +141,6 @@ async def test_a_hold_survives_a_reload_by_another_process_and_still_ends(site):
             return await site.haproxy.identity() not in (None, before)
 
         await eventually_async(has_new_worker)
-        assert (await site.haproxy.runtime.admin_snapshot()).states[A] is AdminState.MAINT
+        assert (await site.haproxy.runtime.table()).states[A] is AdminState.MAINT
         await held.hold(is_held=False)
         await eventually_async(partial(held.has, Traffic.ACTIVE))

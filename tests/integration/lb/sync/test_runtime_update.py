@@ -64,9 +64,9 @@ async def test_a_server_that_serves_before_any_file_has_it_is_not_added_anew(sit
         old, new = site.content({"a": ports["a"]}), site.content(ports)
         async with site.running(old):
             runtime, change = site.haproxy.runtime, server_diff.find_change(old, new)
-            await runtime.change_servers(change, await runtime.servers())
+            await runtime.change_servers(change, await runtime.table())
             await eventually_async(is_used)
-            await runtime.change_servers(change, await runtime.servers())
+            await runtime.change_servers(change, await runtime.table())
             assert await is_used()
 
 

@@ -1,0 +1,195 @@
+"""Reads the worker's servers with ``show servers state``, and asks only for the backends that matter.
+
+The whole table is expensive for HAProxy to print and for gossip-lb to parse. `TableReader` therefore keeps
+the last table. A *partial read* asks for the backends that the caller is about to act on, and for those that
+gossip-lb's own commands have changed since. The other backends are taken from the last table, so a change
+that another process has made in them shows only after the next *full read*. A partial read becomes a full
+read if the worker has been replaced, or if a command has failed.
+"""
+
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import cached_property
+from itertools import chain
+
+from msgspec import Struct
+
+from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
+from lb.haproxy.api.servers_state import STATE_VERSION, AdminState, ServerRow, admin_state, parse_row
+from lb.haproxy.config.parser import ServerAddress, ServerName, canonical_host
+from lb.offload import offload, servers_in
+from lb.policy.validation import is_safe_name
+
+COMMAND = "show servers state"
+TABLE_TIMEOUT = 5.0
+"""Seconds to wait for ``show servers state``, which was measured at 1.1 to 1.6 s with 1,000 servers."""
+MAX_PARTIAL_BACKENDS = 32
+"""A read of more backends is a full read, so that the command line stays short."""
+
+_HEADER = re.compile(rf"\n{STATE_VERSION}\n# be_id .*\n")
+_BACKEND_ROWS = re.compile(r"(\d+ ([^ \n]+) ).*\n(?:\1.*\n)*")
+_STABLE_COLUMNS = re.compile(r"\d+ [^ ]+ \d+ ([^ ]+) ([^ ]+) \d+ (\d+) " + "[^ ]+ " * 11 + r"(\d+) .*\n")
+"""Captures a row's name, host, admin state and port. Health checks and the clock change the other columns."""
+
+
+class WorkerIdentity(Struct, frozen=True):
+    """Identifies a worker by its pid (in its own PID namespace) and its start time (Unix seconds)."""
+
+    pid: int
+    started: int
+
+
+class _Backend(Struct, frozen=True):
+    """The rows of one backend. `stable` has the columns from which `addresses` and `states` were parsed."""
+
+    text: str
+    stable: str
+    addresses: Mapping[ServerName, ServerAddress]
+    states: Mapping[ServerName, AdminState | None]
+
+
+class ServerTable:
+    """The servers of one worker. `asked` are the backends of a partial read, or None for a full read."""
+
+    def __init__(
+        self, worker: WorkerIdentity, backends: Mapping[str, _Backend], asked: Collection[str] | None
+    ) -> None:
+        self.worker = worker
+        self.backends = backends  # only those that have servers
+        self._asked = asked
+
+    def is_current(self, backends: Iterable[str]) -> bool:
+        """Return whether the read that returned this table asked the worker about all `backends`."""
+        return self._asked is None or all(backend in self._asked for backend in backends)
+
+    @cached_property
+    def addresses(self) -> Mapping[ServerName, ServerAddress]:
+        """The address of each server."""
+        found: dict[ServerName, ServerAddress] = {}
+        for backend in self.backends.values():
+            found.update(backend.addresses)
+        return found
+
+    @cached_property
+    def states(self) -> Mapping[ServerName, AdminState | None]:
+        """The admin state of each server, or None for a server that is ``disabled`` in haproxy.cfg."""
+        found: dict[ServerName, AdminState | None] = {}
+        for backend in self.backends.values():
+            found.update(backend.states)
+        return found
+
+    def rows(self, backend: str) -> Iterator[ServerRow]:
+        """Yield the rows of `backend`. Their health is as old as the last read of that backend."""
+        return map(parse_row, self.backends[backend].text.splitlines() if backend in self.backends else ())
+
+    def named_rows(self, names: Collection[ServerName]) -> list[ServerRow]:
+        """Return the rows of those `names` that the worker has."""
+        wanted = set(names) & self.addresses.keys()
+        backends = (self.backends[backend] for backend in sorted({name.backend for name in wanted}))
+        lines = chain.from_iterable(backend.text.splitlines() for backend in backends)
+        return [parse_row(line) for line in lines if ServerName(*line.split(" ", 4)[1:4:2]) in wanted]
+
+
+class TableReader:
+    """Reads the servers of the worker at `socket`. Any task may call any method at any time."""
+
+    __slots__ = ("_events", "_socket", "_stale", "_table")
+
+    def __init__(self, socket: CommandSocket) -> None:
+        self._socket = socket
+        self._table: ServerTable | None = None
+        self._stale: frozenset[str] = frozenset()  # the backends in which `_table` is known to be outdated
+        self._events = 0  # counts finished reads and commands, to detect a read that overlaps with either
+
+    @contextmanager
+    def changing(self, servers: Iterable[ServerName]) -> Iterator[None]:
+        """Wrap commands that add, move or delete `servers`, or that set their admin states."""
+        backends = {name.backend for name in servers}
+        try:
+            yield
+        except BaseException:
+            self._note_stale(None)
+            raise
+        if backends:
+            self._note_stale(backends)
+
+    async def read(
+        self, backends: Collection[str] | None = None, also: Sequence[str] = ()
+    ) -> tuple[ServerTable, str]:
+        """Return the worker's servers, and its response to ``show info`` and to the commands in `also`.
+
+        Only `backends` are certain to be read anew. None stands for all. Everything is read in one request,
+        because after a reload a different worker could receive a second request.
+
+        Raises:
+            HAProxyError: the worker does not respond, or the response is invalid.
+        """
+        last, events = self._table, self._events
+        asked = None if backends is None or last is None else sorted(self._stale.union(backends))
+        if asked and (len(asked) > MAX_PARTIAL_BACKENDS or not all(map(is_safe_name, asked))):
+            asked = None
+        commands = [COMMAND] if asked is None else [f"{COMMAND} {backend}" for backend in asked]
+        timeout = max(TABLE_TIMEOUT, self._socket.timeout) if commands else None
+        response = await self._socket.ask(";".join(("show info", *also, *commands)), timeout)
+        head, *tables = _HEADER.split(response)
+        worker = parse_identity(head)
+        known = last.backends if last is not None and last.worker == worker else None
+        if asked is not None and (known is None or len(tables) != len(asked)):
+            return await self.read(None, also)  # it is a new worker, or it lacks one of the backends
+        if len(tables) != len(commands):
+            raise HAProxyError(f"haproxy's response to '{COMMAND}' is not a table: {response[-80:]!r}")
+        fresh = await offload(servers_in(response), _parse_backends, tables, known or {})
+        kept = {} if asked is None or known is None else {b: known[b] for b in known if b not in asked}
+        table = ServerTable(worker, kept | fresh, asked)
+        if commands and events == self._events:
+            self._table, self._stale, self._events = table, frozenset(), events + 1
+        elif commands:  # it is unknown whether this response or the other event is newer
+            self._note_stale(asked)
+        return table, head
+
+    def _note_stale(self, backends: Iterable[str] | None) -> None:
+        self._events += 1
+        if backends is None:
+            self._table = None
+        else:
+            self._stale = self._stale.union(backends)
+
+
+def parse_identity(response: str) -> WorkerIdentity:
+    """Return the worker's identity in a response to ``show info``.
+
+    Raises:
+        HAProxyError: the response contains no pid.
+    """
+    fields = dict(line.split(": ", 1) for line in response.splitlines() if ": " in line)
+    try:
+        return WorkerIdentity(int(fields["Pid"]), int(fields.get("Start_time_sec", 0)))
+    except (KeyError, ValueError) as error:
+        raise HAProxyError(f"haproxy's response to 'show info' contains no pid: {response[:80]!r}") from error
+
+
+def _parse_backends(tables: Iterable[str], known: Mapping[str, _Backend]) -> dict[str, _Backend]:
+    found = {}
+    for table in tables:
+        at = 0
+        while (rows := _BACKEND_ROWS.match(table, at)) is not None:
+            found[rows[2]], at = _parse_backend(rows[2], rows[0], known.get(rows[2])), rows.end()
+        if table[at:].strip():
+            raise HAProxyError(f"haproxy's server state table has an invalid line: {table[at : at + 80]!r}")
+    return found
+
+
+def _parse_backend(backend: str, text: str, previous: _Backend | None) -> _Backend:
+    columns = _STABLE_COLUMNS.findall(text)
+    if len(columns) != text.count("\n"):
+        raise HAProxyError(f"haproxy's server state table has an invalid line in backend {backend}")
+    stable = " ".join(chain.from_iterable(columns))
+    if previous is not None and previous.stable == stable:
+        return _Backend(text, previous.stable, previous.addresses, previous.states)
+    addresses, states = {}, {}
+    for server, host, bits, port in columns:
+        name = ServerName(backend, server)
+        addresses[name] = ServerAddress(name, canonical_host(host), int(port))
+        states[name] = admin_state(int(bits))
+    return _Backend(text, stable, addresses, states)
