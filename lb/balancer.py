@@ -57,3 +57,7 @@ class DrainingBalancer(Balancer, Protocol):
     async def usage(self) -> Usage | None:
         """Return what the load balancer is doing with each server, or None if it does not respond."""
         ...
+
+    async def healths_and_usage(self) -> tuple[Mapping[Server, Health], Usage | None]:
+        """Return what `healths` and `usage` return, from one query if possible."""
+        ...

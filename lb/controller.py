@@ -2,9 +2,15 @@
 
 The agent calls `Controller.observe` with each batch of membership events. `Controller.run` is a task next to
 the agent. It asks `lb.policy.reconciler` for a decision, logs that decision, and passes it to the `Balancer`.
+
+The agent shares the event loop, and must keep answering its peers while thousands of servers change. So a
+large batch of events is read in chunks, and a large decision is computed in a thread. Events wait in a
+backlog until it is their turn.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 
 import trio
 
@@ -12,15 +18,22 @@ from gossip.agent.agent import Agent
 from gossip.serf.effects import Effect
 from lb.balancer import DrainingBalancer
 from lb.decision_log import DecisionLog
+from lb.offload import offload
 from lb.policy.decision import Change
+from lb.policy.dry_run import Forecast
 from lb.policy.health import HealthByServer
 from lb.policy.holds import HeldServers
+from lb.policy.observations import POLICY_EFFECTS
 from lb.policy.plan import Plan, PlanConfig, Registration, Server, ServerKey
 from lb.policy.reconciler import PlanStep, Reconciler
 from lb.policy.server_set import ServerSet, SettleConfig
 from lb.probes import MAX_CONNECTS, find_accepting
 
 MAX_REASON_CHANGES = 5
+EVENTS_PER_CHUNK = 8
+"""Membership events that are read without a pause. One member can advertise more than 100 servers."""
+MAX_BACKLOG = 100_000
+"""Beyond this many waiting events, they are read without a pause, unless a decision is being computed."""
 
 
 class DecisionTrigger:
@@ -73,6 +86,8 @@ class Controller:
         self._reason = "start"
         self._settled_in = 0.0
         self._probe_offset = 0
+        self._backlog: deque[Effect] = deque()
+        self._evaluation: trio.Event | None = None  # set at the end of the decision that is being computed
         self.state_since = 0.0
         self.on_decision: list[Callable[[PlanStep, float], None]] = []
 
@@ -101,8 +116,37 @@ class Controller:
 
     def observe(self, effects: Sequence[Effect], now: float) -> None:
         """Process a batch of the node's effects."""
-        if self._reconciler.observe(effects, now):
+        self._backlog.extend(effect for effect in effects if isinstance(effect, POLICY_EFFECTS))
+        if self._backlog and (self._read_chunk(now) or self._backlog):
             self._trigger.request()
+
+    def _read_chunk(self, now: float) -> bool:
+        """Pass the oldest waiting events to the policy, and return whether they call for a decision."""
+        if self._evaluation is not None:
+            return False
+        count = max(min(len(self._backlog), EVENTS_PER_CHUNK), len(self._backlog) - MAX_BACKLOG)
+        return self._reconciler.observe([self._backlog.popleft() for _ in range(count)], now)
+
+    async def _read_backlog(self) -> None:
+        """Read the events that are waiting now, so that one decision covers all of them."""
+        for _ in range(0, len(self._backlog), EVENTS_PER_CHUNK):
+            await trio.lowlevel.checkpoint()
+            self._read_chunk(trio.current_time())
+
+    async def forecast(self, healths: HealthByServer) -> Forecast | None:
+        """Return the next change if nothing else happens (a dry run)."""
+        while self._evaluation is not None:
+            await self._evaluation.wait()
+        return await trio.to_thread.run_sync(self._reconciler.rehearsal(healths, trio.current_time()))
+
+    @contextmanager
+    def _using_policy(self) -> Iterator[None]:
+        self._evaluation = evaluation = trio.Event()
+        try:
+            yield
+        finally:
+            self._evaluation = None
+            evaluation.set()
 
     def drain(self, members: Mapping[str, int]) -> None:
         """Drain the servers of `members` for an operator. Each value is the time of that command."""
@@ -125,16 +169,24 @@ class Controller:
         self._reconciler.begin(agent.driver.node, trio.current_time())
         while True:
             self._trigger.begin_decision()
+            await self._read_backlog()
             healths: HealthByServer = {}
             answering: frozenset[tuple[str, int]] = frozenset()
-            if self._reconciler.needs_health(trio.current_time()):
-                healths = {server.key: health for server, health in (await self._balancer.healths()).items()}
+            if self._reconciler.has_holds or self._reconciler.needs_health(trio.current_time()):
+                healths = await self._query_healths()
                 answering = await find_accepting(self._addresses_to_probe(self._reconciler.moves))
-            if self._reconciler.has_holds:
-                self._reconciler.note_usage(await self._balancer.usage() or {})
-            self._decide(healths, answering, trio.current_time())
+            await self._decide(healths, answering)
             await self._pass_on()
             await self._trigger.end_decision(self._reconciler.next_deadline())
+
+    async def _query_healths(self) -> HealthByServer:
+        """Return the health of each server. With a hold, also have the operator's servers counted."""
+        if self._reconciler.has_holds:
+            healths, usage = await self._balancer.healths_and_usage()
+            self._reconciler.note_usage(usage or {})
+        else:
+            healths = await self._balancer.healths()
+        return {server.key: health for server, health in healths.items()}
 
     def _addresses_to_probe(self, registrations: Sequence[Registration]) -> list[tuple[str, int]]:
         """Return the addresses to probe. The order rotates, because only the first few are probed."""
@@ -143,15 +195,18 @@ class Controller:
         first = self._probe_offset % len(addresses) if addresses else 0
         return addresses[first:] + addresses[:first]
 
-    def _decide(self, healths: HealthByServer, answering: frozenset[tuple[str, int]], now: float) -> None:
-        step = self._reconciler.handle_timeout(healths, now, answering)
+    async def _decide(self, healths: HealthByServer, answering: frozenset[tuple[str, int]]) -> None:
+        now = trio.current_time()
+        pending = self._reconciler.prepare(healths, now, answering)
+        with self._using_policy():
+            step = self._reconciler.commit(await offload(pending.servers, pending.evaluate))
         if step is not None:
-            self._events.log_changes(step)
             for listener in self.on_decision:
                 listener(step, now)
             if step.decision.changes:
                 self._reason = _describe(step.decision.changes)
                 self._settled_in = step.decision.settled_in
+                await offload(len(step.decision.changes), self._events.log_changes, step)
         self._events.log_capacity(self._reconciler.full)
         state = self._reconciler.state
         if str(state) != self.state:
@@ -161,7 +216,7 @@ class Controller:
     async def _pass_on(self) -> None:
         """Pass the changes to the balancer. Drains go first, because applying a plan can take a while."""
         plan, draining = self._reconciler.plan, self._reconciler.draining
-        drained = frozenset(server for server in plan.servers if server.key in draining)
+        drained = plan.select(draining)
         if drained != self._drained:
             await self._balancer.drain(drained)
             self._drained = drained

@@ -92,13 +92,10 @@ class DecisionLog:
 
     def log_changes(self, step: PlanStep) -> None:
         """Log each server that `step` adds, changes or removes."""
-        before = {server.key: server for server in step.before.servers}
-        after = {server.key: server for server in step.after.servers}
         for details in step.decision.accounts:
-            key = details.change.key
-            server = after.get(key) or before.get(key)
-            if server is not None:
-                _log_change(details, server, is_planned=key in after, was_planned=key in before)
+            before, after = step.before.server(details.change.key), step.after.server(details.change.key)
+            if (server := after or before) is not None:
+                _log_change(details, server, is_planned=after is not None, was_planned=before is not None)
 
     def log_state(self, state: PolicyState, previous: str, lasted: float, kept: Sequence[str]) -> None:
         """Log the new `state` and the servers that it keeps. The `previous` state lasted `lasted` seconds."""

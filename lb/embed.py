@@ -78,6 +78,14 @@ class BalancerAdapter:
         async with self._lock:
             with trio.CancelScope(shield=True):  # a `Balancer` need not expect its call to time out
                 healths = await self._balancer.healths()
+        return self._usage(healths)
+
+    async def healths_and_usage(self) -> tuple[Mapping[Server, Health], Usage]:
+        """Return what `healths` and `usage` return, with one call of the load balancer."""
+        healths = await self.healths()
+        return healths, self._usage(healths)
+
+    def _usage(self, healths: Mapping[Server, Health]) -> Usage:
         return {
             (server.backend, server.name): self._usage_of(server, healths.get(server, Health.UNKNOWN))
             for server in self._plan.servers

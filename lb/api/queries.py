@@ -114,8 +114,7 @@ class QueryHandlers:
                 HTTPStatus.SERVICE_UNAVAILABLE, "gossip-lb is starting: try again in a moment"
             )
         healths = {server.key: health for server, health in (await self._balancer.healths()).items()}
-        rehearsal = decisions.rehearsal(healths, trio.current_time())
-        forecast = await trio.to_thread.run_sync(rehearsal)
+        forecast = await self._controller.forecast(healths)
         plan, changes, seconds = decisions.plan, list[object](), 0.0
         if forecast is not None:
             plan, seconds = decisions.plan_for(forecast.decision.members), forecast.seconds

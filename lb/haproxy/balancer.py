@@ -1,12 +1,12 @@
 """HAProxy as a `lb.balancer.DrainingBalancer`: plans become configurations, and drains become server states.
 
-`apply` returns at once. `lb.haproxy.sync.applier` decides when HAProxy gets the configuration, and only the
-newest one counts.
+`apply` only renders the plan. `lb.haproxy.sync.applier` decides when HAProxy gets the configuration, and only
+the newest one counts.
 """
 
 import logging
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 
 from gossip.errors import ConfigError
@@ -18,6 +18,7 @@ from lb.haproxy.config.parser import ServerName
 from lb.haproxy.render.renderer import ConfigRenderer
 from lb.haproxy.sync.applier import ConfigApplier, DesiredConfig
 from lb.haproxy.sync.target import SyncTarget
+from lb.offload import offload
 from lb.policy.health import Health
 from lb.policy.holds import HeldServers
 from lb.policy.plan import Plan, Server
@@ -28,6 +29,8 @@ log = logging.getLogger("lb")
 ABSENT = ServerStatistics("DOWN", 0)
 """Stands for a server that HAProxy does not have, for example during a freeze. It gets no requests."""
 
+Statistics = Mapping[ServerName, ServerStatistics]
+
 
 class HAProxyBalancer:
     """Renders each plan with `renderer`, and has `applier` apply the result to `target`."""
@@ -37,6 +40,8 @@ class HAProxyBalancer:
         self._applier = applier
         self._target = target
         self._plan = Plan(())
+        self._servers: dict[ServerName, Server] = {}  # replaced with each plan, and never modified
+        self._requests = 0  # counts the plans and renderers, so that only the newest result is used
         self._healths: Mapping[Server, Health] = {}
         self._content = b""  # the configuration that was last requested
         self._held = HeldServers()
@@ -44,13 +49,25 @@ class HAProxyBalancer:
     @property
     def servers(self) -> Mapping[ServerName, Server]:
         """The servers of the current plan, by their names in HAProxy."""
-        return {ServerName(server.backend, server.name): server for server in self._plan.servers}
+        return self._servers
 
     async def apply(self, plan: Plan) -> None:
         """Request the configuration for `plan`. If it cannot be rendered, the current one stays."""
-        self._target.admin_states.note_plan(_names(self._plan.servers), _names(plan.servers))
-        self._plan = plan
-        self._request(plan)
+        self._target.admin_states.note_plan(self._use_plan(plan), self._servers)
+        request, size = self._requests, len(self._servers)
+        rendered = await offload(size, _render, self._renderer, plan)
+        if request == self._requests:  # otherwise `use_renderer` has requested a newer one meanwhile
+            self._request(plan, *rendered)
+
+    def _use_plan(self, plan: Plan) -> Collection[ServerName]:
+        """Make `plan` the current plan, and return the servers that it removes or changes."""
+        outdated, servers = _names(self._plan.without(plan)), self._servers.copy()
+        for name in outdated:
+            del servers[name]
+        servers.update((ServerName(each.backend, each.name), each) for each in plan.without(self._plan))
+        self._plan, self._servers = plan, servers
+        self._requests += 1
+        return outdated
 
     async def drain(self, servers: Collection[Server]) -> None:
         """Drain exactly `servers`, in the running worker and in every later one."""
@@ -89,20 +106,37 @@ class HAProxyBalancer:
 
     async def usage(self) -> Usage | None:
         """Return the servers of the current worker, and the requests that old workers still have."""
-        states = self._target.admin_states
         try:
-            rows, *old_workers = await self._target.haproxy.statistics_of_all_workers()
+            return await self._usage(await self._target.haproxy.statistics_of_all_workers())
         except HAProxyError:
             return None
-        manual, old = await states.set_by_operator(), Counter[ServerName]()
+
+    async def healths_and_usage(self) -> tuple[Mapping[Server, Health], Usage | None]:
+        """Return what `healths` and `usage` return, from one reading of the statistics."""
+        try:
+            workers = await self._target.haproxy.statistics_of_all_workers()
+        except HAProxyError:
+            return await self.healths(), None  # only the master or an old worker may have failed
+        return await self._update_healths(workers[0]), await self._usage(workers)
+
+    async def _usage(self, workers: Sequence[Statistics]) -> Usage:
+        states = self._target.admin_states
+        usage = await offload(len(workers[0]), self._read_usage, workers, await states.set_by_operator())
+        rows = workers[0]
+        for name in states.disabled:
+            if name in rows and usage[name.backend, name.server].is_disabling and not rows[name].sessions:
+                states.invalidate()
+        return usage
+
+    def _read_usage(self, workers: Sequence[Statistics], manual: Container[ServerName]) -> Usage:
+        rows, *old_workers = workers
+        disabled, old = self._target.admin_states.disabled, Counter[ServerName]()
         for worker in old_workers:
             old.update({name: row.sessions + row.queued for name, row in worker.items()})
         found = {name: ServerUsage(Traffic.DRAINED, old_requests=count) for name, count in old.items()}
         for name, state in traffic(rows).items():
             row = rows[name]
-            is_disabling = name in states.disabled and name not in manual and state is not Traffic.MAINTENANCE
-            if is_disabling and not row.sessions:
-                states.invalidate()
+            is_disabling = name in disabled and name not in manual and state is not Traffic.MAINTENANCE
             found[name] = ServerUsage(
                 state,
                 requests=row.sessions + row.queued,
@@ -134,8 +168,17 @@ class HAProxyBalancer:
             rows = await self._target.haproxy.runtime.statistics()
         except HAProxyError:
             return self._healths
+        return await self._update_healths(rows)
+
+    async def _update_healths(self, rows: Statistics) -> Mapping[Server, Health]:
         manual = await self._target.admin_states.set_by_operator()
         disabled = await self._target.admin_states.set_by_policy()
+        self._healths = await offload(len(self._servers), self._read_healths, rows, manual, disabled)
+        return self._healths
+
+    def _read_healths(
+        self, rows: Statistics, manual: Container[ServerName], disabled: Container[ServerName]
+    ) -> Mapping[Server, Health]:
         healths = {}
         for name, server in self.servers.items():
             row = rows.get(name, ABSENT)
@@ -147,7 +190,6 @@ class HAProxyBalancer:
                 health = previous
             is_excluded = health.is_drained and (row.is_excluded or name in manual)
             healths[server] = Health.EXCLUDED if is_excluded else health
-        self._healths = healths
         return healths
 
     def preview(self, plan: Plan) -> bytes:
@@ -163,15 +205,10 @@ class HAProxyBalancer:
     ) -> None:
         """Render `plan`, or else the current plan, and all later plans with another template or settings."""
         self._renderer = renderer
-        self._plan = self._plan if plan is None else plan
-        self._request(self._plan.because(reason))
+        self._use_plan(self._plan if plan is None else plan)
+        self._request(self._plan.because(reason), *_render(renderer, self._plan))
 
-    def _request(self, plan: Plan) -> None:
-        try:
-            content = self._renderer.render(plan).content
-            findings = self._renderer.inspect(content, plan)
-        except ConfigError as error:
-            findings = (str(error),)
+    def _request(self, plan: Plan, content: bytes, findings: Sequence[str]) -> None:
         if findings:
             extra = {"event": "lb.refused", "reason": "; ".join(findings)}
             log.error("cannot render a configuration: keeping the current one", extra=extra)
@@ -180,6 +217,15 @@ class HAProxyBalancer:
         if self._held.servers:
             self._pass_holds_on()
         self._applier.want(DesiredConfig(content, plan.reason, plan.settled_in))
+
+
+def _render(renderer: ConfigRenderer, plan: Plan) -> tuple[bytes, tuple[str, ...]]:
+    """Return the configuration for `plan`, and the problems that make it unusable."""
+    try:
+        content = renderer.render(plan).content
+        return content, renderer.inspect(content, plan)
+    except ConfigError as error:
+        return b"", (str(error),)
 
 
 def _describe_check(row: ServerStatistics) -> str:

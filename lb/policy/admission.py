@@ -30,6 +30,7 @@ def assign(
     kept: Mapping[ServerKey, Registration],
     blocked: Collection[ServerKey],
     max_servers: int,
+    others: Mapping[str, int],
 ) -> Admission:
     """Return which servers get which line. The order of the servers does not affect the result.
 
@@ -38,6 +39,7 @@ def assign(
         kept: the lines of other servers, which stay configured for now.
         blocked: the servers that may not move to a new address yet.
         max_servers: the maximum number of lines per backend.
+        others: how many further lines each backend has. None of them is at an address of the given servers.
     """
     lines, applicants = dict(kept), []
     for server in staying:
@@ -48,6 +50,7 @@ def assign(
             lines[server.key] = server.line if server.is_moving else server.registration
     holders = {line.endpoint: key[0] for key, line in lines.items()}
     taken = Counter(line.backend for line in lines.values())
+    taken.update(others)
     taken.update(server.backend for server, _ in applicants if server.line is not None)
     disputed: dict[ServerKey, str] = {}
     over_capacity: dict[ServerKey, str] = {}

@@ -22,7 +22,7 @@ class Reason(StrEnum):
     ABSENT = "absent"  # restored from the previous run, and never mentioned by gossip
 
 
-class Change(Struct, frozen=True, order=True):
+class Change(Struct, frozen=True, order=True, gc=False):
     """One server that is added to the configuration, changed or removed."""
 
     member: str
@@ -37,7 +37,7 @@ class Change(Struct, frozen=True, order=True):
         return self.member, self.backend, self.instance
 
 
-class ChangeDetails(Struct, frozen=True):
+class ChangeDetails(Struct, frozen=True, gc=False):
     """The background of a change, for the log."""
 
     change: Change
@@ -89,7 +89,7 @@ class Topic(StrEnum):
     NO_ROOM = "no room"
 
 
-class Note(Struct, frozen=True, order=True):
+class Note(Struct, frozen=True, order=True, gc=False):
     """A status note for operators about a member or one of its servers."""
 
     member: str

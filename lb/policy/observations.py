@@ -21,7 +21,9 @@ from gossip.serf.effects import (
     SuspicionRefuted,
 )
 from gossip.serf.members import MemberStatus, SerfMember
+from gossip.swim.effects import NameConflict
 from gossip.swim.evidence import Evidence
+from gossip.wire.messages import Alive
 from lb.policy.holds import holds_by_server
 from lb.policy.plan import (
     MemberFact,
@@ -37,36 +39,54 @@ MAX_REPORTERS = 5
 """The maximum number of members that are recorded as having reported a failure."""
 _MEMBER_EVENTS = (MemberJoined, MemberUpdated, MemberLeaving, MemberLeft)
 _SUSPICION_EVENTS = (MemberSuspected, SuspicionRefuted)
+POLICY_EFFECTS = (
+    *_MEMBER_EVENTS,
+    *_SUSPICION_EVENTS,
+    MemberFailed,
+    MemberReaped,
+    PushPullReceived,
+    NameConflict,
+)
+"""The effects that the policy uses. It ignores all others."""
 
 
 class MemberReader:
     """Converts members and membership events to observations."""
 
-    __slots__ = ("_config", "_report")
+    __slots__ = ("_config", "_known", "_report")
 
     def __init__(self, config: PlanConfig, report: Callable[[Rejection], None]) -> None:
         """Read tags according to `config`. `report` is called with each rejection, every time."""
         self._config = config
         self._report = report
+        # What each member's last announcement says. Every member is read again at each resync.
+        self._known: dict[str, tuple[Alive, MemberObservation, list[Rejection]]] = {}
 
     def observe(self, member: SerfMember) -> MemberObservation:
         """Return the status and the registrations of `member`."""
-        fact = fact_of(member)
-        undrained = as_if_undrained(fact)
-        registrations, rejections = read_registrations(undrained, self._config)
+        known = self._known.get(member.name)
+        if known is None or known[0] is not member.alive:
+            known = self._known[member.name] = (member.alive, *self._read_tags(fact_of(member)))
+        _, observation, rejections = known
         for rejection in rejections:
             self._report(rejection)
+        return replace(observation, status=member.status)
+
+    def _read_tags(self, fact: MemberFact) -> tuple[MemberObservation, list[Rejection]]:
+        undrained = as_if_undrained(fact)
+        registrations, rejections = read_registrations(undrained, self._config)
         active = registrations if undrained is fact else read_registrations(fact, self._config)[0]
         drained_backends = frozenset(r.backend for r in registrations) - {r.backend for r in active}
         addresses = service_addresses(undrained, self._config)
-        return MemberObservation(
-            member.name,
-            member.status,
+        observation = MemberObservation(
+            fact.name,
+            fact.status,
             tuple(registrations),
             drained_backends=drained_backends,
             service_addresses=addresses,
             holds=holds_by_server(undrained, registrations, self._config),
         )
+        return observation, rejections
 
     def read(
         self, effects: Sequence[Effect], is_member: Callable[[str], bool]
@@ -94,8 +114,10 @@ class MemberReader:
         return observations, is_relevant or bool(observations)
 
     def observe_all(self, members: Iterable[SerfMember]) -> list[MemberObservation]:
-        """Return an observation for each of `members`."""
-        return [self.observe(member) for member in members]
+        """Return an observation for each of `members`, and forget all other members."""
+        observations = [self.observe(member) for member in members]
+        self._known = {each.member: self._known[each.member] for each in observations}
+        return observations
 
 
 def fact_of(member: SerfMember) -> MemberFact:

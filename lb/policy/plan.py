@@ -3,14 +3,16 @@
 There are two steps. `read_registrations` validates the tags of one member and returns the servers that it
 advertises. `make_plan` then gives each registration a server name and an id that are unique in its backend.
 It also converts shares of the requests into weights (see `lb.policy.shares`). The same registrations always
-give the same plan, whatever their order.
+give the same plan, whatever their order. A `Planner` makes successive plans, and reuses what has not changed.
 
 Rejections and replaced names are returned as data, so that the caller can log each of them once.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Set
+from functools import cached_property
 from hashlib import sha256
-from itertools import groupby
+from itertools import chain, groupby
+from operator import attrgetter
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -102,7 +104,7 @@ ServerKey = tuple[str, str, str]
 """Identifies a server by member name, backend and instance (see `Registration.instance`)."""
 
 
-class Registration(Struct, frozen=True, order=True):
+class Registration(Struct, frozen=True, order=True, gc=False, cache_hash=True):
     """A server that a member advertises. It has been validated, but may conflict with other registrations."""
 
     backend: str
@@ -156,7 +158,7 @@ class MappedName(Struct, frozen=True, order=True):
     server: str
 
 
-class Server(Struct, frozen=True):
+class Server(Struct, frozen=True, gc=False, cache_hash=True):
     """One server line."""
 
     name: str
@@ -179,11 +181,22 @@ class Server(Struct, frozen=True):
         return host_port(self.host, self.port)
 
 
-class Backend(Struct, frozen=True):
+class Backend(Struct, frozen=True, dict=True):
     """A backend and its servers, sorted bytewise by name."""
 
     name: str
     servers: tuple[Server, ...]
+
+    @cached_property
+    def _by_key(self) -> Mapping[ServerKey, Server]:
+        return {(s.member, s.backend, s.instance): s for s in self.servers}
+
+    @cached_property
+    def _listing(self) -> bytes:
+        """The backend's part of the input of `Plan.digest`."""
+        return "".join(
+            [f"\n{s.backend} {s.name} {s.address} {s.id} {s.weight}" for s in self.servers]
+        ).encode()
 
 
 class Plan(Struct, frozen=True):
@@ -196,14 +209,33 @@ class Plan(Struct, frozen=True):
     @property
     def servers(self) -> tuple[Server, ...]:
         """All servers, sorted by backend and name."""
-        return tuple(server for backend in self.backends for server in backend.servers)
+        return tuple(chain.from_iterable(backend.servers for backend in self.backends))
+
+    def server(self, key: ServerKey) -> Server | None:
+        """Return the server with `key`, or None if the plan does not have it."""
+        for backend in self.backends:
+            if backend.name == key[1]:
+                return backend._by_key.get(key)
+        return None
+
+    def select(self, keys: Iterable[ServerKey]) -> frozenset[Server]:
+        """Return the servers that have one of `keys`."""
+        return frozenset(filter(None, map(self.server, keys)))
+
+    def without(self, other: "Plan") -> list[Server]:
+        """Return the servers that are not in `other`, or that differ there."""
+        theirs = {backend.name: backend.servers for backend in other.backends}
+        changed = [backend for backend in self.backends if backend.servers is not theirs.get(backend.name)]
+        known = set[Server]().union(*(theirs.get(backend.name, ()) for backend in changed))
+        return [server for backend in changed for server in backend.servers if server not in known]
 
     @property
     def digest(self) -> str:
         """The SHA-256 (hex) of the backends and servers. Load balancers that agree have the same digest."""
-        lines = [f"backend {backend.name}" for backend in self.backends]
-        lines += [f"{s.backend} {s.name} {s.address} {s.id} {s.weight}" for s in self.servers]
-        return sha256("\n".join(lines).encode()).hexdigest()
+        digest = sha256("\n".join(f"backend {backend.name}" for backend in self.backends).encode())
+        for backend in self.backends:
+            digest.update(backend._listing)
+        return digest.hexdigest()
 
     def because(self, reason: str, settled_in: float = 0.0) -> "Plan":
         """Return a copy of the plan with the given `reason` and `settled_in`."""
@@ -269,9 +301,10 @@ def _read_service(
         return
     tokens = fact.tags[tag].split(" ")
     weights = advertised_weights(fact.tags, backend, tokens)
+    member_weight, is_invalid = _read_member_weight(fact, config), has_invalid_weight(fact.tags, backend)
     known: set[str] = set()
     for index, token in enumerate(tokens):
-        weight = weights.get(token) or _read_member_weight(fact, config)
+        weight = weights.get(token) or member_weight
         endpoint = _read_endpoint(*split_service_address(token, fact.host), config)
         if isinstance(endpoint, str) or isinstance(weight, str):
             yield Rejection(fact.name, endpoint if isinstance(endpoint, str) else str(weight), shown)
@@ -281,7 +314,7 @@ def _read_service(
         instance = identity if index or ":" in token else ""
         if instance not in known:
             known.add(instance)
-            yield _registration(fact, backend, endpoint, weight, instance)
+            yield _registration(fact, backend, endpoint, weight, instance, is_invalid=is_invalid)
 
 
 def _read_single(fact: MemberFact, config: PlanConfig) -> Registration | Rejection | None:
@@ -301,16 +334,23 @@ def _read_single(fact: MemberFact, config: PlanConfig) -> Registration | Rejecti
     weight = advertised_weights(fact.tags, backend, [token]).get(token) or _read_member_weight(fact, config)
     if isinstance(weight, str):
         return Rejection(fact.name, weight)
-    return _registration(fact, backend, endpoint, weight)
+    return _registration(
+        fact, backend, endpoint, weight, "", is_invalid=has_invalid_weight(fact.tags, backend)
+    )
 
 
 def _registration(
-    fact: MemberFact, backend: str, address: tuple[str, int], weight: Weight, instance: str = ""
+    fact: MemberFact,
+    backend: str,
+    address: tuple[str, int],
+    weight: Weight,
+    instance: str,
+    *,
+    is_invalid: bool,
 ) -> Registration:
     share = weight.value if weight.is_share else 0.0
     # A server with a share needs a weight above 0, because the policy counts only such servers as serving.
     relative = DEFAULT_WEIGHT if share else int(weight.value)
-    is_invalid = has_invalid_weight(fact.tags, backend)
     return Registration(backend, fact.name, *address, relative, instance, share, is_invalid)
 
 
@@ -329,23 +369,61 @@ def make_plan(registrations: Iterable[Registration], config: PlanConfig) -> Plan
     Raises:
         LocalProtocolError: two registrations have the same key.
     """
-    # Sorting str gives the bytewise order of the encoded names, because both follow the code points.
-    ordered = sorted(registrations)
-    keys = [registration.key for registration in ordered]
-    if len(set(keys)) < len(keys):
-        raise LocalProtocolError("a server was planned twice: pass one registration per server")
-    rejections = list(
-        {Rejection(r.member, INVALID_WEIGHT, r.backend) for r in ordered if r.has_invalid_weight}
-    )
-    servers: dict[str, tuple[Server, ...]] = {}
-    for backend, group in groupby(ordered, lambda registration: registration.backend):
-        servers[backend], rejected = _make_servers(list(group), config)
-        rejections += rejected
-    backends = tuple(Backend(name, servers.pop(name, ())) for name in sorted(config.backends))
-    assert not servers, "a registration was read with a different configuration"
-    plan = Plan(backends)
-    mapped = [MappedName(s.member, s.name) for s in plan.servers if s.name.partition(":")[0] != s.member]
-    return Planned(plan, tuple(sorted(rejections)), tuple(sorted(mapped)))
+    return Planner(config).plan(registrations)
+
+
+class _BackendPlan(Struct, frozen=True):
+    """What the sorted `registrations` of one backend become."""
+
+    registrations: list[Registration]
+    preferred: Mapping[Registration, Server]  # see `_preferred_server`
+    backend: Backend
+    rejections: list[Rejection]
+    mapped: list[MappedName]
+
+
+class Planner:
+    """Makes plans like `make_plan`. Backends and servers that have not changed keep their objects."""
+
+    __slots__ = ("_last", "config")
+
+    def __init__(self, config: PlanConfig) -> None:
+        self.config = config
+        self._last: Mapping[str, _BackendPlan] = {}  # replaced as a whole, so that threads may share it
+
+    def plan(self, registrations: Iterable[Registration]) -> Planned:
+        """Return the plan for `registrations`.
+
+        Raises:
+            LocalProtocolError: two registrations have the same key.
+        """
+        # Sorting str gives the bytewise order of the encoded names, because both follow the code points.
+        groups = {name: list(group) for name, group in groupby(sorted(registrations), attrgetter("backend"))}
+        parts = {
+            name: self._plan_backend(name, groups.pop(name, [])) for name in sorted(self.config.backends)
+        }
+        assert not groups, "a registration was read with a different configuration"
+        self._last = parts
+        return Planned(
+            Plan(tuple(part.backend for part in parts.values())),
+            tuple(sorted(chain.from_iterable(part.rejections for part in parts.values()))),
+            tuple(sorted(chain.from_iterable(part.mapped for part in parts.values()))),
+        )
+
+    def _plan_backend(self, name: str, registrations: list[Registration]) -> _BackendPlan:
+        last = self._last.get(name)
+        if last is not None and last.registrations == registrations:
+            return last
+        if len({(each.member, each.instance) for each in registrations}) < len(registrations):
+            raise LocalProtocolError("a server was planned twice: pass one registration per server")
+        known = {} if last is None else last.preferred
+        preferred = {each: known.get(each) or _preferred_server(each) for each in registrations}
+        servers, rejections = _make_servers(preferred, self.config)
+        rejections += {
+            Rejection(r.member, INVALID_WEIGHT, name) for r in registrations if r.has_invalid_weight
+        }
+        mapped = [MappedName(s.member, s.name) for s in servers if s.name.partition(":")[0] != s.member]
+        return _BackendPlan(registrations, preferred, Backend(name, servers), rejections, mapped)
 
 
 def plan_members(facts: Iterable[MemberFact], config: PlanConfig) -> Planned:
@@ -378,41 +456,54 @@ def _tag(tags: Mapping[str, str], key: str | None, default: str) -> str:
     return default if key is None else tags.get(key, default)
 
 
+def _preferred_server(registration: Registration) -> Server:
+    """Return the server for `registration` if nothing conflicts. Its name is "" if the member's is unsafe."""
+    label, member = registration.label, registration.member
+    fields = (registration.backend, registration.host, registration.port, registration.weight)
+    return Server(
+        label if is_safe_name(member) else "", member, *fields, server_id(label), registration.instance
+    )
+
+
 def _make_servers(
-    registrations: list[Registration], config: PlanConfig
+    preferred: Mapping[Registration, Server], config: PlanConfig
 ) -> tuple[tuple[Server, ...], list[Rejection]]:
-    """Return the servers and rejections of one backend. `registrations` must be sorted by member name."""
-    servers: list[Server] = []
-    wanted: list[Weight] = []
+    """Return the servers and rejections of one backend. `preferred` must be sorted by member name."""
+    servers: dict[Registration, Server] = {}
     rejected: list[Rejection] = []
-    unchanged_names = {
-        registration.label for registration in registrations if is_safe_name(registration.member)
-    } - config.reserved_names
+    unchanged_names = {server.name for server in preferred.values()} - config.reserved_names - {""}
     names = unchanged_names | config.reserved_names
     endpoints: set[tuple[str, str, int]] = set()
     ids: set[int] = set()
-    for registration in registrations:
-        is_kept = is_safe_name(registration.member) and registration.label in unchanged_names
-        name = registration.label if is_kept else _free_name(registration.label, names)
+    for registration, server in preferred.items():
+        endpoint = registration.endpoint
+        name = server.name if server.name in unchanged_names else _free_name(registration.label, names)
         # If the operator's own line has this endpoint, that line is drained as needed and none is added.
-        name = config.static_servers.get(registration.endpoint, name)
+        name = config.static_servers.get(endpoint, name)
         if name is None:
             rejected.append(Rejection(registration.member, "name cannot be told apart from others"))
-        elif registration.endpoint in endpoints:
+        elif endpoint in endpoints:
             rejected.append(Rejection(registration.member, "address belongs to another member"))
         elif len(servers) == config.max_servers_per_backend:
             rejected.append(Rejection(registration.member, f"backend is full ({len(servers)} servers)"))
         else:
-            number = _free_id(server_id(registration.label), ids)
+            number = _free_id(server.id, ids)
             names.add(name)
-            endpoints.add(registration.endpoint)
+            endpoints.add(endpoint)
             ids.add(number)
-            fields = (registration.backend, registration.host, registration.port, registration.weight)
-            servers.append(Server(name, registration.member, *fields, number, registration.instance))
-            share = registration.share
-            wanted.append(Weight(share, is_share=True) if share else Weight(registration.weight))
-    weighted = (replace(s, weight=weight) for s, weight in zip(servers, haproxy_weights(wanted), strict=True))
-    return tuple(sorted(weighted, key=lambda server: server.name)), rejected
+            is_preferred = name == server.name and number == server.id
+            servers[registration] = server if is_preferred else replace(server, name=name, id=number)
+    return tuple(sorted(_weighted(servers), key=attrgetter("name"))), rejected
+
+
+def _weighted(servers: Mapping[Registration, Server]) -> Iterable[Server]:
+    """Return the servers of one backend, with weights that give each server its share of the requests."""
+    if not any(map(attrgetter("share"), servers)):
+        return servers.values()
+    weights = haproxy_weights(
+        [Weight(r.share, is_share=True) if r.share else Weight(r.weight) for r in servers]
+    )
+    return [replace(server, weight=weight) for server, weight in zip(servers.values(), weights, strict=True)]
 
 
 def _free_name(label: str, taken: Set[str]) -> str | None:

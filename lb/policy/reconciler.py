@@ -35,11 +35,12 @@ from lb.policy.plan import (
     MappedName,
     Plan,
     PlanConfig,
+    Planned,
+    Planner,
     Registration,
     Rejection,
     ServerKey,
     as_if_undrained,
-    make_plan,
     read_registrations,
 )
 from lb.policy.rules import DrainReason
@@ -62,6 +63,24 @@ class PlanStep(Struct, frozen=True):
     after: Plan
 
 
+class Evaluation(Struct, frozen=True):
+    """The result of a `PendingDecision`, for `Reconciler.commit`."""
+
+    decision: Decision | None
+    planned: Planned | None  # the plan for `decision`
+    planner: Planner
+    state: PolicyState
+    notes: tuple[Note, ...]
+    kept: tuple[str, ...]
+
+
+class PendingDecision(Struct, frozen=True):
+    """The computation of a decision, and about how many servers it looks at."""
+
+    evaluate: Callable[[], Evaluation]
+    servers: int
+
+
 class Reconciler:
     """Keeps the plan up to date with the cluster's members.
 
@@ -69,12 +88,16 @@ class Reconciler:
     the node is running. From then on, call `handle_timeout` whenever `observe` returns True, and at
     `next_deadline`. `now` is the time on the node's monotonic clock. The caller may set `drained` and
     `silent` at any time.
+
+    `handle_timeout` consists of `prepare`, `PendingDecision.evaluate` and `commit`. A caller that takes these
+    steps itself may evaluate in another thread. It must then call neither `observe` nor `rehearsal` before
+    `commit`. Until `commit`, the attributes describe the previous decision.
     """
 
     __slots__ = (
         "_began",
-        "_config",
         "_node",
+        "_planner",
         "_reader",
         "_registrations",
         "_report",
@@ -82,6 +105,10 @@ class Reconciler:
         "_servers",
         "_static_servers",
         "drained",
+        "draining",
+        "full",
+        "kept",
+        "last_servers",
         "notes",
         "plan",
         "silent",
@@ -96,7 +123,7 @@ class Reconciler:
     ) -> None:
         """Start with an empty plan. `report` is called with each rejection and rename, every time."""
         self._servers = servers
-        self._config = config
+        self._planner = Planner(config)
         self._report = report
         self._reader = MemberReader(config, report)
         self._node: SerfNode | None = None
@@ -105,29 +132,38 @@ class Reconciler:
         self._registrations: tuple[Registration, ...] = ()
         self.drained: Mapping[str, int] = {}  # member -> when an operator drained it
         self.silent: frozenset[ServerKey] = frozenset()  # servers that have requests and respond to none
-        self.plan: Plan = make_plan((), config).plan
+        self.plan: Plan = self._planner.plan(()).plan
         self.state = PolicyState(PolicyPhase.EMPTY)  # as of the last `handle_timeout`
         self.notes: tuple[Note, ...] = ()  # notes about individual members, as of the same time
+        self.draining: Mapping[ServerKey, DrainReason] = {}  # the servers that get no new requests, and why
+        self.last_servers: frozenset[ServerKey] = frozenset()  # in rotation only because they are needed
+        self.kept: tuple[str, ...] = ()  # the members whose servers are left unchanged in spite of gossip
+        self.full: Mapping[str, int] = {}  # full backend -> the number of new servers that wait for a slot
 
     def start_from(self, registrations: Iterable[Registration], now: float) -> None:
         """Start with the servers of the previous run, before gossip has reported anything."""
         registrations = tuple(sorted(registrations))
         self._servers.seed(registrations, now)
-        self._plan(registrations)
+        self._use(registrations, self._planner.plan(registrations))
+        self.kept = self._servers.kept
 
     def begin(self, node: SerfNode, now: float) -> None:
         """Start following the members of `node`."""
         self._node, self._began = node, now
-        self._resync(node, now)
+        self._resync_at = now + RESYNC_INTERVAL
+        self._servers.observe(self._reader.observe_all(node.members()), now)
 
     def replanned(self, config: PlanConfig) -> Plan:
         """Return the plan that the current servers would have with `config`, without changing anything."""
-        return make_plan(self._registrations, config).plan
+        return self._planner_for(config).plan(self._registrations).plan
+
+    def _planner_for(self, config: PlanConfig) -> Planner:
+        return self._planner if config == self.config else Planner(config)
 
     def reconfigure(self, config: PlanConfig) -> None:
         """Use `config` from now on, and reread all members at the next `handle_timeout`."""
+        self._planner = self._planner_for(config)
         self.plan = self.replanned(config)
-        self._config = config
         self._reader = MemberReader(config, self._report)
         self._resync_at = -math.inf
 
@@ -137,17 +173,17 @@ class Reconciler:
 
     def plan_for(self, members: Iterable[Registration]) -> Plan:
         """Return the plan for the given registrations, without changing anything."""
-        return make_plan(members, self._config).plan
+        return self._planner.plan(members).plan
 
     @property
     def reserved_names(self) -> frozenset[str]:
         """The server names that members cannot have, because the template uses them."""
-        return self._config.reserved_names
+        return self.config.reserved_names
 
     @property
     def config(self) -> PlanConfig:
         """The current settings."""
-        return self._config
+        return self._planner.config
 
     def members(self) -> Sequence[SerfMember]:
         """Return all members. There are none before `begin`."""
@@ -172,17 +208,12 @@ class Reconciler:
         """Return the servers to disable, as of the last `handle_timeout`."""
         holds = self._servers.holds
         unseen = self._servers.unseen if now < self._began + UNSEEN_HOLD_TIME else frozenset()
-        held = {s: holds[s.key] for s in self.plan.servers if s.key in holds and s.key in self.draining}
+        held = {server: holds[server.key] for server in self.plan.select(holds.keys() & self.draining.keys())}
         return HeldServers(
             frozenset(held),
             frozenset(s for s, hold in held.items() if hold.kind is Kind.DEPLOY and hold.forbids_traffic),
-            frozenset(server for server in self.plan.servers if server.key in unseen),
+            self.plan.select(unseen),
         )
-
-    @property
-    def last_servers(self) -> frozenset[ServerKey]:
-        """The servers that are in rotation only because their backends need them."""
-        return self._servers.last_servers
 
     @property
     def min_servers(self) -> int:
@@ -223,16 +254,49 @@ class Reconciler:
             now: monotonic seconds.
             answering: the addresses in `moves` that have just accepted a connection.
         """
-        if self._node is not None and now >= self._resync_at:
-            self._resync(self._node, now)
+        return self.commit(self.prepare(healths, now, answering).evaluate())
+
+    def prepare(
+        self, healths: HealthByServer, now: float, answering: Collection[tuple[str, int]] = ()
+    ) -> PendingDecision:
+        """Read everything that a decision needs from the node. The arguments are as for `handle_timeout`."""
         inputs = self._inputs(healths, now, answering)
-        decision = self._servers.handle_timeout(inputs, now)
-        self.state = self._servers.state(inputs, now)
-        self.notes = self._servers.notes(inputs, now)
+        workload, members = self._servers.workload(inputs), None
+        if now >= self._resync_at:
+            members, self._resync_at = self.members(), now + RESYNC_INTERVAL
+            workload += len(members) + len(self._registrations)
+        return PendingDecision(
+            partial(self._evaluate, inputs, now, members, self._reader, self._planner), workload
+        )
+
+    def _evaluate(
+        self,
+        inputs: PolicyInputs,
+        now: float,
+        members: Sequence[SerfMember] | None,
+        reader: MemberReader,
+        planner: Planner,
+    ) -> Evaluation:
+        servers = self._servers
+        if members is not None:
+            servers.observe(reader.observe_all(members), now)
+        decision = servers.handle_timeout(inputs, now)
+        planned = None if decision is None else planner.plan(decision.members)
+        return Evaluation(
+            decision, planned, planner, servers.state(inputs, now), servers.notes(inputs, now), servers.kept
+        )
+
+    def commit(self, evaluation: Evaluation) -> PlanStep | None:
+        """Make `evaluation` the current decision, and return what `handle_timeout` returns."""
+        servers, decision, planned = self._servers, evaluation.decision, evaluation.planned
+        self.state, self.notes, self.kept = evaluation.state, evaluation.notes, evaluation.kept
+        self.draining, self.last_servers, self.full = servers.draining, servers.last_servers, servers.full
         if decision is None:
             return None
+        if planned is None or evaluation.planner is not self._planner:  # `reconfigure` was called meanwhile
+            planned = self._planner.plan(decision.members)
         before = self.plan
-        self._plan(decision.members)
+        self._use(decision.members, planned)
         return PlanStep(decision, before, self.plan)
 
     def next_deadline(self) -> float:
@@ -249,7 +313,7 @@ class Reconciler:
         refused = {
             fact.name: "; ".join(map(str, rejections))
             for fact in facts
-            if (rejections := read_registrations(fact, self._config)[1])
+            if (rejections := read_registrations(fact, self.config)[1])
         }
         texts = {Topic.NO_ROOM: "its backend is full", Topic.DISPUTED: "its address is in use by"}
         return refused | {
@@ -266,41 +330,21 @@ class Reconciler:
         """
         if (member := self.member(name)) is None:
             return None
-        registrations, rejections = read_registrations(as_if_undrained(fact_of(member)), self._config)
+        registrations, rejections = read_registrations(as_if_undrained(fact_of(member)), self.config)
         if any(rejection.reason not in (NO_BACKEND, NOT_CONFIGURED) for rejection in rejections):
             return None
         return frozenset(registration.backend for registration in registrations)
-
-    @property
-    def draining(self) -> Mapping[ServerKey, DrainReason]:
-        """The servers that get no new requests, and why."""
-        return self._servers.draining
 
     @property
     def moves(self) -> tuple[Registration, ...]:
         """Registrations with a new address. Each server moves once its new address accepts connections."""
         return self._servers.moves
 
-    @property
-    def kept(self) -> tuple[str, ...]:
-        """The members whose servers are being left unchanged in spite of gossip."""
-        return self._servers.kept
-
-    @property
-    def full(self) -> Mapping[str, int]:
-        """The backends that are full, each with the number of new servers that are waiting for a slot."""
-        return self._servers.full
-
     def _is_member(self, name: str) -> bool:
         return self._node is not None and self._node.member(name) is not None
 
-    def _resync(self, node: SerfNode, now: float) -> None:
-        self._servers.observe(self._reader.observe_all(node.members()), now)
-        self._resync_at = now + RESYNC_INTERVAL
-
-    def _plan(self, members: tuple[Registration, ...]) -> None:
+    def _use(self, members: tuple[Registration, ...], planned: Planned) -> None:
         self._registrations = members
-        planned = make_plan(members, self._config)
         for rejection in planned.rejections:
             self._report(rejection)
         for mapped in planned.mapped:
@@ -315,24 +359,36 @@ class Reconciler:
         assert node is not None, "begin() has not been called"
         members = node.members()
         suspects = frozenset(node.suspects())
-        alive = [member for member in members if member.status is MemberStatus.ALIVE]
-        alive_at = {member.address: member.name for member in alive if member.name not in suspects}
+        alive = MemberStatus.ALIVE
+        absent = [member for member in members if member.status is not alive]
         lost = (
-            m for m in members if m.status is MemberStatus.FAILED and now < m.changed_at + RECENT_FAILURE_TIME
+            m for m in absent if m.status is MemberStatus.FAILED and now < m.changed_at + RECENT_FAILURE_TIME
         )
-        gone = [
-            m for m in members if m.status in (MemberStatus.FAILED, MemberStatus.LEFT) or m.name in suspects
-        ]
+        gone = [member for member in absent if member.status in (MemberStatus.FAILED, MemberStatus.LEFT)]
+        gone += filter(None, map(node.member, suspects))
         return PolicyInputs(
             suspects=suspects,
             probe_interval=node.config.swim.probe_interval,
             last_heard=node.last_heard,
-            others_alive=max(0, len(alive) - 1),
+            others_alive=max(0, len(members) - len(absent) - 1),
             others_lost=sum(1 for _ in lost),
-            successors={(m.name, m.address.host): alive_at[m.address] for m in gone if m.address in alive_at},
+            successors=_successors(gone, members, suspects),
             healths=healths,
             answering=frozenset(answering),
             drained=self.drained,
             silent=self.silent,
             static_servers=self._static_servers,
         )
+
+
+def _successors(
+    gone: Sequence[SerfMember], members: Iterable[SerfMember], suspects: Collection[str]
+) -> dict[tuple[str, str], str]:
+    """Return `PolicyInputs.successors` for the members that are `gone`."""
+    suffixes = {(member.alive.addr[-4:], member.alive.port) for member in gone}
+    # Unpacking every member's address is slow. Both forms of an IPv4 address end in the same four bytes.
+    similar = [m for m in members if (m.alive.addr[-4:], m.alive.port) in suffixes] if gone else []
+    alive_at = {
+        m.address: m.name for m in similar if m.status is MemberStatus.ALIVE and m.name not in suspects
+    }
+    return {(m.name, m.address.host): alive_at[m.address] for m in gone if alive_at and m.address in alive_at}

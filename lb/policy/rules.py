@@ -35,6 +35,7 @@ The functions here do no I/O and change nothing. `lb.policy.server_set` combines
 import math
 from collections.abc import Collection, Iterable, Mapping
 from enum import Enum, IntEnum, StrEnum
+from itertools import islice
 from typing import NamedTuple
 
 from gossip.serf.members import MemberStatus
@@ -177,9 +178,10 @@ def is_responsive(server: TrackedServer, inputs: PolicyInputs, now: float) -> bo
     return is_presumed_healthy and not server.is_missing and server.member not in inputs.suspects
 
 
-def count_serving(servers: Iterable[TrackedServer], inputs: PolicyInputs, now: float) -> int:
-    """Return how many of `servers` are serving and have no reason to be drained."""
-    return sum(is_serving(server, inputs, now) for server in servers if drain_reason(server, inputs) is None)
+def count_serving(servers: Iterable[TrackedServer], inputs: PolicyInputs, now: float, at_most: int) -> int:
+    """Return how many of `servers` are serving and have no reason to be drained, counting up to `at_most`."""
+    serving = (s for s in servers if drain_reason(s, inputs) is None and is_serving(s, inputs, now))
+    return len(list(islice(serving, max(at_most, 0))))
 
 
 def keep_last(
@@ -197,6 +199,8 @@ def keep_last(
         The servers to drain, each with its reason, and the last servers.
     """
     reasons = {server: reason for server in servers if (reason := drain_reason(server, inputs)) is not None}
+    if not shortfall:
+        return {server.key: reason for server, reason in reasons.items()}, frozenset()
     candidates = [server for server in reasons if _can_be_last(server, inputs)]
     if _has_unchecked_server(servers, inputs):
         candidates = [server for server in candidates if not _may_stop(server, reasons[server], now)]

@@ -12,11 +12,15 @@ are made in `handle_timeout`, in these steps:
 
 Drains take effect at once. Changes to the lines are debounced: whatever happens within half a second becomes
 one configuration update. `lb.policy.rules` has the rules for a single server.
+
+The steps skip the servers that they cannot affect (see `lb.policy.server_index`), so a decision costs what it
+changes.
 """
 
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import chain
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -38,6 +42,7 @@ from lb.policy.rules import (
     removable_at,
     unconfirmed_reason,
 )
+from lb.policy.server_index import ServerIndex
 from lb.policy.tracked_server import MemberObservation, TrackedServer
 from lb.policy.validation import HASH_DIGITS, is_safe_name, replaced_name
 
@@ -80,6 +85,7 @@ class ServerSet:
 
     __slots__ = (
         "_admission",
+        "_affected",
         "_config",
         "_deadline",
         "_last_change",
@@ -94,7 +100,8 @@ class ServerSet:
     def __init__(self, config: SettleConfig) -> None:
         """Start without any servers."""
         self._config = config
-        self._servers: dict[ServerKey, TrackedServer] = {}
+        self._servers = ServerIndex()
+        self._affected: list[TrackedServer] = []  # the servers that the last evaluation looked at
         self._name_conflicts: dict[str, float] = {}  # member name -> when a conflict over it was last seen
         self._last_change = -math.inf
         self._admission = Admission({}, {}, {})
@@ -113,7 +120,7 @@ class ServerSet:
         real member is matched to the server when gossip mentions it.
         """
         for registration in lines:
-            self._servers[registration.key] = TrackedServer(registration.key, registration, now)
+            self._servers.add(TrackedServer(registration.key, registration, now))
         self._deadline = min(self._deadline, now)
 
     def observe(self, observations: Iterable[MemberObservation], now: float) -> None:
@@ -121,40 +128,37 @@ class ServerSet:
 
         The caller reports a member as LEFT if it was reaped, or if its leave is all that is known about it.
         """
-        known: dict[str, list[TrackedServer]] = defaultdict(list)
-        for server in self._servers.values():
-            known[server.member].append(server)
         for observation in observations:
             registrations = {registration.key: registration for registration in observation.registrations}
             status = self._trusted_status(observation, now)
-            if not known[observation.member]:
-                known[observation.member] = self._match_restored_servers(observation, known)
+            if not self._servers.of_member(observation.member):
+                self._match_restored_servers(observation)
             statuses = {key: observation.status_of(key, status) for key in registrations}
-            new = [
-                key
-                for key in registrations
-                if key not in self._servers and statuses[key] is MemberStatus.ALIVE
-            ]
-            for key in new:
-                if len(self._servers) >= self._config.max_members:
-                    self.ignored += 1
-                    continue
-                self._servers[key] = TrackedServer(key, None, now)
-                known[observation.member].append(self._servers[key])
-            for server in known[observation.member]:
-                server_status = statuses.get(server.key, status)
-                if server.key in registrations:
+            for key, server_status in statuses.items():
+                if server_status is MemberStatus.ALIVE and self._servers.get(key) is None:
+                    self._track(key, now)
+            for server in self._servers.of_member(observation.member):
+                registration = registrations.get(server.key)
+                if registration is not None:
                     server.hold = observation.holds.get(server.key)
-                server.is_disowned |= server.line is not None and observation.disowns(server.line)
-                if server.observe(server_status, registrations.get(server.key), observation.said_by, now):
+                elif server.line is not None:
+                    server.is_disowned |= observation.disowns(server.line)
+                if server.observe(statuses.get(server.key, status), registration, observation.said_by, now):
                     self._deadline = min(self._deadline, now)
+                self._servers.update(server)
+
+    def _track(self, key: ServerKey, now: float) -> None:
+        if len(self._servers) >= self._config.max_members:
+            self.ignored += 1
+        else:
+            self._servers.add(TrackedServer(key, None, now))
 
     def note_name_conflict(self, member: str, now: float) -> None:
         """Record that a second agent is using the name `member`."""
         self._name_conflicts = {
             name: at for name, at in self._name_conflicts.items() if now < at + NAME_CONFLICT_MEMORY
         }
-        if any(server.member == member for server in self._servers.values()):
+        if self._servers.of_member(member):
             self._name_conflicts[member] = now
 
     def note_release(self, servers: Iterable[ServerKey], until: float) -> None:
@@ -172,8 +176,8 @@ class ServerSet:
         if self._batch_due_at(inputs) <= now:
             details = self._apply(inputs, now)
             draining = self._reevaluate(inputs, now)  # a server that was just added is not serving yet
-        for server in [s for s in self._servers.values() if s.line is None and not s.is_staying]:
-            del self._servers[server.key]
+        for server in [s for s in self._servers.unsteady if s.line is None and not s.is_staying]:
+            self._servers.remove(server)
         self._deadline = self._next_wakeup(inputs, now)
         has_changed = details or draining.keys() != self.draining.keys()
         self.draining = draining
@@ -188,6 +192,10 @@ class ServerSet:
         """Return the latest time to call `handle_timeout`, or infinity if nothing is pending."""
         return self._deadline
 
+    def workload(self, inputs: PolicyInputs) -> int:
+        """Return about how many servers the next decision has to look at."""
+        return len(self._servers.in_question(inputs))
+
     def needs_health(self, inputs: PolicyInputs) -> bool:
         """Return whether the next decision depends on health check results."""
         return any(True for _ in self._undecided(inputs))
@@ -197,24 +205,24 @@ class ServerSet:
 
         That includes drained servers, because they may be needed as last servers at any moment.
         """
-        for server in self._configured():
+        for server in _configured(self._servers.in_question(inputs)):
             if server.is_missing or server.is_moving or drain_reason(server, inputs) is not None:
                 yield server
 
     @property
     def lines(self) -> tuple[Registration, ...]:
         """The server lines that the configuration should have, sorted."""
-        return tuple(sorted(server.line for server in self._configured() if server.line is not None))
+        return tuple(chain.from_iterable(self._servers.lines()))
 
     @property
     def holds(self) -> Mapping[ServerKey, Hold]:
         """The configured servers that a hold covers, whether they are drained or needed as last servers."""
-        return {server.key: server.hold for server in self._configured() if server.hold is not None}
+        return {s.key: s.hold for s in _configured(self._servers.unsteady) if s.hold is not None}
 
     @property
     def unseen(self) -> frozenset[ServerKey]:
         """The servers from the previous run whose members gossip has not mentioned yet."""
-        return frozenset(server.key for server in self._configured() if server.status is MemberStatus.NONE)
+        return frozenset(s.key for s in _configured(self._servers.unsteady) if s.status is MemberStatus.NONE)
 
     @property
     def last_servers(self) -> frozenset[ServerKey]:
@@ -229,27 +237,22 @@ class ServerSet:
     @property
     def moves(self) -> tuple[Registration, ...]:
         """Registrations with a new address. Each server moves once its new address accepts connections."""
-        registrations = (server.registration for server in self._servers.values() if server.is_moving)
-        return tuple(registration for registration in registrations if registration is not None)
+        registrations = (server.registration for server in self._servers.unsteady if server.is_moving)
+        return tuple(sorted(filter(None, registrations)))
 
     @property
     def full(self) -> Mapping[str, int]:
         """The backends that are full, each with the number of new servers that are waiting for a slot."""
         return Counter(self._admission.over_capacity.values())
 
-    def _configured(self) -> Iterator[TrackedServer]:
-        return (server for server in self._servers.values() if server.line is not None)
-
-    def _match_restored_servers(
-        self, observation: MemberObservation, known: Mapping[str, list[TrackedServer]]
-    ) -> list[TrackedServer]:
+    def _match_restored_servers(self, observation: MemberObservation) -> None:
         """Give the observed member the restored servers that are tracked under a substitute for its name.
 
-        Returns those servers. See `seed`.
+        See `seed`.
         """
         member = observation.member
         if is_safe_name(member):
-            return []
+            return
         labels = {registration.label: registration.instance for registration in observation.registrations} | {
             member: ""
         }
@@ -257,16 +260,15 @@ class ServerSet:
             (server, instance)
             for label, instance in labels.items()
             for digits in HASH_DIGITS
-            for server in known.get(replaced_name(label, digits), ())
+            for server in self._servers.of_member(replaced_name(label, digits))
             if server.status is MemberStatus.NONE
         ]
         for server, instance in found:
-            del self._servers[server.key]
+            self._servers.remove(server)
             assert server.line is not None, "a server is neither advertised nor configured"
             server.registration = server.line = replace(server.line, member=member, instance=instance)
             server.key = server.line.key
-            self._servers[server.key] = server
-        return [server for server, _ in found]
+            self._servers.add(server)
 
     def _trusted_status(self, observation: MemberObservation, now: float) -> MemberStatus:
         """Return the status to assume for the observed member, allowing for a name conflict.
@@ -278,7 +280,7 @@ class ServerSet:
         if now >= self._name_conflicts.get(observation.member, -math.inf) + NAME_CONFLICT_MEMORY:
             return status
         if status is MemberStatus.LEAVING:
-            return next((s.status for s in self._servers.values() if s.member == observation.member), status)
+            return next((s.status for s in self._servers.of_member(observation.member)), status)
         return MemberStatus.FAILED if status is MemberStatus.LEFT else status
 
     def _reevaluate(self, inputs: PolicyInputs, now: float) -> dict[ServerKey, DrainReason]:
@@ -286,29 +288,37 @@ class ServerSet:
 
         This decides which lines are wanted. It does not change the configured lines: `_apply` does that.
         """
+        self._affected = self._servers.affected(inputs)
         staying = [
             server
-            for server in self._servers.values()
+            for server in self._affected
             if server.is_staying
             and server.registration
             and not inputs.is_displaced(server.member, server.registration.host)
         ]
         blocked = {server.key for server in staying if server.is_moving and not _may_move(server, inputs)}
         self._replaced = self._find_replaced([s for s in staying if s.key not in blocked], inputs)
-        remaining = [server for server in self._configured() if server.key not in self._replaced]
+        remaining = self._remaining(self._affected)
         _update_failure_timers(remaining, inputs, now)
-        shortfalls = self._shortfalls(remaining, inputs, now)
-        draining, self._last_servers = _choose_drains(remaining, shortfalls, inputs, now)
+        backends = _by_backend(remaining)
+        shortfalls = {backend: self._shortfall(backend, inputs, now) for backend in backends}
+        # The choice of last servers depends on the steady servers too.
+        backends |= {b: self._remaining(self._servers.of_backend(b)) for b in backends if shortfalls[b]}
+        draining, self._last_servers = _choose_drains(backends, shortfalls, inputs, now)
         kept = _lines_to_keep(remaining, shortfalls, inputs, now)
-        self._admission = assign(staying, kept, blocked - self._replaced.keys(), self._config.max_servers)
+        others = self._servers.line_counts - Counter(s.backend for s in _configured(self._affected))
+        blocked -= self._replaced.keys()
+        self._admission = assign(staying, kept, blocked, self._config.max_servers, others)
         return draining
 
-    def _shortfalls(self, servers: list[TrackedServer], inputs: PolicyInputs, now: float) -> dict[str, int]:
-        """Return, for each backend of `servers`, how many serving servers it is short of `min_backends`."""
-        return {
-            backend: max(0, self._config.min_backends - count_serving(group, inputs, now))
-            for backend, group in _by_backend(servers).items()
-        }
+    def _remaining(self, servers: Iterable[TrackedServer]) -> list[TrackedServer]:
+        """Return those `servers` that are configured, and whose address has not been taken over."""
+        return [server for server in servers if server.line is not None and server.key not in self._replaced]
+
+    def _shortfall(self, backend: str, inputs: PolicyInputs, now: float) -> int:
+        """Return how many serving servers `backend` is short of `min_backends`."""
+        servers, minimum = self._remaining(self._servers.of_backend(backend)), self._config.min_backends
+        return max(0, minimum - count_serving(servers, inputs, now, minimum))
 
     def _find_replaced(self, staying: list[TrackedServer], inputs: PolicyInputs) -> dict[ServerKey, str]:
         """Return the servers whose address now belongs to another server, with the name of the new owner.
@@ -321,7 +331,7 @@ class ServerSet:
             assert server.registration is not None, "a staying server has no registration"
             owners[server.registration.address].append(server)
         replaced: dict[ServerKey, str] = {}
-        for server in self._configured():
+        for server in _configured(self._affected):
             line = server.line
             assert line is not None, "a configured server has no line"
             if inputs.is_displaced(server.member, line.host) or not server.is_staying:
@@ -361,7 +371,7 @@ class ServerSet:
     def _changing(self) -> list[TrackedServer]:
         """Return the servers whose configured line differs from the wanted line."""
         lines = self._admission.lines
-        return [server for server in self._servers.values() if lines.get(server.key) != server.line]
+        return [server for server in self._affected if lines.get(server.key) != server.line]
 
     def _apply(self, inputs: PolicyInputs, now: float) -> list[ChangeDetails]:
         """Make the wanted lines the configured lines, and return the details of each change."""
@@ -373,6 +383,7 @@ class ServerSet:
             health = inputs.health(server.key)
             details.append(ChangeDetails(change, said_by, now - server.changed_at, health))
             server.set_line(line, now)
+            self._servers.update(server)
         self._last_change = now
         return sorted(details, key=lambda detail: detail.change)
 
@@ -400,8 +411,7 @@ class ServerSet:
 
     def _suspects(self, inputs: PolicyInputs) -> list[str]:
         """Return the suspected members that have a tracked server."""
-        with_servers = {server.member for server in self._servers.values()}
-        return [member for member in inputs.suspects if member in with_servers]
+        return [member for member in inputs.suspects if self._servers.of_member(member)]
 
     # --- status reporting
 
@@ -409,7 +419,7 @@ class ServerSet:
         """Return a summary for operators of the state after the last `handle_timeout`."""
         kept = [
             (server, reason)
-            for server in self._configured()
+            for server in _configured(self._affected)
             if (reason := self._wait_reason(server, inputs, now))
         ]
         if kept:
@@ -427,15 +437,8 @@ class ServerSet:
     @property
     def kept(self) -> tuple[str, ...]:
         """The members whose servers the last `handle_timeout` left unchanged in spite of gossip."""
-        return tuple(
-            sorted(
-                {
-                    s.member
-                    for s in self._configured()
-                    if s.is_missing or s.is_moving or s.key in self._last_servers
-                }
-            )
-        )
+        waiting = {s.member for s in self._servers.unsteady if s.is_missing or s.is_moving}
+        return tuple(sorted(waiting.union(member for member, _, _ in self._last_servers)))
 
     def notes(self, inputs: PolicyInputs, now: float) -> tuple[Note, ...]:
         """Return notes about individual members as of the last `handle_timeout`."""
@@ -455,7 +458,7 @@ class ServerSet:
             for registration in self.moves
         ]
         notes += [note(key, Topic.NO_ROOM) for key in self._admission.over_capacity]
-        for server in self._configured():
+        for server in _configured(self._affected):
             if reason := self._wait_reason(server, inputs, now):
                 notes.append(note(server.key, Topic.HELD, reason))
         return tuple(sorted(set(notes)))
@@ -471,6 +474,10 @@ class ServerSet:
         if removable_at(server, inputs) > now:
             return WaitReason.SILENT if inputs.health(server.key).is_down else WaitReason.UNCONFIRMED
         return WaitReason.LAST
+
+
+def _configured(servers: Iterable[TrackedServer]) -> Iterator[TrackedServer]:
+    return (server for server in servers if server.line is not None)
 
 
 def _by_backend(servers: Iterable[TrackedServer]) -> dict[str, list[TrackedServer]]:
@@ -489,12 +496,15 @@ def _update_failure_timers(servers: Iterable[TrackedServer], inputs: PolicyInput
 
 
 def _choose_drains(
-    servers: Iterable[TrackedServer], shortfalls: Mapping[str, int], inputs: PolicyInputs, now: float
+    backends: Mapping[str, list[TrackedServer]],
+    shortfalls: Mapping[str, int],
+    inputs: PolicyInputs,
+    now: float,
 ) -> tuple[dict[ServerKey, DrainReason], frozenset[ServerKey]]:
     """Return the servers to drain, each with its reason, and the last servers of all backends."""
     draining: dict[ServerKey, DrainReason] = {}
     last: set[ServerKey] = set()
-    for backend, group in _by_backend(servers).items():
+    for backend, group in backends.items():
         backend_draining, backend_last = keep_last(group, inputs, shortfalls[backend], now)
         draining |= backend_draining
         last |= backend_last

@@ -118,6 +118,11 @@ class TrackedServer:
         return self.status is MemberStatus.ALIVE and self.registration is not None
 
     @property
+    def is_steady(self) -> bool:
+        """Whether the server is staying, is configured as it is advertised, and has no hold."""
+        return self.line == self.registration and self.is_staying and self.hold is None
+
+    @property
     def is_gone(self) -> bool:
         """Whether the member has left or has withdrawn this server."""
         is_withdrawn = self.status is MemberStatus.ALIVE and self.registration is None

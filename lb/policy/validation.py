@@ -7,6 +7,7 @@ replaced instead of rejected. This module knows nothing about members, backends 
 
 import re
 from collections.abc import Set
+from functools import lru_cache
 from hashlib import sha256
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 
@@ -86,6 +87,7 @@ def parse_networks(texts: tuple[str, ...]) -> tuple[Network, ...]:
     return tuple(networks)
 
 
+@lru_cache(maxsize=16)  # a member's servers usually share one host
 def parse_host(text: str, networks: tuple[Network, ...], *, allow_loopback: bool) -> tuple[str, str]:
     """Validate the IP address `text`. Return ``(canonical address, "")`` or ``("", reason for rejection)``.
 
@@ -115,8 +117,8 @@ def is_own_listener(host: str, port: int, listeners: Set[tuple[str, int]], own_h
     """
     if (host, port) in listeners:
         return True
-    is_local = host in own_hosts or ip_address(host).is_loopback
-    return is_local and any((wildcard, port) in listeners for wildcard in WILDCARDS)
+    has_wildcard = any((wildcard, port) in listeners for wildcard in WILDCARDS)
+    return has_wildcard and (host in own_hosts or ip_address(host).is_loopback)
 
 
 def _rejection_reason(

@@ -35,13 +35,11 @@ class ChangeHistory:
 
     def record(self, step: PlanStep, now: float) -> None:
         """Record the changes of one decision."""
-        before = {server.key: server for server in step.before.servers}
-        after = {server.key: server for server in step.after.servers}
         for details in step.decision.accounts:
-            key = details.change.key
-            if (server := after.get(key) or before.get(key)) is None:
+            before, after = step.before.server(details.change.key), step.after.server(details.change.key)
+            if (server := after or before) is None:
                 continue
-            what = "removed" if key not in after else "changed" if key in before else "added"
+            what = "removed" if after is None else "added" if before is None else "changed"
             self.latest.appendleft(PastChange(now, f"{server.backend}/{server.name}", what, details))
             self.counts[details.change.reason] += 1
         if step.decision.changes:

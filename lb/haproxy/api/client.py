@@ -36,7 +36,6 @@ from lb.haproxy.api.servers_state import (
     servers_to_compare,
 )
 from lb.haproxy.api.state_file import EMPTY_STATE, admin_state_file, build_state_file, new_server_lines
-from lb.haproxy.config.outline import differing_keys
 from lb.haproxy.config.parser import (
     ServerName,
     configured_servers,
@@ -333,7 +332,7 @@ class HAProxy:
 
 def _compare(content: bytes, table: ServerTable) -> str:
     expected, backends = servers_to_compare(content)
-    names = differing_keys(expected, table.addresses)
+    names = expected.differing(table.addresses)
     rows = table.named_rows([name for name in names if name in expected or name.backend in backends])
     return describe_difference(
         [expected[name] for name in names if name in expected],

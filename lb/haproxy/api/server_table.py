@@ -14,9 +14,11 @@ from functools import cached_property
 from itertools import chain
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
 from lb.haproxy.api.servers_state import STATE_VERSION, AdminState, ServerRow, admin_state, parse_row
+from lb.haproxy.config.addresses import Addresses, AddressGroup
 from lb.haproxy.config.parser import ServerAddress, ServerName, canonical_host
 from lb.offload import offload, servers_in
 from lb.policy.validation import is_safe_name
@@ -45,8 +47,9 @@ class _Backend(Struct, frozen=True):
 
     text: str
     stable: str
-    addresses: Mapping[ServerName, ServerAddress]
+    addresses: AddressGroup
     states: Mapping[ServerName, AdminState | None]
+    not_ready: Mapping[ServerName, AdminState]
 
 
 class ServerTable:
@@ -64,12 +67,9 @@ class ServerTable:
         return self._asked is None or all(backend in self._asked for backend in backends)
 
     @cached_property
-    def addresses(self) -> Mapping[ServerName, ServerAddress]:
+    def addresses(self) -> Addresses:
         """The address of each server."""
-        found: dict[ServerName, ServerAddress] = {}
-        for backend in self.backends.values():
-            found.update(backend.addresses)
-        return found
+        return Addresses(backend.addresses for backend in self.backends.values())
 
     @cached_property
     def states(self) -> Mapping[ServerName, AdminState | None]:
@@ -79,13 +79,18 @@ class ServerTable:
             found.update(backend.states)
         return found
 
+    @cached_property
+    def not_ready(self) -> Mapping[ServerName, AdminState]:
+        """The servers that a command has drained or put into maintenance."""
+        return {name: state for each in self.backends.values() for name, state in each.not_ready.items()}
+
     def rows(self, backend: str) -> Iterator[ServerRow]:
         """Yield the rows of `backend`. Their health is as old as the last read of that backend."""
         return map(parse_row, self.backends[backend].text.splitlines() if backend in self.backends else ())
 
     def named_rows(self, names: Collection[ServerName]) -> list[ServerRow]:
         """Return the rows of those `names` that the worker has."""
-        wanted = set(names) & self.addresses.keys()
+        wanted = {name for name in names if name in self.addresses}
         backends = (self.backends[backend] for backend in sorted({name.backend for name in wanted}))
         lines = chain.from_iterable(backend.text.splitlines() for backend in backends)
         return [parse_row(line) for line in lines if ServerName(*line.split(" ", 4)[1:4:2]) in wanted]
@@ -186,10 +191,11 @@ def _parse_backend(backend: str, text: str, previous: _Backend | None) -> _Backe
         raise HAProxyError(f"haproxy's server state table has an invalid line in backend {backend}")
     stable = " ".join(chain.from_iterable(columns))
     if previous is not None and previous.stable == stable:
-        return _Backend(text, previous.stable, previous.addresses, previous.states)
-    addresses, states = {}, {}
+        return replace(previous, text=text)
+    addresses, states = [], {}
     for server, host, bits, port in columns:
         name = ServerName(backend, server)
-        addresses[name] = ServerAddress(name, canonical_host(host), int(port))
+        addresses.append(ServerAddress(name, canonical_host(host), int(port)))
         states[name] = admin_state(int(bits))
-    return _Backend(text, stable, addresses, states)
+    not_ready = {name: state for name, state in states.items() if state and state is not AdminState.READY}
+    return _Backend(text, stable, AddressGroup(addresses), states, not_ready)

@@ -1,11 +1,12 @@
 """Parses the response to ``show servers state``, and compares it with a configuration. No I/O."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from enum import StrEnum
 
 from msgspec import Struct
 
 from lb.haproxy.api.command_socket import HAProxyError
+from lb.haproxy.config.addresses import Addresses
 from lb.haproxy.config.managed_block import extract_managed_lines, has_managed_block
 from lb.haproxy.config.outline import outline
 from lb.haproxy.config.parser import ServerAddress, ServerName, canonical_host
@@ -114,7 +115,7 @@ def parse_row(line: str) -> ServerRow:
         raise HAProxyError(f"haproxy's server state table has an invalid line: {line!r}") from error
 
 
-def servers_to_compare(content: bytes) -> tuple[Mapping[ServerName, ServerAddress], frozenset[str]]:
+def servers_to_compare(content: bytes) -> tuple[Addresses, frozenset[str]]:
     """Return the servers that a worker with `content` must have, and the backends that may have no others.
 
     In a user-managed haproxy.cfg, only the servers in managed blocks are compared. In a generated file, all

@@ -102,7 +102,7 @@ def insert_managed_blocks(base: bytes, parts: Mapping[int, Sequence[str]]) -> by
     if base and not base.endswith(b"\n"):
         raise ConfigError("the last line has no line break, so the file may be truncated: add a line break")
     user_lines = list(BytesIO(base))
-    for number in sorted(parts, reverse=True):
+    for number in sorted((number for number in parts if number <= len(user_lines)), reverse=True):
         user_lines.insert(number, "\n".join((*parts[number], "")).encode())
     return b"".join(user_lines)
 

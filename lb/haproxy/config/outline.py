@@ -13,6 +13,7 @@ from sys import intern
 
 from msgspec import Struct
 
+from lb.haproxy.config.addresses import Addresses, AddressGroup
 from lb.haproxy.config.parser import (
     BACKEND_SECTIONS,
     DIGEST_LINES,
@@ -52,7 +53,7 @@ class BackendServers:
             line: known.get(line) or _parse_line(backend, line) for line in text.split(b"\n")[:-1]
         }
         self.lines: Mapping[ServerName, ServerLine] = {s.address.name: s for s in self.by_text.values()}
-        self.addresses = {name: line.address for name, line in self.lines.items()}
+        self.addresses = AddressGroup(line.address for line in self.lines.values())
 
 
 class Outline:
@@ -79,12 +80,10 @@ class Outline:
         self.backends = {name: _backend(name, b"".join(parts), recent) for name, parts in texts.items()}
 
     @cached_property
-    def addresses(self) -> Mapping[ServerName, ServerAddress]:
+    def addresses(self) -> Addresses:
         """All servers, including those of ``server-template`` lines."""
-        found = {server.name: server for server in templated_servers(self.abridged)}
-        for backend in self.backends.values():
-            found.update(backend.addresses)
-        return found
+        templated = AddressGroup(templated_servers(self.abridged))
+        return Addresses((templated, *(backend.addresses for backend in self.backends.values())))
 
     def _read_section(self, section: Section, runs: Mapping[int, bytes]) -> list[bytes]:
         """Return the text of the section's servers, and add its remaining lines to `other_lines`."""
@@ -124,15 +123,8 @@ def differing_servers(first: Outline, second: Outline) -> set[ServerName]:
             each.backends[backend].lines if backend in each.backends else {} for each in (first, second)
         )
         if old is not new:
-            found |= differing_keys(old, new)
+            found.update(name for name, _ in old.items() ^ new.items())
     return found
-
-
-def differing_keys(
-    first: Mapping[ServerName, object], second: Mapping[ServerName, object]
-) -> set[ServerName]:
-    """Return the servers that have different values in two dicts, or that are in only one of them."""
-    return {name for name, _ in first.items() ^ second.items()}
 
 
 def _backend(name: str, text: bytes, recent: Sequence[Outline]) -> BackendServers:

@@ -142,9 +142,12 @@ class ManagedBlockRenderer:
     def _managed_servers(self, plan: Plan) -> Plan:
         """Return `plan` without the servers that already have a ``server`` line written by the operator."""
         static = {(server.name.backend, server.host, server.port) for server in self.servers}
+        mixed = {backend for backend, _, _ in static}
         return Plan(
             tuple(
                 Backend(b.name, tuple(s for s in b.servers if (s.backend, s.host, s.port) not in static))
+                if b.name in mixed
+                else b
                 for b in plan.backends
             )
         )

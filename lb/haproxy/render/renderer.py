@@ -8,6 +8,8 @@ which file a worker has loaded. The digest is computed with the digest fields bl
 
 import re
 from collections.abc import Mapping, Sequence, Set
+from contextlib import suppress
+from hashlib import sha256
 from importlib.resources import files
 from traceback import walk_tb
 from typing import Protocol
@@ -22,6 +24,7 @@ from gossip.errors import ConfigError
 from lb.haproxy.api.old_worker_routing import use_server_rule
 from lb.haproxy.config.parser import BLANK_DIGEST, count_digests, set_digest
 from lb.haproxy.render.backend_settings import BackendSettings
+from lb.haproxy.render.built_in_frame import Frame, placeholder_server, server_variables
 from lb.haproxy.render.https import Https, check_trusted_proxies, forwarding_rules
 from lb.haproxy.render.routes import NO_ROUTE, Route, route_lookup, route_rules, route_table
 from lb.haproxy.render.values import (
@@ -169,7 +172,7 @@ class Renderer:
         ConfigError: the template has a syntax error.
     """
 
-    __slots__ = ("_config", "_template", "_text", "_variables")
+    __slots__ = ("_config", "_frame", "_is_built_in", "_template", "_text", "_variables")
 
     def __init__(self, config: RenderConfig, template: str | None = None) -> None:
         """Compile `template`, or the built-in template if it is None."""
@@ -185,6 +188,8 @@ class Renderer:
             finalize=refuse_unsafe,
         )
         self._config, self._text = config, text
+        self._is_built_in = template is None or template == default_template()
+        self._frame: tuple[Plan, Frame] | None = None  # and the plan without servers that it was made for
         try:
             self._template = environment.from_string(text)
         except TemplateSyntaxError as error:
@@ -224,17 +229,30 @@ class Renderer:
         return inspect(content, self.render(plan.emptied()).content, plan)
 
     def _render(self, plan: Plan) -> str:
+        if self._is_built_in:
+            with suppress(ValueError):  # the expansion below reports the unsafe value with its line
+                return self._frame_for(plan.emptied()).fill(plan)
+        servers = [tuple(map(server_variables, backend.servers)) for backend in plan.backends]
+        return self._expand(plan, servers, plan.digest)
+
+    def _frame_for(self, empty: Plan) -> Frame:
+        known = self._frame
+        if known is None or known[0] != empty:
+            token = sha256(ascii((self._variables, empty)).encode()).hexdigest()
+            text = self._expand(empty, [(placeholder_server(token),)] * len(empty.backends), token)
+            known = self._frame = empty, Frame(text, token, refuse_unsafe)
+        return known[1]
+
+    def _expand(self, plan: Plan, servers: Sequence[Sequence[Mapping[str, object]]], digest: str) -> str:
+        """Expand the template for the backends of `plan`, with the given `servers` in each of them."""
         backends = tuple(
             {
                 "name": backend.name,
                 **_backend_variables(self._config.settings_of(backend.name)),
                 "use_server": use_server_rule(backend.name),
-                "servers": tuple(
-                    {"name": s.name, "address": s.address, "id": s.id, "weight": s.weight}
-                    for s in backend.servers
-                ),
+                "servers": its_servers,
             }
-            for backend in plan.backends
+            for backend, its_servers in zip(plan.backends, servers, strict=True)
         )
         *names, stats_name = _frontend_names(
             [*(frontend.name for frontend in self._config.frontends), "stats"],
@@ -254,7 +272,7 @@ class Renderer:
                 route_table=route_table(self._config.routes),
                 backends=backends,
                 digest=BLANK_DIGEST,
-                backends_digest=plan.digest,
+                backends_digest=digest,
             )
         except (
             TemplateError,

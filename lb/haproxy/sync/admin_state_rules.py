@@ -5,10 +5,11 @@ lasts until the operator ends it. HAProxy forgets that state when the server is 
 host reboots, and when another process reloads or restarts HAProxy. gossip-lb then sets the state again.
 """
 
-from collections.abc import Collection, Container, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from msgspec.structs import replace
 
+from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.config.parser import ServerName
 from lb.haproxy.sync.worker_record import MAX_STATES, WorkerRecord
@@ -34,10 +35,11 @@ def required_commands(
     disabled = [name for name in to_disable if name not in observed and name not in manual]
     present_manual: dict[ServerName, AdminState] = {}
     commands: dict[ServerName, AdminState] = {}
-    stuck = set(interrupted(record, observed))
+    stuck, was_disabled = set(interrupted(record, observed)), set(record.disabled)
     our_maintenance = stuck.union(record.disabled)
-    was_disabled, named = set(record.disabled), our_maintenance.union(manual, retired, to_drain, to_disable)
-    for name, state in _notable(observed, named):
+    for name, state in observed.items():
+        if state is None:
+            continue
         is_manual_drain = state is AdminState.DRAIN and name not in ours
         if is_manual_drain or (state is AdminState.MAINT and name not in our_maintenance):
             wanted, is_ours = AdminState(state), False
@@ -64,14 +66,22 @@ def required_commands(
     )
 
 
-def _notable(
-    observed: Mapping[ServerName, AdminState | None], named: Container[ServerName]
-) -> list[tuple[ServerName, AdminState]]:
-    """Return the servers that are `named` or not ready. All others stay ready, and need no record."""
-    ready = AdminState.READY
-    return [
-        (name, state) for name, state in observed.items() if (state is not ready or name in named) and state
-    ]
+def notable_states(
+    record: WorkerRecord, table: ServerTable, wanted: Iterable[ServerName]
+) -> Mapping[ServerName, AdminState | None]:
+    """Return the states that `required_commands` needs, if the policy drains or disables `wanted`.
+
+    Any other server is ready, stays ready, and needs no record.
+    """
+    named = {
+        *table.not_ready,
+        *record.drained,
+        *record.disabled,
+        *dict(record.manual),
+        *record.retired,
+        *wanted,
+    }
+    return {name: table.states[name] for name in sorted(name for name in named if name in table.states)}
 
 
 def _policy_state(

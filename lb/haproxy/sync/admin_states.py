@@ -12,7 +12,16 @@ and any state that is not in that record is an operator's. `lb.haproxy.sync.admi
 import logging
 import math
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Container,
+    Iterable,
+    Iterator,
+    Mapping,
+)
 from contextlib import asynccontextmanager, contextmanager, suppress
 
 import trio
@@ -26,7 +35,7 @@ from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.config.outline import outline
 from lb.haproxy.config.parser import ServerName
-from lb.haproxy.sync.admin_state_rules import initial_states, interrupted, required_commands
+from lb.haproxy.sync.admin_state_rules import initial_states, interrupted, notable_states, required_commands
 from lb.haproxy.sync.record_store import WorkerRecordStore
 from lb.haproxy.sync.worker_record import MAX_STATES, WorkerRecord
 
@@ -114,7 +123,7 @@ class AdminStates:
             wanted -= {name for name in waiting if name in rows and rows[name].sessions}
         return wanted
 
-    def note_plan(self, before: Iterable[ServerName], after: Collection[ServerName]) -> None:
+    def note_plan(self, before: Iterable[ServerName], after: Container[ServerName]) -> None:
         """Drain the servers that a new plan no longer has. HAProxy may keep them until the next reload."""
         removed = [name for name in dict.fromkeys((*self._removed, *before)) if name not in after]
         recent, present = set(removed[-MAX_REMOVED:]), self._present
@@ -188,9 +197,10 @@ class AdminStates:
             is_new_worker = snapshot.worker != (before.seen or before.worker)
             self._saved = None if is_new_worker else self._saved
             known = self._with_recent_states(before) if is_new_worker else before
-            appeared = self._appeared(snapshot, is_new_worker=is_new_worker)
             to_disable = await self._to_disable(before)
-            commands, after = required_commands(known, snapshot.states, self.drained, appeared, to_disable)
+            states = notable_states(known, snapshot, self.drained | to_disable)
+            appeared = self._appeared(states, is_new_worker=is_new_worker)
+            commands, after = required_commands(known, states, self.drained, appeared, to_disable)
             if not snapshot.is_current({name.backend for name in commands}):
                 continue  # a command could undo a state that an operator has set since the last full read
             after = self._with_possible_states(before, after)
@@ -221,8 +231,7 @@ class AdminStates:
 
     async def _save(self, snapshot: ServerTable) -> None:
         """Write the states to HAProxy's state file, so that a reload by another process keeps them."""
-        ready = AdminState.READY
-        states = {name: state for name, state in snapshot.states.items() if state is not ready and state}
+        states = snapshot.not_ready
         if not self._is_reloading and states != self._saved:
             with suppress(HAProxyError):  # a new worker then gets the states a moment after its start
                 await self._haproxy.save_states(states)
@@ -241,11 +250,11 @@ class AdminStates:
             disabled=tuple(dict.fromkeys(name for each in records for name in each.disabled)),
         )
 
-    def _appeared(self, snapshot: ServerTable, *, is_new_worker: bool) -> Collection[ServerName]:
-        """Return the servers that HAProxy has created since the last poll. They have lost their states."""
+    def _appeared(self, servers: Collection[ServerName], *, is_new_worker: bool) -> Collection[ServerName]:
+        """Return the `servers` that HAProxy has created since the last poll. They have lost their states."""
         if is_new_worker:
-            return snapshot.states.keys()
-        return () if self._present is None else set(snapshot.states) - self._present
+            return servers
+        return () if self._present is None else {name for name in servers if name not in self._present}
 
     async def _record(self, before: WorkerRecord, after: WorkerRecord, snapshot: ServerTable) -> None:
         await self._store.update(

@@ -35,7 +35,7 @@ from msgspec.structs import replace
 from gossip.backoff import Backoff
 from gossip.settings.duration import Seconds
 from lb.haproxy.api.command_socket import HAProxyError, UnreachableError
-from lb.haproxy.config.outline import differing_keys, outline
+from lb.haproxy.config.outline import outline
 from lb.haproxy.config.parser import embedded_digest
 from lb.haproxy.files.config_file import ChangedError, RejectedError, content_digest
 from lb.haproxy.files.directory import SwapError
@@ -494,7 +494,7 @@ def _check_ports(present: bytes | None, desired: bytes) -> None:
 def _count_changes(before: bytes, after: bytes) -> tuple[int, int, int]:
     """Return how many servers were added, were removed, and got another address."""
     old, new = outline(before).addresses, outline(after).addresses
-    names = differing_keys(old, new)
+    names = old.differing(new)
     added, removed = sum(name not in old for name in names), sum(name not in new for name in names)
     return added, removed, len(names) - added - removed
 

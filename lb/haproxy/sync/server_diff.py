@@ -16,8 +16,9 @@ from msgspec import Struct
 
 from gossip.errors import ConfigError
 from lb.haproxy.api.server_commands import SAFE_TOKEN, NewServer, ServerChange, Version
+from lb.haproxy.config.addresses import Addresses
 from lb.haproxy.config.managed_block import has_managed_block, managed_line_numbers
-from lb.haproxy.config.outline import Outline, differing_keys, differing_servers, outline
+from lb.haproxy.config.outline import Outline, differing_servers, outline
 from lb.haproxy.config.parser import (
     BACKEND_SECTIONS,
     Line,
@@ -72,7 +73,7 @@ class _Server(Struct, frozen=True):
 def find_change(
     running: bytes,
     wanted: bytes,
-    present: Mapping[ServerName, ServerAddress] | None = None,
+    present: Addresses | None = None,
     version: Version = COOKIES_SINCE,
     *,
     is_certain: bool = True,
@@ -88,7 +89,7 @@ def find_change(
     if first.other_lines != second.other_lines:
         return None
     candidates = differing_servers(first, second)
-    candidates |= set() if present is None else differing_keys(first.addresses, present)
+    candidates |= set() if present is None else first.addresses.differing(present)
     old, new = _servers(first, candidates), _servers(second, candidates)
     old = _as_present(old if is_certain else {**new, **old}, present)
     changed = [(old[name], new[name]) for name in sorted(new.keys() & old.keys()) if old[name] != new[name]]

@@ -46,7 +46,7 @@ class WorkerMonitor:
     async def run(self) -> None:
         """Monitor the worker until cancelled."""
         worker: WorkerIdentity | None = None
-        must_steer = True
+        must_steer, full_at = True, -math.inf
         while True:
             invalidated = self._admin_states.next_invalidation()
             # Ask the worker itself: the master's newest worker may still be starting.
@@ -54,10 +54,12 @@ class WorkerMonitor:
             if worker not in (None, before):
                 self._on_new_worker()
                 must_steer = True
-            await self._reconcile()
+            is_full = trio.current_time() >= full_at
+            await self._reconcile(is_full=is_full)
+            full_at = trio.current_time() + POLL_INTERVAL if is_full else full_at
             if worker is not None and must_steer:
                 must_steer = not await self._haproxy.reroute_old_workers()
-            with trio.move_on_after(POLL_INTERVAL):
+            with trio.move_on_at(full_at):
                 await self._wait_for_change(worker, invalidated)
             must_steer |= invalidated.is_set()
 
@@ -71,10 +73,10 @@ class WorkerMonitor:
             if await self._haproxy.identity() not in (None, worker):
                 return
 
-    async def _reconcile(self) -> None:
+    async def _reconcile(self, *, is_full: bool) -> None:
         failure = None
         try:
-            for name, state in (await self._admin_states.reconcile()).items():
+            for name, state in (await self._admin_states.reconcile(is_full=is_full)).items():
                 log.info(
                     "server state set", extra={"event": "lb.server", "server": str(name), "state": state}
                 )
