@@ -17,14 +17,19 @@ from benchmarks.balancer import deploy, failures, rest, start
 from benchmarks.balancer.growth import __main__ as growth
 from benchmarks.balancer.report import Report, Sample
 from benchmarks.balancer.site import images
-from benchmarks.balancer.stacks import GOSSIP, TRAEFIK, TRAEFIK_PROGRAM
+from benchmarks.balancer.stacks import GOSSIP, TRAEFIK, TRAEFIK_PROGRAM, TRAEFIK_WITHOUT_CERTIFICATE
 from benchmarks.comparison.__main__ import SAMPLE_DIRECTORY, stop_on_signals
 from benchmarks.comparison.cluster import TrialFailedError
 from benchmarks.comparison.results import Origin
 from tests.e2e.containers import engine
 from tests.support.waiting import WaitTimeoutError
 
-CONTAINER_PARTS = {"start": start.measure, "rest": rest.measure, "failures": failures.measure}
+CONTAINER_PARTS = {
+    "start": (start.measure, (GOSSIP, TRAEFIK, TRAEFIK_WITHOUT_CERTIFICATE)),
+    "rest": (rest.measure, (GOSSIP, TRAEFIK)),
+    "failures": (failures.measure, (GOSSIP, TRAEFIK)),
+}
+"""The function and the contenders of each part that needs Docker."""
 GROWTH = "growth"
 """This part has no peer. It repeats its own trials and prints its own tables."""
 PARTS = (*CONTAINER_PARTS, "deploy", GROWTH)
@@ -49,9 +54,10 @@ def parse_arguments(arguments: Sequence[str]) -> tuple[Sequence[str], int]:
 
 
 def measure(part: str, run: int) -> Iterable[Sample]:
-    """Return the samples of one part. The contenders take turns at going first."""
+    """Return the samples of one part. Every other run reverses the order of the contenders."""
     if part in CONTAINER_PARTS:
-        return CONTAINER_PARTS[part]((GOSSIP, TRAEFIK) if run % 2 else (TRAEFIK, GOSSIP))
+        measure_stacks, stacks = CONTAINER_PARTS[part]
+        return measure_stacks(stacks if run % 2 else stacks[::-1])
     return deploy.measure()
 
 

@@ -70,16 +70,17 @@ class Report:
 
 
 def tables(samples: Sequence[Sample]) -> list[str]:
-    """Return one Markdown table for each set of contenders. Rows are in the order of their first samples."""
+    """Return one Markdown table for each of our peers. Rows are in the order of their first samples."""
     values: dict[Figure, dict[str, list[float]]] = {}
     for sample in samples:
         values.setdefault(sample.figure, {}).setdefault(sample.contender, []).append(sample.value)
     rows: dict[str, list[str]] = {}
-    peer = ""
+    peers = [""]
     for figure, measured in values.items():
         # A figure that only we have, such as the CPU time of one container, continues the current table.
-        peer = next((name for name in measured if name != OURS), peer)
-        rows.setdefault(peer, []).append(_row(figure, measured.get(OURS, []), measured.get(peer, [])))
+        peers = [name for name in measured if name != OURS] or peers
+        for peer in peers:
+            rows.setdefault(peer, []).append(_row(figure, measured.get(OURS, []), measured.get(peer, [])))
     return [
         "\n".join([f"| | {OURS} | {peer} | ratio | samples |", "|---|--:|--:|--:|--:|", *lines])
         for peer, lines in rows.items()

@@ -59,9 +59,11 @@ class Site:
     stopped container, and a load balancer that still lists this address would seem to react instantly.
     """
 
-    def __init__(self, name: str, subnet: IPv4Network, docker_socket: Path, labels: Sequence[str]) -> None:
+    def __init__(self, name: str, subnet: IPv4Network, directory: Path, labels: Sequence[str]) -> None:
         self.name = name
-        self.docker_socket = docker_socket
+        self.directory = directory
+        """A temporary directory for files that containers mount."""
+        self.docker_socket = directory / "docker.sock"
         self._labels = labels
         self._addresses = islice(subnet.hosts(), 1, None)  # the first address is the gateway's
 
@@ -96,11 +98,10 @@ def open_site(labels: Sequence[str]) -> Iterator[Site]:
         subnet = docker("network", "inspect", "-f", "{{(index .IPAM.Config 0).Subnet}}", name)
     docker("network", "create", "--internal", "--subnet", subnet, "--label", owner, name)
     try:
-        with (
-            TemporaryDirectory() as directory,
-            filtered_socket(path := Path(directory, "docker.sock"), owner),
-        ):
-            yield Site(name, IPv4Network(subnet), path, labels)
+        with TemporaryDirectory() as directory:
+            site = Site(name, IPv4Network(subnet), Path(directory), labels)
+            with filtered_socket(site.docker_socket, owner):
+                yield site
     finally:
         if containers := docker("ps", "-aq", "--filter", f"label={owner}").split():
             docker("rm", "-f", "-v", *containers)

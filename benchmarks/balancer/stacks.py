@@ -1,12 +1,13 @@
 """The two contenders, each with its tuning: gossip-lb with HAProxy and a Docker agent, and Traefik."""
 
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from benchmarks.balancer.report import OURS
 from benchmarks.balancer.site import APPLICATION_PORT, OWNER_LABEL, Site, images, repeated
 from tests.e2e.containers.engine import Address, Container, Images
+from tests.support.certificates import issue
 from tests.support.paths import ROOT
 
 PORT = 8080
@@ -14,6 +15,11 @@ TRAEFIK_PROGRAM = ROOT / ".peers/traefik/bin/traefik"
 """``make bench-lb`` installs this static executable."""
 SETTINGS = Path(__file__).with_name("lb.toml")
 DOCKER_SOCKET = "/var/run/docker.sock"
+TRAEFIK_TLS = """\
+[tls.stores.default.defaultCertificate]
+certFile = "/tls/default.pem"
+keyFile = "/tls/default.pem"
+"""
 
 
 @dataclass(frozen=True)
@@ -49,7 +55,7 @@ def _start_gossip(site: Site) -> RunningStack:
     return RunningStack(proxy, site.run(images().agent, options, flags))
 
 
-def _start_traefik(site: Site) -> RunningStack:
+def _start_traefik(site: Site, mounts: Sequence[str] = (), more_flags: Sequence[str] = ()) -> RunningStack:
     """Start Traefik. Like its official image, the container has no health check."""
     flags = [
         "--global.checkNewVersion=false",
@@ -60,8 +66,21 @@ def _start_traefik(site: Site) -> RunningStack:
         "--providers.providersThrottleDuration=100ms",  # the default is 2 s
         "--serversTransport.forwardingTimeouts.dialTimeout=500ms",  # the default is 30 s
     ]
-    volumes = repeated("-v", [f"{TRAEFIK_PROGRAM}:/traefik:ro", f"{site.docker_socket}:{DOCKER_SOCKET}"])
-    return RunningStack(site.run(images().application, volumes, ["/traefik", *flags]))
+    volumes = [f"{TRAEFIK_PROGRAM}:/traefik:ro", f"{site.docker_socket}:{DOCKER_SOCKET}", *mounts]
+    command = ["/traefik", *flags, *more_flags]
+    return RunningStack(site.run(images().application, repeated("-v", volumes), command))
+
+
+def _start_traefik_with_certificate(site: Site) -> RunningStack:
+    """Start Traefik with a default certificate, which makes it apply changes much faster.
+
+    Without one, Traefik generates a key for every change of its configuration, even if it serves no HTTPS.
+    """
+    (tls := site.directory / "tls").mkdir()
+    (tls / "default.pem").write_bytes(issue("app.test").combined)
+    (tls / "tls.toml").write_text(TRAEFIK_TLS)
+    flags = ["--providers.file.filename=/tls/tls.toml", "--providers.file.watch=false"]
+    return _start_traefik(site, [f"{tls}:/tls:ro"], flags)
 
 
 GOSSIP = Stack(OURS, (f"gossip.service=web:{APPLICATION_PORT}",), _start_gossip)
@@ -78,5 +97,8 @@ TRAEFIK = Stack(
         "traefik.http.services.web.loadbalancer.healthcheck.interval=500ms",
         "traefik.http.services.web.loadbalancer.healthcheck.timeout=1s",
     ),
-    _start_traefik,
+    _start_traefik_with_certificate,
+)
+TRAEFIK_WITHOUT_CERTIFICATE = replace(
+    TRAEFIK, name="Traefik without a default certificate", start=_start_traefik
 )

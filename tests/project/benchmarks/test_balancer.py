@@ -37,6 +37,12 @@ def test_row_has_no_ratio_if_the_peer_has_zero_or_no_sample() -> None:
     assert table.splitlines()[2:] == ["| failed | 2 | 0 |  | 1 |", "| time, ms | 100 |  |  | 1 |"]
 
 
+def test_each_peer_gets_its_own_table() -> None:
+    first, second = tables([Sample(TIME, OURS, 0.1), Sample(TIME, "fast", 0.05), Sample(TIME, "slow", 0.4)])
+    assert first.endswith("| 100 | 50 | 2.00 | 1 |")
+    assert second.endswith("| 100 | 400 | 0.25 | 1 |")
+
+
 def test_report_saves_every_sample_and_warns_only_about_late_load(tmp_path: Path) -> None:
     report = Report(Origin("2026-01-05", "abc1234", "2 cores"), file := tmp_path / "samples.json")
     report.add(1, Sample(LATENESS, OURS, MAX_LATENESS, "start"))
