@@ -6,17 +6,18 @@ tries to join those addresses and the hosts of the servers in haproxy.cfg.
 """
 
 import logging
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from ipaddress import ip_address
 from pathlib import Path
 
 import msgspec
 import trio
 
+from gossip.agent.node.driver import Driver
 from gossip.atomic_file import replace_file
 from gossip.host_port import parse_port
+from gossip.serf.effects import Effect, MemberEvent
 from gossip.serf.members import MemberStatus, SerfMember
-from gossip.serf.node import SerfNode
 from lb.policy.plan import Registration
 from lb.state_files import DamagedError, load
 
@@ -24,7 +25,7 @@ log = logging.getLogger("lb.deploy.last_view")
 
 PEER_CACHE_NAME = ".lb.members"
 SAVE_INTERVAL = 5.0
-"""Seconds between checks for changed member addresses."""
+"""Seconds from a membership change to the update of the cache."""
 MAX_CACHED_PEERS = 32
 """Maximum number of cached addresses. The members that have been alive longest are preferred."""
 MAX_SEEDS = 64
@@ -67,19 +68,34 @@ def seeds(cached: Iterable[str], registrations: Iterable[Registration]) -> tuple
     return tuple(dict.fromkeys((*cached, *hosts)))[:MAX_SEEDS]
 
 
-async def update_peer_cache(node: SerfNode, path: Path) -> None:
-    """Update the cache until cancelled. While `node` has no live peers, the cache is left unchanged."""
+async def update_peer_cache(driver: Driver, path: Path) -> None:
+    """Update the cache until cancelled. While the agent has no live peers, the cache is left unchanged."""
     saved: frozenset[str] = frozenset()
-    while True:
-        await trio.sleep(SAVE_INTERVAL)
-        addresses = addresses_of(node.members(), node.name)
-        if not addresses or saved == frozenset(addresses):
-            continue
-        try:
-            await trio.to_thread.run_sync(write_peer_cache, path, addresses)
-        except OSError as error:
-            log.warning("cannot save the members for the next start", extra={"reason": str(error)})
-        saved = frozenset(addresses)
+
+    def observe(effects: Sequence[Effect], _now: float) -> None:
+        if any(isinstance(effect, MemberEvent) for effect in effects):
+            changed.set()
+
+    changed = trio.Event()
+    driver.observers.append(observe)
+    try:
+        while True:
+            await trio.sleep(SAVE_INTERVAL)
+            changed = trio.Event()
+            addresses = addresses_of(driver.node.members(), driver.node.name)
+            if addresses and saved != frozenset(addresses):
+                await _save(path, addresses)
+                saved = frozenset(addresses)
+            await changed.wait()
+    finally:
+        driver.observers.remove(observe)
+
+
+async def _save(path: Path, addresses: Iterable[str]) -> None:
+    try:
+        await trio.to_thread.run_sync(write_peer_cache, path, addresses)
+    except OSError as error:
+        log.warning("cannot save the members for the next start", extra={"reason": str(error)})
 
 
 def _is_address(text: str) -> bool:

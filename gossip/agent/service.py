@@ -33,7 +33,7 @@ from gossip.agent.process_tuning import own_process
 from gossip.agent.readiness import check_ready_fd
 from gossip.agent.startup import AgentResources, open_agent_parts
 from gossip.agent.supervise import keep_running
-from gossip.agent.tasks.address_watch import watch_address
+from gossip.agent.tasks.address_watch import watch_machine_address
 from gossip.agent.tasks.name_conflict import NameConflictVote
 from gossip.agent.tasks.signals import receive_signals, surviving_early_reloads
 from gossip.agent.tasks.startup_join import join_at_start, report_rejoin, report_start
@@ -204,7 +204,7 @@ async def _serve(
 
 def _builtin_tasks(agent: Agent, opened: AgentResources) -> Sequence[BackgroundTask]:
     """Return the background tasks that every agent runs, plus those that its settings enable."""
-    tasks: list[BackgroundTask] = [Agent.run_event_scripts, watch_address, agent.holds.run]
+    tasks: list[BackgroundTask] = [Agent.run_event_scripts, watch_machine_address, agent.holds.run]
     if (snapshot := opened.snapshot) is not None:
         tasks += (lambda agent: snapshot.run(agent.driver.node), report_rejoin)
     if agent.config.discover:

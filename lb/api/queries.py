@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import trio
 from msgspec import to_builtins
 
-from gossip.agent.http.message import Request, Response, as_json, error_response
+from gossip.agent.http.message import Request, Response, as_json, as_long_json, error_response
 from gossip.errors import ConfigError
 from lb.api.diff import unified
 from lb.haproxy.api.command_socket import HAProxyError
@@ -67,7 +67,7 @@ class QueryHandlers:
         frozen = to_builtins(self._applier.freeze)
         verdict = self._verdict(status, digests)
         drained = sorted(self._controller.decisions.drained)
-        return as_json(
+        return await as_long_json(
             {**status, "verdict": verdict, "digests": digests, "frozen": frozen, "drained": drained}
         )
 

@@ -49,16 +49,11 @@ def find_account_thumbprints(certificates_dir: Path) -> tuple[str, ...]:
     The newest account comes first. Keys that cannot be read are skipped. Accounts on a staging server are
     returned only if there is no other account, because ``certbot --dry-run`` creates such an account.
     """
-    directory = certificates_dir.absolute()
-    tops = [
-        directory,
-        *(p.parent for p in (directory, directory.parent) if p.name in {"live", "certificates"}),
-    ]
     keys = (
-        (path, path.relative_to(top / "accounts").parts[0])
-        for top in tops
+        (path, path.relative_to(accounts).parts[0])
+        for accounts in account_directories(certificates_dir)
         for pattern in _ACCOUNT_KEYS
-        for path in (top / "accounts").glob(pattern)
+        for path in accounts.glob(pattern)
     )
     staging: list[tuple[int, str]] = []
     production: list[tuple[int, str]] = []
@@ -68,6 +63,13 @@ def find_account_thumbprints(certificates_dir: Path) -> tuple[str, ...]:
                 found = staging if "staging" in server else production
                 found.append((-path.stat().st_mtime_ns, acme_thumbprint(path)))
     return tuple(dict.fromkeys(thumbprint for _, thumbprint in sorted(production or staging)))
+
+
+def account_directories(certificates_dir: Path) -> list[Path]:
+    """Return where certbot or lego would keep the accounts that belong to `certificates_dir`."""
+    directory = certificates_dir.absolute()
+    parents = (p.parent for p in (directory, directory.parent) if p.name in {"live", "certificates"})
+    return [top / "accounts" for top in (directory, *parents)]
 
 
 def _thumbprint(jwk: Mapping[str, object]) -> str:

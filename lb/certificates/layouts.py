@@ -26,12 +26,7 @@ def find_sources(directory: Path) -> list[Source]:
     Raises:
         OSError: the directory cannot be listed.
     """
-    names = _list(directory)
-    for marker, subdirectory in _SUBDIRECTORIES.items():
-        if marker in names:
-            directory /= subdirectory
-            names = _list(directory)
-            break
+    directory, names = _certificates_directory(directory)
     if names.issuperset(_CERTBOT_FILES):
         return [_certbot_source(directory)]
     sources: list[Source] = []
@@ -45,6 +40,16 @@ def find_sources(directory: Path) -> list[Source]:
     return sources
 
 
+def searched_directories(directory: Path) -> list[Path]:
+    """Return the directories in which a new entry can change what `find_sources` returns.
+
+    Raises:
+        OSError: the directory cannot be listed.
+    """
+    inner, names = _certificates_directory(directory)
+    return [directory, inner, *filter(os.path.isdir, (inner / name for name in names))]
+
+
 def file_stamp(path: Path) -> tuple[int, ...]:
     """Return a value that changes with the content or the permissions of `path`, following symbolic links."""
     try:
@@ -52,6 +57,15 @@ def file_stamp(path: Path) -> tuple[int, ...]:
     except (OSError, ValueError):
         return ()
     return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
+
+
+def _certificates_directory(directory: Path) -> tuple[Path, set[str]]:
+    """Return the directory that has the certificates, which may be a subdirectory, and its entries."""
+    names = _list(directory)
+    for marker, subdirectory in _SUBDIRECTORIES.items():
+        if marker in names:
+            return directory / subdirectory, _list(directory / subdirectory)
+    return directory, names
 
 
 def _list(directory: Path) -> set[str]:

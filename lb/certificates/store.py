@@ -27,7 +27,7 @@ import trio
 from gossip.atomic_file import replace_file
 from gossip.errors import ConfigError, GossipError, os_reason
 from gossip.safe_read import read_bounded
-from lb.certificates.layouts import Source, file_stamp, find_sources
+from lb.certificates.layouts import Source, file_stamp, find_sources, searched_directories
 from lb.certificates.pem import CertificateError, KeyPair, combine
 from lb.certificates.selection import (
     Certificate,
@@ -37,6 +37,7 @@ from lb.certificates.selection import (
     select,
     should_replace,
 )
+from lb.file_watch import FileWatch
 
 __all__ = ["Certificate", "CertificateSet", "CertificateStore"]
 
@@ -49,7 +50,10 @@ MAX_PEM_BYTES = 64 * 1024
 MAX_UNUSED_FILES = 2 * MAX_CERTIFICATES
 """How many replaced combined files are kept, because a recent configuration may still name them."""
 POLL_INTERVAL = 0.5
-"""Seconds between two polls. Files are read when two polls agree, because a program may still be writing."""
+"""Seconds between two polls while files change. Otherwise the store waits for the kernel's report.
+
+Files are read when two polls agree, because a program may still be writing.
+"""
 PROBLEM_DELAY = 3.0
 """Seconds for which a problem must last before `CertificateStore.watch` reports it."""
 RESCAN_INTERVAL = 60.0
@@ -86,15 +90,19 @@ class CertificateStore:
             return self._last_scan
 
     async def watch(self, on_change: Callable[[CertificateSet], None]) -> None:
-        """Poll until cancelled, and call `on_change` whenever the set differs from the last known set.
+        """Watch until cancelled, and call `on_change` whenever the set differs from the last known set.
 
         At first, the last known set is the result of the last `scan`, or the empty set.
         """
+        with FileWatch() as watch:
+            await self._follow_changes(watch, on_change)
+
+    async def _follow_changes(self, watch: FileWatch, on_change: Callable[[CertificateSet], None]) -> None:
         known, logged = self._last_scan, CertificateSet()
         first_seen = dict.fromkeys(known.problems, -math.inf)
         latest, seen, scanned, rescan_at = known, None, None, 0.0
         while True:
-            before, seen = seen, await trio.to_thread.run_sync(self._stamps)
+            before, seen = seen, await trio.to_thread.run_sync(self._stamps, watch)
             if seen == before and (seen != scanned or trio.current_time() >= rescan_at):
                 latest = await trio.to_thread.run_sync(self.scan)
                 scanned, rescan_at = seen, trio.current_time() + RESCAN_INTERVAL
@@ -108,13 +116,19 @@ class CertificateStore:
                 known = current
                 on_change(current)
             await trio.sleep(POLL_INTERVAL)
+            if seen == before and len(lasting) == len(first_seen):
+                await watch.wait(rescan_at)
 
-    def _stamps(self) -> object:
-        """Return a value that changes whenever a source file changes."""
+    def _stamps(self, watch: FileWatch) -> object:
+        """Return a value that changes whenever a source file changes, and make `watch` follow the files."""
         try:
-            return [(path, file_stamp(path)) for source in find_sources(self._source) for path in source]
+            directories = searched_directories(self._source)
+            files = [path for source in find_sources(self._source) for path in source]
         except OSError as error:
+            watch.follow((self._source,))
             return os_reason(error)
+        watch.follow((*directories, *files))
+        return sorted(directories), [(path, file_stamp(path)) for path in files]
 
     def _read_sources(
         self, previous: Mapping[str, Certificate], now: float

@@ -21,13 +21,14 @@ from gossip.safe_read import read_bounded
 from lb.config import LbConfig
 from lb.controller import Controller
 from lb.daemon.base_config import BaseConfig, variables_of
+from lb.file_watch import FileWatch
 from lb.haproxy.balancer import HAProxyBalancer
 from lb.haproxy.config.includes import FileSet, read_file_set
 from lb.haproxy.config.managed_block import extract_managed_lines, has_managed_block
 from lb.haproxy.files.config_file import MAX_CONFIG_BYTES
 from lb.haproxy.files.directory import SwapError
 from lb.haproxy.files.external_edit import OnForeignEdit, back_up_edit
-from lb.haproxy.process.inspection import files_read_by, shares_network_namespace
+from lb.haproxy.process.inspection import running_master, shares_network_namespace
 from lb.haproxy.process.port_check import find_unbindable
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.haproxy.sync.change_detector import has_same_user_lines
@@ -37,7 +38,7 @@ from lb.policy.plan import Plan, PlanConfig
 log = logging.getLogger("lb")
 
 POLL_INTERVAL = 0.5
-"""Seconds between two polls.
+"""Seconds between two polls while files change. Otherwise the watcher waits for the kernel's report.
 
 An edit is applied only once the file is unchanged between two polls, because an editor may still be writing.
 """
@@ -71,17 +72,23 @@ class ConfigWatcher:
         self._controller = controller
         self._balancer = balancer
         self._files: tuple[Path, ...] = ()  # the files that HAProxy was last seen to read
+        self._named_paths: tuple[Path, ...] = ()  # the files and directories on its command line
 
     async def run(self) -> None:
-        """Poll until cancelled. With the built-in template, return at once."""
-        if self.source.followed is None:
-            return
-        seen = await trio.to_thread.run_sync(self._poll)
+        """Watch the files until cancelled. With the built-in template, return at once."""
+        if self.source.followed is not None:
+            with FileWatch() as watch:
+                await self._follow_edits(watch)
+
+    async def _follow_edits(self, watch: FileWatch) -> None:
+        before, seen = None, await trio.to_thread.run_sync(self._poll, watch)
         done = seen if self.source.files.is_known or not self._files else ()
         retry_at = math.inf
         while True:
             await trio.sleep(POLL_INTERVAL)
-            before, seen = seen, await trio.to_thread.run_sync(self._poll)
+            if seen == before:
+                await watch.wait(retry_at)
+            before, seen = seen, await trio.to_thread.run_sync(self._poll, watch)
             if seen != done and self._changes.has_pending_edit:
                 # Servers are not written to the file while an edit is pending. If the operator has just
                 # undone that edit, update the servers now, before the operator reloads HAProxy.
@@ -122,12 +129,17 @@ class ConfigWatcher:
         self._balancer.use_renderer(source.renderer, _EDITED, self._controller.decisions.plan)
         return True
 
-    def _poll(self) -> tuple[Stamp, ...]:
+    def _poll(self, watch: FileWatch) -> tuple[Stamp, ...]:
         """Return a value that changes whenever the operator's file or another file of HAProxy changes."""
         assert self.source.followed is not None
         config = self._config()
+        master = running_master(config.sockets.existing_master(), config.target)
         # While HAProxy is not running, assume that it will read the same files again.
-        self._files = files_read_by(config.sockets.existing_master(), config.target) or self._files
+        if master is not None and master.files:
+            self._files, self._named_paths = master.files, master.paths
+        # A master that starts with other files creates its socket anew.
+        sockets = (config.sockets.master, *config.sockets.other_masters)
+        watch.follow((self.source.followed, *self._files, *self._named_paths, *sockets))
         others = [_stamp(path) for path in self._files if path != config.target]
         return (_stamp(self.source.followed), ("", len(self._files), 0, 0), *others)
 

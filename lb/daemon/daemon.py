@@ -96,7 +96,7 @@ class Daemon:
             config.sockets, runtime_timeout=config.runtime_timeout, reload_timeout=config.reload_timeout
         )
         self._fallback = FallbackConfig(self._file)
-        self._outages = OutageMonitor(haproxy.runtime, haproxy.master, self._note_start)
+        self._outages = OutageMonitor(haproxy, self._note_start)
         self._supervisor = make_supervisor(config, haproxy, self._prepare_start, self._outages.note_exit)
         trigger = DecisionTrigger()
         target = SyncTarget(self._file, haproxy, is_user_managed=source.is_shared, review=trigger.review)
@@ -279,7 +279,7 @@ class Daemon:
 
     async def cache_peers(self, agent: Agent) -> None:
         """Store the members' addresses, so that the next start can rejoin them."""
-        await update_peer_cache(agent.driver.node, self._config.peer_cache_file)
+        await update_peer_cache(agent.driver, self._config.peer_cache_file)
 
     async def watch_edits(self, _agent: Agent) -> None:
         """Apply the operator's edits of haproxy.cfg or the template."""

@@ -15,8 +15,9 @@ import trio
 
 from gossip.atomic_file import replace_file
 from gossip.errors import ConfigError, os_reason
-from lb.certificates.acme import acme_thumbprint, find_account_thumbprints
+from lb.certificates.acme import account_directories, acme_thumbprint, find_account_thumbprints
 from lb.certificates.store import CertificateSet, CertificateStore
+from lb.file_watch import FileWatch
 from lb.haproxy.render.https import Https, HttpsSettings
 
 log = logging.getLogger("lb")
@@ -26,7 +27,7 @@ CRT_LISTS_NAME = ".lb.crt-lists"
 MAX_CRT_LISTS = 200
 """How many crt-lists are kept. A configuration in the history may still name an older list."""
 POLL_INTERVAL = 0.5
-"""Seconds between two attempts while there is no ACME account, or while the crt-list cannot be written."""
+"""Seconds between two attempts while an ACME account is expected, or the crt-list cannot be written."""
 ACCOUNT_INTERVAL = 30.0
 """Seconds between two readings of a known ACME account."""
 
@@ -47,27 +48,38 @@ class HttpsFiles:
         self.certificates = self._store.scan()
         self.account_warning = ""
         self.current = self._read()
-        self._changed = trio.Event()
+        self._refreshed = trio.CancelScope()  # the wait after a refresh, which new certificates cancel
 
     async def watch(self, on_change: Callable[[], None]) -> None:
         """Follow the files until cancelled, and call `on_change` whenever `current` has changed."""
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._store.watch, self._note_certificates)
-            logged = ""
-            while True:
-                self._changed = trio.Event()
-                error = await self._refresh(on_change)
-                problem = error or self.account_warning
-                if problem and problem != logged:
-                    log.warning("certificate problem", extra={"reason": problem})
-                logged = problem
-                is_complete = self.current.thumbprint and not error
-                with trio.move_on_after(ACCOUNT_INTERVAL if is_complete else POLL_INTERVAL):
-                    await self._changed.wait()
+        with FileWatch() as watch:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._store.watch, self._note_certificates)
+                logged = ""
+                while True:
+                    self._refreshed = trio.CancelScope()
+                    error = await self._refresh(on_change)
+                    problem = error or self.account_warning
+                    if problem and problem != logged:
+                        log.warning("certificate problem", extra={"reason": problem})
+                    logged = problem
+                    with self._refreshed:
+                        await self._wait_for_refresh(watch, has_failed=bool(error))
+
+    async def _wait_for_refresh(self, watch: FileWatch, *, has_failed: bool) -> None:
+        """Wait until the account should be read again. A site without ACME never gets an account."""
+        if has_failed or self.current.thumbprint:
+            await trio.sleep(POLL_INTERVAL if has_failed else ACCOUNT_INTERVAL)
+            return
+        directories = account_directories(Path(self.settings.certificates))
+        await trio.to_thread.run_sync(watch.follow, directories)
+        await trio.sleep(POLL_INTERVAL)
+        if not await trio.to_thread.run_sync(any, map(os.path.exists, directories)):
+            await watch.wait()
 
     def _note_certificates(self, certificates: CertificateSet) -> None:
         self.certificates = certificates
-        self._changed.set()
+        self._refreshed.cancel()
 
     async def _refresh(self, on_change: Callable[[], None]) -> str:
         """Update `current`, and return an error message or ""."""

@@ -8,15 +8,16 @@ statistics that the daemon polls anyway.
 from __future__ import annotations
 
 import logging
-import math
 import time
 from collections import Counter, defaultdict
 from contextlib import suppress
+from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple
 
 import trio
 from msgspec import to_builtins
 
+from gossip.agent.batches import collect_in_batches
 from gossip.agent.diagnosis.explain import MILLISECONDS, WallClock, duration
 from gossip.agent.diagnosis.hold_history import hold_rows
 from gossip.agent.http.api import as_fields
@@ -27,6 +28,7 @@ from gossip.errors import LocalProtocolError
 from lb.decision_log import waits_and_remedies
 from lb.haproxy.api import statistics
 from lb.haproxy.api.command_socket import HAProxyError
+from lb.haproxy.api.poller import Sample
 from lb.haproxy.api.statistics import FULL_THROTTLE
 from lb.haproxy.api.traffic import traffic
 from lb.haproxy.config.parser import ServerName
@@ -51,6 +53,7 @@ if TYPE_CHECKING:
     from lb.haproxy.api.command_socket import CommandSocket
     from lb.haproxy.api.statistics import ServerStatistics
     from lb.haproxy.sync.applier import ConfigApplier
+    from lb.policy.plan import Plan
     from lb.policy.reconciler import PlanStep
     from lb.status.recent_changes import PastChange
 
@@ -62,14 +65,12 @@ HEALTHS = ("UP", "DOWN", "DRAIN", "MAINT", "no check")
 """The beginnings of HAProxy's status texts that have a metric label. Any other status counts as ``other``."""
 GRACE = 10.0
 """Seconds that HAProxy may take to run a new decision before that is a problem. Reloads are rate-limited."""
-MAX_SAMPLE_AGE = 5.0
-"""Seconds for which a sample of HAProxy's statistics is recent enough to respond to ``gossip top``."""
 NO_STATISTICS = HealthLine(Severity.UNKNOWN, "HAProxy does not respond")
 _DRAIN_NOTES = (Topic.DRAINING.value, DrainReason.DRAINED.value)
 _DRAINED = (ServerState.DRAINING, ServerState.DRAINED)
 
 
-class _Sample(NamedTuple):
+class _Snapshot(NamedTuple):
     """HAProxy's statistics, and what follows from them for each server."""
 
     rows: Statistics
@@ -108,17 +109,20 @@ class StatusReporter:
         self._socket = socket
         self._changes = ChangeHistory()
         self._servers = ServerHistory()
-        self._latest: tuple[float, Statistics] = (-math.inf, {})  # the last sample, and when it was taken
+        self._latest = Sample(None, {})
         self._in_sync_at = trio.current_time()  # when HAProxy was last seen to run the desired configuration
         self._dashboard = agent.site
         self._sources = sources
         controller.on_decision.append(self._record_decision)
         agent.queries.respondents.append(self._respond)
 
-    def observe(self, rows: Statistics) -> None:
+    def observe(self, sample: Sample) -> None:
         """Record a sample of HAProxy's statistics for the timeline, the rates and ``gossip top``."""
-        now, backends = trio.current_time(), set(self._backend_names())
-        self._latest = now, rows
+        previous, self._latest = self._latest, sample
+        if sample.servers is previous.servers:
+            return
+        now, rows = trio.current_time(), sample.servers
+        backends = set(self._backend_names())
         events = self._servers.observe({n: row for n, row in rows.items() if n.backend in backends}, now)
         if events:
             self._log_events(events)
@@ -129,6 +133,8 @@ class StatusReporter:
         rows, error = await self._statistics()
         controller = self._controller
         clock = WallClock(trio.current_time(), time.time())
+        states = traffic(rows)
+        servers = await self._server_rows(_Snapshot(rows, states, shares(rows)), clock)
         state = controller.decisions.state
         waits_for, remedy = waits_and_remedies(state)
         backends = backend_health(self._backend_names(), rows)
@@ -150,15 +156,13 @@ class StatusReporter:
             "unserved": sorted(
                 each.name for each in backends if not each.serving and (rows or controller.state)
             ),
-            "on_backup": sorted(
-                {name.backend for name, each in traffic(rows).items() if each is Traffic.BACKUP}
-            ),
+            "on_backup": sorted({name.backend for name, each in states.items() if each is Traffic.BACKUP}),
             "statistics_error": error,
             "refused": controller.decisions.refused(),
             "obstacle": self._sources.failover_blocker() or "",
             "advice": self._sources.advice(),
             "drifted": {name: clock.moment(since) for name, since in sorted(self._sources.drifted().items())},
-            "servers": self._server_rows(rows, clock),
+            "servers": servers,
             "changes": [_change_row(change, clock) for change in self._changes.latest],
             "server_events": [_event_row(event, clock) for event in self._servers.events],
             "hold_events": [as_fields(event) for event in self._holds.events(clock.moment)],
@@ -238,19 +242,18 @@ class StatusReporter:
         """Respond to ``gossip top`` with the health of each backend."""
         if query.name != HEALTH:
             return
-        taken_at, rows = self._latest
-        lines = [backend.line for backend in backend_health(self._backend_names(), rows)]
+        lines = [backend.line for backend in backend_health(self._backend_names(), self._latest.servers)]
         lines = sorted(lines + _other_problems((), self._certificates()), key=lambda line: line.severity.rank)
-        if trio.current_time() - taken_at > MAX_SAMPLE_AGE:
+        if self._latest.worker is None:
             lines = [NO_STATISTICS]
         with suppress(LocalProtocolError):  # the query has expired, and the client will repeat it
             self._queries.respond(query, encode_health(lines))
 
-    def _log_events(self, events: Iterable[ServerEvent]) -> None:
+    def _log_events(self, events: Sequence[ServerEvent]) -> None:
         """Log the events that HAProxy does not log, or whose lines gossip-lb relays only at debug level."""
-        planned = {
-            ServerName(each.backend, each.name): each for each in self._controller.decisions.plan.servers
-        }
+        has_drains = any(event.state in _DRAINED for event in events)
+        servers = self._controller.decisions.plan.servers if has_drains else ()
+        planned = {ServerName(each.backend, each.name): each for each in servers}
         for event in events:
             extra = {"event": "lb.health", "server": str(event.server)}
             if event.state is ServerState.DOWN and event.previous is not ServerState.UP:
@@ -291,40 +294,47 @@ class StatusReporter:
             "errors_per_second": rates and rates.errors,
         }
 
-    def _unplanned(self, names: Iterable[ServerName]) -> list[Server]:
+    def _unplanned(self, names: Iterable[ServerName], plan: Plan) -> list[Server]:
         """Return the servers that HAProxy still has from an earlier plan or an earlier haproxy.cfg."""
-        decisions = self._controller.decisions
-        backends = set(self._backend_names())
-        planned = {ServerName(server.backend, server.name) for server in decisions.plan.servers}
+        backends, reserved = (
+            {backend.name for backend in plan.backends},
+            self._controller.decisions.reserved_names,
+        )
+        planned = {(server.backend, server.name) for server in plan.servers}
         return [
             Server(name.server, name.server, name.backend, "", 0, 0, 0)
-            for name in sorted(names)
+            for name in names
             if name.backend in backends
-            and name not in planned
-            and name.server not in decisions.reserved_names
+            and (name.backend, name.server) not in planned
+            and name.server not in reserved
         ]
 
-    def _server_rows(self, rows: Statistics, clock: WallClock) -> list[dict[str, object]]:
+    async def _server_rows(self, snapshot: _Snapshot, clock: WallClock) -> list[dict[str, object]]:
+        await trio.lowlevel.checkpoint()
         decisions = self._controller.decisions
         notes: dict[ServerKey, list[str]] = defaultdict(list)
         for note in decisions.notes:
             if note.topic is not Topic.SUSPECT:  # the key "gossip" shows a suspicion
                 notes[note.key].append(f"{note.topic}: {note.detail}" if note.detail else str(note.topic))
-        unplanned, drained = self._unplanned(rows), self._sources.drained()
-        servers = sorted((*decisions.plan.servers, *unplanned), key=lambda each: (each.backend, each.name))
+        unplanned, drained = self._unplanned(snapshot.rows, decisions.plan), self._sources.drained()
+        servers = sorted((*decisions.plan.servers, *unplanned), key=attrgetter("backend", "name"))
         for server in servers:
-            notes[server.key] += [DrainReason.DRAINED.value] if server.member in drained else []
-            notes[server.key] += ["not in the plan"] if server in unplanned else []
-        sample = _Sample(rows, traffic(rows), shares(rows))
-        return [self._server_row(server, sample, notes[server.key], clock) for server in servers]
+            if server.member in drained:
+                notes[server.key].append(DrainReason.DRAINED.value)
+        for server in unplanned:
+            notes[server.key].append("not in the plan")
+        await trio.lowlevel.checkpoint()
+        return await collect_in_batches(
+            self._server_row(server, snapshot, notes.get(server.key, []), clock) for server in servers
+        )
 
     def _server_row(
-        self, server: Server, sample: _Sample, notes: list[str], clock: WallClock
+        self, server: Server, snapshot: _Snapshot, notes: list[str], clock: WallClock
     ) -> dict[str, object]:
         member = self._node.member(server.member)
         status = "none" if member is None else member.status.name.lower()
         name = ServerName(server.backend, server.name)
-        row, state = sample.rows.get(name), sample.traffic.get(name)
+        row, state = snapshot.rows.get(name), snapshot.traffic.get(name)
         changes = [] if member is None else [clock.moment(member.changed_at)]
         changes += [] if row is None else [clock.now - duration(row.unchanged_for)]
         if state in (Traffic.BACKUP, Traffic.STANDBY, Traffic.NO_WEIGHT):  # HAProxy shows these as UP
@@ -345,7 +355,7 @@ class StatusReporter:
             "gets_requests": state is not None and state.gets_requests,
             "sessions": row.sessions if row else None,
             "weight": row.weight if row else None,
-            "share": sample.shares.get(name, 0.0),
+            "share": snapshot.shares.get(name, 0.0),
             "since": max(changes, default=0),
             "notes": notes,
             "detail": detail,

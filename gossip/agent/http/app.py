@@ -9,7 +9,7 @@ import trio
 from gossip.agent.http.api import Api
 from gossip.agent.http.auth import AccessControl
 from gossip.agent.http.dashboard import FOLDER, show_page
-from gossip.agent.http.message import JSON, Response, as_json
+from gossip.agent.http.message import JSON, Response, as_long_json
 from gossip.agent.http.metrics import Metrics
 from gossip.agent.http.server import HttpServer
 from gossip.agent.http.sse import EventBroadcaster
@@ -68,7 +68,7 @@ class HttpApp:
         """Serve `read` at ``/v1/<name>`` and on the dashboard, and add the metrics from `collect`."""
 
         async def show(_request: Request) -> Response:
-            return as_json(await read())
+            return await as_long_json(await read())
 
         self._sections[name] = read
         self._server.routes["GET", f"/v1/{name}"] = show

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping
 from http import HTTPStatus
 
 from msgspec import Struct
+
+from gossip.agent.batches import collect_in_batches
 
 JSON = "application/json"
 BINARY = "application/octet-stream"
@@ -47,6 +49,33 @@ A path that ends in a slash also matches every path below it that has no route o
 def as_json(value: object, status: HTTPStatus = HTTPStatus.OK) -> Response:
     """Return `value` as a JSON response."""
     return Response(json.dumps(value).encode() + b"\n", status)
+
+
+async def encode_json(value: object, separators: tuple[str, str] = (", ", ": ")) -> bytes:
+    """Encode `value` as `json.dumps` does, without blocking the event loop if a field is a long list."""
+    return "".join(await collect_in_batches(_json_parts(value, separators))).encode()
+
+
+async def as_long_json(value: object) -> Response:
+    """Do what `as_json` does, for an object with long lists."""
+    return Response(await encode_json(value) + b"\n")
+
+
+def _json_parts(value: object, separators: tuple[str, str]) -> Iterator[str]:
+    encode, (comma, colon) = json.JSONEncoder(separators=separators).encode, separators
+    if not isinstance(value, dict):
+        yield encode(value)
+        return
+    yield "{"
+    for position, (key, field) in enumerate(value.items()):
+        yield f"{comma if position else ''}{encode(str(key))}{colon}"
+        if isinstance(field, list):
+            yield "["
+            yield from ((comma if index else "") + encode(item) for index, item in enumerate(field))
+            yield "]"
+        else:
+            yield encode(field)
+    yield "}"
 
 
 def error_response(status: HTTPStatus, reason: str) -> Response:

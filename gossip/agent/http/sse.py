@@ -6,14 +6,13 @@ intermediate states but always gets the latest one, so no queue builds up.
 
 from __future__ import annotations
 
-import json
 from http import HTTPStatus
 from time import thread_time
 from typing import TYPE_CHECKING
 
 import trio
 
-from gossip.agent.http.message import Response, error_response
+from gossip.agent.http.message import Response, encode_json, error_response
 from gossip.agent.log.exceptions import BugReporter
 from gossip.serf.effects import MemberEvent
 
@@ -102,11 +101,11 @@ class EventBroadcaster:
         has_changed = False
         for name, read in tuple(self._sections.items()):  # sections may be added during the loop
             try:
-                text = json.dumps(await read(), separators=(",", ":"))
+                data = await encode_json(await read(), (",", ":"))
             except Exception as error:
                 self._bugs.report(f"section {name}", error, "the page shows its last state")
                 continue
-            event = f"event: {name}\ndata: {text}\n\n".encode()
+            event = b"event: %s\ndata: %s\n\n" % (name.encode(), data)
             if self._latest.get(name) != event:
                 self._latest[name] = event
                 has_changed = True

@@ -50,7 +50,9 @@ from gossip.settings.duration import Seconds
 from gossip.wire.address import Address
 
 FLUSH_INTERVAL = 0.5
-"""Seconds between two checks for changes to write."""
+"""Seconds from a change to its write, so that changes are written together."""
+CLOCK_INTERVAL = 30.0
+"""Maximum seconds between two checks. A message that causes no event may still advance a Lamport clock."""
 MIN_REPLACED_BYTES = 128 * 1024
 """A file smaller than this is never compacted. Serf uses the same value."""
 BYTES_PER_MEMBER = 256
@@ -103,12 +105,14 @@ class SnapshotFile:
         self._must_rewrite = bool(problem)
         self._rewrite_at = trio.current_time() + REWRITE_INTERVAL if problem else 0.0
         self._is_broken = False
+        self._has_news = trio.Event()
         if problem:
             self._log_write_error(problem)
         self._writing = Lock()  # an abandoned thread may still be writing
 
     def observe(self, effects: Sequence[Effect], _now: float) -> None:
         """Record the changes of members; see `gossip.agent.node.driver.Observer`."""
+        self._has_news.set()
         for effect in effects:
             if self._is_leaving:
                 return  # during our own leave, the other members appear to leave one by one
@@ -124,7 +128,10 @@ class SnapshotFile:
         self._drop_former_names(node.members()[0].address)
         try:
             while True:
+                self._has_news = trio.Event()
                 await self._flush(node)
+                with trio.move_on_after(0 if self._must_rewrite else CLOCK_INTERVAL):
+                    await self._has_news.wait()
                 await trio.sleep(FLUSH_INTERVAL)
         finally:
             with trio.move_on_after(LAST_FLUSH_TIMEOUT, shield=True) as scope:

@@ -9,7 +9,7 @@ an empty network namespace after its main container restarts.
 """
 
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from ipaddress import ip_address
 from typing import TYPE_CHECKING
@@ -25,6 +25,7 @@ from gossip.agent.node.interfaces import (
     interface_addresses,
     is_choice,
 )
+from gossip.agent.tasks.address_events import AddressEvents
 from gossip.errors import LocalProtocolError, StartError
 from gossip.wire.address import Address, pack_mapped_address
 
@@ -35,6 +36,7 @@ log = logging.getLogger("gossip.agent")
 
 EXIT_MOVED = 3
 WATCH_INTERVAL = 1.0
+"""Minimum seconds between two checks. While the address is present, only a kernel report causes a check."""
 MISSED_CHECKS = 3
 """Consecutive checks that must miss the address. It may vanish briefly while an interface is reconfigured."""
 MAX_CHECKS_WITHOUT_ADDRESS = 10
@@ -43,7 +45,17 @@ MAX_CHECKS_WITHOUT_ADDRESS = 10
 AddressReader = Callable[[], Iterable[Row]]
 
 
-async def watch_address(agent: "Agent", addresses: AddressReader = interface_addresses) -> None:
+async def watch_machine_address(agent: "Agent") -> None:
+    """Run `watch_address` with this machine's addresses."""
+    with AddressEvents() as events:
+        await watch_address(agent, interface_addresses, events.wait)
+
+
+async def watch_address(
+    agent: "Agent",
+    addresses: AddressReader,
+    wait_for_change: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint,
+) -> None:
     """Watch the address of `agent`, and stop the agent with `EXIT_MOVED` if it becomes unreachable.
 
     Three kinds of address are not watched: one set with ``--advertise`` (it may belong to a router), a
@@ -67,6 +79,8 @@ async def watch_address(agent: "Agent", addresses: AddressReader = interface_add
             advertised = _move(agent, advertised, new)
             watched = _WatchedAddress(new, present, may_move=True, ipv6=watched.ipv6)
         missed = 0 if watched.is_in(present) else missed + 1
+        if not missed and not (seeds is not None and seeds.are_pending(present, ipv6=watched.ipv6)):
+            await wait_for_change()
         if missed < MISSED_CHECKS:
             continue
         if new := watched.other(present):
@@ -88,13 +102,17 @@ class _Seeds:
         self._port = agent.driver.transport.address.port
         self._checks = 0
 
+    def are_pending(self, present: list[Row], *, ipv6: bool) -> bool:
+        """Return whether the seeds could still change the choice among the `present` addresses."""
+        return bool(self._names) and is_choice(present, ipv6=ipv6)
+
     async def better(self, advertised: str, present: list[Row], *, ipv6: bool) -> str:
         """Return the local address that routes to the seeds if it differs from `advertised`, otherwise "".
 
         The seeds are resolved at doubling intervals until one of them has an address.
         """
         self._checks += 1
-        if not self._names or self._checks.bit_count() > 1 or not is_choice(present, ipv6=ipv6):
+        if self._checks.bit_count() > 1 or not self.are_pending(present, ipv6=ipv6):
             return ""
         towards = await sources_towards(self._names, self._port)
         if not towards:

@@ -27,6 +27,7 @@ from lb.haproxy.api import statistics
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError, UnreachableError, first_existing
 from lb.haproxy.api.master import POLL_INTERVAL, Master, Processes, ReloadError
 from lb.haproxy.api.old_worker_routing import reroute_commands
+from lb.haproxy.api.poller import WorkerPoller
 from lb.haproxy.api.runtime import RuntimeApi, WorkerIdentity
 from lb.haproxy.api.server_commands import shutdown_sessions_command
 from lb.haproxy.api.server_table import ServerTable
@@ -83,6 +84,7 @@ class HAProxy:
         "_saved_states",
         "_state_file",
         "master",
+        "poller",
         "runtime",
     )
 
@@ -95,6 +97,7 @@ class HAProxy:
     ) -> None:
         self.master = Master(CommandSocket(sockets.master, runtime_timeout, sockets.other_masters))
         self.runtime = RuntimeApi(CommandSocket(sockets.admin, runtime_timeout))
+        self.poller = WorkerPoller(CommandSocket(sockets.admin, runtime_timeout))
         self._state_file = sockets.state_file
         self._saved_states = EMPTY_STATE
         self._reload_timeout = reload_timeout

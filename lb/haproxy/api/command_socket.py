@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from socket import SO_PEERCRED, SOL_SOCKET
+from socket import AF_UNIX, SHUT_WR, SO_PEERCRED, SOCK_NONBLOCK, SOCK_STREAM, SOL_SOCKET, socket
 
 import trio
 
@@ -61,7 +61,7 @@ class CommandSocket:
     @property
     def path(self) -> Path:
         """The socket path that is currently in use."""
-        return first_existing(self._path, self._fallback_paths)
+        return first_existing(self._path, self._fallback_paths) if self._fallback_paths else self._path
 
     async def peer(self) -> int:
         """Return the pid of the listening process, or 0 if that process is in another PID namespace.
@@ -114,14 +114,20 @@ class CommandSocket:
             raise error_type(f"cannot ask haproxy at {self.path}: {_describe_error(error)}") from error
 
     async def _exchange(self, command: str, scope: trio.CancelScope) -> str:
-        stream = await trio.open_unix_socket(str(self.path))
-        async with stream:
-            await stream.send_all(command.encode() + b"\n")
+        await trio.lowlevel.checkpoint_if_cancelled()
+        # A plain socket costs less CPU time than Trio's stream. Only receiving can block: a Unix socket
+        # connects at once, and a command fits into its buffer.
+        with socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK) as connection:
+            connection.connect(str(self.path))
+            connection.sendall(command.encode() + b"\n")
             # The master keeps the connection open after responding, unless the client signals that no
             # more commands follow.
-            await stream.send_eof()
+            connection.shutdown(SHUT_WR)
             response = bytearray()
-            while chunk := await stream.receive_some(RECEIVE_BYTES):
+            while True:
+                await trio.lowlevel.wait_readable(connection)
+                if not (chunk := connection.recv(RECEIVE_BYTES)):
+                    break
                 response += chunk
                 scope.deadline += len(chunk) / MIN_BYTES_PER_SECOND
                 if len(response) > MAX_RESPONSE_BYTES:

@@ -3,24 +3,28 @@
 from __future__ import annotations
 
 import csv
+from operator import itemgetter
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from gossip.agent.batches import collect_in_batches
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.config.parser import ServerName
 from lb.policy.health import Health
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterable, Iterator, Mapping
 
     from lb.haproxy.api.command_socket import CommandSocket
 
 COMMAND = "show stat -1 6 -1"
 """Requests the rows of all backends and all servers."""
 _BACKEND_TYPE = "1"
+_REQUIRED_COLUMNS = ("pxname", "svname", "status", "scur")
 _OPTIONAL_COLUMNS = (
-    "lastchg", "qcur", "check_status", "last_chk", "addr", "weight", "bck", "throttle", "cookie",
+    "type", "lastchg", "qcur", "check_status", "last_chk", "addr", "weight", "bck", "throttle", "cookie",
     "hrsp_5xx",
 )  # fmt: skip
 FULL_THROTTLE = 100
@@ -31,7 +35,7 @@ _NO_CHECK_RESULT = ("", FIRST_CHECK)
 RESPONSE_COLUMNS = tuple(f"hrsp_{kind}" for kind in ("1xx", "2xx", "3xx", "4xx", "5xx", "other"))
 
 
-class ServerStatistics(Struct, frozen=True):
+class ServerStatistics(Struct, frozen=True, gc=False):
     """One server's row of ``show stat``.
 
     - `status` is HAProxy's status text, such as ``UP 1/3``.
@@ -102,7 +106,7 @@ async def ask(socket: CommandSocket) -> Mapping[ServerName, ServerStatistics]:
     Raises:
         HAProxyError: the worker does not respond, or the response is invalid.
     """
-    return parse(await socket.ask(COMMAND))
+    return await parse_in_batches(await socket.ask(COMMAND))
 
 
 def parse(table: str) -> Mapping[ServerName, ServerStatistics]:
@@ -111,46 +115,67 @@ def parse(table: str) -> Mapping[ServerName, ServerStatistics]:
     Raises:
         HAProxyError: the response is not a statistics table.
     """
-    rows = csv.reader(table.removeprefix("# ").splitlines())
-    index_of = {column: position for position, column in enumerate(next(rows, ()))}
-    optional_columns = {column: index_of[column] for column in _OPTIONAL_COLUMNS if column in index_of}
-    response_columns = [index_of[column] for column in RESPONSE_COLUMNS if column in index_of]
+    return _servers(_parse_rows(table))
 
-    def is_backend(row: list[str]) -> bool:
-        return "type" in index_of and row[index_of["type"]] == _BACKEND_TYPE
 
-    def parse_row(row: list[str], backend_weight: int) -> ServerStatistics:
-        values = {column: row[position] for column, position in optional_columns.items()}
-        response_counts = [int(row[position]) for position in response_columns if row[position]]
-        weight, is_backup = int(values.get("weight") or 1), values.get("bck") == "1"
-        return ServerStatistics(
-            row[index_of["status"]],
-            int(row[index_of["scur"]]),
-            int(values.get("lastchg") or 0),
-            int(values.get("qcur") or 0),
-            sum(response_counts) if response_counts else None,
-            values.get("check_status", "").removeprefix("* "),  # "* " marks a check in progress
-            values.get("last_chk", ""),
-            values.get("addr", ""),
-            weight,
-            is_backup,
-            int(values.get("throttle") or FULL_THROTTLE),
-            bool(values.get("cookie")),
-            is_backup and backend_weight > weight,  # the only sign of ``option allbackups``
-            int(values.get("hrsp_5xx") or 0),
-            values.get("check_status", "").startswith("* "),
-        )
+async def parse_in_batches(table: str) -> Mapping[ServerName, ServerStatistics]:
+    """Do what `parse` does, without blocking the event loop for a long table."""
+    return _servers(await collect_in_batches(_parse_rows(table)))
 
+
+class _Row(Struct, frozen=True, gc=False):
+    """The row of a server or of a backend."""
+
+    name: ServerName
+    statistics: ServerStatistics
+    is_backend: bool
+
+
+def _parse_rows(table: str) -> Iterator[_Row]:
+    header, *lines = table.split("\n")
+    if not any(lines):
+        return
+    index_of = {column: position for position, column in enumerate(header.removeprefix("# ").split(","))}
     try:
-        data_rows = [row for row in rows if row]
-        weights = {
-            row[index_of["pxname"]]: int(row[index_of["weight"]] or 0) for row in data_rows if is_backend(row)
-        }
-        servers = {
-            ServerName(row[index_of["pxname"]], row[index_of["svname"]]): row
-            for row in data_rows
-            if not is_backend(row)
-        }
-        return {name: parse_row(row, weights.get(name.backend, 0)) for name, row in servers.items()}
-    except (LookupError, ValueError):
+        required = itemgetter(*(index_of[column] for column in _REQUIRED_COLUMNS))
+        # Each row gets an empty last cell, which stands for the columns that this HAProxy does not have.
+        optional = itemgetter(*(index_of.get(column, -1) for column in _OPTIONAL_COLUMNS))
+        responses = itemgetter(*(index_of.get(column, -1) for column in RESPONSE_COLUMNS))
+        for cells in csv.reader(filter(None, lines)):
+            cells.append("")
+            backend, server, status, sessions = required(cells)
+            kind, age, queued, check, error, address, weight, bck, throttle, cookie, errors = optional(cells)
+            counts = [int(count) for count in responses(cells) if count]
+            statistics = ServerStatistics(
+                status,
+                int(sessions),
+                unchanged_for=int(age or 0),
+                queued=int(queued or 0),
+                responses=sum(counts) if counts else None,
+                check=check.removeprefix("* "),  # "* " marks a check in progress
+                error=error,
+                address=address,
+                weight=int(weight or 1),
+                is_backup=bck == "1",
+                throttle=int(throttle or FULL_THROTTLE),
+                has_cookie=bool(cookie),
+                errors=int(errors or 0),
+                is_checking=check.startswith("* "),
+            )
+            yield _Row(ServerName(backend, server), statistics, kind == _BACKEND_TYPE)
+    except (LookupError, ValueError, csv.Error):
         raise HAProxyError(f"haproxy's response to 'show stat' is not a table: {table[:80]!r}") from None
+
+
+def _servers(rows: Iterable[_Row]) -> Mapping[ServerName, ServerStatistics]:
+    servers, backend_weights = {}, {}
+    for row in rows:
+        if row.is_backend:
+            backend_weights[row.name.backend] = row.statistics.weight
+        else:
+            servers[row.name] = row.statistics
+    for name, server in servers.items():
+        # A backend that weighs more than its backup server is the only sign of ``option allbackups``.
+        if server.is_backup and backend_weights.get(name.backend, 0) > server.weight:
+            servers[name] = replace(server, shares_load=True)
+    return servers

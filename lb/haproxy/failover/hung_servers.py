@@ -22,9 +22,9 @@ batches, and HAProxy retries the requests. Connections are closed through the ke
 """
 
 import logging
-from collections.abc import Awaitable, Callable, Container, Mapping
+from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from math import ceil
 from typing import TypeVar
 
@@ -32,12 +32,14 @@ import trio
 
 from gossip.agent.agent import Agent
 from gossip.backoff import Backoff
+from gossip.serf.effects import Effect, MemberFailed, MemberSuspected
 from gossip.serf.members import MemberStatus
 from gossip.serf.node import SerfNode
 from gossip.settings.duration import Seconds
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.api.master import POLL_INTERVAL
+from lb.haproxy.api.poller import IDLE_INTERVAL, Sample
 from lb.haproxy.api.statistics import ServerStatistics
 from lb.haproxy.balancer import HAProxyBalancer
 from lb.haproxy.config.parser import ServerName
@@ -56,11 +58,7 @@ from lb.policy.plan import Server, ServerKey
 log = logging.getLogger("lb")
 
 STATS_INTERVAL = 0.2
-"""Seconds between two polls of HAProxy's statistics."""
-IDLE_INTERVAL = 0.5
-"""Seconds between two polls of HAProxy's statistics while there are no requests."""
-INTERVAL_PER_SERVER = 0.0005
-"""The minimum poll interval in seconds, per server. Polling 1,000 servers takes about 20 ms."""
+"""Seconds between two samples of HAProxy's statistics while there are requests, or a host may be hung."""
 PROBE_BACKOFF = Backoff(1.0, 60.0)
 """The delays between repeated probes of a server that stays stalled but is not hung.
 
@@ -121,6 +119,7 @@ class HungServerFailover:
         "_next_recovery_probe",
         "_probes",
         "_stall_detector",
+        "_waiting",
         "obstacle",
         "on_sample",
     )
@@ -139,24 +138,52 @@ class HungServerFailover:
         self._probes: dict[ServerName, _StallProbes] = {}
         self._hung: dict[ServerName, float] = {}  # each hung server, with the start time of its stall
         self._next_recovery_probe = 0.0  # when to probe the hung servers next
-        self.on_sample: list[Callable[[Statistics], None]] = []  # so that other components need not poll
+        self._waiting = trio.CancelScope()  # the wait for the next sample
+        self.on_sample: list[Callable[[Sample], None]] = []  # so that other components need not poll
         self.obstacle: str | None = None  # see `why_failover_is_limited`; None until HAProxy has responded
 
     async def run(self, agent: Agent) -> None:
-        """Poll HAProxy's statistics and handle hung servers until cancelled."""
-        while True:
-            started = trio.current_time()
+        """Sample HAProxy's statistics and handle hung servers until cancelled."""
+        agent.driver.observers.append(self._observe)
+        try:
             stats: Statistics = {}
-            with suppress(HAProxyError):  # `lb.haproxy.process.outage_monitor` reports it
-                if self.obstacle is None:
-                    await self._check_prerequisites()
-                stats = await self._haproxy.runtime.statistics()
+            while True:
+                with trio.CancelScope() as self._waiting:
+                    sample = await self._haproxy.poller.next_sample(self._interval(agent.driver.node, stats))
+                if self._waiting.cancelled_caught:
+                    continue
                 for listener in self.on_sample:
-                    listener(stats)
-                await self._process_sample(agent, stats)
-            interval = IDLE_INTERVAL if self._stall_detector.is_idle else STATS_INTERVAL
-            rows = max(len(stats), len(self._balancer.servers))  # the table also has the user's own servers
-            await trio.sleep_until(started + max(interval, INTERVAL_PER_SERVER * rows))
+                    listener(sample)
+                if sample.worker is None or sample.servers is stats:
+                    continue  # `lb.haproxy.process.outage_monitor` reports a failed poll
+                stats = sample.servers
+                with suppress(HAProxyError):
+                    if self.obstacle is None:
+                        await self._check_prerequisites()
+                    await self._process_sample(agent, stats)
+        finally:
+            agent.driver.observers.remove(self._observe)
+
+    def _observe(self, effects: Sequence[Effect], _now: float) -> None:
+        """Choose the interval again if an idle balancer learns that a host may be hung."""
+        if self._stall_detector.is_idle and any(
+            isinstance(e, MemberSuspected | MemberFailed) for e in effects
+        ):
+            self._waiting.cancel()
+
+    def _interval(self, node: SerfNode, stats: Statistics) -> float:
+        """Return the seconds until the next poll. The first request to a hung host must be noticed soon."""
+        if self._stall_detector.is_idle and not self._hung and not self._has_suspect_in_rotation(node, stats):
+            return IDLE_INTERVAL
+        return STATS_INTERVAL
+
+    def _has_suspect_in_rotation(self, node: SerfNode, stats: Statistics) -> bool:
+        """Return whether HAProxy would send a request to a server whose member is suspect or failed."""
+        suspects = {member.name for member in node.members() if _is_suspect_or_failed(node, member.name)}
+        return bool(suspects) and any(
+            server.member in suspects and name in stats and stats[name].is_up
+            for name, server in self._balancer.servers.items()
+        )
 
     async def _check_prerequisites(self) -> None:
         self.obstacle = await why_failover_is_limited(self._haproxy)
@@ -166,11 +193,16 @@ class HungServerFailover:
     async def _process_sample(self, agent: Agent, stats: Statistics) -> None:
         """Process one sample: update the set of hung servers, drain them and abort their requests."""
         now = trio.current_time()
+        stalled = self._stall_detector.update(stats, now)
+        if not (stalled or self._hung):
+            self._probes = {}
+            self._avoid(frozenset())
+            return
+        await trio.lowlevel.checkpoint()  # each step takes milliseconds if thousands of servers are DOWN
         servers = self._balancer.servers
-        stalled = {
-            name: since for name, since in self._stall_detector.update(stats, now).items() if name in servers
-        }
+        stalled = {name: since for name, since in stalled.items() if name in servers}
         self._probe_members(agent, {name: servers[name] for name in stalled}, now)
+        await trio.lowlevel.checkpoint()
         self._hung = {name: since for name, since in self._hung.items() if name in servers}
         if self._hung and now >= self._next_recovery_probe:
             self._next_recovery_probe = now + RECOVERY_PROBE_INTERVAL
@@ -190,15 +222,16 @@ class HungServerFailover:
                 self._declare_hung(name, stats[name].sessions, stalled[name], now)
             else:
                 self._probes[name].server.record_attempt(now)
-        self._drain_hung(stats)
+        self._drain_hung(servers, stats)
         await self._abort_requests({name: servers[name] for name in self._hung}, now)
 
     def _probe_members(self, agent: Agent, stalled: Mapping[ServerName, Server], now: float) -> None:
         """Have the agent probe the members of the `stalled` servers now, subject to backoff."""
         self._probes = {name: probes for name, probes in self._probes.items() if name in stalled}
+        check_member = cache(agent.check_member)  # one probe serves all servers of a member
         for name, server in stalled.items():
             schedule = self._probes.setdefault(name, _StallProbes()).gossip
-            if now >= schedule.due and agent.check_member(server.member):
+            if now >= schedule.due and check_member(server.member):
                 schedule.record_attempt(now)
 
     def _declare_hung(self, name: ServerName, requests: int, since: float, now: float) -> None:
@@ -213,12 +246,11 @@ class HungServerFailover:
             del self._hung[name]
             log.warning("silent server answers again", extra={"event": "lb.silent", "server": str(name)})
 
-    def _drain_hung(self, stats: Statistics) -> None:
+    def _drain_hung(self, servers: Mapping[ServerName, Server], stats: Statistics) -> None:
         """Drain the hung servers whose health checks still pass.
 
         A server that is DOWN needs no drain. It receives no requests, and its health check brings it back.
         """
-        servers = self._balancer.servers
         hung = [name for name in self._hung if name in stats and not stats[name].is_down]
         self._avoid(frozenset(servers[name].key for name in hung if name in servers))
 
@@ -291,10 +323,15 @@ def _is_suspected(node: SerfNode, member: str, since: float, now: float) -> bool
 
     The agent must have heard from a member recently, and after the server stalled at `since`.
     """
-    known = node.member(member)
-    is_suspected = node.is_suspect(member) or (known is not None and known.status is MemberStatus.FAILED)
+    is_suspected = _is_suspect_or_failed(node, member)
     earliest = max(since + STATS_INTERVAL, now - ISOLATION_PROBE_INTERVALS * node.config.swim.probe_interval)
     return is_suspected and node.last_heard > earliest
+
+
+def _is_suspect_or_failed(node: SerfNode, member: str) -> bool:
+    """Return whether gossip reports `member` as suspect or failed."""
+    known = node.member(member)
+    return node.is_suspect(member) or (known is not None and known.status is MemberStatus.FAILED)
 
 
 async def _find_unresponsive(

@@ -5,6 +5,7 @@ time on a frozen server. The server's kernel accepts connections until the accep
 keeps sending requests over these connections.
 """
 
+import math
 from collections.abc import Mapping
 
 from msgspec import Struct
@@ -14,47 +15,49 @@ from lb.haproxy.config.parser import ServerName
 
 STALL_THRESHOLD = 0.3
 """Seconds without a response after which a server counts as stalled. A stall alone triggers only probes."""
+QUIET_GAP = 2 * STALL_THRESHOLD
+"""Seconds between an idle sample and the next one, from which a request counts as stalled at once.
+
+Idle workers are polled rarely, so the request may be older than `STALL_THRESHOLD` when a sample shows it.
+"""
 
 
-class _Progress(Struct, frozen=True):
-    """A server's response counter, and the time since which the server has made no progress."""
+class _Wait(Struct, frozen=True, gc=False):
+    """A server has owed a response since `since`, and counts as stalled from `stalled_at` on."""
 
     since: float
+    stalled_at: float
     responses: int | None
-    is_waiting: bool  # whether the server owes a response
 
 
 class StallDetector:
     """Finds stalled servers by comparing each sample of the statistics with the previous sample."""
 
-    __slots__ = ("_progress", "is_idle")
+    __slots__ = ("_responses", "_sampled_at", "_waits", "is_idle")
 
     def __init__(self) -> None:
-        self.is_idle = True  # whether no server had a request at the last sample or since the sample before
-        self._progress: Mapping[ServerName, _Progress] = {}
+        self.is_idle = False  # whether no server had a request at the last sample or since the sample before
+        self._responses: list[int | None] | None = None
+        self._sampled_at = -math.inf
+        self._waits: Mapping[ServerName, _Wait] = {}
 
     def update(self, stats: Mapping[ServerName, ServerStatistics], now: float) -> dict[ServerName, float]:
         """Record a sample, and return each stalled server with the start time of its stall.
 
         A server that is DOWN always counts as stalled.
         """
-        self.is_idle = not any(row.sessions for row in stats.values()) and all(
-            name in self._progress and self._progress[name].responses == row.responses
-            for name, row in stats.items()
-        )
-        self._progress = {
-            name: _update_progress(self._progress.get(name), row, now) for name, row in stats.items()
-        }
+        was_quiet = self.is_idle and now - self._sampled_at >= QUIET_GAP
+        stalled_at = now if was_quiet else now + STALL_THRESHOLD
+        waits = {}
+        for name, row in stats.items():
+            # HAProxy does not count responses in TCP mode, so only a failed health check reveals a stall.
+            if row.is_down or (row.sessions > 0 and row.responses is not None):
+                wait = self._waits.get(name)
+                has_responded = wait is None or wait.responses != row.responses
+                waits[name] = _Wait(now, stalled_at, row.responses) if has_responded else self._waits[name]
+        responses = [row.responses for row in stats.values()]
+        self.is_idle = responses == self._responses and not any(row.sessions for row in stats.values())
+        self._responses, self._sampled_at, self._waits = responses, now, waits
         return {
-            name: progress.since
-            for name, progress in self._progress.items()
-            if stats[name].is_down or (progress.is_waiting and now >= progress.since + STALL_THRESHOLD)
+            name: wait.since for name, wait in waits.items() if now >= wait.stalled_at or stats[name].is_down
         }
-
-
-def _update_progress(before: _Progress | None, row: ServerStatistics, now: float) -> _Progress:
-    # HAProxy does not count responses in TCP mode, so only a failed health check reveals a stall.
-    is_waiting = row.is_down or (row.sessions > 0 and row.responses is not None)
-    if is_waiting and before is not None and before.is_waiting and before.responses == row.responses:
-        return before
-    return _Progress(now, row.responses, is_waiting)

@@ -40,13 +40,14 @@ class RunningMaster(Struct, frozen=True):
     """A running HAProxy master. `files` are the absolute paths of the configuration files that it loads.
 
     `options` are its command-line options that affect validation. ``haproxy -c`` needs the same options to
-    reach the same result.
+    reach the same result. `paths` are the files and directories as its command line names them.
     """
 
     pid: int
     start_time: int
     files: tuple[Path, ...]
     options: tuple[str, ...] = ()
+    paths: tuple[Path, ...] = ()
 
 
 def identify(pid: int, planned_file: Path | None = None) -> RunningMaster | None:
@@ -65,7 +66,7 @@ def identify(pid: int, planned_file: Path | None = None) -> RunningMaster | None
     command = [os.fsdecode(argument) for argument in arguments]
     paths, options = parse_command_line(command)
     files = tuple(file.resolve() for path in paths for file in _files_in(directory / path, planned_file))
-    return RunningMaster(pid, start_time, files, options)
+    return RunningMaster(pid, start_time, files, options, tuple(directory / path for path in paths))
 
 
 def parse_command_line(command: Sequence[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:

@@ -1,27 +1,32 @@
-"""Detects HAProxy outages within a second, counts them, and logs their start and end.
+"""Detects HAProxy outages, counts them, and logs their start and end.
 
-The monitor polls the worker's admin socket, which stays available even during a reload. The master socket is
+The monitor checks the worker's admin socket, which stays available even during a reload. The master socket is
 not suitable, because it is briefly unreachable during every reload. The master is queried only if the admin
 socket does not exist: until a take-over is complete, a worker may be serving a configuration that has no
 admin socket.
+
+While HAProxy is healthy, the monitor sends no commands of its own. It keeps an idle connection to the master,
+which ends at once when HAProxy exits or reloads, even in another container. A worker that hangs makes the
+shared poll of `lb.haproxy.api.poller` fail. Either event starts the checks.
 """
 
 import errno
 import logging
 import math
 from collections.abc import Callable
+from contextlib import suppress
 
 import trio
 
 from gossip.settings.duration import Seconds
+from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError, NotListeningError, UnreachableError
-from lb.haproxy.api.master import Master
-from lb.haproxy.api.runtime import RuntimeApi
+from lb.haproxy.api.poller import IDLE_INTERVAL
 
 log = logging.getLogger("lb.haproxy.outage")
 
 CHECK_INTERVAL = 0.25
-"""Seconds between two checks."""
+"""Seconds between two checks, during an outage and while there is no connection to the master."""
 CONFIRM_DELAY = 0.05
 """Seconds between a failed check and the second check that confirms the outage."""
 START_GRACE = 10.0
@@ -34,15 +39,14 @@ _LOCAL_ERRORS = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EACCE
 
 
 class OutageMonitor:
-    """Polls `runtime` to detect outages, and calls `on_return` when an outage ends."""
+    """Detects the outages of `haproxy`, and calls `on_return` when an outage ends."""
 
-    __slots__ = ("_grace_ends", "_master", "_on_return", "_runtime", "_since", "count")
+    __slots__ = ("_grace_ends", "_haproxy", "_on_return", "_since", "count")
 
-    def __init__(self, runtime: RuntimeApi, master: Master, on_return: Callable[[], None]) -> None:
+    def __init__(self, haproxy: HAProxy, on_return: Callable[[], None]) -> None:
         self.count = 0
         """The number of outages so far, including the current outage."""
-        self._runtime = runtime
-        self._master = master
+        self._haproxy = haproxy
         self._grace_ends: float | None = None  # None before the start, -inf once HAProxy has responded
         self._on_return = on_return
         self._since: float | None = None
@@ -58,7 +62,7 @@ class OutageMonitor:
             self._record_result("its process has exited")
 
     async def run(self) -> None:
-        """Poll HAProxy until cancelled."""
+        """Monitor HAProxy until cancelled."""
         if self._grace_ends is None:
             self._grace_ends = trio.current_time() + START_GRACE
         while True:
@@ -69,11 +73,27 @@ class OutageMonitor:
             if failure is not None:
                 self._record_result(failure)
             await trio.sleep(CHECK_INTERVAL)
+            if failure == "" and self._since is None:
+                await self._wait_for_trouble()
+
+    async def _wait_for_trouble(self) -> None:
+        """Wait until the connection to the master ends or cannot be made, or until a poll fails."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._cancel_after_failed_poll, nursery.cancel_scope)
+            with suppress(OSError, trio.BrokenResourceError):
+                async with await trio.open_unix_socket(str(self._haproxy.master.path)) as connection:
+                    await connection.receive_some()  # the master sends nothing without a command
+            nursery.cancel_scope.cancel()
+
+    async def _cancel_after_failed_poll(self, scope: trio.CancelScope) -> None:
+        while (await self._haproxy.poller.next_sample(IDLE_INTERVAL)).worker is not None:
+            pass
+        scope.cancel()
 
     async def _check(self) -> str | None:
         """Return why HAProxy does not respond, "" if it responds, or None if the check is inconclusive."""
         try:
-            await self._runtime.digest()
+            await self._haproxy.runtime.digest()
         except UnreachableError as error:
             is_local = isinstance(error.__cause__, OSError) and error.__cause__.errno in _LOCAL_ERRORS
             is_early = self._grace_ends is not None and trio.current_time() < self._grace_ends
@@ -85,7 +105,7 @@ class OutageMonitor:
     async def _has_worker(self) -> bool:
         """Return whether the master has a worker, which would be serving without an admin socket."""
         try:
-            return (await self._master.processes()).worker is not None
+            return (await self._haproxy.master.processes()).worker is not None
         except HAProxyError:
             return False
 

@@ -151,6 +151,11 @@ class AdminStates:
         self._stale = trio.Event()
         return self._stale
 
+    async def is_settled(self) -> bool:
+        """Return whether all servers were ready at the last reconciliation, and no command is outstanding."""
+        record = await self._store.read()
+        return self._saved == {} and not (self._unconfirmed or record.retired or record.in_transition)
+
     async def set_by_operator(self) -> Mapping[ServerName, AdminState]:
         """Return the states that an operator has set in HAProxy."""
         return dict((await self._store.read()).manual)

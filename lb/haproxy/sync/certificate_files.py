@@ -10,7 +10,7 @@ if it started after their last change.
 
 import logging
 import os
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from hashlib import sha256
 from itertools import islice
@@ -24,6 +24,7 @@ from gossip.errors import ConfigError
 from gossip.safe_read import read_bounded
 from lb.certificates.layouts import file_stamp
 from lb.certificates.pem import is_truncated
+from lb.file_watch import FileWatch
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.runtime import WorkerIdentity
 from lb.haproxy.config.certificate_paths import (
@@ -43,9 +44,14 @@ log = logging.getLogger("lb")
 
 DIGEST_NAME = ".lb.crt-digest"
 POLL_INTERVAL = 1.0
-"""Seconds between two polls. A change counts when two polls agree, because a program may still be writing."""
+"""Seconds between two polls while files change. Otherwise the watch waits for the kernel's report.
+
+A change counts when two polls agree, because a program may still be writing.
+"""
 MAX_WATCHED_FILES = 5000
 """Maximum number of certificate and key files that are polled."""
+MAX_WATCHED_PATHS = 10 * MAX_WATCHED_FILES
+"""The same limit, including the names of keys and bundles that HAProxy would load if they existed."""
 _NOT_CERTIFICATES = (".ocsp", ".issuer", ".sctl")
 """Suffixes of files in a directory that change without a renewal, or only together with a certificate."""
 
@@ -68,21 +74,35 @@ class CertificateFiles:
         self._references: tuple[CertificateReference, ...] = ()  # of the desired configuration
         self._settled: Stamps = {}  # the last result on which two polls agreed
         self._loaded: _Loaded | None = None
+        self._watching = trio.CancelScope()  # cancelled when the references change
 
     async def watch(self, on_change: Callable[[], None]) -> None:
-        """Poll until cancelled, and call `on_change` when changed files are no longer being written."""
-        seen: Stamps = {}
+        """Watch until cancelled, and call `on_change` when changed files are no longer being written."""
         while True:
-            await trio.sleep(POLL_INTERVAL)
-            before = seen
-            seen = await trio.to_thread.run_sync(_stamps, self._references) if self._references else {}
+            with trio.CancelScope() as self._watching:
+                if not self._references:
+                    await trio.sleep_forever()
+                with FileWatch() as watch:
+                    await self._follow_changes(watch, on_change)
+
+    async def _follow_changes(self, watch: FileWatch, on_change: Callable[[], None]) -> None:
+        seen: Stamps | None = None
+        while True:
+            before, seen = seen, await trio.to_thread.run_sync(_watched_stamps, self._references, watch)
             if seen == before and seen != self._settled:
                 self._settled = seen
                 on_change()
+            await trio.sleep(POLL_INTERVAL)
+            if seen == before:
+                await watch.wait()
 
     async def follow(self, content: bytes) -> None:
         """Watch the files that the configuration `content` names from now on."""
-        self._references = await trio.to_thread.run_sync(self._find_references, content)
+        references = await trio.to_thread.run_sync(self._find_references, content)
+        if references != self._references:
+            self._references = references
+            self._settled = self._settled if references else {}
+            self._watching.cancel()
 
     async def unloaded_digest(self, worker: WorkerIdentity) -> str | None:
         """Return the digest of the files if `worker` has not loaded them and they are no longer written."""
@@ -159,6 +179,12 @@ class CertificateFiles:
         return find_references(
             files, working_directory(master), environment(master) if has_variables else None
         )
+
+
+def _watched_stamps(references: Collection[CertificateReference], watch: FileWatch) -> Stamps:
+    """Return `_stamps`, and make `watch` follow these paths and those that may appear."""
+    watch.follow(islice((path for each in references for path in _paths(each)), MAX_WATCHED_PATHS))
+    return _stamps(references)
 
 
 def _stamps(references: Iterable[CertificateReference]) -> Stamps:

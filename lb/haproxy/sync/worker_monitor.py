@@ -3,23 +3,31 @@
 Any process may reload or restart HAProxy. A new worker knows no drains, and it may have loaded a haproxy.cfg
 that lacks the newest servers. Old workers keep their connections, and must not send requests to a server that
 has been drained since.
+
+While all servers are ready and UP, there is nothing to reconcile, and the monitor only follows the shared
+poll (`lb.haproxy.api.poller`). A new worker shows there, and so does a state that an operator sets.
 """
 
 import logging
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 import trio
 
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError
+from lb.haproxy.api.poller import IDLE_INTERVAL
 from lb.haproxy.api.runtime import WorkerIdentity
+from lb.haproxy.api.statistics import ServerStatistics
+from lb.haproxy.config.parser import ServerName
 from lb.haproxy.sync.admin_states import AdminStates
 
 log = logging.getLogger("lb.deploy.deployer")  # the released name
 
-POLL_INTERVAL = 1.0
-"""Seconds between two reconciliations of the server states. A new worker is noticed within this time."""
+POLL_INTERVAL = IDLE_INTERVAL
+"""Seconds within which a new worker is noticed, and between two reconciliations while states are in flux."""
+RESYNC_INTERVAL = 300.0
+"""Maximum seconds between two reconciliations of all servers."""
 URGENT_POLL_INTERVAL = 0.1
 """Seconds between two checks for a new worker while a reload by another process would fail requests."""
 
@@ -42,24 +50,55 @@ class WorkerMonitor:
         self._on_new_worker = on_new_worker
         self._is_in_sync = is_in_sync
         self._logged_error: str | None = None
+        self._worker: WorkerIdentity | None = None
+        self._full_at = -math.inf  # when the states of all servers must be read again
+        self._waiting = trio.CancelScope()  # the wait for the next reconciliation
 
     async def run(self) -> None:
         """Monitor the worker until cancelled."""
-        worker: WorkerIdentity | None = None
-        must_steer, full_at = True, -math.inf
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._follow_samples)
+            await self._keep_states()
+
+    async def _follow_samples(self) -> None:
+        """Request a reconciliation of all servers whenever the shared poll shows a reason for it."""
+        inspected: object = None
+        requested_at = -math.inf
         while True:
+            sample = await self._haproxy.poller.next_sample(POLL_INTERVAL)
+            now = trio.current_time()
+            is_needed = sample.worker != self._worker
+            # Samples are more frequent under load. The margin is for samples that are one interval apart.
+            if now >= requested_at + POLL_INTERVAL - URGENT_POLL_INTERVAL:
+                is_needed |= not self._is_in_sync() or (
+                    sample.servers is not inspected and not _are_all_ready(sample.servers)
+                )
+                inspected = sample.servers
+            if is_needed:
+                requested_at = self._full_at = now
+                self._waiting.cancel()
+
+    async def _keep_states(self) -> None:
+        must_steer = True
+        while True:
+            self._waiting = trio.CancelScope()
             invalidated = self._admin_states.next_invalidation()
             # Ask the worker itself: the master's newest worker may still be starting.
-            before, worker = worker, await self._haproxy.identity()
+            before, worker = self._worker, await self._haproxy.identity()
+            self._worker = worker
             if worker not in (None, before):
                 self._on_new_worker()
                 must_steer = True
-            is_full = trio.current_time() >= full_at
-            await self._reconcile(is_full=is_full)
-            full_at = trio.current_time() + POLL_INTERVAL if is_full else full_at
+            if is_full := trio.current_time() >= self._full_at:
+                self._full_at = trio.current_time() + RESYNC_INTERVAL
+            is_done = await self._reconcile(is_full=is_full)
+            if is_full and not is_done:
+                self._full_at = -math.inf
             if worker is not None and must_steer:
                 must_steer = not await self._haproxy.reroute_old_workers()
-            with trio.move_on_at(full_at):
+            is_settled = is_done and not must_steer and await self._admin_states.is_settled()
+            self._waiting.deadline = self._full_at if is_settled else trio.current_time() + POLL_INTERVAL
+            with self._waiting:
                 await self._wait_for_change(worker, invalidated)
             must_steer |= invalidated.is_set()
 
@@ -73,14 +112,16 @@ class WorkerMonitor:
             if await self._haproxy.identity() not in (None, worker):
                 return
 
-    async def _reconcile(self, *, is_full: bool) -> None:
-        failure = None
+    async def _reconcile(self, *, is_full: bool) -> bool:
+        """Give each server its state, delete the removed servers, and return whether HAProxy has obeyed."""
+        is_done, failure = False, None
         try:
             for name, state in (await self._admin_states.reconcile(is_full=is_full)).items():
                 log.info(
                     "server state set", extra={"event": "lb.server", "server": str(name), "state": state}
                 )
             await self._admin_states.delete_removed()
+            is_done = True
         except HAProxyError as error:
             # Without a drain to set, or without HAProxy, this failure affects no request.
             if self._admin_states.drained and await self._haproxy.processes() is not None:
@@ -88,3 +129,9 @@ class WorkerMonitor:
         if failure not in (None, self._logged_error):
             log.warning("cannot set drained servers", extra={"reason": failure})
         self._logged_error = failure
+        return is_done
+
+
+def _are_all_ready(servers: Mapping[ServerName, ServerStatistics]) -> bool:
+    """Return whether all servers are UP and ready. ``show stat`` hides the drain of a DOWN server."""
+    return all(row.status.startswith(("UP", "no check")) for row in servers.values())

@@ -1,6 +1,7 @@
 """The agent advertises a new address, or stops, when the machine loses the old one."""
 
 import errno
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -59,6 +60,13 @@ async def test_lost_address_stops_the_agent(autojump_clock):
     await watch_address(agent, address_sequence(HERE, HERE, GONE, GONE, GONE))
     assert agent.exit_code == EXIT_MOVED
     assert trio.current_time() == pytest.approx(4.0)
+
+
+async def test_present_address_is_checked_again_only_after_a_change(autojump_clock):
+    agent = StoppableAgent()
+    await watch_address(agent, address_sequence(HERE, HERE, GONE, GONE, GONE), partial(trio.sleep, 100))
+    assert agent.exit_code == EXIT_MOVED
+    assert trio.current_time() == pytest.approx(104.0)
 
 
 async def test_descriptor_exhaustion_does_not_count_as_a_lost_address(autojump_clock):

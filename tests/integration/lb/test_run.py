@@ -294,6 +294,8 @@ async def test_bug_in_one_task_ends_neither_haproxy_nor_the_others(
             scene.balancer._controller._trigger.request()
             if panel == "_supervisor":
                 os.kill(before.master, signal.SIGKILL)  # its next step is a start
+            if panel == "_outages":
+                os.kill(before.master, signal.SIGUSR2)  # a reload makes it check HAProxy
             await failing.wait()
         await eventually_async(lambda: "this is a bug" in caplog.text)
         await scene.join_server("a", ports["a"])

@@ -134,10 +134,10 @@ async def test_missing_socket_error_has_a_hint(tmp_path: Path, prepare, words: s
 
 
 async def test_permission_error_has_a_hint(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def refuse(_path: str) -> None:
+    def refuse(_socket: object, _path: str) -> None:
         raise PermissionError(13, "Permission denied")
 
-    monkeypatch.setattr(trio, "open_unix_socket", refuse)
+    monkeypatch.setattr("socket.socket.connect", refuse)
     with pytest.raises(UnreachableError, match="this user must be allowed"):
         await CommandSocket(tmp_path / "s").ask("show proc")
 

@@ -9,9 +9,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from lb.haproxy.api.command_socket import CommandSocket
-from lb.haproxy.api.master import Master
-from lb.haproxy.api.runtime import RuntimeApi
+from lb.haproxy.api.client import HAProxy, Sockets
+from lb.haproxy.api.poller import IDLE_INTERVAL
 from lb.haproxy.process.outage_monitor import CHECK_INTERVAL, CONFIRM_DELAY, START_GRACE, OutageMonitor
 from tests.support.real_haproxy import HAProxySite, is_alive
 from tests.support.waiting import eventually_async
@@ -25,8 +24,8 @@ class Worker:
     def __init__(self, path: Path) -> None:
         self.path = path
         self.returns = 0
-        master = Master(CommandSocket(path.with_name("m.sock")))
-        self.watch = OutageMonitor(RuntimeApi(CommandSocket(path)), master, self._count)
+        sockets = Sockets(path.with_name("m.sock"), path, path.with_name("state"))
+        self.watch = OutageMonitor(HAProxy(sockets), self._count)
 
     def _count(self) -> None:
         self.returns += 1
@@ -41,7 +40,7 @@ class Worker:
                 connection, _ = await listener.accept()
                 with connection:
                     await connection.recv(100)
-                    await connection.send(b"LB_DIGEST=x\n")
+                    await connection.send(b"Pid: 1\n\n# pxname\n\n")
 
     async def serve_for(self, seconds: float) -> None:
         async with trio.open_nursery() as nursery:
@@ -78,6 +77,28 @@ async def test_outage_is_detected_within_a_second_and_counted_and_timed(
     assert [r.duration for r in caplog.records if hasattr(r, "duration")] == [pytest.approx(14, abs=1)] * 2
 
 
+@pytest.mark.parametrize(
+    ("master_exits", "seconds"), [(True, 0), (False, IDLE_INTERVAL)], ids=["master exits", "only the worker"]
+)
+async def test_outage_is_detected_while_connected_to_the_master(
+    tmp_path: Path, autojump_clock: MockClock, master_exits: bool, seconds: float
+) -> None:
+    worker = Worker(tmp_path / "a.sock")
+    with socket.socket(socket.AF_UNIX) as master:
+        master.bind(str(tmp_path / "m.sock"))
+        master.listen()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(worker.watch.run)
+            await worker.serve_for(START_GRACE + 0.5)
+            with master.accept()[0] as connection:
+                (tmp_path / "m.sock").unlink()
+                if master_exits:
+                    connection.close()
+                await trio.sleep(seconds + 2 * CONFIRM_DELAY)
+                assert worker.watch.count == 1
+            nursery.cancel_scope.cancel()
+
+
 async def test_late_haproxy_start_is_an_outage_only_after_the_grace_period(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
@@ -103,7 +124,7 @@ async def test_worker_without_an_admin_socket_is_not_an_outage(site: HAProxySite
         await site.haproxy.master.reload(trio.current_time() + 20)
         await eventually_async(lambda: not is_alive(before.worker))
         site.sockets.admin.unlink(missing_ok=True)
-        watch = OutageMonitor(site.haproxy.runtime, site.haproxy.master, bool)
+        watch = OutageMonitor(site.haproxy, bool)
         watch._grace_ends = 0.0
         assert await watch._check() is None
 

@@ -4,7 +4,7 @@ import pytest
 
 from lb.haproxy.api.statistics import ServerStatistics
 from lb.haproxy.config.parser import ServerName
-from lb.haproxy.failover.stall_detector import STALL_THRESHOLD, StallDetector
+from lb.haproxy.failover.stall_detector import QUIET_GAP, STALL_THRESHOLD, StallDetector
 
 WEB = ServerName("web", "a")
 
@@ -50,3 +50,12 @@ def test_detector_is_idle_if_there_were_no_requests_since_the_last_sample() -> N
         detector.update(found, 1.0)
         seen.append(detector.is_idle)
     assert seen == [False, True, False, False, True]
+
+
+@pytest.mark.parametrize(("gap", "is_stalled"), [(QUIET_GAP, True), (QUIET_GAP / 2, False)])
+def test_first_request_after_a_long_gap_between_idle_samples_is_stalled_at_once(gap, is_stalled) -> None:
+    detector = StallDetector()
+    detector.update(row(0, 7), -1.0)
+    detector.update(row(0, 7), 0.0)
+    assert detector.update(row(1, 7), gap) == ({WEB: gap} if is_stalled else {})
+    assert detector.update(row(1, 8), 2 * gap) == {}

@@ -1,0 +1,140 @@
+"""Lets a task that polls files sleep until one of them may have changed (inotify(7)).
+
+The task still compares the files itself, so an unnecessary wake-up is harmless. Its loop is:
+
+1. Inspect the files, and pass their paths to `FileWatch.follow`.
+2. Sleep for its poll interval.
+3. If the last two inspections agree, call `FileWatch.wait`. The watches are then older than the last
+   inspection, so no change can be missed.
+
+A path can come to mean another file without any change to its current file: an editor renames a new file over
+it, certbot replaces a symbolic link, or Kubernetes replaces a link to a directory above it. So every
+directory entry that the path's resolution passes through is watched as well.
+
+The kernel does not see what other hosts do on a network file system. There, and if a watch cannot be added,
+`FileWatch.wait` returns at once, and the task keeps polling.
+"""
+
+import ctypes
+import errno
+import math
+import os
+import struct
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from itertools import chain
+from pathlib import Path
+from typing import Self
+
+import trio
+
+SAFETY_INTERVAL = 30.0
+"""Maximum seconds of one wait. The kernel reports neither a new mount nor a write through a memory map."""
+UNRELATED_EVENT_PAUSE = 0.5
+"""Seconds to sleep after events for other entries, which a busy directory such as /tmp has all the time."""
+MAX_LINKS = 40
+"""Maximum number of symbolic links in one path, as in the kernel."""
+_READ_BYTES = 64 * 1024
+_STATFS_WORDS = 32  # more than the size of ``struct statfs``, whose first word is the file system's type
+_LOCAL_FILE_SYSTEMS = {
+    0x9123683E: "btrfs",
+    0xE0F5E1E2: "erofs",
+    0xEF53: "ext4",
+    0xF2F52010: "f2fs",
+    0x794C7630: "overlay",
+    0x858458F6: "ramfs",
+    0x73717368: "squashfs",
+    0x01021994: "tmpfs",
+    0x58465342: "xfs",
+    0x2FC12FC1: "zfs",
+}
+_IN_MODIFY, _IN_ATTRIB, _IN_MOVE, _IN_CREATE, _IN_DELETE = 0x2, 0x4, 0xC0, 0x100, 0x200
+_IN_MASK_ADD = 0x2000_0000
+_ENTRY_EVENTS = _IN_ATTRIB | _IN_MOVE | _IN_CREATE | _IN_DELETE
+_EVENT = struct.Struct("iIII")
+"""The fixed part of ``struct inotify_event``: watch descriptor, mask, cookie, and length of the name."""
+_OVERFLOW = -1  # the watch descriptor of the event that says that events were lost
+_ANY_NAME = b"/"
+
+_libc = ctypes.CDLL(None, use_errno=True)
+
+
+class FileWatch:
+    """Watches a set of paths, which need not exist. Use it as a context manager, in one task."""
+
+    def __init__(self) -> None:
+        self._inotify: int = _libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)  # negative if that fails
+        self._entries: set[tuple[int, bytes]] = set()  # watch descriptors, with the names that matter
+        self._is_reliable = False
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._inotify >= 0:
+            os.close(self._inotify)
+
+    def follow(self, paths: Iterable[Path]) -> None:
+        """Watch exactly `paths`. For a directory, that includes its entries. This method blocks."""
+        before, self._entries = self._entries, set()
+        self._is_reliable = self._inotify >= 0
+        for entry in dict.fromkeys(chain.from_iterable(map(_resolve, paths))):
+            self._add(*entry)
+        for unused in {watch for watch, _ in before} - {watch for watch, _ in self._entries}:
+            _libc.inotify_rm_watch(self._inotify, unused)
+
+    async def wait(self, deadline: float = math.inf) -> None:
+        """Wait until a path may have changed since the last wait, or until the Trio time `deadline`."""
+        with trio.move_on_at(min(deadline, trio.current_time() + SAFETY_INTERVAL)):
+            while self._is_reliable:
+                await trio.lowlevel.wait_readable(self._inotify)
+                if any(self._is_related(*event) for event in self._read_events()):
+                    return
+                await trio.sleep(UNRELATED_EVENT_PAUSE)
+
+    def _add(self, path: Path, name: bytes) -> None:
+        events = _ENTRY_EVENTS | _IN_MASK_ADD | (_IN_MODIFY if name == _ANY_NAME else 0)
+        watch = _libc.inotify_add_watch(self._inotify, bytes(path), events)
+        if watch >= 0:
+            self._entries.add((watch, name))
+            self._is_reliable &= _is_local(path)
+        elif ctypes.get_errno() not in (errno.ENOENT, errno.ENOTDIR):  # the parent's watch covers these
+            self._is_reliable = False
+
+    def _read_events(self) -> Iterator[tuple[int, bytes]]:
+        """Empty the kernel's queue, and yield the watch descriptor and the name of each event."""
+        events, at = bytearray(), 0
+        with suppress(BlockingIOError):
+            while True:
+                events += os.read(self._inotify, _READ_BYTES)
+        while at < len(events):
+            watch, _, _, length = _EVENT.unpack_from(events, at)
+            at += _EVENT.size + length
+            yield watch, bytes(events[at - length : at].rstrip(b"\0"))
+
+    def _is_related(self, watch: int, name: bytes) -> bool:
+        return watch == _OVERFLOW or not self._entries.isdisjoint(((watch, name), (watch, _ANY_NAME)))
+
+
+def _resolve(path: Path) -> Iterator[tuple[Path, bytes]]:
+    """Yield each directory and name that the kernel looks up to resolve `path`, and then the result."""
+    if "\0" in str(path):
+        return
+    current, remaining, links = Path("/"), list(reversed(path.absolute().parts)), 0
+    while remaining and links <= MAX_LINKS:
+        name = remaining.pop()
+        if name.startswith("/") or name == "..":
+            current = current.parent if name == ".." else Path("/")
+            continue
+        yield current, os.fsencode(name)
+        try:
+            remaining += reversed((current / name).readlink().parts)
+            links += 1
+        except OSError:  # usually: not a symbolic link
+            current /= name
+    yield current, _ANY_NAME
+
+
+def _is_local(path: Path) -> bool:
+    status = (ctypes.c_ulong * _STATFS_WORDS)()
+    return _libc.statfs(bytes(path), status) == 0 and status[0] in _LOCAL_FILE_SYSTEMS
