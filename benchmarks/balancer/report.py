@@ -89,7 +89,8 @@ def tables(samples: Sequence[Sample]) -> list[str]:
 
 def _row(figure: Figure, ours: Sequence[float], theirs: Sequence[float]) -> str:
     ratio = f"{median(ours) / median(theirs):.2f}" if ours and theirs and median(theirs) else ""
-    count = str(max(len(ours), len(theirs)))
+    # The two numbers differ only if a part failed halfway.
+    count = ", ".join(dict.fromkeys(str(len(values)) for values in (ours, theirs) if values))
     cells = (str(figure), _cell(figure.unit, ours), _cell(figure.unit, theirs), ratio, count)
     return f"| {' | '.join(cells)} |"
 

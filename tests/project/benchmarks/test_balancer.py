@@ -27,7 +27,7 @@ def test_row_shows_medians_ranges_and_our_ratio_whoever_went_first() -> None:
     (table,) = tables(samples)
     assert table.splitlines()[::2] == [
         "| | ours | Traefik | ratio | samples |",
-        "| time, ms | 100 (50 to 900) | 200 | 0.50 | 3 |",
+        "| time, ms | 100 (50 to 900) | 200 | 0.50 | 3, 1 |",
     ]
 
 
