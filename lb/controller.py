@@ -104,9 +104,9 @@ class Controller:
         """The current decisions, for status reports."""
         return self._reconciler
 
-    def replanned(self, config: PlanConfig) -> Plan:
+    async def replanned(self, config: PlanConfig) -> Plan:
         """Return the current plan as it would be with other settings."""
-        return self._reconciler.replanned(config)
+        return await offload(len(self._reconciler.plan.servers), self._reconciler.replanned, config)
 
     def reconfigure(self, config: PlanConfig) -> None:
         """Use other settings from now on. The caller passes the resulting plan to the balancer."""
@@ -166,6 +166,7 @@ class Controller:
     async def run(self, agent: Agent) -> None:
         """Make decisions until cancelled. After an exception, this method can be called again."""
         self.state_since = trio.current_time()
+        await self._read_backlog()  # otherwise `begin` would read these members' tags without a pause
         self._reconciler.begin(agent.driver.node, trio.current_time())
         while True:
             self._trigger.begin_decision()

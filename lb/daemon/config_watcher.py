@@ -110,8 +110,9 @@ class ConfigWatcher:
                 return True
             source = self.source.renewed(self._config(), content, files)
             plan_config = source.with_static_entries(self._plan_config)
-            plan = self._controller.replanned(plan_config)
+            plan = await self._controller.replanned(plan_config)
             await trio.to_thread.run_sync(self._validate, source, plan, content)
+            await self._balancer.prepare_renderer(source.renderer, plan)
         except GossipError as error:
             self._reject(str(error))
             return False

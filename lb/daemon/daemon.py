@@ -359,9 +359,9 @@ class Daemon:
         before = self._config
         if reload.interim is not None:
             # A new route may take requests from an existing route, so its backend must be ready first.
-            self._use(reload.interim, reload.https)
+            await self._use(reload.interim, reload.https)
             await self._wait_for_servers({*self._config.backends} - {*before.backends})
-        self._use(reload.source, reload.https)
+        await self._use(reload.source, reload.https)
         self._applier.reconfigure(self._config.deployment)
         applied = ",".join(changed_keys(before, self._config))
         log.info("load balancer configuration reloaded", extra={"changed": applied})
@@ -383,7 +383,9 @@ class Daemon:
                     return
                 await trio.sleep(NEW_BACKEND_POLL_INTERVAL)
 
-    def _use(self, source: BaseConfig, https: HttpsFiles | None) -> None:
+    async def _use(self, source: BaseConfig, https: HttpsFiles | None) -> None:
+        plan = await self._controller.replanned(source.with_static_entries(self._agent_plan_config))
+        await self._balancer.prepare_renderer(source.renderer, plan)
         source = with_certificates(source, https)  # they may have changed since the validation
         self._plan_config = source.with_static_entries(self._agent_plan_config)
         self._config, self._source = source.settings, source

@@ -24,6 +24,7 @@ from gossip.errors import LocalProtocolError
 from gossip.serf.queries import QueryRequest
 from gossip.settings.duration import Seconds
 from lb.drift.digests import ServerDigests, servers_digest
+from lb.offload import offload, servers_in
 from lb.operator_drain.replication import QUERY_TIMEOUT, ROLE
 
 if TYPE_CHECKING:
@@ -67,6 +68,7 @@ class DriftMonitor:
         self._backends = backends
         self._digests = ServerDigests(patience)
         self._content: bytes | None = None
+        self._digested: bytes | None = None  # the configuration that the local digest describes
         self._told: frozenset[str] = frozenset()  # the balancers whose drift has been logged
         self._wake = trio.Event()
 
@@ -80,7 +82,6 @@ class DriftMonitor:
         """Record that HAProxy now runs the configuration `content`."""
         if content != self._content:
             self._content = content
-            self._digests.set_local(servers_digest(content, self._backends()), trio.current_time())
             self._wake.set()
 
     async def run(self) -> None:
@@ -88,11 +89,18 @@ class DriftMonitor:
         with self._listening():
             while True:
                 self._wake = trio.Event()
+                await self._update_digest()
                 self._report()
                 with trio.move_on_at(self._digests.ask_at + uniform(0, SPLAY)) as waiting:
                     await self._wake.wait()
                 if waiting.cancelled_caught:
                     await self._ask()
+
+    async def _update_digest(self) -> None:
+        if (content := self._content) is not None and content is not self._digested:
+            digest = await offload(servers_in(content), servers_digest, content, self._backends())
+            self._digests.set_local(digest, trio.current_time())
+            self._digested = content
 
     @contextmanager
     def _listening(self) -> Iterator[None]:

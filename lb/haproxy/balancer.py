@@ -30,6 +30,8 @@ ABSENT = ServerStatistics("DOWN", 0)
 """Stands for a server that HAProxy does not have, for example during a freeze. It gets no requests."""
 
 Statistics = Mapping[ServerName, ServerStatistics]
+_Rendering = tuple[bytes, tuple[str, ...]]
+"""A configuration, and the problems that make it unusable."""
 
 
 class HAProxyBalancer:
@@ -42,6 +44,7 @@ class HAProxyBalancer:
         self._plan = Plan(())
         self._servers: dict[ServerName, Server] = {}  # replaced with each plan, and never modified
         self._requests = 0  # counts the plans and renderers, so that only the newest result is used
+        self._prepared: tuple[ConfigRenderer, Plan, _Rendering] | None = None
         self._healths: Mapping[Server, Health] = {}
         self._content = b""  # the configuration that was last requested
         self._held = HeldServers()
@@ -200,13 +203,20 @@ class HAProxyBalancer:
         """
         return self._renderer.render(plan).content
 
+    async def prepare_renderer(self, renderer: ConfigRenderer, plan: Plan) -> None:
+        """Render `plan` ahead of `use_renderer`, which would block the event loop on a large site."""
+        self._prepared = renderer, plan, await offload(len(self._servers), _render, renderer, plan)
+
     def use_renderer(
         self, renderer: ConfigRenderer, reason: str = "configuration reloaded", plan: Plan | None = None
     ) -> None:
         """Render `plan`, or else the current plan, and all later plans with another template or settings."""
         self._renderer = renderer
         self._use_plan(self._plan if plan is None else plan)
-        self._request(self._plan.because(reason), *_render(renderer, self._plan))
+        prepared, self._prepared = self._prepared, None
+        if prepared is None or prepared[:2] != (renderer, self._plan):
+            prepared = renderer, self._plan, _render(renderer, self._plan)
+        self._request(self._plan.because(reason), *prepared[2])
 
     def _request(self, plan: Plan, content: bytes, findings: Sequence[str]) -> None:
         if findings:
@@ -219,8 +229,7 @@ class HAProxyBalancer:
         self._applier.want(DesiredConfig(content, plan.reason, plan.settled_in))
 
 
-def _render(renderer: ConfigRenderer, plan: Plan) -> tuple[bytes, tuple[str, ...]]:
-    """Return the configuration for `plan`, and the problems that make it unusable."""
+def _render(renderer: ConfigRenderer, plan: Plan) -> _Rendering:
     try:
         content = renderer.render(plan).content
         return content, renderer.inspect(content, plan)

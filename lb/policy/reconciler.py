@@ -96,6 +96,7 @@ class Reconciler:
 
     __slots__ = (
         "_began",
+        "_candidate",
         "_node",
         "_planner",
         "_reader",
@@ -124,6 +125,7 @@ class Reconciler:
         """Start with an empty plan. `report` is called with each rejection and rename, every time."""
         self._servers = servers
         self._planner = Planner(config)
+        self._candidate = self._planner  # for the settings that `replanned` was last asked about
         self._report = report
         self._reader = MemberReader(config, report)
         self._node: SerfNode | None = None
@@ -154,11 +156,13 @@ class Reconciler:
         self._servers.observe(self._reader.observe_all(node.members()), now)
 
     def replanned(self, config: PlanConfig) -> Plan:
-        """Return the plan that the current servers would have with `config`, without changing anything."""
+        """Return the plan that the current servers would have with `config`. Any thread may call this."""
         return self._planner_for(config).plan(self._registrations).plan
 
     def _planner_for(self, config: PlanConfig) -> Planner:
-        return self._planner if config == self.config else Planner(config)
+        known = (planner for planner in (self._planner, self._candidate) if planner.config == config)
+        planner = self._candidate = next(known, None) or Planner(config)
+        return planner
 
     def reconfigure(self, config: PlanConfig) -> None:
         """Use `config` from now on, and reread all members at the next `handle_timeout`."""
