@@ -36,7 +36,8 @@ COPY images/web /srv/app
 ENV PATH=/opt/gossip/bin:$PATH PYTHONDONTWRITEBYTECODE=1 PORT=8000 \
     GOSSIP_TAGS=role=backend,port=8000 GOSSIP_RETRY_JOIN=gossip GOSSIP_RETRY_INTERVAL=1s
 USER 1000:1000
-HEALTHCHECK --interval=2s --timeout=2s --start-period=10s --retries=3 CMD ["healthcheck"]
+# One check watches a healthy container for five minutes. gossip/bin/healthcheck explains these times.
+HEALTHCHECK --interval=2s --timeout=310s --start-period=10s --retries=3 CMD ["healthcheck", "--watch"]
 ENTRYPOINT ["init"]
 CMD ["python3", "/srv/app/app.py"]
 
@@ -49,7 +50,7 @@ ENV PATH=/opt/gossip/bin:$PATH PYTHONDONTWRITEBYTECODE=1 \
     GOSSIP_LB_CONFIG_PATH=/run/haproxy/haproxy.cfg GOSSIP_LB_LISTEN=:8080 GOSSIP_LB_MIN_RELOAD_INTERVAL=1s \
     GOSSIP_RETRY_JOIN=gossip GOSSIP_RETRY_INTERVAL=1s
 USER 1000:1000
-HEALTHCHECK --interval=2s --timeout=2s --start-period=10s --retries=3 CMD ["healthcheck"]
+HEALTHCHECK --interval=2s --timeout=310s --start-period=10s --retries=3 CMD ["healthcheck", "--watch"]
 ENTRYPOINT ["init"]
 CMD ["haproxy", "-W", "-db", "-S", "/run/haproxy/master.sock,mode,600", "-f", "/run/haproxy/haproxy.cfg"]
 
