@@ -27,6 +27,7 @@ services:
     build: {context: ., dockerfile: images/Dockerfile, target: haproxy, network: "${BUILD_NETWORK:-default}"}
     image: ${IMAGE_PREFIX:-gossip}-haproxy
     ports: ["127.0.0.1:${HTTP_PORT:-8080}:8080"]
+    tmpfs: [/run]
     volumes: ["haproxy:/run/haproxy"]
     environment: {GOSSIP_ENCRYPT_FILE: /run/secrets/gossip_key}
 

@@ -58,7 +58,7 @@ def terminate_when_idle(master: Path, pid: int, timeout: float) -> None:
     """
     started = last_response = time.monotonic()
     idle_polls = 0
-    while idle_polls < IDLE_POLLS:
+    while True:
         now = time.monotonic()
         if now > min(started + timeout, last_response + MASTER_TIMEOUT):
             return
@@ -67,6 +67,8 @@ def terminate_when_idle(master: Path, pid: int, timeout: float) -> None:
                 0 if _is_busy(master, with_tunnels=now < started + TUNNEL_TIMEOUT) else idle_polls + 1
             )
             last_response = now
+        if idle_polls == IDLE_POLLS:
+            break
         time.sleep(POLL_INTERVAL)
     with suppress(OSError):
         os.kill(pid, signal.SIGTERM)
