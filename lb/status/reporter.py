@@ -32,6 +32,7 @@ from lb.haproxy.api.poller import Sample
 from lb.haproxy.api.statistics import FULL_THROTTLE
 from lb.haproxy.api.traffic import traffic
 from lb.haproxy.config.parser import ServerName
+from lb.offload import offload
 from lb.policy.decision import PolicyPhase, Reason, Topic
 from lb.policy.plan import Server, ServerKey
 from lb.policy.rules import DrainReason
@@ -43,7 +44,7 @@ from lb.status.server_detail import IN_HAPROXY, DrainCause, drain_cause, drain_t
 from lb.status.server_history import ServerEvent, ServerHistory, ServerState, failure_text, server_state
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 
     from gossip.agent.agent import Agent
     from gossip.ipc.overview_bodies import HoldOverview
@@ -76,6 +77,7 @@ class _Snapshot(NamedTuple):
     rows: Statistics
     traffic: Mapping[ServerName, Traffic]
     shares: Mapping[ServerName, float]
+    on_backup: Set[str]  # the backends that use backup servers
 
 
 class StatusSources(NamedTuple):
@@ -133,11 +135,12 @@ class StatusReporter:
         rows, error = await self._statistics()
         controller = self._controller
         clock = WallClock(trio.current_time(), time.time())
-        states = traffic(rows)
-        servers = await self._server_rows(_Snapshot(rows, states, shares(rows)), clock)
+        snapshot = await offload(len(rows), _take_snapshot, rows)
+        servers = await self._server_rows(snapshot, clock)
+        backends = await offload(len(rows), backend_health, self._backend_names(), rows)
+        refused = await offload(len(servers), controller.decisions.refused)
         state = controller.decisions.state
         waits_for, remedy = waits_and_remedies(state)
-        backends = backend_health(self._backend_names(), rows)
         holds, certificates = hold_rows(self._node.members()), self._certificates()
         others = _other_problems(holds, certificates)
         severity, text = NO_STATISTICS if error else headline(backends, others)
@@ -156,9 +159,9 @@ class StatusReporter:
             "unserved": sorted(
                 each.name for each in backends if not each.serving and (rows or controller.state)
             ),
-            "on_backup": sorted({name.backend for name, each in states.items() if each is Traffic.BACKUP}),
+            "on_backup": sorted(snapshot.on_backup),
             "statistics_error": error,
-            "refused": controller.decisions.refused(),
+            "refused": refused,
             "obstacle": self._sources.failover_blocker() or "",
             "advice": self._sources.advice(),
             "drifted": {name: clock.moment(since) for name, since in sorted(self._sources.drifted().items())},
@@ -171,13 +174,12 @@ class StatusReporter:
     async def collect(self) -> list[Family]:
         """Return the metrics."""
         rows, _ = await self._statistics()
-        families = _backend_metrics(backend_health(self._backend_names(), rows))
+        families = _backend_metrics(await offload(len(rows), backend_health, self._backend_names(), rows))
         if (found := self._sources.certificates()) is not None:
             families += certificate_metrics(
                 found, certificate_report(found, self._sources.routes(), time.time())
             )
-        labels = Counter(_status_label(each.status) for each in rows.values())
-        counts = {label: labels[label] for label in (*HEALTHS, "other")}
+        counts = _count_statuses(rows)
         families.append(
             Family("gossip_lb_servers", "gauge", "Servers by their status in HAProxy.", counts, "haproxy")
         )
@@ -310,7 +312,6 @@ class StatusReporter:
         ]
 
     async def _server_rows(self, snapshot: _Snapshot, clock: WallClock) -> list[dict[str, object]]:
-        await trio.lowlevel.checkpoint()
         decisions = self._controller.decisions
         notes: dict[ServerKey, list[str]] = defaultdict(list)
         for note in decisions.notes:
@@ -385,6 +386,20 @@ class StatusReporter:
             self._sources.drained().get(server.member),
             self._controller.decisions.draining.get(server.key),
         )
+
+
+def _take_snapshot(rows: Statistics) -> _Snapshot:
+    states = traffic(rows)
+    on_backup = {name.backend for name, state in states.items() if state is Traffic.BACKUP}
+    return _Snapshot(rows, states, shares(rows), on_backup)
+
+
+def _count_statuses(rows: Statistics) -> dict[str, int]:
+    """Return the number of servers for each metric label."""
+    counts = dict.fromkeys((*HEALTHS, "other"), 0)
+    for status, count in Counter(row.status for row in rows.values()).items():
+        counts[_status_label(status)] += count
+    return counts
 
 
 def _other_problems(

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from enum import StrEnum
+from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple
 
 from lb.haproxy.api.statistics import FIRST_CHECK
@@ -29,6 +30,8 @@ _CHECK_FAILURES = {
     "L7TOUT": "response timed out",
 }
 """Words for the values of ``check_status`` that HAProxy may report without a description."""
+_STATE_FIELDS = attrgetter("status", "check", "sessions")
+"""Returns the fields of a row on which `server_state` depends."""
 
 
 class ServerState(StrEnum):
@@ -102,21 +105,22 @@ class ServerHistory:
 
     def observe(self, rows: Mapping[ServerName, ServerStatistics], now: float) -> list[ServerEvent]:
         """Record a sample of the servers, and return the events since the previous sample."""
-        events, states = [], {}
+        events, known = [], 0
+        responses: Counter[str] = self._totals[-1].responses.copy() if self._totals else Counter()
+        errors: Counter[str] = self._totals[-1].errors.copy() if self._totals else Counter()
         for name, row in rows.items():
-            previous = self._states.get(name)
-            state = server_state(row) or previous
-            if state is ServerState.DRAINING and previous is ServerState.DRAINED:
-                state = previous  # sticky clients come and go
-            if state is None:
-                continue
-            states[name] = state
-            # The first state of a server is news only if it is a failure.
-            if state is not previous and (previous is not None or state is ServerState.DOWN):
-                reason = failure_text(row) if state is ServerState.DOWN else ""
-                events.append(ServerEvent(now, name, state, previous, reason))
-        self._count_responses(rows, now)
-        self._states, self._rows = states, rows
+            before = self._rows.get(name)
+            known += before is not None
+            has_changed = before is None or _STATE_FIELDS(before) != _STATE_FIELDS(row)
+            if has_changed and (event := self._update_state(name, row, now)):
+                events.append(event)
+            if row.responses is not None and (before is None or before.responses != row.responses):
+                responses[name.backend] += _increase((before or row).responses or 0, row.responses)
+                errors[name.backend] += _increase((before or row).errors, row.errors)
+        if known < len(self._rows):
+            self._states = {name: state for name, state in self._states.items() if name in rows}
+        self._rows = rows
+        self._add_totals(_Totals(now, responses, errors))
         self.events.extendleft(events)
         return events
 
@@ -133,16 +137,20 @@ class ServerHistory:
             round((last.errors[backend] - first.errors[backend]) / seconds, 1),
         )
 
-    def _count_responses(self, rows: Mapping[ServerName, ServerStatistics], now: float) -> None:
-        responses: Counter[str] = self._totals[-1].responses.copy() if self._totals else Counter()
-        errors: Counter[str] = self._totals[-1].errors.copy() if self._totals else Counter()
-        for name, row in rows.items():
-            if row.responses is not None:
-                before = self._rows.get(name, row)
-                responses[name.backend] += _increase(before.responses or 0, row.responses)
-                errors[name.backend] += _increase(before.errors, row.errors)
-        self._totals.append(_Totals(now, responses, errors))
-        while len(self._totals) > 1 and self._totals[1].at <= now - RATE_WINDOW:
+    def _update_state(self, name: ServerName, row: ServerStatistics, now: float) -> ServerEvent | None:
+        previous, state = self._states.get(name), server_state(row)
+        is_sticky_client = state is ServerState.DRAINING and previous is ServerState.DRAINED
+        if state is None or state is previous or is_sticky_client:
+            return None
+        self._states[name] = state
+        if state is ServerState.DOWN:
+            return ServerEvent(now, name, state, previous, failure_text(row))
+        # The first state of a server is news only if it is a failure.
+        return None if previous is None else ServerEvent(now, name, state, previous, "")
+
+    def _add_totals(self, totals: _Totals) -> None:
+        self._totals.append(totals)
+        while len(self._totals) > 1 and self._totals[1].at <= totals.at - RATE_WINDOW:
             self._totals.popleft()
 
 

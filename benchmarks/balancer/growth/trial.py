@@ -17,10 +17,12 @@ from benchmarks.balancer.growth.report import Figures
 from benchmarks.balancer.growth.site import BALANCER, PROXY_PORT, RESPONSE_BODY, SPARE_HOSTS, TIMEOUT, Site
 from benchmarks.comparison.namespace import raise_loopback
 from benchmarks.comparison.proc import cpu_seconds, memory
+from lb.haproxy.api.poller import QUIET_TIME
 
 MIB = 2**20
-SETTLE_SECONDS = 3.0
-REST_SECONDS = 10.0
+SETTLE_SECONDS = QUIET_TIME + 2
+REST_SECONDS = 8.0
+"""Too short to include gossip-lb's full comparison with HAProxy, which runs every 30 s, in every trial."""
 AFTERMATH_SECONDS = 1.5
 """How long the CPU time still counts after a new server has appeared in haproxy.cfg."""
 STATUS_READS = 2
@@ -64,19 +66,20 @@ def _measure_rest(site: Site) -> Figures:
 
 
 def _measure_new_servers(site: Site, rest: Figures) -> Figures:
-    """Return the mean CPU time of one new server, beyond what the same time at `rest` would have cost.
+    """Return the median CPU time of one new server, beyond what the same time at `rest` would have cost.
 
-    HAProxy's figure is imprecise on a large site, where the health checks cost far more than the change.
+    The median leaves out a periodic task that happens to run meanwhile. HAProxy's figure is imprecise on a
+    large site, where the health checks cost far more than the change.
     """
-    worker = site.worker_pid()
-    started, used, haproxy_used = time.monotonic(), cpu_with_children(site.pid), cpu_seconds(worker)
+    worker, own, haproxy = site.worker_pid(), [], []
     for spare in range(SPARE_HOSTS):
+        started, used, haproxy_used = time.monotonic(), cpu_with_children(site.pid), cpu_seconds(worker)
         site.add_server(spare)
         time.sleep(AFTERMATH_SECONDS)
-    elapsed = time.monotonic() - started
-    own = (cpu_with_children(site.pid) - used) * 1000 - rest["rest_cpu"] * elapsed
-    haproxy = (cpu_seconds(worker) - haproxy_used) * 1000 - rest["haproxy_rest_cpu"] * elapsed
-    return {"new_server_cpu": own / SPARE_HOSTS, "haproxy_new_server_cpu": haproxy / SPARE_HOSTS}
+        elapsed = time.monotonic() - started
+        own.append((cpu_with_children(site.pid) - used) * 1000 - rest["rest_cpu"] * elapsed)
+        haproxy.append((cpu_seconds(worker) - haproxy_used) * 1000 - rest["haproxy_rest_cpu"] * elapsed)
+    return {"new_server_cpu": median(own), "haproxy_new_server_cpu": median(haproxy)}
 
 
 def measure_routes(folder: Path, count: int) -> Figures:

@@ -7,17 +7,19 @@ At rest, that is most of what gossip-lb costs. Three rules keep the cost low:
 - Once the worker has shown no activity for `QUIET_TIME`, a response without activity is not parsed and wakes
   no task, except for one response every `QUIET_TIME`.
 - On a large site, a poll usually asks only for the rows of the backends. These show whether requests have
-  arrived, and whether the number of usable servers has changed. If so, the servers are read as often as
-  `ACTIVE_INTERVAL_PER_SERVER` allows, and otherwise as often as `IDLE_INTERVAL_PER_SERVER` says.
+  arrived, and whether the number of usable servers has changed. The servers of such *active* backends are
+  read as often as `ACTIVE_INTERVAL_PER_SERVER` allows. All servers are read as often as
+  `FULL_INTERVAL_PER_SERVER` says, which is with every poll on a small site.
 """
 
 import math
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 import trio
 from msgspec import Struct
 
+from gossip.agent.batches import collect_in_batches
 from lb.haproxy.api import statistics
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
 from lb.haproxy.api.server_table import WorkerIdentity, parse_identity
@@ -29,22 +31,35 @@ IDLE_INTERVAL = 1.0
 QUIET_TIME = 10.0
 """Seconds without activity after which samples become rare, and the seconds between these samples."""
 ACTIVE_INTERVAL_PER_SERVER = 0.0005
-"""Seconds, per server, between two readings of the servers while there is activity."""
-IDLE_INTERVAL_PER_SERVER = 0.002
-"""Seconds, per server, between two readings of the servers while there is no activity."""
+"""Minimum seconds, per server of the site, between two readings of the active backends' servers."""
+FULL_INTERVAL_PER_SERVER = 0.002
+"""Seconds, per server, between two readings of all servers."""
+MAX_ACTIVE_BACKENDS = 16
+"""If more backends are active, all servers are read."""
 
-_SERVERS, _BACKENDS = f"show info;{statistics.COMMAND}", "show info;show stat -1 2 -1"
-_ACTIVITY = re.compile(r"\n(?:Pid: .*|Start_time_sec: .*|(?:[^,\n]*+,){23})")
+_BACKENDS_COMMAND = "show stat -1 2 -1"
+_CELL = r"(?:[^,\n]*+,)"
+_ACTIVITY = re.compile(rf"\n(?:Pid: .*|Start_time_sec: .*|{_CELL}{{23}})")
 """Matches the worker's identity, and the columns of ``show stat`` from ``pxname`` to ``chkdown``.
 
 These columns change with each request and each change of a server's state, but not with the clock.
 """
+_BACKEND = re.compile(rf"\n([^,\n]*+),BACKEND,({_CELL}{{2}}(\d*),{_CELL}{{18}}){_CELL}{{4}}(\d+),")
+"""Captures a backend's name, its columns up to ``chkdown``, its ``scur`` and its ``iid``."""
+
+
+class _Backend(Struct, frozen=True):
+    """A backend's row of ``show stat``. Commands use its `number`, because a frontend may have its name."""
+
+    number: int
+    activity: str
+    has_sessions: bool
 
 
 class Sample(Struct, frozen=True, eq=False):
     """The result of one poll. `worker` is None if the poll has failed.
 
-    `servers` is the same object as in the previous sample, unless this poll has read the servers.
+    `servers` is the same object as in the previous sample, unless this poll has read servers.
     """
 
     worker: WorkerIdentity | None
@@ -57,8 +72,10 @@ class WorkerPoller:
     def __init__(self, socket: CommandSocket) -> None:
         self._socket = socket
         self._latest = Sample(None, {})
-        self._activity: dict[str, list[str]] = {}  # in the last response to each command
-        self._polled_at = self._sampled_at = self._active_at = self._servers_read_at = -math.inf
+        self._activity: dict[str, int] = {}  # a hash of the activity in the last response to each command
+        self._backends: dict[str, _Backend] = {}  # as they were when their servers were read
+        self._polled_at = self._sampled_at = self._active_at = -math.inf
+        self._servers_read_at = self._all_read_at = -math.inf
         self._intervals: list[float] = []  # of the waiting tasks
         self._polling = trio.Lock()  # the task that has waited longest polls for all
         self._pause = trio.CancelScope()
@@ -92,20 +109,48 @@ class WorkerPoller:
             self._latest, self._sampled_at = sample, self._polled_at
 
     async def _take_sample(self) -> Sample | None:
-        if not self._are_servers_due():
-            info, _ = await self._ask(_BACKENDS)
-            if not self._are_servers_due():
-                return None if self._is_quiet() else Sample(parse_identity(info), self._latest.servers)
-        info, table = await self._ask(_SERVERS)
-        self._servers_read_at = self._polled_at
+        """Poll the worker. Return None if no task needs the result."""
+        servers = self._latest.servers
+        if self._polled_at >= self._all_read_at + FULL_INTERVAL_PER_SERVER * len(servers):
+            return await self._read_all()
+        info, table = await self._ask_for_activity(_BACKENDS_COMMAND)
         if self._is_quiet():
             return None
-        return Sample(parse_identity(info), await statistics.parse_in_batches(table))
+        backends = _parse_backends(table)
+        active = [
+            name for name, each in backends.items() if each.has_sessions or each != self._backends.get(name)
+        ]
+        is_due = self._polled_at >= self._servers_read_at + ACTIVE_INTERVAL_PER_SERVER * len(servers)
+        worker = parse_identity(info)
+        if worker != self._latest.worker or (is_due and len(active) > MAX_ACTIVE_BACKENDS):
+            return await self._read_all()
+        if is_due and (active or self._is_urgent()):
+            return await self._read_some([backends[name].number for name in active])
+        return Sample(worker, servers)
 
-    def _are_servers_due(self) -> bool:
-        is_active = self._active_at >= self._servers_read_at or self._is_urgent()
-        per_server = ACTIVE_INTERVAL_PER_SERVER if is_active else IDLE_INTERVAL_PER_SERVER
-        return self._polled_at >= self._servers_read_at + per_server * len(self._latest.servers)
+    async def _read_all(self) -> Sample | None:
+        info, table = await self._ask_for_activity(statistics.COMMAND)
+        self._servers_read_at = self._all_read_at = self._polled_at
+        if self._is_quiet():
+            return None
+        sample = Sample(parse_identity(info), await statistics.parse_in_batches(table))
+        self._backends = _parse_backends(table)
+        return sample
+
+    async def _read_some(self, backends: Collection[int]) -> Sample | None:
+        """Read the servers of the `backends` with these numbers, and keep the other servers' last rows."""
+        response = await self._socket.ask(";".join(("show info", *(f"show stat {n} 6 -1" for n in backends))))
+        info, *tables = response.split("\n\n")
+        if parse_identity(info) != self._latest.worker:  # the numbers may mean other backends now
+            return await self._read_all()
+        fresh = _parse_backends(response)
+        servers = {name: row for name, row in self._latest.servers.items() if name.backend not in fresh}
+        for table in tables:
+            await trio.lowlevel.checkpoint()
+            servers.update(await statistics.parse_in_batches(table))
+        self._backends |= fresh
+        self._servers_read_at = self._polled_at
+        return Sample(self._latest.worker, servers)
 
     def _is_quiet(self) -> bool:
         """Return whether no task needs a sample of the current poll."""
@@ -115,11 +160,18 @@ class WorkerPoller:
     def _is_urgent(self) -> bool:
         return min(self._intervals) < IDLE_INTERVAL
 
-    async def _ask(self, command: str) -> tuple[str, str]:
+    async def _ask_for_activity(self, command: str) -> tuple[str, str]:
         """Send `command`, note any activity, and return the responses to ``show info`` and ``show stat``."""
-        response = await self._socket.ask(command)
-        activity = _ACTIVITY.findall(response)
+        response = await self._socket.ask(f"show info;{command}")
+        activity = hash(tuple(await collect_in_batches(found[0] for found in _ACTIVITY.finditer(response))))
         if activity != self._activity.get(command):
             self._activity[command], self._active_at = activity, self._polled_at
         info, _, table = response.partition("\n\n")
         return info, table
+
+
+def _parse_backends(table: str) -> dict[str, _Backend]:
+    return {
+        name: _Backend(int(number), activity, sessions != "0")
+        for name, activity, sessions, number in _BACKEND.findall(table)
+    }

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import csv
+import re
+from itertools import chain
 from operator import itemgetter
 from typing import TYPE_CHECKING
 
@@ -21,6 +23,7 @@ if TYPE_CHECKING:
 
 COMMAND = "show stat -1 6 -1"
 """Requests the rows of all backends and all servers."""
+_LINE = re.compile(".+")
 _BACKEND_TYPE = "1"
 _REQUIRED_COLUMNS = ("pxname", "svname", "status", "scur")
 _OPTIONAL_COLUMNS = (
@@ -132,8 +135,9 @@ class _Row(Struct, frozen=True, gc=False):
 
 
 def _parse_rows(table: str) -> Iterator[_Row]:
-    header, *lines = table.split("\n")
-    if not any(lines):
+    lines = (line[0] for line in _LINE.finditer(table))
+    header, first = next(lines, ""), next(lines, None)
+    if first is None:  # includes the master's one-line response for a worker that has just exited
         return
     index_of = {column: position for position, column in enumerate(header.removeprefix("# ").split(","))}
     try:
@@ -141,7 +145,7 @@ def _parse_rows(table: str) -> Iterator[_Row]:
         # Each row gets an empty last cell, which stands for the columns that this HAProxy does not have.
         optional = itemgetter(*(index_of.get(column, -1) for column in _OPTIONAL_COLUMNS))
         responses = itemgetter(*(index_of.get(column, -1) for column in RESPONSE_COLUMNS))
-        for cells in csv.reader(filter(None, lines)):
+        for cells in csv.reader(chain((first,), lines)):
             cells.append("")
             backend, server, status, sessions = required(cells)
             kind, age, queued, check, error, address, weight, bck, throttle, cookie, errors = optional(cells)

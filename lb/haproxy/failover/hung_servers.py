@@ -157,6 +157,7 @@ class HungServerFailover:
                 if sample.worker is None or sample.servers is stats:
                     continue  # `lb.haproxy.process.outage_monitor` reports a failed poll
                 stats = sample.servers
+                await trio.lowlevel.checkpoint()  # each step takes milliseconds on a large site
                 with suppress(HAProxyError):
                     if self.obstacle is None:
                         await self._check_prerequisites()
@@ -198,7 +199,7 @@ class HungServerFailover:
             self._probes = {}
             self._avoid(frozenset())
             return
-        await trio.lowlevel.checkpoint()  # each step takes milliseconds if thousands of servers are DOWN
+        await trio.lowlevel.checkpoint()
         servers = self._balancer.servers
         stalled = {name: since for name, since in stalled.items() if name in servers}
         self._probe_members(agent, {name: servers[name] for name in stalled}, now)

@@ -37,7 +37,7 @@ class StallDetector:
 
     def __init__(self) -> None:
         self.is_idle = False  # whether no server had a request at the last sample or since the sample before
-        self._responses: list[int | None] | None = None
+        self._responses: int | None = None  # of all servers
         self._sampled_at = -math.inf
         self._waits: Mapping[ServerName, _Wait] = {}
 
@@ -55,7 +55,7 @@ class StallDetector:
                 wait = self._waits.get(name)
                 has_responded = wait is None or wait.responses != row.responses
                 waits[name] = _Wait(now, stalled_at, row.responses) if has_responded else self._waits[name]
-        responses = [row.responses for row in stats.values()]
+        responses = sum(row.responses or 0 for row in stats.values())
         self.is_idle = responses == self._responses and not any(row.sessions for row in stats.values())
         self._responses, self._sampled_at, self._waits = responses, now, waits
         return {

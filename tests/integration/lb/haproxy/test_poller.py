@@ -10,18 +10,19 @@ import pytest
 import trio
 
 from lb.haproxy.api.command_socket import CommandSocket
-from lb.haproxy.api.poller import IDLE_INTERVAL, IDLE_INTERVAL_PER_SERVER, QUIET_TIME, Sample, WorkerPoller
+from lb.haproxy.api.poller import FULL_INTERVAL_PER_SERVER, IDLE_INTERVAL, QUIET_TIME, Sample, WorkerPoller
 
 pytestmark = pytest.mark.trio
 HEADER = (
     "# pxname,svname,qcur,qmax,scur,smax,slim,stot,bin,bout,dreq,dresp,ereq,econ,eresp,wretr,wredis,status,"
-    "weight,act,bck,chkfail,chkdown,lastchg,type,\n"
+    "weight,act,bck,chkfail,chkdown,lastchg,downtime,qlimit,pid,iid,type,\n"
 )
+ALL, BACKENDS = "show stat -1 6 -1", "show stat -1 2 -1"
 SETTLED = 2 * QUIET_TIME + IDLE_INTERVAL / 2
 
 
 class Worker:
-    """A fake worker with one backend, and the tasks that poll it."""
+    """A fake worker with two backends, and the tasks that poll it. Only backend 1 gets requests."""
 
     def __init__(self, path: Path, servers: int, nursery: trio.Nursery) -> None:
         self.pid, self.requests, self.status = 1, 0, "UP"
@@ -44,16 +45,24 @@ class Worker:
     async def serve(self, listener: trio.socket.SocketType) -> None:
         while True:
             with (await listener.accept())[0] as connection:
-                with_servers = b"-1 6 -1" in await connection.recv(100)
-                self.reads["servers" if with_servers else "backends"] += 1
-                servers = (self._row(f"s{n}", self.status, 2) for n in range(self._servers * with_servers))
-                table = HEADER + "".join(servers) + self._row("BACKEND", "UP", 1)
-                response = f"Name: HAProxy\nPid: {self.pid}\n\n{table}\n"
+                _, *commands = (await connection.recv(1000)).decode().strip().split(";")
+                self.reads.update(commands)
+                response = f"Name: HAProxy\nPid: {self.pid}\n\n" + "".join(map(self._table, commands))
                 await trio.SocketStream(connection).send_all(response.encode())
 
-    def _row(self, name: str, status: str, kind: int) -> str:
-        age = int(trio.current_time())
-        return f"web,{name},0,0,0,0,,{self.requests},,,,,,,,,,{status},1,1,0,0,0,{age},{kind},\n"
+    def _table(self, command: str) -> str:
+        wanted, types, _ = map(int, command.removeprefix("show stat ").split())
+        rows = [HEADER]
+        for backend in (1, 2) if wanted == -1 else (wanted,):
+            if types == 6:
+                rows += (self._row(backend, f"s{n}", self.status, 2) for n in range(self._servers // 2))
+            rows.append(self._row(backend, "BACKEND", "UP", 1))
+        return "".join(rows) + "\n"
+
+    def _row(self, backend: int, name: str, status: str, kind: int) -> str:
+        age, requests = int(trio.current_time()), self.requests if backend == 1 else 0
+        counters = f"0,0,0,0,,{requests},,,,,,,,,,{status},1,1,0,0,0"
+        return f"b{backend},{name},{counters},{age},0,,1,{backend},{kind},\n"
 
 
 @asynccontextmanager
@@ -72,9 +81,9 @@ async def test_tasks_share_the_polls_of_the_task_with_the_shortest_interval(tmp_
     async with polled(tmp_path, 2) as worker:
         slow, fast = worker.subscribe(IDLE_INTERVAL), worker.subscribe(0.25)
         await trio.sleep(3 * QUIET_TIME - 0.1)
-        assert worker.reads == {"servers": 3 * QUIET_TIME / 0.25}
+        assert worker.reads == {ALL: 3 * QUIET_TIME / 0.25}
         assert slow == fast
-        assert len(fast) == worker.reads["servers"]
+        assert len(fast) == worker.reads[ALL]
 
 
 @pytest.mark.parametrize(("field", "value"), [("pid", 2), ("requests", 1), ("status", "DRAIN")])
@@ -94,14 +103,20 @@ async def test_quiet_worker_rarely_wakes_a_task_until_something_changes(
         assert {row.status for row in samples[-1].servers.values()} == {worker.status}
 
 
-async def test_servers_of_a_large_site_are_read_rarely_until_a_request_arrives(tmp_path, autojump_clock):
+async def test_servers_of_a_large_site_are_read_rarely_unless_their_backend_is_active(
+    tmp_path, autojump_clock
+):
     seconds = 4
-    async with polled(tmp_path, int(seconds / IDLE_INTERVAL_PER_SERVER)) as worker:
-        worker.subscribe(IDLE_INTERVAL)
+    size = int(seconds / FULL_INTERVAL_PER_SERVER)
+    async with polled(tmp_path, size) as worker:
+        samples = worker.subscribe(IDLE_INTERVAL)
         await trio.sleep(seconds + IDLE_INTERVAL / 2)
         worker.reads.clear()
         await trio.sleep(2 * seconds)
-        assert worker.reads == {"servers": 2, "backends": 2 * seconds - 2}
-        worker.requests += 1
-        await trio.sleep(IDLE_INTERVAL)
-        assert worker.reads["servers"] == 3
+        assert worker.reads == {ALL: 2, BACKENDS: 2 * seconds - 2}
+        worker.reads.clear()
+        worker.requests, worker.status = 1, "DOWN"
+        await trio.sleep(2 * IDLE_INTERVAL)
+        assert worker.reads == {BACKENDS: 2, "show stat 1 6 -1": 1}
+        statuses = Counter((name.backend, row.status) for name, row in samples[-1].servers.items())
+        assert statuses == {("b1", "DOWN"): size // 2, ("b2", "UP"): size // 2}
