@@ -3,9 +3,9 @@
 The agent calls `Controller.observe` with each batch of membership events. `Controller.run` is a task next to
 the agent. It asks `lb.policy.reconciler` for a decision, logs that decision, and passes it to the `Balancer`.
 
-The agent shares the event loop, and must keep answering its peers while thousands of servers change. So a
-large batch of events is read in chunks, and a large decision is computed in a thread. Events wait in a
-backlog until it is their turn.
+The agent shares the event loop, and must keep answering its peers while thousands of servers change. So
+`observe` only adds the events to a backlog. `run` reads them in chunks, and computes a large decision in a
+thread.
 """
 
 from collections import deque
@@ -23,17 +23,17 @@ from lb.policy.decision import Change
 from lb.policy.dry_run import Forecast
 from lb.policy.health import HealthByServer
 from lb.policy.holds import HeldServers
-from lb.policy.observations import POLICY_EFFECTS
+from lb.policy.observations import events_to_keep
 from lb.policy.plan import Plan, PlanConfig, Registration, Server, ServerKey
 from lb.policy.reconciler import PlanStep, Reconciler
 from lb.policy.server_set import ServerSet, SettleConfig
 from lb.probes import MAX_CONNECTS, find_accepting
 
 MAX_REASON_CHANGES = 5
-EVENTS_PER_CHUNK = 8
+EVENTS_PER_CHUNK = 2
 """Membership events that are read without a pause. One member can advertise more than 100 servers."""
 MAX_BACKLOG = 100_000
-"""Beyond this many waiting events, they are read without a pause, unless a decision is being computed."""
+"""Beyond this many waiting events, `Controller.observe` reads the oldest, unless a thread is deciding."""
 
 
 class DecisionTrigger:
@@ -115,23 +115,25 @@ class Controller:
         self._trigger.request()
 
     def observe(self, effects: Sequence[Effect], now: float) -> None:
-        """Process a batch of the node's effects."""
-        self._backlog.extend(effect for effect in effects if isinstance(effect, POLICY_EFFECTS))
-        if self._backlog and (self._read_chunk(now) or self._backlog):
+        """Take a batch of the node's effects."""
+        if events := events_to_keep(effects):
+            self._backlog += events
             self._trigger.request()
+            if len(self._backlog) > MAX_BACKLOG and self._evaluation is None:
+                self._read_events(len(self._backlog) - MAX_BACKLOG, now)
 
-    def _read_chunk(self, now: float) -> bool:
-        """Pass the oldest waiting events to the policy, and return whether they call for a decision."""
-        if self._evaluation is not None:
-            return False
-        count = max(min(len(self._backlog), EVENTS_PER_CHUNK), len(self._backlog) - MAX_BACKLOG)
-        return self._reconciler.observe([self._backlog.popleft() for _ in range(count)], now)
+    def _read_events(self, at_most: int, now: float) -> None:
+        """Pass the oldest waiting events to the policy."""
+        self._reconciler.observe(
+            [self._backlog.popleft() for _ in range(min(at_most, len(self._backlog)))], now
+        )
 
     async def _read_backlog(self) -> None:
         """Read the events that are waiting now, so that one decision covers all of them."""
-        for _ in range(0, len(self._backlog), EVENTS_PER_CHUNK):
-            await trio.lowlevel.checkpoint()
-            self._read_chunk(trio.current_time())
+        for first in range(0, len(self._backlog), EVENTS_PER_CHUNK):
+            if first:
+                await trio.lowlevel.checkpoint()
+            self._read_events(EVENTS_PER_CHUNK, trio.current_time())
 
     async def forecast(self, healths: HealthByServer) -> Forecast | None:
         """Return the next change if nothing else happens (a dry run)."""
@@ -176,6 +178,7 @@ class Controller:
             if self._reconciler.has_holds or self._reconciler.needs_health(trio.current_time()):
                 healths = await self._query_healths()
                 answering = await find_accepting(self._addresses_to_probe(self._reconciler.moves))
+                await self._read_backlog()  # events may have arrived meanwhile
             await self._decide(healths, answering)
             await self._pass_on()
             await self._trigger.end_decision(self._reconciler.next_deadline())
@@ -202,12 +205,12 @@ class Controller:
         with self._using_policy():
             step = self._reconciler.commit(await offload(pending.servers, pending.evaluate))
         if step is not None:
+            await offload(len(step.decision.changes), self._events.log_changes, step)
             for listener in self.on_decision:
                 listener(step, now)
             if step.decision.changes:
                 self._reason = _describe(step.decision.changes)
                 self._settled_in = step.decision.settled_in
-                await offload(len(step.decision.changes), self._events.log_changes, step)
         self._events.log_capacity(self._reconciler.full)
         state = self._reconciler.state
         if str(state) != self.state:

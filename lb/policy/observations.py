@@ -5,6 +5,7 @@ decisions are made here.
 """
 
 from collections.abc import Callable, Iterable, Sequence
+from copy import copy
 
 from msgspec.structs import replace
 
@@ -39,15 +40,6 @@ MAX_REPORTERS = 5
 """The maximum number of members that are recorded as having reported a failure."""
 _MEMBER_EVENTS = (MemberJoined, MemberUpdated, MemberLeaving, MemberLeft)
 _SUSPICION_EVENTS = (MemberSuspected, SuspicionRefuted)
-POLICY_EFFECTS = (
-    *_MEMBER_EVENTS,
-    *_SUSPICION_EVENTS,
-    MemberFailed,
-    MemberReaped,
-    PushPullReceived,
-    NameConflict,
-)
-"""The effects that the policy uses. It ignores all others."""
 
 
 class MemberReader:
@@ -118,6 +110,20 @@ class MemberReader:
         observations = [self.observe(member) for member in members]
         self._known = {each.member: self._known[each.member] for each in observations}
         return observations
+
+
+def events_to_keep(effects: Iterable[Effect]) -> list[Effect]:
+    """Return the effects that the policy uses, in a form that can be read later.
+
+    The node goes on changing the member in an effect, so each member is replaced by a copy.
+    """
+    events: list[Effect] = []
+    for effect in effects:
+        if isinstance(effect, (*_MEMBER_EVENTS, MemberFailed)):
+            events.append(replace(effect, member=copy(effect.member)))
+        elif isinstance(effect, (*_SUSPICION_EVENTS, MemberReaped, PushPullReceived, NameConflict)):
+            events.append(effect)
+    return events
 
 
 def fact_of(member: SerfMember) -> MemberFact:

@@ -199,7 +199,7 @@ class Backend(Struct, frozen=True, dict=True):
         ).encode()
 
 
-class Plan(Struct, frozen=True):
+class Plan(Struct, frozen=True, dict=True):
     """The part of the configuration that depends on members: all backends, sorted bytewise by name."""
 
     backends: tuple[Backend, ...]
@@ -213,10 +213,12 @@ class Plan(Struct, frozen=True):
 
     def server(self, key: ServerKey) -> Server | None:
         """Return the server with `key`, or None if the plan does not have it."""
-        for backend in self.backends:
-            if backend.name == key[1]:
-                return backend._by_key.get(key)
-        return None
+        backend = self._by_name.get(key[1])
+        return None if backend is None else backend._by_key.get(key)
+
+    @cached_property
+    def _by_name(self) -> Mapping[str, Backend]:
+        return {backend.name: backend for backend in self.backends}
 
     def select(self, keys: Iterable[ServerKey]) -> frozenset[Server]:
         """Return the servers that have one of `keys`."""

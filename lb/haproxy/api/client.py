@@ -293,10 +293,11 @@ class HAProxy:
         found = await self.master.processes()
         if found.worker is None or (found.old_workers and not await self.reroute_old_workers()):
             raise HAProxyError("a worker does not respond")
-        return [
-            statistics.parse(await self.master.ask(f"@!{worker} {statistics.COMMAND}"))
-            for worker in (found.worker, *found.old_workers)
-        ]
+        return [await self._statistics_of(worker) for worker in (found.worker, *found.old_workers)]
+
+    async def _statistics_of(self, worker: int) -> Mapping[ServerName, statistics.ServerStatistics]:
+        table = await self.master.ask(f"@!{worker} {statistics.COMMAND}")
+        return await offload(table.count("\n"), statistics.parse, table)
 
     async def reroute_old_workers(self) -> bool:
         """Route old workers away from servers that the current worker does not use.
@@ -308,7 +309,7 @@ class HAProxy:
             processes = await self.master.wait_until_reachable(trio.current_time() + REROUTE_TIMEOUT)
             current = await self.runtime.statistics() if processes.old_workers else {}
             for worker in processes.old_workers:
-                old = statistics.parse(await self.master.ask(f"@!{worker} {statistics.COMMAND}"))
+                old = await self._statistics_of(worker)
                 for command in reroute_commands(old, current, worker):
                     await self.master.ask(f"experimental-mode on;@!{worker} {command}")
         except HAProxyError:

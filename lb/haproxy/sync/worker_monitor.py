@@ -18,9 +18,11 @@ from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.api.poller import IDLE_INTERVAL
 from lb.haproxy.api.runtime import WorkerIdentity
+from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.api.statistics import ServerStatistics
 from lb.haproxy.config.parser import ServerName
 from lb.haproxy.sync.admin_states import AdminStates
+from lb.offload import offload
 
 log = logging.getLogger("lb.deploy.deployer")  # the released name
 
@@ -116,10 +118,8 @@ class WorkerMonitor:
         """Give each server its state, delete the removed servers, and return whether HAProxy has obeyed."""
         is_done, failure = False, None
         try:
-            for name, state in (await self._admin_states.reconcile(is_full=is_full)).items():
-                log.info(
-                    "server state set", extra={"event": "lb.server", "server": str(name), "state": state}
-                )
+            changed = await self._admin_states.reconcile(is_full=is_full)
+            await offload(len(changed), _log_states, changed)
             await self._admin_states.delete_removed()
             is_done = True
         except HAProxyError as error:
@@ -130,6 +130,11 @@ class WorkerMonitor:
             log.warning("cannot set drained servers", extra={"reason": failure})
         self._logged_error = failure
         return is_done
+
+
+def _log_states(states: Mapping[ServerName, AdminState]) -> None:
+    for name, state in states.items():
+        log.info("server state set", extra={"event": "lb.server", "server": str(name), "state": state})
 
 
 def _are_all_ready(servers: Mapping[ServerName, ServerStatistics]) -> bool:

@@ -17,7 +17,7 @@ from tests.integration.agent.harness import running
 from tests.support.real_haproxy import HOST
 from tests.support.waiting import eventually_async
 
-MEMBERS = 5 * EVENTS_PER_CHUNK
+MEMBERS = 10 * EVENTS_PER_CHUNK
 PORTS = MAX_INLINE_SERVERS // MEMBERS + 1
 
 
@@ -44,14 +44,14 @@ def joined(number: int) -> MemberJoined:
 
 
 @pytest.mark.trio
-@pytest.mark.parametrize("limit", [MEMBERS, 1], ids=["below the limit", "above the limit"])
+@pytest.mark.parametrize("limit", [MEMBERS, 1], ids=["at the limit", "above the limit"])
 async def test_large_batch_gives_one_plan_and_later_events_are_not_lost(monkeypatch, limit: int) -> None:
     monkeypatch.setattr(controller_module, "MAX_BACKLOG", limit)
     balancer = Sizes()
     controller = Controller(SettleConfig(quiet=0), PlanConfig(), BalancerAdapter(balancer), DecisionTrigger())
     async with running("lb", HOST) as agent, trio.open_nursery() as nursery:
         controller.observe([joined(number) for number in range(MEMBERS)], trio.current_time())
-        assert len(controller._backlog) == min(limit, MEMBERS - EVENTS_PER_CHUNK)
+        assert len(controller._backlog) == limit
         nursery.start_soon(controller.run, agent)
         with trio.fail_after(20):
             while controller._evaluation is None:

@@ -5,8 +5,10 @@ from hashlib import sha256
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gossip.serf.effects import MemberJoined, MemberReaped
 from lb.policy.health import Health
 from lb.policy.inputs import PolicyInputs
+from lb.policy.observations import events_to_keep
 from lb.policy.plan import PlanConfig, Planner, Registration, make_plan
 from lb.policy.server_index import ServerIndex
 from lb.policy.server_set import ServerSet, SettleConfig
@@ -123,3 +125,11 @@ def test_settings_that_change_during_an_evaluation_apply_to_its_plan():
     step = lb.commit(evaluation)
     assert [backend.name for backend in step.after.backends] == ["api", "web"]
     assert [server.member for server in step.after.servers] == ["lb-1", "web-1"]
+
+
+def test_kept_event_shows_its_member_as_it_was():
+    member = node(**BACKEND).members()[0]
+    reaped = MemberReaped(member)
+    joined, other = events_to_keep([MemberJoined(member), object(), reaped])
+    member.become(LEFT, 1.0)
+    assert (joined.member.status, joined.member.tags, other) == (ALIVE, BACKEND, reaped)
