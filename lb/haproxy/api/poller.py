@@ -4,8 +4,8 @@ HAProxy sends no notification when a request arrives or a server changes its sta
 At rest, that is most of what gossip-lb costs. Three rules keep the cost low:
 
 - The tasks share their polls. Each task says how often it needs one, and all tasks receive every sample.
-- Once the worker has shown no activity for `QUIET_TIME`, a response without activity is not parsed and wakes
-  no task, except for one response every `QUIET_TIME`.
+- Once the worker has shown no activity for `QUIET_TIME`, a response without activity is not parsed, and
+  the tasks receive only one sample every `QUIET_TIME`.
 - On a large site, a poll usually asks only for the rows of the backends. These show whether requests have
   arrived, and whether the number of usable servers has changed. The servers of such *active* backends are
   read as often as `ACTIVE_INTERVAL_PER_SERVER` allows. All servers are read as often as
@@ -44,6 +44,8 @@ _ACTIVITY = re.compile(rf"\n(?:Pid: .*|Start_time_sec: .*|{_CELL}{{23}})")
 
 These columns change with each request and each change of a server's state, but not with the clock.
 """
+_CHECK_RESULTS = (f"{statistics.FIRST_CHECK},", "OK,")
+"""The number of these texts changes when a health check has a new result that changes no server's state."""
 _BACKEND = re.compile(rf"\n([^,\n]*+),BACKEND,({_CELL}{{2}}(\d*),{_CELL}{{18}}){_CELL}{{4}}(\d+),")
 """Captures a backend's name, its columns up to ``chkdown``, its ``scur`` and its ``iid``."""
 
@@ -59,7 +61,8 @@ class _Backend(Struct, frozen=True):
 class Sample(Struct, frozen=True, eq=False):
     """The result of one poll. `worker` is None if the poll has failed.
 
-    `servers` is the same object as in the previous sample, unless this poll has read servers.
+    `servers` is the same object as in the previous sample, unless this poll has read servers. The rows
+    of a quiet worker are repeated, including the fields that only follow the clock.
     """
 
     worker: WorkerIdentity | None
@@ -115,7 +118,7 @@ class WorkerPoller:
             return await self._read_all()
         info, table = await self._ask_for_activity(_BACKENDS_COMMAND)
         if self._is_quiet():
-            return None
+            return self._repeat_sample(servers)
         backends = _parse_backends(table)
         active = [
             name for name, each in backends.items() if each.has_sessions or each != self._backends.get(name)
@@ -132,7 +135,7 @@ class WorkerPoller:
         info, table = await self._ask_for_activity(statistics.COMMAND)
         self._servers_read_at = self._all_read_at = self._polled_at
         if self._is_quiet():
-            return None
+            return self._repeat_sample(dict(self._latest.servers))
         sample = Sample(parse_identity(info), await statistics.parse_in_batches(table))
         self._backends = _parse_backends(table)
         return sample
@@ -153,9 +156,12 @@ class WorkerPoller:
         return Sample(self._latest.worker, servers)
 
     def _is_quiet(self) -> bool:
-        """Return whether no task needs a sample of the current poll."""
-        is_recent = self._polled_at < self._sampled_at + QUIET_TIME
-        return is_recent and self._sampled_at > self._active_at + QUIET_TIME and not self._is_urgent()
+        """Return whether the latest sample still describes the worker, and no task needs every poll."""
+        return self._sampled_at > self._active_at + QUIET_TIME and not self._is_urgent()
+
+    def _repeat_sample(self, servers: Mapping[ServerName, ServerStatistics]) -> Sample | None:
+        is_due = self._polled_at >= self._sampled_at + QUIET_TIME
+        return Sample(self._latest.worker, servers) if is_due else None
 
     def _is_urgent(self) -> bool:
         return min(self._intervals) < IDLE_INTERVAL
@@ -163,7 +169,8 @@ class WorkerPoller:
     async def _ask_for_activity(self, command: str) -> tuple[str, str]:
         """Send `command`, note any activity, and return the responses to ``show info`` and ``show stat``."""
         response = await self._socket.ask(f"show info;{command}")
-        activity = hash(tuple(await collect_in_batches(found[0] for found in _ACTIVITY.finditer(response))))
+        rows = await collect_in_batches(found[0] for found in _ACTIVITY.finditer(response))
+        activity = hash((*rows, *map(response.count, _CHECK_RESULTS)))
         if activity != self._activity.get(command):
             self._activity[command], self._active_at = activity, self._polled_at
         info, _, table = response.partition("\n\n")
