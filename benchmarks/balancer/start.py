@@ -11,7 +11,7 @@ from benchmarks.balancer.stacks import Stack
 from benchmarks.comparison.figures import WHOLE_MILLISECONDS
 from tests.e2e.containers.engine import docker
 
-STARTS = 7
+STARTS = 5
 """Containers that are started, one after the other, per run and contender."""
 RUNNING = 2
 """Containers that serve throughout."""
