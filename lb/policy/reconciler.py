@@ -13,7 +13,6 @@ time.
 import math
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from copy import deepcopy
 from functools import partial
 
 from msgspec import Struct
@@ -173,7 +172,7 @@ class Reconciler:
 
     def rehearsal(self, healths: HealthByServer, now: float) -> Callable[[], Forecast | None]:
         """Return a function that predicts the next change (a dry run). It can be called from any thread."""
-        return partial(forecast, deepcopy(self._servers), self._inputs(healths, now), now)
+        return partial(forecast, self._servers.clone(), self._inputs(healths, now), now)
 
     def plan_for(self, members: Iterable[Registration]) -> Plan:
         """Return the plan for the given registrations, without changing anything."""

@@ -7,6 +7,7 @@ address.
 
 from collections import Counter
 from collections.abc import Collection, Hashable, Iterable, Iterator
+from copy import copy
 from typing import Generic, TypeVar
 
 from lb.policy.inputs import PolicyInputs
@@ -57,6 +58,13 @@ class ServerIndex:
     def __len__(self) -> int:
         """Return the number of tracked servers."""
         return len(self._servers)
+
+    def clone(self) -> "ServerIndex":
+        """Return an index with a copy of each server."""
+        clone = ServerIndex()
+        for server in self._servers.values():
+            clone.add(copy(server))
+        return clone
 
     def get(self, key: ServerKey) -> TrackedServer | None:
         """Return the server `key`, if it is tracked."""

@@ -20,6 +20,7 @@ changes.
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
+from copy import copy
 from itertools import chain
 
 from msgspec import Struct
@@ -112,6 +113,12 @@ class ServerSet:
         )  # servers in rotation only because they are the last
         self._deadline = math.inf
         self.ignored = 0  # servers ignored because `max_members` servers were already tracked
+
+    def clone(self) -> "ServerSet":
+        """Return a copy whose decisions do not affect this set. It is meant for a dry run."""
+        clone = copy(self)
+        clone._servers, clone._affected = self._servers.clone(), []
+        return clone
 
     def seed(self, lines: Iterable[Registration], now: float) -> None:
         """Start with the servers that the previous run left in the configuration.
