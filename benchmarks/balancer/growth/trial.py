@@ -17,10 +17,11 @@ from benchmarks.balancer.growth.report import Figures
 from benchmarks.balancer.growth.site import BALANCER, PROXY_PORT, RESPONSE_BODY, SPARE_HOSTS, TIMEOUT, Site
 from benchmarks.comparison.namespace import raise_loopback
 from benchmarks.comparison.proc import cpu_seconds, memory
-from lb.haproxy.api.poller import QUIET_TIME
+from lb.haproxy.api.poller import FULL_INTERVAL_PER_SERVER, QUIET_TIME
 
 MIB = 2**20
-SETTLE_SECONDS = QUIET_TIME + 2
+SETTLE_MARGIN = 3.0
+"""Seconds to wait after gossip-lb should have read the last changes of the arriving servers."""
 REST_SECONDS = 8.0
 """Too short to include gossip-lb's full comparison with HAProxy, which runs every 30 s, in every trial."""
 AFTERMATH_SECONDS = 1.5
@@ -34,7 +35,7 @@ def measure_servers(folder: Path, size: int) -> Figures:
     site = Site(folder, size)
     with StallMeter(site.pid, BALANCER) as arrival:
         site.announce_all()
-        time.sleep(SETTLE_SECONDS)
+        time.sleep(max(QUIET_TIME, FULL_INTERVAL_PER_SERVER * size) + SETTLE_MARGIN)
     rest = _measure_rest(site)
     new_servers = _measure_new_servers(site, rest)
     with StallMeter(site.pid, BALANCER) as outage:
