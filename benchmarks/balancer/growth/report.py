@@ -17,7 +17,6 @@ SERVER_ROWS = {
     "haproxy_rest_cpu": "HAProxy at rest, CPU ms/s",
     "haproxy_memory": "HAProxy's worker at rest, resident MiB",
     "new_server_cpu": "One new server: `gossip-lb` and its child processes, CPU ms",
-    "haproxy_new_server_cpu": "One new server: HAProxy, CPU ms",
     "arrival_stall_cpu": "Longest event-loop stall while all servers arrive, CPU ms",
     "outage_stall_cpu": "Longest event-loop stall with 40% down and the status being read, CPU ms",
     "outage_stall": "Longest event-loop stall with 40% down and the status being read, elapsed ms",

@@ -37,7 +37,7 @@ def measure_servers(folder: Path, size: int) -> Figures:
         site.announce_all()
         time.sleep(max(QUIET_TIME, FULL_INTERVAL_PER_SERVER * size) + SETTLE_MARGIN)
     rest = _measure_rest(site)
-    new_servers = _measure_new_servers(site, rest)
+    new_server_cpu = _measure_new_server(site, rest["rest_cpu"])
     with StallMeter(site.pid, BALANCER) as outage:
         site.kill_fragile_application()
         for _ in range(STATUS_READS):
@@ -45,7 +45,7 @@ def measure_servers(folder: Path, size: int) -> Figures:
             site.read_status()
     return {
         **rest,
-        **new_servers,
+        "new_server_cpu": new_server_cpu,
         "arrival_stall_cpu": arrival.cpu * 1000,
         "outage_stall_cpu": outage.cpu * 1000,
         "outage_stall": outage.elapsed * 1000,
@@ -66,21 +66,18 @@ def _measure_rest(site: Site) -> Figures:
     }
 
 
-def _measure_new_servers(site: Site, rest: Figures) -> Figures:
-    """Return the median CPU time of one new server, beyond what the same time at `rest` would have cost.
+def _measure_new_server(site: Site, rest_cpu: float) -> float:
+    """Return the median CPU milliseconds of one new server, beyond what the same time at rest would cost.
 
-    The median leaves out a periodic task that happens to run meanwhile. HAProxy's figure is imprecise on a
-    large site, where the health checks cost far more than the change.
+    The median leaves out a periodic task that happens to run meanwhile.
     """
-    worker, own, haproxy = site.worker_pid(), [], []
+    costs = []
     for spare in range(SPARE_HOSTS):
-        started, used, haproxy_used = time.monotonic(), cpu_with_children(site.pid), cpu_seconds(worker)
+        started, used = time.monotonic(), cpu_with_children(site.pid)
         site.add_server(spare)
         time.sleep(AFTERMATH_SECONDS)
-        elapsed = time.monotonic() - started
-        own.append((cpu_with_children(site.pid) - used) * 1000 - rest["rest_cpu"] * elapsed)
-        haproxy.append((cpu_seconds(worker) - haproxy_used) * 1000 - rest["haproxy_rest_cpu"] * elapsed)
-    return {"new_server_cpu": median(own), "haproxy_new_server_cpu": median(haproxy)}
+        costs.append((cpu_with_children(site.pid) - used) * 1000 - rest_cpu * (time.monotonic() - started))
+    return median(costs)
 
 
 def measure_routes(folder: Path, count: int) -> Figures:
