@@ -6,6 +6,7 @@ Strings may contain placeholders that are filled in for each program. ``{dir}`` 
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Mapping, Sequence
 from enum import Enum
 
@@ -64,7 +65,7 @@ TYPICAL: Mapping[str, Values] = {
     "lb.master_socket": ("{dir}/m",),
     "lb.admin_socket": ("{dir}/a",),
     "lb.state_file": ("{dir}/state",),
-    "lb.haproxy_binary": ("/usr/sbin/haproxy",),
+    "lb.haproxy_binary": (shutil.which("haproxy") or "haproxy",),
     "lb.validate_command": (("haproxy", "-c", "-q", "-f", "{file}"),),
     "lb.role_tag": ("duty",),
     "lb.role": ("app",),
@@ -76,8 +77,8 @@ TYPICAL: Mapping[str, Values] = {
     "lb.allowed_networks": (("10.99.0.0/16", "fd00::/8"),),
     "haproxy.frontends": (({"name": "site", "binds": ["*:8082"], "backend": "{backend}"},),),
     "haproxy.stats_bind": ("127.0.0.1:8406",),
-    "haproxy.user": ("haproxy",),
-    "haproxy.group": ("haproxy",),
+    "haproxy.user": ("daemon",),
+    "haproxy.group": ("daemon",),
     "haproxy.log": ("stderr format short local0",),
     "haproxy.global_lines": (("maxconn 500",),),
     "haproxy.defaults_lines": (("option http-ignore-probes",),),

@@ -23,10 +23,16 @@ from tests.support.real_haproxy import HAProxySite
 AS_ROOT = pytest.mark.skipif(os.geteuid() != 0, reason="only root can change its user")
 
 
+@pytest.fixture
+def haproxy_user(monkeypatch: pytest.MonkeyPatch) -> str:
+    """An existing user and group in place of ``haproxy``, which only an installed HAProxy package creates."""
+    monkeypatch.setattr(inspection, "NAME", "daemon")
+    return "daemon"
+
+
 @AS_ROOT
-@pytest.mark.haproxy
-def test_haproxy_started_by_root_switches_to_the_haproxy_user(tmp_path: Path) -> None:
-    assert worker_user_and_group(tmp_path / "m.sock", is_started_by_us=True) == ("haproxy", "haproxy")
+def test_haproxy_started_by_root_switches_to_the_haproxy_user(tmp_path: Path, haproxy_user: str) -> None:
+    assert worker_user_and_group(tmp_path / "m.sock", is_started_by_us=True) == (haproxy_user, haproxy_user)
 
 
 def test_user_is_not_switched_if_the_haproxy_user_does_not_exist(
@@ -37,6 +43,7 @@ def test_user_is_not_switched_if_the_haproxy_user_does_not_exist(
 
 
 @AS_ROOT
+@pytest.mark.usefixtures("haproxy_user")
 def test_running_master_that_is_not_root_keeps_its_user(tmp_path: Path) -> None:
     path = tmp_path / "m.sock"
     with socket.socket(socket.AF_UNIX) as listener:
