@@ -23,15 +23,19 @@ from tests.support.waiting import NotReadyError, eventually
 
 MEMBERS = 10
 """The number of members with a service."""
-DEPLOYS = 6
+DEPLOYS = 10
 """Deploys per run, each on another member."""
 BALANCER = "127.9.2.1"
 BALANCER_PORT = 8080
 SERVICE_PORT = 8000
 SETTLE = 2.0
 """Seconds to wait for the broadcasts of the cluster's start to end."""
-DELAY = (0.4, 0.6)
-"""The range of the random delay before each command, in seconds. It spans one gossip interval."""
+DELAY = (0.25, 0.75)
+"""The range of the random delay before each command, in seconds.
+
+It spans one health check interval. A deploy ends with a check, so a narrower range would start every deploy
+at about the same point of that interval.
+"""
 TIMEOUT = 180.0
 FLOOR = "`gossip members`"
 WALL_TIME = Figure("`gossip deploy -- true`, wall time", WHOLE_MILLISECONDS)
