@@ -24,7 +24,7 @@ from gossip.drain.protocol import DRAINED, LAST
 from lb.sim.haproxy import CUT_OFF, STOPPED
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable, Iterable, Mapping
 
     from lb.sim.haproxy import SimulatedRequest
     from lb.sim.servers import ServerProcess, SocketAddress
@@ -104,10 +104,7 @@ class AvailabilityCheck:
             or (each.process.is_running and each.process not in answering)
             for each in gone
         )
-        # If all servers' leaves timed out together, the load balancer cannot know which one survives.
-        has_died |= bool(gone) and all(
-            e.process.released.get(self._balancer) == LAST for e in self._available.values()
-        )
+        has_died |= bool(gone) and self._is_survivor_unknown(gone)
         self._died_at = now if has_died else self._died_at
         for address, each in self._available.items():
             if has_died and not each.serves(now):
@@ -119,6 +116,15 @@ class AvailabilityCheck:
                 and each.expectation is Expectation.WANTED
             ):
                 each.since = min(each.since, now)
+
+    def _is_survivor_unknown(self, gone: Iterable[AvailableServer]) -> bool:
+        """Return whether all servers have been leaving together, so that any of them might have survived.
+
+        A leave times out even if the load balancer has responded that it needs the server.
+        """
+        was_needed = any(each.process.released.get(self._balancer) == LAST for each in gone)
+        responses = (LAST, DRAINED) if was_needed else (LAST,)
+        return all(e.process.released.get(self._balancer) in responses for e in self._available.values())
 
     def is_broken_by(self, request: SimulatedRequest, reason: str, now: float) -> bool:
         """Return whether `request`, which failed for `reason`, could have been answered."""

@@ -17,7 +17,7 @@ from lb.sim.routing import RIGHT_SERVICE
 from lb.sim.servers import ServerProcess
 
 SEEDS = range(9)
-FOUND = (17, 26, 122, 160, 203, 282, 331, 365, 571, 754, 766, 835, 970, 1128, 1398, 1679)
+FOUND = (17, 26, 66, 122, 160, 203, 282, 331, 365, 571, 754, 766, 835, 970, 1128, 1398, 1679)
 """Seeds that once violated an invariant, or that do so when one of the policy's rules is disabled."""
 
 
