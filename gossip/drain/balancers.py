@@ -5,7 +5,7 @@ satisfied. A missing response never counts as consent. A load balancer that has 
 during `RETURN_TIME`, because its HAProxy keeps running and it may only be restarting.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from msgspec.structs import replace
 
@@ -21,6 +21,8 @@ TRANSIT_TIMES = (1.0, 1.0, 2.0, 4.0)
 LEGACY_TIMEOUT = 3.0
 """Seconds for a query to a load balancer of version 1 or 2, which responds one second before the timeout."""
 IDLE_INTERVAL = 0.2
+UNKNOWN = "unknown"
+"""The status of a load balancer that is not in the agent's member list."""
 _LEGACY_QUERIES = {Question.DRAIN: (protocol.DRAIN, 0), Question.USE: (protocol.USE, protocol.USE_VERSION)}
 
 
@@ -70,8 +72,16 @@ class Balancers:
                 self._gone_since.pop(name, None)
                 self.absent.pop(name, None)
             elif now >= self._gone_since.setdefault(name, now) + RETURN_TIME:
-                self.absent[name] = statuses.get(name, "unknown")
+                self.absent[name] = statuses.get(name, UNKNOWN)
         return present
+
+    def note_gone(self, names: Iterable[str]) -> None:
+        """Count load balancers as absent that left or failed before this host's agent could know them."""
+        for name in names:
+            if name not in self.versions:
+                self.versions[name] = protocol.HOLD_VERSION
+                self._gone_since[name] = self._host.now() - RETURN_TIME
+                self.absent[name] = UNKNOWN
 
 
 class Poll:
@@ -124,6 +134,7 @@ class Poll:
             self.reports |= await self._ask_legacy([n for n in names if self._is_legacy(n)])
         except AgentLostError:
             pass  # the caller's next view reconnects
+        self._balancers.note_gone(name for each in self.reports.values() for name in each.gone_balancers)
         if self.pending:
             await self._host.sleep(max(0.0, began + IDLE_INTERVAL - self._host.now()))
 

@@ -25,6 +25,8 @@ MAX_KNOWN_FAILURES = 48
 MAX_REASON = 200
 MAX_BACKENDS = 8
 """Backends in one report. A response has 1,024 bytes."""
+MAX_GONE_BALANCERS = 4
+"""Names in `Report.gone_balancers`."""
 
 
 class Question(StrEnum):
@@ -91,6 +93,7 @@ class Report(Struct, frozen=True, omit_defaults=True):
     waiting: int = 0  # other deploys in these backends that have not started
     has_http_check: bool = False  # whether all the servers have an application-level health check
     counters: Mapping[str, Counters] = {}  # by backend, with `Question.USE`
+    gone_balancers: tuple[str, ...] = ()  # have left or failed, perhaps before the member's agent started
 
 
 Message = TypeVar("Message", HoldRequest, Report)
@@ -109,6 +112,8 @@ def _shortened(message: HoldRequest | Report) -> HoldRequest | Report:
     """Return `message` without its least important detail."""
     if isinstance(message, HoldRequest):
         return replace(message, known_failures=None)
+    if message.gone_balancers:
+        return replace(message, gone_balancers=message.gone_balancers[:-1])
     if message.counters and message.backends:  # the counters name the same backends
         return replace(message, backends=())
     if message.reason:

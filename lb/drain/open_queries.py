@@ -7,8 +7,11 @@ responses that `DrainQueries` returns.
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from gossip.drain import hold_query, protocol
 from gossip.drain.hold_query import HoldRequest
+from gossip.serf.members import MemberStatus
 from gossip.serf.queries import IncomingQuery
 from lb.drain.hold_inquiry import (
     HoldInquiry,
@@ -150,7 +153,18 @@ class DrainQueries:
             report = entry.inquiry.report(entry.request, self._decisions, usage, now, blocker)
             if entry.query is not None and (is_worth_sending(report) or now >= entry.due):
                 is_legacy = entry.query.name == protocol.USE
+                report = replace(report, gone_balancers=self._gone_balancers())
                 yield PendingResponse(
                     [entry.query], legacy_response(report) if is_legacy else hold_query.encode(report)
                 )
                 entry.query = None
+
+    def _gone_balancers(self) -> tuple[str, ...]:
+        """Return the load balancers that have left or failed, the most recent first."""
+        gone = [
+            member
+            for member in self._decisions.members()
+            if member.status in (MemberStatus.FAILED, MemberStatus.LEFT) and protocol.TAG in member.tags
+        ]
+        gone.sort(key=lambda member: member.changed_at, reverse=True)
+        return tuple(member.name for member in gone[: hold_query.MAX_GONE_BALANCERS])

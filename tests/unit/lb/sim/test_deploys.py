@@ -16,7 +16,8 @@ from lb.sim.deploy_invariants import FRESH_CHECK, MAX_UNAVAILABLE, NO_DEADLOCK, 
 from lb.sim.roles import BACKEND, BALANCER, OUTLIVES, POOL
 from tests.unit.lb.sim.test_invariants import play
 
-SEEDS = (2, 5, 8)
+SEEDS = (2, 5, 8, 482)
+"""In 482, an agent restarts while one of two load balancers is cut off, so it never learns of that one."""
 
 
 def site(*commands, servers=3, duration=30.0):
