@@ -1,5 +1,7 @@
 """After a reload, the new configuration takes precedence, and the old worker's runtime state is kept."""
 
+import socket
+from collections.abc import Iterator
 from functools import partial
 from typing import NamedTuple
 
@@ -25,6 +27,17 @@ class ObservedServer(NamedTuple):
     admin: AdminState
     weight: int
     options: tuple[str, ...]  # the TLS setting and the check port
+
+
+@pytest.fixture
+def pending_check() -> Iterator[str]:
+    """Provide the server options for a health check that neither passes nor fails during the test.
+
+    A new worker starts its first checks at once, whatever their interval. This check waits for a TLS
+    handshake that never comes, so the server keeps the state that the state file gave it.
+    """
+    with socket.create_server((HOST, 0)) as listener:
+        yield f"check inter 60s check-ssl verify none port {listener.getsockname()[1]}"
 
 
 async def observe(site: HAProxySite) -> ObservedServer:
@@ -55,7 +68,8 @@ async def after_reload(
 
     def file(lines: str) -> bytes:
         base = site.content({"other": 1}).replace(b"default-server inter 500ms", b"default-server inter 50ms")
-        return base + "".join(f"    {line}\n" for line in lines.split("; ")).encode()
+        added = ("timeout connect 60s", "timeout check 60s", *lines.split("; "))  # for `pending_check`
+        return base + "".join(f"    {line}\n" for line in added).encode()
 
     async with site.running(file(old)):
         for command in commands:
@@ -63,7 +77,6 @@ async def after_reload(
         if must_fail:
             await eventually_async(partial(is_down, site))
         site.config.write_bytes(file(new))
-        # The new worker's first health checks run only after the state has been read.
         await site.haproxy.load_config(file(new), file(before or old), must_reload=True)
         if then is not None:
             await eventually_async(then)
@@ -75,15 +88,22 @@ async def after_reload(
     [
         (f"server s {DEAD} check", f"server s {DEAD}"),
         (f"default-server check; server s {DEAD}", f"server s {DEAD}"),
-        (f"server t {DEAD} check; {TRACKING}", f"server t {DEAD} check inter 60s; {TRACKING}"),
         (f"server s {DEAD} agent-check agent-port 1 agent-inter 50ms check", f"server s {DEAD}"),
     ],
-    ids=["in its line", "for all", "of the tracked one", "by an agent"],
+    ids=["in its line", "for all", "by an agent"],
 )
 @pytest.mark.trio
 async def test_server_whose_check_was_removed_is_no_longer_down(
     site: HAProxySite, old: str, new: str
 ) -> None:
+    assert (await after_reload(site, old, new, must_fail=True)).is_up
+
+
+@pytest.mark.trio
+async def test_server_is_no_longer_down_once_the_check_of_its_tracked_server_changes(
+    site: HAProxySite, pending_check: str
+) -> None:
+    old, new = (f"server t {DEAD} {check}; {TRACKING}" for check in ("check", pending_check))
     assert (await after_reload(site, old, new, must_fail=True)).is_up
 
 
@@ -105,10 +125,13 @@ async def test_server_added_as_drained_is_checked(site: HAProxySite) -> None:
         await eventually_async(partial(is_down, site))
 
 
-@pytest.mark.parametrize("check", ["", " check inter 60s"])
+@pytest.mark.parametrize("has_check", [False, True])
 @pytest.mark.trio
-async def test_disabled_server_serves_once_the_config_enables_it(site: HAProxySite, check: str) -> None:
-    found = await after_reload(site, f"server s {DEAD}{check} disabled", f"server s {DEAD}{check}")
+async def test_disabled_server_serves_once_the_config_enables_it(
+    site: HAProxySite, pending_check: str, has_check: bool
+) -> None:
+    line = f"server s {DEAD} {pending_check if has_check else ''}"
+    found = await after_reload(site, f"{line} disabled", line)
     assert found[:2] == (True, AdminState.READY)
 
 
