@@ -18,7 +18,16 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from gossip.drain.protocol import BALANCER, DRAIN, DRAINED, NOT_MINE, ROLE, TAG
+from gossip.drain.protocol import (
+    BALANCER,
+    DRAIN,
+    DRAINED,
+    NOT_MINE,
+    ROLE,
+    SCRIPT_TIME,
+    TAG,
+    is_script_balancer,
+)
 from gossip.errors import LocalProtocolError
 from gossip.serf.effects import MemberFailed, MemberLeft, QueryAnswered
 from gossip.serf.members import MemberStatus
@@ -41,8 +50,6 @@ LEAVE_TIME = 2.0
 """Seconds of `BUDGET` that are reserved for the leave broadcast."""
 RETURN_TIME = 5.0
 """Seconds for which a load balancer that has left is assumed to be restarting, with HAProxy still serving."""
-SCRIPT_TIME = 3.0
-"""Seconds from the leave broadcast until Serf event handlers on a load balancer have run."""
 
 log = logging.getLogger("gossip.agent")
 
@@ -64,8 +71,8 @@ class LeaveDrain:
         self._returning = {} if TAG in me.tags else self._find_returning(others)
         self._busy: list[str] = []  # load balancers that responded but did not drain the server
         self._done = trio.Event()
-        balancers = {member.name for member in alive if member.tags.get(ROLE) == BALANCER}
-        self._waits_for_scripts = bool(balancers - self._pending) and me.tags.get(ROLE) != BALANCER
+        has_scripts = any(is_script_balancer(member.tags) for member in alive)
+        self._waits_for_scripts = has_scripts and me.tags.get(ROLE) != BALANCER
         self._pending |= self._returning.keys()
 
     @property

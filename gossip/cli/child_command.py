@@ -13,6 +13,7 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 
+from gossip.backoff import Backoff
 from gossip.errors import os_reason
 
 NOT_RUN = 127
@@ -21,7 +22,7 @@ SIGNALLED = 128
 DEPLOY_VARIABLE = "INSIDE_GOSSIP_DEPLOY"
 """The environment variable that gives the command the ID of its deploy."""
 PR_SET_CHILD_SUBREAPER = 36
-MIN_POLL_INTERVAL, MAX_POLL_INTERVAL = 0.001, 0.02
+POLL_BACKOFF = Backoff(0.001, 0.02)
 
 
 class ChildCommand:
@@ -52,10 +53,10 @@ class ChildCommand:
 
     def wait(self, seconds: float) -> int | None:
         """Return the exit code as a shell would, or None if the command is still running after `seconds`."""
-        deadline, interval = time.monotonic() + seconds, MIN_POLL_INTERVAL
+        deadline, polls = time.monotonic() + seconds, 0
         while self._reap() is None and time.monotonic() < deadline:
-            time.sleep(interval)
-            interval = min(2 * interval, MAX_POLL_INTERVAL)
+            polls += 1
+            time.sleep(POLL_BACKOFF.delay(polls))
         return self._exit_code
 
     def terminate(self) -> None:

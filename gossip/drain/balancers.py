@@ -34,13 +34,8 @@ def known_balancers(view: ClusterView) -> dict[str, int]:
 
 def script_balancers(view: ClusterView) -> list[str]:
     """Return the load balancers that follow the cluster with Serf event handlers, and answer no query."""
-    return [
-        member.name
-        for member in view.others
-        if member.status == "alive"
-        and member.tags.get(protocol.ROLE) == protocol.BALANCER
-        and protocol.TAG not in member.tags
-    ]
+    alive = (member for member in view.others if member.status == "alive")
+    return [member.name for member in alive if protocol.is_script_balancer(member.tags)]
 
 
 class Balancers:

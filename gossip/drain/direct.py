@@ -9,7 +9,7 @@ An agent speaks only for itself here. A suspicion or a failure of another member
 
 from collections.abc import Iterable
 
-from gossip.drain.protocol import BALANCER, ROLE, TAG
+from gossip.drain.protocol import TAG, is_script_balancer
 from gossip.serf.effects import Effect, JoinEnded, MemberLeaving, MemberLeft, MemberUpdated
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.node import SerfNode
@@ -44,7 +44,7 @@ def _balancers_among(members: Iterable[SerfMember], own_name: str) -> tuple[str,
     return tuple(
         member.name
         for member in members
-        if (TAG in member.tags or member.tags.get(ROLE) == BALANCER)
+        if (TAG in member.tags or is_script_balancer(member.tags))
         and member.status in (MemberStatus.ALIVE, MemberStatus.LEAVING)
         and member.name != own_name
     )[:MAX_RECIPIENTS]

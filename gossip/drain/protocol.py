@@ -22,6 +22,8 @@ USE_VERSION, HOLD_VERSION = 2, 3
 VERSION = str(HOLD_VERSION)
 """The value of `TAG` for a load balancer of this release."""
 ROLE, BALANCER = "role", "lb"
+SCRIPT_TIME = 3.0
+"""Seconds that a load balancer with Serf event handlers needs to follow a change."""
 
 DRAIN = "lb-drain"
 """Answered as soon as the servers have no request left, or just before the query times out."""
@@ -67,6 +69,11 @@ def version_of(tags: Mapping[str, str]) -> int | None:
     """Return the version of this protocol that a member announces, or None if it is not a load balancer."""
     digits = re.match(r"[0-9]{1,9}", tags.get(TAG, ""))
     return int(digits[0]) if digits else None
+
+
+def is_script_balancer(tags: Mapping[str, str]) -> bool:
+    """Return whether a member is a load balancer that answers no query, such as Serf with event handlers."""
+    return tags.get(ROLE) == BALANCER and TAG not in tags
 
 
 def out_name(tag: str) -> str:

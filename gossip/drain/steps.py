@@ -10,11 +10,9 @@ from gossip.drain.holds import Hold, Kind, Phase, Target, advertised, holds_in
 from gossip.drain.host import ClusterView, DeployHost
 from gossip.drain.outcome import DeployOutcome, Options, Result, RolloutError
 from gossip.drain.own_hold import OwnHold, has_room
-from gossip.drain.protocol import HOLD_VERSION, USE_VERSION
+from gossip.drain.protocol import HOLD_VERSION, SCRIPT_TIME, USE_VERSION
 from gossip.drain.targets import choose_targets, endpoints, no_such_service
 
-SCRIPT_TIME = 3.0
-"""Seconds that a load balancer with Serf event handlers needs to follow a change."""
 YIELD_AFTER = 3.0
 """Seconds for which a host may block others while its own server cannot be spared."""
 MIN_YIELD, MAX_YIELD = 1.0, 5.0

@@ -5,6 +5,7 @@ responses that `DrainQueries` returns.
 """
 
 from collections.abc import Iterable
+from functools import cache
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -149,14 +150,15 @@ class DrainQueries:
                 yield PendingResponse(queries, payload, leave)
 
     def _report(self, usage: Usage | None, now: float, blocker: str) -> Iterable[PendingResponse]:
+        gone_balancers = cache(self._gone_balancers)  # reads all members, so at most once per poll
         for entry in self._asking:
             report = entry.inquiry.report(entry.request, self._decisions, usage, now, blocker)
             if entry.query is not None and (is_worth_sending(report) or now >= entry.due):
-                is_legacy = entry.query.name == protocol.USE
-                report = replace(report, gone_balancers=self._gone_balancers())
-                yield PendingResponse(
-                    [entry.query], legacy_response(report) if is_legacy else hold_query.encode(report)
-                )
+                if entry.query.name == protocol.USE:
+                    payload = legacy_response(report)
+                else:
+                    payload = hold_query.encode(replace(report, gone_balancers=gone_balancers()))
+                yield PendingResponse([entry.query], payload)
                 entry.query = None
 
     def _gone_balancers(self) -> tuple[str, ...]:

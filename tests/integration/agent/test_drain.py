@@ -6,8 +6,8 @@ from functools import partial
 import pytest
 import trio
 
-from gossip.agent.leave_drain import BUDGET, RETURN_TIME, SCRIPT_TIME
-from gossip.drain.protocol import CUT, DRAIN, DRAINED, TAG
+from gossip.agent.leave_drain import BUDGET, RETURN_TIME
+from gossip.drain.protocol import CUT, DRAIN, DRAINED, SCRIPT_TIME, TAG
 from gossip.serf.members import MemberStatus
 from gossip.serf.queries import QueryRequest
 from gossip.swim.config import SwimConfig
