@@ -21,7 +21,7 @@ from gossip.settings.setting import Implied, Setting, Words
 from lb.haproxy.api.client import Sockets
 from lb.haproxy.config.parser import sections
 from lb.haproxy.files.config_file import MAX_CONFIG_BYTES
-from lb.haproxy.files.external_edit import OnForeignEdit
+from lb.haproxy.files.edit_backup import OnForeignEdit
 from lb.haproxy.process.inspection import (
     environment,
     files_read_by,

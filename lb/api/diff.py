@@ -3,7 +3,7 @@
 import re
 from difflib import unified_diff
 
-from lb.haproxy.files.external_edit import MAX_COMPARED_LINES
+from lb.haproxy.files.edit_backup import MAX_COMPARED_LINES
 
 _DIGEST = re.compile(rb"^([ \t]*setenv \w+|# digest|# backends) [0-9a-f]{64}$", re.MULTILINE)
 

@@ -31,7 +31,7 @@ from lb.haproxy.api.command_socket import NotListeningError
 from lb.haproxy.config.user_config import UserConfig
 from lb.haproxy.failover.hung_servers import why_failover_is_limited
 from lb.haproxy.files.config_file import ConfigFile
-from lb.haproxy.files.external_edit import OnForeignEdit
+from lb.haproxy.files.edit_backup import OnForeignEdit
 from lb.haproxy.files.lock import LockedError
 from lb.haproxy.files.origin import FileOnDisk, FileOrigin, read_from_disk
 from lb.haproxy.process.descriptor_limit import check_descriptor_limit

@@ -27,7 +27,7 @@ from lb.haproxy.config.includes import FileSet, read_file_set
 from lb.haproxy.config.managed_block import extract_managed_lines, has_managed_block
 from lb.haproxy.files.config_file import MAX_CONFIG_BYTES
 from lb.haproxy.files.directory import SwapError
-from lb.haproxy.files.external_edit import OnForeignEdit, back_up_edit
+from lb.haproxy.files.edit_backup import OnForeignEdit, back_up_edit
 from lb.haproxy.process.inspection import running_master, shares_network_namespace
 from lb.haproxy.process.port_check import find_unbindable
 from lb.haproxy.sync.applier import ConfigApplier

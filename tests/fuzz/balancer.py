@@ -14,7 +14,7 @@ from lb.haproxy.api.state_file import build_state_file
 from lb.haproxy.config import bind, parser
 from lb.haproxy.config.managed_block import blank_managed_lines, remove_managed_blocks, unmark_blocks
 from lb.haproxy.config.user_config import UserConfig
-from lb.haproxy.files.external_edit import compare
+from lb.haproxy.files.edit_backup import compare
 from lb.haproxy.files.history import LOG_NAME, History
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import RenderConfig

@@ -1,4 +1,4 @@
-"""Detects manual edits of haproxy.cfg; `lb.haproxy.files.external_edit` backs them up and logs them.
+"""Detects manual edits of haproxy.cfg; `lb.haproxy.files.edit_backup` backs them up and logs them.
 
 gossip-lb writes haproxy.cfg only through `ChangeDetector.swap`, so the detector always knows which content to
 expect. Any other content is a *manual edit*, whether an operator or another program wrote it. The detector
@@ -19,7 +19,7 @@ from gossip.errors import ConfigError
 from lb.haproxy.config.managed_block import has_managed_block, remove_managed_blocks
 from lb.haproxy.files.config_file import ConfigFile, Swapped
 from lb.haproxy.files.directory import SwapError
-from lb.haproxy.files.external_edit import RUNTIME, back_up_edit
+from lb.haproxy.files.edit_backup import RUNTIME, back_up_edit
 from lb.haproxy.files.origin import FileOnDisk
 
 log = logging.getLogger("lb.deploy.custody")  # the released name

@@ -21,7 +21,7 @@ from enum import Enum, auto
 
 from msgspec import Struct
 
-from lb.haproxy.files.external_edit import OnForeignEdit
+from lb.haproxy.files.edit_backup import OnForeignEdit
 from lb.haproxy.sync.change_detector import ChangeKind, ExternalChange
 from lb.haproxy.sync.running_config import Mismatch
 from lb.haproxy.sync.runtime_update import Mode, ServerUpdate

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from lb.haproxy.config.parser import ServerName
-from lb.haproxy.files.external_edit import MAX_DIFF_LINE, MAX_DIFF_LINES, OnForeignEdit, compare
+from lb.haproxy.files.edit_backup import MAX_DIFF_LINE, MAX_DIFF_LINES, OnForeignEdit, compare
 from lb.haproxy.sync.applier import ApplierSettings, DesiredConfig
 from lb.haproxy.sync.worker_record import RECORD_NAME, START_MARGIN, read_record, started_after_change
 from tests.integration.lb.log_events import logged

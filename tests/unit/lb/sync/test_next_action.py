@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from lb.haproxy.api.runtime import WorkerIdentity
 from lb.haproxy.api.server_commands import ServerChange
-from lb.haproxy.files.external_edit import OnForeignEdit
+from lb.haproxy.files.edit_backup import OnForeignEdit
 from lb.haproxy.sync.change_detector import ChangeKind, ExternalChange
 from lb.haproxy.sync.next_action import (
     MAX_UPDATES,
