@@ -169,7 +169,7 @@ class ActionExecutor:
             cluster.schedule.at(at, partial(self._start_again, host, host.life, act.snapshot))
 
     def _start_again(self, host: Host, life: int, snapshot: bool) -> None:
-        # A `Move` has replaced the host in the meantime.
+        # A `Move` action may have replaced the host since it crashed.
         is_replaced = self._cluster.hosts[host.name] is not host
         if host.life == life and host.node is None and not is_replaced:
             self._cluster.restart(host, snapshot=snapshot)

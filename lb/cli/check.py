@@ -1,8 +1,9 @@
 """``gossip-lb check``: check each prerequisite for running a load balancer.
 
-The check does not modify haproxy.cfg or HAProxy. It locks the directory as a run does, which leaves the lock
-file behind and removes the half-written files of a killed run. If gossip-lb is running, it holds the lock,
-and the check reports that instead.
+The check does not modify haproxy.cfg or HAProxy. Like ``gossip-lb run``, it locks the directory of
+haproxy.cfg. This has two side effects: the lock file stays behind, and any half-written files that a killed
+gossip-lb left there are removed. If a running gossip-lb already holds the lock, the check reports that
+process and does not test the directory.
 """
 
 import os
@@ -81,7 +82,9 @@ def _run_checks_with_https(config: LbConfig) -> Iterator[CheckResult]:
     if not config.https.certificates:
         yield from _run_checks(config, None)
         return
-    with TemporaryDirectory() as directory:  # a running gossip-lb owns the real copies of the certificates
+    # `HttpsFiles` copies the certificates into a directory. Use a temporary one, because a running gossip-lb
+    # manages the copies that HAProxy reads.
+    with TemporaryDirectory() as directory:
         try:
             files = HttpsFiles(config.https, Path(directory))
         except GossipError as error:
@@ -142,7 +145,7 @@ def _run_checks(config: LbConfig, https: Https | None) -> Iterator[CheckResult]:
 def _try_health_checks(
     config: LbConfig, haproxy: HAProxy, renderer: ConfigRenderer | None, rendered: bytes | None
 ) -> Iterator[CheckResult]:
-    """Send the health checks of the settings to the servers that the running HAProxy has."""
+    """Try the configured health checks on the running HAProxy's servers."""
     if rendered is not None and isinstance(renderer, Renderer):
         servers, _ = trio.run(_try_request, haproxy.runtime.statistics)
         yield from try_health_checks(config, rendered, servers or {})

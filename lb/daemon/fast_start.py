@@ -1,7 +1,8 @@
 """Starts HAProxy before most of gossip-lb is imported, if nothing has changed since the previous run.
 
-After a reboot, or in a container that runs ``gossip-lb run --start-haproxy``, requests would otherwise wait
-for Python's imports and for an agent that may not have an address yet.
+This matters after a reboot, and in a container that runs ``gossip-lb run --start-haproxy``. Without the early
+start, HAProxy could not serve requests until Python had finished its imports and the gossip agent had
+started. The agent may itself have to wait for a network address.
 
 Each run saves its HAProxy command line in ``.lb.start``, with a digest of everything that could affect that
 command. If the digest still matches and haproxy.cfg equals the last known good file, the next run starts
@@ -55,7 +56,10 @@ def digest_settings(flags: Mapping[str, object], config_file: Path | None) -> st
 
 
 def save_start(start: Start, target: Path) -> None:
-    """Save `start` next to `target`. Errors are ignored: the next run then only starts HAProxy later."""
+    """Save `start` next to `target`.
+
+    Errors are ignored, because their only effect is that the next run cannot start HAProxy early.
+    """
     with suppress(OSError):
         replace_file(target.with_name(START_NAME), msgspec.json.encode(start), prefix=f"{START_NAME}.")
 
@@ -78,7 +82,10 @@ def start_early(flags: Mapping[str, object], config_file: Path | None) -> None:
 
 
 def read_start(path: Path) -> Start | None:
-    """Return the saved `Start`, or None if another user could have written it: it contains a command."""
+    """Return the saved `Start`, or None if another user could have written the file.
+
+    Such a file cannot be trusted, because gossip-lb runs the command in it.
+    """
     found = path.lstat()
     is_trusted = found.st_uid == os.geteuid() and not found.st_mode & WRITE_PERMISSION_BITS & ~stat.S_IWUSR
     return load(path, Start, MAX_START_BYTES) if is_trusted else None

@@ -1,8 +1,9 @@
 """The load balancer on one simulated host. It runs the real policy on virtual time.
 
-Every host that starts with the tag ``role=lb`` has a load balancer. Its `Reconciler` receives the effects of
-the host's own gossip node and is woken by the simulator's clock. Its server list survives a restart, as
-haproxy.cfg does. It controls a simulated HAProxy (`lb.sim.haproxy`), to which clients send requests.
+Every host that starts with the tag ``role=lb`` has a load balancer. The load balancer's `Reconciler`
+receives the output ("effects") of the host's own gossip node, such as member events, and is woken by the
+simulator's clock. The load balancer's server list survives a restart, as haproxy.cfg does. The load balancer
+controls a simulated HAProxy (`lb.sim.haproxy`), to which clients send requests.
 
 Unless the scenario has operator commands (`lb.sim.actions`), a load balancer only observes: the cluster
 behaves the same with and without it. `lb.sim.change_invariants` checks each configuration change, and
@@ -57,7 +58,10 @@ SETTLE = SettleConfig()
 FROZEN_POLL_INTERVAL = 0.25
 """Seconds between checks of whether a frozen host is running again."""
 WATCH_INTERVAL = 1.0
-"""Seconds until drains are applied to a worker that was started externally (see `lb.haproxy.sync`)."""
+"""Seconds from the start of a new HAProxy worker until the load balancer drains its servers again.
+
+This models the time that `lb.haproxy.sync` needs to notice a worker that was started externally.
+"""
 
 
 class Leave:
@@ -215,7 +219,7 @@ class SimulatedBalancer:
         self._arm(self._cluster.now + (lb.next_deadline() - now))
 
     def _local_time(self, host: Host) -> float:
-        # `host.local_time` would work, but an observer must not change anything.
+        # Do not call `host.local_time`: it updates `host.last_now`, and a load balancer only observes.
         self._clock = max(self._clock, host.last_now, self._cluster.now + host.offset)
         return self._clock
 
@@ -299,7 +303,8 @@ class SimulatedBalancer:
         member = self._host.node.member(process.owner) if self._host.node is not None else None
         if member is not None and any(hold.forbids_traffic for hold in holds_in(member.tags)):
             return True
-        # A load balancer that is stopped, or has yet to hear of the member, cannot end the maintenance.
+        # A server that a deploy put into HAProxy's maintenance mode stays there while the load balancer is
+        # stopped, or does not yet know that the member is alive.
         return (member is None or member.status is not MemberStatus.ALIVE) and self.haproxy.is_disabled(
             process.owner
         )
@@ -355,4 +360,4 @@ def _registration_of(server: Server) -> Registration:
 
 
 def _ignore(_problem: Rejection | MappedName) -> None:
-    """Discard a rejection or rename. A simulated load balancer does not log them."""
+    """Ignore a report of a rejected member or a substituted name. The simulation does not log these."""

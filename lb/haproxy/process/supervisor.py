@@ -2,8 +2,8 @@
 
 The supervisor looks for a running HAProxy before it starts a new one:
 
-1. If the process record names a live process, a previous run of gossip-lb started that process. The
-   supervisor adopts it and may stop it later.
+1. gossip-lb records in a file (`ProcessRecord`) which HAProxy process it has started. If the process that a
+   previous run recorded is still alive, the supervisor adopts it and may stop it later.
 2. Otherwise, if a master responds on the master socket, that HAProxy was started externally. The supervisor
    adopts it but never stops it. If it exits, its own service manager has `EXTERNAL_RESTART_GRACE` seconds to
    restart it.
@@ -55,8 +55,9 @@ class ConflictingHAProxyError(HAProxyError):
 
 
 class Supervisor:
-    """Keeps `command`, which loads `config`, running for as long as `run` is running.
+    """Keeps HAProxy running until the `run` method is cancelled.
 
+    `command` is the command line that starts HAProxy, and `config` is the file that this command loads.
     `record` stores which HAProxy process gossip-lb started. `stop_timeout` is the number of seconds that
     requests in flight have to finish when HAProxy is stopped. `prepare` is called before each start.
     `on_exit` is called each time the supervised master exits unexpectedly.
@@ -98,7 +99,9 @@ class Supervisor:
         self._on_exit = on_exit
         self._process: Process | None = None
         self._has_searched = False
-        self.last_alert = ""  # the first alert of the master's latest burst; the later alerts are summaries
+        # The master logs several alerts in a row for one failure. This is the first alert of the latest
+        # failure, because the alerts that follow it are only summaries.
+        self.last_alert = ""
         self._alerting = False
         self._log_levels = LogLevels()
         self.is_adopted = False
@@ -234,7 +237,10 @@ class Supervisor:
         return master_process.attach(process, is_ours=False)
 
     def _master_timeout(self) -> float:
-        """Return how long to wait for the master: only on the first search, and only if one may exist."""
+        """Return how many seconds to wait for the master to respond.
+
+        The result is 0, except on the first search if the master socket exists and no process is recorded.
+        """
         is_unknown = not self._has_searched and not self._record.path.exists()
         return STARTUP_MASTER_TIMEOUT if is_unknown and self._master.path.exists() else 0.0
 

@@ -1,4 +1,4 @@
-"""Renders a plan as haproxy.cfg, using a Jinja2 template.
+"""Renders a plan (the backends and their servers) as haproxy.cfg, using a Jinja2 template.
 
 The same plan and template always give the same bytes: the output does not depend on the clock, the host name
 or dict order. The file contains its own digest in a ``setenv LB_DIGEST`` line, so that gossip-lb can query
@@ -94,7 +94,8 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     sticky_cookie: str = ""  # name of the cookie for session persistence; "" for none
     retry_non_idempotent: bool = False
     hard_stop_after: str = "5m"
-    # The built-in template omits the default value, because this option closes connections that are in use.
+    # The built-in template writes ``close-spread-time`` only if this value is not the default, because that
+    # option makes each reload close connections that clients are about to reuse.
     close_spread_time: str = "30s"
     timeout_connect: str = "500ms"
     timeout_client: str = "30s"
@@ -189,7 +190,8 @@ class Renderer:
         )
         self._config, self._text = config, text
         self._is_built_in = template is None or template == default_template()
-        self._frame: tuple[Plan, Frame] | None = None  # and the plan without servers that it was made for
+        # A cache of the built-in template's output: a plan without its servers, and the frame for that plan.
+        self._frame: tuple[Plan, Frame] | None = None
         try:
             self._template = environment.from_string(text)
         except TemplateSyntaxError as error:
@@ -334,7 +336,8 @@ def refuse_unsafe(value: object) -> str:
     if type(value) is str and _SAFE.fullmatch(value):
         return value
     raise ValueError(
-        f"{value!a:.80} may not be printed: only numbers and words without quotes, spaces, $ ; #"
+        f"{value!a:.80} may not be printed: a template may print only integers, and words that contain "
+        "no quotes, spaces, '$', ';' or '#'"
     )
 
 
@@ -343,14 +346,15 @@ def _check_support(config: RenderConfig, template: str) -> None:
     route_variables = ("route_lookup", "route_table") if "route_lookup" in template else ("config.routes",)
     if config.routes and not all(variable in template for variable in route_variables):
         raise ConfigError(
-            "routes have no effect on the template: print route_lookup and route_table as "
-            "'gossip-lb template' does, or remove the routes"
+            "routes have no effect on the template: use route_lookup and route_table in your template "
+            "(see 'gossip-lb template' for an example), or remove the routes"
         )
     needed = [("[lb.https]", "frontend.rules")] if config.https else []
     if config.timeout_tunnel != DEFAULT_TUNNEL_TIMEOUT:
         needed.append(("timeout_tunnel", "config.timeout_tunnel"))
     for name, settings in config.backend.items():
-        # health_check_host may come from a route, so it does not show that the operator expects an effect.
+        # Skip health_check_host: gossip-lb may have derived it from a route, so the operator may never have
+        # set it.
         keys = to_builtins(replace(settings, max_unavailable=None, health_check_host=None))
         needed += [
             (f"{key} in [lb.backend.{name}]", "backend.timeouts" if "timeout" in key else f"backend.{key}")
@@ -359,8 +363,8 @@ def _check_support(config: RenderConfig, template: str) -> None:
     for setting, variable in needed:
         if variable not in template:
             raise ConfigError(
-                f"{setting} has no effect on the template: print {variable} as 'gossip-lb template' does, "
-                "or remove the setting"
+                f"{setting} has no effect on the template: use {variable} in your template "
+                "(see 'gossip-lb template' for an example), or remove the setting"
             )
 
 
@@ -381,7 +385,10 @@ def _frontend_variables(config: RenderConfig, frontend: Frontend) -> dict[str, o
 
 
 def _frontend_names(names: Sequence[str], backends: Set[str]) -> list[str]:
-    """Return `names`, with a suffix on each that is also a backend name. HAProxy 3.3 rejects duplicates."""
+    """Return the frontend `names`, adding a suffix to any name that a backend also has.
+
+    HAProxy 3.3 rejects a frontend and a backend with the same name.
+    """
     taken = {*names, *backends}
     found = []
     for name in names:
@@ -408,8 +415,8 @@ def _check_frontends(frontends: tuple[Frontend, ...]) -> None:
             address, _, options = bind.partition(" ")
             if not is_bind(address) or UNPRINTABLE.search(options) or "#" in options:
                 raise ConfigError(
-                    f"bind {bind!r:.80}: write it like *:80, 127.0.0.1:8080 or [::]:80, then options of "
-                    "HAProxy's bind"
+                    f"bind {bind!r:.80}: write it like *:80, 127.0.0.1:8080 or [::]:80, optionally "
+                    "followed by HAProxy bind options"
                 )
 
 
