@@ -245,7 +245,8 @@ class HAProxy:
     async def describe_server_mismatch(self, content: bytes, backends: Collection[str] | None = None) -> str:
         """Describe how the worker's servers differ from the servers in `content`. Return "" if they match.
 
-        With `backends`, a partial read is enough to find a match (see `lb.haproxy.api.server_table`).
+        If `backends` is given, the first comparison uses cached data for other backends where possible (see
+        `lb.haproxy.api.server_table`). If it finds a difference, all backends are read and compared again.
 
         Raises:
             HAProxyError: the worker does not respond.
@@ -285,7 +286,8 @@ class HAProxy:
     async def statistics_of_all_workers(self) -> list[Mapping[ServerName, statistics.ServerStatistics]]:
         """Return the statistics of the current worker, followed by those of the old workers.
 
-        The old workers are rerouted first, so their requests in flight are the last ones at a drained server.
+        This first routes the old workers away from drained servers. An old worker therefore sends a drained
+        server no more requests than the ones that these statistics show as in flight.
 
         Raises:
             HAProxyError: a worker does not respond.
@@ -293,11 +295,20 @@ class HAProxy:
         found = await self.master.processes()
         if found.worker is None or (found.old_workers and not await self.reroute_old_workers()):
             raise HAProxyError("a worker does not respond")
-        return [await self._statistics_of(worker) for worker in (found.worker, *found.old_workers)]
+        current = await self._statistics_of(found.worker)
+        return [current, *[await self._statistics_of(old, may_have_exited=True) for old in found.old_workers]]
 
-    async def _statistics_of(self, worker: int) -> Mapping[ServerName, statistics.ServerStatistics]:
-        table = await self.master.ask(f"@!{worker} {statistics.COMMAND}")
-        return await offload(table.count("\n"), statistics.parse, table)
+    async def _statistics_of(
+        self, worker: int, *, may_have_exited: bool = False
+    ) -> Mapping[ServerName, statistics.ServerStatistics]:
+        """Ask `worker` through the master. A reload of the master can cut the response off at any point."""
+        response = await self.master.ask(f"@!{worker} {statistics.COMMAND}")
+        is_table = response.startswith("#")
+        if may_have_exited and response and not is_table:  # the master says that it cannot reach the worker
+            return {}
+        if not (is_table and response.endswith("\n\n")):
+            raise UnreachableError(f"haproxy's worker {worker} did not send its complete statistics")
+        return await statistics.parse_in_batches(response)
 
     async def reroute_old_workers(self) -> bool:
         """Route old workers away from servers that the current worker does not use.
@@ -309,7 +320,7 @@ class HAProxy:
             processes = await self.master.wait_until_reachable(trio.current_time() + REROUTE_TIMEOUT)
             current = await self.runtime.statistics() if processes.old_workers else {}
             for worker in processes.old_workers:
-                old = await self._statistics_of(worker)
+                old = await self._statistics_of(worker, may_have_exited=True)
                 for command in reroute_commands(old, current, worker):
                     await self.master.ask(f"experimental-mode on;@!{worker} {command}")
         except HAProxyError:

@@ -112,17 +112,12 @@ async def ask(socket: CommandSocket) -> Mapping[ServerName, ServerStatistics]:
     return await parse_in_batches(await socket.ask(COMMAND))
 
 
-def parse(table: str) -> Mapping[ServerName, ServerStatistics]:
-    """Parse the response to ``show stat``.
+async def parse_in_batches(table: str) -> Mapping[ServerName, ServerStatistics]:
+    """Parse the response to ``show stat``, without blocking the event loop for a long table.
 
     Raises:
         HAProxyError: the response is not a statistics table.
     """
-    return _servers(_parse_rows(table))
-
-
-async def parse_in_batches(table: str) -> Mapping[ServerName, ServerStatistics]:
-    """Do what `parse` does, without blocking the event loop for a long table."""
     return _servers(await collect_in_batches(_parse_rows(table)))
 
 
@@ -137,7 +132,7 @@ class _Row(Struct, frozen=True, gc=False):
 def _parse_rows(table: str) -> Iterator[_Row]:
     lines = (line[0] for line in _LINE.finditer(table))
     header, first = next(lines, ""), next(lines, None)
-    if first is None:  # includes the master's one-line response for a worker that has just exited
+    if first is None:
         return
     index_of = {column: position for position, column in enumerate(header.removeprefix("# ").split(","))}
     try:

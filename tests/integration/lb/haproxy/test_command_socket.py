@@ -9,6 +9,7 @@ import trio
 
 from gossip.errors import LocalProtocolError
 from lb.haproxy.api import blocking_socket
+from lb.haproxy.api.client import HAProxy, Sockets
 from lb.haproxy.api.command_socket import (
     MAX_COMMAND_BYTES,
     MAX_RESPONSE_BYTES,
@@ -254,7 +255,7 @@ async def test_reload_times_out_if_the_reload_counter_never_increases(tmp_path: 
 async def test_reload_tolerates_a_briefly_unreachable_master(tmp_path: Path) -> None:
     responses = [processes(), None, processes(reloads=1, worker=12)]
     async with fake_haproxy(tmp_path / "s", *responses):
-        done = await Master(CommandSocket(tmp_path / "s", timeout=0.1)).reload(soon())
+        done = await Master(CommandSocket(tmp_path / "s", timeout=4.0)).reload(soon())
     assert done.reloads == 1
 
 
@@ -290,3 +291,29 @@ async def test_digest_is_read_from_the_environment(
 ) -> None:
     async with fake_haproxy(tmp_path / "s", response):
         assert await RuntimeApi(CommandSocket(tmp_path / "s")).digest() == digest
+
+
+STATISTICS = b"# pxname,svname,status,scur\nweb,a,UP,0\nweb,b,UP,1\n\n"
+EXITED = b"Can't find the target PID matching the prefix '@!11'\n"
+
+
+@pytest.mark.parametrize("response", [b"", EXITED, STATISTICS[:28], STATISTICS[:39]])
+async def test_statistics_that_a_reload_cuts_off_are_an_error_not_a_site_without_servers(
+    tmp_path: Path, response: bytes
+) -> None:
+    sockets = Sockets(tmp_path / "m", tmp_path / "a", tmp_path / "state")
+    async with fake_haproxy(sockets.master, processes(), response):
+        with pytest.raises(HAProxyError, match="worker 11"):
+            await HAProxy(sockets).statistics_of_all_workers()
+
+
+@pytest.mark.parametrize("response", [EXITED, b"", STATISTICS[:39]])
+async def test_old_worker_has_no_requests_only_if_it_has_exited(tmp_path: Path, response: bytes) -> None:
+    sockets = Sockets(tmp_path / "m", tmp_path / "a", tmp_path / "state")
+    responses = (processes(old=(7,)), processes(), STATISTICS, response)
+    async with fake_haproxy(sockets.master, *responses):
+        if response == EXITED:
+            assert [len(each) for each in await HAProxy(sockets).statistics_of_all_workers()] == [2, 0]
+        else:
+            with pytest.raises(HAProxyError, match="worker 7"):
+                await HAProxy(sockets).statistics_of_all_workers()

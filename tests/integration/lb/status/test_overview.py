@@ -1,9 +1,10 @@
 """The balancer beside its agent: on the API and in the metrics."""
 
 import pytest
+import trio
 
 from lb.haproxy.api.command_socket import HAProxyError
-from lb.haproxy.api.statistics import ServerStatistics, parse
+from lb.haproxy.api.statistics import ServerStatistics, parse_in_batches
 from lb.haproxy.config.parser import ServerName
 from tests.support.lb_cluster import TIMEOUT, balanced_site
 from tests.support.urls import urlopen
@@ -36,10 +37,10 @@ def test_a_server_is_shown_as_gossip_and_as_haproxy_see_it_and_why_it_is_held(tm
 
 def test_statistics_are_read_by_the_names_of_their_columns():
     table = "# pxname,svname,qcur,scur,status,\nweb,a,0,3,UP 1/3,\n\n"
-    assert parse(table) == {ServerName("web", "a"): ServerStatistics("UP 1/3", 3)}
+    assert trio.run(parse_in_batches, table) == {ServerName("web", "a"): ServerStatistics("UP 1/3", 3)}
 
 
 @pytest.mark.parametrize("table", ["# pxname,svname\nweb,a\n", "# pxname,svname,scur,status\nweb,a,x,UP\n"])
 def test_another_answer_is_refused(table):
     with pytest.raises(HAProxyError, match="not a table"):
-        parse(table)
+        trio.run(parse_in_batches, table)
