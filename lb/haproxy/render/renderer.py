@@ -26,7 +26,15 @@ from lb.haproxy.config.parser import BLANK_DIGEST, count_digests, set_digest
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.built_in_frame import Frame, placeholder_server, server_variables
 from lb.haproxy.render.https import Https, check_trusted_proxies, forwarding_rules
-from lb.haproxy.render.routes import NO_ROUTE, Route, route_lookup, route_rules, route_table
+from lb.haproxy.render.routes import (
+    NO_ROUTE,
+    Route,
+    has_restricted_socket,
+    linear_lookup,
+    route_lookup,
+    route_rules,
+    route_table,
+)
 from lb.haproxy.render.values import (
     UNPRINTABLE,
     check_balance,
@@ -264,14 +272,16 @@ class Renderer:
             {**_frontend_variables(self._config, frontend), "name": name}
             for frontend, name in zip(self._config.frontends, names, strict=True)
         ]
+        routes = self._config.routes
+        uses_map = not has_restricted_socket("\n".join((self._text, *self._config.global_lines)))
         try:
             return self._template.render(
                 config={**self._variables, "frontends": frontends},
                 stats_name=stats_name,
                 no_route=NO_ROUTE,
-                route_rules=route_rules(self._config.routes),
-                route_lookup=route_lookup(self._config.routes),
-                route_table=route_table(self._config.routes),
+                route_rules=route_rules(routes),
+                route_lookup=route_lookup(routes) if uses_map else linear_lookup(routes),
+                route_table=route_table(routes) if uses_map else (),
                 backends=backends,
                 digest=BLANK_DIGEST,
                 backends_digest=digest,
@@ -308,8 +318,8 @@ def check_backends(config: RenderConfig, backends: Sequence[str]) -> None:
     for frontend in config.frontends:
         if frontend.backend not in (*backends, NO_ROUTE):
             raise ConfigError(
-                f"frontend {frontend.name} wants backend {frontend.backend!r}: "
-                f"configured are {', '.join(backends)}"
+                f"frontend {frontend.name} uses the unknown backend {frontend.backend!r}: "
+                f"the backends are {', '.join(backends)}"
             )
 
 

@@ -19,6 +19,9 @@ The configuration parser skips this block (`route_table`). The map parser reads 
 key and a value, but only these keys can match a request. `route_lookup` searches for the longest key that is
 a prefix of ``route:HOST:PATH``: first with the request's host, then with each wildcard that could match it.
 
+The Runtime API's ``show map`` prints the whole file, including its passwords. If a socket with restricted
+rights could send that command (`has_restricted_socket`), `linear_lookup` replaces the map.
+
 Custom templates may instead print one ``use_backend`` rule for each `Route`, which HAProxy tries in order.
 """
 
@@ -52,6 +55,7 @@ _PATH = re.compile(r"([A-Za-z0-9_.~:@+/-]|%[0-9A-Fa-f]{2}|[^\x00-\x7f])*")
 _PATH_WILDCARD = re.compile(r"/\*\*?\Z")
 _KEPT_ESCAPE = re.compile(r"(%00|%25|%2F)", re.IGNORECASE)
 """Escapes that are not decoded: they would end the text, start another escape, or split a segment."""
+_RESTRICTED_SOCKET = re.compile(r"^[^#\n]*\bstats\s+socket\s(?![^#\n]*\blevel\s+admin\b)", re.MULTILINE)
 _FORMS = "write it like shop.example.com, *.example.com, shop.example.com/api, /api or *"
 
 REQUEST_HOST = "req.hdr(host),field(1,:),lower,rtrim(.)"
@@ -186,6 +190,20 @@ def route_lookup(routes: Sequence[Route]) -> tuple[str, ...]:
         ),
         f"use_backend %[var({_BACKEND_VARIABLE})] if {is_found}",
     )
+
+
+def linear_lookup(routes: Sequence[Route]) -> tuple[str, ...]:
+    """Return frontend lines that do what `route_lookup` does without a map, by trying one rule per route."""
+    rules = (
+        f"use_backend {route.backend}" + (f" if {route.short_condition}" if route.short_condition else "")
+        for route in routes
+    )
+    return (*route_rules(routes), *rules)
+
+
+def has_restricted_socket(text: str) -> bool:
+    """Return whether the configuration or template `text` has a ``stats socket`` below the level admin."""
+    return _RESTRICTED_SOCKET.search(text) is not None
 
 
 def route_table(routes: Sequence[Route]) -> tuple[str, ...]:

@@ -71,7 +71,7 @@ def test_without_a_frontend_requests_go_to_the_first_backend(tmp_path: Path) -> 
 
 
 def test_frontend_with_an_unknown_backend_is_rejected(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match="frontend x wants backend 'web': configured are api"):
+    with pytest.raises(ConfigError, match="frontend x uses the unknown backend 'web': the backends are api"):
         load('[lb]\nbackends = ["api"]\n[[lb.haproxy.frontends]]\nname = "x"', tmp_path)
 
 

@@ -187,7 +187,9 @@ def test_the_longest_paths_are_accepted():
 
 
 def test_frontend_with_an_unknown_backend_is_reported():
-    with pytest.raises(ConfigError, match="frontend http wants backend 'db': configured are api, web"):
+    with pytest.raises(
+        ConfigError, match="frontend http uses the unknown backend 'db': the backends are api, web"
+    ):
         render(frontends=(Frontend(backend="db"),))
 
 

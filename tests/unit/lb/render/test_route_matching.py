@@ -29,6 +29,7 @@ RELEASED = (ROOT / "tests/compat/files/template-432d58f.j2").read_text()
 PRINT_RULES = "{% for rule in route_rules %}\n    {{ rule|safe }}\n{% endfor %}\n"
 TEMPLATES = {
     "built-in": default_template(),
+    "restricted socket": default_template().replace(" mode 660 level admin", " mode 660 level user"),
     "released": RELEASED,
     "short conditions": RELEASED.replace("route.condition", "route.short_condition").replace(
         "{% for route in", PRINT_RULES + "{% for route in"

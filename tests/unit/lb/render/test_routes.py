@@ -8,10 +8,12 @@ import pytest
 import trio
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from gossip.errors import ConfigError
 from gossip.serf.members import MemberStatus
 from lb.config_loader import load_lb_config
+from lb.haproxy.api.command_socket import CommandSocket
 from lb.haproxy.render.renderer import RenderConfig, Renderer, default_template, with_routes
 from lb.haproxy.render.routes import (
     MAX_PATH,
@@ -22,7 +24,7 @@ from lb.haproxy.render.routes import (
 )
 from lb.haproxy.render.template_check import check_template
 from lb.policy.plan import MemberFact, plan_members
-from tests.support.real_haproxy import HOST, HAProxySite, web_servers
+from tests.support.real_haproxy import HOST, HAProxySite, free_port, web_servers
 
 CONDITION = re.compile(
     r"(\{ req\.hdr\(host\)\S+ -m (str|end) [a-z0-9_.-]{1,254} \})?"
@@ -265,6 +267,27 @@ async def test_each_request_gets_to_the_backend_of_its_host_and_longest_path(
     names = [text.removeprefix("200 ") for text in found.values()]
     assert names[:10] == ["shop", "api", "api", "next", "shop", "shop", "shop", "api", "web", "api"]
     assert names[10] == (fallback or "404 No route leads from this host and path to a backend.")
+
+
+@pytest.mark.haproxy
+@pytest.mark.trio
+@pytest.mark.parametrize("level", [" level user", " level operator", ""])
+@pytest.mark.parametrize("is_in_template", [False, True])
+async def test_monitoring_socket_cannot_read_the_password_from_the_route_map(
+    site: HAProxySite, level: str, is_in_template: bool
+) -> None:
+    path = site.directory / "monitoring.sock"
+    line, template = f"stats socket {path}{level}", default_template()
+    config = replace(site.render_config, stats_bind=f"{HOST}:{free_port()}", stats_auth="admin:secret")
+    if is_in_template:
+        template = template.replace("\nglobal\n", f"\nglobal\n    {line}\n")
+    else:
+        config = replace(config, global_lines=(line,))
+    site.renderer = Renderer(with_routes(config, parse({"a.example/api": "web"})), template)
+    async with web_servers("a") as ports, site.running(site.content(ports)):
+        assert await answer(site, "a.example", "/x/../api") == "200 a"
+        assert (await answer(site, "a.example", "/apis")).startswith("404")
+        assert "secret" not in await CommandSocket(path).ask(f"show map {site.config}")
 
 
 @pytest.mark.parametrize(
