@@ -61,7 +61,7 @@ class _Backend(Struct, frozen=True):
 class Sample(Struct, frozen=True, eq=False):
     """The result of one poll. `worker` is None if the poll has failed.
 
-    `servers` is the same object as in the previous sample, unless this poll has read servers. The rows
+    `servers` is the same object as in the previous sample, unless servers have been read since. The rows
     of a quiet worker are repeated, including the fields that only follow the clock.
     """
 
@@ -118,7 +118,7 @@ class WorkerPoller:
             return await self._read_all()
         info, table = await self._ask_for_activity(_BACKENDS_COMMAND)
         if self._is_quiet():
-            return self._repeat_sample(servers)
+            return self._repeat_sample()
         backends = _parse_backends(table)
         active = [
             name for name, each in backends.items() if each.has_sessions or each != self._backends.get(name)
@@ -135,7 +135,7 @@ class WorkerPoller:
         info, table = await self._ask_for_activity(statistics.COMMAND)
         self._servers_read_at = self._all_read_at = self._polled_at
         if self._is_quiet():
-            return self._repeat_sample(dict(self._latest.servers))
+            return self._repeat_sample()
         sample = Sample(parse_identity(info), await statistics.parse_in_batches(table))
         self._backends = _parse_backends(table)
         return sample
@@ -159,9 +159,11 @@ class WorkerPoller:
         """Return whether the latest sample still describes the worker, and no task needs every poll."""
         return self._sampled_at > self._active_at + QUIET_TIME and not self._is_urgent()
 
-    def _repeat_sample(self, servers: Mapping[ServerName, ServerStatistics]) -> Sample | None:
-        is_due = self._polled_at >= self._sampled_at + QUIET_TIME
-        return Sample(self._latest.worker, servers) if is_due else None
+    def _repeat_sample(self) -> Sample | None:
+        if self._polled_at < self._sampled_at + QUIET_TIME:
+            return None
+        servers = self._latest.servers
+        return Sample(self._latest.worker, dict(servers) if self._all_read_at > self._sampled_at else servers)
 
     def _is_urgent(self) -> bool:
         return min(self._intervals) < IDLE_INTERVAL

@@ -120,3 +120,13 @@ async def test_servers_of_a_large_site_are_read_rarely_unless_their_backend_is_a
         assert worker.reads == {BACKENDS: 2, "show stat 1 6 -1": 1}
         statuses = Counter((name.backend, row.status) for name, row in samples[-1].servers.items())
         assert statuses == {("b1", "DOWN"): size // 2, ("b2", "UP"): size // 2}
+
+
+@pytest.mark.parametrize("seconds", [2, 3, 5])
+async def test_each_sample_of_a_quiet_large_site_shows_that_its_servers_were_read(
+    tmp_path, autojump_clock, seconds
+):
+    async with polled(tmp_path, int(seconds / FULL_INTERVAL_PER_SERVER)) as worker:
+        samples = worker.subscribe(IDLE_INTERVAL)
+        await trio.sleep(SETTLED + 4 * QUIET_TIME)
+        assert len({id(sample.servers) for sample in samples[-4:]}) == 4
