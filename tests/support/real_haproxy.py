@@ -6,6 +6,7 @@ import socket
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
+from itertools import cycle, islice
 from pathlib import Path
 
 import trio
@@ -25,10 +26,18 @@ from tests.support.waiting import eventually_async
 HOST = f"127.4.{os.getpid() % 250}.{os.getpid() // 250 % 250 + 1}"
 
 
+_PORT_RANGE = range(21_000, 32_000)
+"""Below the kernel's ephemeral ports, so that a socket that binds port 0 cannot take one of these ports."""
+_ports = islice(cycle(_PORT_RANGE), os.getpid() * 997 % len(_PORT_RANGE), None)
+
+
 def free_port(host: str = HOST) -> int:
-    with socket.socket() as probe:
-        probe.bind((host, 0))
-        return int(probe.getsockname()[1])
+    """Return an unused port. Consecutive calls return different ports."""
+    for port in islice(_ports, len(_PORT_RANGE)):
+        with socket.socket() as probe, suppress(OSError):
+            probe.bind((host, port))
+            return port
+    raise OSError(f"no free port on {host}")
 
 
 class HAProxySite:
@@ -85,12 +94,55 @@ class HAProxySite:
                     await supervisor.stop()
 
 
+class Gate:
+    """Delays the responses of `web_servers` while it is closed.
+
+    Use a gate instead of a `delay` if a request must still be in flight at a later step of the test.
+    """
+
+    def __init__(self, *, is_open: bool = False) -> None:
+        self.requests = 0  # the number of requests that have arrived at the gate
+        self._opened = trio.Event()
+        if is_open:
+            self.open()
+
+    def open(self) -> None:
+        """Let the servers respond to waiting and later requests."""
+        self._opened.set()
+
+    def close(self) -> None:
+        """Make later requests wait."""
+        if self._opened.is_set():
+            self._opened = trio.Event()
+
+    async def wait(self) -> None:
+        """Count a request, and wait until the gate is open."""
+        self.requests += 1
+        await self._opened.wait()
+
+
+class _GatedServer(WebServer):
+    """A web server that responds only while its gate is open."""
+
+    def __init__(self, name: str, delay: float, gate: Gate) -> None:
+        super().__init__(name, delay)
+        self._gate = gate
+
+    async def _next_request(self, stream: trio.SocketStream, pending: bytes) -> tuple[bytes, bytes]:
+        head, pending = await super()._next_request(stream, pending)
+        if head:
+            await self._gate.wait()
+        return head, pending
+
+
 @asynccontextmanager
-async def web_servers(*names: str, delay: float = 0.0) -> AsyncIterator[dict[str, int]]:
+async def web_servers(
+    *names: str, delay: float = 0.0, gate: Gate | None = None
+) -> AsyncIterator[dict[str, int]]:
     """Run web servers on free ports of `HOST`, and yield their ports by name."""
     async with trio.open_nursery() as nursery:
         ports: dict[str, int] = {}
-        servers = [WebServer(name, delay) for name in names]
+        servers = [_GatedServer(name, delay, gate) if gate else WebServer(name, delay) for name in names]
         for name, server in zip(names, servers, strict=True):
             ports[name] = await nursery.start(partial(server.run, HOST, 0))
         yield ports

@@ -13,6 +13,7 @@ import signal
 import time
 from contextlib import suppress
 from functools import partial
+from math import inf
 from pathlib import Path
 
 from lb.haproxy.api.blocking_socket import send_command
@@ -56,22 +57,23 @@ def terminate_when_idle(master: Path, pid: int, timeout: float) -> None:
     `master` is the path of the master socket. If `timeout` seconds pass or the master stops responding,
     return without sending the signal. HAProxy then finishes its soft stop by itself.
     """
-    started = last_response = time.monotonic()
+    started = time.monotonic()
+    failing_since = inf  # not the time of the last response, because this process may have been stalled
     idle_polls = 0
-    while True:
-        now = time.monotonic()
-        if now > min(started + timeout, last_response + MASTER_TIMEOUT):
-            return
-        with suppress(OSError):
-            idle_polls = (
-                0 if _is_busy(master, with_tunnels=now < started + TUNNEL_TIMEOUT) else idle_polls + 1
-            )
-            last_response = now
+    while (now := time.monotonic()) <= started + timeout:
+        try:
+            is_busy = _is_busy(master, with_tunnels=now < started + TUNNEL_TIMEOUT)
+        except OSError:
+            failing_since = min(failing_since, now)
+            if now > failing_since + MASTER_TIMEOUT:
+                return
+        else:
+            failing_since, idle_polls = inf, 0 if is_busy else idle_polls + 1
         if idle_polls == IDLE_POLLS:
-            break
+            with suppress(OSError):
+                os.kill(pid, signal.SIGTERM)
+            return
         time.sleep(POLL_INTERVAL)
-    with suppress(OSError):
-        os.kill(pid, signal.SIGTERM)
 
 
 def _is_busy(master: Path, *, with_tunnels: bool) -> bool:

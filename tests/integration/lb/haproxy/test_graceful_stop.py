@@ -13,9 +13,9 @@ import trio
 
 from lb.demo.load import ClientConnection, LoadTarget
 from lb.haproxy.api.command_socket import UnreachableError
-from lb.haproxy.process.graceful_stop import main
+from lb.haproxy.process.graceful_stop import MASTER_TIMEOUT, main
 from lb.haproxy.process.master_process import haproxy_command
-from tests.support.real_haproxy import HOST, HAProxySite, free_port, web_servers
+from tests.support.real_haproxy import HOST, Gate, HAProxySite, free_port, web_servers
 from tests.support.waiting import eventually_async
 
 pytestmark = pytest.mark.trio
@@ -60,15 +60,21 @@ async def first_response(client: ClientConnection) -> None:
 
 
 @pytest.mark.haproxy
-async def test_stop_finishes_the_last_request_without_waiting_for_idle_connections(tmp_path: Path) -> None:
+@pytest.mark.parametrize("stall", [0.0, 1.1 * MASTER_TIMEOUT], ids=["idle machine", "stalled machine"])
+async def test_stop_finishes_the_last_request_without_waiting_for_idle_connections(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, stall: float
+) -> None:
+    if stall:
+        monkeypatch.setattr("lb.haproxy.process.graceful_stop.POLL_INTERVAL", stall)
     site = HAProxySite(tmp_path)
     idle, busy = (ClientConnection(LoadTarget(HOST, site.port)) for _ in range(2))
-    async with web_servers("slow", delay=1.0) as ports, serving(site, ports) as haproxy:
+    gate = Gate(is_open=True)
+    async with web_servers("slow", delay=1.0, gate=gate) as ports, serving(site, ports) as haproxy:
         await first_response(idle)
         began = trio.current_time()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(first_response, busy)
-            await trio.sleep(0.3)
+            await eventually_async(lambda: gate.requests == 2)
             await trio.to_thread.run_sync(stop, site.sockets.master, haproxy.pid)
         assert await haproxy.wait() == 0
         assert trio.current_time() - began < KEEP_ALIVE
@@ -79,11 +85,12 @@ async def test_stop_finishes_the_last_request_without_waiting_for_idle_connectio
 @pytest.mark.haproxy
 async def test_stop_during_a_reload_is_also_graceful(tmp_path: Path) -> None:
     site = HAProxySite(tmp_path)
-    async with web_servers("slow", delay=1.0) as ports, serving(site, ports) as haproxy:
+    gate = Gate(is_open=True)
+    async with web_servers("slow", delay=1.0, gate=gate) as ports, serving(site, ports) as haproxy:
         client = ClientConnection(LoadTarget(HOST, site.port))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(first_response, client)
-            await trio.sleep(0.1)
+            await eventually_async(lambda: gate.requests)
             with suppress(UnreachableError):  # the master is re-executing itself
                 await site.haproxy.master.ask("reload")
             await trio.to_thread.run_sync(stop, site.sockets.master, haproxy.pid)
