@@ -80,7 +80,11 @@ class HeldChanges(_Buffer):
         self._extend_deadline(now)
 
     def flush(self) -> list[MemberChanges]:
-        """Return the buffered changes by kind, except for members back in their last reported state."""
+        """Return the buffered changes, grouped by kind.
+
+        A change is omitted if it has the same kind as the last change reported for that member. Updates are
+        never omitted.
+        """
         by_kind: dict[str, list[Member]] = {}
         for name, (kind, member) in self._latest.items():
             if self._reported.get(name) == kind and kind != UPDATE:
@@ -120,7 +124,7 @@ class HeldUserEvents(_Buffer):
             self._quiet_ends = now
 
     def flush(self) -> list[UserEvent]:
-        """Return the buffered events in order of arrival."""
+        """Return the buffered events, grouped by name. Events with the same name are in order of arrival."""
         events = [event for held in self._by_name.values() for event in held]
         self._by_name.clear()
         self._count = 0
@@ -129,7 +133,10 @@ class HeldUserEvents(_Buffer):
 
 
 class CoalescedEvents:
-    """A driver observer that delivers the same events as Serf would, with the same timing."""
+    """Turns the node's effects into the same events that Serf would deliver, with the same timing.
+
+    `observe` is an observer of the driver (`gossip.agent.node.driver.Observer`).
+    """
 
     def __init__(self, deliver: Callable[[CoalescedEvent], None], members: Iterable[SerfMember] = ()) -> None:
         """Call `deliver` with each event. No join events are delivered for the existing `members`."""

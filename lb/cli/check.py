@@ -116,7 +116,7 @@ def _run_checks(config: LbConfig, https: Https | None) -> Iterator[CheckResult]:
             f"{origin} can take a managed block, and all your lines are kept", notes=advise(renderer)
         )
     yield from _check_backend_choice(config)
-    yield CheckResult("the template renders, and only its server lines depend on members", problem)
+    yield CheckResult("the template renders, and members affect only its server lines", problem)
     haproxy = HAProxy(config.sockets, runtime_timeout=config.runtime_timeout)
     running, master_error = trio.run(_try_request, haproxy.master.processes)
     if rendered is not None:
@@ -182,7 +182,7 @@ def _check_worker(config: LbConfig, haproxy: HAProxy, *, will_have_socket: bool)
     """Check that the worker responds. A missing admin socket passes if the first reload will create it."""
     path = config.sockets.admin
     obstacle, _ = trio.run(_try_request, partial(why_failover_is_limited, haproxy))
-    notes = (f"requests at a frozen host may fail: {obstacle}",) if obstacle else ()
+    notes = (f"requests to a hung host may fail: {obstacle}",) if obstacle else ()
     try:
         trio.run(haproxy.runtime.digest)
     except NotListeningError as error:

@@ -63,7 +63,10 @@ def paragraph(text: str, first: str = "", rest: str = "  ") -> list[str]:
 
 
 def without_repeats(reason: str) -> str:
-    """Return the reason for a change with each event once. The stored reason has one event per service."""
+    """Remove duplicate events from the reason for a change.
+
+    The stored reason is a list of events, such as "web-1 arrived". It repeats an event for each service.
+    """
     events = re.split(r"[,;] ", reason)
     unique = dict.fromkeys(events)
     return reason if len(unique) == len(events) else ", ".join(unique)
@@ -131,7 +134,7 @@ def _state(response: dict[str, Any], now: float) -> list[str]:
         ("waiting for", response["waits_for"]),
         ("what to do", response["remedy"]),
         ("problem", response["problem"]),
-        ("requests at a frozen host may fail", response.get("obstacle", "")),
+        ("requests to a hung host may fail", response.get("obstacle", "")),
         ("advice", response.get("advice", "")),
     ):
         lines += paragraph(f"{title}: {text}") if text else []

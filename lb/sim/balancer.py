@@ -56,7 +56,7 @@ if TYPE_CHECKING:
 PLAN = PlanConfig(backends=(*POOLS, *CONTAINER_POOLS), backend_tag=POOL)
 SETTLE = SettleConfig()
 FROZEN_POLL_INTERVAL = 0.25
-"""Seconds between checks of whether a frozen host is running again."""
+"""Seconds between checks of whether a hung host is running again."""
 WATCH_INTERVAL = 1.0
 """Seconds from the start of a new HAProxy worker until the load balancer drains its servers again.
 

@@ -52,7 +52,7 @@ class ServerProcess:
     def __init__(self, owner: str, backend: str, since: float, vacant_since: float = -inf) -> None:
         self.owner = owner  # the name of the member on whose host it runs
         self.backend = backend  # the backend whose application it runs
-        # load balancer -> the response with which it released the server
+        # Each load balancer that has allowed this server to stop, with its drain response, such as b"drained"
         self.released: dict[str, bytes] = {}
         self.release = Release.GOOD
         self.since = since
@@ -79,7 +79,8 @@ class Servers:
         self.startup_delays: dict[str, float] = {}
         self._server_hosts: set[str] = set()  # hosts that had the server role when they started
         self.agent_only: set[str] = set()  # hosts whose server keeps running when the agent next stops
-        self.deployed: set[str] = set()  # hosts whose server only the commands of deploys start and stop
+        # hosts whose server is started and stopped by deploy commands, not together with the agent
+        self.deployed: set[str] = set()
 
     def started(self, host: Host) -> None:
         """Schedule the start of the server of `host`, whose agent has just started."""
@@ -115,7 +116,10 @@ class Servers:
             )
 
     def set_tags(self, host: Host, tags: Mapping[str, str]) -> None:
-        """Give `host` other tags. A running agent advertises them now, a stopped agent when it starts."""
+        """Replace the tags of `host`.
+
+        A running agent advertises the new tags at once. A stopped agent advertises them when it starts.
+        """
         if host.node is not None and host.node.status is MemberStatus.ALIVE:
             self._cluster.command(host, lambda node, now: node.set_tags(tags, now), f"announces tags {tags}")
         host.tags = tags
@@ -136,12 +140,12 @@ class Servers:
                 self._processes.pop(address).stop()
 
     def release(self, host: Host, balancer: str, answer: bytes) -> None:
-        """Record that `balancer` has allowed the servers of `host` to stop, with the response `answer`."""
+        """Record that `balancer` has allowed the servers of `host` to stop. `answer` is its response."""
         for process in self.ports_of(host).values():
             process.released[balancer] = answer
 
     def cancel_release(self, host: Host) -> None:
-        """Forget all releases of the servers of `host`, so that no load balancer expects them to stop."""
+        """Forget that any load balancer has allowed the servers of `host` to stop. This undoes `release`."""
         for process in self.ports_of(host).values():
             process.released.clear()
 

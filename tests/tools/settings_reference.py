@@ -124,7 +124,7 @@ def _meaning(item: Declared) -> str:
         text += f" At most {setting.at_most:g}{unit}."
     if setting.above is not None:
         text += f" More than {setting.above:g}{unit}."
-    if item.is_list or item.is_map:
+    if (item.is_list or item.is_map) and not setting.is_table:
         what = "KEY=VALUE, separated by commas" if item.is_map else setting.words.value
         text += f" In a variable: {what}."
     marks = [word for word, is_so in (("adds", setting.adds), ("live", setting.is_live)) if is_so]

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 MAX_HOLD_EVENTS = 50
 """Maximum number of hold events that are remembered. The oldest event is dropped first."""
 ENDED = "ended"
-"""Takes the place of the phase in the last event of a hold."""
+"""The value of `phase` in the event that records the end of a hold."""
 _PHASE_TEXTS = {
     Phase.WAITING: "waiting for its turn",
     Phase.CLAIMING: "waiting for its turn",
@@ -46,7 +46,8 @@ class HoldHistory:
 
     def __init__(self) -> None:
         self._changes: deque[HoldChange] = deque(maxlen=MAX_HOLD_EVENTS)
-        self._known: dict[str, dict[str, Hold]] = {}  # by member name and ID; only members that have holds
+        # member name -> hold ID -> hold. Members without holds have no entry.
+        self._known: dict[str, dict[str, Hold]] = {}
 
     def update(self, member: SerfMember, now: float) -> None:
         """Record how the holds of `member` differ from those at the previous call."""

@@ -56,7 +56,7 @@ class LineWriter:
             self._changed.notify_all()
 
     def close(self) -> None:
-        """Wait at most `FLUSH_TIMEOUT` for the reader, then accept no more lines."""
+        """Stop accepting lines, and wait at most `FLUSH_TIMEOUT` for the reader to take the queued lines."""
         with self._changed:
             self._closing = True
             self._changed.notify_all()

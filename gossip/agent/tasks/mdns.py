@@ -151,7 +151,10 @@ def _ipv6_interfaces() -> list[int]:
 
 
 def _interface_address(interface: str, host: str, *, ipv6: bool) -> str:
-    """Return an address of `interface`, or of the interface that has `host`. "" means all interfaces.
+    """Return the local address to use for multicast DNS, or "" to use all interfaces.
+
+    The address belongs to `interface`. If `interface` is empty, it belongs to the interface that has the
+    address `host`.
 
     Raises:
         StartError: the interface has no address of the requested family.

@@ -173,7 +173,7 @@ def test_check_queries_a_running_haproxy(site: HAProxySite, capsys: pytest.Captu
         code, lines = check(site, capsys)
     assert (code, failures(lines)) == (0, [])
     assert f"ok    haproxy reads {site.config}" in lines
-    assert "frozen host" not in "".join(lines)
+    assert "hung host" not in "".join(lines)
 
 
 def test_haproxy_in_another_network_namespace_is_reported(
@@ -199,7 +199,7 @@ def test_haproxy_in_another_network_namespace_is_reported(
         status = trio.run(run)
     assert code == 0
     for text in ("\n".join(lines), status):
-        assert "requests at a frozen host may fail: haproxy is in another network namespace" in " ".join(
+        assert "requests to a hung host may fail: haproxy is in another network namespace" in " ".join(
             text.split()
         )
 
@@ -243,4 +243,4 @@ def test_a_single_address_is_a_network_too(
     site: HAProxySite, network: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     _, lines = check(site, capsys, "--start-haproxy", "--allow-network", network)
-    assert "ok    the template renders, and only its server lines depend on members" in lines
+    assert "ok    the template renders, and members affect only its server lines" in lines
