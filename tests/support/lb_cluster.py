@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import signal
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -19,6 +20,11 @@ from tests.support.waiting import eventually
 BALANCER = (sys.executable, "-m", "lb")
 PORT = 8000
 TIMEOUT = 60.0
+
+
+def _listens(host: str) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex((host, PORT)) == 0
 
 
 class BalancedSite:
@@ -77,6 +83,8 @@ class BalancedSite:
         host = f"{self.block}.{len(self.agents) + 1}"
         serve = [sys.executable, "-m", "http.server", "-b", host, "-d", str(self.folder), str(PORT)]
         self.servers[name] = self._run(serve, f"server-{len(self.agents)}")
+        # If the agent joined before the web server listens, the first health check would fail.
+        eventually(lambda: _listens(host), TIMEOUT, f"the web server of {name}")
         tagged = [f"--tag={tag}" for tag in ("role=backend", f"port={PORT}", *tags)]
         flags = [
             f"--node={name}",

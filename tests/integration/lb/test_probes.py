@@ -11,6 +11,13 @@ from tests.support.real_haproxy import HOST, free_port, web_servers
 pytestmark = pytest.mark.trio
 
 
+@pytest.fixture(autouse=True)
+def _long_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep a stall on a busy machine from cancelling the probes."""
+    for name in ("ACCEPT_TIMEOUT", "REFUSAL_TIMEOUT"):
+        monkeypatch.setattr(f"lb.probes.{name}", 4.0)
+
+
 async def test_listeners_are_found_and_closed_ports_are_not() -> None:
     async with web_servers("a") as ports:
         addresses = [(HOST, ports["a"]), (HOST, free_port())]

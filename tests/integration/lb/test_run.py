@@ -20,6 +20,7 @@ from lb.embed import with_agent_listeners
 from lb.haproxy.api.master import Processes
 from lb.haproxy.config.parser import configured_servers
 from lb.haproxy.files.origin import FileOrigin
+from lb.haproxy.process.supervisor import Supervisor
 from lb.haproxy.render.renderer import default_template
 from lb.policy.decision import Change, Reason
 from lb.policy.plan import PlanConfig
@@ -257,14 +258,22 @@ async def test_attached_haproxy_is_used_and_left_running(site: HAProxySite) -> N
 @pytest.mark.trio
 @pytest.mark.parametrize("is_supervised", [True, False], ids=["supervised", "attached"])
 async def test_outage_is_logged_counted_and_logged_when_it_is_over(
-    site: HAProxySite, caplog: pytest.LogCaptureFixture, is_supervised: bool
+    site: HAProxySite, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, is_supervised: bool
 ) -> None:
+    start = Supervisor._start
+
+    async def start_once_the_outage_is_logged(supervisor: Supervisor) -> object:
+        await eventually_async(lambda: logged(caplog, "lb.outage"))
+        return await start(supervisor)
+
     async with AsyncExitStack() as stack:
         if not is_supervised:
             await stack.enter_async_context(site.running(site.content({})))
         scene = await stack.enter_async_context(balancing(site, start_haproxy=is_supervised))
         await scene.runs()
         assert logged(caplog, "lb.outage") == []
+        if not is_supervised:  # only checks can detect this outage, and they can miss a quick restart
+            monkeypatch.setattr(Supervisor, "_start", start_once_the_outage_is_logged)
         os.kill((await ask_master(site)).master, signal.SIGKILL)
         await eventually_async(lambda: logged(caplog, "lb.outage"))
         await eventually_async(lambda: logged(caplog, "lb.outage_over"))
@@ -294,9 +303,13 @@ async def test_bug_in_one_task_ends_neither_haproxy_nor_the_others(
             scene.balancer._controller._trigger.request()
             if panel == "_supervisor":
                 os.kill(before.master, signal.SIGKILL)  # its next step is a start
-            if panel == "_outages":
-                os.kill(before.master, signal.SIGUSR2)  # a reload makes it check HAProxy
-            await failing.wait()
+            with trio.fail_after(60):
+                # A reload makes the monitor check HAProxy, but only if it is already connected to the master.
+                while panel == "_outages" and not failing.is_set():
+                    os.kill((await ask_master(site)).master, signal.SIGUSR2)
+                    with trio.move_on_after(1.0):
+                        await failing.wait()
+                await failing.wait()
         await eventually_async(lambda: "this is a bug" in caplog.text)
         await scene.join_server("a", ports["a"])
         await scene.runs("a")

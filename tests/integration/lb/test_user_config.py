@@ -59,7 +59,7 @@ async def test_server_that_joins_while_an_edit_is_validated_gets_traffic(
         await scene.runs("a")
         go.unlink()
         trying.unlink()
-        write(site, lambda text: text.replace("200", "300"))
+        write(site, lambda text: text.replace("maxconn 200", "maxconn 300"))
         await eventually_async(trying.exists)
         await scene.join_server("b", ports["b"])
         await eventually_async(lambda: len(scene.balancer._controller.decisions.plan.servers) == 2)

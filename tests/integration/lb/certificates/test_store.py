@@ -134,8 +134,12 @@ def test_certificates_above_the_limit_do_not_displace_those_in_use(source, monke
 
 
 @pytest.mark.trio
-async def test_watch_reports_renewals_and_lasting_problems_once(source, autojump_clock, caplog):
-    autojump_clock.autojump_threshold = 0.05  # threads need real time
+async def test_watch_reports_renewals_and_lasting_problems_once(source, autojump_clock, caplog, monkeypatch):
+    async def run_inline(function, *arguments):
+        await trio.lowlevel.checkpoint()
+        return function(*arguments)
+
+    monkeypatch.setattr(trio.to_thread, "run_sync", run_inline)  # a slow thread would let virtual time pass
     caplog.set_level(logging.INFO, "lb")
     sets = []
 

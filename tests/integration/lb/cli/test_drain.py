@@ -16,6 +16,7 @@ def test_drain_persists_on_all_balancers_until_undrain(tmp_path, capsys):
         first = CliRunner(tmp_path / "haproxy.cfg", capsys)
         site.add("web-1")
         site.add("web-2")
+        eventually(lambda: first.in_haproxy() == {"web-1": "UP", "web-2": "UP"}, TIMEOUT, "both servers")
         assert first.run_command("drain", "web-1") == "web-1 gets no new requests at lb-1\n"
         eventually(lambda: first.in_haproxy() == {"web-1": "DRAIN", "web-2": "UP"}, TIMEOUT, "the drain")
         assert "by an operator (to undo: gossip-lb undrain" in " ".join(first.run_command("status").split())

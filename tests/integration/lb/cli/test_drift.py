@@ -13,7 +13,7 @@ QUICK_TO_ASK = (
     "-c",
     "import sys\n"
     "from lb.drift import digests\n"
-    "digests.CALM, digests.ASK_INTERVAL = 0.5, 1.0\n"
+    "digests.SEND_DELAY, digests.RECHECK_INTERVAL = 0.5, 1.0\n"
     "from lb.cli import main\n"
     "sys.exit(main())\n",
 )

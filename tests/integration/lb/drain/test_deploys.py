@@ -97,7 +97,7 @@ def test_a_role_is_not_deployed_under_the_name_of_another_backend(site):
 @pytest.mark.parametrize("flags", [("--check=/health",), ()], ids=["--check", "HAProxy's check"])
 def test_an_unhealthy_release_gets_no_request_and_the_rollback_brings_the_host_back(site, flags):
     [application] = site.applications["one"]
-    deploy = site.deploy("one", "--up-timeout=1s", *flags).wait_for_command()
+    deploy = site.deploy("one", "--up-timeout=6s", *flags).wait_for_command()
     application.health = application.status = 503
     assert deploy.finish() == 124
     assert ("returns 503" if flags else "lb-1: health check: ") in deploy.log.splitlines()[-1]

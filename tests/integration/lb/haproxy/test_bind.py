@@ -1,15 +1,18 @@
 """Parsing of listener addresses in every form, compared with what a real HAProxy binds."""
 
 import os
+import socket
 import subprocess
 import time
+from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from lb.haproxy.config.bind import Listener, listeners, peers
 from tests.integration.lb.haproxy.bind_harness import listening
-from tests.support.real_haproxy import HOST, free_port
+from tests.support.real_haproxy import HOST
 
 OTHER = HOST.replace("127.4.", "127.5.")
 ENVIRONMENT = {"SITE": HOST, "LIST": f"{HOST}:PORT tfo name x"}
@@ -52,12 +55,21 @@ def with_placeholders_filled(text: str, port: int, folder: Path) -> str:
     return text
 
 
+@pytest.fixture
+def ports() -> Iterator[dict[str, int]]:
+    """Reserve a port for each form. HAProxy can bind these ports, but a bind to port 0 cannot get them."""
+    with ExitStack() as stack:
+        reserved = {form: stack.enter_context(socket.socket()) for form in FORMS}
+        for each in reserved.values():
+            each.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            each.bind(("0.0.0.0", 0))
+        yield {form: each.getsockname()[1] for form, each in reserved.items()}
+
+
 @pytest.mark.haproxy
-def test_listeners_match_what_haproxy_binds_for_each_address_form(tmp_path: Path) -> None:
-    free: set[int] = set()
-    while len(free) < len(FORMS):
-        free.add(free_port("0.0.0.0"))
-    ports = dict(zip(FORMS, free, strict=True))
+def test_listeners_match_what_haproxy_binds_for_each_address_form(
+    tmp_path: Path, ports: dict[str, int]
+) -> None:
     binds = [
         f"    bind {with_placeholders_filled(form, port, tmp_path / str(port))}"
         for form, port in ports.items()

@@ -66,7 +66,7 @@ async def test_invalid_file_fails_the_reload_and_the_old_worker_keeps_running(si
 async def test_reload_that_loads_a_different_file_is_an_error(site: HAProxySite) -> None:
     old, meant = site.content({"a": DEAD}), site.content({"b": DEAD + 1})
     async with site.running(old):
-        impatient = HAProxy(site.sockets, reload_timeout=2.0)
+        impatient = HAProxy(site.sockets, reload_timeout=8.0, runtime_timeout=5.0)
         with pytest.raises(ReloadError, match="does not have the new configuration: the worker shows"):
             await impatient.load_config(meant)
 

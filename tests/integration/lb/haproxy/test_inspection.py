@@ -99,7 +99,10 @@ def test_working_directory_is_read_only_from_a_haproxy_process(tmp_path: Path) -
 
 @pytest.mark.haproxy
 @pytest.mark.trio
-async def test_worker_environment_is_read_without_delay(site: HAProxySite) -> None:
+async def test_worker_environment_is_read_without_delay(
+    site: HAProxySite, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(inspection, "_SOCKET_TIMEOUT", 20.0)  # a stall must not look like a timeout
     content = site.content({})
     async with site.running(content):
         start = trio.current_time()

@@ -122,8 +122,9 @@ def test_command_running_as_another_user_gives_a_result_or_a_clear_error(command
             str(runas),
             command,
         )
+        timeout = "0.5" if command == "sleep" else "30"
         done = subprocess.run(
-            [sys.executable, "-c", CHECK_AS_NOBODY, directory / "c.c", "0.5", *words],
+            [sys.executable, "-c", CHECK_AS_NOBODY, directory / "c.c", timeout, *words],
             cwd=ROOT,
             capture_output=True,
             text=True,

@@ -6,6 +6,7 @@ from functools import partial
 import msgspec
 import pytest
 import trio
+import trio.testing
 
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.config.parser import ServerName, renew_digest
@@ -109,9 +110,13 @@ async def test_unhealthy_added_server_is_checked_at_the_configured_interval(site
         await nursery.start(partial(trio.serve_tcp, fail, port, host=HOST))
         await start(site, applier, old)
         applier.want(DesiredConfig(new, "b joined"))
-        await eventually_async(lambda: len(checks) >= 5)
+        await eventually_async(lambda: len(checks) >= 2)
+        # Checks queue up while this process is stalled. Accept them all before the measurement starts.
+        await trio.testing.wait_all_tasks_blocked()
+        began, before = trio.current_time(), len(checks)
+        await eventually_async(lambda: len(checks) >= before + 3)
         assert await reloads(site) == 0
-        assert checks[4] - checks[2] > 0.5, "two intervals of 500 ms"
+        assert checks[before + 2] - began > 0.5, "two intervals of 500 ms"
         nursery.cancel_scope.cancel()
 
 

@@ -243,12 +243,13 @@ async def test_a_drain_is_known_as_ours_after_a_crash_in_the_middle_of_it(site):
         listener.listen()
         passed = partial(relay_without_answers_to_orders, admin=site.sockets.admin)
         nursery.start_soon(trio.serve_listeners, passed, [trio.SocketListener(listener)])
-        dying = AdminStates(
-            HAProxy(replace(site.sockets, admin=relay)), WorkerRecordStore(file), trio.lowlevel.checkpoint
-        )
+        relayed = HAProxy(replace(site.sockets, admin=relay), runtime_timeout=60.0)
+        dying = AdminStates(relayed, WorkerRecordStore(file), trio.lowlevel.checkpoint)
         dying.drain(frozenset({A}))
-        with trio.move_on_after(0.5):
-            await dying.reconcile()
+        async with trio.open_nursery() as crashing:
+            crashing.start_soon(dying.reconcile)
+            await eventually_async(partial(has_state, site, A, AdminState.DRAIN))
+            crashing.cancel_scope.cancel()
         assert await state_of(site, A) is AdminState.DRAIN
         await sync_target(site).admin_states.reconcile()
         assert await state_of(site, A) is AdminState.READY

@@ -25,7 +25,7 @@ from tests.integration.lb.sync.applier_harness import (
     runs,
     sync_target,
 )
-from tests.support.real_haproxy import HOST, HAProxySite, web_servers
+from tests.support.real_haproxy import HOST, Gate, HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
@@ -64,13 +64,17 @@ async def test_newer_goal_replaces_one_that_waits_and_keeps_its_reason(
     old = site.content({})
     contents = [site.content({"a": port}) for port in range(1, 6)]
     config = msgspec.structs.replace(QUICK, min_reload_interval=1.0, mode=Mode.RELOAD)
-    async with site.running(old), applying(site, config) as applier:
+    # The second reload must wait for all configurations, however long the first reload takes.
+    waiting = msgspec.structs.replace(config, min_reload_interval=300.0)
+    async with site.running(old), applying(site, waiting) as applier:
         began = trio.current_time()
         applier.want(DesiredConfig(contents[0], "first"))
         await runs(site, contents[0])
         for number, content in enumerate(contents[1:]):
             applier.want(DesiredConfig(content, f"more {number}"))
             await trio.sleep(0.01)
+        await eventually_async(lambda: site.config.read_bytes() == contents[-1])
+        applier.reconfigure(config)
         await runs(site, contents[-1])
         assert trio.current_time() >= began + config.min_reload_interval
         await eventually_async(lambda: len(logged(caplog, "lb.swap")) == 2)
@@ -342,12 +346,12 @@ async def test_reload_waits_for_old_workers_but_not_for_ever(
     site: HAProxySite, caplog: pytest.LogCaptureFixture
 ) -> None:
     config = msgspec.structs.replace(QUICK, max_old_workers=1, max_old_workers_wait=1.0, mode=Mode.RELOAD)
-    async with web_servers("a", delay=5.0) as ports, site.running(site.content(ports)):
+    gate = Gate()
+    async with web_servers("a", gate=gate) as ports, site.running(site.content(ports)):
         load = Load(LoadTarget(HOST, site.port))
         async with trio.open_nursery() as nursery, applying(site, config) as applier:
             nursery.start_soon(partial(load.run_client, keep_alive=True))
-            await eventually_async(lambda: load.tally.sent == 1)
-            await trio.sleep(0.2)  # the request is in HAProxy: its worker will grow old with it
+            await eventually_async(lambda: gate.requests)  # this request keeps its worker running
             load.stop()
             for port in (1, 2):
                 content, began = site.content({**ports, "b": port}), trio.current_time()
@@ -355,6 +359,7 @@ async def test_reload_waits_for_old_workers_but_not_for_ever(
                 await runs(site, content)
             assert trio.current_time() >= began + config.max_old_workers_wait
             assert "reload waits for old workers" in caplog.text
+            gate.open()
         assert load.tally.failures == {}
 
 

@@ -67,11 +67,14 @@ async def test_edit_that_keeps_the_digest_line_is_undone_in_the_running_worker(
 
 
 @pytest.mark.trio
-async def test_worker_that_somebody_else_made_from_the_right_file_is_replaced(site: HAProxySite) -> None:
+async def test_worker_that_somebody_else_made_from_the_right_file_is_replaced(
+    site: HAProxySite, monkeypatch: pytest.MonkeyPatch
+) -> None:
     content = site.content({"a": 1})
     async with site.running(content), applying(site) as applier:
         applier.want(DesiredConfig(content, "start"))
         await settled(site)
+        monkeypatch.setattr("lb.haproxy.sync.worker_record.START_MARGIN", 60.0)  # the reload may be slow
         site.config.touch()
         before = await reload_by_hand(site)  # of what file, nobody can know
 

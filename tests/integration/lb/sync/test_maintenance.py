@@ -16,7 +16,7 @@ from lb.policy.plan import MemberFact, PlanConfig, plan_members
 from lb.policy.usage import Traffic
 from tests.integration.lb.drain.responder_harness import STICKY
 from tests.integration.lb.sync.applier_harness import make_applier, sync_target
-from tests.support.real_haproxy import HOST, web_servers
+from tests.support.real_haproxy import HOST, Gate, web_servers
 from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
@@ -52,14 +52,14 @@ class HeldSite:
 
 
 @asynccontextmanager
-async def held_site(site, changes, delay=0.0):
+async def held_site(site, changes, gate=None):
     """Yield a `HeldSite` whose template has these `changes`."""
     text = default_template()
     for before, after in changes.items():
         assert before in text
         text = text.replace(before, after)
     site.renderer = Renderer(site.render_config, text)
-    async with web_servers("a", "b", delay=delay) as ports:
+    async with web_servers("a", "b", gate=gate) as ports:
         facts = [MemberFact(n, MemberStatus.ALIVE, HOST, {"svc.web": str(port)}) for n, port in ports.items()]
         held = HeldSite(site, facts)
         await held.balancer.apply(held.plan)
@@ -75,18 +75,25 @@ async def test_a_client_with_the_cookie_of_a_held_server_gets_another_server(sit
 
 
 async def test_a_server_is_down_after_its_hold_until_a_new_check_passes(site):
-    async with held_site(site, {}) as held:
+    # One successful check makes the server UP, so the checks get no response until the gate opens.
+    gate = Gate(is_open=True)
+    http_check = {"timeout check {{ config.timeout_check }}": "timeout check 60s\n    option httpchk GET /"}
+    async with held_site(site, http_check, gate) as held:
+        await eventually_async(lambda: gate.requests >= 4)
+        gate.close()
         await held.hold()
         assert await held.has(Traffic.MAINTENANCE)
         await held.hold(is_held=False)
         assert await held.has(Traffic.DOWN)
+        gate.open()
         await eventually_async(partial(held.has, Traffic.ACTIVE))
         assert await held.target.admin_states.set_by_operator() == {}
 
 
 async def test_maintenance_waits_for_a_request_that_it_would_abort(site):
     aborts = {"on-error mark-down": "on-marked-down shutdown-sessions"}
-    async with held_site(site, STICKY | aborts, delay=1.0) as held:
+    gate = Gate()
+    async with held_site(site, STICKY | aborts, gate) as held:
 
         async def request():
             assert await held.request("Cookie: SRV=a\r\n") == b"a"
@@ -104,6 +111,7 @@ async def test_maintenance_waits_for_a_request_that_it_would_abort(site):
             await held.hold()
             await held.balancer.mark_down([("web", "a")])
             assert (await held.usage()).is_disabling
+            gate.open()
         await eventually_async(is_in_maintenance)
 
 

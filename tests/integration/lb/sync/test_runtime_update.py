@@ -25,7 +25,7 @@ from tests.integration.lb.sync.applier_harness import (
 )
 from tests.integration.lb.sync.external_changes_harness import command, reload_by_hand, reloads
 from tests.integration.lb.sync.runtime_update_harness import names, serve, start
-from tests.support.real_haproxy import HOST, HAProxySite, web_servers
+from tests.support.real_haproxy import HOST, Gate, HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
@@ -70,13 +70,18 @@ async def test_a_server_that_serves_before_any_file_has_it_is_not_added_anew(sit
             assert await is_used()
 
 
+async def _has_one_worker(site: HAProxySite) -> bool:
+    processes = await site.haproxy.processes()
+    return processes is not None and not processes.old_workers
+
+
 async def _has_only(site: HAProxySite, *wanted: str) -> bool:
     return await names(site) == set(wanted)
 
 
 @asynccontextmanager
 async def replaced_under_a_request(
-    site: HAProxySite, slow: dict[str, int], quick: dict[str, int]
+    site: HAProxySite, slow: dict[str, int], quick: dict[str, int], gate: Gate
 ) -> AsyncIterator[tuple[ConfigApplier, Load]]:
     """Replace a server by another while it still answers a request."""
     old, new = site.content(slow), site.content(quick)
@@ -84,18 +89,20 @@ async def replaced_under_a_request(
     async with site.running(old), trio.open_nursery() as nursery, applying(site) as applier:
         await start(site, applier, old)
         nursery.start_soon(partial(load.run_client, keep_alive=True))
-        await eventually_async(lambda: load.tally.sent == 1)
-        await trio.sleep(0.2)  # the request is in HAProxy
+        await eventually_async(lambda: gate.requests)
         load.stop()
         applier.want(DesiredConfig(new, "replaced"))
         await runs(site, new)
         assert await names(site) == {"slow", "b"}
         yield applier, load
+        gate.open()
 
 
 async def test_removed_server_finishes_its_request_before_it_is_deleted(site: HAProxySite) -> None:
-    async with web_servers("slow", delay=1.5) as slow, web_servers("b") as quick:
-        async with replaced_under_a_request(site, slow, quick) as (_, load):
+    gate = Gate()
+    async with web_servers("slow", gate=gate) as slow, web_servers("b") as quick:
+        async with replaced_under_a_request(site, slow, quick, gate) as (_, load):
+            gate.open()
             await eventually_async(lambda: _has_only(site, "b"))
         assert load.tally.failures == {}
         assert load.tally.sent == 1
@@ -117,8 +124,9 @@ async def test_server_that_returns_takes_requests_again(site: HAProxySite) -> No
 
 
 async def test_server_that_returns_to_its_open_connections_needs_no_reload(site: HAProxySite) -> None:
-    async with web_servers("slow", delay=3.0) as slow, web_servers("b") as quick:
-        async with replaced_under_a_request(site, slow, quick) as (applier, load):
+    gate = Gate()
+    async with web_servers("slow", gate=gate) as slow, web_servers("b") as quick:
+        async with replaced_under_a_request(site, slow, quick, gate) as (applier, load):
             applier.want(DesiredConfig(site.content({**slow, **quick}), "slow returned"))
             await runs(site, site.content({**slow, **quick}))
             rows = {row.address.name.server: row for row in await site.haproxy.runtime.servers()}
@@ -235,9 +243,10 @@ async def test_a_server_that_returns_to_its_open_connections_serves_in_the_worke
 @pytest.mark.parametrize("was_deleted", [True, False])
 @pytest.mark.parametrize("is_certain", [True, False], ids=["our worker", "worker of somebody else"])
 async def test_a_server_that_returns_serves_even_if_it_was_deleted_a_moment_ago(
-    site: HAProxySite, is_certain: bool, was_deleted: bool
+    site: HAProxySite, is_certain: bool, was_deleted: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with web_servers("slow", delay=1.0) as slow, web_servers("b") as quick:
+    gate = Gate()
+    async with web_servers("slow", gate=gate) as slow, web_servers("b") as quick:
         both, one = site.content({**slow, **quick}), site.content(quick)
         load = Load(LoadTarget(HOST, site.port))
         async with site.running(both), trio.open_nursery() as nursery:
@@ -249,12 +258,13 @@ async def test_a_server_that_returns_serves_even_if_it_was_deleted_a_moment_ago(
                 return await target.updater.plan(content, await target.running.snapshot(content))
 
             if not is_certain:
+                monkeypatch.setattr("lb.haproxy.sync.worker_record.START_MARGIN", 60.0)
                 site.config.touch()
                 await reload_by_hand(site)
+                await eventually_async(partial(_has_one_worker, site))
             for _ in range(2):
                 nursery.start_soon(partial(load.run_client, keep_alive=True))
-            await eventually_async(lambda: load.tally.sent >= 2)
-            await trio.sleep(0.2)  # the requests are in HAProxy
+            await eventually_async(lambda: gate.requests)
             load.stop()
             leaving = await plan(one)
             assert leaving is not None
@@ -271,8 +281,10 @@ async def test_a_server_that_returns_serves_even_if_it_was_deleted_a_moment_ago(
                 return await names(site) == {"b"}
 
             if was_deleted:
+                gate.open()
                 await eventually_async(is_deleted)
             assert await target.updater.perform(returning)
+            gate.open()
             await serve(site, "slow", "b")
 
 
