@@ -8,7 +8,7 @@ UNPACK := tests/tools/unpack_peer.sh .peers
 export PATH := $(PATH):$(CURDIR)/.peers/usr/sbin:$(CURDIR)/.peers/usr/bin
 export PYTHONDONTWRITEBYTECODE =
 
-.PHONY: help demo test quick quick-tests fmt check unit programs pure images sites haproxy-versions haproxy-all peers soak accept-lb accept-containers accept-page bench bench-dense bench-guard bench-accept bench-lb fuzz papers package lock clean
+.PHONY: help demo test quick quick-tests fmt check unit programs pure images sites haproxy-versions haproxy-all peers podman soak accept-lb accept-containers accept-page bench bench-dense bench-guard bench-accept bench-lb fuzz papers package lock clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*##/\t/' | expand -t 14
@@ -24,7 +24,7 @@ QUICK := tests/unit/wire tests/unit/swim tests/unit/serf tests/unit/lb/policy te
 # while it changes, and need a machine that has time left.
 FIRST := programs pure haproxy-versions images $(PACKAGE)
 test: FIRST += check
-test unit: peers
+test unit:
 	$(MAKE) --no-print-directory --jobs --keep-going --output-sync $(FIRST)
 	$(MAKE) --no-print-directory sites
 
@@ -58,8 +58,13 @@ BY_FILE := $(BIN)/python -m pytest -q --dist loadfile --no-loadscope-reorder
 pure: $(VENV)/ready peers  ## the tests of the pure parts, which must cover them
 	$(BIN)/python tests/tools/own_coverage.py $(PURE)
 
-programs: $(VENV)/ready peers  ## the tests of all else, without sites
+programs: $(VENV)/compiled peers  ## the tests of all else, without sites
 	$(BY_FILE) -n 6 tests $(SITES:%=--ignore %) $(OWN)
+
+# Without this step, each of the six workers would compile the same modules, which takes longer than importing them.
+$(VENV)/compiled: $(VENV)/ready
+	$(BIN)/python -m pytest -q --collect-only tests >/dev/null || true # the test run reports any error
+	@touch $@
 
 sites: $(VENV)/ready peers $(PACKAGE)  ## sites under load: processes, containers, packages
 	$(BY_FILE) -n 3 --durations 10 $(SITES)
@@ -136,10 +141,12 @@ papers: $(VENV)/ready  ## long: the tables of the papers, in the simulator (an h
 	$(BIN)/python -m benchmarks.papers.lifeguard --svg docs/results/lifeguard.svg
 	$(BIN)/python -m benchmarks.papers.rapid --svg docs/results/rapid.svg
 
-peers: .peers/ready  ## the real programs that the tests talk to; no service is installed
+peers: .peers/ready podman  ## the real programs that the tests talk to; no service is installed
 	@$(INSTALL) strace patchelf
 	@[ ! -S /var/run/docker.sock ] || $(INSTALL) debootstrap
 	@[ ! -S /var/run/docker.sock ] || { docker compose version || docker-compose version; } >/dev/null 2>&1 || $(INSTALL) docker-compose
+
+podman:
 	@[ -x .peers/podman/bin/podman ] || ! command -v micromamba >/dev/null || micromamba create -q -y -p $(CURDIR)/.peers/podman -c conda-forge podman
 
 .peers/ready:

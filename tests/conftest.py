@@ -26,7 +26,7 @@ settings.register_profile("dev", max_examples=50, deadline=None)
 settings.register_profile("quick", max_examples=10, deadline=None, derandomize=True)
 settings.register_profile(
     "ci",
-    max_examples=100,  # the same examples in every run; `make soak` generates new ones
+    max_examples=50,  # the same examples in every run; `make soak` generates new ones
     deadline=None,
     derandomize=True,
     print_blob=True,

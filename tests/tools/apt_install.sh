@@ -4,7 +4,8 @@
 # Use it only for packages without a service; see unpack_peer.sh for the others.
 set -eu
 sudo=$([ "$(id -u)" = 0 ] || echo sudo)
-quietly() { output=$($sudo env DEBIAN_FRONTEND=noninteractive "$@" 2>&1) || { echo "$output" >&2; exit 1; }; }
+# `make test` runs this script in parallel, and apt-get update does not wait for apt's own lock.
+quietly() { output=$(flock --close "$0" $sudo env DEBIAN_FRONTEND=noninteractive "$@" 2>&1) || { echo "$output" >&2; exit 1; }; }
 update= missing=
 for package; do
     if [ "$package" = --update ]; then

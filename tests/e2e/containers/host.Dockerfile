@@ -2,8 +2,9 @@
 ARG BASE=debian:bookworm-slim
 ARG AGENT
 FROM ${BASE} AS bare
-RUN apt-get update && apt-get install -y --no-install-recommends dbus haproxy nginx-light systemd systemd-sysv \
- && rm -rf /var/lib/apt/lists/* && echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/fast && systemctl disable haproxy nginx \
+RUN echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/fast \
+ && apt-get update && apt-get install -y --no-install-recommends dbus haproxy nginx-light systemd systemd-sysv \
+ && rm -rf /var/lib/apt/lists/* && systemctl disable haproxy nginx \
  && systemctl mask getty.target console-getty systemd-logind systemd-modules-load systemd-sysctl systemd-udevd
 STOPSIGNAL SIGRTMIN+3
 # systemd writes to its own control group, and hands over credentials through mounts.

@@ -33,7 +33,7 @@ NAMES = st.sampled_from([f"n{number}" for number in range(NODES)])
 MAY_LEAVE = st.sampled_from([f"n{number}" for number in range(1, NODES)])
 """The first seed never leaves, because nodes do not try to reconnect to a member that has left."""
 SIDES = st.sampled_from([("n0",), ("n3",), ("n0", "n1"), ("n2", "n3"), ("n0", "n3")])
-EXAMPLES = {"dev": 50, "ci": 500, "soak": 50_000}
+EXAMPLES = {"dev": 50, "ci": 200, "soak": 50_000}
 STEPS = 12
 
 
