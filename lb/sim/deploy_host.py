@@ -40,7 +40,7 @@ TERMINATED = 143
 WARNING = "warning: "
 
 
-class Command(NamedTuple):
+class DeployCommand(NamedTuple):
     """What the command of a deploy does. It stops the old server when half of its duration is over."""
 
     release: Release
@@ -65,7 +65,7 @@ def _suspend(seconds: float) -> Generator[float, None, None]:
 class SimulatedDeploy:
     """One ``gossip deploy`` process on the host `name`. Times are in simulated seconds."""
 
-    def __init__(self, site: Site, name: str, options: Options, command: Command) -> None:
+    def __init__(self, site: Site, name: str, options: Options, command: DeployCommand) -> None:
         self.name = name
         self.options = options
         self.on_command: Callable[[], None] = lambda: None  # called when the command starts

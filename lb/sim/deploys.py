@@ -13,7 +13,7 @@ from gossip.drain.outcome import Options
 from gossip.sim.cluster import NO_HOST
 from gossip.sim.executor import BLOCKED
 from gossip.sim.network import NetworkFault
-from lb.sim.deploy_host import Command, SimulatedDeploy, Site
+from lb.sim.deploy_host import DeployCommand, SimulatedDeploy, Site
 from lb.sim.deploy_invariants import DeployCheck
 from lb.sim.hold_keeper import SimulatedHoldKeeper
 from lb.sim.servers import Release
@@ -67,7 +67,7 @@ class Deploys:
         actor, *words = what.split()
         match words if actor == NO_HOST else ():
             case ["gossip-deploy", name, release, duration, startup_time, *flags]:
-                self._start(name, Command(Release(release), float(duration), float(startup_time)), flags)
+                self._start(name, DeployCommand(Release(release), float(duration), float(startup_time)), flags)
             case ["kill-deploy", name]:
                 for deploy in self._running_on(name)[:1]:
                     deploy.kill()
@@ -100,7 +100,7 @@ class Deploys:
     def _running_on(self, name: str) -> list[SimulatedDeploy]:
         return [deploy for deploy in self.started_so_far if deploy.name == name and deploy.is_running]
 
-    def _start(self, name: str, command: Command, flags: Sequence[str]) -> None:
+    def _start(self, name: str, command: DeployCommand, flags: Sequence[str]) -> None:
         options = Options(
             id=f"d{len(self.started_so_far)}",
             drain_timeout=LONG_DRAIN_TIMEOUT if "patient" in flags else STEP_TIMEOUT,
