@@ -554,7 +554,7 @@ def test_drained_server_that_has_just_returned_is_preferred_to_one_that_is_down(
     lb.drain("web-1")
     lb.advance(2.0)
     lb.drain("web-2")
-    lb.observe("web-1", LEAVING)
+    lb.observe("web-1", FAILED)
     lb.up = {"web-1"}
     lb.observe("web-1", ALIVE)
     assert lb.draining == {"web-2"}
