@@ -28,7 +28,7 @@ def convert(item: Declared, value: object, *, is_text: bool) -> object:
     Raises:
         ValueError: the value is invalid; the message names the expected and the given value.
     """
-    _check_surrogates(value)
+    _check_characters(value, allows_nul=item.is_map and not item.setting.is_table)
     if item.setting.parse is not None:
         return item.setting.parse(value)
     value = _clean(item, value, is_text=is_text)
@@ -154,9 +154,15 @@ def _check_range(item: Declared, value: float) -> None:
         raise ValueError(f"expected more than {setting.above:g}{unit}, got {given}{unit}")
 
 
-def _check_surrogates(value: object) -> None:
-    """Reject lone surrogates. JSON can express them, but they cannot be written to a file or a packet."""
+def _check_characters(value: object, *, allows_nul: bool) -> None:
+    """Reject characters that a settings file can express, but that cannot be used.
+
+    A lone surrogate cannot be written to a file or a packet. NUL can be part of a tag, but not of a path, an
+    address or a command.
+    """
     if isinstance(value, str):
+        if "\0" in value and not allows_nul:
+            raise ValueError("the value contains the character \\u0000: remove it")
         try:
             value.encode("utf-8", "surrogateescape")
         except UnicodeEncodeError as error:
@@ -166,7 +172,7 @@ def _check_surrogates(value: object) -> None:
             ) from None
     elif isinstance(value, dict | list):
         for entry in (*value, *value.values()) if isinstance(value, dict) else value:
-            _check_surrogates(entry)
+            _check_characters(entry, allows_nul=allows_nul)
 
 
 def _type_error(item: Declared, value: object, message: str) -> str:

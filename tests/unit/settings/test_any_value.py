@@ -3,7 +3,7 @@
 import json
 from contextlib import suppress
 
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from gossip.agent.config.settings import AgentConfig
@@ -44,6 +44,9 @@ def test_any_lb_variable_is_accepted_or_rejected_in_one_line(name, text):
 
 
 @given(value=ANYTHING)
+@example(value="a\0")
+@example(value=["a\0"])
+@example(value="a" * 5000)
 def test_any_value_in_an_agent_file_is_accepted_or_rejected_in_one_line(tmp_path_factory, value):
     folder = tmp_path_factory.getbasetemp()
     for name, item in AGENT.items():
@@ -59,11 +62,17 @@ def test_any_value_in_an_agent_file_is_accepted_or_rejected_in_one_line(tmp_path
 
 
 @given(value=ANYTHING)
+@example(value="a\0")
+@example(value=["a\0"])
+@example(value="a" * 5000)
 def test_any_value_in_an_lb_file_is_accepted_or_rejected_in_one_line(tmp_path_factory, value):
     path = tmp_path_factory.getbasetemp() / "lb.toml"
     inside = [f"haproxy.{name}" for name in RenderConfig.__struct_fields__]
     for name in (*BALANCER, *inside):
         table, _, key = f"lb.{name}".rpartition(".")
-        with suppress(ValueError):  # TOML has no null
-            path.write_text(f"[{table}]\n{toml_text({key: value})}", "utf-8", "surrogatepass")
-            accept_or_reject(lambda: load_lb_config({}, path, {}))
+        try:
+            text = toml_text({key: value})
+        except ValueError:  # TOML has no null
+            continue
+        path.write_text(f"[{table}]\n{text}", "utf-8", "surrogatepass")
+        accept_or_reject(lambda: load_lb_config({}, path, {}))

@@ -49,7 +49,7 @@ TEXTS = st.text(max_size=20).map(bare).filter(lambda text: not set(QUOTES) & {te
 TAGS = st.dictionaries(TEXTS.filter(bool), TEXTS, max_size=3)
 
 
-@given(tags=TAGS, interval=st.integers(1, 10**8), control=TEXTS)
+@given(tags=TAGS, interval=st.integers(1, 10**8), control=TEXTS.filter(lambda text: "\0" not in text))
 def test_printed_agent_settings_load_to_the_same_config(tags, interval, control):
     flags = {"node_name": "n", "tags": tags, "reconnect_timeout": interval, "control": control}
     config, _ = explained_config(flags, [], {})
