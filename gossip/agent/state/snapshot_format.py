@@ -222,9 +222,12 @@ def _parsed(address: bytes) -> Address | None:
 
 
 def _encoded(name: str) -> bytes:
-    """Encode a name for the file. Return b"" if it contains a newline, as a name from a peer might."""
+    """Encode a name for the file. Return b"" if a record cannot hold it, which a peer's name may cause.
+
+    A newline would end the record. The reader would take a final NUL for the zeros that a crash leaves.
+    """
     encoded = name.encode("utf-8", "surrogateescape")
-    return b"" if b"\n" in encoded else encoded
+    return b"" if b"\n" in encoded or encoded.endswith(b"\0") else encoded
 
 
 def _address_suffix(address: Address) -> bytes:

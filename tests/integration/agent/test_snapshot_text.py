@@ -31,7 +31,7 @@ coordinate: {"Vec":[0]}
 alive: six [fd00::6]:7000
 """
 
-names = st.text(st.characters(exclude_characters="\n"), min_size=1, max_size=20).filter(
+names = st.text(st.characters(exclude_characters="\n\0"), min_size=1, max_size=20).filter(
     lambda name: (
         len(name.encode("utf-8", "surrogateescape")) <= MAX_NAME_BYTES
         if not any(0xD800 <= ord(c) < 0xDC80 or 0xDCFF < ord(c) <= 0xDFFF for c in name)
@@ -189,6 +189,12 @@ def test_last_record_of_a_member_wins(told, times):
         for name, (where, status) in last.items()
         if status is not MemberStatus.LEFT
     }
+
+
+def test_leave_of_a_member_whose_name_ends_in_nul_does_not_remove_another_member():
+    address = Address("10.0.0.1", 7946)
+    text = member_record(member("a", address)) + gone_record("a\0")
+    assert read(text).alive == (KnownPeer("a", address),)
 
 
 @given(rows, clocks, st.booleans(), st.data())
