@@ -67,7 +67,9 @@ class Deploys:
         actor, *words = what.split()
         match words if actor == NO_HOST else ():
             case ["gossip-deploy", name, release, duration, startup_time, *flags]:
-                self._start(name, DeployCommand(Release(release), float(duration), float(startup_time)), flags)
+                self._start(
+                    name, DeployCommand(Release(release), float(duration), float(startup_time)), flags
+                )
             case ["kill-deploy", name]:
                 for deploy in self._running_on(name)[:1]:
                     deploy.kill()

@@ -328,7 +328,8 @@ async def test_a_second_signal_does_not_leave_the_host_out(number):
         await trio.sleep(0.005)
         process.send_signal(number)
         with trio.fail_after(20):
-            assert await process.wait() in (130, 143)
+            # If the deploy has already cleaned up and is exiting, the second signal kills it.
+            assert await process.wait() in (130, 143, -number)
         assert tags_of(host) == {"svc.web", "svc.api"}
 
 
