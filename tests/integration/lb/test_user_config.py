@@ -18,6 +18,7 @@ from lb.haproxy.config.managed_block import BEGIN, END, has_managed_block, remov
 from lb.haproxy.config.parser import is_unedited_generated
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.origin import read_from_disk
+from lb.haproxy.sync.change_detector import TOOL_SUSPECTED_AFTER
 from tests.integration.lb.haproxy.bind_harness import listening
 from tests.integration.lb.log_events import logged, reasons
 from tests.integration.lb.run_harness import balancing, lb_config
@@ -191,16 +192,25 @@ async def test_existing_server_line_is_used_for_the_member_at_its_address(site: 
 async def test_managed_blocks_removed_by_a_tool_are_restored_with_one_warning(
     site: HAProxySite, caplog: pytest.LogCaptureFixture
 ) -> None:
+    def advice() -> list[str]:
+        return [record.do for record in caplog.records if "a tool seems to write" in record.getMessage()]
+
+    async def remove_blocks() -> list[str]:
+        write(site)
+        await scene.runs("a")
+        return advice()
+
     text = write(site)
     async with web_servers("a") as ports, balancing(site, **FLAGS) as scene:
         await scene.join_server("a", ports["a"])
         await scene.runs("a")
-        for _ in range(3):
-            write(site)
-            await scene.runs("a")
+        for _ in range(TOOL_SUSPECTED_AFTER - 1):
+            assert not await remove_blocks()
+        # A removal that directly follows a restore may be counted together with the previous removal.
+        await eventually_async(remove_blocks, 60)
+        await remove_blocks()
         assert remove_managed_blocks(site.config.read_bytes()) == text
-    advice = [record.do for record in caplog.records if "a tool seems to write" in record.getMessage()]
-    assert advice == ["make the tool write another file, and pass that file as --template"]
+    assert advice() == ["make the tool write another file, and pass that file as --template"]
     assert not list(site.directory.glob("haproxy.cfg.*")), "nothing was lost, so nothing needs a copy"
 
 
