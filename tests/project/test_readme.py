@@ -3,7 +3,6 @@
 import os
 import re
 import shutil
-import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -11,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.readme import README, blocks_of
+from tests.support.waiting import accepts_connections
 
 ROOT = README.parent
 INDEX_IS_AWAY = (
@@ -30,9 +30,7 @@ def session() -> tuple[list[str], list[str]]:
 
 
 def is_free(host: str) -> bool:
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        return probe.connect_ex((host, 7373)) != 0
+    return not accepts_connections(host, 7373)
 
 
 @pytest.mark.skipif(not is_free("127.0.0.1"), reason="AN AGENT IS RUNNING on 127.0.0.1:7373")

@@ -10,7 +10,6 @@ import json
 import os
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Mapping
@@ -23,7 +22,7 @@ from gossip.errors import GossipError
 from gossip.ipc.address import TcpAddress, host_text
 from gossip.ipc.client import Client
 from tests.support import forked
-from tests.support.waiting import eventually
+from tests.support.waiting import accepts_connections, eventually
 
 OURS = (sys.executable, "-m", "gossip")
 SERF = ("serf",)
@@ -101,9 +100,8 @@ def free_block() -> str:
     """Return the first three octets of a loopback block that no process, even of another test run, uses."""
     while True:
         block = f"127.{randrange(64, 128)}.{randrange(1, 255)}"
-        with socket.socket() as probe:
-            if probe.connect_ex((f"{block}.1", 7946)) != 0:
-                return block
+        if not accepts_connections(f"{block}.1", 7946):
+            return block
 
 
 class Agents:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import signal
-import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -15,16 +14,11 @@ from typing import Any
 from tests.support.agents import OURS, free_block
 from tests.support.forked import Process, start
 from tests.support.urls import urlopen
-from tests.support.waiting import eventually
+from tests.support.waiting import accepts_connections, eventually
 
 BALANCER = (sys.executable, "-m", "lb")
 PORT = 8000
 TIMEOUT = 60.0
-
-
-def _listens(host: str) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex((host, PORT)) == 0
 
 
 class BalancedSite:
@@ -84,7 +78,7 @@ class BalancedSite:
         serve = [sys.executable, "-m", "http.server", "-b", host, "-d", str(self.folder), str(PORT)]
         self.servers[name] = self._run(serve, f"server-{len(self.agents)}")
         # If the agent joined before the web server listens, the first health check would fail.
-        eventually(lambda: _listens(host), TIMEOUT, f"the web server of {name}")
+        eventually(lambda: accepts_connections(host, PORT), TIMEOUT, f"the web server of {name}")
         tagged = [f"--tag={tag}" for tag in ("role=backend", f"port={PORT}", *tags)]
         flags = [
             f"--node={name}",

@@ -4,6 +4,7 @@ A timeout only ends a test that is broken. Choose it generously, so that a busy 
 """
 
 import inspect
+import socket
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -18,6 +19,12 @@ class NotReadyError(Exception):
 
 class WaitTimeoutError(AssertionError):
     """A condition did not become true in time."""
+
+
+def accepts_connections(host: str, port: int) -> bool:
+    """Return whether a TCP connection to this IPv4 address succeeds."""
+    with socket.socket() as probe:
+        return probe.connect_ex((host, port)) == 0
 
 
 def eventually(

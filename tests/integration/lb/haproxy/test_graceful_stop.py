@@ -1,7 +1,6 @@
 """A graceful stop finishes the last request and does not wait for idle connections."""
 
 import os
-import socket
 import subprocess
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -16,7 +15,7 @@ from lb.haproxy.api.command_socket import UnreachableError
 from lb.haproxy.process.graceful_stop import MASTER_TIMEOUT, main
 from lb.haproxy.process.master_process import haproxy_command
 from tests.support.real_haproxy import HOST, Gate, HAProxySite, free_port, web_servers
-from tests.support.waiting import eventually_async
+from tests.support.waiting import accepts_connections, eventually_async
 
 pytestmark = pytest.mark.trio
 
@@ -35,18 +34,13 @@ async def running(command: Sequence[str]) -> AsyncIterator[trio.Process]:
             await process.wait()
 
 
-def listens(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex((HOST, port)) == 0
-
-
 @asynccontextmanager
 async def serving(site: HAProxySite, ports: dict[str, int]) -> AsyncIterator[trio.Process]:
     """Run HAProxy, without a supervisor, in front of the web servers at `ports`."""
     site.config.write_bytes(site.content(ports))
     site.haproxy.reset_state_file()
     async with running(haproxy_command("haproxy", site.config, site.sockets.master)) as haproxy:
-        await eventually_async(partial(listens, site.port))
+        await eventually_async(partial(accepts_connections, HOST, site.port))
         yield haproxy
 
 
@@ -122,7 +116,7 @@ async def test_endless_tunnel_does_not_hold_up_the_stop(tmp_path: Path, mode: st
         )
         command = haproxy_command("haproxy", config, master)
         async with running(command) as haproxy:
-            await eventually_async(partial(listens, port))
+            await eventually_async(partial(accepts_connections, HOST, port))
             async with await trio.open_tcp_stream(HOST, port) as client:
                 await client.send_all(
                     b"GET / HTTP/1.1\r\nHost: site\r\nConnection: upgrade\r\nUpgrade: echo\r\n\r\n"
