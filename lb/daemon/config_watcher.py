@@ -106,7 +106,7 @@ class ConfigWatcher:
             before = self.source.files
             others_changed = (files.others, files.is_known) != (before.others, before.is_known)
             if self.source.is_shared and not others_changed and self._has_unchanged_user_lines(content):
-                self._changes.note_edit_result(None)  # the operator has undone the edit
+                self._applier.note_edit_result(None)  # the operator has undone the edit
                 return True
             source = self.source.renewed(self._config(), content, files)
             plan_config = source.with_static_entries(self._plan_config)
@@ -124,7 +124,7 @@ class ConfigWatcher:
                 self._config().sockets.state_file
             )  # a symbolic link may have changed
         self.source = source
-        self._changes.note_edit_result(None)
+        self._applier.note_edit_result(None)
         self._controller.reconfigure(plan_config)
         # Use the controller's current plan, not `plan`, because servers may have changed during validation.
         self._balancer.use_renderer(source.renderer, _EDITED, self._controller.decisions.plan)
@@ -198,7 +198,7 @@ class ConfigWatcher:
 
     def _reject(self, reason: str) -> None:
         if reason != self._changes.rejected_edit:
-            self._changes.note_edit_result(reason)
+            self._applier.note_edit_result(reason)
             extra = {"event": "lb.refused", "file": self.source.followed, "reason": reason}
             do = "correct the file; until then HAProxy keeps its configuration, but cannot be restarted"
             log.error("the edited configuration does not work: nothing changes", extra={**extra, "do": do})

@@ -46,7 +46,6 @@ from lb.haproxy.sync.next_action import (
     Action,
     ApplierSettings,
     ApplierState,
-    Blocker,
     CertificateCheck,
     CheckCertificates,
     Confirm,
@@ -60,11 +59,12 @@ from lb.haproxy.sync.next_action import (
     next_action,
 )
 from lb.haproxy.sync.runtime_update import ServerUpdate
+from lb.haproxy.sync.status import Blocker, SyncStatus
 from lb.haproxy.sync.target import SyncTarget
 from lb.haproxy.sync.worker_monitor import WorkerMonitor
 from lb.offload import offload, servers_in
 
-__all__ = ["ApplierSettings", "ConfigApplier", "DesiredConfig"]
+__all__ = ["ApplierSettings", "ConfigApplier", "DesiredConfig", "RenderError"]
 
 log = logging.getLogger("lb.deploy.deployer")  # keeps the logger name of earlier releases
 
@@ -81,6 +81,12 @@ class DesiredConfig(Struct, frozen=True):
     content: bytes
     reason: str
     settled_in: float = 0.0  # seconds from the oldest membership change to the decision
+
+
+class RenderError(Struct, frozen=True):
+    """Why no configuration could be rendered for the newest plan."""
+
+    reason: str
 
 
 @dataclass(slots=True)
@@ -107,9 +113,7 @@ class ConfigApplier:
         on_applied: OnApplied,
         last_alert: Callable[[], str],
     ) -> None:
-        self.desired: DesiredConfig | None = None
-        self.blocker: Blocker | None = None
-        self.problem = ""  # tells operators why HAProxy does not run the desired configuration
+        self.desired: DesiredConfig | None = None  # the newest configuration that could be rendered
         self.freeze: Freeze | None = None
         self.swaps = 0  # how often haproxy.cfg has been replaced, including rollbacks
         self._target = target
@@ -117,6 +121,8 @@ class ConfigApplier:
         self._on_applied = on_applied
         self._last_alert = last_alert
         self._state = ApplierState()
+        # One status for each stage: reading the operator's files, rendering, and applying.
+        self._edit_status = self._render_status = self._round_status = SyncStatus()
         # True while `desired` waits to be applied. If `want` replaces it meanwhile, both reasons are kept.
         self._is_queued = False
         # The last configuration that HAProxy was confirmed to run. The log describes changes relative to it.
@@ -129,6 +135,24 @@ class ConfigApplier:
         self._round_ended = trio.Event()
 
     @property
+    def status(self) -> SyncStatus:
+        """Why HAProxy is not up to date. Of several problems, the one at the earliest stage is returned."""
+        for status in (self._edit_status, self._render_status):
+            if status.problem:
+                return status
+        return self._round_status
+
+    @property
+    def blocker(self) -> Blocker | None:
+        """The blocker of `status`."""
+        return self.status.blocker
+
+    @property
+    def problem(self) -> str:
+        """The problem of `status`."""
+        return self.status.problem
+
+    @property
     def rejected(self) -> RejectedConfig | None:
         """The last rejected configuration. It is reset to None once HAProxy runs the desired one."""
         return self._state.rejected
@@ -138,13 +162,25 @@ class ConfigApplier:
         """Whether an operator's rollback is not in effect yet."""
         return self._requested_rollback is not None
 
-    def want(self, desired: DesiredConfig) -> None:
-        """Replace the desired configuration."""
+    def want(self, desired: DesiredConfig | RenderError) -> None:
+        """Replace the desired configuration. After a `RenderError`, HAProxy keeps the previous one."""
+        if isinstance(desired, RenderError):
+            problem = f"cannot render haproxy.cfg: {desired.reason}"
+            now = trio.current_time()
+            self._render_status = self._render_status.followed_by(Blocker.RENDER_FAILED, problem, now)
+            return
+        self._render_status = SyncStatus()
         if self.desired is not None and self._is_queued:
             reason = f"{self.desired.reason}; {desired.reason}"[:MAX_REASON_LENGTH]
             desired = DesiredConfig(desired.content, reason, max(desired.settled_in, self.desired.settled_in))
         self.desired, self._is_queued = desired, True
         self._wake.set()
+
+    def note_edit_result(self, error: str | None) -> None:
+        """Record why the operator's edit does not work. None means that no rejected edit is left."""
+        self._target.changes.note_edit_result(error)
+        problem = f"the file was edited, and haproxy refuses it: {error}" if error else ""
+        self._edit_status = self._edit_status.followed_by(Blocker.REJECTED_EDIT, problem, trio.current_time())
 
     def reconfigure(self, settings: ApplierSettings) -> None:
         """Use other settings from now on."""
@@ -211,7 +247,7 @@ class ConfigApplier:
         """Apply configurations until cancelled. A reload or a runtime update in progress is completed."""
         target = self._target
         monitor = WorkerMonitor(
-            target.haproxy, target.admin_states, self._start_round, lambda: not self.problem
+            target.haproxy, target.admin_states, self._start_round, lambda: not self._round_status.problem
         )
         async with trio.open_nursery() as nursery:
             nursery.start_soon(monitor.run)
@@ -239,7 +275,7 @@ class ConfigApplier:
 
     async def _apply_desired(self, *, is_full: bool) -> float:
         if self.freeze is not None and self._requested_rollback is None:
-            self.blocker, self.problem = Blocker.FROZEN, str(self.freeze)
+            self._report(Blocker.FROZEN, str(self.freeze))
             return self._settings.reconcile_interval
         desired = self._requested_rollback or self.desired
         if desired is None:
@@ -255,7 +291,7 @@ class ConfigApplier:
     async def _execute(self, action: Action, observed: Observation, this_round: _Round) -> float | None:
         """Execute `action`. Return the seconds until the next round, or None if this round continues."""
         if isinstance(action, UpdateServers | WriteFile | Reload):
-            self._note_difference(observed, this_round.desired)
+            self._report(self._round_status.blocker, self._describe_difference(observed, this_round.desired))
             self._begin_change(observed, this_round)
         match action:
             case Wait():
@@ -280,28 +316,29 @@ class ConfigApplier:
     # --- the actions
 
     async def _wait(self, blocker: Blocker, observed: Observation, desired: DesiredConfig) -> None:
-        change = observed.external_change
+        change, before = observed.external_change, self._round_status
         if blocker is Blocker.UNREADABLE_FILE and change is not None:
-            if (self.blocker, self.problem) != (blocker, change.detail):
-                extra = {"event": "lb.refused", "reason": change.detail}
+            problem = change.detail
+            if (before.blocker, before.problem) != (blocker, problem):
+                extra = {"event": "lb.refused", "reason": problem}
                 log.error("cannot inspect the configuration file: replacing nothing", extra=extra)
-            self.problem = change.detail
         elif blocker is Blocker.EXTERNAL_CHANGE:
             file = self._target.file
             remedy = f"copy {file.good_path} to {file.target}, or restart with --on-foreign-edit=restore"
-            self.problem = f"held: {change}; {remedy}"
-            if self.blocker is not blocker:
-                extra = {"event": "lb.held", "reason": self.problem}
-                log.error("held: keeping somebody else's change", extra=extra)
+            problem = f"held: {change}; {remedy}"
+            if before.blocker is not blocker:
+                log.error(
+                    "held: keeping somebody else's change", extra={"event": "lb.held", "reason": problem}
+                )
         else:
-            self._note_difference(observed, desired)
+            problem = self._describe_difference(observed, desired)
             await self._keep_returned_servers(observed, desired)
         if blocker is Blocker.OLD_WORKERS and self._state.crowded_since is None:
             self._state = replace(self._state, crowded_since=observed.now)
             log.warning("reload waits for old workers", extra={"old_workers": observed.old_workers})
-        # Keep reporting HAProxy as unreachable during the delay between two reload attempts.
-        if not (self.blocker is Blocker.UNREACHABLE and blocker is Blocker.RECENT_RELOAD):
-            self.blocker = blocker
+        if before.blocker is Blocker.UNREACHABLE and blocker is Blocker.RECENT_RELOAD:
+            blocker = Blocker.UNREACHABLE  # it still is, during the delay between two reload attempts
+        self._report(blocker, problem)
 
     async def _keep_returned_servers(self, observed: Observation, desired: DesiredConfig) -> None:
         """Cancel the deletion of servers that are wanted again, if the worker has all wanted servers."""
@@ -357,11 +394,11 @@ class ConfigApplier:
         try:
             this_round.reload_seconds = await target.reload(desired.content, must_reload=must_reload)
         except UnreachableError as error:
-            if self.blocker is not Blocker.UNREACHABLE:
+            if self._round_status.blocker is not Blocker.UNREACHABLE:
                 log.warning(
                     "degraded: the file is correct but haproxy does not answer", extra={"reason": str(error)}
                 )
-            self.blocker, self.problem = Blocker.UNREACHABLE, str(error)
+            self._report(Blocker.UNREACHABLE, str(error))
             return self._settings.reconcile_interval
         except SwapError as error:
             return self._reject(desired, f"swap failed: {error}")
@@ -391,7 +428,7 @@ class ConfigApplier:
         except (SwapError, HAProxyError) as error:
             log.error("rollback failed", extra={"event": "lb.alarm", "reason": str(error)})  # noqa: TRY400
         else:
-            history_id = await self._on_applied(good, f"rolled back: {self.problem}", True)
+            history_id = await self._on_applied(good, f"rolled back: {self._round_status.problem}", True)
             extra = {"event": "lb.rollback", "id": history_id, "digest": embedded_digest(good)}
             log.warning("rolled back to the last known good configuration", extra=extra)
         return self._settings.reconcile_interval
@@ -399,10 +436,11 @@ class ConfigApplier:
     async def _confirm(self, this_round: _Round, certificate_problem: str = "") -> float:
         desired, previous = this_round.desired, self._confirmed
         digest = embedded_digest(desired.content)
-        if self.blocker is Blocker.UNREACHABLE or self.rejected is not None:
+        if self._round_status.blocker is Blocker.UNREACHABLE or self.rejected is not None:
             log.info("haproxy is running the desired configuration", extra={"digest": digest})
         self._dequeue(desired)
-        self._confirmed, self.blocker, self.problem = desired, None, certificate_problem
+        self._confirmed = desired
+        self._report(None, certificate_problem)
         self._state = replace(self._state, rejected=None, crowded_since=None)
         self._target.changes.forget_changes()
         if self._requested_rollback is desired:
@@ -422,18 +460,20 @@ class ConfigApplier:
 
     # --- steps that several actions share
 
-    def _note_difference(self, observed: Observation, desired: DesiredConfig) -> None:
-        """Tell operators how haproxy.cfg or the worker differs, unless a rejection explains it better."""
+    def _report(self, blocker: Blocker | None, problem: str) -> None:
+        self._round_status = self._round_status.followed_by(blocker, problem, trio.current_time())
+
+    def _describe_difference(self, observed: Observation, desired: DesiredConfig) -> str:
+        """Return how haproxy.cfg or the worker differs, unless a rejection explains it better."""
         if self.rejected is not None:
-            return
+            return self.rejected.reason
         if observed.external_change is not None:
-            self.problem = str(observed.external_change)
-        elif observed.new_certificates is not None:
-            self.problem = _NEW_CERTIFICATES
-        elif observed.file != desired.content or observed.mismatch is None:
-            self.problem = "the file is not the desired one"
-        else:
-            self.problem = observed.mismatch.description
+            return str(observed.external_change)
+        if observed.new_certificates is not None:
+            return _NEW_CERTIFICATES
+        if observed.file != desired.content or observed.mismatch is None:
+            return "the file is not the desired one"
+        return observed.mismatch.description
 
     def _certificate_problem(self, observed: Observation) -> str:
         """Return why a worker with the desired configuration keeps its old certificates, or ""."""
@@ -450,7 +490,7 @@ class ConfigApplier:
         if observed.new_certificates is not None:
             this_round.reason = _NEW_CERTIFICATES
         elif self._confirmed is desired:
-            this_round.reason = f"restored: {change or self.problem}"
+            this_round.reason = f"restored: {change or self._round_status.problem}"
         else:
             this_round.reason = f"{desired.reason}; {change}" if change else desired.reason
 
@@ -474,7 +514,7 @@ class ConfigApplier:
         delay = Backoff(self._settings.retry_delay, self._settings.max_retry_delay).delay(attempts)
         rejected = RejectedConfig(desired.content, reason, attempts, trio.current_time() + delay)
         self._state = replace(self._state, rejected=rejected)
-        self.blocker, self.problem = Blocker.REJECTED, reason
+        self._report(Blocker.REJECTED, reason)
         if self._requested_rollback is desired:
             self._requested_rollback = None
         extra = {"event": "lb.refused", "reason": reason, "digest": embedded_digest(desired.content)}

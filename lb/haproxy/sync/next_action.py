@@ -17,7 +17,6 @@ rule that applies wins:
 """
 
 import math
-from enum import Enum, auto
 
 from msgspec import Struct
 
@@ -25,6 +24,7 @@ from lb.haproxy.files.edit_backup import OnForeignEdit
 from lb.haproxy.sync.change_detector import ChangeKind, ExternalChange
 from lb.haproxy.sync.running_config import Mismatch
 from lb.haproxy.sync.runtime_update import Mode, ServerUpdate
+from lb.haproxy.sync.status import Blocker as Blocker  # noqa: PLC0414
 
 MAX_UPDATES = 2
 """Runtime updates for one desired configuration in a row. If the worker still differs, it is reloaded."""
@@ -85,19 +85,6 @@ class ApplierState(Struct, frozen=True, kw_only=True):
     reloaded_at: float = -math.inf
     crowded_since: float | None = None  # since when a reload has been waiting for old workers
     updates: int = 0  # runtime updates in the current round
-
-
-class Blocker(Enum):
-    """Why the desired configuration is not in effect."""
-
-    FROZEN = auto()
-    UNREADABLE_FILE = auto()
-    EXTERNAL_CHANGE = auto()  # with --on-foreign-edit=hold
-    USER_EDIT = auto()  # `lb.daemon.config_watcher` validates it, and then requests a new configuration
-    REJECTED = auto()
-    RECENT_RELOAD = auto()
-    OLD_WORKERS = auto()
-    UNREACHABLE = auto()  # the file is right, and HAProxy reads it when it is back
 
 
 class Wait(Struct, frozen=True):
