@@ -1,0 +1,158 @@
+"""What a load balancer is doing with its servers, in terms that fit any load balancer.
+
+`WorkerView` is the result of one reading, and has a `ServerView` for each server. Failover, drains, deploys
+and the status all decide from these types. For HAProxy, `lb.haproxy.api.show_stat` builds them.
+"""
+
+from collections.abc import Mapping
+from enum import Enum, auto
+
+from msgspec import Struct
+
+from lb.policy.health import Health
+from lb.policy.usage import Traffic
+
+__all__ = [
+    "FULL_WEIGHT", "Check", "CheckState", "Responses", "ServerName", "ServerView", "Servers", "Traffic",
+    "WorkerIdentity", "WorkerView",
+]  # fmt: skip
+
+FULL_WEIGHT = 100
+"""The value of `ServerView.slow_start` for a server that is not in slow start."""
+
+
+class ServerName(Struct, frozen=True, order=True, gc=False, cache_hash=True):
+    """A server's backend and name, which identify the server in the load balancer."""
+
+    backend: str
+    server: str
+
+    def __str__(self) -> str:
+        """Return ``backend/server``."""
+        return f"{self.backend}/{self.server}"
+
+
+class WorkerIdentity(Struct, frozen=True):
+    """Identifies a worker by its pid (in its own PID namespace) and its start time (Unix seconds)."""
+
+    pid: int
+    started: int
+
+
+class CheckState(Enum):
+    """The result of a server's last health check."""
+
+    NONE = auto()  # the server has no health check
+    PENDING = auto()  # its first check has not finished
+    PASSED = auto()
+    REFUSED = auto()  # the host refuses connections, so the process is gone
+    UNREACHABLE = auto()  # the connection timed out
+    SLOW = auto()  # the server accepted the connection, and did not respond in time
+    FAILED = auto()  # any other failure, such as a wrong HTTP status
+
+
+class Check(Struct, frozen=True, gc=False):
+    """The last health check. A server that a command has marked down may still show one that passed."""
+
+    state: CheckState = CheckState.NONE
+    reason: str = ""  # why it failed, such as "Connection refused"
+    code: str = ""  # the load balancer's own code, such as ``L4CON``; for display only
+    is_http: bool = False
+    http_status: int | None = None  # of the response to the check
+    is_running: bool = False  # the next check is in progress
+    is_changing: bool = False  # the result contradicts the server's state, and further checks will decide
+    is_agent_down: bool = False  # the server is down because its agent check says so
+
+    @property
+    def exists(self) -> bool:
+        """Whether the server has a health check."""
+        return self.state is not CheckState.NONE
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether the check has finished and did not pass."""
+        return self.state not in (CheckState.NONE, CheckState.PENDING, CheckState.PASSED)
+
+    @property
+    def has_timed_out(self) -> bool:
+        """Whether the check got no reaction at all."""
+        return self.state in (CheckState.UNREACHABLE, CheckState.SLOW)
+
+    @property
+    def is_redirect(self) -> bool:
+        """Whether the check passed with a redirect, which proves little about the application."""
+        return self.state is CheckState.PASSED and 300 <= (self.http_status or 0) < 400
+
+
+class ServerView(Struct, frozen=True, gc=False):
+    """One server at one moment.
+
+    `responses` and `errors` count what clients received, since an arbitrary time. They include the 502, 503
+    and 504 that the load balancer sent in the server's place. A request that was retried counts only at the
+    last server. `lb.policy.error_rate` has counts that survive a reload.
+    """
+
+    traffic: Traffic
+    health: Health = Health.UNKNOWN
+    check: Check = Check()
+    address: str = ""  # where requests go, as ``host:port``; "" if that is unknown
+    weight: int = 1  # the effective weight, after commands, agent checks and slow start
+    slow_start: int = FULL_WEIGHT  # percent of its weight that the server gets so far
+    requests: int = 0  # in flight or queued
+    responses: int | None = None  # None if they are not counted, as in TCP mode
+    errors: int = 0  # the 5xx among `responses`
+    status: str = ""  # the load balancer's own words, such as ``UP 1/3``; for display only
+    unchanged_for: int = 0  # seconds since the server last went up or down
+    is_backup: bool = False
+    is_excluded: bool = False  # it would get no requests even if it were undrained
+    has_cookie: bool = False  # clients with its persistence cookie reach it even while it is drained
+    # Only `lb.balancer.DrainingBalancer.view` knows the remaining fields.
+    old_requests: int = 0  # in flight in processes that a reload has replaced
+    check_interval: float = 2.0  # seconds from the end of a health check to the start of the next
+    is_manual: bool = False  # an operator has set its state in the load balancer itself
+    is_disabling: bool = False  # it should be disabled, but clients with a session may still reach it
+
+    @property
+    def is_usable(self) -> bool:
+        """Whether the server gets requests, or would as soon as the other servers are drained."""
+        return self.traffic.is_usable
+
+    @property
+    def is_down(self) -> bool:
+        """Whether the server is marked down. This hides whether it is drained too."""
+        return self.traffic is Traffic.DOWN
+
+    @property
+    def is_drained(self) -> bool:
+        """Whether the server is drained or in maintenance."""
+        return self.traffic in (Traffic.DRAINED, Traffic.MAINTENANCE)
+
+
+class Responses(Struct, frozen=True, gc=False):
+    """A number of responses that clients received, and the 5xx among them."""
+
+    total: int = 0
+    errors: int = 0
+
+    def __add__(self, other: "Responses") -> "Responses":
+        return Responses(self.total + other.total, self.errors + other.errors)
+
+    def __sub__(self, other: "Responses") -> "Responses":
+        return Responses(self.total - other.total, self.errors - other.errors)
+
+
+Servers = Mapping[ServerName, ServerView]
+
+
+class WorkerView(Struct, frozen=True, eq=False):
+    """One reading of the process that serves the clients.
+
+    `servers` includes those that the operator has configured. It is the same object as in the previous view,
+    unless servers have been read since. `backends` has the responses of each HTTP backend, including the 503
+    for requests that found no server.
+    """
+
+    identity: WorkerIdentity | None = None  # None in the result of a poll that has failed
+    taken_at: float = 0.0  # monotonic seconds at the start of the reading
+    servers: Servers = {}
+    backends: Mapping[str, Responses] = {}
