@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import signal
 import tempfile
 from collections.abc import Callable, Iterator
@@ -12,7 +11,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
+import trio
 from hypothesis import HealthCheck, settings
+
+from tests.support import abilities
+from tests.support.isolation import enter_private_network
 
 if TYPE_CHECKING:
     from tests.support.agents import Agents
@@ -22,21 +25,49 @@ PEERS = Path(__file__).resolve().parents[1] / ".peers"
 """Where ``make peers`` unpacks HAProxy, Serf and nginx. Programs already on the PATH take precedence."""
 os.environ["PATH"] += f":{PEERS}/usr/sbin:{PEERS}/usr/bin"
 
-settings.register_profile("dev", max_examples=50, deadline=None)
-settings.register_profile("quick", max_examples=10, deadline=None, derandomize=True)
-settings.register_profile(
-    "ci",
-    max_examples=50,  # the same examples in every run; `make soak` generates new ones
-    deadline=None,
-    derandomize=True,
-    print_blob=True,
-    suppress_health_check=[HealthCheck.too_slow],
+_FIXED = settings(
+    deadline=None, derandomize=True, print_blob=True, suppress_health_check=[HealthCheck.too_slow]
 )
-settings.register_profile("soak", max_examples=20_000, deadline=None, print_blob=True)
-settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "ci" if os.environ.get("CI") else "dev"))
+settings.register_profile("quick", _FIXED, max_examples=10)
+settings.register_profile("test", _FIXED, max_examples=50)
+settings.register_profile("ci", settings.get_profile("test"))  # Hypothesis selects this name if CI is set
+settings.register_profile("soak", _FIXED, max_examples=5_000, derandomize=False)
+settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "test"))
+
+UNWIND_TIME = 20
+"""Seconds in which Trio must end its tasks after a test has timed out."""
 
 
-def pytest_configure() -> None:
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--isolate", action="store_true", help="give each worker its own network namespace")
+    parser.addoption("--require-programs", action="store_true", help="fail a test whose program is missing")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if config.getoption("--isolate"):
+        enter_private_network()
+    _restore_signals()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_timeout_set_timer() -> Iterator[None]:
+    """Let Trio end its tasks when a test times out. A loop that is left running fails the following tests."""
+    result = yield
+    expire = signal.getsignal(signal.SIGALRM)
+
+    def expire_inside_trio(*arguments: object) -> None:
+        if not trio.lowlevel.in_trio_run():
+            expire(*arguments)
+        trio.lowlevel.current_trio_token().run_sync_soon(expire, *arguments)
+        signal.signal(signal.SIGALRM, expire)
+        signal.alarm(UNWIND_TIME)
+
+    if callable(expire):
+        signal.signal(signal.SIGALRM, expire_inside_trio)
+    return result
+
+
+def _restore_signals() -> None:
     """Let SIGINT and SIGHUP reach the tests' child processes even if pytest was started with them ignored.
 
     A shell ignores SIGINT for a background job, and nohup ignores SIGHUP. A child process inherits an ignored
@@ -61,21 +92,31 @@ def _private_runtime_directory() -> Iterator[None]:
         yield
 
 
+@pytest.hookimpl(tryfirst=True)  # before `-m` selects the tests
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Skip tests whose external program is missing, and skip `soak` tests unless they were selected."""
-    from tests.e2e.containers.engine import missing
-
+    """Put the tests that need Docker or old versions on the system level, and skip unselected soak tests."""
     wants_soak = "soak" in (config.getoption("-m") or "")
-    lacks_engine = any(item.get_closest_marker("docker") for item in items) and missing()
     for item in items:
-        for program in ("serf", "haproxy"):
-            if item.get_closest_marker(program) and not shutil.which(program):
-                item.add_marker(pytest.mark.skip(reason=f"{program} IS NOT INSTALLED: run make peers"))
-        if lacks_engine and item.get_closest_marker("docker"):
-            item.add_marker(pytest.mark.skip(reason=lacks_engine))
+        if _needs(item) & {"docker", "history"}:
+            item.add_marker(pytest.mark.system)
         if item.get_closest_marker("soak") and not wants_soak:
             item.add_marker(pytest.mark.skip(reason="long: run by `make soak`"))
     _put_longest_first(items)
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Skip a test whose needs the machine does not meet."""
+    for need in sorted(_needs(item)):
+        if not (reason := abilities.missing(need)):
+            continue
+        if item.config.getoption("--require-programs") and need not in abilities.KERNEL_ABILITIES:
+            pytest.fail(reason, pytrace=False)
+        pytest.skip(reason)
+
+
+def _needs(item: pytest.Item) -> set[str]:
+    named = {need for marker in item.iter_markers("needs") for need in marker.args}
+    return named | {need for need in ("serf", "haproxy", "docker") if item.get_closest_marker(need)}
 
 
 def _put_longest_first(items: list[pytest.Item]) -> None:

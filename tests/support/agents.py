@@ -16,13 +16,13 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from random import randrange
 
 from gossip.errors import GossipError
 from gossip.ipc.address import TcpAddress, host_text
 from gossip.ipc.client import Client
 from tests.support import forked
-from tests.support.waiting import accepts_connections, eventually
+from tests.support.isolation import free_block
+from tests.support.waiting import eventually
 
 OURS = (sys.executable, "-m", "gossip")
 SERF = ("serf",)
@@ -94,14 +94,6 @@ class Agent:
 
     def statuses(self) -> dict[str, str]:
         return {name: row.status for name, row in self.members().items()}
-
-
-def free_block() -> str:
-    """Return the first three octets of a loopback block that no process, even of another test run, uses."""
-    while True:
-        block = f"127.{randrange(64, 128)}.{randrange(1, 255)}"
-        if not accepts_connections(f"{block}.1", 7946):
-            return block
 
 
 class Agents:

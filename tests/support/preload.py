@@ -7,7 +7,6 @@ for name in (
     "gossip.agent.http.server",
     "gossip.agent.http.app",
     "gossip.agent.service",
-    "gossip.cli.fast_parser",
     "gossip.cli.commands",
     "gossip.cli.commands.members",
     "lb.cli.check",

@@ -20,11 +20,11 @@ from lb.haproxy.process.master_process import haproxy_command
 from lb.haproxy.process.supervisor import Supervisor
 from lb.haproxy.render.renderer import Frontend, RenderConfig, Renderer
 from lb.policy.plan import MemberFact, PlanConfig, plan_members
+from tests.support.isolation import free_block
 from tests.support.waiting import eventually_async
 
-# Each test process uses its own address, so that two test runs on one machine do not conflict.
-HOST = f"127.4.{os.getpid() % 250}.{os.getpid() // 250 % 250 + 1}"
-
+HOST = f"{free_block()}.1"
+"""The address of this test process."""
 
 _PORT_RANGE = range(21_000, 32_000)
 """Below the kernel's ephemeral ports, so that a socket that binds port 0 cannot take one of these ports."""
@@ -153,7 +153,7 @@ def is_alive(pid: int) -> bool:
     """Return whether a process is running. A zombie does not count as running."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except FileNotFoundError:
+    except (FileNotFoundError, ProcessLookupError):
         return False
 
 

@@ -1,0 +1,78 @@
+"""Probes for what a test may need from the machine. Tests declare their needs with ``pytest.mark.needs``."""
+
+import os
+import shutil
+import socket
+import subprocess
+import sys
+from collections.abc import Callable
+from functools import cache
+
+from tests.support.paths import ROOT
+
+NOBODY = 65534
+FIRST_RELEASE = "931629c"
+
+
+def _succeeds(*command: str, user: int | None = None) -> bool:
+    try:
+        return subprocess.run(command, capture_output=True, check=False, user=user).returncode == 0
+    except OSError:
+        return False
+
+
+def _has_ipv6() -> bool:
+    try:
+        with socket.socket(socket.AF_INET6) as probe:
+            probe.bind(("::1", 0))
+    except OSError:
+        return False
+    return True
+
+
+def _has_net_admin() -> bool:
+    try:
+        with socket.socket() as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, 0)
+    except OSError:
+        return False
+    return True
+
+
+def _has_docker() -> bool:
+    from tests.e2e.containers.engine import missing
+
+    return not missing()
+
+
+ABILITIES: dict[str, tuple[Callable[[], bool], str]] = {
+    "ipv6": (_has_ipv6, "an IPv6 loopback address"),
+    "root": (lambda: os.geteuid() == 0, "root"),
+    "net_admin": (_has_net_admin, "CAP_NET_ADMIN"),
+    "netns": (
+        lambda: _succeeds("unshare", "--net", "--mount", "ip", "link", "set", "lo", "up"),
+        "iproute2, and the right to create network and mount namespaces",
+    ),
+    "other_user": (
+        lambda: _succeeds(sys.executable, "-c", "import gossip", user=NOBODY) and os.geteuid() == 0,
+        "root, and a checkout that other users can read",
+    ),
+    "history": (
+        lambda: _succeeds("git", f"--git-dir={ROOT}/.git", "cat-file", "-e", FIRST_RELEASE),
+        "git and a clone with the whole history",
+    ),
+    "docker": (_has_docker, "a Docker daemon and Compose"),
+}
+"""The probe and the description of each ability. Any other need is the name of a program."""
+
+KERNEL_ABILITIES = frozenset({"ipv6", "root", "net_admin", "netns", "other_user"})
+"""The needs that no installation can meet. Their tests are skipped even with ``--require-programs``."""
+
+
+@cache
+def missing(need: str) -> str:
+    """Return why the machine does not meet `need`, or "" if it does."""
+    if need not in ABILITIES:
+        return "" if shutil.which(need) else f"needs the program {need}"
+    probe, description = ABILITIES[need]
+    return "" if probe() else f"needs {description}"
