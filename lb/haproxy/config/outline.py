@@ -16,6 +16,7 @@ from msgspec import Struct
 from lb.haproxy.config.addresses import Addresses, AddressGroup
 from lb.haproxy.config.parser import (
     BACKEND_SECTIONS,
+    CONDITIONAL_DEPTH,
     DIGEST_LINES,
     Section,
     ServerAddress,
@@ -28,7 +29,6 @@ from lb.haproxy.config.parser import (
     split_words,
     templated_servers,
 )
-from lb.haproxy.config.user_config import CONDITIONAL_DEPTH
 
 MAX_RECENT = 6
 """Outlines that are kept: of the running, an intermediate and the desired file, and their managed parts."""
@@ -82,7 +82,7 @@ class Outline:
     @cached_property
     def addresses(self) -> Addresses:
         """All servers, including those of ``server-template`` lines."""
-        templated = AddressGroup(templated_servers(self.abridged))
+        templated = AddressGroup(templated_servers(sections(self.abridged)))
         return Addresses((templated, *(backend.addresses for backend in self.backends.values())))
 
     def _read_section(self, section: Section, runs: Mapping[int, bytes]) -> list[bytes]:

@@ -48,6 +48,11 @@ SECTIONS = frozenset(
 """The section keywords of HAProxy 2.6 to 3.3. `sections` recognizes newer keywords by indentation."""
 BACKEND_SECTIONS = ("backend", "listen")
 """The keywords of the sections that define backend servers."""
+CONDITIONAL_DEPTH = {".if": 1, ".elif": 0, ".else": 0, ".endif": -1}
+"""How each directive changes the nesting depth of ``.if`` blocks.
+
+Other directives that start with a dot, such as ``.notice``, are treated as ordinary lines.
+"""
 MAX_TEMPLATE_SERVERS = 10_000
 """The maximum number of servers that one ``server-template`` line is expanded to."""
 
@@ -135,6 +140,10 @@ class Section(Struct, frozen=True):
         """Return the keyword and the name."""
         return f"{self.keyword} {self.name}".strip()
 
+    def has_server(self, line: Line, keyword: str = "server") -> bool:
+        """Return whether `line` of this section defines a backend server with `keyword`."""
+        return self.keyword in BACKEND_SECTIONS and line.words[0] == keyword and len(line.words) > 2
+
 
 def split_words(line: str) -> tuple[str, ...]:
     """Split a line into words, keeping quotes and escapes and dropping any comment."""
@@ -216,8 +225,9 @@ def _unknown_headers(texts: list[str]) -> frozenset[int]:
 
 def configured_servers(content: bytes) -> tuple[ServerAddress, ...]:
     """Return the servers of all backends in a configuration that HAProxy accepts."""
-    servers = [server_address(section.name, words) for section, words in _server_lines(content)]
-    servers += templated_servers(content)
+    found = sections(content)
+    servers = [server_address(section.name, words) for section, words in _server_lines(found)]
+    servers += templated_servers(found)
     return tuple(sorted(servers, key=lambda s: (s.name.backend, s.name.server, s.host or "", s.port)))
 
 
@@ -230,7 +240,7 @@ def weights(content: bytes) -> dict[ServerName, int]:
     """Return the `server_weight` of each ``server`` line."""
     return {
         ServerName(section.name, unquoted(words[1])): server_weight(words[3:])
-        for section, words in _server_lines(content)
+        for section, words in _server_lines(sections(content))
     }
 
 
@@ -273,7 +283,7 @@ def _fill(field: re.Pattern[bytes], digest: str, content: bytes) -> bytes:
 
 
 @lru_cache(maxsize=8)  # each update compares the digests of the recent configurations several times
-def _find_digest(content: bytes) -> tuple[str, str | None]:
+def find_digest(content: bytes) -> tuple[str, str | None]:
     """Return the variable that holds the digest of `content`, and the value that `content` gives it."""
     if MANAGED_BLOCK_DIGEST_VARIABLE.encode() in content and (found := _MARKS_DIGEST.search(content)):
         return MANAGED_BLOCK_DIGEST_VARIABLE, found[1].decode()
@@ -283,12 +293,12 @@ def _find_digest(content: bytes) -> tuple[str, str | None]:
 
 def embedded_digest(content: bytes) -> str | None:
     """Return the digest written in `content`, or None. In an unedited file, it equals `file_digest`."""
-    return _find_digest(content)[1]
+    return find_digest(content)[1]
 
 
 def digest_variable(content: bytes) -> str:
     """Return the name of the environment variable that holds the digest of `content`."""
-    return _find_digest(content)[0]
+    return find_digest(content)[0]
 
 
 def count_digests(content: bytes) -> int:
@@ -311,23 +321,24 @@ def canonical_host(text: str) -> str | None:
         return None
 
 
-def _server_lines(content: bytes, keyword: str = "server") -> Iterator[tuple[Section, tuple[str, ...]]]:
-    """Yield the section and words of each `keyword` line. Lines with fewer than three words are skipped."""
-    for section in sections(content):
-        if section.keyword in BACKEND_SECTIONS:
-            for line in section.lines:
-                if line.words[0] == keyword and len(line.words) > 2:
-                    yield section, line.words
+def _server_lines(
+    found: Sequence[Section], keyword: str = "server"
+) -> Iterator[tuple[Section, tuple[str, ...]]]:
+    """Yield the section and words of each line that defines a server with `keyword`."""
+    for section in found:
+        for line in section.lines:
+            if section.has_server(line, keyword):
+                yield section, line.words
 
 
-def templated_servers(content: bytes) -> Iterator[ServerAddress]:
+def templated_servers(found: Sequence[Section]) -> Iterator[ServerAddress]:
     """Yield the servers that ``server-template PREFIX NUMBER`` (or ``FIRST-LAST``) creates.
 
     Their `host` is None, because HAProxy resolves their addresses.
     """
-    for section, words in _server_lines(content, "server-template"):
-        if (found := _RANGE.fullmatch(unquoted(words[2]))) is not None:
-            first, last = (int(found[1] or 1), int(found[2]))
+    for section, words in _server_lines(found, "server-template"):
+        if (numbers := _RANGE.fullmatch(unquoted(words[2]))) is not None:
+            first, last = (int(numbers[1] or 1), int(numbers[2]))
             _, port = _split_address(unquoted("".join(words[3:4])))
             for number in range(first, min(last, first + MAX_TEMPLATE_SERVERS - 1) + 1):
                 yield ServerAddress(ServerName(section.name, f"{unquoted(words[1])}{number}"), None, port)

@@ -5,7 +5,8 @@ from collections.abc import Iterable, Iterator
 from gossip.errors import ConfigError
 from lb.haproxy.config.managed_block import STATE_KEYWORDS
 from lb.haproxy.config.parser import sections, unquoted
-from lb.haproxy.config.user_config import Proxy, UserConfig
+from lb.haproxy.config.proxy import Proxy
+from lb.haproxy.config.user_config import UserConfig
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import ConfigRenderer
 from lb.haproxy.render.resilience_defaults import has_application_check
@@ -59,10 +60,7 @@ def ring_notes(contents: Iterable[bytes]) -> tuple[str, ...]:
 
 
 def _has_only_tcp_check(proxy: Proxy) -> bool:
-    tokens = {
-        word for line in proxy.effective_lines if line.words[0] == "default-server" for word in line.words
-    }
-    has_other_check = not _OTHER_CHECKS.isdisjoint(tokens)
+    has_other_check = not _OTHER_CHECKS.isdisjoint(proxy.default_options)
     return proxy.is_http and not has_application_check(proxy) and not has_other_check
 
 
@@ -92,7 +90,7 @@ def _reload_notes(file: UserConfig) -> Iterator[str]:
             "zero-warning: reloads forget which servers are down, because haproxy would warn about them: "
             "remove this setting to preserve server states"
         )
-    exposed = [str(section) for section in file.clients() if not file.has_setting(section, *_IDLE_CLOSE)]
+    exposed = [str(proxy.section) for proxy in file.clients() if not proxy.has_option(*_IDLE_CLOSE[1:])]
     if exposed:
         yield (
             f"{', '.join(exposed)}: a client that reuses an idle connection after a reload loses a request: "

@@ -33,7 +33,8 @@ from lb.haproxy.config.parser import (
     set_digest,
     unquoted,
 )
-from lb.haproxy.config.user_config import InsertionPoint, Proxy, UserConfig, is_socket
+from lb.haproxy.config.proxy import Proxy
+from lb.haproxy.config.user_config import InsertionPoint, UserConfig, is_socket
 from lb.haproxy.render.renderer import RenderConfig, Rendered
 from lb.haproxy.render.resilience_defaults import Protection, missing_global_lines, protect
 from lb.haproxy.render.verify_output import inspect
@@ -85,7 +86,7 @@ class ManagedBlockRenderer:
         self._above = count_user_lines_above(content)
         self.proxies: Mapping[str, Proxy] = {name: file.proxy(name) for name in backends}
         self.protections: Mapping[str, Protection] = {
-            name: _protect(proxy, config) for name, proxy in self.proxies.items()
+            name: _protect(proxy, config, file) for name, proxy in self.proxies.items()
         }
         self.servers: tuple[ServerAddress, ...] = tuple(
             server for server in configured_servers(self.base) if server.name.backend in self.proxies
@@ -122,13 +123,14 @@ class ManagedBlockRenderer:
             has_weights = self._has_weights or any(s.weight != DEFAULT_WEIGHT for s in backend.servers)
             servers = [self._server_line(s, protection, has_weight=has_weights) for s in backend.servers]
             end = (*protection.lines, *self._state, *servers)
-            if proxy.rules == proxy.end:
+            rules_point, end_point = self.file.rules_point(proxy.section), self.file.end_of(proxy.section)
+            if rules_point == end_point:
                 end = (*protection.rules, *end)
             else:
-                parts[self._above[proxy.rules.above]] = make_managed_block(
-                    protection.rules, proxy.rules.indent
+                parts[self._above[rules_point.above]] = make_managed_block(
+                    protection.rules, rules_point.indent
                 )
-            parts[self._above[proxy.end.above]] = make_managed_block(end, proxy.end.indent)
+            parts[self._above[end_point.above]] = make_managed_block(end, end_point.indent)
         content, digest = set_digest(insert_managed_blocks(self.base, parts))
         return Rendered(content, digest, plan.digest)
 
@@ -159,10 +161,10 @@ class ManagedBlockRenderer:
         return f"server {server.name} {server.address} id {server.id}{weight}{check}{cookie}"
 
 
-def _protect(proxy: Proxy, config: RenderConfig) -> Protection:
+def _protect(proxy: Proxy, config: RenderConfig, file: UserConfig) -> Protection:
     """Return the lines to add to a backend, except any that could override a setting in another file."""
     protection = protect(proxy, retry_non_idempotent=config.retry_non_idempotent)
-    if not proxy.is_known:
+    if not file.is_known and not proxy.has_defaults:
         limitation = (
             "only servers are added: this file has no defaults, and haproxy's other files are unknown"
         )
@@ -173,7 +175,7 @@ def _protect(proxy: Proxy, config: RenderConfig) -> Protection:
         return protection
     # `add server` must repeat the default-server options, and only this file is searched for them. So copy
     # the options from the other files into this file.
-    repeated = " ".join(word for line in default_servers for word in line.words[1:])
+    repeated = " ".join(proxy.default_options)
     return replace(protection, lines=(f"default-server {repeated}", *protection.lines))
 
 

@@ -8,8 +8,6 @@ which file a worker has loaded. The digest is computed with the digest fields bl
 
 import re
 from collections.abc import Mapping, Sequence, Set
-from contextlib import suppress
-from hashlib import sha256
 from importlib.resources import files
 from traceback import walk_tb
 from typing import Protocol
@@ -24,7 +22,6 @@ from gossip.errors import ConfigError
 from lb.haproxy.api.old_worker_routing import use_server_rule
 from lb.haproxy.config.parser import BLANK_DIGEST, count_digests, set_digest
 from lb.haproxy.render.backend_settings import BackendSettings
-from lb.haproxy.render.built_in_frame import Frame, placeholder_server, server_variables
 from lb.haproxy.render.https import Https, check_trusted_proxies, forwarding_rules
 from lb.haproxy.render.routes import (
     NO_ROUTE,
@@ -48,7 +45,7 @@ from lb.haproxy.render.values import (
     with_method,
 )
 from lb.haproxy.render.verify_output import inspect
-from lb.policy.plan import Plan
+from lb.policy.plan import Plan, Server
 from lb.policy.validation import is_safe_name
 
 MAX_SOCKET_PATH = 91
@@ -181,7 +178,7 @@ class Renderer:
         ConfigError: the template has a syntax error.
     """
 
-    __slots__ = ("_config", "_frame", "_is_built_in", "_template", "_text", "_variables")
+    __slots__ = ("_config", "_template", "_text", "_variables")
 
     def __init__(self, config: RenderConfig, template: str | None = None) -> None:
         """Compile `template`, or the built-in template if it is None."""
@@ -197,9 +194,6 @@ class Renderer:
             finalize=refuse_unsafe,
         )
         self._config, self._text = config, text
-        self._is_built_in = template is None or template == default_template()
-        # A cache of the built-in template's output: a plan without its servers, and the frame for that plan.
-        self._frame: tuple[Plan, Frame] | None = None
         try:
             self._template = environment.from_string(text)
         except TemplateSyntaxError as error:
@@ -239,30 +233,14 @@ class Renderer:
         return inspect(content, self.render(plan.emptied()).content, plan)
 
     def _render(self, plan: Plan) -> str:
-        if self._is_built_in:
-            with suppress(ValueError):  # the expansion below reports the unsafe value with its line
-                return self._frame_for(plan.emptied()).fill(plan)
-        servers = [tuple(map(server_variables, backend.servers)) for backend in plan.backends]
-        return self._expand(plan, servers, plan.digest)
-
-    def _frame_for(self, empty: Plan) -> Frame:
-        known = self._frame
-        if known is None or known[0] != empty:
-            token = sha256(ascii((self._variables, empty)).encode()).hexdigest()
-            text = self._expand(empty, [(placeholder_server(token),)] * len(empty.backends), token)
-            known = self._frame = empty, Frame(text, token, refuse_unsafe)
-        return known[1]
-
-    def _expand(self, plan: Plan, servers: Sequence[Sequence[Mapping[str, object]]], digest: str) -> str:
-        """Expand the template for the backends of `plan`, with the given `servers` in each of them."""
         backends = tuple(
             {
                 "name": backend.name,
                 **_backend_variables(self._config.settings_of(backend.name)),
                 "use_server": use_server_rule(backend.name),
-                "servers": its_servers,
+                "servers": tuple(map(_server_variables, backend.servers)),
             }
-            for backend, its_servers in zip(plan.backends, servers, strict=True)
+            for backend in plan.backends
         )
         *names, stats_name = _frontend_names(
             [*(frontend.name for frontend in self._config.frontends), "stats"],
@@ -284,7 +262,7 @@ class Renderer:
                 route_table=route_table(routes) if uses_map else (),
                 backends=backends,
                 digest=BLANK_DIGEST,
-                backends_digest=digest,
+                backends_digest=plan.digest,
             )
         except (
             TemplateError,
@@ -376,6 +354,10 @@ def _check_support(config: RenderConfig, template: str) -> None:
                 f"{setting} has no effect on the template: use {variable} in your template "
                 "(see 'gossip-lb template' for an example), or remove the setting"
             )
+
+
+def _server_variables(server: Server) -> dict[str, object]:
+    return {"name": server.name, "address": server.address, "id": server.id, "weight": server.weight}
 
 
 def _backend_variables(settings: BackendSettings) -> dict[str, object]:

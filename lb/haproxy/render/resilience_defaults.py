@@ -12,7 +12,8 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from lb.haproxy.api.old_worker_routing import use_server_rule
-from lb.haproxy.config.user_config import Proxy, UserConfig
+from lb.haproxy.config.proxy import Proxy
+from lb.haproxy.config.user_config import UserConfig
 
 
 class Option(NamedTuple):

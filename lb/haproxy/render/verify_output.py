@@ -7,15 +7,13 @@ must either equal the corresponding line of a file rendered without members (sec
 
 Input: the file, the file rendered without members, the plan. Output: a list of problems; the caller
 (`lb.controller`) refuses the file if there is any.
-
-A `server` line that has passed the check for a server is not checked again for the same server.
 """
 
 import re
-from collections.abc import Iterator, Set
+from collections.abc import Iterator
 
-from lb.haproxy.config.parser import SECTIONS, split_runs, split_words
-from lb.policy.plan import MAX_BACKENDS, Backend, Plan, Server
+from lb.haproxy.config.parser import SECTIONS, split_words
+from lb.policy.plan import Plan, Server
 
 MAX_FILE_BYTES = 4 * 1024 * 1024
 """1,000 servers make about 120 kB."""
@@ -35,9 +33,6 @@ _VALUED = re.compile(
     r"on-marked-down|on-marked-up|pool-low-conn|pool-max-conn|pool-purge-delay|port|tcp-ut|track|weight"
 )
 
-_verified: dict[str, tuple[bytes, Backend, Set[tuple[str, Server]]]] = {}
-"""For each backend: the last run of lines that matched its servers, those servers, and the pairs of both."""
-
 
 def inspect(content: bytes, reference: bytes, plan: Plan) -> tuple[str, ...]:
     """Return the problems of `content`; an empty tuple means that it may be used.
@@ -55,8 +50,8 @@ def inspect(content: bytes, reference: bytes, plan: Plan) -> tuple[str, ...]:
         content.decode()
     except UnicodeDecodeError as error:
         return (f"byte {error.start} is not UTF-8",)
-    lines, unverified = _without_matching_runs(content, plan)
-    expected = {(server.backend, server.name): server for each in unverified for server in each.servers}
+    lines = _lines(content)
+    expected = {(server.backend, server.name): server for each in plan.backends for server in each.servers}
     findings = [f"line {number}: control character" for number, line in lines if _CONTROL.search(line)]
     findings += [
         f"server {name} of backend {backend} is already defined by the template: reserve its name"
@@ -77,47 +72,6 @@ def inspect(content: bytes, reference: bytes, plan: Plan) -> tuple[str, ...]:
     return tuple(findings[:MAX_FINDINGS])
 
 
-def _without_matching_runs(content: bytes, plan: Plan) -> tuple[list[tuple[int, str]], list[Backend]]:
-    """Return the numbered lines and the backends that are left after removing each run that `_matches`."""
-    backends = {backend.name: backend for backend in plan.backends}
-    lines: list[tuple[int, str]] = []
-    number, section = 1, ""
-    pieces = split_runs(content)
-    for index, piece in enumerate(pieces):
-        if index % 2 and section in backends and _matches(piece, backends[section]):
-            number += len(backends.pop(section).servers)
-            continue
-        more = _lines(piece, number)
-        more = more if index == len(pieces) - 1 else more[:-1]  # the next piece continues that line
-        section = [section, *(backend for _, _, backend in _in_backends(more, section))][-1]
-        lines += more
-        number += len(more)
-    return lines, list(backends.values())
-
-
-def _matches(run: bytes, backend: Backend) -> bool:
-    """Return whether `run` has one correct line for each server of `backend`, in order, and nothing else."""
-    last_run, last_backend, known = _verified.get(backend.name, (None, None, frozenset()))
-    if (last_run, last_backend) == (run, backend):
-        return True
-    lines = run.decode().split("\n")[:-1]
-    pairs = set(zip(lines, backend.servers, strict=False))
-    names = {server.name for server in backend.servers}
-    if not len(lines) == len(names) == len(backend.servers) or not all(
-        _is_line_of(*p) for p in pairs - known
-    ):
-        return False
-    if len(_verified) >= MAX_BACKENDS and backend.name not in _verified:
-        _verified.clear()
-    _verified[backend.name] = run, backend, pairs
-    return True
-
-
-def _is_line_of(line: str, server: Server) -> bool:
-    words = list(split_words(line))
-    return words[1] == server.name and not _CONTROL.search(line) and _mismatch(words, server) is None
-
-
 def _name_conflicts(reference: bytes, plan: Plan) -> list[tuple[str, str]]:
     """Return the backend and name of each server that both the template and `plan` have."""
     own = _server_keys(reference)
@@ -134,8 +88,9 @@ def _server_keys(content: bytes) -> frozenset[tuple[str, str]]:
     )
 
 
-def _in_backends(lines: list[tuple[int, str]], backend: str = "") -> Iterator[tuple[int, str, str]]:
-    """Yield each line with the name of its backend, "" outside backends. The lines begin in `backend`."""
+def _in_backends(lines: list[tuple[int, str]]) -> Iterator[tuple[int, str, str]]:
+    """Yield each line with the name of its backend, "" outside backends."""
+    backend = ""
     for number, line in lines:
         words = line.split()
         if words and words[0] in SECTIONS:
@@ -143,9 +98,9 @@ def _in_backends(lines: list[tuple[int, str]], backend: str = "") -> Iterator[tu
         yield number, line, backend
 
 
-def _lines(content: bytes, first: int = 1) -> list[tuple[int, str]]:
+def _lines(content: bytes) -> list[tuple[int, str]]:
     text = _DIGEST.sub(r"\g<1>-", content.decode())
-    return list(enumerate(text.split("\n"), first))
+    return list(enumerate(text.split("\n"), 1))
 
 
 def _declared_server(
