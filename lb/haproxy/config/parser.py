@@ -22,6 +22,7 @@ from ipaddress import ip_address
 from msgspec import Struct
 
 from gossip.host_port import parse_port
+from lb.policy.view import ServerName as ServerName  # noqa: PLC0414
 
 BLANK_DIGEST = "0" * 64
 DIGEST_VARIABLE = "LB_DIGEST"
@@ -90,17 +91,6 @@ _FLAG = re.compile(
 )
 """Matches the server options that take no value."""
 _RANGE = re.compile(r"(?:([0-9]{1,6})-)?([0-9]{1,6})")
-
-
-class ServerName(Struct, frozen=True, order=True, gc=False, cache_hash=True):
-    """A server's backend and name, which identify the server in Runtime API commands."""
-
-    backend: str
-    server: str
-
-    def __str__(self) -> str:
-        """Return ``backend/server``."""
-        return f"{self.backend}/{self.server}"
 
 
 class ServerAddress(Struct, frozen=True, order=True, gc=False):
