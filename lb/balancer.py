@@ -8,10 +8,12 @@ answer members that wait for a drain. `lb.haproxy.balancer` implements `Draining
 from collections.abc import Collection, Mapping
 from typing import Protocol
 
+from lb.policy.error_rate import ErrorRates
 from lb.policy.health import Health
 from lb.policy.holds import HeldServers
 from lb.policy.plan import Plan, Server
 from lb.policy.usage import Usage
+from lb.policy.view import WorkerView
 
 
 class Balancer(Protocol):
@@ -52,6 +54,21 @@ class DrainingBalancer(Balancer, Protocol):
 
     async def mark_down(self, servers: Collection[tuple[str, str]]) -> None:
         """Treat these drained servers, by backend and name, as DOWN until their next health checks pass."""
+        ...
+
+    @property
+    def error_rates(self) -> ErrorRates:
+        """The responses that clients have received, up to the last `view` or later."""
+        ...
+
+    async def view(
+        self, *, newer_than: float | None = None, backends: Collection[str] | None = None
+    ) -> WorkerView | None:
+        """Return what the load balancer is doing with each server, or None if it does not respond.
+
+        The view is read after `newer_than` on Trio's clock, by default after this call. With `backends`, the
+        servers of other backends may be older.
+        """
         ...
 
     async def usage(self) -> Usage | None:

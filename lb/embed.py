@@ -1,6 +1,7 @@
 """Runs a load balancer of any kind next to an agent, in any Trio program."""
 
 import logging
+import math
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from ipaddress import ip_address
@@ -22,11 +23,13 @@ from lb.balancer import Balancer
 from lb.controller import Controller, DecisionTrigger
 from lb.drain.responder import DrainResponder
 from lb.local_addresses import local_addresses
+from lb.policy.error_rate import ErrorRates
 from lb.policy.health import Health
 from lb.policy.holds import HeldServers
 from lb.policy.plan import Plan, PlanConfig, Server
 from lb.policy.server_set import SettleConfig
 from lb.policy.usage import ServerUsage, Traffic, Usage
+from lb.policy.view import Check, CheckState, ServerView, WorkerView
 from lb.probes import find_refusing
 
 log = logging.getLogger("lb")
@@ -41,10 +44,13 @@ class BalancerAdapter:
     """Makes a `DrainingBalancer` of a `Balancer`, and calls the latter's methods one at a time."""
 
     def __init__(self, balancer: Balancer) -> None:
+        self.error_rates = ErrorRates()  # stays empty, because a `Balancer` counts no responses
         self._balancer = balancer
         self._lock = trio.Lock()
         self._plan = Plan(())
         self._drained_at: Mapping[Server, float] = {}
+        self._healths: Mapping[Server, Health] = {}
+        self._read_at = -math.inf
 
     async def apply(self, plan: Plan) -> None:
         """Pass `plan` on."""
@@ -61,7 +67,7 @@ class BalancerAdapter:
     async def healths(self) -> Mapping[Server, Health]:
         """Return the health check results, and find out which of the DOWN servers refuse connections."""
         async with self._lock:
-            healths = await self._balancer.healths()
+            healths = await self._read_healths()
         down = [server for server, health in healths.items() if health is Health.DOWN]
         addresses = [(server.host, server.port) for server in down]
         refusing = await find_refusing(sample(addresses, len(addresses)))  # it tries only the first few
@@ -72,6 +78,37 @@ class BalancerAdapter:
 
     async def mark_down(self, servers: Collection[tuple[str, str]]) -> None:
         """Do nothing: a `Balancer` has no state beyond drained."""
+
+    async def _read_healths(self) -> Mapping[Server, Health]:
+        start = trio.current_time()
+        self._healths = await self._balancer.healths()
+        self._read_at = start
+        return self._healths
+
+    async def view(
+        self, *, newer_than: float | None = None, backends: Collection[str] | None = None
+    ) -> WorkerView:
+        """Return what follows from the health checks and from the calls so far."""
+        async with self._lock:
+            if newer_than is None or self._read_at < newer_than:
+                with trio.CancelScope(shield=True):  # a `Balancer` need not expect its call to time out
+                    await self._read_healths()
+        servers = {server.full_name: self._view_of(server) for server in self._plan.servers}
+        return WorkerView(taken_at=self._read_at, servers=servers)
+
+    def _view_of(self, server: Server) -> ServerView:
+        health, drained_at = self._healths.get(server, Health.UNKNOWN), self._drained_at.get(server)
+        if drained_at is not None or health.is_drained:
+            traffic = Traffic.DRAINED
+        elif health.is_down:
+            traffic = Traffic.DOWN
+        else:
+            traffic = Traffic.ACTIVE if server.weight else Traffic.NO_WEIGHT
+        check = Check(CheckState.PASSED if health.is_up else CheckState.NONE)
+        if health.is_down:
+            check = Check(CheckState.FAILED, health.value)
+        is_finishing = drained_at is not None and trio.current_time() < drained_at + DRAIN_TIME
+        return ServerView(traffic, health, check, weight=server.weight, requests=int(is_finishing))
 
     async def usage(self) -> Usage:
         """Return what follows from the health checks and from the calls so far."""

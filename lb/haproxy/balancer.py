@@ -9,6 +9,8 @@ from collections import Counter
 from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 
+from msgspec.structs import replace
+
 from gossip.errors import ConfigError
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.api.statistics import FIRST_CHECK, ServerStatistics
@@ -19,10 +21,12 @@ from lb.haproxy.render.renderer import ConfigRenderer
 from lb.haproxy.sync.applier import ConfigApplier, DesiredConfig
 from lb.haproxy.sync.target import SyncTarget
 from lb.offload import offload
+from lb.policy.error_rate import ErrorRates
 from lb.policy.health import Health
 from lb.policy.holds import HeldServers
 from lb.policy.plan import Plan, Server
 from lb.policy.usage import ServerUsage, Traffic, Usage
+from lb.policy.view import ServerView, WorkerView
 
 log = logging.getLogger("lb")
 
@@ -106,6 +110,45 @@ class HAProxyBalancer:
                 if name in rows and rows[name].check
                 if not (rows[name].sessions and self._checks(name.backend).aborts_requests)
             )
+
+    @property
+    def error_rates(self) -> ErrorRates:
+        """The responses that clients have received."""
+        return self._target.haproxy.observer.error_rates
+
+    async def view(
+        self, *, newer_than: float | None = None, backends: Collection[str] | None = None
+    ) -> WorkerView | None:
+        """Return the servers of the current worker, with the requests that old workers still have."""
+        haproxy, states = self._target.haproxy, self._target.admin_states
+        try:
+            view = await haproxy.observer.view(newer_than=newer_than, backends=backends)
+            old_requests = await haproxy.old_requests(view)
+        except HAProxyError:
+            return None
+        manual = await states.set_by_operator()
+        servers = await offload(len(view.servers), self._complete, view, old_requests, manual)
+        disabling = (servers[name] for name in states.disabled if name in servers)
+        if any(each.is_disabling and not each.requests for each in disabling):
+            states.invalidate()
+        return replace(view, servers=servers)
+
+    def _complete(
+        self, view: WorkerView, old_requests: Counter[ServerName], manual: Container[ServerName]
+    ) -> dict[ServerName, ServerView]:
+        """Return the servers of `view` with the fields that the current worker cannot report."""
+        disabled = self._target.admin_states.disabled
+        servers = dict.fromkeys(old_requests, ServerView(Traffic.DRAINED)) | dict(view.servers)
+        for name, server in servers.items():
+            awaits_maintenance = name in disabled and server.traffic is not Traffic.MAINTENANCE
+            servers[name] = replace(
+                server,
+                old_requests=old_requests[name],
+                check_interval=self._checks(name.backend).interval,
+                is_manual=name in manual,
+                is_disabling=awaits_maintenance and name in view.servers and name not in manual,
+            )
+        return servers
 
     async def usage(self) -> Usage | None:
         """Return the servers of the current worker, and the requests that old workers still have."""

@@ -38,6 +38,7 @@ from lb.policy.validation import (
     replaced_name,
     server_id,
 )
+from lb.policy.view import ServerName
 
 MAX_BACKENDS = 64
 NO_BACKEND = "this balancer has no such backend"
@@ -174,6 +175,11 @@ class Server(Struct, frozen=True, gc=False, cache_hash=True):
     def key(self) -> ServerKey:
         """The key of the registration that this server was made from."""
         return self.member, self.backend, self.instance
+
+    @property
+    def full_name(self) -> ServerName:
+        """The backend and the name, which identify the server in the load balancer."""
+        return ServerName(self.backend, self.name)
 
     @property
     def address(self) -> str:

@@ -45,6 +45,7 @@ from lb.policy.plan import (
 from lb.policy.rules import DrainReason
 from lb.policy.server_set import ServerSet
 from lb.policy.usage import Usage
+from lb.policy.view import Servers
 
 RESYNC_INTERVAL = 30.0
 """Seconds between full scans of the member list, which make up for any missed event."""
@@ -206,6 +207,12 @@ class Reconciler:
         planned = {(server.backend, server.name) for server in self.plan.servers}
         usable = (name for name, each in usage.items() if each.traffic.is_usable and name not in planned)
         self._static_servers = Counter(backend for backend, _ in usable)
+
+    def note_servers(self, servers: Servers) -> None:
+        """Count the operator's own servers that could take the requests of a held server."""
+        planned = {server.full_name for server in self.plan.servers}
+        usable = (name for name, each in servers.items() if each.is_usable and name not in planned)
+        self._static_servers = Counter(name.backend for name in usable)
 
     def held(self, now: float) -> HeldServers:
         """Return the servers to disable, as of the last `handle_timeout`."""

@@ -79,6 +79,13 @@ class Check(Struct, frozen=True, gc=False):
         return self.state in (CheckState.UNREACHABLE, CheckState.SLOW)
 
     @property
+    def failure(self) -> str:
+        """Why a server is down, such as "Connection refused (L4CON)", even if no check has failed."""
+        if not self.has_failed:
+            return "not passed yet"
+        return f"{self.reason} ({self.code})" if self.code else self.reason
+
+    @property
     def is_redirect(self) -> bool:
         """Whether the check passed with a redirect, which proves little about the application."""
         return self.state is CheckState.PASSED and 300 <= (self.http_status or 0) < 400

@@ -13,6 +13,7 @@ reload, and only the worker's Runtime API can report what is loaded. A reload ha
 """
 
 import os
+from collections import Counter
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -26,6 +27,7 @@ from gossip.errors import is_transient
 from lb.haproxy.api import statistics
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError, UnreachableError, first_existing
 from lb.haproxy.api.master import POLL_INTERVAL, Master, Processes, ReloadError
+from lb.haproxy.api.observer import WorkerObserver
 from lb.haproxy.api.old_worker_routing import reroute_commands
 from lb.haproxy.api.poller import WorkerPoller
 from lb.haproxy.api.runtime import RuntimeApi, WorkerIdentity
@@ -44,6 +46,7 @@ from lb.haproxy.config.parser import (
     embedded_digest,
 )
 from lb.offload import offload, servers_in
+from lb.policy.view import WorkerView
 
 DEFAULT_RELOAD_TIMEOUT = 5.0
 """Seconds to wait for a reload. Longer than the 2.2 s that the master takes to give up binding a listener."""
@@ -84,6 +87,7 @@ class HAProxy:
         "_saved_states",
         "_state_file",
         "master",
+        "observer",
         "poller",
         "runtime",
     )
@@ -97,6 +101,7 @@ class HAProxy:
     ) -> None:
         self.master = Master(CommandSocket(sockets.master, runtime_timeout, sockets.other_masters))
         self.runtime = RuntimeApi(CommandSocket(sockets.admin, runtime_timeout))
+        self.observer = WorkerObserver(CommandSocket(sockets.admin, runtime_timeout))
         self.poller = WorkerPoller(CommandSocket(sockets.admin, runtime_timeout))
         self._state_file = sockets.state_file
         self._saved_states = EMPTY_STATE
@@ -282,6 +287,26 @@ class HAProxy:
         for worker in (await self.master.processes()).old_workers:
             for name in servers:
                 await self.master.ask(f"@!{worker} {shutdown_sessions_command(name)}")
+
+    async def old_requests(self, current: WorkerView) -> Counter[ServerName]:
+        """Return the requests in flight in the workers that are older than the one that `current` shows.
+
+        This first routes the old workers away from drained servers. An old worker therefore sends a drained
+        server no more requests than these.
+
+        Raises:
+            HAProxyError: a worker does not respond, or HAProxy has been reloaded since `current` was read.
+        """
+        found = await self.master.processes()
+        if current.identity is None or found.worker != current.identity.pid:
+            raise HAProxyError("haproxy is being reloaded")
+        if found.old_workers and not await self.reroute_old_workers():
+            raise HAProxyError("a worker does not respond")
+        requests = Counter[ServerName]()
+        for worker in found.old_workers:
+            old = await self._statistics_of(worker, may_have_exited=True)
+            requests.update({name: each.sessions + each.queued for name, each in old.items()})
+        return +requests
 
     async def statistics_of_all_workers(self) -> list[Mapping[ServerName, statistics.ServerStatistics]]:
         """Return the statistics of the current worker, followed by those of the old workers.

@@ -22,9 +22,10 @@ from msgspec import Struct
 from gossip.agent.batches import collect_in_batches
 from lb.haproxy.api import statistics
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
-from lb.haproxy.api.server_table import WorkerIdentity, parse_identity
+from lb.haproxy.api.server_table import parse_identity
 from lb.haproxy.api.statistics import ServerStatistics
 from lb.haproxy.config.parser import ServerName
+from lb.policy.view import WorkerIdentity
 
 IDLE_INTERVAL = 1.0
 """Seconds between two polls for a task that needs a sample only if something has happened."""

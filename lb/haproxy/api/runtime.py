@@ -24,12 +24,15 @@ from lb.haproxy.api.server_table import (
     TABLE_TIMEOUT,
     ServerTable,
     TableReader,
-    WorkerIdentity,
+    digest_command,
+    parse_digest,
     parse_identity,
+    parse_version,
 )
 from lb.haproxy.api.servers_state import AdminState, ServerRow, parse_servers
 from lb.haproxy.api.statistics import ServerStatistics
 from lb.haproxy.config.parser import DIGEST_VARIABLE, ServerName
+from lb.policy.view import WorkerIdentity
 
 __all__ = ["RuntimeApi", "WorkerIdentity"]
 
@@ -62,7 +65,7 @@ class RuntimeApi:
         Raises:
             UnreachableError: the worker does not respond.
         """
-        return _parse_digest(await self._socket.ask(_digest_command(variable)), variable)
+        return parse_digest(await self._socket.ask(digest_command(variable)), variable)
 
     async def set_digest(self, variable: str, digest: str) -> None:
         """Store `digest` in the worker, to record which configuration its servers now match.
@@ -83,13 +86,15 @@ class RuntimeApi:
         """
         return parse_identity(await self._socket.ask("show info"))
 
-    async def table(self, backends: Collection[str] | None = None) -> ServerTable:
-        """Return the worker's identity and servers. `lb.haproxy.api.server_table` explains `backends`.
+    async def table(
+        self, backends: Collection[str] | None = None, variables: Sequence[str] = ()
+    ) -> ServerTable:
+        """Return the worker's servers and the digests in `variables`. `TableReader` explains `backends`.
 
         Raises:
             HAProxyError: the worker does not respond, or the response is invalid.
         """
-        return (await self._reader.read(backends))[0]
+        return await self._reader.read(backends, variables)
 
     async def describe(
         self, backends: Collection[str] | None, variables: Sequence[str]
@@ -99,8 +104,8 @@ class RuntimeApi:
         Raises:
             HAProxyError: the worker does not respond, or the response is invalid.
         """
-        table, response = await self._reader.read(backends, [_digest_command(each) for each in variables])
-        return table, _parse_version(response), {each: _parse_digest(response, each) for each in variables}
+        table = await self.table(backends, variables)
+        return table, table.version, {each: table.digest(each) for each in variables}
 
     async def statistics(self) -> Mapping[ServerName, ServerStatistics]:
         """Return the statistics of all servers.
@@ -141,7 +146,7 @@ class RuntimeApi:
         Raises:
             UnreachableError: the worker does not respond.
         """
-        return _parse_version(await self._socket.ask("show info"))
+        return parse_version(await self._socket.ask("show info"))
 
     async def servers_table(self) -> str:
         """Return the raw response to ``show servers state``."""
@@ -262,22 +267,6 @@ class RuntimeApi:
             idle = [name for name in servers if name in found and not found[name].sessions]
             with self._reader.changing(idle):
                 await self._send(map(delete_command, idle))
-
-
-def _digest_command(variable: str) -> str:
-    return f"get var proc.{variable};show env {variable}"
-
-
-def _parse_digest(response: str, variable: str) -> str | None:
-    # The environment variable holds the digest of the file that the worker loaded. The process variable
-    # is set by later runtime updates, so it takes precedence.
-    found = re.search(rf"^proc\.{variable}: .*<(\w+)>|^{variable}=(.*)", response, re.MULTILINE)
-    return None if found is None else found[1] or found[2]
-
-
-def _parse_version(response: str) -> Version:
-    found = re.search(r"^Version: (\d+)\.(\d+)", response, re.MULTILINE)
-    return (0, 0) if found is None else (int(found[1]), int(found[2]))
 
 
 def _batch_commands(commands: Iterable[str]) -> Iterator[str]:

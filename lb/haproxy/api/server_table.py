@@ -22,6 +22,7 @@ from lb.haproxy.config.addresses import Addresses, AddressGroup
 from lb.haproxy.config.parser import ServerAddress, ServerName, canonical_host
 from lb.offload import offload, servers_in
 from lb.policy.validation import is_safe_name
+from lb.policy.view import WorkerIdentity
 
 COMMAND = "show servers state"
 TABLE_TIMEOUT = 5.0
@@ -33,13 +34,6 @@ _HEADER = re.compile(rf"\n{STATE_VERSION}\n# be_id .*\n")
 _BACKEND_ROWS = re.compile(r"(\d+ ([^ \n]+) ).*\n(?:\1.*\n)*")
 _STABLE_COLUMNS = re.compile(r"\d+ [^ ]+ \d+ ([^ ]+) ([^ ]+) \d+ (\d+) " + "[^ ]+ " * 11 + r"(\d+) .*\n")
 """Captures a row's name, host, admin state and port. Health checks and the clock change the other columns."""
-
-
-class WorkerIdentity(Struct, frozen=True):
-    """Identifies a worker by its pid (in its own PID namespace) and its start time (Unix seconds)."""
-
-    pid: int
-    started: int
 
 
 class _Backend(Struct, frozen=True):
@@ -55,12 +49,17 @@ class _Backend(Struct, frozen=True):
 class ServerTable:
     """The servers of one worker. `asked` are the backends of a partial read, or None for a full read."""
 
-    def __init__(
-        self, worker: WorkerIdentity, backends: Mapping[str, _Backend], asked: Collection[str] | None
-    ) -> None:
-        self.worker = worker
+    def __init__(self, head: str, backends: Mapping[str, _Backend], asked: Collection[str] | None) -> None:
+        """`head` is the worker's response to ``show info`` and to any `digest_command`."""
+        self.worker = parse_identity(head)
+        self.version = parse_version(head)
+        self._head = head
         self.backends = backends  # only those that have servers
         self._asked = asked
+
+    def digest(self, variable: str) -> str | None:
+        """Return the digest in `variable`, or None if the worker has none or the read did not ask for it."""
+        return parse_digest(self._head, variable)
 
     def is_current(self, backends: Iterable[str]) -> bool:
         """Return whether the read that returned this table asked the worker about all `backends`."""
@@ -120,9 +119,9 @@ class TableReader:
             self._note_stale(backends)
 
     async def read(
-        self, backends: Collection[str] | None = None, also: Sequence[str] = ()
-    ) -> tuple[ServerTable, str]:
-        """Return the worker's servers, and its response to ``show info`` and to the commands in `also`.
+        self, backends: Collection[str] | None = None, variables: Sequence[str] = ()
+    ) -> ServerTable:
+        """Return the worker's servers, and the digests in `variables`.
 
         Only `backends` are certain to be read anew. None stands for all. Everything is read in one request,
         because after a reload a different worker could receive a second request.
@@ -136,22 +135,23 @@ class TableReader:
             asked = None
         commands = [COMMAND] if asked is None else [f"{COMMAND} {backend}" for backend in asked]
         timeout = max(TABLE_TIMEOUT, self._socket.timeout) if commands else None
-        response = await self._socket.ask(";".join(("show info", *also, *commands)), timeout)
+        line = ";".join(("show info", *map(digest_command, variables), *commands))
+        response = await self._socket.ask(line, timeout)
         head, *tables = _HEADER.split(response)
         worker = parse_identity(head)
         known = last.backends if last is not None and last.worker == worker else None
         if asked is not None and (known is None or len(tables) != len(asked)):
-            return await self.read(None, also)  # it is a new worker, or it lacks one of the backends
+            return await self.read(None, variables)  # it is a new worker, or it lacks one of the backends
         if len(tables) != len(commands):
             raise HAProxyError(f"haproxy's response to '{COMMAND}' is not a table: {response[-80:]!r}")
         fresh = await offload(servers_in(response), _parse_backends, tables, known or {})
         kept = {} if asked is None or known is None else {b: known[b] for b in known if b not in asked}
-        table = ServerTable(worker, kept | fresh, asked)
+        table = ServerTable(head, kept | fresh, asked)
         if commands and events == self._events:
             self._table, self._stale, self._events = table, frozenset(), events + 1
         elif commands:  # it is unknown whether this response or the other event is newer
             self._note_stale(asked)
-        return table, head
+        return table
 
     def _note_stale(self, backends: Iterable[str] | None) -> None:
         self._events += 1
@@ -172,6 +172,25 @@ def parse_identity(response: str) -> WorkerIdentity:
         return WorkerIdentity(int(fields["Pid"]), int(fields.get("Start_time_sec", 0)))
     except (KeyError, ValueError) as error:
         raise HAProxyError(f"haproxy's response to 'show info' contains no pid: {response[:80]!r}") from error
+
+
+def parse_version(response: str) -> tuple[int, int]:
+    """Return the version in a response to ``show info``, or (0, 0) if it has none."""
+    found = re.search(r"^Version: (\d+)\.(\d+)", response, re.MULTILINE)
+    return (0, 0) if found is None else (int(found[1]), int(found[2]))
+
+
+def digest_command(variable: str) -> str:
+    """Return the command that asks for the configuration digest in `variable`."""
+    return f"get var proc.{variable};show env {variable}"
+
+
+def parse_digest(response: str, variable: str) -> str | None:
+    """Return the digest in a response to `digest_command`, or None if `variable` is not set."""
+    # The environment variable holds the digest of the file that the worker loaded. The process variable
+    # is set by later runtime updates, so it takes precedence.
+    found = re.search(rf"^proc\.{variable}: .*<(\w+)>|^{variable}=(.*)", response, re.MULTILINE)
+    return None if found is None else found[1] or found[2]
 
 
 def _parse_backends(tables: Iterable[str], known: Mapping[str, _Backend]) -> dict[str, _Backend]:

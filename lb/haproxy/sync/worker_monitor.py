@@ -5,7 +5,7 @@ that lacks the newest servers. Old workers keep their connections, and must not 
 has been drained since.
 
 While all servers are ready and UP, there is nothing to reconcile, and the monitor only follows the shared
-poll (`lb.haproxy.api.poller`). A new worker shows there, and so does a state that an operator sets.
+poll (`lb.haproxy.api.observer`). A new worker shows there, and so does a state that an operator sets.
 """
 
 import logging
@@ -16,13 +16,13 @@ import trio
 
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError
-from lb.haproxy.api.poller import IDLE_INTERVAL
+from lb.haproxy.api.observer import IDLE_INTERVAL
 from lb.haproxy.api.runtime import WorkerIdentity
 from lb.haproxy.api.servers_state import AdminState
-from lb.haproxy.api.statistics import ServerStatistics
 from lb.haproxy.config.parser import ServerName
 from lb.haproxy.sync.admin_states import AdminStates
 from lb.offload import offload
+from lb.policy.view import Servers
 
 log = logging.getLogger("lb.deploy.deployer")  # the released name
 
@@ -67,9 +67,9 @@ class WorkerMonitor:
         inspected: object = None
         requested_at = -math.inf
         while True:
-            sample = await self._haproxy.poller.next_sample(POLL_INTERVAL)
+            sample = await self._haproxy.observer.next_view(POLL_INTERVAL)
             now = trio.current_time()
-            is_needed = sample.worker != self._worker
+            is_needed = sample.identity != self._worker
             # Samples are more frequent under load. The margin is for samples that are one interval apart.
             if now >= requested_at + POLL_INTERVAL - URGENT_POLL_INTERVAL:
                 is_needed |= not self._is_in_sync() or (
@@ -137,6 +137,6 @@ def _log_states(states: Mapping[ServerName, AdminState]) -> None:
         log.info("server state set", extra={"event": "lb.server", "server": str(name), "state": state})
 
 
-def _are_all_ready(servers: Mapping[ServerName, ServerStatistics]) -> bool:
+def _are_all_ready(servers: Servers) -> bool:
     """Return whether all servers are UP and ready. ``show stat`` hides the drain of a DOWN server."""
-    return all(row.status.startswith(("UP", "no check")) for row in servers.values())
+    return not any(each.is_down or each.is_drained for each in servers.values())

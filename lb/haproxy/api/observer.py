@@ -1,0 +1,237 @@
+"""Reads the worker's servers on behalf of all tasks, and gives each of them the same `WorkerView`.
+
+A task that must decide now calls `WorkerObserver.view`. Callers that arrive together share one reading.
+
+HAProxy sends no notification when a request arrives or a server changes its state, so a task that monitors
+the worker needs a poll: `WorkerObserver.next_view`. At rest, that is most of what gossip-lb costs. Three
+rules keep the cost low:
+
+- The tasks share their polls. Each task says how often it needs one, and all tasks receive every view.
+- Once the worker has shown no activity for `QUIET_TIME`, a response without activity is not parsed, and
+  the tasks receive only one view every `QUIET_TIME`.
+- On a large site, a poll usually asks only for the rows of the backends. These show whether requests have
+  arrived, and whether the number of usable servers has changed. The servers of such *active* backends are
+  read as often as `ACTIVE_INTERVAL_PER_SERVER` allows. All servers are read as often as
+  `FULL_INTERVAL_PER_SERVER` says, which is with every poll on a small site.
+"""
+
+import math
+import re
+from collections.abc import Callable, Collection
+
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gossip.agent.batches import collect_in_batches
+from lb.haproxy.api import show_stat
+from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
+from lb.haproxy.api.server_table import parse_identity
+from lb.policy.error_rate import ErrorRates
+from lb.policy.view import WorkerView
+
+IDLE_INTERVAL = 1.0
+"""Seconds between two polls for a task that needs a view only if something has happened."""
+QUIET_TIME = 10.0
+"""Seconds without activity after which views become rare, and the seconds between these views."""
+ACTIVE_INTERVAL_PER_SERVER = 0.0005
+"""Minimum seconds, per server of the site, between two polls of the active backends' servers."""
+FULL_INTERVAL_PER_SERVER = 0.002
+"""Seconds, per server, between two polls of all servers."""
+MAX_PARTIAL_BACKENDS = 16
+"""If more backends are wanted, all servers are read."""
+
+_BACKENDS_COMMAND = "show stat -1 2 -1"
+_CELL = r"(?:[^,\n]*+,)"
+_ACTIVITY = re.compile(rf"\n(?:Pid: .*|Start_time_sec: .*|{_CELL}{{23}})")
+"""Matches the worker's identity, and the columns of ``show stat`` from ``pxname`` to ``chkdown``.
+
+These columns change with each request and each change of a server's state, but not with the clock.
+"""
+_CHECK_RESULTS = (f"{show_stat.FIRST_CHECK},", "OK,")
+"""The number of these texts changes when a health check has a new result that changes no server's state."""
+_BACKEND = re.compile(rf"\n([^,\n]*+),BACKEND,({_CELL}{{2}}(\d*),{_CELL}{{18}}){_CELL}{{4}}(\d+),")
+"""Captures a backend's name, its columns up to ``chkdown``, its ``scur`` and its ``iid``."""
+
+
+class _Backend(Struct, frozen=True):
+    """A backend's row of ``show stat``. Commands use its `number`, because a frontend may have its name."""
+
+    number: int
+    activity: str
+    has_sessions: bool
+
+
+class WorkerObserver:
+    """Observes the worker at `socket`. Any task may call any method at any time.
+
+    Attributes:
+        latest: the result of the last poll. Its identity is None if that poll has failed.
+        listeners: are called with the result of each poll, while some task is waiting in `next_view`.
+        error_rates: are updated with each reading.
+    """
+
+    def __init__(self, socket: CommandSocket) -> None:
+        self.latest = WorkerView()
+        self.listeners: list[Callable[[WorkerView], None]] = []
+        self.error_rates = ErrorRates()
+        self._socket = socket
+        self._view = WorkerView()  # the last reading that succeeded
+        self._failure: tuple[float, HAProxyError] | None = None  # the start of the last reading, if it failed
+        self._activity: dict[str, int] = {}  # a hash of the activity in the last response to each command
+        self._backends: dict[str, _Backend] = {}  # as they were when their servers were read
+        self._read_at: dict[str, float] = {}  # the backends that were read after `_all_read_at`
+        self._polled_at = self._active_at = self._all_read_at = self._all_polled_at = -math.inf
+        self._intervals: list[float] = []  # of the waiting tasks
+        self._reading = trio.Lock()
+        self._polling = trio.Lock()  # the task that has waited longest polls for all
+        self._pause = trio.CancelScope()
+
+    async def view(
+        self, *, newer_than: float | None = None, backends: Collection[str] | None = None
+    ) -> WorkerView:
+        """Return a view whose reading began after `newer_than` on Trio's clock, by default after this call.
+
+        With `backends`, the servers of the other backends may be as old as the last poll of all servers.
+
+        Raises:
+            HAProxyError: the worker does not respond, or the response is invalid.
+        """
+        since = trio.current_time() if newer_than is None else newer_than
+        async with self._reading:
+            if self._failure is not None and self._failure[0] > since:
+                raise self._failure[1]
+            if self._is_newer(since, backends):
+                return self._view
+            start, self._failure = trio.current_time(), None
+            try:
+                await self._read(backends)
+            except HAProxyError as error:
+                self._failure = start, error
+                raise
+            return self._view
+
+    async def next_view(self, interval: float) -> WorkerView:
+        """Poll every `interval` seconds, and return the next result.
+
+        With an `interval` below `IDLE_INTERVAL`, every poll has a result. The view of a quiet worker is
+        repeated, including the fields that only follow the clock.
+        """
+        previous = self.latest
+        self._intervals.append(interval)
+        self._pause.deadline = min(self._pause.deadline, self._polled_at + interval)
+        try:
+            async with self._polling:
+                while self.latest is previous:
+                    with trio.move_on_at(self._polled_at + min(self._intervals)) as self._pause:
+                        await trio.sleep_forever()
+                    await self._poll()
+        finally:
+            self._intervals.remove(interval)
+        return self.latest
+
+    def _is_newer(self, since: float, backends: Collection[str] | None) -> bool:
+        if self._all_read_at > since:
+            return True
+        return bool(backends) and all(self._read_at.get(name, -math.inf) > since for name in backends or ())
+
+    async def _poll(self) -> None:
+        async with self._reading:
+            self._polled_at = trio.current_time()
+            try:
+                await self._read_what_is_due()
+            except HAProxyError:
+                self._active_at, self._all_polled_at = self._polled_at, -math.inf
+                identity = None
+            else:
+                identity = self._view.identity
+        if not self._is_quiet() or self._polled_at >= self.latest.taken_at + QUIET_TIME:
+            self.latest = replace(self._view, identity=identity, taken_at=self._polled_at)
+            for listener in self.listeners:
+                listener(self.latest)
+
+    async def _read_what_is_due(self) -> None:
+        servers = len(self._view.servers)
+        if self._polled_at >= self._all_polled_at + FULL_INTERVAL_PER_SERVER * servers:
+            await self._read_all(unless_quiet=True)
+            return
+        info, table = await self._ask_for_activity(_BACKENDS_COMMAND)
+        if self._is_quiet():
+            return
+        active = [
+            name
+            for name, each in _parse_backends(table).items()
+            if each.has_sessions or each != self._backends.get(name)
+        ]
+        is_due = self._polled_at >= self._view.taken_at + ACTIVE_INTERVAL_PER_SERVER * servers
+        if parse_identity(info) != self._view.identity:
+            await self._read_all()
+        elif is_due and (active or self._is_urgent()):
+            await self._read(active)
+
+    async def _read(self, backends: Collection[str] | None) -> None:
+        """Read at least the servers of `backends`, and keep the other servers' last views."""
+        if backends is None or len(backends) > MAX_PARTIAL_BACKENDS or not await self._read_some(backends):
+            await self._read_all()
+
+    async def _read_all(self, *, unless_quiet: bool = False) -> None:
+        start = trio.current_time()
+        info, table = await self._ask_for_activity(show_stat.COMMAND)
+        self._all_polled_at = start
+        if unless_quiet and self._is_quiet():
+            if start >= self.latest.taken_at + QUIET_TIME:  # a new object says that the servers were read
+                self._view = replace(self._view, servers=dict(self._view.servers))
+            return
+        self._use(WorkerView(parse_identity(info), start, *await show_stat.parse(table)))
+        self._backends, self._read_at, self._all_read_at = _parse_backends(table), {}, start
+
+    async def _read_some(self, backends: Collection[str]) -> bool:
+        """Return False if a backend is unknown, or the worker is new and may number its backends anew."""
+        if not all(name in self._backends for name in backends):
+            return False
+        start, last = trio.current_time(), self._view
+        commands = (f"show stat {self._backends[name].number} 6 -1" for name in backends)
+        response = await self._socket.ask(";".join(("show info", *commands)))
+        info, *tables = response.split("\n\n")
+        if parse_identity(info) != last.identity:
+            return False
+        fresh = _parse_backends(response)
+        servers = {name: each for name, each in last.servers.items() if name.backend not in fresh}
+        responses = dict(last.backends)
+        for table in tables:
+            await trio.lowlevel.checkpoint()
+            new_servers, new_responses = await show_stat.parse(table)
+            servers |= new_servers
+            responses |= new_responses
+        self._use(WorkerView(last.identity, start, servers, responses))
+        self._backends |= fresh
+        self._read_at |= dict.fromkeys(fresh, start)
+        return True
+
+    def _use(self, view: WorkerView) -> None:
+        self._view = view
+        self.error_rates.observe(view)
+
+    def _is_quiet(self) -> bool:
+        """Return whether the latest poll still describes the worker, and no task needs every poll."""
+        return self.latest.taken_at > self._active_at + QUIET_TIME and not self._is_urgent()
+
+    def _is_urgent(self) -> bool:
+        return min(self._intervals) < IDLE_INTERVAL
+
+    async def _ask_for_activity(self, command: str) -> tuple[str, str]:
+        """Send `command`, note any activity, and return the responses to ``show info`` and ``show stat``."""
+        response = await self._socket.ask(f"show info;{command}")
+        rows = await collect_in_batches(found[0] for found in _ACTIVITY.finditer(response))
+        activity = hash((*rows, *map(response.count, _CHECK_RESULTS)))
+        if activity != self._activity.get(command):
+            self._activity[command], self._active_at = activity, trio.current_time()
+        info, _, table = response.partition("\n\n")
+        return info, table
+
+
+def _parse_backends(table: str) -> dict[str, _Backend]:
+    return {
+        name: _Backend(int(number), activity, sessions != "0")
+        for name, activity, sessions, number in _BACKEND.findall(table)
+    }
