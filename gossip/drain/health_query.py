@@ -1,14 +1,15 @@
-"""The query with which ``gossip top`` gets the health of each backend from a load balancer.
+"""The queries with which ``gossip status`` and ``gossip top`` get a load balancer's view of the traffic.
 
-The response has one line per backend, with the worst backend first. A line is a severity, a space, and a text
-for operators, such as ``critical api: 0 of 2 servers healthy``.
+The response to `HEALTH` has one line per backend or other problem, worst first. The response to `HOST_HEALTH`
+has one line for each server of the member that sent the query. A line is a severity, a space, and a text for
+operators, such as ``critical api: 0 of 2 servers healthy``.
 """
 
 from collections.abc import Iterable
 from enum import StrEnum
 from typing import NamedTuple
 
-HEALTH = "lb-health"
+HEALTH, HOST_HEALTH = "lb-health", "lb-host-health"
 MAX_RESPONSE_BYTES = 800
 """Size of a response. With the load balancer's name, it fits into Serf's limit of 1,024 bytes."""
 
@@ -34,13 +35,36 @@ class HealthLine(NamedTuple):
     text: str
 
 
+def balancer_failed_text(name: str) -> str:
+    """Return the statement that the load balancer `name` has failed."""
+    return f"load balancer {name} has failed"
+
+
+def worst_first(lines: Iterable[HealthLine]) -> list[HealthLine]:
+    """Sort `lines` by severity. Lines of equal severity keep their order."""
+    return sorted(lines, key=lambda line: line.severity.rank)
+
+
 def encode_health(lines: Iterable[HealthLine]) -> bytes:
-    """Return a response with as many of the first `lines` as fit into `MAX_RESPONSE_BYTES`."""
-    whole = "".join(f"{severity} {text}\n" for severity, text in lines).encode()
-    return whole[: whole.rfind(b"\n", 0, MAX_RESPONSE_BYTES) + 1]
+    """Return a response with the worst lines first. Lines beyond `MAX_RESPONSE_BYTES` are only counted."""
+    ordered = worst_first(lines)
+    response = b""
+    for position, line in enumerate(ordered):
+        omitted = f"{len(ordered) - position} more; run 'gossip-lb status' on the load balancer"
+        last_line = _encode(HealthLine(line.severity, omitted))
+        # The reserve is twice that line, because the next count may have a longer severity.
+        if len(response) + len(_encode(line)) + 2 * len(last_line) > MAX_RESPONSE_BYTES:
+            return response + last_line
+        response += _encode(line)
+    return response
 
 
 def decode_health(payload: bytes) -> list[HealthLine]:
     """Return the lines of a response. Lines that cannot be parsed are skipped."""
     parts = (line.partition(" ") for line in payload.decode("utf-8", "replace").split("\n"))
     return [HealthLine(Severity(word), text) for word, _, text in parts if word in tuple(Severity)]
+
+
+def _encode(line: HealthLine) -> bytes:
+    text = line.text.replace("\n", " ")  # a member's name must not start a line of its own
+    return f"{line.severity} {text}\n".encode("utf-8", "replace")

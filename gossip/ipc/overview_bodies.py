@@ -109,3 +109,14 @@ class Overview(Body):
     agreement: Annotated[Agreement, IpcField("Agreement", nested(Agreement))] = Agreement()
     holds: Annotated[tuple[HoldOverview, ...], IpcField("Holds", listed(HoldOverview))] = ()
     hold_events: Annotated[tuple[HoldEvent, ...], IpcField("HoldEvents", listed(HoldEvent))] = ()
+
+
+def as_json_object(body: Body) -> dict[str, object]:
+    """Convert an IPC body to a dictionary keyed by field name, for JSON."""
+    return {name: _plain(body[index]) for index, name in enumerate(type(body).__annotations__)}
+
+
+def _plain(value: object) -> object:
+    if isinstance(value, Body):
+        return as_json_object(value)
+    return [_plain(each) for each in value] if isinstance(value, tuple) else value

@@ -1,4 +1,4 @@
-"""The POST handlers of the control socket: freeze, release, rollback, drain and undrain."""
+"""The POST handlers of the control socket: freeze, unfreeze, rollback, drain and undrain."""
 
 from __future__ import annotations
 
@@ -14,9 +14,8 @@ from gossip.agent.http.message import Request, Response, as_json, error_response
 from gossip.errors import LocalProtocolError, os_reason
 from lb.haproxy.files.directory import SwapError
 from lb.haproxy.sync.applier import DesiredConfig
-from lb.haproxy.sync.next_action import Blocker
+from lb.haproxy.sync.status import GRACE
 from lb.operator_drain.store import FullError
-from lb.status.reporter import GRACE
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -31,15 +30,13 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("lb")
 
-FREEZE, RELEASE, ROLLBACK = "/v1/freeze", "/v1/release", "/v1/rollback/"
+FREEZE, UNFREEZE, ROLLBACK = "/v1/freeze", "/v1/release", "/v1/rollback/"
 DRAIN, UNDRAIN = "/v1/drain/", "/v1/undrain/"
 LAST = "last"
 """Stands for the newest configuration in the history that differs from the current one."""
 EVENT = {"event": "lb.command"}
 ROLLBACK_TIMEOUT = 45.0
 """Seconds that ``gossip-lb rollback`` waits. After that, the rollback stays requested."""
-NEEDS_OPERATOR = (Blocker.UNREACHABLE, Blocker.EXTERNAL_CHANGE)
-"""Blockers that waiting does not remove."""
 
 
 class CommandHandlers:
@@ -66,7 +63,7 @@ class CommandHandlers:
         """The handler for each method and path."""
         return {
             ("POST", FREEZE): self._freeze,
-            ("POST", RELEASE): self._release,
+            ("POST", UNFREEZE): self._unfreeze,
             ("POST", ROLLBACK): self._roll_back,
             ("POST", DRAIN): self._drain,
             ("POST", UNDRAIN): self._drain,
@@ -80,12 +77,12 @@ class CommandHandlers:
         log.warning("frozen by a person", extra=EVENT)
         return as_json({"frozen": True, **await self._outcomes.of_backends()})
 
-    async def _release(self, _request: Request) -> Response:
+    async def _unfreeze(self, _request: Request) -> Response:
         was_frozen = self._applier.freeze is not None
         try:
             await self._applier.end_freeze()
         except OSError as error:
-            return error_response(HTTPStatus.CONFLICT, f"cannot release: {os_reason(error)}")
+            return error_response(HTTPStatus.CONFLICT, f"cannot unfreeze: {os_reason(error)}")
         if was_frozen:
             log.warning("released by a person", extra=EVENT)
         problem = await self._wait_until_applied()
@@ -101,18 +98,18 @@ class CommandHandlers:
     async def _wait_until_applied(self) -> str:
         """Wait until HAProxy runs the desired configuration. Return why it does not, or "" if it does."""
         applier = self._applier
-        earlier_rejection = applier.rejected  # the release gives that configuration another attempt
+        earlier_rejection = applier.rejected  # unfreezing gives that configuration another attempt
         with trio.move_on_after(GRACE):
             while True:
                 await applier.wait_for_round()
-                is_blocked = applier.blocker in NEEDS_OPERATOR or self._changes.rejected_edit
-                if not applier.problem or is_blocked or applier.rejected not in (None, earlier_rejection):
+                is_rejected = applier.rejected not in (None, earlier_rejection)
+                if not applier.status.problem or applier.status.needs_operator or is_rejected:
                     break
-        return self._changes.rejected_edit or applier.problem
+        return applier.status.problem
 
     async def _roll_back(self, request: Request) -> Response:
         if self._changes.is_user_managed:
-            reason = "the file has an owner besides this balancer: undo the edit in the file"
+            reason = "haproxy.cfg is user-managed, so it cannot be rolled back: undo the edit in the file"
             return error_response(HTTPStatus.CONFLICT, reason)
         wanted = request.path.removeprefix(ROLLBACK)
         await self._applier.wait_until_idle()  # a change in progress belongs in the history
@@ -180,9 +177,9 @@ class CommandHandlers:
                 await applier.wait_for_round()
                 if applier.rejected is not None and applier.rejected is not earlier_rejection:
                     return applier.rejected.reason  # HAProxy keeps the last configuration that worked
-                if applier.blocker in NEEDS_OPERATOR:
+                if applier.status.needs_operator:
                     break
-        return applier.problem if applier.is_rolling_back else None
+        return applier.status.problem if applier.is_rolling_back else None
 
 
 def _find(entries: Sequence[HistoryEntry], wanted: str) -> HistoryEntry | None:

@@ -14,7 +14,7 @@ from lb.api.diff import unified
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.config.parser import digest_variable, file_digest
 from lb.haproxy.files.directory import SwapError
-from lb.haproxy.sync.next_action import Blocker
+from lb.haproxy.sync.status import Blocker
 from lb.policy.decision import PolicyPhase
 
 if TYPE_CHECKING:
@@ -99,7 +99,7 @@ class QueryHandlers:
     def _verdict(self, status: dict[str, object], digests: dict[str, str]) -> str:
         if self._applier.freeze is not None:
             return HELD
-        is_held = self._applier.blocker is Blocker.EXTERNAL_CHANGE
+        is_held = self._applier.status.blocker is Blocker.EXTERNAL_CHANGE
         if status["phase"] in (PolicyPhase.HELD, PolicyPhase.DEGRADED) or is_held:
             return HELD
         if status["problem"] or not digests["worker"]:
@@ -120,7 +120,7 @@ class QueryHandlers:
             plan, seconds = decisions.plan_for(forecast.decision.members), forecast.seconds
             changes = [to_builtins(change) for change in forecast.decision.changes]
         present, desired = await self._read_file(), self._applier.desired
-        if self._target.changes.rejected_edit:  # the operator must correct it; gossip-lb never undoes it
+        if self._applier.status.blocker is Blocker.REJECTED_EDIT:  # gossip-lb never undoes that edit
             present = self._target.changes.expected or present
         try:
             content = self._balancer.preview(plan)
@@ -135,7 +135,7 @@ class QueryHandlers:
                 "seconds": round(seconds, 1),
                 "frozen": self._applier.freeze is not None,
                 "decided": desired.reason if desired is not None and is_pending else "",
-                "problem": str(self._applier.freeze or self._reporter.lasting_problem()),
+                "problem": str(self._applier.freeze or self._applier.status.fault(trio.current_time())),
                 "diff": await trio.to_thread.run_sync(unified, present, content, ("now", "next")),
             }
         )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable, Iterable
+from copy import copy
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -49,8 +50,8 @@ def _socket_flags() -> Iterable[click.Parameter]:
     "gossip-lb status --format json",
     exit_codes={
         **NOT_REACHED,
-        0: "The load balancer is healthy.",
-        HELD: "Changes are held or frozen, or service is degraded, as when a backend has no server UP.",
+        0: "The load balancer works. The first line reports problems of servers, deploys and certificates.",
+        HELD: "The state is held or degraded, changes are frozen, or a backend has no working server.",
         BROKEN: "HAProxy is not running the desired configuration.",
     },
     option_groups=CLIENT_OPTIONS,
@@ -59,7 +60,7 @@ def _socket_flags() -> Iterable[click.Parameter]:
 @format_option
 @lb_config_option
 def status(output_format: str, lb_config_file: Path | None, **flags: object) -> int:
-    """Show the healthy servers of each backend, holds, certificates, and what gossip-lb is doing."""
+    """Show how clients are served: each backend's errors and servers, deploys, drains and certificates."""
     from lb.cli.format_status import format_status
 
     response = _show(
@@ -120,7 +121,7 @@ def diff(
 @format_option
 @lb_config_option
 def freeze(output_format: str, lb_config_file: Path | None, **flags: object) -> None:
-    """Stop updating HAProxy and haproxy.cfg until 'gossip-lb release'.
+    """Stop updating HAProxy and haproxy.cfg until 'gossip-lb unfreeze'.
 
     Servers whose members leave are still drained. The freeze survives a restart of gossip-lb.
     """
@@ -129,15 +130,15 @@ def freeze(output_format: str, lb_config_file: Path | None, **flags: object) -> 
     _show("/v1/freeze", format_freeze, output_format, lb_config_file, flags, "POST")
 
 
-@documented("gossip-lb release", exit_codes=NOT_REACHED, option_groups=CLIENT_OPTIONS)
+@documented("gossip-lb unfreeze", exit_codes=NOT_REACHED, option_groups=CLIENT_OPTIONS)
 @click.command(cls=SettingsCommand, settings=_socket_flags)
 @format_option
 @lb_config_option
-def release(output_format: str, lb_config_file: Path | None, **flags: object) -> None:
+def unfreeze(output_format: str, lb_config_file: Path | None, **flags: object) -> None:
     """End a freeze or rollback, and update HAProxy with the current members."""
-    from lb.cli.format_outcome import format_release
+    from lb.cli.format_outcome import format_unfreeze
 
-    _show("/v1/release", format_release, output_format, lb_config_file, flags, "POST")
+    _show("/v1/release", format_unfreeze, output_format, lb_config_file, flags, "POST")
 
 
 @documented(
@@ -151,7 +152,7 @@ def rollback(change: int | None, output_format: str, lb_config_file: Path | None
     """Restore haproxy.cfg as it was after the change ID, and freeze.
 
     Without ID, restore the most recent version of haproxy.cfg that differs from the current file. Run
-    'gossip-lb release' to resume updates.
+    'gossip-lb unfreeze' to resume updates.
     """
     from lb.cli.format_outcome import format_rollback
 
@@ -222,4 +223,8 @@ def _show(
     return response
 
 
-COMMANDS = (status, plan, history, diff, freeze, release, rollback, drain, undrain)
+release = copy(unfreeze)
+"""The former name of ``unfreeze``. It keeps working, but is not listed."""
+release.name, release.hidden = "release", True
+
+COMMANDS = (status, plan, history, diff, freeze, unfreeze, release, rollback, drain, undrain)

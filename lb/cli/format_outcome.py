@@ -10,7 +10,7 @@ from typing import Any
 
 from lb.cli.format_status import backend_warnings, clock, paragraph, without_repeats
 
-RELEASE_HINT = "run 'gossip-lb release' to resume updates"
+UNFREEZE_HINT = "run 'gossip-lb unfreeze' to resume updates"
 MAX_NAMES = 5
 """The number of servers that a paragraph names. Further servers are only counted."""
 NOT_REPORTED = "the running gossip-lb is too old to report the result; check with 'gossip-lb status'"
@@ -18,12 +18,12 @@ NOT_REPORTED = "the running gossip-lb is too old to report the result; check wit
 
 def format_freeze(response: dict[str, Any]) -> str:
     """Return how to end the freeze, and which servers get no requests."""
-    return "\n".join([*paragraph(f"frozen: {RELEASE_HINT}"), *_traffic_warnings(response)])
+    return "\n".join([*paragraph(f"frozen: {UNFREEZE_HINT}"), *_traffic_warnings(response)])
 
 
-def format_release(response: dict[str, Any]) -> str:
+def format_unfreeze(response: dict[str, Any]) -> str:
     """Return whether a freeze has ended, and whether HAProxy runs the desired configuration now."""
-    text = "released" if response["was_frozen"] else "not frozen, so there is nothing to release"
+    text = "unfrozen" if response["was_frozen"] else "not frozen, so there is nothing to unfreeze"
     if problem := response.get("problem"):
         text += f", but HAProxy does not run the desired configuration: {problem}; see 'gossip-lb status'"
     return "\n".join([*paragraph(text), *_traffic_warnings(response)])

@@ -28,7 +28,7 @@ def format_status(response: dict[str, Any], now: float) -> str:
         *_backends(response, now),
     ]
     for title, section in (
-        ("holds", _holds(response, now)),
+        ("deploys and drains", _holds(response, now)),
         ("certificates", _certificates(response)),
         ("last changes", _timeline(response)),
     ):
@@ -127,7 +127,7 @@ def _state(response: dict[str, Any], now: float) -> list[str]:
     lines = [f"state: {phase} for {age(response['since'], now)}"]
     if frozen := response["frozen"]:
         text = (
-            f"FROZEN for {age(frozen['since'], now)}: {frozen['reason']}; run 'gossip-lb release' to resume"
+            f"FROZEN for {age(frozen['since'], now)}: {frozen['reason']}; run 'gossip-lb unfreeze' to resume"
         )
         lines = [*paragraph(text), *lines]
     for title, text in (
@@ -139,7 +139,7 @@ def _state(response: dict[str, Any], now: float) -> list[str]:
     ):
         lines += paragraph(f"{title}: {text}") if text else []
     for name, reason in response.get("refused", {}).items():
-        lines += paragraph(f"no server: {name}, because {reason}")
+        lines += paragraph(f"not added from {name}: {reason}")
     for name, since in response.get("drifted", {}).items():
         lines += paragraph(
             f"DRIFT: {name} has had a different server list for {age(since, now)}; "

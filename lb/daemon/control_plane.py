@@ -19,11 +19,12 @@ from lb.haproxy.balancer import HAProxyBalancer
 from lb.haproxy.failover.hung_servers import HungServerFailover
 from lb.haproxy.files.history import History
 from lb.haproxy.sync.applier import ConfigApplier
+from lb.haproxy.sync.status import GRACE
 from lb.haproxy.sync.target import SyncTarget
 from lb.operator_drain.replication import DrainReplication
 from lb.operator_drain.store import DrainStore
 from lb.status.outcome import Outcomes
-from lb.status.reporter import GRACE, StatusReporter, StatusSources
+from lb.status.reporter import StatusReporter, StatusSources
 
 
 class Core(NamedTuple):
@@ -59,7 +60,6 @@ class ControlPlane:
             drifted=lambda: self.drift.drifted,
             failover_blocker=lambda: failover.obstacle,
             advice=advice,
-            rejected_edit=lambda: target.changes.rejected_edit,
             routes=lambda: settings().routes,
             certificates=certificates,
         )

@@ -9,12 +9,11 @@ from __future__ import annotations
 
 import math
 from hashlib import sha256
-from typing import TYPE_CHECKING
-from weakref import WeakKeyDictionary
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import Struct
 
-from lb.haproxy.config.outline import BackendServers, outline
+from lb.haproxy.config.parsed_config import parse_config
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
@@ -29,26 +28,41 @@ RESEND_INTERVAL = 300.0
 RECHECK_INTERVAL = 30.0
 """Minimum seconds between queries that recheck a difference. A response can be lost, too."""
 
-_listings: WeakKeyDictionary[BackendServers, dict[int, str]] = WeakKeyDictionary()
 
+class ListDigests(NamedTuple):
+    """Two digests of one server list. Two lists are equal if either digest is equal.
 
-def servers_digest(content: bytes, backends: Sequence[str]) -> bytes:
-    """Return a digest of the servers that `content` has in `backends`.
+    Neither digest depends on the names of the servers, which can differ between user-managed files.
 
-    The names of backends and servers are ignored, because they can differ between user-managed files.
+    Attributes:
+        by_position: identifies each backend by its position in the settings, because its name can differ
+            between user-managed files too. All releases must compute this digest from the same text.
+        by_name: identifies each backend by its name, because a reload can add backends in another order than
+            a start. It is empty in a message from an older release.
     """
-    parsed = outline(content).backends
-    listings = (_listing(parsed[name], index) for index, name in enumerate(backends) if name in parsed)
-    return sha256(f"[{', '.join(filter(None, listings))}]".encode()).digest()[:DIGEST_BYTES]
+
+    by_position: bytes
+    by_name: bytes
+
+    def matches(self, other: ListDigests) -> bool:
+        """Return whether `other` describes the same servers."""
+        return self.by_position == other.by_position or self.by_name == other.by_name
 
 
-def _listing(backend: BackendServers, index: int) -> str:
-    """Return the part of the digest's input for one backend. All releases must compute the same text."""
-    known = _listings.setdefault(backend, {})
-    if index not in known:
-        lines = (line for line in backend.by_text.values() if line.address.host is not None)
-        known[index] = repr(sorted((index, s.address.host, s.address.port, s.weight) for s in lines))[1:-1]
-    return known[index]
+def list_digests(content: bytes, backends: Sequence[str]) -> ListDigests:
+    """Return the digests of the servers that the configuration `content` has in `backends`."""
+    positions = {name: position for position, name in enumerate(backends)}
+    servers = [
+        (name.backend, line.address.host, line.address.port, line.weight)
+        for name, line in parse_config(content).servers.items()
+        if name.backend in positions and line.address.host is not None
+    ]
+    numbered = [(positions[backend], *rest) for backend, *rest in servers]
+    return ListDigests(_digest(sorted(numbered)), _digest(sorted(servers)))
+
+
+def _digest(servers: Sequence[object]) -> bytes:
+    return sha256(repr(servers).encode()).digest()[:DIGEST_BYTES]
 
 
 class PeerDigest(Struct, frozen=True):
@@ -60,11 +74,11 @@ class PeerDigest(Struct, frozen=True):
 
 
 class ServerDigests:
-    """The local digest and the peers' digests. A difference is drift once it lasts `patience` seconds."""
+    """The local digest and the peers' digests. A difference is drift once it lasts `grace_period` seconds."""
 
-    def __init__(self, patience: float) -> None:
+    def __init__(self, grace_period: float) -> None:
         self.ours: bytes | None = None
-        self._grace_period = patience
+        self._grace_period = grace_period
         self._peers: dict[str, PeerDigest] = {}
         self._changed: tuple[float, float] | None = None  # first and last change since the digest was sent
         self._sent_at = math.inf  # the local digest is not known yet
@@ -108,7 +122,7 @@ class ServerDigests:
         }
 
     @property
-    def ask_at(self) -> float:
+    def next_query(self) -> float:
         """When to query the peers next. A difference is rechecked once before it counts as drift."""
         times = [self._sent_at + RESEND_INTERVAL]
         unconfirmed = [peer for peer in self._differing.values() if peer.at < self._drift_time(peer)]

@@ -11,7 +11,6 @@ part of every push/pull, and each change would run the ``member-update`` handler
 from __future__ import annotations
 
 import logging
-import re
 from contextlib import contextmanager, suppress
 from random import uniform
 from typing import TYPE_CHECKING
@@ -21,11 +20,10 @@ import trio
 from msgspec import Struct
 
 from gossip.errors import LocalProtocolError
-from gossip.serf.queries import QueryRequest
 from gossip.settings.duration import Seconds
-from lb.drift.digests import ServerDigests, servers_digest
+from lb.drift.digests import ListDigests, ServerDigests, list_digests
 from lb.offload import offload, servers_in
-from lb.operator_drain.replication import QUERY_TIMEOUT, ROLE
+from lb.operator_drain.replication import peer_query
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Sequence
@@ -42,10 +40,11 @@ REMEDY = "compare 'gossip-lb status' at both"
 
 
 class DigestMessage(Struct, frozen=True, array_like=True):
-    """The payload of a query or response: the role of a balancer's servers, and the digest of their list."""
+    """The payload of a query or response: the role of a balancer's servers, and their `ListDigests`."""
 
     role: bytes
-    digest: bytes
+    by_position: bytes
+    by_name: bytes = b""
 
 
 class DriftMonitor:
@@ -60,16 +59,17 @@ class DriftMonitor:
         peers: Callable[[], Collection[str]],
         role: str,
         backends: Callable[[], Sequence[str]],
-        patience: float,
+        grace_period: float,
     ) -> None:
         self._agent = agent
         self._peers = peers
         self._role = role.encode("utf-8", "surrogateescape")
         self._backends = backends
-        self._digests = ServerDigests(patience)
+        self._digests = ServerDigests(grace_period)
         self._content: bytes | None = None
-        self._digested: bytes | None = None  # the configuration that the local digest describes
-        self._told: frozenset[str] = frozenset()  # the balancers whose drift has been logged
+        self._digested: bytes | None = None  # the configuration that `_own` describes
+        self._own: ListDigests | None = None
+        self._logged: frozenset[str] = frozenset()  # the balancers whose drift has been logged
         self._wake = trio.Event()
 
     @property
@@ -91,35 +91,33 @@ class DriftMonitor:
                 self._wake = trio.Event()
                 await self._update_digest()
                 self._report()
-                with trio.move_on_at(self._digests.ask_at + uniform(0, SPLAY)) as waiting:
+                with trio.move_on_at(self._digests.next_query + uniform(0, SPLAY)) as waiting:
                     await self._wake.wait()
                 if waiting.cancelled_caught:
-                    await self._ask()
+                    await self._query_peers()
 
     async def _update_digest(self) -> None:
         if (content := self._content) is not None and content is not self._digested:
-            digest = await offload(servers_in(content), servers_digest, content, self._backends())
-            self._digests.set_local(digest, trio.current_time())
+            self._own = await offload(servers_in(content), list_digests, content, self._backends())
+            self._digests.set_local(self._own.by_name, trio.current_time())
             self._digested = content
 
     @contextmanager
     def _listening(self) -> Iterator[None]:
         respondents = self._agent.queries.respondents
-        respondents.append(self._answer)
+        respondents.append(self._respond)
         try:
             yield
         finally:
-            respondents.remove(self._answer)
+            respondents.remove(self._respond)
 
-    async def _ask(self) -> None:
-        ours, peers = self._digests.ours, self._peers()
+    async def _query_peers(self) -> None:
+        peers = self._peers()
         self._digests.mark_queried(trio.current_time())
-        if ours is None or not peers:
+        if self._own is None or not peers:
             return
-        role = re.escape(self._agent.members()[0].tags[ROLE])
-        payload = msgspec.msgpack.encode(DigestMessage(self._role, ours))
-        request = QueryRequest(
-            name=QUERY, payload=payload, tags={ROLE: f"^{role}$"}, wants_acks=False, timeout=QUERY_TIMEOUT
+        request = peer_query(
+            self._agent, QUERY, msgspec.msgpack.encode(DigestMessage(self._role, *self._own))
         )
         try:
             answers = await self._agent.queries.collect(request, len(peers))
@@ -129,11 +127,11 @@ class DriftMonitor:
         for answer in answers:
             self._record_peer(answer.origin, answer.payload)
 
-    def _answer(self, query: IncomingQuery) -> None:
+    def _respond(self, query: IncomingQuery) -> None:
         if query.name != QUERY or query.source_node == self._agent.name:
             return
-        if self._record_peer(query.source_node, query.payload) and self._digests.ours is not None:
-            message = DigestMessage(self._role, self._digests.ours)
+        if self._record_peer(query.source_node, query.payload) and self._own is not None:
+            message = DigestMessage(self._role, *self._own)
             with suppress(LocalProtocolError):  # the query has expired; its sender queries again
                 self._agent.queries.respond(query, msgspec.msgpack.encode(message))
 
@@ -146,17 +144,20 @@ class DriftMonitor:
         if message.role != self._role or name not in self._peers():
             return False
         now = trio.current_time()
-        self._digests.set_peer(name, message.digest, now)
-        if message.digest == self._digests.ours:
+        reported = ListDigests(message.by_position, message.by_name)
+        if self._own is not None and self._own.matches(reported):
+            self._digests.set_peer(name, self._own.by_name, now)
             self._digests.mark_sent(now)
+        else:
+            self._digests.set_peer(name, reported.by_name or reported.by_position, now)
         self._wake.set()
         return True
 
     def _report(self) -> None:
         drifted, now = self.drifted, trio.current_time()
-        for name in drifted.keys() - self._told:
+        for name in drifted.keys() - self._logged:
             extra = {"event": "lb.drift", "member": name, "for": Seconds(now - drifted[name]), "do": REMEDY}
             log.warning("another balancer has other servers", extra=extra)
-        for name in self._told - drifted.keys():
+        for name in self._logged - drifted.keys():
             log.info("the other balancer differs no longer", extra={"event": "lb.drift", "member": name})
-        self._told = frozenset(drifted)
+        self._logged = frozenset(drifted)

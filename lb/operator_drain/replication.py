@@ -70,6 +70,18 @@ class Delivery(Struct, frozen=True):
     rejected: list[str]
 
 
+def peer_query(agent: Agent, name: str, payload: bytes, seconds: float = QUERY_TIMEOUT) -> QueryRequest:
+    """Return a query to all members that have the same ``role`` tag as the balancer `agent`."""
+    role = re.escape(agent.members()[0].tags[ROLE])
+    return QueryRequest(
+        name=name, payload=payload, tags={ROLE: f"^{role}$"}, wants_acks=False, timeout=seconds
+    )
+
+
+def _is_peer(own: SerfMember, other: SerfMember) -> bool:
+    return ROLE in own.tags and other.tags.get(ROLE) == own.tags[ROLE]
+
+
 class DrainReplication:
     """Keeps `drains` in sync with the other balancers, and passes every change to `controller`."""
 
@@ -84,9 +96,10 @@ class DrainReplication:
         self._wake = trio.Event()
         self._save = trio.Event()
 
-    def peers(self) -> list[str]:
-        """Return the other balancers that are alive."""
-        return [member.name for member in self._agent.members()[1:] if self._is_peer(member)]
+    def peers(self, status: MemberStatus = MemberStatus.ALIVE) -> list[str]:
+        """Return the other balancers that have `status`."""
+        own, *others = self._agent.members()
+        return [member.name for member in others if member.status is status and _is_peer(own, member)]
 
     def knows(self, member: str) -> bool:
         """Return whether `member` is in the cluster or has been drained before."""
@@ -94,8 +107,7 @@ class DrainReplication:
 
     def failed_peers(self) -> list[str]:
         """Return the other balancers that have failed; their HAProxy may still be serving."""
-        members = self._agent.members()[1:]
-        return [member.name for member in members if self._is_peer(member, MemberStatus.FAILED)]
+        return self.peers(MemberStatus.FAILED)
 
     async def publish(self, record: DrainRecord) -> Delivery:
         """Apply a drain or undrain locally, and send it to all other balancers.
@@ -152,10 +164,7 @@ class DrainReplication:
         """
         if not peers:
             return {}
-        role = re.escape(self._agent.members()[0].tags[ROLE])
-        request = QueryRequest(
-            name=name, payload=payload, tags={ROLE: f"^{role}$"}, wants_acks=False, timeout=seconds
-        )
+        request = peer_query(self._agent, name, payload, seconds)
         responses: dict[str, bytes] = {}
         done = trio.Event()
 
@@ -197,13 +206,12 @@ class DrainReplication:
             driver.observers.remove(self._observe)
             queries.respondents.remove(self._handle_query)
 
-    def _is_peer(self, member: SerfMember, status: MemberStatus = MemberStatus.ALIVE) -> bool:
-        role = self._agent.members()[0].tags.get(ROLE)
-        return role is not None and member.tags.get(ROLE) == role and member.status is status
-
     def _observe(self, effects: Sequence[Effect], _now: float) -> None:
         for effect in effects:
-            if isinstance(effect, MemberJoined) and self._is_peer(effect.member):
+            if not isinstance(effect, MemberJoined):
+                continue
+            own = self._agent.driver.node.member(self._agent.name)
+            if own is not None and _is_peer(own, effect.member):
                 self._peers_to_sync.add(effect.member.name)
                 self._wake.set()
 

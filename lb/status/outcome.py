@@ -253,7 +253,7 @@ class Outcomes:
         return "it offers no service for this balancer's backends"
 
     def _why_absent(self) -> str:
-        problem = self._applier.freeze or self._applier.problem
+        problem = self._applier.freeze or self._applier.status.problem
         return f"HAProxy does not have it ({problem})" if problem else NOT_APPLIED
 
     def _why_serving(self, server: Server | None) -> str:

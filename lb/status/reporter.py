@@ -20,11 +20,11 @@ from msgspec import to_builtins
 from gossip.agent.batches import collect_in_batches
 from gossip.agent.diagnosis.explain import MILLISECONDS, WallClock, duration
 from gossip.agent.diagnosis.hold_history import hold_rows
-from gossip.agent.http.api import as_fields
 from gossip.agent.http.exposition import Family, single
 from gossip.drain.health_query import HEALTH, HealthLine, Severity, encode_health
 from gossip.drain.holds import Phase, holds_in
 from gossip.errors import LocalProtocolError
+from gossip.ipc.overview_bodies import as_json_object
 from lb.decision_log import waits_and_remedies
 from lb.haproxy.api import statistics
 from lb.haproxy.api.command_socket import HAProxyError
@@ -64,8 +64,6 @@ log = logging.getLogger("lb")
 
 HEALTHS = ("UP", "DOWN", "DRAIN", "MAINT", "no check")
 """The beginnings of HAProxy's status texts that have a metric label. Any other status counts as ``other``."""
-GRACE = 10.0
-"""Seconds that HAProxy may take to run a new decision before that is a problem. Reloads are rate-limited."""
 NO_STATISTICS = HealthLine(Severity.UNKNOWN, "HAProxy does not respond")
 _DRAIN_NOTES = (Topic.DRAINING.value, DrainReason.DRAINED.value)
 _DRAINED = (ServerState.DRAINING, ServerState.DRAINED)
@@ -87,7 +85,6 @@ class StatusSources(NamedTuple):
     drifted: Callable[[], Mapping[str, float]]  # load balancers with another server list, and since when
     failover_blocker: Callable[[], str | None]  # why requests at a hung host cannot be retried
     advice: Callable[[], str]  # how to improve the configuration
-    rejected_edit: Callable[[], str | None]  # why HAProxy rejects the operator's edit of haproxy.cfg
     routes: Callable[[], Mapping[str, str]] = dict  # the backend of each route
     certificates: Callable[[], CertificateSet | None] = lambda: None  # None without a certificate directory
 
@@ -112,7 +109,6 @@ class StatusReporter:
         self._changes = ChangeHistory()
         self._servers = ServerHistory()
         self._latest = Sample(None, {})
-        self._in_sync_at = trio.current_time()  # when HAProxy was last seen to run the desired configuration
         self._dashboard = agent.site
         self._sources = sources
         controller.on_decision.append(self._record_decision)
@@ -148,13 +144,13 @@ class StatusReporter:
             "severity": severity.value,
             "headline": text,
             "backends": [self._backend_row(backend, is_known=not error) for backend in backends],
-            "holds": [as_fields(hold) for hold in holds],
+            "holds": [as_json_object(hold) for hold in holds],
             "certificates": to_builtins(certificates),
             "phase": str(state.phase) if controller.state else "",
             "since": clock.moment(controller.state_since),
             "waits_for": waits_for,
             "remedy": remedy,
-            "problem": self.lasting_problem(),
+            "problem": self._applier.status.fault(trio.current_time()),
             "frozen_because": str(self._applier.freeze or ""),
             "unserved": sorted(
                 each.name for each in backends if not each.serving and (rows or controller.state)
@@ -168,7 +164,7 @@ class StatusReporter:
             "servers": servers,
             "changes": [_change_row(change, clock) for change in self._changes.latest],
             "server_events": [_event_row(event, clock) for event in self._servers.events],
-            "hold_events": [as_fields(event) for event in self._holds.events(clock.moment)],
+            "hold_events": [as_json_object(event) for event in self._holds.events(clock.moment)],
         }
 
     async def collect(self) -> list[Family]:
@@ -205,7 +201,7 @@ class StatusReporter:
                 "gossip_lb_drift",
                 "gauge",
                 "1 while HAProxy is not running the desired configuration.",
-                int(bool(self.lasting_problem())),
+                int(bool(self._applier.status.fault(trio.current_time()))),
             ),
             single(
                 "gossip_lb_config_drift",
@@ -222,15 +218,6 @@ class StatusReporter:
                 history.settled_in,
             ),
         ]
-
-    def lasting_problem(self) -> str:
-        """Return why HAProxy is not running the desired configuration, or "" within `GRACE` seconds."""
-        if error := self._sources.rejected_edit():
-            return f"the file was edited, and haproxy refuses it: {error}"
-        now = trio.current_time()
-        if not self._applier.problem:
-            self._in_sync_at = now
-        return self._applier.problem if now - self._in_sync_at > GRACE else ""
 
     def _record_decision(self, step: PlanStep, now: float) -> None:
         self._changes.record(step, now)

@@ -10,7 +10,7 @@ from urllib.parse import unquote_to_bytes
 from gossip.agent.diagnosis.explain import WallClock, explain_member
 from gossip.agent.diagnosis.overview import member_row, overview
 from gossip.agent.http.message import Request, Response, as_json, error_response
-from gossip.ipc.schema import Body
+from gossip.ipc.overview_bodies import as_json_object
 
 if TYPE_CHECKING:
     from gossip.agent.agent import Agent
@@ -39,7 +39,7 @@ class Api:
     def overview(self) -> dict[str, object]:
         """Return the current view of the cluster."""
         agent = self._agent
-        return as_fields(overview(agent.driver, agent.cases, agent.agreement.look()))
+        return as_json_object(overview(agent.driver, agent.cases, agent.agreement.look()))
 
     async def _members(self, _request: Request) -> Response:
         return as_json(self.overview())
@@ -51,29 +51,18 @@ class Api:
         case, member = cases.case(name), driver.node.member(name)
         if case is None and member is None:
             return error_response(HTTPStatus.NOT_FOUND, f"no member is called {name!r}")
-        explanation = as_fields(explain_member(name, driver, case))
+        explanation = as_json_object(explain_member(name, driver, case))
         suspicion = driver.node.swim.view.suspicions.get(name)
         row = None if member is None else member_row(member, suspicion, WallClock(driver.now(), time.time()))
-        return as_json({"member": None if row is None else as_fields(row), "case": explanation})
+        return as_json({"member": None if row is None else as_json_object(row), "case": explanation})
 
     async def _health(self, _request: Request) -> Response:
         return as_json({"status": "alive"})  # responding at all shows that the agent is alive
 
     async def _readiness(self, _request: Request) -> Response:
-        """Report whether the agent has joined and is not leaving."""
+        """Report whether the agent has started and is not leaving. It need not have reached a seed."""
         if self._agent.is_leaving:
             return error_response(HTTPStatus.SERVICE_UNAVAILABLE, "the agent is leaving")
         if not self._agent.ready.is_set():
-            return error_response(HTTPStatus.SERVICE_UNAVAILABLE, "the agent has not joined yet")
+            return error_response(HTTPStatus.SERVICE_UNAVAILABLE, "the agent is starting")
         return as_json({"status": "ready"})
-
-
-def as_fields(body: Body) -> dict[str, object]:
-    """Convert an IPC body to a dictionary keyed by field name, for JSON."""
-    return {name: _plain(body[index]) for index, name in enumerate(type(body).__annotations__)}
-
-
-def _plain(value: object) -> object:
-    if isinstance(value, Body):
-        return as_fields(value)
-    return [_plain(each) for each in value] if isinstance(value, tuple) else value

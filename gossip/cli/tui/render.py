@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable
+from itertools import accumulate
 from time import localtime, strftime
 from typing import NamedTuple
 from unicodedata import east_asian_width
@@ -149,7 +150,7 @@ def _backends(traffic: TrafficReport, room: int, width: int, paint: Callable[[st
     lines: list[str] = []
     for severity, summary in traffic.lines[: max(1, room)]:
         text = fit(printable(f"{severity.upper():8}  {summary}"), width).rstrip()
-        source = "" if lines else f"at {printable(traffic.source)}"
+        source = f"at {printable(traffic.source)}" if traffic.source and not lines else ""
         lines.append((paint(severity, text) + fit(source, max(0, width - len(text)), right=True)).rstrip())
     return lines
 
@@ -163,7 +164,7 @@ def _holds(cluster: Overview, room: int, width: int, paint: Callable[[str, str],
         style = "failed" if hold.phase == "failed" else "leaving"
         lines += paint(style, fit(what, width).rstrip()), fit(f"  {how}", width).rstrip()
     if more := len(cluster.holds) - len(shown):
-        lines.append(fit(f"and {more} more; 'gossip doctor' lists all holds", width).rstrip())
+        lines.append(fit(f"and {more} more; 'gossip status' lists all", width).rstrip())
     return lines
 
 
@@ -289,15 +290,18 @@ def _footer(view: ViewOptions, shown: int, matching: int, width: int) -> str:
 
 def fit(text: str, width: int, *, right: bool = False) -> str:
     """Pad or cut `text` to exactly `width` columns. Wide East Asian characters take two columns."""
-    taken, kept = 0, ""
-    for position, char in enumerate(text):
-        wide = 1 + (east_asian_width(char) in "WF")
-        if taken + wide > width - (position < len(text) - 1 and taken + wide == width):
-            kept, taken = (f"{kept}…", taken + 1) if taken < width else (kept, taken)
-            break
-        kept, taken = kept + char, taken + wide
-    gap = " " * (width - taken)
+    if width < 1:
+        return ""
+    kept = text
+    if _width_of(text) > width:
+        ends = accumulate(map(_width_of, text))
+        kept = text[: sum(end < width for end in ends)] + "…"  # the ellipsis takes the last column
+    gap = " " * (width - _width_of(kept))
     return gap + kept if right else kept + gap
+
+
+def _width_of(text: str) -> int:
+    return sum(2 if east_asian_width(char) in "WF" else 1 for char in text)
 
 
 def _all_text(member: MemberOverview) -> str:

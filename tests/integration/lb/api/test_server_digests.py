@@ -9,7 +9,7 @@ from lb.drift.digests import (
     RESEND_INTERVAL,
     SEND_DELAY,
     ServerDigests,
-    servers_digest,
+    list_digests,
 )
 
 GRACE_PERIOD = 40.0
@@ -37,31 +37,40 @@ backend other
 """
 
 
-def test_digest_ignores_server_names_order_and_options():
-    assert servers_digest(GENERATED, ["web"]) == servers_digest(USER_MANAGED, ["nodes"])
+def test_lists_match_whatever_the_servers_names_order_and_options():
+    assert list_digests(GENERATED, ["web"]).matches(list_digests(USER_MANAGED, ["nodes"]))
     for changed in (
         GENERATED.replace(b"0.1:80", b"0.1:81"),
         GENERATED.replace(b"100 check", b"50"),
         b"backend web\n",
     ):
-        assert servers_digest(changed, ["web"]) != servers_digest(GENERATED, ["web"])
+        assert not list_digests(changed, ["web"]).matches(list_digests(GENERATED, ["web"]))
 
 
-def test_moving_a_server_to_another_backend_changes_the_digest():
+@given(st.permutations(["nodes", "other", "empty"]))
+def test_lists_match_whatever_the_order_of_the_backends(backends):
+    assert list_digests(USER_MANAGED, backends).matches(list_digests(USER_MANAGED, ["nodes", "other"]))
+
+
+def test_released_versions_compute_the_same_digest_by_position():
+    assert list_digests(USER_MANAGED, ["other", "empty", "nodes"]).by_position.hex() == "f1995cf84aeef107"
+
+
+def test_a_server_in_another_backend_does_not_match():
     a, b = b"backend a\n server s 10.0.0.1:80\nbackend b\n", b"backend a\nbackend b\n server s 10.0.0.1:80\n"
-    assert servers_digest(a, ["a", "b"]) != servers_digest(b, ["a", "b"])
+    assert not list_digests(a, ["a", "b"]).matches(list_digests(b, ["a", "b"]))
 
 
 def test_digest_is_sent_after_changes_settle_or_after_the_maximum_delay():
     digests = ServerDigests(GRACE_PERIOD)
-    assert digests.ask_at == float("inf")
+    assert digests.next_query == float("inf")
     digests.set_local(OLD, 100.0)
-    assert digests.ask_at == 100.0 + SEND_DELAY
+    assert digests.next_query == 100.0 + SEND_DELAY
     for count in range(10):
         digests.set_local(b"%d" % count, 102.0 + 4 * count)
-    assert digests.ask_at == 100.0 + MAX_SEND_DELAY
+    assert digests.next_query == 100.0 + MAX_SEND_DELAY
     digests.mark_queried(120.0)
-    assert digests.ask_at == 120.0 + RESEND_INTERVAL
+    assert digests.next_query == 120.0 + RESEND_INTERVAL
 
 
 def test_balancer_that_makes_the_same_change_a_little_later_has_not_drifted():
@@ -79,13 +88,13 @@ def test_difference_counts_as_drift_only_after_a_recheck():
     digests = one_that_runs(NEW)
     digests.mark_queried(SEND_DELAY)
     digests.set_peer("lb-2", OLD, SEND_DELAY)
-    assert digests.ask_at == SEND_DELAY + GRACE_PERIOD
+    assert digests.next_query == SEND_DELAY + GRACE_PERIOD
     assert not digests.drifted
     digests.mark_queried(SEND_DELAY + GRACE_PERIOD)
-    assert digests.ask_at == SEND_DELAY + GRACE_PERIOD + RECHECK_INTERVAL  # no response arrives
+    assert digests.next_query == SEND_DELAY + GRACE_PERIOD + RECHECK_INTERVAL  # no response arrives
     digests.set_peer("lb-2", OLD, SEND_DELAY + GRACE_PERIOD)
     assert digests.drifted == {"lb-2": SEND_DELAY}
-    assert digests.ask_at == SEND_DELAY + GRACE_PERIOD + RESEND_INTERVAL
+    assert digests.next_query == SEND_DELAY + GRACE_PERIOD + RESEND_INTERVAL
     digests.retain(["lb-3"])
     assert not digests.drifted
 
@@ -126,7 +135,7 @@ def test_drift_is_reported_correctly_after_the_next_query_whatever_came_before(s
         else:
             digests.mark_queried(now)
     for _ in range(4):  # from now on nothing changes, and the peer responds
-        now = max(now, digests.ask_at)
+        now = max(now, digests.next_query)
         digests.mark_queried(now)
         digests.set_peer("lb-2", theirs, now)
     assert bool(digests.drifted) == (theirs != digests.ours)

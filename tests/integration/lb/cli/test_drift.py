@@ -21,7 +21,7 @@ QUICK_TO_ASK = (
 
 
 @pytest.mark.haproxy
-def test_frozen_balancer_is_reported_as_drifted_until_released(tmp_path, capsys, monkeypatch):
+def test_frozen_balancer_is_reported_as_drifted_until_unfrozen(tmp_path, capsys, monkeypatch):
     monkeypatch.setenv("GOSSIP_LB_SETTLE_MAX", "2s")  # a change may take this long, and ten seconds
     with balanced_site(tmp_path, QUICK_TO_ASK) as site:
         first, second = CliRunner(tmp_path / "haproxy.cfg", capsys), CliRunner(site.add_balancer(), capsys)
@@ -34,6 +34,6 @@ def test_frozen_balancer_is_reported_as_drifted_until_released(tmp_path, capsys,
         assert site.metric("gossip_lb_config_drift") == 1
         assert list(site.ask("/v1/lb")["drifted"]) == ["lb-2"]
 
-        second.run_command("release")
+        second.run_command("unfreeze")
         eventually(lambda: not first.status()["drifted"], TIMEOUT, "the end of the drift")
         assert "web-2" in second.servers()

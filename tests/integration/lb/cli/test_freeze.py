@@ -1,4 +1,4 @@
-"""``gossip-lb freeze``, ``rollback`` and ``release``, against a real HAProxy and a real cluster."""
+"""``gossip-lb freeze``, ``rollback`` and ``unfreeze``, against a real HAProxy and a real cluster."""
 
 import json
 
@@ -10,13 +10,13 @@ from tests.support.waiting import eventually
 
 
 @pytest.mark.haproxy
-def test_nothing_changes_from_freeze_or_rollback_until_release(tmp_path, capsys):
+def test_nothing_changes_from_freeze_or_rollback_until_unfreeze(tmp_path, capsys):
     with balanced_site(tmp_path) as site:
         operator = CliRunner(tmp_path / "haproxy.cfg", capsys)
         site.add("web-1")
         site.add("web-2")
         eventually(lambda: "web-2 arrived" in operator.run_command("history"), TIMEOUT, "the second server")
-        assert "frozen: run 'gossip-lb release'" in operator.run_command("freeze")
+        assert "frozen: run 'gossip-lb unfreeze'" in operator.run_command("freeze")
         frozen = (tmp_path / "haproxy.cfg").read_bytes()
         site.start("web-3")
         eventually(
@@ -35,13 +35,13 @@ def test_nothing_changes_from_freeze_or_rollback_until_release(tmp_path, capsys)
         assert "rolled back to change" in operator.run_command("status", code=3)
         assert operator.servers() == {"web-1"}
 
-        assert operator.run_command("release") == "released\n"
+        assert operator.run_command("unfreeze") == "unfrozen\n"
         eventually(lambda: len(site.in_haproxy()) == 3, TIMEOUT, "all servers after the release")
-        assert operator.run_command("release") == "not frozen, so there is nothing to release\n"
+        assert operator.run_command("release") == "not frozen, so there is nothing to unfreeze\n"
 
         site.kill("web-3")
         eventually(lambda: operator.servers() == {"web-1", "web-2"}, TIMEOUT, "web-3 is out")
-        assert "frozen: run 'gossip-lb release'" in operator.run_command("rollback")
+        assert "frozen: run 'gossip-lb unfreeze'" in operator.run_command("rollback")
         assert operator.servers() == {"web-1", "web-2", "web-3"}
         (row,) = [row for row in operator.status()["servers"] if row["notes"]]
         assert (row["name"], row["gossip"], row["notes"][0]) == ("web-3", "failed", "not in the plan")

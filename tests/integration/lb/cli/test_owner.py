@@ -40,7 +40,7 @@ async def test_user_config_supports_plan_and_freeze_but_not_rollback(site: HAPro
         await eventually_async(is_planned)
         assert "undo the edit in the file" in await run_command("rollback", code=1)
         assert site.config.read_bytes() == frozen
-        await run_command("release")
+        await run_command("unfreeze")
         await scene.runs("a", "b")
 
 

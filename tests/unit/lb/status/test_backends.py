@@ -6,7 +6,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.drain.health_query import MAX_RESPONSE_BYTES, HealthLine, Severity, decode_health, encode_health
+from gossip.drain.health_query import (
+    MAX_RESPONSE_BYTES,
+    HealthLine,
+    Severity,
+    decode_health,
+    encode_health,
+    worst_first,
+)
 from lb.certificates.selection import Certificate, CertificateSet
 from lb.haproxy.api.statistics import ServerStatistics
 from lb.haproxy.config.parser import ServerName
@@ -105,9 +112,13 @@ def test_certificate_is_a_warning_when_its_renewal_is_overdue(days, lifetime, se
     assert certificate_metrics(found, report)[0].samples == {"a.test": int(end)}
 
 
-@given(st.lists(st.builds(HealthLine, st.sampled_from(Severity), st.text("aä :0", max_size=200))))
-def test_response_for_top_keeps_the_first_lines_whole(lines):
+@given(st.lists(st.builds(HealthLine, st.sampled_from(Severity), st.text("aä :0", max_size=900))))
+def test_response_for_top_keeps_the_worst_lines_and_counts_the_rest(lines):
     payload = encode_health(lines)
-    decoded = decode_health(payload)
+    decoded, ordered = decode_health(payload), worst_first(lines)
     assert len(payload) <= MAX_RESPONSE_BYTES
-    assert decoded == lines[: max(1, len(decoded))]
+    if decoded != ordered:
+        *kept, last = decoded
+        assert kept == ordered[: len(kept)]
+        assert last.severity is ordered[len(kept)].severity
+        assert last.text.startswith(f"{len(lines) - len(kept)} more")

@@ -1,0 +1,87 @@
+"""``gossip status``: the health of the backends, and this host's part in them."""
+
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
+
+import click
+
+from gossip.cli.go_flags import SerfCommand
+from gossip.cli.help import documented
+from gossip.cli.output import format_option, show_json
+from gossip.cli.program import DONE
+from gossip.cli.rpc_options import agent_options, connected
+from gossip.drain.health_query import HOST_HEALTH, HealthLine, Severity
+from gossip.escape import printable
+
+if TYPE_CHECKING:
+    from gossip.ipc.overview_bodies import Overview
+
+CLIENTS_AFFECTED = 3
+QUERY_TIMEOUT = 3.0
+"""Seconds to wait for a load balancer that does not respond."""
+NO_BALANCER = HealthLine(Severity.UNKNOWN, "the cluster has no gossip-lb load balancer")
+
+
+@documented(
+    "gossip status",
+    "gossip status --format json",
+    exit_codes={
+        0: "The first line says OK or WARNING: requests succeed.",
+        CLIENTS_AFFECTED: "The first line says CRITICAL or UNKNOWN: requests fail, or may fail.",
+    },
+)
+@click.command(cls=SerfCommand)
+@format_option
+@agent_options
+def status(output_format: str, rpc_addr: str, rpc_auth: str) -> int:
+    """Show the health of each backend, this host's part in it, and deploys and drains.
+
+    The command asks all load balancers, and shows the worst report. For every server's details, run
+    'gossip-lb status' on a load balancer.
+    """
+    from gossip.cli.tui.traffic import query_balancers, query_traffic
+
+    unsupported = "does not support 'status': it is a Serf agent or an older gossip agent"
+    with connected(rpc_addr, rpc_auth, doing="reading the status", unsupported=unsupported) as client:
+        cluster = client.overview()
+        source, lines = query_traffic(client, cluster, QUERY_TIMEOUT)
+        host = query_balancers(client, HOST_HEALTH, [source], QUERY_TIMEOUT).get(source, []) if source else []
+    lines = lines or (NO_BALANCER,)
+    if output_format == "json":
+        show_json(_as_json(cluster, source, lines, host))
+    else:
+        click.echo("\n".join(map(printable, _as_text(cluster, source, lines, host))))
+    return CLIENTS_AFFECTED if lines[0].severity in (Severity.CRITICAL, Severity.UNKNOWN) else DONE
+
+
+def _as_text(
+    cluster: "Overview", source: str, lines: Sequence[HealthLine], host: Sequence[HealthLine]
+) -> Iterable[str]:
+    from gossip.cli.hold_format import hold_texts
+
+    yield from (f"{severity.upper()}: {text}" for severity, text in lines)
+    if source:
+        yield f"according to {source}"
+    holds = (hold_texts(hold, cluster.now) for hold in cluster.holds)
+    sections = {
+        f"this host ({cluster.observer})": [line.text for line in host],
+        "deploys and drains": [text for what, how in holds for text in (what, f"  {how}")],
+    }
+    for title, texts in sections.items():
+        if texts:
+            yield from ("", title, *(f"  {text}" for text in texts))
+
+
+def _as_json(
+    cluster: "Overview", source: str, lines: Sequence[HealthLine], host: Sequence[HealthLine]
+) -> dict[str, object]:
+    from gossip.ipc.overview_bodies import as_json_object
+
+    return {
+        "severity": lines[0].severity,
+        "balancer": source,
+        "health": [line._asdict() for line in lines],
+        "member": cluster.observer,
+        "servers": [line._asdict() for line in host],
+        "holds": [as_json_object(hold) for hold in cluster.holds],
+    }
