@@ -1,18 +1,14 @@
-"""Lets a task that polls files sleep until one of them may have changed (inotify(7)).
+"""Waits until files have changed and are no longer being written, without polling them while they are idle.
 
-The task still compares the files itself, so an unnecessary wake-up is harmless. Its loop is:
-
-1. Inspect the files, and pass their paths to `FileWatch.follow`.
-2. Sleep for its poll interval.
-3. If the last two inspections agree, call `FileWatch.wait`. The watches are then older than the last
-   inspection, so no change can be missed.
+`WatchedFiles` compares the files, and reports a change once two polls agree. Between changes it sleeps in
+`FileWatch`, which the kernel wakes (inotify(7)). An unnecessary wake-up only costs a poll.
 
 A path can come to mean another file without any change to its current file: an editor renames a new file over
 it, certbot replaces a symbolic link, or Kubernetes replaces a link to a directory above it. So every
 directory entry that the path's resolution passes through is watched as well.
 
 The kernel does not see what other hosts do on a network file system. There, and if a watch cannot be added,
-`FileWatch.wait` returns at once, and the task keeps polling.
+`FileWatch.wait` returns at once, and the polls continue.
 """
 
 import ctypes
@@ -20,11 +16,11 @@ import errno
 import math
 import os
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain
 from pathlib import Path
-from typing import Self
+from typing import Generic, Self, TypeVar
 
 import trio
 
@@ -57,6 +53,82 @@ _OVERFLOW = -1  # the watch descriptor of the event that says that events were l
 _ANY_NAME = b"/"
 
 _libc = ctypes.CDLL(None, use_errno=True)
+
+Stamps = dict[Path, tuple[int, ...]]
+Fingerprint = TypeVar("Fingerprint")
+
+
+def stamps_of(paths: Iterable[Path]) -> Stamps:
+    """Return, for each path that exists, a value that changes with its content or permissions."""
+    stamps: Stamps = {}
+    for path in paths:
+        with suppress(OSError, ValueError):
+            status = path.stat()
+            stamps[path] = status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
+    return stamps
+
+
+class WatchedFiles(Generic[Fingerprint]):
+    """Reports changes of a set of files. Use it as a context manager, in one task.
+
+    Each poll calls two functions in a thread. `paths` returns the files and directories to watch, which need
+    not exist. `fingerprint` turns them into the value that is compared; usually it is `stamps_of`. Polls are
+    at least `interval` seconds apart.
+    """
+
+    def __init__(
+        self,
+        paths: Callable[[], Sequence[Path]],
+        fingerprint: Callable[[Sequence[Path]], Fingerprint],
+        interval: float,
+    ) -> None:
+        self._paths = paths
+        self._fingerprint = fingerprint
+        self._interval = interval
+        self._watch = FileWatch()
+        self._latest: Fingerprint | None = None
+        self._is_settled = False
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._watch.__exit__()
+
+    async def poll(self) -> Fingerprint:
+        """Return the current fingerprint."""
+        found = await trio.to_thread.run_sync(self._inspect)
+        self._latest, self._is_settled = found, found == self._latest
+        return found
+
+    async def settled_change(
+        self,
+        known: Fingerprint | None,
+        deadline: float = math.inf,
+        on_unsettled: Callable[[], None] = lambda: None,
+    ) -> Fingerprint:
+        """Return the next fingerprint that differs from `known`, and on which two polls agree.
+
+        From the Trio time `deadline` on, `known` is returned too. `on_unsettled` is called as soon as a poll
+        sees a change, while the files may still be written.
+        """
+        if self._latest is None:
+            await self.poll()
+        while True:
+            await trio.sleep(self._interval)
+            if self._is_settled and self._latest == known:
+                # The watches are older than the last poll, so no change can be missed.
+                await self._watch.wait(deadline)
+            found = await self.poll()
+            if not self._is_settled:
+                on_unsettled()
+            elif found != known or trio.current_time() >= deadline:
+                return found
+
+    def _inspect(self) -> Fingerprint:
+        paths = self._paths()
+        self._watch.follow(paths)
+        return self._fingerprint(paths)
 
 
 class FileWatch:

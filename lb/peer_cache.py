@@ -10,16 +10,15 @@ from collections.abc import Iterable, Sequence
 from ipaddress import ip_address
 from pathlib import Path
 
-import msgspec
 import trio
 
 from gossip.agent.node.driver import Driver
-from gossip.atomic_file import replace_file
 from gossip.host_port import parse_port
 from gossip.serf.effects import Effect, MemberEvent
 from gossip.serf.members import MemberStatus, SerfMember
 from lb.policy.plan import Registration
-from lb.state_files import DamagedError, load
+from lb.state_files.directory import Directory, SwapError
+from lb.state_files.state_file import StateFile
 
 log = logging.getLogger("lb.deploy.last_view")
 
@@ -30,14 +29,13 @@ MAX_CACHED_PEERS = 32
 """Maximum number of cached addresses. The members that have been alive longest are preferred."""
 MAX_SEEDS = 64
 """Maximum number of addresses to join at startup."""
-MAX_PEER_CACHE_BYTES = 64 * 1024
 
 
 def read_peer_cache(path: Path) -> tuple[str, ...]:
     """Return the addresses (``host:port``) that the previous run cached, or () if they are unreadable."""
     try:
-        addresses = load(path, list[str], MAX_PEER_CACHE_BYTES) or []
-    except DamagedError as error:
+        addresses = _cache(path).load() or []
+    except SwapError as error:
         log.warning("cannot read the members of the last run", extra={"file": path, "reason": str(error)})
         return ()
     return tuple(address for address in addresses[:MAX_CACHED_PEERS] if _is_address(address))
@@ -47,9 +45,13 @@ def write_peer_cache(path: Path, addresses: Iterable[str]) -> None:
     """Replace the cached addresses atomically. This function blocks.
 
     Raises:
-        OSError: the directory cannot be written.
+        SwapError: the directory cannot be written.
     """
-    replace_file(path, msgspec.json.encode(list(addresses)), prefix=f"{PEER_CACHE_NAME}.")
+    _cache(path).save(list(addresses))
+
+
+def _cache(path: Path) -> StateFile[list[str]]:
+    return StateFile(Directory(path.parent), path.name, list[str])
 
 
 def addresses_of(members: Iterable[SerfMember], me: str) -> tuple[str, ...]:
@@ -94,7 +96,7 @@ async def update_peer_cache(driver: Driver, path: Path) -> None:
 async def _save(path: Path, addresses: Iterable[str]) -> None:
     try:
         await trio.to_thread.run_sync(write_peer_cache, path, addresses)
-    except OSError as error:
+    except SwapError as error:
         log.warning("cannot save the members for the next start", extra={"reason": str(error)})
 
 

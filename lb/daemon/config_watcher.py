@@ -10,8 +10,7 @@ elsewhere, such as a missing certificate.
 
 import logging
 import math
-import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import trio
@@ -21,12 +20,11 @@ from gossip.safe_read import read_bounded
 from lb.config import LbConfig
 from lb.controller import Controller
 from lb.daemon.base_config import BaseConfig, variables_of
-from lb.file_watch import FileWatch
+from lb.file_watch import Stamps, WatchedFiles, stamps_of
 from lb.haproxy.balancer import HAProxyBalancer
 from lb.haproxy.config.includes import FileSet, read_file_set
 from lb.haproxy.config.managed_block import extract_managed_lines, has_managed_block
 from lb.haproxy.files.config_file import MAX_CONFIG_BYTES
-from lb.haproxy.files.directory import SwapError
 from lb.haproxy.files.edit_backup import OnForeignEdit, back_up_edit
 from lb.haproxy.process.inspection import running_master, shares_network_namespace
 from lb.haproxy.process.port_check import find_unbindable
@@ -34,6 +32,7 @@ from lb.haproxy.sync.applier import ConfigApplier
 from lb.haproxy.sync.change_detector import has_same_user_lines
 from lb.haproxy.sync.target import SyncTarget
 from lb.policy.plan import Plan, PlanConfig
+from lb.state_files.directory import SwapError
 
 log = logging.getLogger("lb")
 
@@ -44,8 +43,6 @@ An edit is applied only once the file is unchanged between two polls, because an
 """
 RETRY_INTERVAL = 30.0
 _EDITED = "the operator edited the file"
-
-Stamp = tuple[str, int, int, int]
 
 
 class ConfigWatcher:
@@ -76,27 +73,22 @@ class ConfigWatcher:
 
     async def run(self) -> None:
         """Watch the files until cancelled. With the built-in template, return at once."""
-        if self.source.followed is not None:
-            with FileWatch() as watch:
-                await self._follow_edits(watch)
-
-    async def _follow_edits(self, watch: FileWatch) -> None:
-        before, seen = None, await trio.to_thread.run_sync(self._poll, watch)
-        done = seen if self.source.files.is_known or not self._files else ()
-        retry_at = math.inf
-        while True:
-            await trio.sleep(POLL_INTERVAL)
-            if seen == before:
-                await watch.wait(retry_at)
-            before, seen = seen, await trio.to_thread.run_sync(self._poll, watch)
-            if seen != done and self._changes.has_pending_edit:
-                # Servers are not written to the file while an edit is pending. If the operator has just
-                # undone that edit, update the servers now, before the operator reloads HAProxy.
-                self._applier.check_now()
-            if seen == before and (seen != done or trio.current_time() >= retry_at):
-                done = seen
+        if self.source.followed is None:
+            return
+        with WatchedFiles(self._watched_paths, self._fingerprint, POLL_INTERVAL) as files:
+            first = await files.poll()
+            has_unread_files = bool(self._files) and not self.source.files.is_known
+            known, retry_at = None if has_unread_files else first, math.inf
+            while True:
+                known = await files.settled_change(known, retry_at, self._note_writing)
                 works = await self._apply_edit()
                 retry_at = math.inf if works else trio.current_time() + RETRY_INTERVAL
+
+    def _note_writing(self) -> None:
+        # Servers are not written to the file while an edit is pending. If the operator has just undone that
+        # edit, update the servers now, before the operator reloads HAProxy.
+        if self._changes.has_pending_edit:
+            self._applier.check_now()
 
     async def _apply_edit(self) -> bool:
         """Apply the file's current content, and return whether it works."""
@@ -130,8 +122,7 @@ class ConfigWatcher:
         self._balancer.use_renderer(source.renderer, _EDITED, self._controller.decisions.plan)
         return True
 
-    def _poll(self, watch: FileWatch) -> tuple[Stamp, ...]:
-        """Return a value that changes whenever the operator's file or another file of HAProxy changes."""
+    def _watched_paths(self) -> Sequence[Path]:
         assert self.source.followed is not None
         config = self._config()
         master = running_master(config.sockets.existing_master(), config.target)
@@ -140,9 +131,13 @@ class ConfigWatcher:
             self._files, self._named_paths = master.files, master.paths
         # A master that starts with other files creates its socket anew.
         sockets = (config.sockets.master, *config.sockets.other_masters)
-        watch.follow((self.source.followed, *self._files, *self._named_paths, *sockets))
-        others = [_stamp(path) for path in self._files if path != config.target]
-        return (_stamp(self.source.followed), ("", len(self._files), 0, 0), *others)
+        return (self.source.followed, *self._files, *self._named_paths, *sockets)
+
+    def _fingerprint(self, _watched: Sequence[Path]) -> tuple[Sequence[Path], Stamps]:
+        """Return a value that changes with the operator's file and with the other files of HAProxy."""
+        assert self.source.followed is not None
+        others = [path for path in self._files if path != self._config().target]
+        return self._files, stamps_of((self.source.followed, *others))
 
     def _read(self) -> tuple[bytes, FileSet]:
         assert self.source.followed is not None
@@ -202,13 +197,3 @@ class ConfigWatcher:
             extra = {"event": "lb.refused", "file": self.source.followed, "reason": reason}
             do = "correct the file; until then HAProxy keeps its configuration, but cannot be restarted"
             log.error("the edited configuration does not work: nothing changes", extra={**extra, "do": do})
-
-
-def _stamp(path: Path) -> Stamp:
-    """Return a value that changes with the file, following symbolic links."""
-    target = os.path.realpath(path)
-    try:
-        status = Path(target).stat()
-    except OSError:
-        return target, 0, 0, 0
-    return target, status.st_ino, status.st_mtime_ns, status.st_size

@@ -8,6 +8,7 @@ Each task runs next to the agent. A task that fails is restarted, and does not d
 """
 
 import logging
+import os
 from collections.abc import AsyncIterator, Callable, Sequence, Set
 from pathlib import Path
 from typing import NamedTuple
@@ -37,12 +38,11 @@ from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.balancer import HAProxyBalancer
 from lb.haproxy.failover.hung_servers import HungServerFailover
 from lb.haproxy.files.config_file import ConfigFile, RejectedError
-from lb.haproxy.files.directory import SwapError
 from lb.haproxy.files.edit_backup import OnForeignEdit, back_up_edit
 from lb.haproxy.files.fallback_config import FallbackConfig
 from lb.haproxy.files.history import FOLDER_NAME, History
 from lb.haproxy.files.origin import FileOrigin, read_from_disk
-from lb.haproxy.process.inspection import files_read_by
+from lb.haproxy.process.inspection import files_read_by, master_user
 from lb.haproxy.process.outage_monitor import OutageMonitor
 from lb.haproxy.render.lint import health_check_note
 from lb.haproxy.render.renderer import ConfigRenderer, Rendered
@@ -55,6 +55,7 @@ from lb.policy.health import Health
 from lb.policy.plan import Plan, PlanConfig, Registration, make_plan
 from lb.policy.reconciler import PlanStep
 from lb.state_files import DamagedError
+from lb.state_files.directory import SwapError
 
 log = logging.getLogger("lb")
 
@@ -87,6 +88,8 @@ class Daemon:
         self._config = config
         self._file = ConfigFile(config.target, config.validator)
         source = find_base_config(config, read_from_disk(self._file))
+        if not source.is_shared:
+            self._file.haproxy_user = self._haproxy_user
         self._https = open_https(config, None)
         self._https_watch = trio.CancelScope()
         self._source = source = with_certificates(source, self._https)
@@ -164,6 +167,11 @@ class Daemon:
             self._file.close()
             raise
         return restored
+
+    def _haproxy_user(self) -> int | None:
+        if self._config.start_haproxy:
+            return os.geteuid()
+        return master_user(self._config.sockets.existing_master())
 
     def _load_drains(self) -> None:
         try:

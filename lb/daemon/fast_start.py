@@ -17,18 +17,17 @@ from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 
-import msgspec
 from msgspec import Struct
 
-from gossip.atomic_file import WRITE_PERMISSION_BITS, replace_file
+from gossip.atomic_file import WRITE_PERMISSION_BITS
 from gossip.errors import ConfigError, GossipError
 from gossip.safe_read import read_bounded
 from lb.config import LbConfig
 from lb.config_loader import ENVIRONMENT_PREFIX, UNIT_MASTER_SOCKET, find_settings_file, load_haproxy_access
-from lb.state_files import load
+from lb.state_files.directory import Directory, SwapError
+from lb.state_files.state_file import StateFile
 
 START_NAME = ".lb.start"
-MAX_START_BYTES = 64 * 1024
 
 
 class Start(Struct, frozen=True):
@@ -60,8 +59,8 @@ def save_start(start: Start, target: Path) -> None:
 
     Errors are ignored, because their only effect is that the next run cannot start HAProxy early.
     """
-    with suppress(OSError):
-        replace_file(target.with_name(START_NAME), msgspec.json.encode(start), prefix=f"{START_NAME}.")
+    with suppress(SwapError):
+        StateFile(Directory(target.parent), START_NAME, Start).save(start)
 
 
 def start_early(flags: Mapping[str, object], config_file: Path | None) -> None:
@@ -88,7 +87,7 @@ def read_start(path: Path) -> Start | None:
     """
     found = path.lstat()
     is_trusted = found.st_uid == os.geteuid() and not found.st_mode & WRITE_PERMISSION_BITS & ~stat.S_IWUSR
-    return load(path, Start, MAX_START_BYTES) if is_trusted else None
+    return StateFile(Directory(path.parent), path.name, Start).load() if is_trusted else None
 
 
 def _start(start: Start, target: Path) -> None:
@@ -96,9 +95,9 @@ def _start(start: Start, target: Path) -> None:
 
     from lb.haproxy.api.client import HAProxy, Sockets
     from lb.haproxy.files.config_file import GOOD_NAME
-    from lb.haproxy.files.lock import DirectoryLock
     from lb.haproxy.process.discovery import ProcessRecord
     from lb.haproxy.process.supervisor import Supervisor
+    from lb.state_files.lock import DirectoryLock
 
     if target.read_bytes() != target.with_name(GOOD_NAME).read_bytes():
         return

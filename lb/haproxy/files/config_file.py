@@ -7,63 +7,48 @@ or the new file.
 A rename can never work if the target is a mount point or the directory is read-only. `ConfigFile.open`
 reports that at startup rather than at the first change. This module knows nothing about members, templates or
 the running HAProxy.
+
+Every file that is written gets the owner and the permissions of the target. The exception is a password in a
+generated target or in any copy: other users lose their access to that file.
 """
 
 import hashlib
 import logging
 import os
-from collections.abc import Collection
+import re
+import stat
+from collections.abc import Callable, Collection
 from contextlib import suppress
-from functools import lru_cache
 from pathlib import Path
-from secrets import token_hex
-from time import gmtime, perf_counter, strftime
-
-from msgspec import Struct
+from time import gmtime, strftime
 
 from gossip.atomic_file import path_exists
 from gossip.errors import ConfigError, is_transient, os_reason
-from lb.haproxy.files.directory import Directory, SwapError
-from lb.haproxy.files.permissions import copy_permissions
+from lb.haproxy.files.permissions import copy_permissions, hide_from_others
 from lb.haproxy.process.validate import Validator
+from lb.state_files.directory import TEMP_PREFIX, TEMP_SUFFIX, Directory, SwapError
 
 log = logging.getLogger("lb")
 
 MAX_CONFIG_BYTES = 4 * 1024 * 1024
 """A thousand servers take about 100 kB, so a larger file indicates a broken template."""
 NEW_FILE_MODE = 0o640
-TEMP_PREFIX = ".lb."
-TEMP_SUFFIX = ".tmp"
 GOOD_NAME = ".lb.good"
 MAX_COPIES = 100
 """Maximum number of backups of each kind. Backups are never deleted, so at the limit no more are made.
 
 A file that needs a backup is then no longer overwritten.
 """
+_SECRET = re.compile(rb"(password|stats\s+auth|dynamic-cookie-key)[ \t]")
+_BACKUP_SUFFIX = r"\.[a-z]+-\d{8}T\d{6}Z(-\d+)?"
 
 
 class RejectedError(SwapError):
     """The candidate is too large, or HAProxy rejected it. The target is unchanged."""
 
-    def __init__(self, reason: str) -> None:
-        super().__init__("validate", reason)
-
 
 class ChangedError(SwapError):
     """Another process changed the target during the swap. The target has that process's content."""
-
-    def __init__(self, reason: str) -> None:
-        super().__init__("replace", reason)
-
-
-class Swapped(Struct, frozen=True):
-    """The result of a swap. Durations are in seconds. Digests are the hex SHA-256 of the whole file."""
-
-    changed: bool
-    digest: str
-    previous: str | None
-    validated_in: float
-    took: float
 
 
 class ConfigFile:
@@ -71,18 +56,33 @@ class ConfigFile:
 
     Call `open` once, `swap` as often as needed, and `close` at the end. All methods block, so call them from
     a thread. Only one swap may run at a time.
+
+    Attributes:
+        files: the directory, for the files next to the target.
+        haproxy_user: set if the target is generated. Returns the ID of the user as which HAProxy reads the
+            target, or None if that user is unknown.
     """
 
-    __slots__ = ("_files", "_lost", "_validator", "directory", "good_path", "target")
+    __slots__ = ("_is_exposed", "_lost", "_validator", "files", "haproxy_user", "target")
 
     def __init__(self, target: Path, validator: Validator) -> None:
         # A rename onto a symbolic link would replace the link: use the file that it points to.
         self.target = Path(os.path.realpath(target))
-        self.directory = self.target.parent
-        self.good_path = self.directory / GOOD_NAME
+        self.files = Directory(self.target.parent, self._set_permissions)
+        self.haproxy_user: Callable[[], int | None] | None = None
         self._validator = validator
-        self._files = Directory(self.directory)
         self._lost: tuple[str, ...] = ()  # attributes that could not be copied to the last candidate
+        self._is_exposed = False  # whether the log has said that other users can read a password
+
+    @property
+    def directory(self) -> Path:
+        """The directory of the target."""
+        return self.target.parent
+
+    @property
+    def good_path(self) -> Path:
+        """The path of the last known good configuration."""
+        return self.directory / GOOD_NAME
 
     def open(self) -> str:
         """Lock the directory, remove stale temporary files, and verify that a swap can work.
@@ -102,9 +102,10 @@ class ConfigFile:
             raise ConfigError(f"cannot write {self.target}: {os_reason(error)}") from None
         if is_special_file:
             raise ConfigError(f"cannot write {self.target}: it is not a regular file")
-        self._files.hold()
+        self.files.hold()
         try:
-            self._remove_stale_candidates()
+            self.files.remove_candidates()
+            self._hide_old_copies()
             return self._probe()
         except BaseException:
             self.close()
@@ -122,13 +123,12 @@ class ConfigFile:
         new_file = ConfigFile(target, self._validator)
         if new_file.directory != self.directory:
             new_file.open()
-            self._files.release()
-            self._files = new_file._files
-        self.target, self.directory, self.good_path = target, new_file.directory, new_file.good_path
+            self.files.move_to(new_file.files)
+        self.target = target
 
     def close(self) -> None:
         """Release the lock."""
-        self._files.release()
+        self.files.release()
 
     def read(self) -> bytes | None:
         """Return the content of the target, or None if it does not exist.
@@ -137,7 +137,7 @@ class ConfigFile:
             SwapError: the file cannot be read or exceeds `MAX_CONFIG_BYTES`, or the locked directory was
                 replaced and cannot be used.
         """
-        self._files.check()
+        self.files.check()
         return self._read(self.target.name)
 
     def read_good(self) -> bytes | None:
@@ -159,12 +159,9 @@ class ConfigFile:
             RejectedError: `content` is invalid.
             SwapError: the candidate could not be written.
         """
-        candidate = self._write_candidate(content)
-        try:
+        with self.files.candidate(self.target.name, _within_limit(content)) as candidate:
             self._validate(candidate)
-            return self._validator.warnings
-        finally:
-            self._files.unlink(candidate.name)
+        return self._validator.warnings
 
     def swap(
         self,
@@ -172,8 +169,8 @@ class ConfigFile:
         *,
         may_replace: Collection[bytes | None] | None = None,
         should_validate: bool = True,
-    ) -> Swapped:
-        """Replace the target with `content`, unless the target already has that content.
+    ) -> bool:
+        """Replace the target with `content`. Return False if the target already has that content.
 
         Args:
             content: the new configuration.
@@ -181,37 +178,25 @@ class ConfigFile:
                 By default, any content may be overwritten.
             should_validate: whether to validate `content` with HAProxy first.
 
-        Returns:
-            The result. `changed` is False if the file already had exactly these bytes.
-
         Raises:
             RejectedError: `content` is invalid. Nothing was changed.
             ChangedError: the target's content is not in `may_replace`, or changed right after the swap.
-            SwapError: a system call failed. The error's `step` names the step.
+            SwapError: a system call failed.
         """
-        start = perf_counter()
-        digest = content_digest(content)
-        present = self.read()
-        previous = None if present is None else content_digest(present)
-        if previous == digest:
-            return Swapped(False, digest, previous, 0.0, perf_counter() - start)
-        candidate = self._write_candidate(content)
-        try:
-            validating = perf_counter()
+        if self.read() == content:
+            return False
+        with self.files.candidate(self.target.name, _within_limit(content)) as candidate:
             if should_validate:
                 self._validate(candidate)
-            validated_in = perf_counter() - validating
             if self._read(candidate.name) != content:
                 reason = "differs from what was written to it: another process is changing it"
-                raise SwapError("rehash", f"{candidate} {reason}")
+                raise SwapError(f"{candidate} {reason}")
             if may_replace is not None and self.read() not in may_replace:
                 raise ChangedError(f"{self.target} was changed by another process during the update")
             self._replace(candidate)
-        finally:
-            self._files.unlink(candidate.name)
         if self.read() != content:
             raise ChangedError(f"{self.target} was changed by another process right after the update")
-        return Swapped(True, digest, previous, validated_in, perf_counter() - start)
+        return True
 
     def save_good(self, content: bytes) -> None:
         """Save `content` as the last known good configuration. Call this once a worker has loaded it.
@@ -229,12 +214,7 @@ class ConfigFile:
         Raises:
             SwapError: the file could not be written. The previous version is kept.
         """
-        candidate = self._write_candidate(content)
-        try:
-            self._files.rename(candidate.name, name)
-        except OSError as error:
-            self._files.unlink(candidate.name)
-            raise SwapError("keep", f"cannot write {self.directory / name}: {error.strerror}") from error
+        self.files.write(name, _within_limit(content))
 
     def back_up(self, content: bytes, kind: str) -> Path:
         """Back up `content` as ``<file>.<kind>-<UTC time>``, and return the path of the backup.
@@ -246,56 +226,70 @@ class ConfigFile:
             SwapError: the backup could not be written, or `MAX_COPIES` backups of this kind exist.
         """
         prefix = f"{self.target.name}.{kind}-"
-        copies = sorted(name for name in self._files.names() if name.startswith(prefix))
+        copies = sorted(name for name in self.files.names() if name.startswith(prefix))
         if copies and self._read_optional(copies[-1]) == content:
             return self.directory / copies[-1]
         if len(copies) >= MAX_COPIES:
             raise SwapError(
-                "copy",
                 f"{self.directory} has {len(copies)} files {prefix}*: delete those no longer needed",
             )
         stamp = strftime("%Y%m%dT%H%M%SZ", gmtime())
-        candidate = self._write_candidate(content)
-        try:
+        with self.files.candidate(prefix, content) as candidate:
             for suffix in ("", *(f"-{number}" for number in range(2, MAX_COPIES + 2))):
                 path = self.directory / f"{prefix}{stamp}{suffix}"
-                with suppress(FileExistsError):  # a link, unlike a rename, never replaces a file
-                    self._files.link(candidate.name, path.name)
-                    return path
-        except OSError as error:
-            raise SwapError("copy", f"cannot keep a copy of {self.target}: {error.strerror}") from error
-        finally:
-            self._files.unlink(candidate.name)
-        raise SwapError("copy", f"cannot keep a copy of {self.target}: all backup names are in use")
+                try:
+                    self.files.link(candidate.name, path.name)  # unlike a rename, never replaces a file
+                except FileExistsError:
+                    continue
+                except OSError as error:
+                    raise SwapError(f"cannot keep a copy of {self.target}: {error.strerror}") from error
+                return path
+        raise SwapError(f"cannot keep a copy of {self.target}: all backup names are in use")
 
-    def _write_candidate(self, content: bytes) -> Path:
-        if len(content) > MAX_CONFIG_BYTES:
-            raise RejectedError(
-                f"a configuration of {len(content)} bytes exceeds the limit of {MAX_CONFIG_BYTES}"
+    def hide_password(self) -> None:
+        """Take other users' access away from a generated target that has a password, or else log a warning.
+
+        A swap does so too, but only if HAProxy's user is known at that moment.
+        """
+        if self.haproxy_user is None:
+            return
+        was_exposed, self._is_exposed = self._is_exposed, not self._hide_existing(self.target.name)
+        if self._is_exposed and not was_exposed:
+            do = "give the file a group that only HAProxy is in, and mode 640"
+            log.warning(
+                "other users can read a password in haproxy.cfg", extra={"file": self.target, "do": do}
             )
-        self._files.check()
-        candidate = self.directory / f"{TEMP_PREFIX}{token_hex(8)}{TEMP_SUFFIX}"
-        try:
-            fd = self._files.open(candidate.name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-        except OSError as error:
-            raise SwapError(
-                "write", f"cannot create a candidate in {self.directory}: {error.strerror}"
-            ) from error
-        try:
-            with os.fdopen(fd, "wb") as out:
-                out.write(content)
-                out.flush()
-                self._copy_permissions(out.fileno())
-                os.fsync(out.fileno())
-        except OSError as error:
-            self._files.unlink(candidate.name)
-            raise SwapError("write", f"cannot write the candidate {candidate}: {error.strerror}") from error
-        return candidate
 
-    def _copy_permissions(self, fd: int) -> None:
-        """Give the candidate the same owner and permissions as the target."""
+    def _hide_old_copies(self) -> None:
+        """Hide the passwords in the copies that earlier releases wrote with the target's mode."""
+        is_backup = re.compile(re.escape(self.target.name) + _BACKUP_SUFFIX).fullmatch
+        with suppress(SwapError):
+            for name in self.files.names():
+                if name == GOOD_NAME or is_backup(name):
+                    self._hide_existing(name)
+
+    def _hide_existing(self, name: str) -> bool:
+        """Apply `_hide` to a file. A file that cannot be read counts as hidden."""
+        with suppress(OSError, SwapError):
+            content = self._read(name) or b""
+            with os.fdopen(self.files.open(name, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
+                return self._hide(file.fileno(), name, content)
+        return True
+
+    def _hide(self, fd: int, name: str, content: bytes) -> bool:
+        """Hide a password from other users, unless HAProxy may be one. Return whether it is hidden."""
+        found = os.fstat(fd)
+        if not found.st_mode & stat.S_IROTH or not _SECRET.search(content):
+            return True
+        if name != self.target.name:
+            return hide_from_others(fd, reader=found.st_uid)
+        reader = None if self.haproxy_user is None else self.haproxy_user()
+        return reader is not None and hide_from_others(fd, reader=reader)
+
+    def _set_permissions(self, fd: int, name: str, content: bytes) -> None:
+        """Give the candidate for the file `name` the owner and the permissions of the target."""
         try:
-            old = self._files.open(self.target.name, os.O_RDONLY | os.O_NONBLOCK)
+            old = self.files.open(self.target.name, os.O_RDONLY | os.O_NONBLOCK)
         except FileNotFoundError:
             os.fchmod(fd, NEW_FILE_MODE)
             return
@@ -303,6 +297,7 @@ class ConfigFile:
             self._lost = copy_permissions(old, fd)
         finally:
             os.close(old)
+        self._hide(fd, name, content)
 
     def _validate(self, candidate: Path) -> None:
         problem = self._validator.check(candidate, shown_as=self.target)
@@ -311,17 +306,15 @@ class ConfigFile:
 
     def _replace(self, candidate: Path) -> None:
         try:
-            self._files.rename(candidate.name, self.target.name)
+            self.files.rename(candidate.name, self.target.name)
         except OSError as error:
-            raise SwapError(
-                "replace", f"cannot rename {candidate} to {self.target}: {error.strerror}"
-            ) from error
+            raise SwapError(f"cannot rename {candidate} to {self.target}: {error.strerror}") from error
         if self._lost:
             extra = {"file": self.target, "lost": ",".join(self._lost)}
             log.warning("this user may not keep all that the file had", extra=extra)
 
     def _read(self, name: str) -> bytes | None:
-        return self._files.read(name, MAX_CONFIG_BYTES)
+        return self.files.read(name, MAX_CONFIG_BYTES)
 
     def _read_optional(self, name: str) -> bytes | None:
         """Return the content of an optional file. If it is unreadable, log a warning and return None."""
@@ -331,25 +324,18 @@ class ConfigFile:
             log.warning("cannot read a file of an earlier run", extra={"reason": str(error)})
             return None
 
-    def _remove_stale_candidates(self) -> None:
-        """Delete leftover candidates. This process holds the lock, so no other writer is using them."""
-        with suppress(SwapError):  # leftover candidates are harmless
-            for name in self._files.names():
-                if name.startswith(TEMP_PREFIX) and name.endswith(TEMP_SUFFIX):
-                    self._files.unlink(name)
-
     def _probe(self) -> str:
         """Write and rename a small test file, and check for conditions that would make a real swap fail."""
-        if self.target.exists() and self._files.is_mount_point(self.target.name):
+        if self.target.exists() and self.files.is_mount_point(self.target.name):
             raise ConfigError(
                 f"cannot swap {self.target}: it is a mount point, and a rename over one fails (EBUSY); "
                 f"mount the directory {self.directory} instead of the file"
             )
         try:
-            candidate = self._write_candidate(b"probe\n")
-            renamed = candidate.with_name(f"{TEMP_PREFIX}probe{TEMP_SUFFIX}")
-            self._files.rename(candidate.name, renamed.name, sync=False)
-            self._files.unlink(renamed.name)
+            renamed = f"{TEMP_PREFIX}probe{TEMP_SUFFIX}"
+            with self.files.candidate(renamed, b"probe\n") as candidate:
+                self.files.rename(candidate.name, renamed, sync=False)
+            self.files.unlink(renamed)
         except SwapError as error:
             if isinstance(error.__cause__, OSError) and is_transient(error.__cause__):
                 return str(error)
@@ -365,7 +351,14 @@ class ConfigFile:
         return ""
 
 
-@lru_cache(maxsize=2)  # each update needs the digests of the old and the new content several times
+def _within_limit(content: bytes) -> bytes:
+    if len(content) > MAX_CONFIG_BYTES:
+        raise RejectedError(
+            f"a configuration of {len(content)} bytes exceeds the limit of {MAX_CONFIG_BYTES}"
+        )
+    return content
+
+
 def content_digest(content: bytes) -> str:
     """Return the sha256 of the whole content, in hex."""
     return hashlib.sha256(content).hexdigest()

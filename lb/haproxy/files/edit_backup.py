@@ -10,9 +10,6 @@ import re
 from difflib import unified_diff
 from enum import StrEnum
 from itertools import islice
-from pathlib import Path
-
-from msgspec import Struct
 
 from lb.haproxy.files.config_file import ConfigFile
 
@@ -34,31 +31,21 @@ class OnForeignEdit(StrEnum):
     HOLD = "hold"
 
 
-class ExternalEdit(Struct, frozen=True):
-    """A manual edit: the content found (None if the file was deleted), its backup and the diff."""
-
-    content: bytes | None
-    copy: Path | None
-    diff: tuple[str, ...]
-
-
-def back_up_edit(file: ConfigFile, expected: bytes | None, found: bytes | None) -> ExternalEdit:
+def back_up_edit(file: ConfigFile, expected: bytes | None, found: bytes | None) -> None:
     """Back up `found`, and log how it differs from `expected`. This function blocks.
 
     Raises:
         SwapError: the backup cannot be written. The caller must then not overwrite the file.
     """
     copy = file.back_up(found, EDITED) if found else None
-    edit = ExternalEdit(found, copy, compare(expected or b"", found or b""))
     extra = {
         "change": "emptied" if found == b"" else "removed" if found is None else "edited",
         "event": "lb.foreign_edit",
         "file": file.target,
         "copy": copy or "",
-        "diff": " | ".join(edit.diff),
+        "diff": " | ".join(compare(expected or b"", found or b"")),
     }
     log.warning("configuration file changed by somebody else", extra=extra)
-    return edit
 
 
 def compare(before: bytes, after: bytes) -> tuple[str, ...]:

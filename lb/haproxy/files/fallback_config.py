@@ -13,8 +13,8 @@ import sys
 from pathlib import Path
 
 from lb.haproxy.files.config_file import ConfigFile, RejectedError
-from lb.haproxy.files.directory import SwapError
 from lb.haproxy.process.validate import Validator
+from lb.state_files.directory import SwapError
 
 log = logging.getLogger("lb.deploy.stand_in")  # not __name__, which is "__main__" when run as a program
 

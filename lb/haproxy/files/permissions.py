@@ -18,8 +18,12 @@ _NOT_PERMITTED = frozenset((errno.EPERM, errno.EACCES, errno.EOPNOTSUPP, errno.E
 _VERSION = struct.pack("<I", 2)
 _ENTRY = struct.Struct("<HHI")  # tag, permission bits, user or group ID
 _OWNER, _USER, _GROUP, _NAMED_GROUP, _MASK, _OTHER = 0x01, 0x02, 0x04, 0x08, 0x10, 0x20
+_MASKED = (_USER, _GROUP, _NAMED_GROUP)
 _NO_ID = 0xFFFFFFFF  # for entries without a user or group
-_ALL = 0o7
+_READ, _ALL = 0o4, 0o7
+
+_Entries = dict[tuple[int, int], int]
+"""The permission bits of an ACL without its mask, by tag and user or group ID."""
 
 
 def copy_permissions(old: int, new: int) -> tuple[str, ...]:
@@ -50,6 +54,23 @@ def copy_permissions(old: int, new: int) -> tuple[str, ...]:
                     raise
                 lost.append(name)
     return tuple(lost)
+
+
+def hide_from_others(file: int, *, reader: int) -> bool:
+    """Take all access to the descriptor `file` away from other users, except reading by the user `reader`.
+
+    Return False, and take nothing away, if this process or the file system cannot do that.
+    """
+    found = os.fstat(file)
+    try:
+        if reader != found.st_uid:
+            entries = _entries(_attributes(file).get(ACCESS_LIST), found.st_mode)
+            entries[_USER, reader] = entries.get((_USER, reader), 0) | _READ
+            os.setxattr(file, ACCESS_LIST, _encode(entries))
+        os.fchmod(file, stat.S_IMODE(os.fstat(file).st_mode) & ~stat.S_IRWXO)
+    except OSError:
+        return False
+    return True
 
 
 def _attributes(file: int) -> dict[str, bytes]:
@@ -86,26 +107,31 @@ def _change_owner(file: int, wanted: os.stat_result) -> list[str]:
 
 def _acl_for_old_owner(acl: bytes | None, wanted: os.stat_result, lost: list[str]) -> bytes:
     """Return an ACL that gives the old owner and group the access that they had."""
-    mode = wanted.st_mode
-    entries = {(_OWNER, _NO_ID): mode >> 6 & _ALL, (_GROUP, _NO_ID): mode >> 3 & _ALL}
-    entries[_OTHER, _NO_ID] = mode & _ALL
-    if acl is not None:
-        entries = {
-            (tag, qualifier): bits for tag, bits, qualifier in _ENTRY.iter_unpack(acl[len(_VERSION) :])
-        }
-    mask = entries.pop((_MASK, _NO_ID), _ALL)
-    for tag, qualifier in entries:
-        if tag in (_USER, _GROUP, _NAMED_GROUP):
-            entries[tag, qualifier] &= mask
+    entries = _entries(acl, wanted.st_mode)
     if "owner" in lost:
         entries[_USER, wanted.st_uid] = entries[_OWNER, _NO_ID]
     if "group" in lost:
         named = (_NAMED_GROUP, wanted.st_gid)
         entries[named] = entries.get(named, 0) | entries[_GROUP, _NO_ID]
         entries[_GROUP, _NO_ID] = 0
-    entries[_MASK, _NO_ID] = 0
+    return _encode(entries)
+
+
+def _entries(acl: bytes | None, mode: int) -> _Entries:
+    """Return the permissions that `acl`, or else `mode`, grants."""
+    if acl is None:
+        shifts = {_OWNER: 6, _GROUP: 3, _OTHER: 0}
+        return {(tag, _NO_ID): mode >> shift & _ALL for tag, shift in shifts.items()}
+    entries = {(tag, qualifier): bits for tag, bits, qualifier in _ENTRY.iter_unpack(acl[len(_VERSION) :])}
+    mask = entries.pop((_MASK, _NO_ID), _ALL)
+    return {key: bits & mask if key[0] in _MASKED else bits for key, bits in entries.items()}
+
+
+def _encode(entries: _Entries) -> bytes:
+    """Return the ACL that grants `entries`, with a mask that takes nothing away."""
+    mask = 0
     for (tag, _), bits in entries.items():
-        if tag in (_USER, _GROUP, _NAMED_GROUP):
-            entries[_MASK, _NO_ID] |= bits
-    rows = (_ENTRY.pack(tag, bits, qualifier) for (tag, qualifier), bits in sorted(entries.items()))
-    return _VERSION + b"".join(rows)
+        if tag in _MASKED:
+            mask |= bits
+    rows = sorted({**entries, (_MASK, _NO_ID): mask}.items())
+    return _VERSION + b"".join(_ENTRY.pack(tag, bits, qualifier) for (tag, qualifier), bits in rows)

@@ -10,14 +10,12 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-import msgspec
 from msgspec import Struct
 
-from gossip.atomic_file import replace_file
-from lb.state_files import DamagedError, load
+from lb.state_files.directory import Directory, SwapError
+from lb.state_files.state_file import StateFile
 
 RECORD_NAME = ".lb.haproxy"
-MAX_RECORD_BYTES = 1024
 VALIDATION_FLAGS = ("-W", "-Ws", "-dr", "-dW")
 """The command-line flags that affect whether a configuration is valid.
 
@@ -103,43 +101,39 @@ def _files_in(path: Path, planned_file: Path | None) -> list[Path]:
 class ProcessRecord:
     """The file that records which HAProxy process gossip-lb has started."""
 
-    __slots__ = ("path",)
+    __slots__ = ("_file", "path")
 
     def __init__(self, path: Path) -> None:
         self.path = path
+        self._file = StateFile(Directory(path.parent), path.name, _RecordedProcess)
 
     def write(self, pid: int) -> None:
         """Record that gossip-lb started process `pid`.
 
         Raises:
-            OSError: the file cannot be written, or the process has exited.
+            SwapError: the file cannot be written.
+            OSError: the process has exited.
         """
         start_time = _start_time(pid)
         if start_time is None:
             raise ProcessLookupError(f"process {pid} is gone")
-        recorded = msgspec.json.encode(_RecordedProcess(pid, start_time, _boot_id()))
-        replace_file(self.path, recorded, prefix=".lb.haproxy.")
+        self._file.save(_RecordedProcess(pid, start_time, _boot_id()))
 
     def find(self) -> RunningMaster | None:
         """Return the recorded HAProxy if it is still running."""
         try:
-            recorded = load(self.path, _RecordedProcess, MAX_RECORD_BYTES)
-        except DamagedError:
+            recorded = self._file.load()
+        except SwapError:
             return None  # a running HAProxy is then still adopted through its socket, but never stopped
-        found = None if recorded is None else identify(recorded.pid)
-        if (
-            recorded is None
-            or found is None
-            or found.start_time != recorded.start_time
-            or recorded.boot_id != _boot_id()
-        ):
+        if recorded is None or recorded.boot_id != _boot_id():
             return None
-        return found
+        found = identify(recorded.pid)
+        return found if found is not None and found.start_time == recorded.start_time else None
 
     def forget(self) -> None:
         """Delete the record. Errors are ignored, because a stale record never matches a running process."""
         with suppress(OSError):
-            self.path.unlink(missing_ok=True)
+            self._file.remove()
 
 
 class _RecordedProcess(Struct, frozen=True):

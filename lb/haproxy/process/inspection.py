@@ -20,6 +20,7 @@ NAME = "haproxy"
 """The name of HAProxy's program, user and group in the Debian package and in the official image."""
 SOCKETS = Path("/proc/self/net/unix")
 _SOCKET_TIMEOUT = 1.0
+_UNMAPPED_UID = 65534  # what the kernel reports for a user of another user namespace
 _VARIABLE = re.compile(r"^(?!HAPROXY_|NOTIFY_SOCKET)([A-Za-z_][A-Za-z0-9_]*)=(.*)$", re.MULTILINE)
 """Matches a line of ``show env``, except for the variables that master and workers use internally.
 
@@ -50,6 +51,12 @@ def worker_user_and_group(master_socket: Path, *, is_started_by_us: bool) -> tup
     except KeyError:
         return None
     return NAME, NAME
+
+
+def master_user(master_socket: Path) -> int | None:
+    """Return the user ID of the running master, or None if it does not respond or has no ID on this host."""
+    peer = _peer(master_socket)
+    return None if peer is None or peer.uid == _UNMAPPED_UID else peer.uid
 
 
 def working_directory(master_socket: Path) -> Path:

@@ -33,6 +33,7 @@ from lb.haproxy.process import master_process
 from lb.haproxy.process.discovery import ProcessRecord, RunningMaster, identify
 from lb.haproxy.process.log_levels import LogLevels
 from lb.haproxy.process.master_process import Process
+from lb.state_files.directory import SwapError
 
 log = logging.getLogger("lb.haproxy.supervisor")
 haproxy_log = logging.getLogger("haproxy")
@@ -200,10 +201,10 @@ class Supervisor:
         self.starts += 1
         try:
             self._record.write(started.pid)
-        except OSError as error:
+        except (OSError, SwapError) as error:
             log.warning(
                 "cannot record the started haproxy: the next gossip-lb will not stop it",
-                extra={"file": self._record.path, "reason": error.strerror or str(error)},
+                extra={"file": self._record.path, "reason": str(error)},
             )
         return started
 

@@ -38,7 +38,6 @@ from lb.haproxy.api.command_socket import HAProxyError, UnreachableError
 from lb.haproxy.config.outline import outline
 from lb.haproxy.config.parser import embedded_digest
 from lb.haproxy.files.config_file import ChangedError, RejectedError, content_digest
-from lb.haproxy.files.directory import SwapError
 from lb.haproxy.process.port_check import find_unbindable
 from lb.haproxy.sync.change_detector import has_same_user_lines
 from lb.haproxy.sync.freeze import Freeze, read_freeze, remove_freeze, write_freeze
@@ -63,6 +62,7 @@ from lb.haproxy.sync.status import Blocker, SyncStatus
 from lb.haproxy.sync.target import SyncTarget
 from lb.haproxy.sync.worker_monitor import WorkerMonitor
 from lb.offload import offload, servers_in
+from lb.state_files.directory import SwapError
 
 __all__ = ["ApplierSettings", "ConfigApplier", "DesiredConfig", "RenderError"]
 
@@ -325,7 +325,7 @@ class ConfigApplier:
         elif blocker is Blocker.EXTERNAL_CHANGE:
             file = self._target.file
             remedy = f"copy {file.good_path} to {file.target}, or restart with --on-foreign-edit=restore"
-            problem = f"held: {change}; {remedy}"
+            problem = f"no configuration is applied after a manual change ({change}); {remedy}"
             if before.blocker is not blocker:
                 log.error(
                     "held: keeping somebody else's change", extra={"event": "lb.held", "reason": problem}
@@ -498,7 +498,7 @@ class ConfigApplier:
         self._is_queued &= self.desired is not desired
 
     async def _swap(self, content: bytes) -> None:
-        self.swaps += (await self._target.changes.swap(content)).changed
+        self.swaps += await self._target.changes.swap(content)
         self._target.running.note_file(content)
 
     async def _save(self, content: bytes, reason: str, *, is_new: bool) -> int:

@@ -17,10 +17,10 @@ from msgspec import Struct
 
 from gossip.errors import ConfigError
 from lb.haproxy.config.managed_block import has_managed_block, remove_managed_blocks
-from lb.haproxy.files.config_file import ConfigFile, Swapped
-from lb.haproxy.files.directory import SwapError
+from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.edit_backup import RUNTIME, back_up_edit
 from lb.haproxy.files.origin import FileOnDisk
+from lb.state_files.directory import SwapError
 
 log = logging.getLogger("lb.deploy.custody")  # the released name
 
@@ -110,8 +110,10 @@ class ChangeDetector:
             log.warning("servers changed at run time by somebody else", extra=extra)
         return ExternalChange(ChangeKind.SERVERS, difference)
 
-    async def swap(self, content: bytes) -> Swapped:
+    async def swap(self, content: bytes) -> bool:
         """Replace haproxy.cfg, unless it has a manual edit of which no copy exists.
+
+        Return False if the file already has `content`.
 
         Raises:
             ChangedError: another process has just changed the file.

@@ -5,12 +5,11 @@ While the load balancer is frozen, no configuration is applied, except one that 
 
 import time
 
-import msgspec
 from msgspec import Struct
 
 from lb.haproxy.files.config_file import ConfigFile
-from lb.haproxy.files.directory import SwapError
-from lb.state_files import DamagedError, decode
+from lb.state_files.directory import SwapError
+from lb.state_files.state_file import StateFile
 
 FREEZE_NAME = ".lb.frozen"
 
@@ -23,16 +22,15 @@ class Freeze(Struct, frozen=True):
 
     def __str__(self) -> str:
         """Return a description for operators, with the command that ends the freeze."""
-        return f"frozen: {self.reason}; run 'gossip-lb release' to resume"
+        return f"frozen: {self.reason}; run 'gossip-lb unfreeze' to resume"
 
 
 def read_freeze(file: ConfigFile) -> Freeze | None:
     """Return the freeze of a previous run. A damaged file counts as a freeze. This function blocks."""
     try:
-        content = file.read_sibling(FREEZE_NAME)
-        return None if content is None else decode(content, Freeze)
-    except (SwapError, DamagedError) as error:
-        return Freeze(0, f"cannot read {file.directory / FREEZE_NAME}: {error}")
+        return StateFile(file.files, FREEZE_NAME, Freeze).load()
+    except SwapError as error:
+        return Freeze(0, str(error))
 
 
 def write_freeze(file: ConfigFile, reason: str) -> Freeze:
@@ -42,7 +40,7 @@ def write_freeze(file: ConfigFile, reason: str) -> Freeze:
         SwapError: the file cannot be written.
     """
     freeze = Freeze(round(time.time() * 1000), reason)
-    file.write_sibling(FREEZE_NAME, msgspec.json.encode(freeze) + b"\n")
+    StateFile(file.files, FREEZE_NAME, Freeze).save(freeze)
     return freeze
 
 
@@ -52,4 +50,4 @@ def remove_freeze(file: ConfigFile) -> None:
     Raises:
         OSError: the file cannot be deleted.
     """
-    (file.directory / FREEZE_NAME).unlink(missing_ok=True)
+    StateFile(file.files, FREEZE_NAME, Freeze).remove()

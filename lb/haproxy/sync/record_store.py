@@ -6,8 +6,8 @@ import trio
 from msgspec.structs import replace
 
 from lb.haproxy.files.config_file import ConfigFile
-from lb.haproxy.files.directory import SwapError
 from lb.haproxy.sync.worker_record import WorkerRecord, read_record, write_record
+from lb.state_files.directory import SwapError
 
 log = logging.getLogger("lb.deploy.custody")  # the released name
 

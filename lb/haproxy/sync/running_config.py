@@ -26,9 +26,9 @@ from lb.haproxy.api.server_commands import Version
 from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.config.parser import digest_variable, embedded_digest
 from lb.haproxy.files.config_file import ConfigFile, content_digest
-from lb.haproxy.files.directory import SwapError
 from lb.haproxy.sync.record_store import WorkerRecordStore
 from lb.haproxy.sync.worker_record import first_worker_has_read, has_read
+from lb.state_files.directory import SwapError
 
 log = logging.getLogger("lb.deploy.deployer")  # the released name
 
@@ -196,6 +196,7 @@ class RunningConfig:
 
     async def save_as_good(self, content: bytes) -> None:
         """Store the configuration that the worker runs, for a rollback and for the next start."""
+        await trio.to_thread.run_sync(self._file.hide_password)  # HAProxy runs, so its user is known
         try:
             await trio.to_thread.run_sync(self._file.save_good, content)
         except SwapError as error:

@@ -8,9 +8,9 @@
 import logging
 import os
 import time
+from contextlib import suppress
 from pathlib import Path
 
-import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -18,8 +18,8 @@ from lb.haproxy.api.runtime import WorkerIdentity
 from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.config.parser import ServerName
 from lb.haproxy.files.config_file import ConfigFile, content_digest
-from lb.haproxy.files.directory import SwapError
-from lb.state_files import DamagedError, decode
+from lb.state_files.directory import SwapError
+from lb.state_files.state_file import StateFile
 
 log = logging.getLogger("lb.deploy.manual_states")  # the released name
 
@@ -56,15 +56,13 @@ class WorkerRecord(Struct, frozen=True):
 def read_record(file: ConfigFile) -> WorkerRecord:
     """Return the stored record. If it cannot be read, return an empty record, which trusts no worker."""
     try:
-        content = file.read_sibling(RECORD_NAME)
-        record = WorkerRecord() if content is None else decode(content, WorkerRecord)
-    except (SwapError, DamagedError) as error:
+        record = StateFile(file.files, RECORD_NAME, WorkerRecord).load() or WorkerRecord()
+    except SwapError as error:
         log.warning("cannot read the worker record", extra={"reason": str(error)})
         record = WorkerRecord()
     try:
-        content = file.read_sibling(MANUAL_NAME)
-        return replace(record, manual=() if content is None else decode(content, States))
-    except (SwapError, DamagedError) as error:
+        return replace(record, manual=StateFile(file.files, MANUAL_NAME, States).load() or ())
+    except SwapError as error:
         log.warning("cannot read the states that a person set", extra={"reason": str(error)})
         return record
 
@@ -75,14 +73,15 @@ def write_record(file: ConfigFile, record: WorkerRecord) -> None:
     Raises:
         SwapError: the record cannot be written.
     """
-    manual = msgspec.json.encode(record.manual)
-    if manual != (file.read_sibling(MANUAL_NAME) or b"[]"):
+    manual, stored = StateFile(file.files, MANUAL_NAME, States), None
+    with suppress(SwapError):  # a damaged file is replaced
+        stored = manual.load() or ()
+    if record.manual != stored:
         try:
-            file.write_sibling(MANUAL_NAME, manual)
+            manual.save(record.manual)
         except SwapError as error:
             log.warning("cannot keep the states that a person set", extra={"reason": str(error)})
-    kept = replace(record, manual=())
-    file.write_sibling(RECORD_NAME, msgspec.json.encode(kept) + b"\n")
+    StateFile(file.files, RECORD_NAME, WorkerRecord).save(replace(record, manual=()))
 
 
 def has_read(worker: WorkerIdentity, content: bytes, file: ConfigFile) -> bool:

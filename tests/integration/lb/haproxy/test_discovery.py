@@ -34,9 +34,6 @@ def test_record_matches_only_the_recorded_process(tmp_path: Path) -> None:
     for key, other in (("start_time", line["start_time"] - 1), ("boot_id", "another"), ("pid", 2**22 + 1)):
         record.path.write_bytes(msgspec.json.encode(line | {key: other}))
         assert record.find() is None, key
-    for length, found in ((1024, identify(os.getpid())), (1025, None)):
-        record.path.write_bytes(msgspec.json.encode(line).rjust(length))
-        assert record.find() == found, length
     record.path.write_bytes(b"{")
     assert record.find() is None
     record.forget()

@@ -21,8 +21,8 @@ from lb.haproxy.files.config_file import (
     RejectedError,
     content_digest,
 )
-from lb.haproxy.files.directory import SwapError
 from lb.haproxy.process.validate import Validator
+from lb.state_files.directory import SwapError
 from tests.integration.lb.sync.config_file_harness import failing
 from tests.support.paths import ROOT
 
@@ -55,10 +55,9 @@ def last_change(path: Path) -> tuple[int, int, int]:
     return found.st_ino, found.st_mtime_ns, found.st_ctime_ns
 
 
-def test_swap_replaces_the_content_and_returns_both_digests(target: Path) -> None:
+def test_swap_replaces_the_content(target: Path) -> None:
     file = opened(target)
-    done = file.swap(NEW)
-    assert (done.changed, done.digest, done.previous) == (True, content_digest(NEW), content_digest(OLD))
+    assert file.swap(NEW)
     assert target.read_bytes() == NEW
     assert candidates(target) == []
     file.close()
@@ -67,14 +66,14 @@ def test_swap_replaces_the_content_and_returns_both_digests(target: Path) -> Non
 def test_equal_content_is_not_written(target: Path) -> None:
     file = opened(target, REFUSE)
     before = last_change(target)
-    assert not file.swap(OLD).changed
+    assert not file.swap(OLD)
     assert last_change(target) == before
 
 
 def test_new_file_is_not_world_readable(tmp_path: Path) -> None:
     file = opened(tmp_path / "haproxy.cfg")
     assert file.read() is None
-    assert file.swap(NEW).previous is None
+    assert file.swap(NEW)
     assert stat.S_IMODE((tmp_path / "haproxy.cfg").stat().st_mode) == 0o640
 
 
@@ -104,9 +103,8 @@ def test_swap_follows_a_symbolic_link_and_keeps_it(target: Path, tmp_path: Path)
 def test_rejected_candidate_leaves_the_old_file_and_no_temporary_file(target: Path) -> None:
     file = opened(target, REFUSE)
     before = last_change(target)
-    with pytest.raises(RejectedError, match="no good") as caught:
+    with pytest.raises(RejectedError, match="no good"):
         file.swap(NEW)
-    assert caught.value.step == "validate"
     assert last_change(target) == before
     assert candidates(target) == []
 
@@ -121,9 +119,8 @@ def test_validate_touches_nothing(target: Path) -> None:
 
 def test_candidate_modified_after_validation_is_not_used(target: Path) -> None:
     meddler = Validator(("sh", "-c", 'echo more >> "$0"', "{file}"))
-    with pytest.raises(SwapError, match="another process is changing it") as caught:
+    with pytest.raises(SwapError, match="another process is changing it"):
         opened(target, meddler).swap(NEW)
-    assert caught.value.step == "rehash"
     assert target.read_bytes() == OLD
     assert candidates(target) == []
 
@@ -155,22 +152,21 @@ def test_last_known_good_survives_swaps_until_it_is_replaced(target: Path) -> No
 
 
 @pytest.mark.parametrize(
-    ("call", "number", "step", "words"),
+    ("call", "number", "words"),
     [
-        ("fsync", errno.ENOSPC, "write", "No space left on device"),
-        ("fchmod", errno.EPERM, "write", "Operation not permitted"),
-        ("replace", errno.EBUSY, "replace", "Device or resource busy"),
-        ("replace", errno.EXDEV, "replace", "Invalid cross-device link"),
+        ("fsync", errno.ENOSPC, "No space left on device"),
+        ("fchmod", errno.EPERM, "Operation not permitted"),
+        ("replace", errno.EBUSY, "Device or resource busy"),
+        ("replace", errno.EXDEV, "Invalid cross-device link"),
     ],
 )
 def test_failing_system_call_leaves_the_old_file_and_is_named(
-    target: Path, monkeypatch: pytest.MonkeyPatch, call: str, number: int, step: str, words: str
+    target: Path, monkeypatch: pytest.MonkeyPatch, call: str, number: int, words: str
 ) -> None:
     file = opened(target)
     monkeypatch.setattr(os, call, failing(number))
-    with pytest.raises(SwapError, match=words) as caught:
+    with pytest.raises(SwapError, match=words):
         file.swap(NEW)
-    assert caught.value.step == step
     assert target.read_bytes() == OLD
     assert candidates(target) == []
 
@@ -194,9 +190,8 @@ def test_last_known_good_that_cannot_be_written_is_reported(
 ) -> None:
     file = opened(target)
     monkeypatch.setattr(os, "replace", failing(errno.EIO))
-    with pytest.raises(SwapError, match=r"cannot write .*Input/output error") as caught:
+    with pytest.raises(SwapError, match=r"cannot write .*Input/output error"):
         file.save_good(NEW)
-    assert caught.value.step == "keep"
     assert candidates(target) == []
 
 
@@ -263,7 +258,7 @@ def test_open_succeeds_despite_a_temporary_error(
     is_needed = call in ("fsync", "replace")
     assert (os.strerror(number) in file.open()) is is_needed
     monkeypatch.undo()
-    assert file.swap(NEW).changed
+    assert file.swap(NEW)
     file.close()
 
 
@@ -278,7 +273,7 @@ def test_open_rejects_a_second_writer(target: Path) -> None:
 def test_unreadable_mount_information_is_ignored(
     target: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("lb.haproxy.files.directory.FDINFO", tmp_path / "missing")
+    monkeypatch.setattr("lb.state_files.directory.FDINFO", tmp_path / "missing")
     opened(target).swap(NEW)
     assert target.read_bytes() == NEW
 
@@ -293,9 +288,8 @@ def test_nothing_is_written_to_a_directory_replaced_by_a_symbolic_link(target: P
     directory.rename(tmp_path / "moved")
     directory.symlink_to(elsewhere)
     for write in (file.swap, file.save_good, partial(file.back_up, kind="bak")):
-        with pytest.raises(SwapError, match="was replaced by a symbolic link: nothing is written") as caught:
+        with pytest.raises(SwapError, match="was replaced by a symbolic link: nothing is written"):
             write(NEW)
-        assert caught.value.step == "directory"
     with pytest.raises(SwapError, match="was replaced by a symbolic link"):
         file.read()
     assert list(elsewhere.iterdir()) == []
@@ -425,7 +419,7 @@ def test_readers_never_see_a_torn_file_over_two_hundred_swaps(target: Path) -> N
     file = opened(target)
     try:
         for swap in range(200):
-            assert file.swap(versions[swap % 2]).changed
+            assert file.swap(versions[swap % 2])
     finally:
         stop.set()
         for reader in readers:

@@ -137,7 +137,7 @@ async def test_held_edit_stays_and_stops_our_swaps_until_it_is_gone(
         await settled(site)
         site.config.write_bytes(edited)
         applier.want(DesiredConfig(newer, "b joined"))
-        await eventually_async(lambda: applier.problem.startswith("held: hand edit; copy "))
+        await eventually_async(lambda: "(hand edit); copy " in applier.problem)
         await trio.sleep(0.5)  # several looks later
         assert site.config.read_bytes() == edited
         assert copies(site) == [edited]
@@ -202,7 +202,7 @@ async def test_server_added_at_runtime_stays_under_hold(site: HAProxySite) -> No
         applier.want(DesiredConfig(content, "start"))
         await settled(site)
         await command(site, f"add server web/foreign {HOST}:9")
-        await eventually_async(lambda: "held: servers changed at runtime" in applier.problem)
+        await eventually_async(lambda: "(servers changed at runtime" in applier.problem)
         assert "foreign" in await site.haproxy.runtime.servers_table()
         await command(site, "del server web/foreign")
         await eventually_async(lambda: applier.problem == "")

@@ -11,7 +11,7 @@ def test_a_freeze_is_restored_until_it_is_released(tmp_path):
     file = ConfigFile(tmp_path / "haproxy.cfg", Validator())
     freeze = write_freeze(file, "an operator froze it")
     assert read_freeze(file) == freeze
-    assert str(freeze) == "frozen: an operator froze it; run 'gossip-lb release' to resume"
+    assert str(freeze) == "frozen: an operator froze it; run 'gossip-lb unfreeze' to resume"
     remove_freeze(file)
     assert read_freeze(file) is None
 

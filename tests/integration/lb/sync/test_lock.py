@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 
 from gossip.errors import ConfigError
-from lb.haproxy.files.lock import LOCK_NAME, DirectoryLock
+from lb.state_files.lock import LOCK_NAME, DirectoryLock
 
 HOLD = """
 import sys
 from pathlib import Path
-from lb.haproxy.files.lock import DirectoryLock
+from lb.state_files.lock import DirectoryLock
 DirectoryLock(Path(sys.argv[1])).acquire()
 print("held", flush=True)
 sys.stdin.read()

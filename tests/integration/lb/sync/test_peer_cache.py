@@ -16,6 +16,8 @@ from lb.peer_cache import (
     write_peer_cache,
 )
 from lb.policy.plan import Registration
+from lb.state_files.directory import SwapError
+from lb.state_files.state_file import MAX_STATE_BYTES
 
 
 def member(name: str, last: int, status: MemberStatus = MemberStatus.ALIVE, since: float = 0.0) -> SerfMember:
@@ -42,8 +44,10 @@ def test_damaged_file_gives_no_seeds_and_a_warning(
     assert "cannot read the members of the last run" in caplog.text
 
 
-@pytest.mark.parametrize(("length", "read"), [(64 * 1024, ("10.0.0.1:7946",)), (64 * 1024 + 1, ())])
-def test_file_size_is_limited_to_64_kib(tmp_path: Path, length: int, read: tuple[str, ...]) -> None:
+@pytest.mark.parametrize(
+    ("length", "read"), [(MAX_STATE_BYTES, ("10.0.0.1:7946",)), (MAX_STATE_BYTES + 1, ())]
+)
+def test_file_size_is_limited(tmp_path: Path, length: int, read: tuple[str, ...]) -> None:
     (tmp_path / PEER_CACHE_NAME).write_bytes(b'["10.0.0.1:7946"]'.rjust(length))
     assert read_peer_cache(tmp_path / PEER_CACHE_NAME) == read
 
@@ -65,7 +69,7 @@ def test_a_link_in_place_of_the_file_is_replaced_not_followed(tmp_path: Path) ->
 
 def test_a_failed_write_leaves_nothing_behind(tmp_path: Path) -> None:
     (tmp_path / PEER_CACHE_NAME).mkdir()
-    with pytest.raises(OSError, match="directory"):
+    with pytest.raises(SwapError, match="directory"):
         write_peer_cache(tmp_path / PEER_CACHE_NAME, ("10.0.0.1:1",))
     assert [p.name for p in tmp_path.iterdir()] == [PEER_CACHE_NAME]
 

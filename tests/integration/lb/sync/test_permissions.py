@@ -4,8 +4,9 @@ import errno
 import os
 import stat
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
@@ -18,7 +19,9 @@ OLD, NEW = b"old\n", b"new\n"
 NOBODY, TOOL, GAMES = 65534, 1234, 60
 NAMED_USER = [(1, 6, -1), (2, 6, TOOL), (4, 4, -1), (16, 6, -1), (32, 0, -1)]
 
-is_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to be somebody else")
+SECRET = b"userlist stats\n    user admin insecure-password 'open-sesame'\n"
+
+is_root = pytest.mark.needs("other_user")
 
 
 @pytest.fixture
@@ -27,6 +30,14 @@ def target(tmp_path: Path) -> Path:
     path.write_bytes(OLD)
     path.chmod(0o640)
     return path
+
+
+@pytest.fixture
+def public() -> Iterator[Path]:
+    """A directory that other users can enter, wherever the checkout and pytest's own directory are."""
+    with TemporaryDirectory(dir="/tmp") as name:
+        Path(name).chmod(0o755)
+        yield Path(name)
 
 
 def access_list(rows: list[tuple[int, int, int]]) -> bytes:
@@ -56,6 +67,7 @@ def can(do: Callable[[], object], *, user: int, group: int = NOBODY) -> bool:
     child = os.fork()  # that user may not be permitted to start Python
     if child == 0:
         try:
+            os.chdir("/")  # the validation command runs in the current directory
             os.setgroups([])
             os.setgid(group)
             os.setuid(user)
@@ -93,11 +105,8 @@ def test_default_acl_of_the_directory_does_not_widen_access(target: Path) -> Non
 
 @is_root
 @pytest.mark.parametrize("listed", [False, True])
-def test_old_owner_and_group_keep_access_if_chown_is_not_permitted(tmp_path: Path, listed: bool) -> None:
-    for directory in (tmp_path, *tmp_path.parents):
-        if directory.name.startswith(("pytest-", "popen-", "test_")):  # pytest makes these private
-            directory.chmod(0o755)
-    ours = tmp_path / "haproxy"
+def test_old_owner_and_group_keep_access_if_chown_is_not_permitted(public: Path, listed: bool) -> None:
+    ours = public / "haproxy"
     ours.mkdir()
     target = ours / "haproxy.cfg"
     target.write_bytes(OLD)
@@ -116,3 +125,64 @@ def test_old_owner_and_group_keep_access_if_chown_is_not_permitted(tmp_path: Pat
     assert can(target.read_bytes, user=TOOL + 2, group=GAMES)
     assert can(target.read_bytes, user=TOOL) == listed
     assert not can(target.read_bytes, user=TOOL + 2)
+
+
+def readable_by_all(directory: Path) -> set[str]:
+    return {path.name for path in directory.iterdir() if path.stat().st_mode & stat.S_IROTH}
+
+
+def generated(target: Path, haproxy_user: Callable[[], int | None] = os.geteuid) -> ConfigFile:
+    target.chmod(0o644)
+    file = ConfigFile(target, ACCEPT)
+    file.haproxy_user = haproxy_user
+    return file
+
+
+def test_generated_file_keeps_its_mode_until_it_has_a_password(target: Path) -> None:
+    file = generated(target)
+    file.swap(NEW)
+    assert stat.S_IMODE(target.stat().st_mode) == 0o644
+    file.swap(SECRET)
+    assert stat.S_IMODE(target.stat().st_mode) == 0o640
+
+
+def test_user_managed_file_keeps_its_mode_but_its_copies_hide_a_password(target: Path) -> None:
+    target.chmod(0o644)
+    file = ConfigFile(target, ACCEPT)
+    file.swap(SECRET)
+    file.hide_password()
+    file.save_good(SECRET)
+    file.back_up(SECRET, "edited")
+    assert readable_by_all(target.parent) == {target.name}
+
+
+def test_passwords_that_an_earlier_release_left_are_hidden(target: Path) -> None:
+    for name in (target.name, ".lb.good", "haproxy.cfg.edited-20260101T000000Z-2", "haproxy.cfg.mine"):
+        target.with_name(name).write_bytes(SECRET)
+        target.with_name(name).chmod(0o644)
+    file = generated(target)
+    file.open()
+    file.hide_password()
+    file.close()
+    assert readable_by_all(target.parent) == {"haproxy.cfg.mine"}
+
+
+def test_file_stays_readable_with_one_warning_while_haproxys_user_is_unknown(target: Path, caplog) -> None:
+    file = generated(target, lambda: None)
+    file.swap(SECRET)
+    file.hide_password()
+    file.hide_password()
+    assert readable_by_all(target.parent) == {target.name}
+    assert caplog.messages == ["other users can read a password in haproxy.cfg"]
+
+
+@is_root
+def test_haproxy_that_runs_as_another_user_still_reads_a_file_with_a_password(public: Path) -> None:
+    target = public / "haproxy.cfg"
+    target.write_bytes(OLD)
+    set_attribute(target, "user.acl", b"probe")
+    file = generated(target, lambda: TOOL)
+    for content in (SECRET, SECRET + NEW):
+        file.swap(content)
+        assert can(target.read_bytes, user=TOOL)
+        assert not can(target.read_bytes, user=TOOL + 1)
