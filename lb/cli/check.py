@@ -33,7 +33,6 @@ from lb.haproxy.config.user_config import UserConfig
 from lb.haproxy.failover.hung_servers import why_failover_is_limited
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.edit_backup import OnForeignEdit
-from lb.haproxy.files.lock import LockedError
 from lb.haproxy.files.origin import FileOnDisk, FileOrigin, read_from_disk
 from lb.haproxy.process.descriptor_limit import check_descriptor_limit
 from lb.haproxy.process.inspection import files_read_by, shares_network_namespace
@@ -48,6 +47,7 @@ from lb.haproxy.sync.runtime_update import Mode
 from lb.haproxy.sync.server_diff import explain_reloads
 from lb.haproxy.takeover.import_settings import ImportResult, import_settings
 from lb.haproxy.takeover.take_over import keep_accepted, rejection_message
+from lb.state_files.lock import LockedError
 
 PASSED, FAILED = 0, 1
 Response = TypeVar("Response")

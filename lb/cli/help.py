@@ -13,7 +13,7 @@ COMMAND_TABLE: CommandTable = {
         "demo": "Watch HAProxy follow a local cluster under load",
     },
     "Inspect": {
-        "status": "Show the state of every server",
+        "status": "Show how clients are served, and the state of every server",
         "plan": "Preview the next change to haproxy.cfg",
         "history": "List past changes to haproxy.cfg",
         "diff": "Show what a change did to haproxy.cfg",
@@ -21,9 +21,9 @@ COMMAND_TABLE: CommandTable = {
     "Operate": {
         "drain": "Stop traffic to a member until 'undrain'",
         "undrain": "Resume traffic to a member after 'drain'",
-        "freeze": "Stop updating HAProxy until 'release'",
+        "freeze": "Stop updating HAProxy until 'unfreeze'",
         "rollback": "Restore an earlier haproxy.cfg and freeze",
-        "release": "Resume updates after 'freeze' or 'rollback'",
+        "unfreeze": "Resume updates after 'freeze' or 'rollback'",
     },
     "Uninstall": {
         "stop-haproxy": "Stop the HAProxy that gossip-lb started",

@@ -46,10 +46,10 @@ from lb.haproxy.api.client import HAProxy
 from lb.haproxy.config.managed_block import has_managed_block
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.fallback_config import FallbackConfig
-from lb.haproxy.files.lock import DirectoryLock, LockedError
 from lb.haproxy.files.origin import FileOnDisk, read_from_disk
 from lb.haproxy.takeover.take_over import take_over
 from lb.peer_cache import read_peer_cache, seeds
+from lb.state_files.lock import DirectoryLock, LockedError
 
 log = logging.getLogger("lb")
 

@@ -10,12 +10,12 @@ from lb.config import LbConfig
 from lb.daemon.base_config import BaseConfig, find_base_config
 from lb.daemon.https_files import HttpsFiles
 from lb.haproxy.files.config_file import ConfigFile
-from lb.haproxy.files.directory import SwapError
 from lb.haproxy.files.origin import read_from_disk
 from lb.haproxy.process.inspection import shares_network_namespace
 from lb.haproxy.process.port_check import find_unbindable
 from lb.haproxy.render.template_check import check_template
 from lb.policy.plan import PlanConfig
+from lb.state_files.directory import SwapError
 
 LIVE_SETTINGS = live_settings(LbConfig)
 """Settings that a reload changes in a running load balancer; all others need a restart."""

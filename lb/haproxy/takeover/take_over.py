@@ -17,13 +17,13 @@ from lb.haproxy.files.config_file import MAX_CONFIG_BYTES, ConfigFile
 from lb.haproxy.files.origin import read_from_disk
 from lb.haproxy.render.renderer import RenderConfig
 from lb.haproxy.takeover.import_settings import SETTINGS, Carried, ImportResult, Loss, import_settings
-from lb.state_files import DamagedError, load
+from lb.state_files.directory import Directory, SwapError
+from lb.state_files.state_file import StateFile
 
 log = logging.getLogger("lb.deploy.take_over")
 
 CARRIED_NAME = ".lb.carried"
 BACKUP = "bak"
-MAX_CARRIED_BYTES = MAX_CONFIG_BYTES
 MAX_LOGGED_LOSSES = 50
 
 
@@ -117,9 +117,9 @@ def read_carried(directory: Path) -> Carried:
     """
     path = directory / CARRIED_NAME
     try:
-        carried = load(path, Carried, MAX_CARRIED_BYTES) or Carried()
+        carried = StateFile(Directory(directory), CARRIED_NAME, Carried).load() or Carried()
         with_carried(RenderConfig(), carried)
-    except (DamagedError, ConfigError) as error:
+    except (SwapError, ConfigError) as error:
         carried, source = _import_from_backup(directory)
         extra = {"file": path, "reason": str(error), "instead": source or "none of them"}
         log.warning("cannot read the carried lines", extra=extra)

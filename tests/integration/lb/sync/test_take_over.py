@@ -9,7 +9,6 @@ import pytest
 from gossip.errors import ConfigError
 from lb.haproxy.config.parser import BLANK_DIGEST, set_digest
 from lb.haproxy.files.config_file import MAX_COPIES, ConfigFile
-from lb.haproxy.files.directory import SwapError
 from lb.haproxy.process.discovery import RECORD_NAME as HAPROXY_RECORD
 from lb.haproxy.process.discovery import ProcessRecord
 from lb.haproxy.process.validate import Validator
@@ -23,6 +22,7 @@ from lb.haproxy.takeover.take_over import (
     take_over,
 )
 from lb.peer_cache import PEER_CACHE_NAME, read_peer_cache
+from lb.state_files.directory import SwapError
 
 SOCKET = "/run/haproxy/admin.sock"
 FOREIGN = b"# hand-written by ops\nglobal\n    user www\n    daemon\nfrontend f\n    bind :80\n\xff\n"
