@@ -22,6 +22,10 @@ MAX_PATTERNS_PER_LINE = 32
 """HAProxy limits a line to 64 words. Several ``acl`` lines with one name form a single ACL."""
 _CHALLENGES = "/.well-known/acme-challenge/"
 _THUMBPRINT = re.compile(r"[A-Za-z0-9_-]{43}")
+_HSTS_HEADER = "Strict-Transport-Security"
+_HSTS_MAX_AGE = re.compile(r"([0-9]{1,9})([smhd])")
+_SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
+_RETIRED_HOST = re.compile(r"(\*\.)?[a-z0-9_.:-]{1,253}")
 _CERTIFICATE_NAME = re.compile(r"(\*\.)?[a-z0-9_][a-z0-9_.-]{0,252}")
 
 
@@ -34,9 +38,13 @@ class HttpsSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     certificates: str = ""  # a directory
     listen: tuple[str, ...] = (f"*:{HTTPS_PORT}",)
+    redirect: bool = True  # from HTTP to HTTPS
     redirect_port: int | None = None  # by default the port of the first address in `listen`
     acme_account: str = ""  # a key file; by default the account next to `certificates`
     acme_thumbprint: str = ""
+    hsts_max_age: str = ""  # such as "365d"; "0s" makes browsers forget the policy
+    hsts_include_subdomains: bool = False
+    retired_hosts: tuple[str, ...] = ()  # their certificates are not kept when the files are gone
 
     def __post_init__(self) -> None:
         """Validate the values, which come from the operator."""
@@ -50,9 +58,21 @@ class HttpsSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 raise ConfigError(f"listen {address!a:.80}: write it like :443, 127.0.0.1:8443 or [::]:443")
         if self.redirect_port is not None and not 1 <= self.redirect_port <= MAX_PORT:
             raise ConfigError(f"redirect_port: use a port from 1 to {MAX_PORT}")
+        if self.hsts_max_age and not _HSTS_MAX_AGE.fullmatch(self.hsts_max_age):
+            raise ConfigError(f'hsts_max_age {self.hsts_max_age!a:.60}: write it like "365d", "5m" or "0s"')
+        for host in self.retired_hosts:
+            if not _RETIRED_HOST.fullmatch(host):
+                raise ConfigError(f"retired_hosts {host!a:.60}: use lower case, like old.example.com")
+        _check_thumbprint(self.acme_thumbprint)
+        self._check_combinations()
+
+    def _check_combinations(self) -> None:
         if self.acme_thumbprint and self.acme_account:
             raise ConfigError("acme_account and acme_thumbprint are both given: choose one")
-        _check_thumbprint(self.acme_thumbprint)
+        if self.redirect_port is not None and not self.redirect:
+            raise ConfigError("redirect_port has no effect with redirect = false: remove one of them")
+        if self.hsts_include_subdomains and not self.hsts_max_age:
+            raise ConfigError('hsts_include_subdomains needs hsts_max_age, such as "365d"')
 
 
 class Https(Struct, frozen=True):
@@ -80,7 +100,7 @@ class Https(Struct, frozen=True):
         return tuple(f"{address} {options}" for address in self.settings.listen)
 
     def rules(self) -> Iterator[str]:
-        """Yield the lines for ACME challenges and the redirect to HTTPS. They follow `forwarding_rules`."""
+        """Yield the lines for ACME challenges, HSTS and the redirect to HTTPS. They follow `forwarding_rules`."""
         if self.thumbprint:
             # The response repeats the token, so the pattern allows only the characters of a real token.
             yield (
@@ -88,6 +108,16 @@ class Https(Struct, frozen=True):
                 f'lf-string "%[path,field(-1,/)].{self.thumbprint}" '
                 f"if {{ path_reg '^{_CHALLENGES.replace('.', '[.]')}[-_A-Za-z0-9]+$' }}"
             )
+        if max_age := _HSTS_MAX_AGE.fullmatch(self.settings.hsts_max_age):
+            policy = f"max-age={int(max_age[1]) * _SECONDS[max_age[2]]}"
+            if self.settings.hsts_include_subdomains:
+                policy += "; includeSubDomains"
+            # Unlike `http-response`, this rule also applies to HAProxy's own responses, such as a 503.
+            yield f'http-after-response set-header {_HSTS_HEADER} "{policy}" if {{ ssl_fc }}'
+        if self.settings.redirect:
+            yield from self._redirect_rules()
+
+    def _redirect_rules(self) -> Iterator[str]:
         # Only a host with a certificate is redirected. Any other host would get a certificate error.
         names = sorted({name for name in self.names if _CERTIFICATE_NAME.fullmatch(name)})
         if not names:
@@ -95,7 +125,8 @@ class Https(Struct, frozen=True):
         parents = [name.removeprefix("*.") for name in names if name.startswith("*.")]
         yield from _acl(f"has_certificate {REQUEST_HOST} -m str", (n for n in names if n[0] != "*"))
         yield from _acl(f"has_certificate {REQUEST_HOST},field(2,.,0) -m str", parents)
-        port = self.settings.redirect_port or int(self.settings.listen[0].rpartition(":")[2])
+        first_address = self.settings.listen[0].split()[0]
+        port = self.settings.redirect_port or int(first_address.rpartition(":")[2])
         suffix = "" if port == HTTPS_PORT else f":{port}"
         # The header also shows when a trusted proxy has received the request over HTTPS.
         yield (
@@ -131,9 +162,8 @@ def forwarding_rules(
 
 def is_https_line(line: str) -> bool:
     """Return whether `line` is a frontend line that `Https` or `forwarding_rules` may have produced."""
-    return any(
-        part in line for part in (" crt-list ", " has_certificate ", "acme-challenge/", "X-Forwarded-")
-    )
+    parts = (" crt-list ", " has_certificate ", "acme-challenge/", "X-Forwarded-", _HSTS_HEADER)
+    return any(part in line for part in parts)
 
 
 def canonical_network(text: str) -> str:
