@@ -89,6 +89,7 @@ async def open_agent_parts(config: AgentConfig, environ: Mapping[str, str] = {})
             opened.callback(rpc.close)
         if config.control:
             control = await open_unix_listener(Path(config.control), "control", "--control")
+            opened.callback(control.close)
         if config.http:
             http = await open_tcp_listener(parse_listener(config.http, HTTP_PORT), "http", "--http")
             opened.callback(http.close)
