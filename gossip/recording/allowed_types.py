@@ -1,9 +1,9 @@
 """The allowlist of classes in a node's serialized state. No other class is written or loaded.
 
 A test fails if a class is added to the node's state but not to this list. Recordings store class and field
-names, so a state can be restored only by a version in which those names are the same. The formats in
-`gossip.recording.inputs` and `gossip.recording.events` do not have that restriction: all later versions can
-read them.
+names, so a state can be restored only by a version in which those names are the same, apart from
+`OPTIONAL_FIELDS`. The formats in `gossip.recording.inputs` and `gossip.recording.events` do not have that
+restriction: all later versions can read them.
 """
 
 from enum import Enum
@@ -45,6 +45,7 @@ from gossip.swim.context import Runtime
 from gossip.swim.detector import FailureDetector, PingLate, ProbeDue, RelayLate, VerdictDue
 from gossip.swim.dissemination import Broadcast, BroadcastQueue
 from gossip.swim.evidence import Channel, Evidence, Origin, ProbeRecord
+from gossip.swim.fast_gossip import FastGossip
 from gossip.swim.gossip_timer import GossipDue, GossipTicker
 from gossip.swim.member import Member
 from gossip.swim.member_table import MemberTable
@@ -69,11 +70,11 @@ from gossip.wire.serf_messages import JoinIntent, LeaveIntent, PastEvent, UserEv
 
 PARTS: tuple[type, ...] = (
     Answers, AntiEntropy, Attempt, Broadcast, BroadcastQueue, Broadcasts, Claim, CoordinateClient,
-    CoordinatePings, Deadlines, FailureDetector, GossipTicker, GracefulLeave, Intents, Join, LamportClock,
-    LocalHealth, LocalState, LostMembers, Member, MemberTable, OpenQueries, OpenQuery, PathCheck,
-    PathChecks, Piggyback, Pings, Probe, Queries, QueryExchange, RecentIntents, RecentTimes, Reclaims,
-    Rejoin, Relays, Retry, Roster, RoundTrips, Runtime, Seeds, SerfDelegate, SerfMember, SerfNode,
-    Strangers, Suspicion, SwimNode, UserEvents, UserMessages, Verification, Versions, View,
+    CoordinatePings, Deadlines, FailureDetector, FastGossip, GossipTicker, GracefulLeave, Intents, Join,
+    LamportClock, LocalHealth, LocalState, LostMembers, Member, MemberTable, OpenQueries, OpenQuery,
+    PathCheck, PathChecks, Piggyback, Pings, Probe, Queries, QueryExchange, RecentIntents, RecentTimes,
+    Reclaims, Rejoin, Relays, Retry, Roster, RoundTrips, Runtime, Seeds, SerfDelegate, SerfMember,
+    SerfNode, Strangers, Suspicion, SwimNode, UserEvents, UserMessages, Verification, Versions, View,
 )  # fmt: skip
 """Mutable classes, whose instances have an identity. Each instance is stored as one row."""
 
@@ -94,6 +95,16 @@ VALUES: tuple[type[Struct], ...] = (
 """Frozen structs, which are stored inline."""
 
 ENUMS: tuple[type[Enum], ...] = (Cause, Channel, LeaveStage, MemberState, MemberStatus)
+
+OPTIONAL_FIELDS: dict[str, dict[str, object]] = {
+    "SwimConfig": {"fast_gossip_rate": 0},
+    "SwimNode": {"_fast_gossip": None},
+}
+"""Fields that a state omits while they have this value, which gives the behaviour of versions without them.
+
+Recordings of those versions therefore replay exactly, and reach states with the same digests. A node may
+contain only one distinct instance of each of these classes, because a state lists a class's fields once.
+"""
 
 METHODS = frozenset({("list", "append")})
 """The bound methods, as (class name, method name), that a node's components may hold references to."""

@@ -35,6 +35,7 @@ from gossip.recording.allowed_types import (
     METHOD,
     METHODS,
     NUMBERED,
+    OPTIONAL_FIELDS,
     PARTS_BY_NAME,
     PLAIN,
     RANDOM,
@@ -103,8 +104,8 @@ def load_state(state: bytes) -> SerfNode:
         if len(rows) > MAX_OBJECTS + 1:
             raise RecordingError(f"the state has more than {MAX_OBJECTS} objects")
         objects = convert(rows[1:], list[list[object]], builtin_types=(bytes,))
-        _check_fields(rows[0], {str(row[0]) for row in objects})
-        node = _StateReader(objects).read()
+        fields = _checked_fields(rows[0], {str(row[0]) for row in objects})
+        node = _StateReader(objects, fields).read()
     if not isinstance(node, SerfNode):
         raise RecordingError(f"the state contains a {type(node).__name__} instead of a node")
     return node
@@ -137,8 +138,7 @@ class _StateWriter:
         if isinstance(value, tuple):
             return [TUPLE, *self._values(value)]
         if isinstance(value, Struct) and name:
-            self._fields.setdefault(name, value.__struct_fields__)
-            return [name, *self._values(astuple(_redacted_value(value)))]
+            return self._instance(name, value.__struct_fields__, astuple(_redacted_value(value)))
         if isinstance(value, Enum) and name:
             return [name, value.name]
         if isinstance(value, MethodType | BuiltinMethodType):
@@ -164,11 +164,20 @@ class _StateWriter:
             return [RANDOM, version, pending, *numbers]
         kind = type(obj)
         names: Sequence[str] = SLOTS[kind] or tuple(sorted(vars(obj)))
-        self._fields.setdefault(kind.__name__, names)
         fields = [getattr(obj, name) for name in names]
         if kind is Broadcast:
             fields[names.index("data")] = redacted(cast(Broadcast, obj).data)
-        return [kind.__name__, *self._values(fields)]
+        return self._instance(kind.__name__, names, fields)
+
+    def _instance(self, kind: str, names: Sequence[str], values: Sequence[object]) -> list[object]:
+        if optional := OPTIONAL_FIELDS.get(kind):
+            fields = dict(zip(names, values, strict=True))
+            for name, default in optional.items():
+                if fields[name] == default:
+                    del fields[name]
+            names, values = tuple(fields), tuple(fields.values())
+        self._fields.setdefault(kind, names)
+        return [kind, *self._values(values)]
 
     def _values(self, values: Iterable[object]) -> list[object]:
         # Most values are scalars. Checking for them inline saves a function call per value.
@@ -195,8 +204,9 @@ class _StateReader:
     explicit checks only for dangerous values that would otherwise load without an error.
     """
 
-    def __init__(self, rows: Sequence[list[object]]) -> None:
+    def __init__(self, rows: Sequence[list[object]], fields: Mapping[str, Sequence[str]]) -> None:
         self._rows = rows
+        self._fields = fields
         if sum(row[0] == RANDOM for row in rows) > 1:
             # Each generator uses 2.5 kB of memory, but takes only ten bytes to declare in a file.
             raise RecordingError("the state has more than one random generator")
@@ -221,7 +231,7 @@ class _StateReader:
         if tag == METHOD:
             return _bound(*values)
         if tag in VALUES_BY_NAME:
-            return _struct(VALUES_BY_NAME[tag], values)
+            return _struct(VALUES_BY_NAME[tag], self._named(tag, values))
         if tag in ENUMS_BY_NAME:
             return ENUMS_BY_NAME[tag][str(*values)]
         raise RecordingError(f"the state contains the unknown type {tag!s:.40}")
@@ -241,15 +251,17 @@ class _StateReader:
         elif isinstance(obj, dict):
             obj.update(zip(values[::2], values[1::2], strict=True))
         else:
-            for name, value in zip(_names(type(obj)), values, strict=True):
+            for name, value in self._named(type(obj).__name__, values).items():
                 setattr(obj, name, value)
+
+    def _named(self, kind: str, values: Sequence[object]) -> dict[str, object]:
+        return OPTIONAL_FIELDS.get(kind, {}) | dict(zip(self._fields[kind], values, strict=True))
 
 
 _BUILT_IN: dict[str, Callable[[], object]] = {LIST: list, DICT: dict, RANDOM: lambda: Random(0)}
 
 
-def _struct(cls: type[Struct], values: list[object]) -> Struct:
-    fields = dict(zip(cls.__struct_fields__, values, strict=True))
+def _struct(cls: type[Struct], fields: Mapping[str, object]) -> Struct:
     if cls is SwimConfig or cls is SerfConfig:
         _check_config(fields)
     return cls(**fields)
@@ -282,7 +294,8 @@ def _names(cls: type) -> Sequence[str]:
 def _new_node_fields() -> dict[str, Sequence[str]]:
     if not _NEW_NODE_FIELDS:
         writer = _StateWriter()
-        writer.write(SerfNode(SerfConfig(), LocalMember("new", bytes(4), 1), rng=Random(0), now=0.0))
+        config = SerfConfig(swim=SwimConfig.lan())  # this profile uses all optional fields
+        writer.write(SerfNode(config, LocalMember("new", bytes(4), 1), rng=Random(0), now=0.0))
         _NEW_NODE_FIELDS.update(writer._fields)
     return _NEW_NODE_FIELDS
 
@@ -290,8 +303,8 @@ def _new_node_fields() -> dict[str, Sequence[str]]:
 _NEW_NODE_FIELDS: dict[str, Sequence[str]] = {}
 
 
-def _check_fields(table: object, kinds: set[str]) -> None:
-    """Raise OtherVersionError if the recorded classes or their fields differ from this version's."""
+def _checked_fields(table: object, kinds: set[str]) -> Mapping[str, Sequence[str]]:
+    """Return the recorded fields of each class. Raise OtherVersionError if this version's differ."""
     declared = convert(table, list[list[str]])
     fields = {names[0]: names[1:] for names in declared if names}
     for name in fields.keys() | (kinds - {LIST, DICT, RANDOM}):
@@ -300,5 +313,7 @@ def _check_fields(table: object, kinds: set[str]) -> None:
         known = _names(cls) if cls else struct.__struct_fields__ if struct else None
         if known is None:
             raise OtherVersionError(f"there is no {name:.40} in this version")
-        if list(known) != fields.get(name):
+        omitted = OPTIONAL_FIELDS.get(name, {}).keys() - fields.get(name, ())
+        if [each for each in known if each not in omitted] != fields.get(name):
             raise OtherVersionError(f"{name:.40} has different fields in this version")
+    return fields

@@ -83,6 +83,10 @@ class Broadcasts:
         """Return the number of queued broadcasts."""
         return len(self.intents) + len(self.queries) + len(self.events)
 
+    def has_unsent(self) -> bool:
+        """Return whether a queued broadcast has never been sent."""
+        return self.intents.has_unsent or self.queries.has_unsent or self.events.has_unsent
+
     def dropped(self) -> int:
         """Return how many broadcasts have been dropped because their queue was full."""
         return sum(queue.dropped for queue in self.queues)

@@ -77,6 +77,10 @@ class SerfDelegate:
         """See `Delegate`."""
         return self._broadcasts.pending()
 
+    def has_unsent_broadcasts(self) -> bool:
+        """See `Delegate`."""
+        return self._broadcasts.has_unsent()
+
     def take_broadcasts(self, budget: int, room: int) -> list[bytes]:
         """See `Delegate`."""
         # As in Serf, the cluster size includes members that SWIM has already removed from its table.

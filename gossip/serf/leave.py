@@ -11,6 +11,10 @@ A leave goes through these stages:
 
 Each stage that waits for a broadcast has a timeout. A timeout moves on to the next stage; it never aborts the
 leave.
+
+A Go Serf agent reports a member as failed if the leave message overtakes the leave intent. Stage 1 therefore
+lasts until gossip has taken the intent to nearly all members. In a small cluster with fast gossip, the node
+instead sends the intent to every member itself, and waits only for `INTENT_HEAD_START`.
 """
 
 from __future__ import annotations
@@ -39,6 +43,12 @@ INTENT_TOKEN = -1
 """Broadcast token of the leave intent. It is negative so that it cannot clash with the tokens of commands."""
 LEAVE_BROADCAST_TOKEN = -2
 """Broadcast token of memberlist's leave message."""
+IGNORED_INTENT_TOKEN = -3
+"""Broadcast token of a leave intent that every member also gets directly, so that no stage waits for it."""
+MAX_DIRECT_INTENTS = 64
+"""The most peers to which a node sends its leave intent directly. A larger cluster gets it only by gossip."""
+INTENT_HEAD_START = 0.25
+"""Gossip intervals between a leave intent that every member gets directly and the leave message."""
 
 
 class LeaveStage(Enum):
@@ -72,19 +82,24 @@ class GracefulLeave:
         self._emit = emit
         self.stage = LeaveStage.IN
 
-    def begin(self, now: float, *, has_company: bool) -> None:
+    def begin(self, now: float, *, has_company: bool, is_direct: bool = False) -> None:
         """Start the leave, unless it has already started.
 
-        The leave intent is broadcast only if another member is alive (`has_company`).
+        The leave intent is broadcast only if another member is alive (`has_company`). `is_direct` means that
+        the caller also sends the intent to every member.
         """
         if self.stage is not LeaveStage.IN:
             return
         self.stage = LeaveStage.ANNOUNCING
-        self._intents.announce_leave(INTENT_TOKEN if has_company else 0, now)
-        if has_company:
-            self._wait(self._config.broadcast_timeout, now)
-        else:
+        if not has_company:
+            self._intents.announce_leave(0, now)
             self.advance(now)
+        elif is_direct:
+            self._intents.announce_leave(IGNORED_INTENT_TOKEN, now)
+            self._wait(INTENT_HEAD_START * self._config.swim.gossip_interval, now)
+        else:
+            self._intents.announce_leave(INTENT_TOKEN, now)
+            self._wait(self._config.broadcast_timeout, now)
 
     def depart(self, now: float, *, has_company: bool) -> bool:
         """Enter `DEPARTING`; return whether the caller must now broadcast memberlist's leave message.
@@ -108,7 +123,7 @@ class GracefulLeave:
             (LEAVE_BROADCAST_TOKEN, LeaveStage.DEPARTING),
         ):
             self.advance(now)
-        return token in (INTENT_TOKEN, LEAVE_BROADCAST_TOKEN)
+        return token in (INTENT_TOKEN, IGNORED_INTENT_TOKEN, LEAVE_BROADCAST_TOKEN)
 
     def advance(self, now: float) -> None:
         """Move to the next stage, because the current stage's broadcast finished or its timeout expired."""

@@ -29,7 +29,13 @@ from gossip.serf.dispatch import UserMessages
 from gossip.serf.events import UserEvents
 from gossip.serf.intents import Intents
 from gossip.serf.join import Join, JoinDue
-from gossip.serf.leave import LEAVE_BROADCAST_TOKEN, GracefulLeave, LeaveStage, LeaveStageLate
+from gossip.serf.leave import (
+    LEAVE_BROADCAST_TOKEN,
+    MAX_DIRECT_INTENTS,
+    GracefulLeave,
+    LeaveStage,
+    LeaveStageLate,
+)
 from gossip.serf.local_state import LocalState, OwnState
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.open_queries import QueryEnds
@@ -300,11 +306,16 @@ class SerfNode:
         self._swim.wake(now)
 
     def begin_leave(self, now: float) -> None:
-        """Broadcast the leave intent. `LeaveAnnounced` is emitted when the broadcast has finished.
+        """Broadcast the leave intent. `LeaveAnnounced` is emitted when nearly all members have it.
 
         The node remains a full member until `finish_leave`, so the driver can drain traffic in between.
         """
-        self._leave.begin(now, has_company=self._swim.table.has_others_alive())
+        if self._leave.stage is LeaveStage.IN:
+            peers = self._swim.table.live_peers(MAX_DIRECT_INTENTS + 1)
+            is_direct = self.config.swim.fast_gossip_rate > 0 and len(peers) <= MAX_DIRECT_INTENTS
+            self._leave.begin(now, has_company=bool(peers), is_direct=is_direct)
+            if is_direct:
+                self.send_status([peer.name for peer in peers])
         self._swim.wake(now)
 
     def finish_leave(self, now: float) -> None:

@@ -60,17 +60,21 @@ class SwimConfig(Struct, frozen=True, kw_only=True):
     packet_overhead: int = 0  # bytes that encryption and label add to a datagram
     max_members: int = 16_384
     max_relays: int = 1024
+    # Rounds per second in which new broadcasts are sent at once (see `gossip.swim.fast_gossip`). With 0,
+    # every broadcast waits for a gossip tick.
+    fast_gossip_rate: int = 0
 
     @classmethod
     def lan(cls) -> "SwimConfig":
         """Return the profile for one data centre (memberlist DefaultLANConfig)."""
-        return cls(verifiers=VERIFIERS)
+        return cls(verifiers=VERIFIERS, fast_gossip_rate=2)
 
     @classmethod
     def wan(cls) -> "SwimConfig":
         """Return the profile for links between data centres (memberlist DefaultWANConfig)."""
         return cls(
             verifiers=VERIFIERS,
+            fast_gossip_rate=1,
             probe_interval=5.0,
             probe_timeout=3.0,
             gossip_interval=0.5,
@@ -87,6 +91,7 @@ class SwimConfig(Struct, frozen=True, kw_only=True):
         """Return the profile for loopback (memberlist DefaultLocalConfig)."""
         return cls(
             verifiers=VERIFIERS,
+            fast_gossip_rate=2,
             probe_timeout=0.2,
             indirect_checks=1,
             gossip_interval=0.1,
@@ -108,6 +113,15 @@ def transmissions(config: SwimConfig, n: int) -> int:
     if config.memberlist_gossip:
         return retransmit_limit(config.retransmit_mult, n)
     return ceil(LAMBDA_PER_MULT * config.retransmit_mult * log(n + 1))
+
+
+def fast_fanout(n: int) -> int:
+    """Return how many members get a new broadcast at once in a cluster of `n` members.
+
+    If every receiver forwards a broadcast to ln(n) + c others, the expected number of members that it misses
+    is about exp(-c). With c = 3, at most one broadcast in twenty needs a tick to reach its last member.
+    """
+    return ceil(log(n + 1)) + 3
 
 
 def retransmit_limit(mult: int, n: int) -> int:

@@ -40,6 +40,9 @@ class Delegate(Protocol):
     def pending_broadcasts(self) -> int:
         """Return how many broadcasts of the upper layer are queued."""
 
+    def has_unsent_broadcasts(self) -> bool:
+        """Return whether a queued broadcast of the upper layer has never been sent."""
+
     def take_broadcasts(self, budget: int, room: int) -> list[bytes]:
         """Return at most `room` queued user messages that together fit into `budget` bytes.
 

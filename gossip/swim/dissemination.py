@@ -65,6 +65,11 @@ class BroadcastQueue:
         """Return the number of broadcasts still to be sent."""
         return self._size
 
+    @property
+    def has_unsent(self) -> bool:
+        """Whether a queued broadcast has never been sent."""
+        return self._size > 0 and bool(self.tiers[0])
+
     def enqueue(self, data: bytes, *, key: str | Address | None = None, token: int = 0) -> None:
         """Queue `data`, replacing any broadcast that is queued under `key`.
 

@@ -133,10 +133,17 @@ class MemberTable:
             chosen.append(rest.pop(int(random() * len(rest))))
         return chosen
 
+    def is_live_peer(self, member: Member) -> bool:
+        """Return whether `member` is another member that is alive or suspect."""
+        return member is not self.me and not member.is_gone
+
+    def live_peers(self, limit: int) -> list[Member]:
+        """Return at most `limit` other members that are alive or suspect."""
+        return list(islice(filter(self.is_live_peer, self._ring), limit))
+
     def has_others_alive(self, count: int = 1) -> bool:
         """Return whether at least `count` other members are alive or suspect."""
-        others = (m for m in self._ring if m is not self.me and not m.is_gone)
-        return sum(1 for _ in islice(others, count)) == count
+        return len(self.live_peers(count)) == count
 
     def _insert(self, member: Member) -> None:
         ring = self._ring

@@ -5,7 +5,7 @@ The node receives three kinds of input: messages from the network, expired timer
 
 - `View` applies alive, suspect and dead messages to the `MemberTable`.
 - `FailureDetector` probes members, and `Verification` probes members that others suspect.
-- `BroadcastQueue`, `Piggyback` and `GossipTicker` spread messages to the other members.
+- `BroadcastQueue`, `Piggyback`, `FastGossip` and `GossipTicker` spread messages to the other members.
 - `Reclaims` decides whether a member's name may move to a new address.
 - `Strangers` starts a push/pull with an unknown peer that pings this node.
 - `PathChecks` tests the network paths to a member for an operator.
@@ -31,6 +31,7 @@ from gossip.swim.detector import FailureDetector, PingLate, ProbeDue, RelayLate,
 from gossip.swim.dissemination import BroadcastQueue
 from gossip.swim.effects import Effect, MessageRejected, OpenPushPull
 from gossip.swim.evidence import Channel, Origin
+from gossip.swim.fast_gossip import FastGossip
 from gossip.swim.gossip_timer import GossipDue, GossipTicker
 from gossip.swim.member import Member
 from gossip.swim.member_table import MemberTable
@@ -148,6 +149,9 @@ class SwimNode:
         self._path_checks = PathChecks(config, pings, self._piggyback, runtime, emit)
         phase = now + rng.random() * config.gossip_interval
         self._ticker = GossipTicker(config, self.table, self._piggyback, self.health, self.deadlines, phase)
+        self._fast_gossip: FastGossip | None = None
+        if config.fast_gossip_rate:
+            self._fast_gossip = FastGossip(config, self.table, self._piggyback, self.health, now)
         self.deadlines.set(PUSH_PULL_STAGGER, now + rng.random() * config.push_pull_interval)
         self._update_retransmit_limits()
 
@@ -290,7 +294,7 @@ class SwimNode:
             LocalProtocolError: the node is leaving. No state has changed.
         """
         self.view.move(addr)
-        for member in self.table.choose(self.config.gossip_nodes, self._is_live_peer):
+        for member in self.table.choose(self.config.gossip_nodes, self.table.is_live_peer):
             self.push_pull_with(member)
         self._after_input(now)
 
@@ -331,7 +335,7 @@ class SwimNode:
             self._piggyback.send_to_member(member, (message,))
 
     def wake(self, now: float) -> None:
-        """Arm the gossip timer. The upper layer calls this after it has queued broadcasts."""
+        """Send or schedule the queued broadcasts. The upper layer calls this after it has queued some."""
         self._after_input(now)
 
     def heard_from(self, source: Address, now: float) -> None:
@@ -454,12 +458,11 @@ class SwimNode:
         delay = push_pull_delay(self.config.push_pull_interval, len(self.table))
         self.deadlines.set(PUSH_PULL, now + delay)
 
-    def _is_live_peer(self, member: Member) -> bool:
-        return member is not self.table.me and not member.is_gone
-
     def _after_input(self, now: float) -> None:
-        """Update the retransmit limits, report finished broadcasts, and arm the gossip timer."""
+        """Update the retransmit limits, send new broadcasts, report finished ones, and arm the timer."""
         self._update_retransmit_limits()
+        if self._fast_gossip is not None:
+            self._fast_gossip.send_new_broadcasts(now)
         while self.finished:
             self._delegate.broadcast_finished(self.finished.pop(0), now)
         self._ticker.arm(now)

@@ -67,12 +67,21 @@ class Piggyback:
         """Send only `parts` to a known member, with a CRC if the member's protocol version supports it."""
         self._emit(SendPacket(member.address, parts, member.protocol_max >= CRC_SINCE_PROTOCOL))
 
-    def gossip_to(self, member: Member) -> bool:
-        """Send a packet that contains only broadcasts; return False if there are none."""
-        parts = self._take(self._budget, MAX_PARTS_SENT)
-        if parts:
-            self.send_to_member(member, tuple(parts))
-        return bool(parts)
+    def gossip_to(self, *members: Member) -> bool:
+        """Send each of `members` the same packet of broadcasts; return False if there are none.
+
+        The broadcasts count as transmitted once, however many members get the packet.
+        """
+        parts = tuple(self._take(self._budget, MAX_PARTS_SENT))
+        if not parts:
+            return False
+        for member in members:
+            self.send_to_member(member, parts)
+        return True
+
+    def has_unsent(self) -> bool:
+        """Return whether a queued broadcast has never been sent."""
+        return self._queue.has_unsent or self._delegate.has_unsent_broadcasts()
 
     def pending(self) -> bool:
         """Return whether any broadcast is queued."""

@@ -1,7 +1,7 @@
 """One run of an experiment from the Rapid paper: a cluster with memberlist's rules suffers one fault.
 
-The nodes use the unmodified LAN profile. Serf's attempts to reconnect to failed members (every 30 s) are not
-part of memberlist, so they are disabled unless the run enables them.
+The nodes use the LAN profile without fast gossip. Serf's attempts to reconnect to failed members (every 30 s)
+are not part of memberlist, so they are disabled unless the run enables them.
 
 A load balancer runs alongside the member n0, and 50 other members are its backend servers. The members that
 the fault affects, called the *victims*, are among those 50.
@@ -125,6 +125,7 @@ def scenario_of(run: Run) -> tuple[Scenario, list[str], list[str]]:
         name=f"rapid {run.fault}",
         seed=run.seed,
         nodes=run.nodes,
+        swim={"fast_gossip_rate": 0},
         serf={} if run.reconnect else {"reconnect_interval": NEVER},
         start="join" if boots else "agreed",
         spread=0.0,

@@ -28,13 +28,16 @@ from gossip.serf.effects import (
     SuspicionRefuted,
     UserEventReceived,
 )
+from gossip.serf.leave import MAX_DIRECT_INTENTS
 from gossip.serf.members import MemberStatus
 from gossip.sim.driver import TIME_TOLERANCE
 from gossip.sim.errors import InvariantViolationError
 from gossip.sim.invariants.address_change import AddressChangeChecker
 from gossip.sim.invariants.leave import LeaveChecker
 from gossip.sim.observer import Observer
+from gossip.swim.config import fast_fanout
 from gossip.swim.detector import MAX_CHECKS
+from gossip.swim.fast_gossip import MAX_BURST_ROUNDS
 from gossip.swim.member import Member
 from gossip.swim.reclaim import MAX_CLAIMS
 from gossip.wire.address import Address
@@ -379,7 +382,7 @@ def _is_correct_limit(limit: int, rows: int, config: SwimConfig) -> bool:
 
 
 class PacketRateChecker(Observer):
-    """Checks that a node sends no more packets per second than its timers and its replies account for."""
+    """Checks that a node sends no more packets per second than its timers, fast gossip and replies allow."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
@@ -387,6 +390,7 @@ class PacketRateChecker(Observer):
         gossip = (ceil(1.0 / swim.gossip_interval) + 1) * swim.gossip_nodes
         probes = (ceil(1.0 / swim.probe_interval) + 1) * (1 + swim.indirect_checks)
         self._timer_allowance = gossip + probes
+        self._fast_rounds = MAX_BURST_ROUNDS + swim.fast_gossip_rate if swim.fast_gossip_rate else 0
         # Per host: packets sent, packets received, and packets received one tick earlier.
         self._before: dict[int, tuple[int, int, int]] = {}
 
@@ -396,10 +400,14 @@ class PacketRateChecker(Observer):
         A reply is sent at most one second after its request arrived, so the allowance for replies is based on
         the packets received during the last two seconds.
         """
+        size = len(self._cluster.hosts)
+        fast_allowance = self._fast_rounds * min(fast_fanout(size), size - 1)
+        if self._fast_rounds:
+            fast_allowance += min(MAX_DIRECT_INTENTS, size - 1)
         for host in self._cluster.hosts.values():
             sent, received, earlier = self._before.get(host.number, (0, 0, 0))
             self._before[host.number] = (host.packets_sent, host.packets_received, received)
-            allowed = self._timer_allowance + 2 * (host.packets_received - earlier)
+            allowed = self._timer_allowance + fast_allowance + 2 * (host.packets_received - earlier)
             if host.packets_sent - sent > allowed:
                 detail = f"{host.name} sent {host.packets_sent - sent} packets in a second, {allowed} allowed"
                 raise InvariantViolationError("no broadcast storms", detail, now)

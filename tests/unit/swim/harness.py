@@ -104,6 +104,9 @@ class Layer:
     def pending_broadcasts(self) -> int:
         return len(self.queue)
 
+    def has_unsent_broadcasts(self) -> bool:
+        return self.queue.has_unsent
+
     def take_broadcasts(self, budget: int, room: int) -> list[bytes]:
         return self.queue.take(budget, 3, room)
 

@@ -72,8 +72,8 @@ def test_push_pull_slows_down_beyond_32_members():
     assert [push_pull_delay(30.0, n) for n in (32, 33, 64, 65)] == [30.0, 60.0, 60.0, 90.0]
 
 
-def test_the_lan_profile_is_the_default_with_verification():
-    assert SwimConfig.lan() == SwimConfig(verifiers=VERIFIERS)
+def test_the_lan_profile_is_the_default_with_verification_and_fast_gossip():
+    assert SwimConfig.lan() == SwimConfig(verifiers=VERIFIERS, fast_gossip_rate=2)
 
 
 def test_profiles_match_the_memberlist_defaults():
