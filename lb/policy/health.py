@@ -8,8 +8,6 @@ See `lb.policy.rules`.
 from collections.abc import Mapping
 from enum import StrEnum
 
-from lb.policy.plan import ServerKey
-
 
 class Health(StrEnum):
     """The load balancer's health status for one server, at the address that the server has in the plan."""
@@ -39,5 +37,5 @@ class Health(StrEnum):
         return self in (Health.DOWN, Health.REFUSED)
 
 
-HealthByServer = Mapping[ServerKey, Health]
-"""The health status of each server. A server without an entry is `Health.UNKNOWN`."""
+HealthByServer = Mapping[tuple[str, str, str], Health]
+"""The health status of each server, by `lb.policy.plan.ServerKey`. A missing server is `Health.UNKNOWN`."""
