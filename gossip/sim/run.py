@@ -140,7 +140,7 @@ class ScenarioRun:
         """End all faults, wait for convergence, and return how many seconds the nodes took to converge.
 
         Raises:
-            RuleBrokenError: the nodes did not converge within the scenario's `settle` time.
+            InvariantViolationError: the nodes did not converge within the scenario's `settle` time.
         """
         cluster = self.cluster
         core = self._choose_core()

@@ -47,6 +47,8 @@ class FastGossip:
         self._table = table
         self._piggyback = piggyback
         self._health = health
+        self._tokens: float
+        self._tokens_at: float
         self._fall_back(now)
 
     def send_new_broadcasts(self, now: float) -> None:
