@@ -14,13 +14,11 @@ from typing import Protocol
 import trio
 
 from gossip.agent.node.driver import Driver
-from gossip.agent.state.holds_file import write_holds
-from gossip.drain.holds import Hold, holds_in, owner_event, with_holds
+from gossip.agent.state.holds_file import save_tags
+from gossip.drain.hold_watch import WATCH_INTERVAL, HoldWatch
+from gossip.drain.holds import Hold, holds_in, owner_event, with_abandoned
+from gossip.drain.releases import deploy_tags
 from gossip.errors import LocalProtocolError, os_reason
-
-RESTART_GRACE = 10.0
-"""Seconds after the agent's start in which a running deploy must reconnect."""
-WATCH_INTERVAL = 0.25
 
 log = logging.getLogger("gossip.agent")
 
@@ -40,42 +38,40 @@ class HoldKeeper:
     def __init__(self, tags: Mapping[str, str], path: Path | None) -> None:
         self.subscriptions: Counter[str] = Counter()  # IPC subscriptions, by the name of their user event
         self._path = path
-        self._holds = holds_in(tags)
-        self._restored = {hold.id for hold in self._holds}
+        self._restored = holds_in(tags)
+        self._tags = deploy_tags(tags)
         self._changed = trio.Event()
 
     def note(self, agent: HoldingAgent) -> None:
-        """Save the holds in the agent's tags, if they have changed."""
-        if (holds := holds_in(agent.driver.node.tags)) == self._holds:
+        """Save the holds and releases in the agent's tags, if they have changed."""
+        if (tags := deploy_tags(agent.driver.node.tags)) == self._tags:
             return
-        self._holds = holds
+        self._tags = tags
         self._changed.set()
         try:
             if self._path is not None:
-                write_holds(self._path, holds)
+                save_tags(self._path, tags)
         except OSError as error:
             extra = {"file": self._path, "reason": os_reason(error)}
             log.warning("cannot save the holds: a restart of the agent would end a drain", extra=extra)
 
     async def run(self, agent: HoldingAgent) -> None:
         """End or fail abandoned holds, until cancelled."""
-        grace_ends = trio.current_time() + RESTART_GRACE
+        watch = HoldWatch(self._restored, trio.current_time())
         while True:
-            while any(hold.is_in_progress for hold in self._holds):
+            while any(hold.is_in_progress for hold in holds_in(self._tags)):
                 await trio.sleep(WATCH_INTERVAL)
-                owned = {hold.id for hold in self._holds if self.subscriptions[owner_event(hold.id)]}
-                self._restored -= owned if trio.current_time() < grace_ends else self._restored.copy()
-                for hold in self._holds:
-                    if hold.is_in_progress and hold.id not in owned | self._restored:
-                        self._abandon(agent, hold)
+                holds = holds_in(self._tags)
+                connected = {hold.id for hold in holds if self.subscriptions[owner_event(hold.id)]}
+                for hold in watch.abandoned(holds, connected, trio.current_time()):
+                    self._abandon(agent, hold)
             self._changed = trio.Event()
             await self._changed.wait()
 
     def _abandon(self, agent: HoldingAgent, hold: Hold) -> None:
         remains = hold.abandoned()
-        others = [each for each in self._holds if each.id != hold.id]
         with suppress(LocalProtocolError):  # the agent is leaving, and its successor will do this
-            agent.set_tags(with_holds(agent.driver.node.tags, [*others, remains] if remains else others))
+            agent.set_tags(with_abandoned(agent.driver.node.tags, hold))
             advice = f"check the services, then run '{remains.end_command}'" if remains else "nothing"
             extra = {"id": hold.id, "services": hold.services, "phase": hold.phase.value, "do": advice}
             log.warning("the process of a deploy has died", extra=extra)

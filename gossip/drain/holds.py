@@ -11,6 +11,9 @@ for a turn (see `gossip.drain.turns`), and the targets. A deploy goes through th
                                            |          |
                                            +----------+-> failed
 
+The ID of a deploy ends with the name of its release, if it has one: ``hold.k3x9ab:v42``. If there is room, a
+failed hold has a second tag with the reason, such as ``why.k3x9ab = the command exited with 1``.
+
 ``gossip drain`` begins with draining, and stays in running until ``gossip undrain``. Load balancers send no
 requests to the targets in the phases draining, running and failed. While a whole service is held in these
 phases, its tag is also renamed (`gossip.drain.protocol.out_name`) for load balancers that know no holds.
@@ -29,6 +32,9 @@ from gossip.serf.tags import SERVICE
 
 HOLD = "hold."
 """The prefix of a hold's tag. The hold's ID follows."""
+REASON = "why."
+"""The prefix of the tag that says why a deploy has failed. The hold's ID follows, without the release."""
+RELEASE_SEPARATOR = ":"
 ROLE_PREFIX = "@"
 """Marks a target that is a role tag. It stands for the server that the member has by its role and port."""
 SERVING_MARK = "!"
@@ -70,6 +76,11 @@ class Target(NamedTuple):
         return str(self).removeprefix(ROLE_PREFIX)
 
     @property
+    def text(self) -> str:
+        """The target in a sentence. A host knows no name for the server that its role tag stands for."""
+        return "the server" if self.is_role else str(self)
+
+    @property
     def is_role(self) -> bool:
         """Whether the target is the server that the member has by its role tag."""
         return self.service.startswith(ROLE_PREFIX)
@@ -94,6 +105,12 @@ class Hold(Struct, frozen=True):
     targets: tuple[Target, ...]
     claim: int = 1
     keeps_serving: bool = False  # the owner has announced that a target has no server to replace it
+    reason: str = ""  # why the deploy has failed, if that is known
+
+    @property
+    def release(self) -> str:
+        """The name of the release that the deploy installs, or "". Any member may have written it."""
+        return self.id.partition(RELEASE_SEPARATOR)[2]
 
     @property
     def tag(self) -> str:
@@ -105,6 +122,17 @@ class Hold(Struct, frozen=True):
         """The value of the hold's tag."""
         phase = self.phase + (SERVING_MARK if self.keeps_serving else "")
         return " ".join(map(str, (self.kind, phase, self.since, self.claim, *self.targets)))
+
+    @property
+    def tags(self) -> dict[str, str]:
+        """The hold's tag, and the tag with its reason if it has one."""
+        reason = {_reason_tag(self.id): self.reason} if self.reason else {}
+        return {self.tag: self.value, **reason}
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the hold belongs to a deploy that has no turn yet."""
+        return self.phase in (Phase.WAITING, Phase.CLAIMING)
 
     @property
     def is_out(self) -> bool:
@@ -146,6 +174,10 @@ class Hold(Struct, frozen=True):
         is_new_claim = self.phase is Phase.WAITING and phase is Phase.CLAIMING
         return replace(self, phase=phase, claim=self.claim + is_new_claim)
 
+    def failed(self, reason: str) -> "Hold":
+        """Return the hold of a deploy that has failed."""
+        return replace(self, phase=Phase.FAILED, reason=reason)
+
     def without(self, targets: Iterable[Target]) -> "Hold | None":
         """Return the hold without the servers of `targets`, or None if it covers nothing else."""
         released = tuple(targets)
@@ -164,7 +196,7 @@ class Hold(Struct, frozen=True):
 
 def labels(targets: Iterable[Target]) -> str:
     """Return `targets` as a list for operators."""
-    return ", ".join(target.label for target in targets)
+    return ", ".join(target.text for target in targets)
 
 
 def owner_event(hold_id: str) -> str:
@@ -177,8 +209,12 @@ def owner_event(hold_id: str) -> str:
 
 def holds_in(tags: Mapping[str, str]) -> list[Hold]:
     """Return the holds among a member's tags, oldest first. Tags that cannot be parsed are not holds."""
-    found = (_parse(tag.removeprefix(HOLD), value) for tag, value in tags.items() if tag.startswith(HOLD))
-    return sorted((hold for hold in found if hold is not None), key=lambda hold: (hold.since, hold.id))
+    holds = []
+    for tag, value in tags.items():
+        if tag.startswith(HOLD) and (hold := _parse(tag.removeprefix(HOLD), value)) is not None:
+            reason = tags.get(_reason_tag(hold.id))
+            holds.append(replace(hold, reason=reason) if reason else hold)
+    return sorted(holds, key=lambda hold: (hold.since, hold.id))
 
 
 def with_holds(tags: Mapping[str, str], holds: Iterable[Hold]) -> dict[str, str]:
@@ -187,14 +223,21 @@ def with_holds(tags: Mapping[str, str], holds: Iterable[Hold]) -> dict[str, str]
     A service that an earlier version of ``gossip drain`` has renamed has no hold, and keeps its name.
     """
     before, after = holds_in(tags), list(holds)
-    result = {tag: value for tag, value in tags.items() if all(tag != hold.tag for hold in before)}
+    replaced = {tag for hold in before for tag in hold.tags}
+    result = {tag: value for tag, value in tags.items() if tag not in replaced}
     out = out_tags(after)
     for tag in out & result.keys():
         result[out_name(tag)] = result.pop(tag)
     for tag in out_tags(before) - out:
         if out_name(tag) in result:
             result.setdefault(tag, result.pop(out_name(tag)))
-    return result | {hold.tag: hold.value for hold in after}
+    return result | {tag: value for hold in after for tag, value in hold.tags.items()}
+
+
+def with_abandoned(tags: Mapping[str, str], hold: Hold) -> dict[str, str]:
+    """Return `tags` as they must be once the process that owns `hold` has died."""
+    holds = (each.abandoned() if each.id == hold.id else each for each in holds_in(tags))
+    return with_holds(tags, [each for each in holds if each is not None])
 
 
 def out_tags(holds: Iterable[Hold]) -> set[str]:
@@ -207,6 +250,10 @@ def advertised(tags: Mapping[str, str]) -> dict[str, str]:
     return {in_name(tag): value for tag, value in tags.items() if in_name(tag) != tag} | {
         tag: value for tag, value in tags.items() if in_name(tag) == tag
     }
+
+
+def _reason_tag(hold_id: str) -> str:
+    return REASON + hold_id.partition(RELEASE_SEPARATOR)[0]
 
 
 @lru_cache(maxsize=1024)

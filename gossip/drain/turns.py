@@ -9,11 +9,14 @@ confirms only after it has seen the claim, and it counts all other claims as sta
 that compete for the last turn, the load balancer therefore rejects at least one. The later deploy withdraws
 its claim, and the earlier one keeps it, so the earliest deploy always proceeds in the end.
 
+The deploys of unhealthy hosts come before all others in the order. Load balancers may disagree about a host's
+health. That cannot break the limit, because the claims are counted whatever their order.
+
 A partition can hide a claim. The limit therefore holds only while the hosts share a load balancer.
 """
 
 from collections.abc import Iterable
-from enum import Enum, auto
+from enum import Enum, IntEnum, auto
 from typing import NamedTuple
 
 from gossip.drain.holds import Hold, Phase
@@ -22,16 +25,30 @@ DEFAULT_MAX_UNAVAILABLE = "25%"
 MAX_DIGITS = 6
 
 
+class Condition(IntEnum):
+    """How well a host serves in one backend. The host with the lower value deploys first."""
+
+    OUT = 0  # none of its servers gets requests: they are DOWN, or their deploy has failed
+    FAILING = 1  # it still gets requests, but many of them fail, or some of its servers are out
+    HEALTHY = 2
+
+    @property
+    def is_unhealthy(self) -> bool:
+        """Whether the host is out or failing."""
+        return self is not Condition.HEALTHY
+
+
 class Deploy(NamedTuple):
-    """A hold, and the name of the member that has it."""
+    """A hold, and the name and the condition of the member that has it."""
 
     member: str
     hold: Hold
+    condition: Condition = Condition.HEALTHY
 
     @property
-    def position(self) -> tuple[int, str, str]:
-        """The place of the deploy in the queue. The lowest goes first."""
-        return self.hold.since, self.member, self.hold.id
+    def position(self) -> tuple[Condition, int, str, str]:
+        """The position of the deploy in the queue. The lowest goes first."""
+        return self.condition, self.hold.since, self.member, self.hold.id
 
 
 class Turn(Enum):
@@ -47,9 +64,8 @@ def turn(deploy: Deploy, others: Iterable[Deploy], limit: int) -> tuple[Turn, li
 
     `others` are the holds that compete with it, of which at most `limit` may be in progress at a time.
     """
-    rivals = [other for other in others if other.hold.is_in_progress and other.position != deploy.position]
-    not_started = (Phase.WAITING, Phase.CLAIMING)
-    ahead = [r for r in rivals if r.hold.phase not in not_started or r.position < deploy.position]
+    rivals = [other for other in others if other.hold.is_in_progress and other != deploy]
+    ahead = [r for r in rivals if not r.hold.is_waiting or r.position < deploy.position]
     if len(ahead) >= limit:
         return Turn.TAKEN, sorted(ahead, key=lambda other: other.position)
     later_claims = [r for r in rivals if r.hold.phase is Phase.CLAIMING and r.position > deploy.position]

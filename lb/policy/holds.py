@@ -3,7 +3,9 @@
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from gossip.drain.holds import Hold, Target, holds_in
+from gossip.drain.holds import ROLE_PREFIX, Hold, Target, advertised, holds_in
+from gossip.drain.protocol import out_name
+from gossip.drain.releases import releases_in
 from gossip.drain.targets import listens_at
 from gossip.serf.tags import SERVICE
 from lb.policy.plan import MemberFact, PlanConfig, Registration, Server, ServerKey
@@ -20,13 +22,20 @@ class HeldServers(NamedTuple):
 def covers(
     targets: Iterable[Target], server: Registration | Server, tags: Mapping[str, str], config: PlanConfig
 ) -> bool:
-    """Return whether `targets` include `server`. `tags` are its member's, as if nothing were drained."""
-    is_by_role = SERVICE + server.backend not in tags
-    return any(
-        (is_by_role and target.tag == config.role_tag if target.is_role else target.service == server.backend)
-        and listens_at(target, (server.host, server.port))
-        for target in targets
-    )
+    """Return whether `targets` include `server`. `tags` are those of the server's member."""
+    services = {server.backend, _service_of(server.backend, tags, config)}
+    return any(each.service in services and listens_at(each, (server.host, server.port)) for each in targets)
+
+
+def release_of(backend: str, tags: Mapping[str, str], config: PlanConfig) -> str:
+    """Return the release that a member with `tags` runs in `backend`, or "" if it has no name."""
+    return releases_in(tags).get(_service_of(backend, tags, config), "")
+
+
+def _service_of(backend: str, tags: Mapping[str, str], config: PlanConfig) -> str:
+    """Return the `Target.service` by which a member's deploys refer to its servers in `backend`."""
+    is_service = SERVICE + backend in tags or out_name(SERVICE + backend) in tags
+    return backend if is_service or config.role_tag not in advertised(tags) else ROLE_PREFIX + config.role_tag
 
 
 def holds_by_server(

@@ -1,12 +1,12 @@
-"""The simulator's counterpart of `gossip.agent.holds`: one agent's tags, and the owners of its holds."""
+"""One simulated agent's tags and the deploys connected to it. Runs the real `HoldWatch` on virtual time."""
 
 from __future__ import annotations
 
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from gossip.agent.holds import RESTART_GRACE, WATCH_INTERVAL
-from gossip.drain.holds import holds_in, with_holds
+from gossip.drain.hold_watch import WATCH_INTERVAL, HoldWatch
+from gossip.drain.holds import holds_in, with_abandoned
 from gossip.errors import LocalProtocolError
 from gossip.sim.host import PauseMode
 
@@ -30,8 +30,7 @@ class SimulatedHoldKeeper:
         self.on_phase: Callable[[Phase], None] = lambda _: None  # called when a hold enters a phase
         self._cluster = cluster
         self._log = log
-        self._restored = {hold.id for hold in holds_in(host.tags)}
-        self._grace_ends = cluster.now + RESTART_GRACE
+        self._hold_watch = HoldWatch(holds_in(host.tags), cluster.now)
         self._is_watching = False
         self._watch_soon()
 
@@ -67,10 +66,8 @@ class SimulatedHoldKeeper:
         if self.host.node is not self.node:
             return
         self._is_watching = False
-        self._restored = self._restored - self.owners if self._cluster.now < self._grace_ends else set()
-        holds = holds_in(self.node.tags)
-        remaining = [hold if hold.id in self.owners | self._restored else hold.abandoned() for hold in holds]
-        if remaining != holds and self.responds:
-            with suppress(LocalProtocolError):  # the agent is leaving, and its successor will do this
-                self.set_tags(with_holds(self.node.tags, [hold for hold in remaining if hold is not None]))
+        if self.responds:
+            for hold in self._hold_watch.abandoned(holds_in(self.node.tags), self.owners, self._cluster.now):
+                with suppress(LocalProtocolError):  # the agent is leaving, and its successor will do this
+                    self.set_tags(with_abandoned(self.node.tags, hold))
         self._watch_soon()

@@ -1,19 +1,20 @@
-"""Saves the agent's holds (`gossip.drain.holds`), so that a restart of the agent ends no drain.
+"""Saves the agent's holds and releases (`gossip.drain`), so that a restart of the agent ends no drain.
 
-After a reboot, or a restart of the agent's container, only failed deploys remain: the commands that owned the
-other holds are gone, and the services start afresh.
+After a reboot, or a restart of the agent's container, only the releases and the failed deploys remain: the
+commands that owned the other holds are gone, and the services start afresh.
 """
 
 import json
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from zlib import crc32
 
 from gossip.agent.config.systemd_unit import saved_keyring_path
 from gossip.atomic_file import replace_file
-from gossip.drain.holds import Hold, Phase, holds_in
+from gossip.drain.holds import Hold, Phase, holds_in, with_holds
+from gossip.drain.releases import deploy_tags, release_tags
 
 MAX_BYTES = 4096
 PRIVATE = 0o700
@@ -28,27 +29,40 @@ def holds_path(environ: Mapping[str, str], name: str, address: str) -> Path:
     return directory / f"{crc32(f'{name} {address}'.encode(errors='replace')):08x}.json"
 
 
+def restore_tags(path: Path, tags: Mapping[str, str]) -> dict[str, str]:
+    """Return `tags` with the saved releases, and with the saved holds that still apply."""
+    saved, is_same_boot = _read(path)
+    holds = holds_in(saved)
+    if not is_same_boot:
+        remaining = (hold.abandoned() for hold in holds)
+        holds = [hold for hold in remaining if hold is not None and hold.phase is Phase.FAILED]
+    restored = {**tags, **release_tags(saved)}
+    return with_holds(restored, holds) if holds else restored
+
+
 def read_holds(path: Path) -> list[Hold]:
-    """Return the saved holds that still apply. A missing or damaged file has none."""
+    """Return the saved holds that still apply."""
+    return holds_in(restore_tags(path, {}))
+
+
+def _read(path: Path) -> tuple[dict[str, str], bool]:
+    """Return the saved tags, and whether they are of this boot. A missing or damaged file has no tags."""
     with suppress(OSError, ValueError, LookupError, TypeError, AttributeError, RecursionError):
         if _is_private(path.parent):
             with path.open("rb") as file:
                 saved = json.loads(file.read(MAX_BYTES))
-            holds = holds_in(saved["holds"])
-            if saved["boot"] == _boot():
-                return holds
-            remaining = (hold.abandoned() for hold in holds)
-            return [hold for hold in remaining if hold is not None and hold.phase is Phase.FAILED]
-    return []
+            tags = {tag: value for tag, value in saved["holds"].items() if isinstance(value, str)}
+            return tags, saved["boot"] == _boot()
+    return {}, False
 
 
-def write_holds(path: Path, holds: Iterable[Hold]) -> None:
-    """Save `holds`, or remove the file if there are none.
+def save_tags(path: Path, all_tags: Mapping[str, str]) -> None:
+    """Save the holds and releases among a member's tags, or remove the file if there are none.
 
     Raises:
         OSError: the file cannot be written.
     """
-    tags = {hold.tag: hold.value for hold in holds}
+    tags = deploy_tags(all_tags)
     if not tags:
         path.unlink(missing_ok=True)
         return

@@ -26,6 +26,7 @@ COMMAND_TABLE: CommandTable = {
         "weight": "Show or change this host's share of the traffic",
     },
     "Inspect": {
+        "status": "Show the backends' health and this host's part in them",
         "members": "List the cluster members",
         "top": "Watch the cluster live",
         "info": "Show the agent's state and counters",

@@ -8,7 +8,8 @@ from gossip.cli.go_flags import SerfCommand
 from gossip.cli.help import documented
 from gossip.cli.output import columns, report_progress
 from gossip.cli.rpc_options import agent_options, connected
-from gossip.drain.protocol import BALANCER, in_name
+from gossip.drain.holds import advertised
+from gossip.drain.protocol import BALANCER
 from gossip.errors import ConfigError
 from gossip.serf.tags import SERVICE
 from gossip.service_spec import SERVICE_NAME
@@ -97,7 +98,7 @@ def _services(tags: Mapping[str, str], role_tag: str, requested: str) -> dict[st
     Only the load balancers know the backend of a server with role and port tags. Such a server is listed
     under the `requested` name, or else under the names in its weight tags.
     """
-    tags = {in_name(tag): value for tag, value in tags.items()}
+    tags = advertised(tags)
     services = {t.removeprefix(SERVICE): value.split() for t, value in tags.items() if t.startswith(SERVICE)}
     if tags.get(role_tag, BALANCER) == BALANCER or (services and PORT_TAG not in tags):
         return services
@@ -137,8 +138,8 @@ def _show(tags: Mapping[str, str], services: Mapping[str, Sequence[str]]) -> Non
     """Print the weight that the agent advertises for each instance, and where that weight comes from."""
     overrides = {tag: value for tag, value in tags.items() if tag.startswith(OVERRIDE_PREFIX)}
     rows = [("SERVICE", "INSTANCE", "WEIGHT", "SOURCE")]
-    for name, advertised in sorted(services.items()):
-        endpoints = advertised or [UNKNOWN]  # a drained service may have no container at the moment
+    for name, listed in sorted(services.items()):
+        endpoints = listed or [UNKNOWN]  # a drained service may have no container at the moment
         weights = advertised_weights(tags, name, endpoints)
         overridden = advertised_weights(overrides, name, endpoints)
         sources = dict.fromkeys(weights, "configuration") | dict.fromkeys(overridden, "gossip weight")

@@ -4,12 +4,20 @@ import json
 
 import pytest
 
-from gossip.agent.state.holds_file import holds_path, read_holds, write_holds
-from gossip.drain.holds import Hold, Kind, Phase, Target
+from gossip.agent.state.holds_file import holds_path, restore_tags, save_tags
+from gossip.drain.holds import Hold, Kind, Phase, Target, holds_in, with_holds
 
 DRAIN = Hold("a", Kind.DRAIN, Phase.RUNNING, 1, (Target("web"),))
 WAITING = Hold("b", Kind.DEPLOY, Phase.WAITING, 2, (Target("web"),))
 RUNNING = Hold("c", Kind.DEPLOY, Phase.RUNNING, 3, (Target("api", "81"),))
+
+
+def write_holds(path, holds):
+    save_tags(path, with_holds({}, holds))
+
+
+def read_holds(path):
+    return holds_in(restore_tags(path, {}))
 
 
 @pytest.fixture
@@ -28,6 +36,13 @@ def test_holds_are_read_back_until_they_end(path):
 def test_after_a_reboot_only_a_deploy_whose_command_had_started_remains(path):
     path.write_text(json.dumps(json.loads(path.read_text()) | {"boot": "an earlier boot"}))
     assert read_holds(path) == [RUNNING.in_phase(Phase.FAILED)]
+
+
+def test_releases_and_the_reason_for_a_failure_survive_a_reboot(path):
+    tags = with_holds({"svc.web": "80", "rel.web": "v42"}, [WAITING.failed("the command exited with 1")])
+    save_tags(path, tags | {"other": "tag"})
+    path.write_text(json.dumps(json.loads(path.read_text()) | {"boot": "an earlier boot"}))
+    assert restore_tags(path, {"svc.web": "80"}) == tags
 
 
 @pytest.mark.parametrize(
