@@ -7,7 +7,7 @@ the hosts are repaired or rolled back.
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import NamedTuple
 
@@ -72,6 +72,12 @@ class Backend(NamedTuple):
         others = sum((host.responses for host in self.hosts.values() if host.release != release), Responses())
         return [host for host in self.hosts.values() if _is_taken_out(host, release, others)]
 
+    def stopped_releases(self) -> Iterator[StoppedRelease]:
+        """Yield the releases that have used up the limit."""
+        for release in sorted({host.release for host in self.hosts.values() if host.condition.is_unhealthy}):
+            if len(hosts := self.taken_out_by(release)) >= self.limit:
+                yield StoppedRelease(self.name, release, tuple(host.name for host in hosts))
+
 
 class Snapshot:
     """The members and one reading of the load balancer. `servers` is None if the reading has failed."""
@@ -99,12 +105,8 @@ class Snapshot:
 
     def stopped_releases(self) -> list[StoppedRelease]:
         """Return the releases whose deploys are rejected now."""
-        stopped = []
-        for backend in map(self.backend, self.decisions.config.backends):
-            for release in sorted({h.release for h in backend.hosts.values() if h.condition.is_unhealthy}):
-                if len(hosts := backend.taken_out_by(release)) >= backend.limit:
-                    stopped.append(StoppedRelease(backend.name, release, tuple(host.name for host in hosts)))
-        return stopped
+        backends = map(self.backend, self.decisions.config.backends)
+        return [stopped for backend in backends for stopped in backend.stopped_releases()]
 
     @cached_property
     def _planned(self) -> Mapping[str, Mapping[str, list[Server]]]:
