@@ -52,3 +52,13 @@ purge_settings() {
     rm -f "/etc/gossip/$1"
     rmdir /etc/gossip 2>/dev/null || true
 }
+
+# Deletes the .lb.* files in a directory, except those that its haproxy.cfg names, directly or in a crt-list.
+# HAProxy would not start without those.
+purge_unnamed_files() {
+    own_path="$1/\.lb\.[A-Za-z0-9._/-]*"
+    named=$(grep -os "$own_path" "$1/haproxy.cfg" || true)
+    listed=$(echo "$named" | grep '/\.lb\.crt-lists/' | xargs -r grep -ohs "$own_path" || true)
+    find "$1"/.lb.* ! -type d 2>/dev/null | grep -vxF -e "$named" -e "$listed" | xargs -r -d '\n' rm -f
+    find "$1"/.lb.* -type d -empty -delete 2>/dev/null || true
+}

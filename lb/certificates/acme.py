@@ -16,17 +16,18 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from gossip.errors import ConfigError
 from gossip.safe_read import read_bounded
-from lb.certificates.pem import CertificateError, load_private_key
+from lb.certificates.pem import CertificateError, parse
 
 MAX_KEY_BYTES = 64 * 1024
 MAX_ACCOUNTS = 16
 """Maximum number of account keys that are read for one directory of certificates."""
 
+_PATHS_PER_ACCOUNT = 8
 _REQUIRED_MEMBERS = {"RSA": ("e", "kty", "n"), "EC": ("crv", "kty", "x", "y")}
 """The members of a JSON Web Key (JWK) that its thumbprint covers (RFC 7638, section 3.2)."""
 _CURVES = {"secp256r1": "P-256", "secp384r1": "P-384", "secp521r1": "P-521"}
-_ACCOUNT_KEYS = ("**/private_key.json", "*/*/keys/*.key")
-"""Where certbot and lego keep account keys, below their ``accounts`` directory."""
+_ACCOUNT_KEYS = ("**/private_key.json", "*/*/keys/*.key", "*/*/*.key")
+"""Where certbot, lego 4 and lego 5 keep account keys, below their ``accounts`` directory."""
 
 
 def acme_thumbprint(path: Path) -> str:
@@ -51,7 +52,7 @@ def find_account_thumbprints(certificates_dir: Path) -> tuple[str, ...]:
     """
     keys = (
         (path, path.relative_to(accounts).parts[0])
-        for accounts in account_directories(certificates_dir)
+        for accounts in _account_directories(certificates_dir)
         for pattern in _ACCOUNT_KEYS
         for path in accounts.glob(pattern)
     )
@@ -65,7 +66,16 @@ def find_account_thumbprints(certificates_dir: Path) -> tuple[str, ...]:
     return tuple(dict.fromkeys(thumbprint for _, thumbprint in sorted(production or staging)))
 
 
-def account_directories(certificates_dir: Path) -> list[Path]:
+def account_paths(certificates_dir: Path) -> list[Path]:
+    """Return the paths whose change can change the result of `find_account_thumbprints`."""
+    paths = _account_directories(certificates_dir)
+    for accounts in tuple(paths):
+        with suppress(OSError):
+            paths += islice(accounts.rglob("*"), MAX_ACCOUNTS * _PATHS_PER_ACCOUNT)
+    return paths
+
+
+def _account_directories(certificates_dir: Path) -> list[Path]:
     """Return where certbot or lego would keep the accounts that belong to `certificates_dir`."""
     directory = certificates_dir.absolute()
     parents = (p.parent for p in (directory, directory.parent) if p.name in {"live", "certificates"})
@@ -82,7 +92,7 @@ def _thumbprint(jwk: Mapping[str, object]) -> str:
 
 def _pem_to_jwk(content: bytes) -> dict[str, str]:
     """Return the public members of the PEM key in `content`, or no members if its type is not supported."""
-    key = load_private_key(content).public_key()
+    key = next((each.public_key() for each in parse(content).keys), None)
     if isinstance(key, rsa.RSAPublicKey):
         numbers = key.public_numbers()
         return {"kty": "RSA", "n": _integer(numbers.n), "e": _integer(numbers.e)}

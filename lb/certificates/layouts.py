@@ -1,86 +1,73 @@
-"""Finds the certificate files in a directory. All functions block.
+"""Lists the files that may hold certificates and keys, in a directory and its subdirectories.
 
-These layouts are understood, and they may be mixed:
-
-- certbot: ``NAME/fullchain.pem`` with ``NAME/privkey.pem``, in ``live``.
-- lego: ``NAME.crt`` with ``NAME.key``, in ``certificates``.
-- Combined files: ``NAME.pem`` or ``NAME.crt``, with the chain and the key.
-
-Names that begin with a dot are ignored, as in HAProxy.
+Names that begin with a dot are ignored, as in HAProxy. All functions block.
 """
 
 import os
 from pathlib import Path
 
-Source = tuple[Path, ...]
-"""The files of one certificate: a combined file, or a chain file and a key file."""
+from msgspec import Struct
 
-_CERTBOT_FILES = ("fullchain.pem", "privkey.pem")
+from gossip.errors import os_reason
+
+MAX_ENTRIES = 5000
+"""Maximum number of files and directories that are listed. certbot has six for each certificate."""
+SUFFIXES = (".pem", ".crt", ".cer", ".cert", ".der", ".key", ".rsa", ".ecdsa", ".ca-bundle", ".chain")
+"""Only these files are read, so that a certificate can be put aside as NAME.pem.bak."""
+_ARCHIVES = ("archive", "backup", "old")
 _SUBDIRECTORIES = {"live": "live", "renewal": "live", "certificates": "certificates"}
 """Maps an entry that identifies the top directory of certbot or lego to the directory of the certificates."""
 
 
-def find_sources(directory: Path) -> list[Source]:
-    """Return the certificates in `directory`, sorted by name. A missing directory has none.
+class Listing(Struct, frozen=True):
+    """The entries below one directory, in the order of their names."""
 
-    Raises:
-        OSError: the directory cannot be listed.
-    """
-    directory, names = _certificates_directory(directory)
-    if names.issuperset(_CERTBOT_FILES):
-        return [_certbot_source(directory)]
-    sources: list[Source] = []
-    for name in sorted(names):
-        path = directory / name
-        if _is_certbot_directory(path):
-            sources.append(_certbot_source(path))
-        elif name.endswith((".pem", ".crt")) and not name.endswith(".issuer.crt"):
-            key = path.with_suffix(".key")
-            sources.append((path, key) if key.name in names else (path,))
-    return sources
+    files: list[Path] = []  # to be read
+    directories: list[Path] = []  # a new entry in one of these can change the listing
+    problems: dict[Path, str] = {}
+    notes: dict[Path, str] = {}  # why an entry is not read
 
 
-def searched_directories(directory: Path) -> list[Path]:
-    """Return the directories in which a new entry can change what `find_sources` returns.
+def list_files(top: Path) -> Listing:
+    """Return the entries of the directory `top` and of its subdirectories."""
+    listing = Listing()
+    entries = _list(top, listing)
+    names = {entry.name for entry in entries}
+    inner = next((top / name for marker, name in _SUBDIRECTORIES.items() if marker in names), None)
+    if inner is not None:
+        listing.notes.update({entry: f"only {inner} is searched" for entry in entries if entry != inner})
+        entries = _list(inner, listing)
+    for entry in entries:
+        if not os.path.isdir(entry):  # noqa: PTH112 - never raises
+            _add_file(entry, listing)
+        elif entry.name in _ARCHIVES:
+            listing.notes[entry] = "a directory with this name is not searched"
+        else:
+            for path in _list(entry, listing):
+                _add_file(path, listing)
+        if len(listing.files) + len(listing.directories) + len(listing.notes) > MAX_ENTRIES:
+            listing.problems[top] = f"there are more than {MAX_ENTRIES} files; some are ignored"
+            break
+    return listing
 
-    Raises:
-        OSError: the directory cannot be listed.
-    """
-    inner, names = _certificates_directory(directory)
-    return [directory, inner, *filter(os.path.isdir, (inner / name for name in names))]
 
-
-def file_stamp(path: Path) -> tuple[int, ...]:
-    """Return a value that changes with the content or the permissions of `path`, following symbolic links."""
+def _list(directory: Path, listing: Listing) -> list[Path]:
+    listing.directories.append(directory)
     try:
-        status = path.stat()
-    except (OSError, ValueError):
-        return ()
-    return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
-
-
-def _certificates_directory(directory: Path) -> tuple[Path, set[str]]:
-    """Return the directory that has the certificates, which may be a subdirectory, and its entries."""
-    names = _list(directory)
-    for marker, subdirectory in _SUBDIRECTORIES.items():
-        if marker in names:
-            return directory / subdirectory, _list(directory / subdirectory)
-    return directory, names
-
-
-def _list(directory: Path) -> set[str]:
-    try:
-        return {path.name for path in directory.iterdir() if not path.name.startswith(".")}
+        return sorted(path for path in directory.iterdir() if not path.name.startswith("."))[
+            : MAX_ENTRIES + 1
+        ]
     except FileNotFoundError:
-        return set()
+        listing.notes[directory] = "the directory does not exist"  # ACME clients create it with an order
+    except OSError as error:
+        listing.problems[directory] = f"cannot read the directory: {os_reason(error)}"
+    return []
 
 
-def _certbot_source(directory: Path) -> Source:
-    return tuple(directory / name for name in _CERTBOT_FILES)
-
-
-def _is_certbot_directory(path: Path) -> bool:
-    try:
-        return not _list(path).isdisjoint(_CERTBOT_FILES)
-    except OSError:
-        return os.path.isdir(path)  # noqa: PTH112 - never raises; reading the files reports the error
+def _add_file(path: Path, listing: Listing) -> None:
+    if os.path.isdir(path):  # noqa: PTH112 - never raises
+        listing.notes[path] = "only one level of subdirectories is searched"
+    elif path.name.lower().endswith(SUFFIXES):
+        listing.files.append(path)
+    else:
+        listing.notes[path] = "the name does not end in a suffix such as .pem, .crt, .cer or .key"

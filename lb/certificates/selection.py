@@ -1,28 +1,50 @@
-"""Decides which certificates are served, and in which order. This module does no I/O.
+"""Decides which certificate is served for which name. This module does no I/O.
 
-If several certificates have the same name and key type, HAProxy serves the first. So valid certificates come
-first, and among them the certificate that expires last. A certificate that would never be served is left out.
+For each name, the best of the certificates that cover it is served, one for each key type:
 
-A certificate that has expired, or is not valid yet, is served only if there is no valid certificate for one
-of its names. Clients then report the real cause instead of a wrong name.
+1. A valid certificate is better than one that has expired or is not valid yet.
+2. Then the certificate that more clients trust is better (`Trust`).
+3. Then a certificate that still has a file is better than a kept one.
+4. Then the certificate that expires last is better.
+
+A certificate that loses by rule 1 or 2 is not served for that name, even if its key type is different or its
+name is more exact. The crt-list tells HAProxy the result, so the order of the list does not matter.
+
+A served certificate is *kept* when its file is damaged, replaced or gone. It stays a candidate for each name
+until a certificate that is as good replaces it, until it expires, or until the operator retires the name.
 """
 
-from collections.abc import Iterable
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Sequence
 from datetime import UTC, datetime
+from enum import IntEnum
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import replace
+
+
+class Trust(IntEnum):
+    """How likely it is that clients accept a certificate's issuer. A higher value is better."""
+
+    SELF_SIGNED = 0
+    STAGING = 1  # from Let's Encrypt's test server
+    NO_ISSUER = 2  # signed by a CA whose certificate is not in the chain
+    CHAINED = 3
 
 
 class Certificate(Struct, frozen=True, kw_only=True):
     """A certificate that HAProxy can load from `path`. Times are seconds since 1970."""
 
     path: Path  # the combined PEM file, whose content never changes
-    names: tuple[str, ...]  # in lower case
+    names: tuple[str, ...]  # in lower case; after `select`, only the names for which it is served
     not_after: float
     not_before: float = 0.0
     key_type: str = ""
+    trust: Trust = Trust.CHAINED
     source: str = ""  # the file from which the certificate was read
+    is_kept: bool = False  # no file has the certificate any more
+    exceptions: tuple[str, ...] = ()  # hosts under its wildcards that have a better certificate
 
     def is_valid_at(self, now: float) -> bool:
         """Return whether `now` is within the validity period."""
@@ -31,51 +53,111 @@ class Certificate(Struct, frozen=True, kw_only=True):
     def covers(self, host: str) -> bool:
         """Return whether the certificate is for `host`. A wildcard stands for exactly one label."""
         host = host.lower().removesuffix(".")
-        label, _, parent = host.partition(".")
-        return host in self.names or (bool(label) and f"*.{parent}" in self.names)
+        return host in self.names or _wildcard_for(host) in self.names
 
 
 class CertificateSet(Struct, frozen=True):
-    """The certificates to serve, in the order for HAProxy, and one sentence for each problem."""
+    """The certificates to serve. Clients that send no name get the first."""
 
     certificates: tuple[Certificate, ...] = ()
-    problems: tuple[str, ...] = ()
+    problems: tuple[str, ...] = ()  # one sentence for each
+    unused: tuple[tuple[str, str], ...] = ()  # each other file that is not served, and the reason
 
     def covers(self, host: str) -> bool:
         """Return whether a certificate is for `host`. Only the same wildcard covers ``*.example.com``."""
         return any(certificate.covers(host) for certificate in self.certificates)
 
 
-def should_replace(previous: Certificate, new: Certificate, now: float) -> bool:
-    """Return whether `new` replaces `previous`, which came from the same file."""
-    return new.is_valid_at(now) or not previous.is_valid_at(now)
+def keep(
+    previous: Iterable[Certificate], found: Sequence[Certificate], retired: Collection[str], now: float
+) -> list[Certificate]:
+    """Return the `previous` certificates that are not among `found`, with the names that still need them."""
+    paths, by_name = {certificate.path for certificate in found}, _by_name(found)
+    kept = []
+    for old in previous:
+        if old.path in paths or old.not_after < now:
+            continue
+        names = tuple(
+            name
+            for name in old.names
+            if name not in retired and not any(_replaces(new, old, now) for new in _covering(by_name, name))
+        )
+        if names:
+            kept.append(replace(old, names=names, is_kept=True))
+    return kept
 
 
 def select(candidates: Iterable[Certificate], now: float) -> tuple[Certificate, ...]:
-    """Return the certificates to serve, in the order in which HAProxy must load them."""
-    selected: list[Certificate] = []
-    taken: set[tuple[str, str]] = set()
-    for candidate in sorted(candidates, key=lambda c: (not c.is_valid_at(now), -c.not_after, c.source)):
-        names = {(name, candidate.key_type) for name in candidate.names}
-        # HAProxy prefers an exact name to a wildcard, even if the certificate with that name has expired.
-        is_needed = candidate.is_valid_at(now) or not all(
-            any(other.covers(name) for other in selected) for name in candidate.names
+    """Return the certificates to serve, each with the names for which it is the best."""
+    ranked = sorted(candidates, key=lambda each: (each.is_kept, -each.not_after, each.source))
+    by_name = _by_name(ranked)
+    names, exceptions = defaultdict(set), defaultdict(list)
+    for name, exact in by_name.items():
+        best = max(_quality(each, now) for each in _covering(by_name, name))
+        winners: dict[str, Certificate] = {}
+        for each in exact:
+            if _quality(each, now) == best:
+                winners.setdefault(each.key_type, each)
+        for winner in winners.values():
+            names[winner.path].add(name)
+        # HAProxy prefers an ECDSA wildcard to an RSA certificate with the exact name.
+        for wildcard in by_name.get(_wildcard_for(name), ()):
+            if _quality(wildcard, now) < best and winners:
+                exceptions[wildcard.path].append(name)
+    served = (
+        replace(
+            each,
+            names=tuple(name for name in each.names if name in names[each.path]),
+            exceptions=tuple(sorted(name for name in exceptions[each.path] if name[0] != "*")),
         )
-        if is_needed and not names <= taken:
-            selected.append(candidate)
-            taken |= names
-    return tuple(selected)
+        for each in ranked
+        if names[each.path]
+    )
+    # The order has no dates in it, so a renewal does not change the certificate for clients without SNI.
+    return tuple(sorted(served, key=lambda each: (not each.is_valid_at(now), -each.trust, each.source)))
 
 
-def date_problem(certificate: Certificate, now: float) -> str | None:
-    """Return why `certificate` is not valid at `now`, or None if it is valid."""
+def defect(certificate: Certificate, now: float) -> str | None:
+    """Return why clients may reject `certificate` at `now`, or None."""
     if now > certificate.not_after:
         return f"the certificate expired on {format_time(certificate.not_after)}"
     if now < certificate.not_before:
         return f"the certificate is not valid before {format_time(certificate.not_before)}"
-    return None
+    return {
+        Trust.SELF_SIGNED: "the certificate is self-signed",
+        Trust.STAGING: "the certificate is from a staging server, which browsers do not trust",
+        Trust.NO_ISSUER: "the intermediate certificate is missing: put it into the same directory",
+    }.get(certificate.trust)
 
 
 def format_time(seconds: float) -> str:
     """Format seconds since 1970 for a message."""
     return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M UTC")
+
+
+def _quality(certificate: Certificate, now: float) -> tuple[bool, Trust]:
+    return certificate.is_valid_at(now), certificate.trust
+
+
+def _replaces(new: Certificate, old: Certificate, now: float) -> bool:
+    """Return whether `new` makes `old` unnecessary for the names that both cover."""
+    is_successor = new.key_type == old.key_type or new.source == old.source
+    return is_successor and _quality(new, now) >= _quality(old, now)
+
+
+def _wildcard_for(host: str) -> str:
+    """Return the wildcard that covers `host`, or "" if there is none."""
+    label, _, parent = host.partition(".")
+    return f"*.{parent}" if label else ""
+
+
+def _by_name(certificates: Iterable[Certificate]) -> dict[str, list[Certificate]]:
+    by_name: dict[str, list[Certificate]] = {}
+    for certificate in certificates:
+        for name in certificate.names:
+            by_name.setdefault(name, []).append(certificate)
+    return by_name
+
+
+def _covering(by_name: dict[str, list[Certificate]], name: str) -> list[Certificate]:
+    return by_name.get(name, []) + by_name.get(_wildcard_for(name), [])

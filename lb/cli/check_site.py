@@ -49,13 +49,17 @@ def try_health_checks(
 
 
 def check_certificates(config: LbConfig, files: "HttpsFiles") -> Iterator[CheckResult]:
-    """Report the certificates, the routed hosts without a certificate, and the ACME account."""
+    """Report each file, the routed hosts without a certificate, and the ACME account."""
     found, directory = files.certificates, config.https.certificates
+    notes = (
+        *(one_line(f"{each.source}: {', '.join(each.names)}") for each in found.certificates),
+        *(one_line(f"not used: {file}: {reason}") for file, reason in found.unused),
+    )
     if found.certificates:
-        notes = tuple(one_line(f"{each.source}: {', '.join(each.names)}") for each in found.certificates)
         yield CheckResult(f"certificates are served from {directory}", notes=notes)
     else:
-        yield CheckResult(f"{directory} has no certificate yet, so only HTTP is served", is_warning=True)
+        what = f"{directory} has no certificate yet, so only HTTP is served"
+        yield CheckResult(what, notes=notes, is_warning=True)
     for problem in (*found.problems, *filter(None, [files.account_warning])):
         yield CheckResult(one_line(problem), is_warning=True)
     hosts = sorted({route.partition("/")[0] for route in config.routes} - {ALL})

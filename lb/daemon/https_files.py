@@ -7,17 +7,23 @@ content, so a renewed certificate changes haproxy.cfg, and the applier reloads H
 
 import hashlib
 import logging
+import math
 import os
+import re
 from collections.abc import Callable
 from pathlib import Path
 
 import trio
+from msgspec.structs import replace
 
 from gossip.atomic_file import replace_file
 from gossip.errors import ConfigError, os_reason
-from lb.certificates.acme import account_directories, acme_thumbprint, find_account_thumbprints
-from lb.certificates.store import CertificateSet, CertificateStore
-from lb.file_watch import FileWatch
+from gossip.safe_read import read_bounded
+from lb.certificates.acme import account_paths, acme_thumbprint, find_account_thumbprints
+from lb.certificates.copies import Copies
+from lb.certificates.crt_list import format_crt_list, parse_crt_list
+from lb.certificates.store import Certificate, CertificateSet, CertificateStore
+from lb.file_watch import WatchedFiles, stamps_of
 from lb.haproxy.render.https import Https, HttpsSettings
 
 log = logging.getLogger("lb")
@@ -27,65 +33,101 @@ CRT_LISTS_NAME = ".lb.crt-lists"
 MAX_CRT_LISTS = 200
 """How many crt-lists are kept. A configuration in the history may still name an older list."""
 POLL_INTERVAL = 0.5
-"""Seconds between two attempts while an ACME account is expected, or the crt-list cannot be written."""
-ACCOUNT_INTERVAL = 30.0
-"""Seconds between two readings of a known ACME account."""
+"""Seconds between two polls while the account's files change, and between two attempts after an error."""
+MAX_CRT_LIST_BYTES = 32 * 1024 * 1024
+_CRT_LIST = re.compile(rb"/%s/([0-9a-f]{32})\b" % re.escape(CRT_LISTS_NAME).encode())
 
 
 class HttpsFiles:
     """The certificates and the ACME account that `settings` name. The copies are kept in `directory`.
 
-    The constructor blocks.
+    The certificates that were served before are read from `previous_directory`, by default from
+    `directory`. The constructor blocks.
 
     Raises:
         ConfigError: `acme_account` cannot be read, or the crt-list cannot be written.
     """
 
-    def __init__(self, settings: HttpsSettings, directory: Path) -> None:
+    def __init__(
+        self, settings: HttpsSettings, directory: Path, previous_directory: Path | None = None
+    ) -> None:
         self.settings = settings
         self._lists = directory / CRT_LISTS_NAME
-        self._store = CertificateStore(Path(settings.certificates), directory / CERTIFICATES_NAME)
-        self.certificates = self._store.scan()
+        self._copies = Copies(directory / CERTIFICATES_NAME)
+        previous = (previous_directory or directory) / CERTIFICATES_NAME
+        self._store = CertificateStore(
+            Path(settings.certificates), self._copies.directory, settings.retired_hosts, previous
+        )
+        self.certificates = self._store.scan(save=False)  # HAProxy may still reject the settings
+        self._listed: tuple[str, tuple[Certificate, ...]] = "", ()  # the name and content of one crt-list
         self.account_warning = ""
-        self.current = self._read()
-        self._refreshed = trio.CancelScope()  # the wait after a refresh, which new certificates cancel
+        self.current = self._https(self._thumbprint())
+        self._changed = trio.Event()  # the certificates or the account
+
+    def served_by(self, config: bytes | None) -> CertificateSet:
+        """Return the certificates of an HAProxy that runs `config`, with the problems of the source files.
+
+        They differ from `certificates` while an update is pending, frozen or rolled back.
+        """
+        match = _CRT_LIST.search(config or b"")
+        name = match[1].decode() if match else ""
+        if name != self._listed[0]:
+            self._listed = name, self._read_list(self._lists / name)
+        return replace(self.certificates, certificates=self._listed[1])
+
+    def _read_list(self, path: Path) -> tuple[Certificate, ...]:
+        try:
+            entries = parse_crt_list(read_bounded(path, "the crt-list", MAX_CRT_LIST_BYTES))
+        except ConfigError:
+            return ()
+        known = {certificate.path: certificate for certificate in self.certificates.certificates}
+        for unknown in entries.keys() - known.keys():
+            if pair := self._copies.load(unknown.name):
+                known[unknown] = self._copies.describe(pair)
+        return tuple(
+            replace(known[each], names=names or known[each].names)
+            for each, names in entries.items()
+            if each in known
+        )
 
     async def watch(self, on_change: Callable[[], None]) -> None:
         """Follow the files until cancelled, and call `on_change` whenever `current` has changed."""
-        with FileWatch() as watch:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._store.watch, self._note_certificates)
-                logged = ""
-                while True:
-                    self._refreshed = trio.CancelScope()
-                    error = await self._refresh(on_change)
-                    problem = error or self.account_warning
-                    if problem and problem != logged:
-                        log.warning("certificate problem", extra={"reason": problem})
-                    logged = problem
-                    with self._refreshed:
-                        await self._wait_for_refresh(watch, has_failed=bool(error))
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._store.watch, self._note_certificates)
+            nursery.start_soon(self._watch_account)
+            logged = ""
+            while True:
+                self._changed = trio.Event()
+                error = await self._refresh(on_change)
+                problem = error or self.account_warning
+                if problem and problem != logged:
+                    log.warning("certificate problem", extra={"reason": problem})
+                logged = problem
+                with trio.move_on_after(POLL_INTERVAL if error else math.inf):
+                    await self._changed.wait()
 
-    async def _wait_for_refresh(self, watch: FileWatch, *, has_failed: bool) -> None:
-        """Wait until the account should be read again. A site without ACME never gets an account."""
-        if has_failed or self.current.thumbprint:
-            await trio.sleep(POLL_INTERVAL if has_failed else ACCOUNT_INTERVAL)
-            return
-        directories = account_directories(Path(self.settings.certificates))
-        await trio.to_thread.run_sync(watch.follow, directories)
-        await trio.sleep(POLL_INTERVAL)
-        if not await trio.to_thread.run_sync(any, map(os.path.exists, directories)):
-            await watch.wait()
+    async def _watch_account(self) -> None:
+        with WatchedFiles(self._account_paths, stamps_of, POLL_INTERVAL) as files:
+            stamps = None
+            while True:
+                stamps = await files.settled_change(stamps)
+                self._changed.set()
+
+    def _account_paths(self) -> list[Path]:
+        if self.settings.acme_account:
+            return [Path(self.settings.acme_account)]
+        return account_paths(Path(self.settings.certificates))
 
     def _note_certificates(self, certificates: CertificateSet) -> None:
         self.certificates = certificates
-        self._refreshed.cancel()
+        self._changed.set()
 
     async def _refresh(self, on_change: Callable[[], None]) -> str:
         """Update `current`, and return an error message or ""."""
         error = ""
         try:
-            thumbprint = await trio.to_thread.run_sync(self._thumbprint)
+            # An account that has disappeared may be back in a moment, and answering for it does no harm.
+            thumbprint = await trio.to_thread.run_sync(self._thumbprint) or self.current.thumbprint
         except ConfigError as unreadable:  # renewed certificates must be served nevertheless
             thumbprint, error = self.current.thumbprint, str(unreadable)
         try:
@@ -97,12 +139,9 @@ class HttpsFiles:
             on_change()
         return error
 
-    def _read(self) -> Https:
-        return self._https(self._thumbprint())
-
     def _https(self, thumbprint: str) -> Https:
         certificates = self.certificates.certificates
-        content = b"".join(bytes(certificate.path) + b"\n" for certificate in certificates)
+        content = format_crt_list(certificates)
         path = self._lists / hashlib.sha256(content).hexdigest()[:32]
         names = tuple(name for certificate in certificates for name in certificate.names)
         https = Https(self.settings, str(path), names, thumbprint)

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.asymmetric.types import CertificateIssuerPrivateKeyTypes
 
 DAY = 86400
@@ -86,10 +86,16 @@ def issue(
     """
     key = key or ec.generate_private_key(ec.SECP256R1())
     extensions = [x509.SubjectAlternativeName(map(_general_name, names))] if names else []
+    is_traditional = isinstance(key, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey)
+    form = (
+        serialization.PrivateFormat.TraditionalOpenSSL
+        if is_traditional
+        else serialization.PrivateFormat.PKCS8
+    )
     return Issued(
         _sign("test certificate", key, issuer, days, extensions).public_bytes(_PEM),
         issuer.chain if issuer else b"",
-        key.private_bytes(_PEM, serialization.PrivateFormat.TraditionalOpenSSL, serialization.NoEncryption()),
+        key.private_bytes(_PEM, form, serialization.NoEncryption()),
     )
 
 

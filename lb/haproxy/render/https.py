@@ -100,7 +100,7 @@ class Https(Struct, frozen=True):
         return tuple(f"{address} {options}" for address in self.settings.listen)
 
     def rules(self) -> Iterator[str]:
-        """Yield the lines for ACME challenges, HSTS and the redirect to HTTPS. They follow `forwarding_rules`."""
+        """Yield the lines for ACME challenges, HSTS and the redirect. They follow `forwarding_rules`."""
         if self.thumbprint:
             # The response repeats the token, so the pattern allows only the characters of a real token.
             yield (

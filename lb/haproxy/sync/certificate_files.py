@@ -10,21 +10,19 @@ if it started after their last change.
 
 import logging
 import os
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from hashlib import sha256
 from itertools import islice
 from pathlib import Path
 
-import msgspec
 import trio
 from msgspec import Struct
 
 from gossip.errors import ConfigError
 from gossip.safe_read import read_bounded
-from lb.certificates.layouts import file_stamp
 from lb.certificates.pem import is_truncated
-from lb.file_watch import FileWatch
+from lb.file_watch import Stamps, WatchedFiles, stamps_of
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.runtime import WorkerIdentity
 from lb.haproxy.config.certificate_paths import (
@@ -35,10 +33,10 @@ from lb.haproxy.config.certificate_paths import (
 )
 from lb.haproxy.config.includes import FileSet, IncludedFile, read_file_set
 from lb.haproxy.files.config_file import ConfigFile
-from lb.haproxy.files.directory import SwapError
 from lb.haproxy.process.inspection import environment, files_read_by, working_directory
 from lb.haproxy.sync.worker_record import START_MARGIN, started_after_change
-from lb.state_files import DamagedError, decode
+from lb.state_files.directory import SwapError
+from lb.state_files.state_file import StateFile
 
 log = logging.getLogger("lb")
 
@@ -54,8 +52,6 @@ MAX_WATCHED_PATHS = 10 * MAX_WATCHED_FILES
 """The same limit, including the names of keys and bundles that HAProxy would load if they existed."""
 _NOT_CERTIFICATES = (".ocsp", ".issuer", ".sctl")
 """Suffixes of files in a directory that change without a renewal, or only together with a certificate."""
-
-Stamps = dict[Path, tuple[int, ...]]
 
 
 class _Loaded(Struct, frozen=True):
@@ -73,6 +69,7 @@ class CertificateFiles:
         self._haproxy = haproxy
         self._references: tuple[CertificateReference, ...] = ()  # of the desired configuration
         self._settled: Stamps = {}  # the last result on which two polls agreed
+        self._stored = StateFile(file.files, DIGEST_NAME, _Loaded)
         self._loaded: _Loaded | None = None
         self._watching = trio.CancelScope()  # cancelled when the references change
 
@@ -82,19 +79,13 @@ class CertificateFiles:
             with trio.CancelScope() as self._watching:
                 if not self._references:
                     await trio.sleep_forever()
-                with FileWatch() as watch:
-                    await self._follow_changes(watch, on_change)
+                with WatchedFiles(self._paths, _stamps, POLL_INTERVAL) as files:
+                    while True:
+                        self._settled = await files.settled_change(self._settled)
+                        on_change()
 
-    async def _follow_changes(self, watch: FileWatch, on_change: Callable[[], None]) -> None:
-        seen: Stamps | None = None
-        while True:
-            before, seen = seen, await trio.to_thread.run_sync(_watched_stamps, self._references, watch)
-            if seen == before and seen != self._settled:
-                self._settled = seen
-                on_change()
-            await trio.sleep(POLL_INTERVAL)
-            if seen == before:
-                await watch.wait()
+    def _paths(self) -> list[Path]:
+        return _all_paths(self._references)
 
     async def follow(self, content: bytes) -> None:
         """Watch the files that the configuration `content` names from now on."""
@@ -108,7 +99,7 @@ class CertificateFiles:
         """Return the digest of the files if `worker` has not loaded them and they are no longer written."""
         if not self._references:
             return None
-        stamps = await trio.to_thread.run_sync(_stamps, self._references)
+        stamps = await trio.to_thread.run_sync(lambda: _stamps(self._paths()))
         if stamps != self._settled:
             return None  # `watch` reports when the files have settled
         digest = await trio.to_thread.run_sync(_digest, stamps)
@@ -125,7 +116,7 @@ class CertificateFiles:
 
         This method blocks.
         """
-        for path in _stamps(self._references):
+        for path in _stamps(self._paths()):
             # HAProxy accepts a file whose chain is cut off, and clients would then reject the certificate.
             if is_truncated(_read(path) or b""):
                 return f"{path} is incomplete"
@@ -138,22 +129,24 @@ class CertificateFiles:
     async def digest(self, content: bytes) -> str | None:
         """Return the digest of the files that the configuration `content` names, or None if it names none."""
         references = await trio.to_thread.run_sync(self._find_references, content)
-        return await trio.to_thread.run_sync(lambda: _digest(_stamps(references))) if references else None
+        return (
+            await trio.to_thread.run_sync(lambda: _digest(_stamps(_all_paths(references))))
+            if references
+            else None
+        )
 
     async def record(self, worker: WorkerIdentity, digest: str) -> None:
         """Store that `worker` has loaded the files with `digest`."""
         self._loaded = _Loaded(worker, digest)
         try:
-            await trio.to_thread.run_sync(
-                self._file.write_sibling, DIGEST_NAME, msgspec.json.encode(self._loaded)
-            )
+            await trio.to_thread.run_sync(self._stored.save, self._loaded)
         except SwapError as error:
             log.warning("cannot record the loaded certificates", extra={"reason": str(error)})
 
     def _read_loaded(self) -> _Loaded | None:
         try:
-            return decode(self._file.read_sibling(DIGEST_NAME) or b"", _Loaded)
-        except (SwapError, DamagedError):
+            return self._stored.load()
+        except SwapError:
             return None  # costs at most one reload
 
     async def _started_after_change(self, worker: WorkerIdentity, paths: Iterable[Path]) -> bool:
@@ -181,16 +174,13 @@ class CertificateFiles:
         )
 
 
-def _watched_stamps(references: Collection[CertificateReference], watch: FileWatch) -> Stamps:
-    """Return `_stamps`, and make `watch` follow these paths and those that may appear."""
-    watch.follow(islice((path for each in references for path in _paths(each)), MAX_WATCHED_PATHS))
-    return _stamps(references)
+def _all_paths(references: Iterable[CertificateReference]) -> list[Path]:
+    """Return each file and directory that HAProxy reads for `references`, if it exists."""
+    return list(islice((path for each in references for path in _paths(each)), MAX_WATCHED_PATHS))
 
 
-def _stamps(references: Iterable[CertificateReference]) -> Stamps:
-    """Return the stamp of each existing file and directory that HAProxy reads for `references`."""
-    stamped = ((path, file_stamp(path)) for reference in references for path in _paths(reference))
-    return dict(islice(((path, stamp) for path, stamp in stamped if stamp), MAX_WATCHED_FILES))
+def _stamps(paths: Iterable[Path]) -> Stamps:
+    return dict(islice(stamps_of(paths).items(), MAX_WATCHED_FILES))
 
 
 def _paths(reference: CertificateReference) -> Iterator[Path]:

@@ -49,9 +49,11 @@ def test_accounts_of_certbot_and_lego_are_found_newest_first(tmp_path, below):
     assert find_account_thumbprints(tmp_path / below) == ()
     certbot = write(tmp_path / "accounts/ca/directory/1/private_key.json", b'{"kty":"RSA","n":"a","e":"b"}')
     lego = write(tmp_path / "accounts/ca/a@example.com/keys/a@example.com.key", issue().key)
+    lego_5 = write(tmp_path / "accounts/ca/b@example.com/b@example.com.key", issue().key)
     write(tmp_path / "accounts/ca/directory/2/private_key.json", b"damaged")
     os.utime(certbot, (0, 0))
-    assert find_account_thumbprints(tmp_path / below) == (acme_thumbprint(lego), acme_thumbprint(certbot))
+    os.utime(lego, (1, 1))
+    assert find_account_thumbprints(tmp_path / below) == tuple(map(acme_thumbprint, (lego_5, lego, certbot)))
 
 
 def test_staging_account_is_found_only_if_there_is_no_other_account(tmp_path):

@@ -1,19 +1,18 @@
 """Real HAProxy serves renewed certificate files without a signal, and never loads bad files."""
 
-import ssl
 from contextlib import asynccontextmanager
 
 import pytest
 import trio
 
-from lb.certificates.store import CertificateStore
+from lb.file_watch import stamps_of
 from lb.haproxy.sync import certificate_files
-from lb.haproxy.sync.applier import DesiredConfig
+from lb.haproxy.sync.applier import ConfigApplier, DesiredConfig
 from tests.integration.lb.log_events import messages, reasons
 from tests.integration.lb.run_harness import balancing
 from tests.integration.lb.sync.applier_harness import applying
 from tests.integration.lb.user_config_harness import FLAGS, OWN
-from tests.support.certificates import Issued, issue
+from tests.support.certificates import Issued, client_context, issue
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 
@@ -29,8 +28,7 @@ def quick_polls(monkeypatch):
 
 
 async def served(site: HAProxySite) -> bytes:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context = client_context()
     connection = await trio.open_tcp_stream(HOST, site.port)
     async with trio.SSLStream(connection, context, server_hostname=NAME, https_compatible=True) as stream:
         await stream.do_handshake()
@@ -47,8 +45,16 @@ async def serves(site: HAProxySite, issued: Issued) -> None:
 
 
 async def reloads(site: HAProxySite) -> int:
-    await trio.sleep(10 * POLL_INTERVAL)  # time for a reload that must not happen
     return (await site.haproxy.master.wait_until_reachable(trio.current_time() + 20)).reloads
+
+
+async def until_files_are_compared(applier: ConfigApplier) -> None:
+    """Wait for a round that has seen the current files, and would have reloaded HAProxy for them."""
+    files = applier._target.certificates
+    await eventually_async(lambda: files._settled == stamps_of(files._paths()))
+    for _ in range(2):  # the first round may have begun earlier
+        applier.check_now()
+        await applier.wait_for_round()
 
 
 def with_tls(site: HAProxySite, options: str) -> bytes:
@@ -61,10 +67,11 @@ async def applied(site: HAProxySite, content: bytes):
     async with applying(site) as applier:
         applier.want(DesiredConfig(content, "start"))
         await applier.wait_for_round()
+        await until_files_are_compared(applier)
         yield applier
 
 
-@pytest.mark.parametrize("option", ["crt site/a.pem", "crt site", "crt-list list"])
+@pytest.mark.parametrize("option", ["crt site", "crt-list list"])
 async def test_renewal_in_a_user_managed_file_is_served(site: HAProxySite, option: str) -> None:
     (site.directory / "site").mkdir()
     (site.directory / "list").write_text(f"# comment\nsite/a.pem [alpn h2] {NAME}\n")
@@ -80,7 +87,6 @@ async def test_renewal_in_a_user_managed_file_is_served(site: HAProxySite, optio
     async with web_servers("a") as ports, balancing(site, **FLAGS) as scene:
         await scene.join_server("a", ports["a"])
         await scene.runs("a")
-        await reloads(site)
         await serves(site, install(issue(NAME)))
 
 
@@ -101,6 +107,7 @@ async def test_bad_files_change_nothing_and_are_reported_once(site: HAProxySite,
         await serves(site, new)
         await eventually_async(lambda: not applier.problem)
         path.write_bytes(new.combined)  # the same content needs no reload
+        await until_files_are_compared(applier)
         assert await reloads(site) == before + 1
 
 
@@ -117,14 +124,3 @@ async def test_restart_reloads_only_after_a_renewal(site: HAProxySite) -> None:
                 assert await reloads(site) == count
         async with applied(site, content):
             assert await reloads(site) == 2
-
-
-async def test_haproxy_serves_the_certificate_that_the_store_prefers(site: HAProxySite, tmp_path) -> None:
-    best = issue(NAME, "b.example.com", days=(-1, 60))
-    others = issue(NAME, "a.example.com", days=(-1, 30)), issue(NAME, "c.example.com", days=(1, 90))
-    for name, issued in zip("bac", (best, *others), strict=True):
-        (tmp_path / f"{name}.pem").write_bytes(issued.combined)
-    certificates = CertificateStore(tmp_path, site.directory / "store").scan().certificates
-    assert len(certificates) == 3
-    async with site.running(with_tls(site, " ".join(f"crt {each.path}" for each in certificates))):
-        assert await served(site) == best.der

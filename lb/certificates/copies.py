@@ -1,0 +1,99 @@
+"""The directory with the combined files that HAProxy loads, and their index. All methods block.
+
+A combined file has a chain and its key, and its name is the digest of its content. The index names the
+combined files that are served, each with the file from which its certificate came.
+"""
+
+import hashlib
+import os
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from gossip.atomic_file import replace_file
+from gossip.errors import ConfigError
+from gossip.safe_read import read_bounded
+from lb.certificates.pairing import pair_up
+from lb.certificates.pem import KeyPair
+from lb.certificates.selection import Certificate
+
+MAX_UNUSED_FILES = 1000
+"""How many replaced combined files are kept, because a recent configuration may still name them."""
+INDEX_NAME = ".index"
+_COMBINED_NAME = re.compile(r"[0-9a-f]{32}\.pem")
+
+
+class Copies:
+    """The combined files in `directory`, which nothing else may use."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory.absolute()
+
+    def describe(self, pair: KeyPair, source: str = "") -> Certificate:
+        """Return the certificate of `pair`, with the path that its combined file has or will have."""
+        return Certificate(
+            path=self.directory / f"{hashlib.sha256(pair.pem).hexdigest()[:32]}.pem",
+            names=pair.names,
+            not_before=pair.not_before,
+            not_after=pair.not_after,
+            key_type=pair.key_type,
+            trust=pair.trust,
+            source=source,
+        )
+
+    def has(self, pair: KeyPair) -> bool:
+        """Return whether the combined file of `pair` exists and is intact."""
+        return _read(self.describe(pair).path) == pair.pem
+
+    def add(self, pair: KeyPair) -> None:
+        """Write the combined file of `pair`, unless it is intact. Raise OSError if that fails."""
+        if not self.has(pair):
+            self._write(self.describe(pair).path, pair.pem)
+
+    def load(self, name: str) -> KeyPair | None:
+        """Return the content of the combined file `name`, or None if the file is missing or damaged."""
+        path = self.directory / name
+        content = _read(path)
+        is_intact = name == f"{hashlib.sha256(content).hexdigest()[:32]}.pem"
+        return pair_up({path: content}).pairs.get(path) if is_intact else None
+
+    def load_index(self) -> Iterator[tuple[str, KeyPair]]:
+        """Yield the source and the content of each file in the index. Skip whatever is damaged."""
+        try:
+            index = msgspec.json.decode(_read(self.directory / INDEX_NAME), type=list[tuple[bytes, str]])
+        except (msgspec.MsgspecError, ValueError):
+            return
+        for source, name in index:
+            if pair := self.load(name):
+                yield os.fsdecode(source), pair
+
+    def save_index(self, served: Sequence[Certificate], previous: Iterable[Certificate]) -> None:
+        """Store `served`, and delete the files that have been unused longest. Raise OSError on failure."""
+        # Paths are stored as bytes, because a file name need not be UTF-8.
+        index = msgspec.json.encode([(os.fsencode(each.source), each.path.name) for each in served])
+        if index == (_read(self.directory / INDEX_NAME) or b"[]"):
+            return
+        self._write(self.directory / INDEX_NAME, index)
+        in_use = {certificate.path for certificate in served}
+        for path in {certificate.path for certificate in previous} - in_use:
+            with suppress(FileNotFoundError):
+                os.utime(path)  # the modification time of an unused file is the end of its use
+        unused = [p for p in self.directory.iterdir() if _COMBINED_NAME.fullmatch(p.name) and p not in in_use]
+        unused.sort(key=lambda path: path.stat().st_mtime_ns, reverse=True)
+        for path in unused[MAX_UNUSED_FILES:]:
+            path.unlink()
+
+    def _write(self, path: Path, content: bytes) -> None:
+        self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self.directory.chmod(0o700)
+        replace_file(path, content, prefix=".new.", durable=True)
+
+
+def _read(path: Path) -> bytes:
+    try:
+        return read_bounded(path, "the file")
+    except ConfigError:
+        return b""

@@ -1,0 +1,34 @@
+"""Writes and parses the crt-list, which tells HAProxy the certificate for each name. No I/O.
+
+A line is the path of a combined file, followed by SNI filters. ``!NAME`` excepts a host from a wildcard on
+the same line. Without filters, as earlier releases wrote it, a line stands for all names of the certificate.
+"""
+
+import os
+from collections.abc import Iterable
+from pathlib import Path
+
+from lb.certificates.selection import Certificate
+
+MAX_FILTERS = 100
+"""Maximum number of names, and of exceptions, on one line. HAProxy limits a line to 64 KiB."""
+
+
+def format_crt_list(certificates: Iterable[Certificate]) -> bytes:
+    """Return the crt-list that serves each of `certificates` for its names."""
+    lines = []
+    for certificate in certificates:
+        exceptions = [f"!{name}" for name in certificate.exceptions[:MAX_FILTERS]]
+        for first in range(0, len(certificate.names), MAX_FILTERS):
+            names = certificate.names[first : first + MAX_FILTERS]
+            lines.append(" ".join((str(certificate.path), *names, *exceptions)) + "\n")
+    return os.fsencode("".join(lines))
+
+
+def parse_crt_list(content: bytes) -> dict[Path, tuple[str, ...]]:
+    """Return the combined files in a crt-list, each with its names. A line without filters gives no names."""
+    entries: dict[Path, tuple[str, ...]] = {}
+    for words in filter(None, map(str.split, os.fsdecode(content).splitlines())):
+        path, names = Path(words[0]), tuple(word for word in words[1:] if not word.startswith("!"))
+        entries[path] = entries.get(path, ()) + names
+    return entries

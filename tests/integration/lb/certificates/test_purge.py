@@ -1,0 +1,35 @@
+"""``apt purge`` deletes the state of gossip-lb, except for the files without which HAProxy cannot start."""
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from lb.daemon.https_files import HttpsFiles
+from lb.haproxy.render.https import HttpsSettings
+from tests.support.certificates import issue
+from tests.support.paths import ROOT
+
+
+def purge(directory: Path) -> set[Path]:
+    script = f'. {ROOT}/deploy/package/services.sh; purge_unnamed_files "$0"'
+    subprocess.run(["sh", "-ec", script, directory], check=True)
+    return set(directory.rglob("*"))
+
+
+@pytest.mark.parametrize("uses_https", [True, False])
+def test_purge_keeps_only_what_haproxy_cfg_names(tmp_path, uses_https):
+    source, directory = tmp_path / "source", tmp_path / "haproxy"
+    for each in (source, directory / ".lb.history"):
+        each.mkdir(parents=True)
+    for _ in range(2):
+        (source / "a.pem").write_bytes(issue("a.example").combined)
+        files = HttpsFiles(HttpsSettings(certificates=str(source)), directory)
+    for name in (".lb.good", ".lb.history/changes", "haproxy.cfg"):
+        (directory / name).write_text(f"bind {files.current.binds[0] if uses_https else ':80'}\n")
+    needed = [Path(files.current.crt_list), files.certificates.certificates[0].path] if uses_https else []
+    assert purge(directory) == {directory / "haproxy.cfg", *needed, *(path.parent for path in needed)}
+
+
+def test_purge_of_an_empty_directory_succeeds(tmp_path):
+    assert purge(tmp_path) == set()
