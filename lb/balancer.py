@@ -6,7 +6,7 @@ answer members that wait for a drain. `lb.haproxy.balancer` implements `Draining
 """
 
 from collections.abc import Collection, Mapping
-from typing import Protocol
+from typing import Any, Protocol
 
 from lb.policy.error_rate import ErrorRates
 from lb.policy.health import Health
@@ -52,8 +52,8 @@ class DrainingBalancer(Balancer, Protocol):
         """
         ...
 
-    async def mark_down(self, servers: Collection[tuple[str, str]]) -> None:
-        """Treat these drained servers, by backend and name, as DOWN until their next health checks pass."""
+    async def mark_down(self, servers: Collection[Any]) -> None:
+        """Treat these drained servers as DOWN until their next health checks pass."""
         ...
 
     @property
@@ -73,8 +73,4 @@ class DrainingBalancer(Balancer, Protocol):
 
     async def usage(self) -> Usage | None:
         """Return what the load balancer is doing with each server, or None if it does not respond."""
-        ...
-
-    async def healths_and_usage(self) -> tuple[Mapping[Server, Health], Usage | None]:
-        """Return what `healths` and `usage` return, from one query if possible."""
         ...

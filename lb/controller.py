@@ -185,11 +185,11 @@ class Controller:
 
     async def _query_healths(self) -> HealthByServer:
         """Return the health of each server. With a hold, also have the operator's servers counted."""
+        start = trio.current_time()
+        healths = await self._balancer.healths()
         if self._reconciler.has_holds:
-            healths, usage = await self._balancer.healths_and_usage()
-            self._reconciler.note_usage(usage or {})
-        else:
-            healths = await self._balancer.healths()
+            view = await self._balancer.view(newer_than=start)
+            self._reconciler.note_servers({} if view is None else view.servers)
         return {server.key: health for server, health in healths.items()}
 
     def _addresses_to_probe(self, registrations: Sequence[Registration]) -> list[tuple[str, int]]:

@@ -135,6 +135,8 @@ def _log_change(details: ChangeDetails, server: Server, *, is_planned: bool, was
     if server.name != server.member:
         fields["member"] = server.member
     fields |= {"addr": server.address, "reason": str(change.reason)}
+    if is_planned:
+        fields["weight"] = server.weight
     if change.successor:
         fields["successor"] = change.successor
     fields["said_by"] = ",".join(details.said_by) or "nobody"

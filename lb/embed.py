@@ -28,8 +28,8 @@ from lb.policy.health import Health
 from lb.policy.holds import HeldServers
 from lb.policy.plan import Plan, PlanConfig, Server
 from lb.policy.server_set import SettleConfig
-from lb.policy.usage import ServerUsage, Traffic, Usage
-from lb.policy.view import Check, CheckState, ServerView, WorkerView
+from lb.policy.usage import Usage, as_usage
+from lb.policy.view import Check, CheckState, ServerName, ServerView, Traffic, WorkerView
 from lb.probes import find_refusing
 
 log = logging.getLogger("lb")
@@ -76,7 +76,7 @@ class BalancerAdapter:
     async def disable(self, held: HeldServers) -> None:
         """Do nothing: a `Balancer` has no state beyond drained."""
 
-    async def mark_down(self, servers: Collection[tuple[str, str]]) -> None:
+    async def mark_down(self, servers: Collection[ServerName]) -> None:
         """Do nothing: a `Balancer` has no state beyond drained."""
 
     async def _read_healths(self) -> Mapping[Server, Health]:
@@ -110,39 +110,9 @@ class BalancerAdapter:
         is_finishing = drained_at is not None and trio.current_time() < drained_at + DRAIN_TIME
         return ServerView(traffic, health, check, weight=server.weight, requests=int(is_finishing))
 
-    async def usage(self) -> Usage:
-        """Return what follows from the health checks and from the calls so far."""
-        async with self._lock:
-            with trio.CancelScope(shield=True):  # a `Balancer` need not expect its call to time out
-                healths = await self._balancer.healths()
-        return self._usage(healths)
-
-    async def healths_and_usage(self) -> tuple[Mapping[Server, Health], Usage]:
-        """Return what `healths` and `usage` return, with one call of the load balancer."""
-        healths = await self.healths()
-        return healths, self._usage(healths)
-
-    def _usage(self, healths: Mapping[Server, Health]) -> Usage:
-        return {
-            (server.backend, server.name): self._usage_of(server, healths.get(server, Health.UNKNOWN))
-            for server in self._plan.servers
-        }
-
-    def _usage_of(self, server: Server, health: Health) -> ServerUsage:
-        drained_at = self._drained_at.get(server)
-        if drained_at is not None or health.is_drained:
-            traffic = Traffic.DRAINED
-        else:
-            traffic = (
-                Traffic.DOWN if health.is_down else Traffic.ACTIVE if server.weight else Traffic.NO_WEIGHT
-            )
-        return ServerUsage(
-            traffic,
-            requests=int(drained_at is not None and trio.current_time() < drained_at + DRAIN_TIME),
-            health=health,
-            status=health.value,
-            is_checked=health not in (Health.UNCHECKED, Health.UNKNOWN, Health.IDLE),
-        )
+    async def usage(self) -> Usage | None:
+        """TRANSITION."""
+        return as_usage(await self.view())
 
 
 async def run_balancer(

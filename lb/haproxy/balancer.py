@@ -6,36 +6,30 @@ the newest one counts.
 
 import logging
 from collections import Counter
-from collections.abc import Collection, Container, Iterable, Mapping, Sequence
+from collections.abc import Collection, Container, Iterable, Mapping
 from contextlib import suppress
 
 from msgspec.structs import replace
 
 from gossip.errors import ConfigError
 from lb.haproxy.api.command_socket import HAProxyError
-from lb.haproxy.api.statistics import FIRST_CHECK, ServerStatistics
-from lb.haproxy.api.traffic import traffic
-from lb.haproxy.config.check_settings import CheckSettings, check_settings
-from lb.haproxy.config.parser import ServerName
+from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
+from lb.haproxy.config.proxy import Proxy
 from lb.haproxy.render.renderer import ConfigRenderer
-from lb.haproxy.sync.applier import ConfigApplier, DesiredConfig
+from lb.haproxy.sync.applier import ConfigApplier, DesiredConfig, RenderError
 from lb.haproxy.sync.target import SyncTarget
 from lb.offload import offload
 from lb.policy.error_rate import ErrorRates
 from lb.policy.health import Health
 from lb.policy.holds import HeldServers
 from lb.policy.plan import Plan, Server
-from lb.policy.usage import ServerUsage, Traffic, Usage
-from lb.policy.view import ServerView, WorkerView
+from lb.policy.usage import Usage, as_usage
+from lb.policy.view import ServerName, Servers, ServerView, Traffic, WorkerView
 
 log = logging.getLogger("lb")
 
-ABSENT = ServerStatistics("DOWN", 0)
+ABSENT = ServerView(Traffic.DOWN, Health.DOWN)
 """Stands for a server that HAProxy does not have, for example during a freeze. It gets no requests."""
-
-Statistics = Mapping[ServerName, ServerStatistics]
-_Rendering = tuple[bytes, tuple[str, ...]]
-"""A configuration, and the problems that make it unusable."""
 
 
 class HAProxyBalancer:
@@ -48,9 +42,9 @@ class HAProxyBalancer:
         self._plan = Plan(())
         self._servers: dict[ServerName, Server] = {}  # replaced with each plan, and never modified
         self._requests = 0  # counts the plans and renderers, so that only the newest result is used
-        self._prepared: tuple[ConfigRenderer, Plan, _Rendering] | None = None
+        self._prepared: tuple[ConfigRenderer, Plan, ParsedConfig | RenderError] | None = None
         self._healths: Mapping[Server, Health] = {}
-        self._content = b""  # the configuration that was last requested
+        self._config: ParsedConfig | None = None  # the configuration that was last requested
         self._held = HeldServers()
 
     @property
@@ -64,14 +58,14 @@ class HAProxyBalancer:
         request, size = self._requests, len(self._servers)
         rendered = await offload(size, _render, self._renderer, plan)
         if request == self._requests:  # otherwise `use_renderer` has requested a newer one meanwhile
-            self._request(plan, *rendered)
+            self._request(plan, rendered)
 
     def _use_plan(self, plan: Plan) -> Collection[ServerName]:
         """Make `plan` the current plan, and return the servers that it removes or changes."""
         outdated, servers = _names(self._plan.without(plan)), self._servers.copy()
         for name in outdated:
             del servers[name]
-        servers.update((ServerName(each.backend, each.name), each) for each in plan.without(self._plan))
+        servers.update((each.full_name, each) for each in plan.without(self._plan))
         self._plan, self._servers = plan, servers
         self._requests += 1
         return outdated
@@ -87,29 +81,39 @@ class HAProxyBalancer:
 
     def _pass_holds_on(self) -> None:
         held = self._held
-        # Until there is a configuration, any backend may abort requests.
-        when_idle = (
-            s
-            for s in held.servers - held.stopping
-            if not self._content or self._checks(s.backend).aborts_requests
-        )
+        when_idle = (each for each in held.servers - held.stopping if self._may_abort_requests(each.backend))
         self._target.admin_states.disable(_names(held.servers), _names(when_idle), _names(held.unknown))
 
-    def _checks(self, backend: str) -> CheckSettings:
-        return check_settings(self._content).get(backend, CheckSettings())
+    def _may_abort_requests(self, backend: str) -> bool:
+        """Return whether marking a server DOWN may abort its requests, or whether that is still unknown."""
+        if self._config is None:
+            return True
+        return backend in self._config.proxies and self._config.proxies[backend].aborts_requests
 
-    async def mark_down(self, servers: Collection[tuple[str, str]]) -> None:
+    async def mark_down(self, servers: Collection[ServerName]) -> None:
         """Mark the servers DOWN, so that HAProxy ignores their cookies until their next checks pass."""
-        runtime = self._target.haproxy.runtime
+        servers = [n if isinstance(n, ServerName) else ServerName(*n) for n in servers]  # TRANSITION
+        haproxy = self._target.haproxy
         with suppress(HAProxyError):
-            rows = await runtime.statistics()
-            await runtime.mark_down(
-                name
-                for name in (ServerName(*each) for each in servers)
-                # Nothing would bring a server without a check back UP.
-                if name in rows and rows[name].check
-                if not (rows[name].sessions and self._checks(name.backend).aborts_requests)
-            )
+            found = (await haproxy.observer.view(backends={name.backend for name in servers})).servers
+            # Nothing would bring a server without a check back UP.
+            checked = [name for name in servers if found.get(name, ABSENT).check.exists]
+            in_use = {n for n in checked if found[n].requests and self._may_abort_requests(n.backend)}
+            await haproxy.runtime.set_health((name for name in checked if name not in in_use), "down")
+
+    async def mark_up(self, servers: Collection[ServerName]) -> list[ServerName]:
+        """Mark those `servers` UP that are not drained, and return them.
+
+        Raises:
+            HAProxyError: the worker does not respond.
+        """
+        if not servers:
+            return []
+        states = self._target.admin_states
+        drained = states.drained.union(await states.set_by_operator())
+        marked = [name for name in servers if name not in drained]
+        await self._target.haproxy.runtime.set_health(marked, "up")
+        return marked
 
     @property
     def error_rates(self) -> ErrorRates:
@@ -138,103 +142,49 @@ class HAProxyBalancer:
     ) -> dict[ServerName, ServerView]:
         """Return the servers of `view` with the fields that the current worker cannot report."""
         disabled = self._target.admin_states.disabled
+        proxies = self._config.proxies if self._config else {}
+        settings = {backend: _check_settings(proxy) for backend, proxy in proxies.items()}
         servers = dict.fromkeys(old_requests, ServerView(Traffic.DRAINED)) | dict(view.servers)
         for name, server in servers.items():
             awaits_maintenance = name in disabled and server.traffic is not Traffic.MAINTENANCE
             servers[name] = replace(
                 server,
                 old_requests=old_requests[name],
-                check_interval=self._checks(name.backend).interval,
                 is_manual=name in manual,
                 is_disabling=awaits_maintenance and name in view.servers and name not in manual,
+                **settings.get(name.backend, {}),
             )
         return servers
 
     async def usage(self) -> Usage | None:
-        """Return the servers of the current worker, and the requests that old workers still have."""
-        try:
-            return await self._usage(await self._target.haproxy.statistics_of_all_workers())
-        except HAProxyError:
-            return None
-
-    async def healths_and_usage(self) -> tuple[Mapping[Server, Health], Usage | None]:
-        """Return what `healths` and `usage` return, from one reading of the statistics."""
-        try:
-            workers = await self._target.haproxy.statistics_of_all_workers()
-        except HAProxyError:
-            return await self.healths(), None  # only the master or an old worker may have failed
-        return await self._update_healths(workers[0]), await self._usage(workers)
-
-    async def _usage(self, workers: Sequence[Statistics]) -> Usage:
-        states = self._target.admin_states
-        usage = await offload(len(workers[0]), self._read_usage, workers, await states.set_by_operator())
-        rows = workers[0]
-        for name in states.disabled:
-            if name in rows and usage[name.backend, name.server].is_disabling and not rows[name].sessions:
-                states.invalidate()
-        return usage
-
-    def _read_usage(self, workers: Sequence[Statistics], manual: Container[ServerName]) -> Usage:
-        rows, *old_workers = workers
-        disabled, old = self._target.admin_states.disabled, Counter[ServerName]()
-        for worker in old_workers:
-            old.update({name: row.sessions + row.queued for name, row in worker.items()})
-        found = {name: ServerUsage(Traffic.DRAINED, old_requests=count) for name, count in old.items()}
-        for name, state in traffic(rows).items():
-            row = rows[name]
-            is_disabling = name in disabled and name not in manual and state is not Traffic.MAINTENANCE
-            found[name] = ServerUsage(
-                state,
-                requests=row.sessions + row.queued,
-                old_requests=old[name],
-                responses=row.responses,
-                errors=row.errors,
-                health=Health.EXCLUDED if row.is_excluded and row.health.is_up else row.health,
-                status=_describe_check(row),
-                address=row.address,
-                is_checked=bool(row.check),
-                has_http_check=row.check.startswith("L7"),
-                check_interval=self._checks(name.backend).interval,
-                is_checking=row.is_checking,
-                is_failing="/" in row.status,  # as in "UP 1/3"
-                slow_start=row.throttle,
-                is_manual=name in manual,
-                is_disabling=is_disabling,
-            )
-        return {(name.backend, name.server): each for name, each in found.items()}
+        """TRANSITION."""
+        return as_usage(await self.view())
 
     async def healths(self) -> Mapping[Server, Health]:
-        """Return the results of HAProxy's health checks.
-
-        While HAProxy does not respond, return the last ones.
-
-        A worker that has just started has no results yet. A server that was down stays down until it has one.
-        """
+        """Return the results of HAProxy's health checks, or the last ones while HAProxy does not respond."""
         try:
-            rows = await self._target.haproxy.runtime.statistics()
+            view = await self._target.haproxy.observer.view()
         except HAProxyError:
             return self._healths
-        return await self._update_healths(rows)
-
-    async def _update_healths(self, rows: Statistics) -> Mapping[Server, Health]:
         manual = await self._target.admin_states.set_by_operator()
-        disabled = await self._target.admin_states.set_by_policy()
-        self._healths = await offload(len(self._servers), self._read_healths, rows, manual, disabled)
+        ours = await self._target.admin_states.set_by_policy()
+        self._healths = await offload(len(self._servers), self._read_healths, view.servers, manual, ours)
         return self._healths
 
     def _read_healths(
-        self, rows: Statistics, manual: Container[ServerName], disabled: Container[ServerName]
+        self, views: Servers, manual: Container[ServerName], ours: Container[ServerName]
     ) -> Mapping[Server, Health]:
         healths = {}
         for name, server in self.servers.items():
-            row = rows.get(name, ABSENT)
-            health = row.health if row.address in (server.address, ABSENT.address) else _at_old_address(row)
-            if name in disabled and row.status.startswith("MAINT"):
+            view = views.get(name, ABSENT)
+            health = view.health if view.address in (server.address, "") else _at_old_address(view)
+            if name in ours and view.traffic is Traffic.MAINTENANCE:
                 health = Health.IDLE  # HAProxy does not check it
+            # A worker that has just started has no results yet. A server stays down until it has one.
             previous = self._healths.get(server, Health.UNKNOWN)
             if health in (Health.UNKNOWN, Health.IDLE) and previous.is_down:
                 health = previous
-            is_excluded = health.is_drained and (row.is_excluded or name in manual)
+            is_excluded = health.is_drained and (view.is_excluded or name in manual)
             healths[server] = Health.EXCLUDED if is_excluded else health
         return healths
 
@@ -259,38 +209,41 @@ class HAProxyBalancer:
         prepared, self._prepared = self._prepared, None
         if prepared is None or prepared[:2] != (renderer, self._plan):
             prepared = renderer, self._plan, _render(renderer, self._plan)
-        self._request(self._plan.because(reason), *prepared[2])
+        self._request(self._plan.because(reason), prepared[2])
 
-    def _request(self, plan: Plan, content: bytes, findings: Sequence[str]) -> None:
-        if findings:
-            extra = {"event": "lb.refused", "reason": "; ".join(findings)}
+    def _request(self, plan: Plan, config: ParsedConfig | RenderError) -> None:
+        if isinstance(config, RenderError):
+            extra = {"event": "lb.refused", "reason": config.reason}
             log.error("cannot render a configuration: keeping the current one", extra=extra)
+            self._applier.want(config)
             return
-        self._content = content
+        self._config = config
         if self._held.servers:
             self._pass_holds_on()
-        self._applier.want(DesiredConfig(content, plan.reason, plan.settled_in))
+        self._applier.want(DesiredConfig(config.content, plan.reason, plan.settled_in))
 
 
-def _render(renderer: ConfigRenderer, plan: Plan) -> _Rendering:
+def _render(renderer: ConfigRenderer, plan: Plan) -> ParsedConfig | RenderError:
     try:
         content = renderer.render(plan).content
-        return content, renderer.inspect(content, plan)
+        problems = renderer.inspect(content, plan)
     except ConfigError as error:
-        return b"", (str(error),)
+        return RenderError(str(error))
+    return RenderError("; ".join(problems)) if problems else parse_config(content)
 
 
-def _describe_check(row: ServerStatistics) -> str:
-    """Return why a server is DOWN. After ``health down``, HAProxy still shows the last check that passed."""
-    if row.check.endswith("OK") or row.check in ("", FIRST_CHECK):
-        return "not passed yet"
-    return f"{row.error or 'failed'} ({row.check})"
+def _check_settings(proxy: Proxy) -> dict[str, object]:
+    """Return the fields of `ServerView` that come from the configuration of the server's backend."""
+    request = proxy.check_request
+    return {"check_interval": proxy.check_interval, "check_headers": request.headers if request else ()}
 
 
-def _at_old_address(row: ServerStatistics) -> Health:
+def _at_old_address(server: ServerView) -> Health:
     """Return the health of a server that HAProxy still has at its previous address, where requests go."""
-    return Health.DOWN if row.is_down else Health.IDLE if row.health.is_drained else Health.UNKNOWN
+    if server.is_down:
+        return Health.DOWN
+    return Health.IDLE if server.health.is_drained else Health.UNKNOWN
 
 
 def _names(servers: Iterable[Server]) -> dict[ServerName, None]:
-    return dict.fromkeys(ServerName(server.backend, server.name) for server in servers)
+    return dict.fromkeys(server.full_name for server in servers)

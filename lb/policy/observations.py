@@ -67,7 +67,7 @@ class MemberReader:
     def _read_tags(self, fact: MemberFact) -> tuple[MemberObservation, list[Rejection]]:
         undrained = as_if_undrained(fact)
         registrations, rejections = read_registrations(undrained, self._config)
-        active = registrations if undrained is fact else read_registrations(fact, self._config)[0]
+        active = registrations if undrained == fact else read_registrations(fact, self._config)[0]
         drained_backends = frozenset(r.backend for r in registrations) - {r.backend for r in active}
         addresses = service_addresses(undrained, self._config)
         observation = MemberObservation(

@@ -17,6 +17,7 @@ from operator import attrgetter
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gossip.drain.holds import advertised
 from gossip.drain.protocol import in_name
 from gossip.drain.turns import DEFAULT_MAX_UNAVAILABLE
 from gossip.errors import ConfigError, LocalProtocolError
@@ -296,8 +297,8 @@ def service_addresses(fact: MemberFact, config: PlanConfig) -> frozenset[tuple[s
 
 def as_if_undrained(fact: MemberFact) -> MemberFact:
     """Return `fact` with the member's drained services restored, except those that have no address."""
-    restored = {in_name(tag): value for tag, value in fact.tags.items() if value and in_name(tag) != tag}
-    return replace(fact, tags={**fact.tags, **restored}) if restored else fact
+    tags = {tag: value for tag, value in fact.tags.items() if value or in_name(tag) == tag}
+    return replace(fact, tags=advertised(tags))
 
 
 def _read_service(

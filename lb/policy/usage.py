@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from enum import StrEnum
+from typing import Any
 
 from msgspec import Struct
 
@@ -53,3 +54,16 @@ class ServerUsage(Struct, frozen=True):
 
 Usage = Mapping[tuple[str, str], ServerUsage]
 """All servers by backend and name, including those that the operator has configured."""
+
+
+def as_usage(view: Any) -> Usage | None:  # noqa: ANN401
+    """TRANSITION."""
+    return None if view is None else {
+        (n.backend, n.server): ServerUsage(
+            s.traffic, s.requests, s.old_requests, s.responses, s.errors, s.health, s.check.failure,
+            s.address,
+            s.check.exists, s.check.is_http, s.check_interval, s.check.is_running, s.check.is_changing,
+            s.slow_start, s.is_manual, s.is_disabling,
+        )
+        for n, s in view.servers.items()
+    }  # fmt: skip

@@ -13,8 +13,8 @@ from lb.policy.health import Health
 from lb.policy.usage import Traffic
 
 __all__ = [
-    "FULL_WEIGHT", "Check", "CheckState", "Responses", "ServerName", "ServerView", "Servers", "Traffic",
-    "WorkerIdentity", "WorkerView",
+    "FULL_WEIGHT", "BackendView", "Check", "CheckState", "Responses", "ServerName", "ServerView", "Servers",
+    "Traffic", "WorkerIdentity", "WorkerView",
 ]  # fmt: skip
 
 FULL_WEIGHT = 100
@@ -94,9 +94,8 @@ class Check(Struct, frozen=True, gc=False):
 class ServerView(Struct, frozen=True, gc=False):
     """One server at one moment.
 
-    `responses` and `errors` count what clients received, since an arbitrary time. They include the 502, 503
-    and 504 that the load balancer sent in the server's place. A request that was retried counts only at the
-    last server. `lb.policy.error_rate` has counts that survive a reload.
+    The counters begin at an arbitrary time, and say only what the server did. `lb.policy.error_rate` counts
+    what clients received.
     """
 
     traffic: Traffic
@@ -108,14 +107,17 @@ class ServerView(Struct, frozen=True, gc=False):
     requests: int = 0  # in flight or queued
     responses: int | None = None  # None if they are not counted, as in TCP mode
     errors: int = 0  # the 5xx among `responses`
+    unanswered: int = 0  # requests without a response; an estimate that is too high and may decrease
     status: str = ""  # the load balancer's own words, such as ``UP 1/3``; for display only
     unchanged_for: int = 0  # seconds since the server last went up or down
     is_backup: bool = False
     is_excluded: bool = False  # it would get no requests even if it were undrained
     has_cookie: bool = False  # clients with its persistence cookie reach it even while it is drained
+    has_upgrades: bool = False  # it has sent a 1xx response, so its requests may be WebSockets
     # Only `lb.balancer.DrainingBalancer.view` knows the remaining fields.
     old_requests: int = 0  # in flight in processes that a reload has replaced
     check_interval: float = 2.0  # seconds from the end of a health check to the start of the next
+    check_headers: tuple[tuple[str, str], ...] = ()  # of the HTTP health check
     is_manual: bool = False  # an operator has set its state in the load balancer itself
     is_disabling: bool = False  # it should be disabled, but clients with a session may still reach it
 
@@ -148,6 +150,14 @@ class Responses(Struct, frozen=True, gc=False):
         return Responses(self.total - other.total, self.errors - other.errors)
 
 
+class BackendView(Struct, frozen=True, gc=False):
+    """The counters of one HTTP backend: what its clients received, since an arbitrary time."""
+
+    responses: int = 0
+    errors: int = 0  # the 5xx among `responses`, including the load balancer's own 502, 503 and 504
+    unanswered: int = 0  # requests after which the client's connection was closed without a response
+
+
 Servers = Mapping[ServerName, ServerView]
 
 
@@ -155,11 +165,10 @@ class WorkerView(Struct, frozen=True, eq=False):
     """One reading of the process that serves the clients.
 
     `servers` includes those that the operator has configured. It is the same object as in the previous view,
-    unless servers have been read since. `backends` has the responses of each HTTP backend, including the 503
-    for requests that found no server.
+    unless servers have been read since.
     """
 
     identity: WorkerIdentity | None = None  # None in the result of a poll that has failed
     taken_at: float = 0.0  # monotonic seconds at the start of the reading
     servers: Servers = {}
-    backends: Mapping[str, Responses] = {}
+    backends: Mapping[str, BackendView] = {}

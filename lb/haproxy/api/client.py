@@ -24,29 +24,20 @@ from msgspec import Struct
 
 from gossip.atomic_file import overwrite_file, replace_file
 from gossip.errors import is_transient
-from lb.haproxy.api import statistics
+from lb.haproxy.api import show_stat
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError, UnreachableError, first_existing
 from lb.haproxy.api.master import POLL_INTERVAL, Master, Processes, ReloadError
-from lb.haproxy.api.observer import WorkerObserver
 from lb.haproxy.api.old_worker_routing import reroute_commands
 from lb.haproxy.api.poller import WorkerPoller
 from lb.haproxy.api.runtime import RuntimeApi, WorkerIdentity
 from lb.haproxy.api.server_commands import shutdown_sessions_command
+from lb.haproxy.api.server_comparison import describe_difference, lacks_servers
 from lb.haproxy.api.server_table import ServerTable
-from lb.haproxy.api.servers_state import (
-    AdminState,
-    describe_difference,
-    servers_to_compare,
-)
-from lb.haproxy.api.state_file import EMPTY_STATE, admin_state_file, build_state_file, new_server_lines
-from lb.haproxy.config.parser import (
-    ServerName,
-    configured_servers,
-    digest_variable,
-    embedded_digest,
-)
-from lb.offload import offload, servers_in
-from lb.policy.view import WorkerView
+from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.api.state_file import EMPTY_STATE, admin_state_file, build_state_file
+from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
+from lb.offload import offload
+from lb.policy.view import ServerName, Servers, WorkerView
 
 DEFAULT_RELOAD_TIMEOUT = 5.0
 """Seconds to wait for a reload. Longer than the 2.2 s that the master takes to give up binding a listener."""
@@ -101,7 +92,7 @@ class HAProxy:
     ) -> None:
         self.master = Master(CommandSocket(sockets.master, runtime_timeout, sockets.other_masters))
         self.runtime = RuntimeApi(CommandSocket(sockets.admin, runtime_timeout))
-        self.observer = WorkerObserver(CommandSocket(sockets.admin, runtime_timeout))
+        self.observer = self.runtime.observer
         self.poller = WorkerPoller(CommandSocket(sockets.admin, runtime_timeout))
         self._state_file = sockets.state_file
         self._saved_states = EMPTY_STATE
@@ -188,15 +179,15 @@ class HAProxy:
 
     async def load_config(
         self,
-        content: bytes,
-        before: bytes | None = None,
+        config: ParsedConfig | bytes,
+        before: ParsedConfig | bytes | None = None,
         states: Mapping[ServerName, AdminState] = MappingProxyType({}),
         *,
         must_reload: bool = False,
     ) -> LoadResult:
-        """Reload HAProxy, and return once the worker is confirmed to run `content`.
+        """Reload HAProxy, and return once the worker is confirmed to run `config`.
 
-        The caller must already have written `content` to haproxy.cfg. If the worker already runs `content`,
+        The caller must already have written `config` to haproxy.cfg. If the worker already runs `config`,
         for example because HAProxy has just started, the reload is skipped unless `must_reload` is set.
 
         `before` is the last configuration that loaded successfully. `states` gives the initial admin state of
@@ -204,51 +195,56 @@ class HAProxy:
 
         Raises:
             UnreachableError: the master does not respond. Nothing was changed.
-            ReloadError: the reload failed, or the new worker does not run `content`.
+            ReloadError: the reload failed, or the new worker does not run `config`.
             HAProxyError: the state file cannot be written, or a response is invalid.
         """
+        config, before = _parsed(config), None if before is None else _parsed(before)
         start = trio.current_time()
         deadline = start + self._reload_timeout
         await self.master.wait_until_reachable(deadline)
-        if not must_reload and not await self.describe_mismatch(content):
+        if not must_reload and not await self.describe_mismatch(config):
             return LoadResult(trio.current_time() - start)
-        self._write_state(await self._build_state_file(content, before, states))
+        self._write_state(await self._build_state_file(config, before, states))
         try:
             worker = (await self.master.reload(deadline)).worker
-            await self.confirm(content, deadline)
+            await self.confirm(config, deadline)
         finally:
             self.truncate_state_file()
         return LoadResult(trio.current_time() - start, worker)
 
-    async def confirm(self, content: bytes, deadline: float) -> None:
-        """Wait until the worker reports the digest and the servers of `content`.
+    async def confirm(self, config: ParsedConfig | bytes, deadline: float) -> None:
+        """Wait until the worker reports the digest and the servers of `config`.
 
         Raises:
             ReloadError: the worker still differs at `deadline` (on Trio's clock). The message describes the
                 difference.
         """
-        while mismatch := await self.describe_mismatch(content):
+        config = _parsed(config)
+        while mismatch := await self.describe_mismatch(config):
             if trio.current_time() >= deadline:
                 raise ReloadError(f"the running haproxy does not have the new configuration: {mismatch}")
             await trio.sleep(POLL_INTERVAL)
 
-    async def describe_mismatch(self, content: bytes) -> str:
-        """Describe how the worker differs from `content`. Return "" if the worker runs `content`.
+    async def describe_mismatch(self, config: ParsedConfig | bytes) -> str:
+        """Describe how the worker differs from `config`. Return "" if the worker runs `config`.
 
         A configuration that gossip-lb did not write has no digest, so only its servers are compared. If the
         worker cannot be queried, the error message is returned.
         """
-        expected = embedded_digest(content)
+        config = _parsed(config)
+        expected = config.digest
         try:
-            running = await self.runtime.digest(digest_variable(content))
+            running = await self.runtime.digest(config.digest_variable)
             if expected is not None and running != expected:
                 return f"the worker shows digest {_abbreviate(running)} instead of {_abbreviate(expected)}"
-            return await self.describe_server_mismatch(content)
+            return await self.describe_server_mismatch(config)
         except HAProxyError as error:
             return str(error)
 
-    async def describe_server_mismatch(self, content: bytes, backends: Collection[str] | None = None) -> str:
-        """Describe how the worker's servers differ from the servers in `content`. Return "" if they match.
+    async def describe_server_mismatch(
+        self, config: ParsedConfig | bytes, backends: Collection[str] | None = None
+    ) -> str:
+        """Describe how the worker's servers differ from the servers in `config`. Return "" if they match.
 
         If `backends` is given, the first comparison uses cached data for other backends where possible (see
         `lb.haproxy.api.server_table`). If it finds a difference, all backends are read and compared again.
@@ -256,27 +252,25 @@ class HAProxy:
         Raises:
             HAProxyError: the worker does not respond.
         """
-        difference = await self.compare(content, await self.runtime.table(backends))
+        difference = await self.compare(config, await self.runtime.table(backends))
         return (
-            await self.describe_server_mismatch(content)
-            if difference and backends is not None
-            else difference
+            await self.describe_server_mismatch(config) if difference and backends is not None else difference
         )
 
-    async def lacks_servers(self, content: bytes) -> bool:
-        """Return whether `content` has servers that the worker cannot send requests to until a reload.
-
-        A server whose address has changed counts only if no other server in its backend is in rotation.
-        """
+    async def lacks_servers(self, config: ParsedConfig | bytes) -> bool:
+        """Return whether `config` has servers that the worker cannot send requests to until a reload."""
         try:
             table = await self.runtime.table()
         except HAProxyError:
             return False
-        return await offload(servers_in(content), _lacks_servers, content, table)
+        return await offload(len(table.addresses), lacks_servers, _parsed(config), table)
 
-    async def compare(self, content: bytes, table: ServerTable) -> str:
-        """Describe how `table` differs from the servers in `content`. Extra drained servers are ignored."""
-        return await offload(max(servers_in(content), len(table.addresses)), _compare, content, table)
+    async def compare(self, config: ParsedConfig | bytes, table: ServerTable) -> str:
+        """Describe how `table` differs from the servers in `config`. Extra drained servers are ignored."""
+        config = _parsed(config)
+        return await offload(
+            max(len(config.addresses), len(table.addresses)), describe_difference, config, table
+        )
 
     async def shutdown_old_worker_sessions(self, servers: Collection[ServerName]) -> None:
         """Shut down the sessions that old workers, left over from reloads, still have with `servers`.
@@ -304,36 +298,19 @@ class HAProxy:
             raise HAProxyError("a worker does not respond")
         requests = Counter[ServerName]()
         for worker in found.old_workers:
-            old = await self._statistics_of(worker, may_have_exited=True)
-            requests.update({name: each.sessions + each.queued for name, each in old.items()})
+            old = await self._old_servers(worker)
+            requests.update({name: each.requests for name, each in old.items()})
         return +requests
 
-    async def statistics_of_all_workers(self) -> list[Mapping[ServerName, statistics.ServerStatistics]]:
-        """Return the statistics of the current worker, followed by those of the old workers.
-
-        This first routes the old workers away from drained servers. An old worker therefore sends a drained
-        server no more requests than the ones that these statistics show as in flight.
-
-        Raises:
-            HAProxyError: a worker does not respond.
-        """
-        found = await self.master.processes()
-        if found.worker is None or (found.old_workers and not await self.reroute_old_workers()):
-            raise HAProxyError("a worker does not respond")
-        current = await self._statistics_of(found.worker)
-        return [current, *[await self._statistics_of(old, may_have_exited=True) for old in found.old_workers]]
-
-    async def _statistics_of(
-        self, worker: int, *, may_have_exited: bool = False
-    ) -> Mapping[ServerName, statistics.ServerStatistics]:
-        """Ask `worker` through the master. A reload of the master can cut the response off at any point."""
-        response = await self.master.ask(f"@!{worker} {statistics.COMMAND}")
+    async def _old_servers(self, worker: int) -> Servers:
+        """Ask an old worker through the master. A reload of the master can cut the response off anywhere."""
+        response = await self.master.ask(f"@!{worker} {show_stat.COMMAND}")
         is_table = response.startswith("#")
-        if may_have_exited and response and not is_table:  # the master says that it cannot reach the worker
+        if response and not is_table:  # the master says that the worker has exited
             return {}
         if not (is_table and response.endswith("\n\n")):
             raise UnreachableError(f"haproxy's worker {worker} did not send its complete statistics")
-        return await statistics.parse_in_batches(response)
+        return (await show_stat.parse(response))[0]
 
     async def reroute_old_workers(self) -> bool:
         """Route old workers away from servers that the current worker does not use.
@@ -343,9 +320,9 @@ class HAProxy:
         try:
             # Rerouting matters most right after a reload, when the master is briefly unreachable.
             processes = await self.master.wait_until_reachable(trio.current_time() + REROUTE_TIMEOUT)
-            current = await self.runtime.statistics() if processes.old_workers else {}
+            current = (await self.observer.view()).servers if processes.old_workers else {}
             for worker in processes.old_workers:
-                old = await self._statistics_of(worker, may_have_exited=True)
+                old = await self._old_servers(worker)
                 for command in reroute_commands(old, current, worker):
                     await self.master.ask(f"experimental-mode on;@!{worker} {command}")
         except HAProxyError:
@@ -353,12 +330,12 @@ class HAProxy:
         return True
 
     async def _build_state_file(
-        self, content: bytes, before: bytes | None, states: Mapping[ServerName, AdminState]
+        self, config: ParsedConfig, before: ParsedConfig | None, states: Mapping[ServerName, AdminState]
     ) -> bytes:
         """Return the state file for the next worker. It is empty if the current worker does not respond."""
         with suppress(UnreachableError):
             table = await self.runtime.servers_table()
-            return await offload(servers_in(content), _state_file, table, content, before, states)
+            return await offload(len(config.addresses), build_state_file, table, config, before, states)
         return EMPTY_STATE
 
     def _write_state(self, state: bytes) -> None:
@@ -370,29 +347,8 @@ class HAProxy:
             ) from error
 
 
-def _compare(content: bytes, table: ServerTable) -> str:
-    expected, backends = servers_to_compare(content)
-    names = expected.differing(table.addresses)
-    rows = table.named_rows([name for name in names if name in expected or name.backend in backends])
-    return describe_difference(
-        [expected[name] for name in names if name in expected],
-        [row for row in rows if row.address.name in expected or not row.is_drained],
-    )
-
-
-def _lacks_servers(content: bytes, table: ServerTable) -> bool:
-    expected, running = servers_to_compare(content)[0], table.addresses
-    moved = {name for name, each in expected.items() if each.host is not None and running.get(name) != each}
-    unchanged = table.named_rows(expected.keys() - moved)
-    backends_in_service = {row.address.name.backend for row in unchanged if row.is_serving}
-    return any(name not in running or name.backend not in backends_in_service for name in moved)
-
-
-def _state_file(
-    table: str, content: bytes, before: bytes | None, states: Mapping[ServerName, AdminState]
-) -> bytes:
-    new = new_server_lines(table, configured_servers(content), states)
-    return build_state_file(table, content, before) + "".join(f"{line}\n" for line in new.values()).encode()
+def _parsed(config: ParsedConfig | bytes) -> ParsedConfig:
+    return parse_config(config) if isinstance(config, bytes) else config
 
 
 def _abbreviate(digest: str | None) -> str:

@@ -67,7 +67,7 @@ class CommandSocket:
         """Return the pid of the listening process, or 0 if that process is in another PID namespace.
 
         Raises:
-            AbsentError: no process listens on the socket.
+            NotListeningError: no process listens on the socket.
             UnreachableError: the connection failed for another reason, which may lie in this process.
         """
         with self._translate_errors(self.timeout):
@@ -80,7 +80,7 @@ class CommandSocket:
         """Send `command` and return the complete response, or "" if HAProxy closes without responding.
 
         Raises:
-            AbsentError: no process listens on the socket.
+            NotListeningError: no process listens on the socket.
             UnreachableError: no complete response arrived in time, or the response exceeds
                 `MAX_RESPONSE_BYTES`. HAProxy may have executed all, some or none of the commands in the line,
                 or may do so later.

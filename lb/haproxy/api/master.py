@@ -65,10 +65,16 @@ class Master:
         """Return the pid of the listening process, or 0 if that process is in another PID namespace.
 
         Raises:
-            AbsentError: no process listens on the socket.
+            NotListeningError: no process listens on the socket.
             UnreachableError: the connection failed for another reason.
         """
         return await self._socket.peer()
+
+    async def wait_for_disconnect(self) -> None:
+        """Wait until the master reloads or exits. Return at once if it cannot be reached."""
+        with suppress(OSError, trio.BrokenResourceError):
+            async with await trio.open_unix_socket(str(self.path)) as connection:
+                await connection.receive_some()  # the master sends nothing without a command
 
     async def ask(self, command: str) -> str:
         """Send `command` and return the response. The prefix ``@!PID`` forwards a command to a worker.

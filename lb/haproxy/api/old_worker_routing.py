@@ -10,14 +10,10 @@ most one request left.
 """
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 
 from lb.haproxy.api.server_commands import require_safe_name
-from lb.haproxy.api.statistics import ServerStatistics
-from lb.haproxy.api.traffic import serving
-from lb.haproxy.config.parser import ServerName
-
-Statistics = Mapping[ServerName, ServerStatistics]
+from lb.policy.view import ServerName, Servers
 
 NO_SERVER = "+"
 """An invalid server name. It makes HAProxy ignore the ``use-server`` rule and balance as usual."""
@@ -28,19 +24,19 @@ def use_server_rule(backend: str) -> str:
     return f"use-server %[var({_variable_name(backend)})] if {{ var({_variable_name(backend)}) -m found }}"
 
 
-def reroute_commands(old: Statistics, current: Statistics, worker: int = 0) -> Iterator[str]:
+def reroute_commands(old: Servers, current: Servers, worker: int = 0) -> Iterator[str]:
     """Yield the commands that restrict an old worker to servers that the current worker has in rotation.
 
-    `old` and `current` are the statistics of the two workers. `worker` is the old worker's pid. It selects
+    `old` and `current` are the servers of the two workers. `worker` is the old worker's pid. It selects
     the target server, so that several old workers are spread over the servers.
     """
-    in_use = serving(current)
+    in_use = _serving(current)
     backends: dict[str, set[ServerName]] = defaultdict(set)
-    for name in serving(old):
+    for name in _serving(old):
         backends[name.backend].add(name)
     allowed: dict[str, list[ServerName]] = defaultdict(list)
     for name, row in old.items():
-        if name in in_use and row.is_up and row.address == current[name].address:
+        if name in in_use and row.is_usable and row.address == current[name].address:
             allowed[name.backend].append(name)
     with_backup = {name.backend for name, row in old.items() if row.is_backup}
     for backend, used_by_old in backends.items():
@@ -54,9 +50,7 @@ def reroute_commands(old: Statistics, current: Statistics, worker: int = 0) -> I
             yield f"set var {_variable_name(backend)} str({NO_SERVER})"
 
 
-def _targets(
-    allowed: list[ServerName], used_by_old: set[ServerName], current: Statistics
-) -> list[ServerName]:
+def _targets(allowed: list[ServerName], used_by_old: set[ServerName], current: Servers) -> list[ServerName]:
     """Return the `allowed` servers that may receive all requests of an old worker.
 
     `used_by_old` are the servers that the old worker has in rotation.
@@ -64,8 +58,12 @@ def _targets(
     if any(name in current and current[name].is_down and not current[name].is_backup for name in used_by_old):
         # Rerouting is not repeated when the active server recovers, so a backup server would stay in use.
         allowed = [name for name in allowed if not current[name].is_backup]
-    least_throttled = max((current[name].throttle for name in allowed), default=0)
-    return [name for name in allowed if current[name].throttle == least_throttled]
+    least_throttled = max((current[name].slow_start for name in allowed), default=0)
+    return [name for name in allowed if current[name].slow_start == least_throttled]
+
+
+def _serving(servers: Servers) -> set[ServerName]:
+    return {name for name, server in servers.items() if server.traffic.gets_requests}
 
 
 def _variable_name(backend: str) -> str:

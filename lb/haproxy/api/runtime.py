@@ -6,9 +6,11 @@ a second command.
 
 import re
 from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
+from typing import Literal
 
 from lb.haproxy.api import statistics
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
+from lb.haproxy.api.observer import WorkerObserver
 from lb.haproxy.api.server_commands import (
     ServerChange,
     Version,
@@ -53,10 +55,11 @@ _SESSION = re.compile(r"^(0x[0-9a-f]+): .*? be=(\S+) srv=(\S+) ", re.MULTILINE)
 class RuntimeApi:
     """A client for the worker's admin socket."""
 
-    __slots__ = ("_reader", "_socket")
+    __slots__ = ("_reader", "_socket", "observer")
 
     def __init__(self, socket: CommandSocket) -> None:
         self._socket = socket
+        self.observer = WorkerObserver(socket)
         self._reader = TableReader(socket)
 
     async def digest(self, variable: str = DIGEST_VARIABLE) -> str | None:
@@ -173,13 +176,13 @@ class RuntimeApi:
         if errors:
             raise HAProxyError(f"haproxy refused to set servers to {state}: {errors[0][:200]}")
 
-    async def mark_down(self, servers: Iterable[ServerName]) -> None:
-        """Mark `servers` DOWN until their health checks pass again.
+    async def set_health(self, servers: Iterable[ServerName], health: Literal["up", "down"]) -> None:
+        """Mark `servers` UP or DOWN, and start the count of their passed or failed health checks again.
 
         Raises:
             UnreachableError: the worker does not respond.
         """
-        await self._send(f"set server {require_safe_name(name)} health down" for name in servers)
+        await self._send(f"set server {require_safe_name(name)} health {health}" for name in servers)
 
     async def end_maintenance(self, servers: Collection[ServerName]) -> None:
         """Move `servers` from maintenance to drained, and make them pass a new health check.
@@ -192,14 +195,15 @@ class RuntimeApi:
         """
         backends = {name.backend for name in servers}
         table = await self.table(backends)
-        serving = {backend for backend in backends if any(row.is_serving for row in table.rows(backend))}
-        checked = {row.address.name for row in table.named_rows(servers) if row.has_check}
+        must_pass = {
+            name for backend in backends if table.serving(backend) for name in table.checked(backend)
+        }
+        lines = []
+        for name in servers:
+            line = f"set server {require_safe_name(name)} state drain"
+            lines.append(f"{line};set server {name} health down" if name in must_pass else line)
         with self._reader.changing(servers):
-            await self._send(
-                f"set server {require_safe_name(name)} state drain"
-                + f";set server {name} health down" * (name in checked and name.backend in serving)
-                for name in servers
-            )
+            await self._send(lines)
 
     async def set_agent_checks(self, servers: Iterable[ServerName], *, enabled: bool) -> None:
         """Start or stop the agent checks of those `servers` that have one. An agent's "ready" ends a drain.
@@ -232,19 +236,15 @@ class RuntimeApi:
         Raises:
             HAProxyError: the worker rejected a command. The other commands in the same line were executed.
         """
-        removed = set(change.removed)
-        serving = {
-            backend
-            for backend in {new.address.name.backend for new in change.added}
-            if any(row.is_serving and row.address.name not in removed for row in table.rows(backend))
-        }
+        backends = {new.address.name.backend for new in change.added}
+        in_use = {name for backend in backends for name in table.serving(backend)}
+        serving = {name.backend for name in in_use.difference(change.removed)}
         readded = [new for new in change.added if new.address.name in table.addresses]
         if readded:
             # A server can already be in rotation if an earlier runtime update added it and haproxy.cfg was
             # not written afterwards. Do not delete and re-add that server: it would start as DOWN.
-            rows = table.named_rows([new.address.name for new in readded])
-            in_use = {row.address for row in rows if row.is_serving}
-            await self.delete([new.address.name for new in readded if new.address not in in_use])
+            kept = {table.addresses[name] for name in in_use}
+            await self.delete([new.address.name for new in readded if new.address not in kept])
             remaining = (await self.table(())).addresses
             readded = [new for new in readded if new.address.name in remaining]
             change = update_instead_of_add(readded, change)
@@ -263,8 +263,8 @@ class RuntimeApi:
             HAProxyError: the worker does not respond.
         """
         if servers:
-            found = await self.statistics()
-            idle = [name for name in servers if name in found and not found[name].sessions]
+            found = (await self.observer.view(backends={name.backend for name in servers})).servers
+            idle = [name for name in servers if name in found and not found[name].requests]
             with self._reader.changing(idle):
                 await self._send(map(delete_command, idle))
 

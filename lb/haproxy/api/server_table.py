@@ -17,7 +17,15 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
-from lb.haproxy.api.servers_state import STATE_VERSION, AdminState, ServerRow, admin_state, parse_row
+from lb.haproxy.api.servers_state import (
+    STATE_VERSION,
+    AdminState,
+    Fields,
+    admin_state,
+    has_check,
+    is_serving,
+    parse_fields,
+)
 from lb.haproxy.config.addresses import Addresses, AddressGroup
 from lb.haproxy.config.parser import ServerAddress, ServerName, canonical_host
 from lb.offload import offload, servers_in
@@ -83,16 +91,19 @@ class ServerTable:
         """The servers that a command has drained or put into maintenance."""
         return {name: state for each in self.backends.values() for name, state in each.not_ready.items()}
 
-    def rows(self, backend: str) -> Iterator[ServerRow]:
-        """Yield the rows of `backend`. Their health is as old as the last read of that backend."""
-        return map(parse_row, self.backends[backend].text.splitlines() if backend in self.backends else ())
+    def serving(self, backend: str) -> set[ServerName]:
+        """Return the servers of `backend` that are running, and neither drained nor in maintenance.
 
-    def named_rows(self, names: Collection[ServerName]) -> list[ServerRow]:
-        """Return the rows of those `names` that the worker has."""
-        wanted = {name for name in names if name in self.addresses}
-        backends = (self.backends[backend] for backend in sorted({name.backend for name in wanted}))
-        lines = chain.from_iterable(backend.text.splitlines() for backend in backends)
-        return [parse_row(line) for line in lines if ServerName(*line.split(" ", 4)[1:4:2]) in wanted]
+        Their health is as old as the last read of that backend.
+        """
+        return {address.name for address, fields in self._rows(backend) if is_serving(fields)}
+
+    def checked(self, backend: str) -> set[ServerName]:
+        """Return the servers of `backend` that have a health check."""
+        return {address.name for address, fields in self._rows(backend) if has_check(fields)}
+
+    def _rows(self, backend: str) -> Iterator[tuple[ServerAddress, Fields]]:
+        return map(parse_fields, self.backends[backend].text.splitlines() if backend in self.backends else ())
 
 
 class TableReader:

@@ -1,18 +1,25 @@
-"""Parses the response to ``show servers state``, and compares it with a configuration. No I/O."""
+"""Parses the response to ``show servers state``. No I/O."""
 
-from collections.abc import Iterable
+import re
+from collections.abc import Mapping
 from enum import StrEnum
 
 from msgspec import Struct
 
 from lb.haproxy.api.command_socket import HAProxyError
-from lb.haproxy.config.addresses import Addresses
-from lb.haproxy.config.managed_block import extract_managed_lines, has_managed_block
-from lb.haproxy.config.outline import outline
 from lb.haproxy.config.parser import ServerAddress, ServerName, canonical_host
 from lb.policy.health import Health
 
 STATE_VERSION = "1"
+COLUMNS = (
+    "be_id", "be_name", "srv_id", "srv_name", "srv_addr", "srv_op_state", "srv_admin_state", "srv_uweight",
+    "srv_iweight", "srv_time_since_last_change", "srv_check_status", "srv_check_result", "srv_check_health",
+    "srv_check_state", "srv_agent_state", "bk_f_forced_id", "srv_f_forced_id", "srv_fqdn", "srv_port",
+    "srvrecord",
+)  # fmt: skip
+"""The columns that a state file requires. The later, optional columns would override the configuration."""
+_NUMERIC_COLUMNS = ("srv_op_state", "srv_admin_state", "srv_check_state", "srv_port")
+_NUMBER = re.compile("[0-9]{1,10}")
 _STOPPED = 0  # SRV_ST_STOPPED
 _CHECK_CONFIGURED = 0x02  # CHK_ST_CONFIGURED
 DRAINED_BY_COMMAND = 0x08  # SRV_ADMF_FDRAIN
@@ -20,6 +27,9 @@ MAINTENANCE_BY_COMMAND = 0x01  # SRV_ADMF_FMAINT
 _DISABLED = 0x04  # SRV_ADMF_CMAINT
 _UNRESOLVED = 0x20  # SRV_ADMF_RMAINT
 _MAINTENANCE = 0x01 | 0x02 | 0x04 | 0x20 | 0x40  # forced, inherited, by configuration, resolution, host name
+
+Fields = Mapping[str, str]
+"""One server's line, by `COLUMNS`."""
 
 
 class AdminState(StrEnum):
@@ -115,29 +125,47 @@ def parse_row(line: str) -> ServerRow:
         raise HAProxyError(f"haproxy's server state table has an invalid line: {line!r}") from error
 
 
-def servers_to_compare(content: bytes) -> tuple[Addresses, frozenset[str]]:
-    """Return the servers that a worker with `content` must have, and the backends that may have no others.
+def parse_table(table: str) -> dict[ServerAddress, Fields]:
+    """Parse the response to ``show servers state``.
 
-    In a user-managed haproxy.cfg, only the servers in managed blocks are compared. In a generated file, all
-    servers are compared. Backends that `content` does not define are ignored, because they come from other
-    files that the same HAProxy loads.
+    Raises:
+        HAProxyError: the response is not a server state table in format version 1.
     """
-    if has_managed_block(content):
-        return outline(extract_managed_lines(content)).addresses, frozenset()
-    parsed = outline(content)
-    return parsed.addresses, frozenset(parsed.backends)
+    lines = table.strip().splitlines()
+    if len(lines) < 2 or lines[0] != STATE_VERSION or not lines[1].startswith("# "):
+        raise HAProxyError(f"haproxy's response to 'show servers state' is not a table: {table[:80]!r}")
+    return dict(parse_fields(line) for line in lines[2:] if line.strip())
 
 
-def describe_difference(expected: Iterable[ServerAddress], rows: Iterable[ServerRow]) -> str:
-    """Describe how the running servers differ from the `expected` servers. Return "" if they match."""
-    running = {row.address.name: row.address for row in rows}
-    configured = {address.name: address for address in expected}
-    missing = [str(name) for name in configured if name not in running]
-    extra = [str(name) for name in running if name not in configured]
-    moved = [
-        str(name)
-        for name, address in configured.items()
-        if name in running and address.host is not None and running[name] != address
-    ]
-    parts = (("missing", missing), ("not in the file", extra), ("at another address", moved))
-    return "; ".join(f"{label}: {', '.join(sorted(names)[:5])}" for label, names in parts if names)
+def parse_fields(line: str) -> tuple[ServerAddress, Fields]:
+    """Parse one line of ``show servers state``. Format version 1 fixes the positions of the columns.
+
+    Raises:
+        HAProxyError: the line is invalid.
+    """
+    fields = dict(zip(COLUMNS, line.split(" "), strict=False))
+    if not all(_NUMBER.fullmatch(fields.get(column, "")) for column in _NUMERIC_COLUMNS):
+        raise HAProxyError(f"haproxy's server state table has an invalid line: {line!r}")
+    name = ServerName(fields["be_name"], fields["srv_name"])
+    return ServerAddress(name, canonical_host(fields["srv_addr"]), int(fields["srv_port"])), fields
+
+
+def has_check(fields: Fields) -> bool:
+    """Return whether the server has a health check."""
+    return bool(int(fields["srv_check_state"]) & _CHECK_CONFIGURED)
+
+
+def is_serving(fields: Fields) -> bool:
+    """Return whether the server is running, and is neither drained nor in maintenance."""
+    is_withheld = int(fields["srv_admin_state"]) & (DRAINED_BY_COMMAND | _MAINTENANCE)
+    return int(fields["srv_op_state"]) != _STOPPED and not is_withheld
+
+
+def is_unresolved(fields: Fields) -> bool:
+    """Return whether the server is stopped because its host name did not resolve."""
+    return bool(int(fields["srv_admin_state"]) & _UNRESOLVED)
+
+
+def is_in_maintenance(fields: Fields) -> bool:
+    """Return whether the server receives no traffic at all, for any reason other than its health checks."""
+    return bool(int(fields["srv_admin_state"]) & _MAINTENANCE)

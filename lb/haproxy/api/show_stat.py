@@ -4,9 +4,10 @@ The status alone does not say whether a server gets requests. A server with weig
 so is a backup server that is not in use. A server in slow start does get requests: the throttle lowers its
 effective weight, but never to 0.
 
-A backend's ``hrsp_*`` columns count the responses that clients received. A server's count only those that the
-server sent. HAProxy counts its own 502 and 504 in the server's ``eresp``, and its 503 in ``econ``. It counts
-neither for an attempt that it retries.
+A backend's ``hrsp_*`` columns count the responses that clients received, and a server's count those that the
+server sent. No column says reliably on which server a request failed. ``eresp`` also counts attempts that
+succeeded elsewhere, HAProxy 3.4 counts some failures twice in it, and 2.6 leaves others out. So the requests
+without a response are derived from the number of all requests (``stot``).
 """
 
 import csv
@@ -22,7 +23,7 @@ from msgspec.structs import replace
 from gossip.agent.batches import collect_in_batches
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.policy.health import Health
-from lb.policy.view import FULL_WEIGHT, Check, CheckState, Responses, ServerName, ServerView, Traffic
+from lb.policy.view import FULL_WEIGHT, BackendView, Check, CheckState, ServerName, ServerView, Traffic
 
 COMMAND = "show stat -1 6 -1"
 """Requests the rows of all backends and all servers."""
@@ -33,10 +34,20 @@ MAX_CACHED_STATES = 256
 _LINE = re.compile(".+")
 _BACKEND_TYPE = "1"
 _REQUIRED_COLUMNS = ("pxname", "svname", "status", "scur")
-_OPTIONAL_COLUMNS = ("type", "lastchg", "qcur", "addr", "weight", "bck", "throttle", "cookie")
+_OPTIONAL_COLUMNS = (
+    "type",
+    "lastchg",
+    "qcur",
+    "addr",
+    "weight",
+    "bck",
+    "throttle",
+    "cookie",
+    "stot",
+    "wredis",
+)
 _CHECK_COLUMNS = ("check_status", "check_code", "last_chk")
 _RESPONSE_COLUMNS = ("hrsp_5xx", "hrsp_1xx", "hrsp_2xx", "hrsp_3xx", "hrsp_4xx", "hrsp_other")
-_PROXY_ERROR_COLUMNS = ("eresp", "econ")
 _IN_PROGRESS = "* "
 _CHECK_STATES = {
     "": CheckState.NONE,
@@ -61,8 +72,8 @@ class _Row(Struct, frozen=True, gc=False):
     is_backend: bool
 
 
-async def parse(table: str) -> tuple[dict[ServerName, ServerView], dict[str, Responses]]:
-    """Return the servers in `table`, and the responses of its HTTP backends. A long table does not block.
+async def parse(table: str) -> tuple[dict[ServerName, ServerView], dict[str, BackendView]]:
+    """Return the servers in `table`, and its HTTP backends. A long table does not block.
 
     Raises:
         HAProxyError: `table` is not a response to ``show stat``.
@@ -72,7 +83,7 @@ async def parse(table: str) -> tuple[dict[ServerName, ServerView], dict[str, Res
     backends = {row.name.backend: row.view for row in rows if row.is_backend}
     _choose_backups(servers, backends)
     return servers, {
-        name: Responses(each.responses, each.errors)
+        name: BackendView(each.responses, each.errors, each.unanswered)
         for name, each in backends.items()
         if each.responses is not None
     }
@@ -87,17 +98,21 @@ def _parse_rows(table: str) -> Iterator[_Row]:
     try:
         required = itemgetter(*(index_of[column] for column in _REQUIRED_COLUMNS))
         # Each row gets an empty last cell, which stands for the columns that this HAProxy does not have.
-        optional, check_cells, response_cells, proxy_error_cells = (
+        optional, check_cells, response_cells = (
             itemgetter(*(index_of.get(column, -1) for column in columns))
-            for columns in (_OPTIONAL_COLUMNS, _CHECK_COLUMNS, _RESPONSE_COLUMNS, _PROXY_ERROR_COLUMNS)
+            for columns in (_OPTIONAL_COLUMNS, _CHECK_COLUMNS, _RESPONSE_COLUMNS)
         )
         for cells in csv.reader(chain((first,), lines)):
             cells.append("")
             backend, server, status, sessions = required(cells)
-            kind, age, queued, address, weight, backup, throttle, cookie = optional(cells)
+            kind, age, queued, address, weight, backup, throttle, cookie, total, redispatched = optional(
+                cells
+            )
             is_backend, has_weight = kind == _BACKEND_TYPE, weight != "0"
             traffic, health, check = _interpret(status, has_weight, *check_cells(cells))
-            responses, errors = _count(response_cells(cells), () if is_backend else proxy_error_cells(cells))
+            moved_on = "" if is_backend else redispatched  # a backend counts a retried request only once
+            counts = response_cells(cells)
+            responses, errors, unanswered = _count(counts, total, sessions, moved_on)
             view = ServerView(
                 traffic,
                 health,
@@ -108,23 +123,25 @@ def _parse_rows(table: str) -> Iterator[_Row]:
                 requests=int(sessions) + int(queued or 0),
                 responses=responses,
                 errors=errors,
+                unanswered=unanswered,
                 status=status,
                 unchanged_for=int(age or 0),
                 is_backup=backup == "1",
                 is_excluded=_is_excluded(status, has_weight),
                 has_cookie=bool(cookie),
+                has_upgrades=counts[1] not in ("", "0"),
             )
             yield _Row(ServerName(backend, server), view, is_backend)
     except (LookupError, ValueError, csv.Error):
         raise HAProxyError(f"haproxy's response to 'show stat' is not a table: {table[:80]!r}") from None
 
 
-def _count(responses: tuple[str, ...], proxy_errors: tuple[str, ...]) -> tuple[int | None, int]:
-    """Return the responses that clients received, and the errors among them. TCP mode has no counts."""
-    if not any(responses):
-        return None, 0
-    generated = sum(map(int, filter(None, proxy_errors)))
-    return sum(map(int, filter(None, responses))) + generated, int(responses[0] or 0) + generated
+def _count(responses: tuple[str, ...], requests: str, *excused: str) -> tuple[int | None, int, int]:
+    """Return the responses, the 5xx among them, and the `requests` that neither got one nor are `excused`."""
+    if not any(responses):  # in TCP mode
+        return None, 0, 0
+    total = sum(map(int, filter(None, responses)))
+    return total, int(responses[0] or 0), int(requests or 0) - total - sum(map(int, filter(None, excused)))
 
 
 @lru_cache(maxsize=MAX_CACHED_STATES)  # most servers are in the same few states
@@ -169,7 +186,8 @@ def _is_excluded(status: str, has_weight: bool) -> bool:
 def _health(traffic: Traffic, check: Check, is_excluded: bool) -> Health:
     """Return the health for the policy. A backup server counts as serving, because it would take over."""
     has_result = check.state not in (CheckState.NONE, CheckState.PENDING)
-    if traffic in (Traffic.DOWN, Traffic.MAINTENANCE):
+    # A slow server may be UP only because its backend has no better one: `lb.haproxy.failover.busy_servers`.
+    if traffic in (Traffic.DOWN, Traffic.MAINTENANCE) or check.state is CheckState.SLOW:
         return Health.REFUSED if check.state is CheckState.REFUSED else Health.DOWN
     if traffic.is_usable:
         if not check.exists:

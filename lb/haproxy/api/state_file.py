@@ -13,37 +13,21 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import pairwise
 
 from lb.haproxy.api.servers_state import (
+    COLUMNS,
     DRAINED_BY_COMMAND,
     MAINTENANCE_BY_COMMAND,
     STATE_VERSION,
     AdminState,
-    ServerRow,
-    parse_servers,
+    Fields,
+    is_in_maintenance,
+    is_unresolved,
+    parse_table,
 )
-from lb.haproxy.config.parser import (
-    BACKEND_SECTIONS,
-    DEFAULT_WEIGHT,
-    ServerAddress,
-    ServerName,
-    configured_servers,
-    sections,
-    unquoted,
-)
+from lb.haproxy.config.parsed_config import ParsedConfig
+from lb.haproxy.config.parser import DEFAULT_WEIGHT, ServerAddress, ServerName
+from lb.haproxy.config.proxy import written_weight
 
 EMPTY_STATE = f"{STATE_VERSION}\n".encode()
-COLUMNS = (
-    *("be_id", "be_name", "srv_id", "srv_name", "srv_addr", "srv_op_state", "srv_admin_state", "srv_uweight"),
-    *(
-        "srv_iweight",
-        "srv_time_since_last_change",
-        "srv_check_status",
-        "srv_check_result",
-        "srv_check_health",
-    ),
-    *("srv_check_state", "srv_agent_state", "bk_f_forced_id", "srv_f_forced_id", "srv_fqdn", "srv_port"),
-    "srvrecord",
-)
-"""The columns that HAProxy requires. The later, optional columns would override the new configuration."""
 _UNCHECKED = {"srv_op_state": "2", "srv_check_status": "1", "srv_check_result": "0"}
 """The fields for a server that is running and has not been checked yet.
 
@@ -51,80 +35,66 @@ The check status must not be 0, which means "no check". HAProxy would then ignor
 """
 
 
-class _ServerSettings:
-    """The settings that a configuration gives to each of its servers."""
-
-    __slots__ = ("_backend_lines", "_defaults", "_servers")
-
-    def __init__(self, content: bytes) -> None:
-        self._servers: dict[ServerName, tuple[str, ...]] = {}
-        self._backend_lines: dict[str, list[tuple[str, ...]]] = {}  # the other lines of each backend
-        self._defaults: list[tuple[str, ...]] = []
-        for section in sections(content):
-            others = [] if section.keyword in BACKEND_SECTIONS else self._defaults
-            for line in section.lines:
-                if section.keyword in BACKEND_SECTIONS and line.words[0] == "server" and len(line.words) > 2:
-                    self._servers[ServerName(section.name, unquoted(line.words[1]))] = line.words[2:]
-                elif section.keyword in (*BACKEND_SECTIONS, "defaults"):
-                    others.append(line.words)
-            if section.keyword in BACKEND_SECTIONS:
-                self._backend_lines[section.name] = others
-
-    def weight(self, name: ServerName) -> str | None:
-        """Return the weight in the server's ``server`` line, or None if the line has no weight."""
-        words = self._servers.get(name, ())
-        return next((value for word, value in pairwise(words) if word == "weight"), None)
-
-    def health_settings(self, name: ServerName) -> Iterator[object]:
-        """Yield every setting that can affect whether the server is UP, following ``track`` options.
-
-        The weight is left out, because it does not affect health.
-        """
-        yield self._defaults
-        seen: set[ServerName] = set()
-        current: ServerName | None = name
-        while current is not None and current not in seen:
-            seen.add(current)
-            words = self._servers.get(current, ())
-            weight_index = words.index("weight") if "weight" in words else len(words)
-            yield self._backend_lines.get(current.backend)
-            yield (*words[:weight_index], *words[weight_index + 2 :])
-            tracked = next((value for word, value in pairwise(words) if word == "track"), "")
-            backend, _, server = tracked.rpartition("/")
-            current = ServerName(backend or current.backend, server) if tracked else None
-
-
-def build_state_file(table: str, content: bytes, before: bytes | None) -> bytes:
-    """Return the state file for a new worker that will load `content`.
+def build_state_file(
+    table: str, config: ParsedConfig, before: ParsedConfig | None, states: Mapping[ServerName, AdminState]
+) -> bytes:
+    """Return the state file for a new worker that will load `config`.
 
     `table` is the old worker's response to ``show servers state``, and `before` is the old worker's
     configuration. Servers whose address has changed are left out. If `before` is None (unknown), all servers
-    start as running.
+    start as running. The servers that `table` lacks start with their `states`: otherwise they would receive
+    requests until a command changes their state.
 
     Raises:
         HAProxyError: `table` is not a response to ``show servers state``.
     """
-    wanted = set(configured_servers(content))
-    old, new = (None if before is None else _ServerSettings(before)), _ServerSettings(content)
-    lines: list[str] = []
-    for row in parse_servers(table):
-        name = row.address.name
-        is_named = ServerAddress(name, None, row.address.port) in wanted  # configured by host name
-        if not row.is_unresolved and (is_named or row.address in wanted):
-            fields = _parse_fields(row) | {"srv_fqdn": "-"} | ({"srv_addr": "-"} if is_named else {})
-            if (
-                old is None
-                or row.is_in_maintenance
-                or list(old.health_settings(name)) != list(new.health_settings(name))
-            ):
-                fields |= _UNCHECKED
-            if old is not None:
-                fields |= _weight_fields(old.weight(name), new.weight(name))
-            lines.append(_format_line(fields))
-    return "\n".join((STATE_VERSION, f"# {' '.join(COLUMNS)}", *lines, "")).encode()
+    running = parse_table(table)
+    rows: list[Fields] = []
+    for address, fields in running.items():
+        name, wanted = address.name, config.addresses.get(address.name)
+        is_named = wanted == ServerAddress(name, None, address.port)  # configured by host name
+        if is_unresolved(fields) or not (is_named or wanted == address):
+            continue
+        row = {**fields, "srv_fqdn": "-", "srv_addr": "-" if is_named else fields["srv_addr"]}
+        is_checked_alike = before and _health_settings(before, name) == _health_settings(config, name)
+        if is_in_maintenance(fields) or not is_checked_alike:
+            row |= _UNCHECKED
+        if before is not None:
+            row |= _weight_fields(_weight(before, name), _weight(config, name))
+        rows.append(row)
+    present = {address.name for address in running}
+    new = (address for name, address in config.addresses.items() if name not in present)
+    return _format((*rows, *_state_rows(new, states)))
 
 
-def _weight_fields(old: str | None, new: str | None) -> dict[str, str]:
+def _options(config: ParsedConfig, name: ServerName) -> tuple[str, ...]:
+    return config.servers[name].options if name in config.servers else ()
+
+
+def _weight(config: ParsedConfig, name: ServerName) -> int | None:
+    return written_weight(_options(config, name))
+
+
+def _health_settings(config: ParsedConfig, name: ServerName) -> list[object]:
+    """Return every setting that can affect whether the server is UP, following ``track`` options.
+
+    The weight is left out, because it does not affect health.
+    """
+    settings: list[object] = []
+    seen: set[ServerName] = set()
+    while name not in seen and name.backend in config.proxies:
+        seen.add(name)
+        options = _options(config, name)
+        weight_index = options.index("weight") if "weight" in options else len(options)
+        settings += [line.words for line in config.proxies[name.backend].effective_lines]
+        settings += config.addresses.get(name), options[:weight_index] + options[weight_index + 2 :]
+        tracked = next((value for word, value in pairwise(options) if word == "track"), name.server)
+        backend, _, server = tracked.rpartition("/")
+        name = ServerName(backend or name.backend, server)
+    return settings
+
+
+def _weight_fields(old: int | None, new: int | None) -> dict[str, str]:
     """Return the fields that keep a weight set by the operator, unless the configured weight has changed.
 
     HAProxy keeps the runtime weight (``srv_uweight``) only if the initial weight (``srv_iweight``) equals the
@@ -134,51 +104,31 @@ def _weight_fields(old: str | None, new: str | None) -> dict[str, str]:
     """
     if old != new:
         return {"srv_uweight": "1", "srv_iweight": "1"}  # equal values leave the configured weight in effect
-    return {} if new is None else {"srv_iweight": new}
-
-
-def new_server_lines(
-    table: str, servers: Iterable[ServerAddress], states: Mapping[ServerName, AdminState]
-) -> dict[ServerName, str]:
-    """Return state file lines that set the initial `states` of servers that are not in `table`.
-
-    Without such a line, a new server would receive requests until a command changes its state.
-    """
-    present = {row.address.name for row in parse_servers(table)}
-    return _state_lines((server for server in servers if server.name not in present), states)
+    return {} if new is None else {"srv_iweight": str(new)}
 
 
 def admin_state_file(servers: Iterable[ServerAddress], states: Mapping[ServerName, AdminState]) -> bytes:
     """Return a state file that gives `servers` their `states`, and changes nothing else about them."""
-    return "\n".join(
-        (STATE_VERSION, f"# {' '.join(COLUMNS)}", *_state_lines(servers, states).values(), "")
-    ).encode()
+    return _format(_state_rows(servers, states))
 
 
-def _state_lines(
+def _state_rows(
     servers: Iterable[ServerAddress], states: Mapping[ServerName, AdminState]
-) -> dict[ServerName, str]:
-    lines: dict[ServerName, str] = {}
+) -> Iterator[Fields]:
     for server in servers:
         state = states.get(server.name, AdminState.READY)
         if server.host is None or state is AdminState.READY:
             continue
         bits = DRAINED_BY_COMMAND if state is AdminState.DRAIN else MAINTENANCE_BY_COMMAND
         weight = str(DEFAULT_WEIGHT)
-        lines[server.name] = _format_line(
-            {
-                **{"be_name": server.name.backend, "srv_name": server.name.server},
-                **{"srv_addr": server.host, "srv_port": str(server.port), **_UNCHECKED},
-                **{"srv_admin_state": str(bits), "srv_uweight": weight, "srv_iweight": weight},
-                **{"be_id": "1", "srv_id": "1", "srv_fqdn": "-", "srvrecord": "-"},  # matched by name
-            }
-        )
-    return lines
+        yield {
+            **{"be_name": server.name.backend, "srv_name": server.name.server},
+            **{"srv_addr": server.host, "srv_port": str(server.port), **_UNCHECKED},
+            **{"srv_admin_state": str(bits), "srv_uweight": weight, "srv_iweight": weight},
+            **{"be_id": "1", "srv_id": "1", "srv_fqdn": "-", "srvrecord": "-"},  # matched by name
+        }
 
 
-def _parse_fields(row: ServerRow) -> dict[str, str]:
-    return dict(zip(COLUMNS, row.line.split(" "), strict=False))
-
-
-def _format_line(fields: Mapping[str, str]) -> str:
-    return " ".join(fields.get(column, "0") for column in COLUMNS)
+def _format(rows: Iterable[Fields]) -> bytes:
+    lines = (" ".join(fields.get(column, "0") for column in COLUMNS) for fields in rows)
+    return "\n".join((STATE_VERSION, f"# {' '.join(COLUMNS)}", *lines, "")).encode()

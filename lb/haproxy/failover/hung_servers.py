@@ -13,7 +13,8 @@ independent signals agree:
 
 Two safeguards apply. If the local agent has not heard from any member recently, this host may be the one that
 is cut off, so no server is declared hung. A server is also not declared hung if its backend has no other
-working server.
+working server. In that case it even stays in rotation if its health checks time out
+(`lb.haproxy.failover.busy_servers`).
 
 A hung server is drained first, so that retries cannot go back to it. Its connections are then closed in
 batches, and HAProxy retries the requests. Connections are closed through the kernel if possible
@@ -26,7 +27,7 @@ from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, partial
 from math import ceil
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import trio
 
@@ -39,10 +40,9 @@ from gossip.settings.duration import Seconds
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.api.master import POLL_INTERVAL
-from lb.haproxy.api.poller import IDLE_INTERVAL, Sample
-from lb.haproxy.api.statistics import ServerStatistics
+from lb.haproxy.api.observer import IDLE_INTERVAL
 from lb.haproxy.balancer import HAProxyBalancer
-from lb.haproxy.config.parser import ServerName
+from lb.haproxy.failover.busy_servers import is_substitute, servers_to_keep_up
 from lb.haproxy.failover.http_probe import find_unresponsive
 from lb.haproxy.failover.sock_destroy import (
     ForbiddenError,
@@ -54,6 +54,7 @@ from lb.haproxy.failover.sock_destroy import (
 from lb.haproxy.failover.stall_detector import StallDetector
 from lb.haproxy.process.inspection import shares_network_namespace
 from lb.policy.plan import Server, ServerKey
+from lb.policy.view import ServerName, Servers, ServerView
 
 log = logging.getLogger("lb")
 
@@ -70,6 +71,8 @@ DRAIN_TIMEOUT = 1.0
 """Seconds to wait for a drain to take effect in HAProxy. It normally takes a few milliseconds."""
 KERNEL_TCP_TIMEOUT = 2.5
 """Seconds after which the kernel has closed the connections with a request to a vanished host."""
+BUSY_LOG_INTERVAL = 60.0
+"""Minimum seconds between two warnings that the servers of one backend are busy."""
 ISOLATION_PROBE_INTERVALS = 1.5
 """The local agent may be cut off if it has heard from no member for this many probe intervals."""
 
@@ -81,7 +84,6 @@ queue, and three failed connections in a row would mark the server DOWN.
 """
 
 Item = TypeVar("Item")
-Statistics = Mapping[ServerName, ServerStatistics]
 
 
 class _ProbeSchedule:
@@ -114,6 +116,7 @@ class HungServerFailover:
     __slots__ = (
         "_avoid",
         "_balancer",
+        "_busy_logged_at",
         "_haproxy",
         "_hung",
         "_next_recovery_probe",
@@ -139,28 +142,30 @@ class HungServerFailover:
         self._hung: dict[ServerName, float] = {}  # each hung server, with the start time of its stall
         self._next_recovery_probe = 0.0  # when to probe the hung servers next
         self._waiting = trio.CancelScope()  # the wait for the next sample
-        self.on_sample: list[Callable[[Sample], None]] = []  # so that other components need not poll
+        self._busy_logged_at: dict[str, float] = {}  # by backend
+        self.on_sample: list[Any] = []  # TRANSITION
         self.obstacle: str | None = None  # see `why_failover_is_limited`; None until HAProxy has responded
 
     async def run(self, agent: Agent) -> None:
         """Sample HAProxy's statistics and handle hung servers until cancelled."""
         agent.driver.observers.append(self._observe)
         try:
-            stats: Statistics = {}
+            stats: Servers = {}
             while True:
                 with trio.CancelScope() as self._waiting:
-                    sample = await self._haproxy.poller.next_sample(self._interval(agent.driver.node, stats))
+                    view = await self._haproxy.observer.next_view(self._interval(agent.driver.node, stats))
                 if self._waiting.cancelled_caught:
                     continue
-                for listener in self.on_sample:
-                    listener(sample)
-                if sample.worker is None or sample.servers is stats:
+                for listener in self.on_sample:  # TRANSITION
+                    listener(await self._haproxy.poller.next_sample(0.0))
+                if view.identity is None or view.servers is stats:
                     continue  # `lb.haproxy.process.outage_monitor` reports a failed poll
-                stats = sample.servers
+                stats = view.servers
                 await trio.lowlevel.checkpoint()  # each step takes milliseconds on a large site
                 with suppress(HAProxyError):
                     if self.obstacle is None:
                         await self._check_prerequisites()
+                    await self._keep_busy_servers(agent.driver.node, stats)
                     await self._process_sample(agent, stats)
         finally:
             agent.driver.observers.remove(self._observe)
@@ -172,17 +177,17 @@ class HungServerFailover:
         ):
             self._waiting.cancel()
 
-    def _interval(self, node: SerfNode, stats: Statistics) -> float:
+    def _interval(self, node: SerfNode, stats: Servers) -> float:
         """Return the seconds until the next poll. The first request to a hung host must be noticed soon."""
         if self._stall_detector.is_idle and not self._hung and not self._has_suspect_in_rotation(node, stats):
             return IDLE_INTERVAL
         return STATS_INTERVAL
 
-    def _has_suspect_in_rotation(self, node: SerfNode, stats: Statistics) -> bool:
+    def _has_suspect_in_rotation(self, node: SerfNode, stats: Servers) -> bool:
         """Return whether HAProxy would send a request to a server whose member is suspect or failed."""
         suspects = {member.name for member in node.members() if _is_suspect_or_failed(node, member.name)}
         return bool(suspects) and any(
-            server.member in suspects and name in stats and stats[name].is_up
+            server.member in suspects and name in stats and stats[name].is_usable
             for name, server in self._balancer.servers.items()
         )
 
@@ -191,7 +196,20 @@ class HungServerFailover:
         if self.obstacle:
             log.warning("requests at a frozen host may fail", extra={"reason": self.obstacle})
 
-    async def _process_sample(self, agent: Agent, stats: Statistics) -> None:
+    async def _keep_busy_servers(self, node: SerfNode, stats: Servers) -> None:
+        """Keep a backend's last servers in rotation if their checks only time out, and their members live."""
+        planned, now = self._balancer.servers, trio.current_time()
+        names = [name for name in servers_to_keep_up(stats) if name in planned]
+        kept = await self._balancer.mark_up([n for n in names if not _has_failed(node, planned[n].member)])
+        self._busy_logged_at = {
+            b: at for b, at in self._busy_logged_at.items() if now < at + BUSY_LOG_INTERVAL
+        }
+        for backend in sorted({name.backend for name in kept} - self._busy_logged_at.keys()):
+            self._busy_logged_at[backend] = now
+            extra = {"event": "lb.busy", "backend": backend}
+            log.warning("health checks time out: keeping the last servers in rotation", extra=extra)
+
+    async def _process_sample(self, agent: Agent, stats: Servers) -> None:
         """Process one sample: update the set of hung servers, drain them and abort their requests."""
         now = trio.current_time()
         stalled = self._stall_detector.update(stats, now)
@@ -220,7 +238,7 @@ class HungServerFailover:
         unresponsive = await _find_unresponsive(suspected, stats)
         for name in suspected:
             if name in unresponsive:
-                self._declare_hung(name, stats[name].sessions, stalled[name], now)
+                self._declare_hung(name, stats[name].requests, stalled[name], now)
             else:
                 self._probes[name].server.record_attempt(now)
         self._drain_hung(servers, stats)
@@ -241,13 +259,13 @@ class HungServerFailover:
         extra = {"event": "lb.silent", "server": str(name), "requests": requests, "for": Seconds(now - since)}
         log.warning("server and agent are silent: others get the requests", extra=extra)
 
-    async def _release_recovered(self, hung: Mapping[ServerName, Server], stats: Statistics) -> None:
+    async def _release_recovered(self, hung: Mapping[ServerName, Server], stats: Servers) -> None:
         """Probe the `hung` servers, and stop treating a server as hung if it responds."""
         for name in hung.keys() - await _find_unresponsive(hung, stats):
             del self._hung[name]
             log.warning("silent server answers again", extra={"event": "lb.silent", "server": str(name)})
 
-    def _drain_hung(self, servers: Mapping[ServerName, Server], stats: Statistics) -> None:
+    def _drain_hung(self, servers: Mapping[ServerName, Server], stats: Servers) -> None:
         """Drain the hung servers whose health checks still pass.
 
         A server that is DOWN needs no drain. It receives no requests, and its health check brings it back.
@@ -259,13 +277,14 @@ class HungServerFailover:
         """Abort the requests on the `hung` servers, once HAProxy would not retry on these servers."""
         if not hung:
             return
-        stats = await self._haproxy.runtime.statistics()
-        while any(name in stats and stats[name].is_up for name in hung):
+        backends = {name.backend for name in hung}
+        stats = (await self._haproxy.observer.view(backends=backends)).servers
+        while any(name in stats and stats[name].is_usable for name in hung):
             if trio.current_time() >= now + DRAIN_TIMEOUT:
                 return  # the reason why the drain has not taken effect is logged elsewhere
             await trio.sleep(POLL_INTERVAL)
-            stats = await self._haproxy.runtime.statistics()
-        waiting = {name: hung[name] for name in hung if name in stats and stats[name].sessions}
+            stats = (await self._haproxy.observer.view(backends=backends)).servers
+        waiting = {name: hung[name] for name in hung if name in stats and stats[name].requests}
         endpoints = [(server.host, server.port) for server in waiting.values()]
         if not self.obstacle:
             with suppress(ForbiddenError):
@@ -331,15 +350,22 @@ def _is_suspected(node: SerfNode, member: str, since: float, now: float) -> bool
 
 def _is_suspect_or_failed(node: SerfNode, member: str) -> bool:
     """Return whether gossip reports `member` as suspect or failed."""
+    return node.is_suspect(member) or _has_failed(node, member)
+
+
+def _has_failed(node: SerfNode, member: str) -> bool:
     known = node.member(member)
-    return node.is_suspect(member) or (known is not None and known.status is MemberStatus.FAILED)
+    return known is not None and known.status is MemberStatus.FAILED
 
 
-async def _find_unresponsive(
-    servers: Mapping[ServerName, Server], stats: Statistics
-) -> frozenset[ServerName]:
+def _has_timed_out(server: ServerView) -> bool:
+    """Return whether the server is DOWN because a check timed out, rather than being refused or failing."""
+    return server.is_down and server.check.has_timed_out
+
+
+async def _find_unresponsive(servers: Mapping[ServerName, Server], stats: Servers) -> frozenset[ServerName]:
     """Return the `servers` whose HAProxy health check timed out or that ignore a direct probe."""
-    timed_out = {name for name in servers if name in stats and stats[name].is_unreachable}
+    timed_out = {name for name in servers if name in stats and _has_timed_out(stats[name])}
     endpoints = {
         name: (server.host, server.port) for name, server in servers.items() if name not in timed_out
     }
@@ -347,6 +373,6 @@ async def _find_unresponsive(
     return frozenset(timed_out | {name for name, endpoint in endpoints.items() if endpoint in unresponsive})
 
 
-def _working_backends(stats: Statistics, stalled: Container[ServerName]) -> set[str]:
-    """Return the backends that have a server that is UP and not `stalled`."""
-    return {name.backend for name, row in stats.items() if name not in stalled and row.is_up}
+def _working_backends(stats: Servers, stalled: Container[ServerName]) -> set[str]:
+    """Return the backends that have a server that passes its health check and is not `stalled`."""
+    return {name.backend for name, row in stats.items() if name not in stalled and is_substitute(row)}

@@ -10,8 +10,7 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from lb.haproxy.api.statistics import ServerStatistics
-from lb.haproxy.config.parser import ServerName
+from lb.policy.view import ServerName, Servers
 
 STALL_THRESHOLD = 0.3
 """Seconds without a response after which a server counts as stalled. A stall alone triggers only probes."""
@@ -41,7 +40,7 @@ class StallDetector:
         self._sampled_at = -math.inf
         self._waits: Mapping[ServerName, _Wait] = {}
 
-    def update(self, stats: Mapping[ServerName, ServerStatistics], now: float) -> dict[ServerName, float]:
+    def update(self, stats: Servers, now: float) -> dict[ServerName, float]:
         """Record a sample, and return each stalled server with the start time of its stall.
 
         A server that is DOWN always counts as stalled.
@@ -51,12 +50,12 @@ class StallDetector:
         waits = {}
         for name, row in stats.items():
             # HAProxy does not count responses in TCP mode, so only a failed health check reveals a stall.
-            if row.is_down or (row.sessions > 0 and row.responses is not None):
+            if row.is_down or (row.requests > 0 and row.responses is not None):
                 wait = self._waits.get(name)
                 has_responded = wait is None or wait.responses != row.responses
                 waits[name] = _Wait(now, stalled_at, row.responses) if has_responded else self._waits[name]
         responses = sum(row.responses or 0 for row in stats.values())
-        self.is_idle = responses == self._responses and not any(row.sessions for row in stats.values())
+        self.is_idle = responses == self._responses and not any(row.requests for row in stats.values())
         self._responses, self._sampled_at, self._waits = responses, now, waits
         return {
             name: wait.since for name, wait in waits.items() if now >= wait.stalled_at or stats[name].is_down

@@ -5,7 +5,8 @@ lasts until the operator ends it. HAProxy forgets that state when the server is 
 host reboots, and when another process reloads or restarts HAProxy. gossip-lb then sets the state again.
 """
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Container, Iterable, Mapping
+from enum import Enum, auto
 
 from msgspec.structs import replace
 
@@ -13,6 +14,31 @@ from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.config.parser import ServerName
 from lb.haproxy.sync.worker_record import MAX_STATES, WorkerRecord
+
+
+class _Owner(Enum):
+    """On whose behalf a server has its state."""
+
+    NOBODY = auto()  # the server is ready, and stays ready
+    OPERATOR = auto()
+    GOSSIP_LB = auto()
+
+
+class _Facts:
+    """What the rules know, as sets. `required_commands` explains the arguments."""
+
+    def __init__(
+        self,
+        record: WorkerRecord,
+        observed: Mapping[ServerName, AdminState | None],
+        to_drain: Collection[ServerName],
+        appeared: Collection[ServerName],
+        to_disable: Collection[ServerName],
+    ) -> None:
+        self.drained, self.disabled = set(record.drained), set(record.disabled)
+        self.manual, self.retired = dict(record.manual), set(record.retired)
+        self.interrupted = set(interrupted(record, observed))
+        self.to_drain, self.appeared, self.to_disable = to_drain, appeared, to_disable
 
 
 def required_commands(
@@ -27,42 +53,79 @@ def required_commands(
     In `observed`, None stands for a server that haproxy.cfg disables. The servers that have `appeared` were
     just created by HAProxy, and have lost their states. Servers that await deletion are drained.
     """
-    ours, manual, retired = set(record.drained), dict(record.manual), set(record.retired)
-    absent_manual = {name: state for name, state in manual.items() if name not in observed or name in retired}
-    # An absent server may come back drained, because a reload in progress restores its state.
-    ended = [name for name in record.drained if name not in observed and name not in to_drain][-MAX_STATES:]
-    drained = [name for name in (*ended, *to_drain) if name not in observed and name not in manual]
-    disabled = [name for name in to_disable if name not in observed and name not in manual]
-    present_manual: dict[ServerName, AdminState] = {}
+    facts = _Facts(record, observed, to_drain, appeared, to_disable)
+    drained, disabled, manual = _states_of_absent_servers(record, observed, facts)
     commands: dict[ServerName, AdminState] = {}
-    stuck, was_disabled = set(interrupted(record, observed)), set(record.disabled)
-    our_maintenance = stuck.union(record.disabled)
     for name, state in observed.items():
         if state is None:
             continue
-        is_manual_drain = state is AdminState.DRAIN and name not in ours
-        if is_manual_drain or (state is AdminState.MAINT and name not in our_maintenance):
-            wanted, is_ours = AdminState(state), False
-        elif name in manual and name not in retired and (name in appeared or name in stuck):
-            wanted, is_ours = manual[name], False
-        else:
-            wanted = AdminState.DRAIN if name in retired else _policy_state(name, to_drain, to_disable)
-            is_ours = wanted is not AdminState.READY or state is AdminState.DRAIN or name in was_disabled
-            disabled += [name] if is_ours and AdminState.MAINT in (state, wanted) else []
-        if is_ours:
-            drained.append(name)
-        elif wanted is not AdminState.READY and name not in retired:
-            present_manual[name] = wanted
+        wanted, owner = _decide(name, state, facts)
         if wanted is not state:
             commands[name] = wanted
-    remembered = list(absent_manual.items())[-MAX_STATES:]
-    in_transition = tuple(n for n in record.in_transition if n in retired or (n in stuck and n in commands))
+        if owner is _Owner.OPERATOR and name not in facts.retired:
+            manual.append((name, wanted))
+        if owner is _Owner.GOSSIP_LB:
+            drained.append(name)
+            if AdminState.MAINT in (state, wanted):
+                disabled.append(name)
+    unfinished = facts.retired | (facts.interrupted & commands.keys())
     return commands, replace(
         record,
-        in_transition=in_transition,
+        in_transition=tuple(name for name in record.in_transition if name in unfinished),
         drained=tuple(drained),
         disabled=tuple(disabled),
-        manual=(*remembered, *present_manual.items()),
+        manual=tuple(manual),
+    )
+
+
+def _decide(name: ServerName, state: AdminState, facts: _Facts) -> tuple[AdminState, _Owner]:
+    """Return the state that a server should have, and on whose behalf. The first rule that applies wins."""
+    if _is_set_by_operator(name, state, facts):
+        return state, _Owner.OPERATOR
+    if _has_lost_operators_state(name, facts):
+        return facts.manual[name], _Owner.OPERATOR
+    if name in facts.to_disable and name not in facts.retired:
+        return AdminState.MAINT, _Owner.GOSSIP_LB
+    if name in facts.to_drain or name in facts.retired:
+        return AdminState.DRAIN, _Owner.GOSSIP_LB
+    if state is AdminState.DRAIN or name in facts.disabled:
+        return AdminState.READY, _Owner.GOSSIP_LB  # the command may be lost, so the state stays on record
+    return AdminState.READY, _Owner.NOBODY
+
+
+def _is_set_by_operator(name: ServerName, state: AdminState, facts: _Facts) -> bool:
+    """Return whether the server is drained or in maintenance, and no command of gossip-lb explains that."""
+    if state is AdminState.MAINT:
+        return name not in facts.disabled and name not in facts.interrupted
+    return state is AdminState.DRAIN and name not in facts.drained
+
+
+def _has_lost_operators_state(name: ServerName, facts: _Facts) -> bool:
+    """Return whether HAProxy has forgotten an operator's state. Otherwise the operator has ended it."""
+    was_created = name in facts.appeared or name in facts.interrupted
+    return was_created and name in facts.manual and name not in facts.retired
+
+
+def _states_of_absent_servers(
+    record: WorkerRecord, present: Container[ServerName], facts: _Facts
+) -> tuple[list[ServerName], list[ServerName], list[tuple[ServerName, AdminState]]]:
+    """Return the ``drained``, ``disabled`` and ``manual`` entries for servers that the worker lacks."""
+
+    def absent(names: Iterable[ServerName]) -> list[ServerName]:
+        return [name for name in names if name not in present]
+
+    def not_manual(names: Iterable[ServerName]) -> list[ServerName]:
+        return [name for name in names if name not in facts.manual]
+
+    # An absent server may come back drained, because a reload in progress restores its state.
+    ended = [name for name in absent(record.drained) if name not in facts.to_drain][-MAX_STATES:]
+    manual = [
+        (name, state) for name, state in facts.manual.items() if name not in present or name in facts.retired
+    ]
+    return (
+        not_manual((*ended, *absent(facts.to_drain))),
+        not_manual(absent(facts.to_disable)),
+        manual[-MAX_STATES:],
     )
 
 
@@ -82,14 +145,6 @@ def notable_states(
         *wanted,
     }
     return {name: table.states[name] for name in sorted(name for name in named if name in table.states)}
-
-
-def _policy_state(
-    name: ServerName, to_drain: Collection[ServerName], to_disable: Collection[ServerName]
-) -> AdminState:
-    if name in to_disable:
-        return AdminState.MAINT
-    return AdminState.DRAIN if name in to_drain else AdminState.READY
 
 
 def interrupted(record: WorkerRecord, observed: Mapping[ServerName, AdminState | None]) -> list[ServerName]:

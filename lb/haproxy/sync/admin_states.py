@@ -33,7 +33,7 @@ from lb.haproxy.api.runtime import ready_servers
 from lb.haproxy.api.server_commands import ServerChange
 from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.api.servers_state import AdminState
-from lb.haproxy.config.outline import outline
+from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.haproxy.config.parser import ServerName
 from lb.haproxy.sync.admin_state_rules import initial_states, interrupted, notable_states, required_commands
 from lb.haproxy.sync.record_store import WorkerRecordStore
@@ -119,8 +119,8 @@ class AdminStates:
         undecided = set(record.disabled) if self._undecided is None else {*self._undecided, *self._removed}
         wanted = {*self._disabled, *undecided.intersection(record.disabled)}
         if waiting := self._when_idle.difference(record.disabled):
-            rows = await self._haproxy.runtime.statistics()
-            wanted -= {name for name in waiting if name in rows and rows[name].sessions}
+            servers = (await self._haproxy.observer.view(backends={name.backend for name in waiting})).servers
+            wanted -= {name for name in waiting if name in servers and servers[name].requests}
         return wanted
 
     def note_plan(self, before: Iterable[ServerName], after: Container[ServerName]) -> None:
@@ -152,9 +152,11 @@ class AdminStates:
         return self._stale
 
     async def is_settled(self) -> bool:
-        """Return whether all servers were ready at the last reconciliation, and no command is outstanding."""
+        """Return whether the last reconciliation has left nothing to do until something changes."""
         record = await self._store.read()
-        return self._saved == {} and not (self._unconfirmed or record.retired or record.in_transition)
+        awaits_maintenance = self._when_idle.difference(record.disabled, dict(record.manual))
+        is_pending = self._unconfirmed or record.retired or record.in_transition or awaits_maintenance
+        return self._saved is not None and not is_pending
 
     async def set_by_operator(self) -> Mapping[ServerName, AdminState]:
         """Return the states that an operator has set in HAProxy."""
@@ -239,6 +241,7 @@ class AdminStates:
         states = snapshot.not_ready
         if not self._is_reloading and states != self._saved:
             with suppress(HAProxyError):  # a new worker then gets the states a moment after its start
+                self._saved = None
                 await self._haproxy.save_states(states)
                 self._saved = states
 
@@ -348,13 +351,17 @@ class AdminStates:
             in_transition=merged(before.in_transition, after.in_transition),
         )
 
-    async def cancel_removals(self, content: bytes) -> None:
-        """Keep the servers that await their deletion although the running configuration `content` has them.
+    async def cancel_removals(self, config: ParsedConfig | bytes) -> None:
+        """Keep the servers that await their deletion although the running `config` has them.
 
         Such a server left, and came back before haproxy.cfg could be changed.
         """
         record = await self._store.read()
-        configured = outline(content).addresses if record.retired else {}
+        configured = (
+            (parse_config(config) if isinstance(config, bytes) else config).addresses
+            if record.retired
+            else {}
+        )
         returned = [name for name in record.retired if name in configured]
         if returned:
             manual = dict(record.manual)

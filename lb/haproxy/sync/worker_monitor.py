@@ -4,8 +4,9 @@ Any process may reload or restart HAProxy. A new worker knows no drains, and it 
 that lacks the newest servers. Old workers keep their connections, and must not send requests to a server that
 has been drained since.
 
-While all servers are ready and UP, there is nothing to reconcile, and the monitor only follows the shared
-poll (`lb.haproxy.api.observer`). A new worker shows there, and so does a state that an operator sets.
+Once all servers have their states, the monitor only follows the shared poll (`lb.haproxy.api.observer`). A
+new worker shows there, and so does a state that an operator sets. While a server is drained, that poll would
+notice a reload too late. So the monitor also keeps an idle connection to the master, which any reload closes.
 """
 
 import logging
@@ -32,6 +33,8 @@ RESYNC_INTERVAL = 300.0
 """Maximum seconds between two reconciliations of all servers."""
 URGENT_POLL_INTERVAL = 0.1
 """Seconds between two checks for a new worker while a reload by another process would fail requests."""
+RELOAD_TIME = 5.0
+"""Seconds after the start of a reload for which these checks continue."""
 
 
 class WorkerMonitor:
@@ -59,26 +62,39 @@ class WorkerMonitor:
     async def run(self) -> None:
         """Monitor the worker until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._follow_samples)
+            nursery.start_soon(self._follow_views)
+            nursery.start_soon(self._follow_reloads)
             await self._keep_states()
 
-    async def _follow_samples(self) -> None:
+    async def _follow_views(self) -> None:
         """Request a reconciliation of all servers whenever the shared poll shows a reason for it."""
         inspected: object = None
-        requested_at = -math.inf
+        were_ready, requested_at = True, -math.inf
         while True:
-            sample = await self._haproxy.observer.next_view(POLL_INTERVAL)
+            view = await self._haproxy.observer.next_view(POLL_INTERVAL)
             now = trio.current_time()
-            is_needed = sample.identity != self._worker
-            # Samples are more frequent under load. The margin is for samples that are one interval apart.
+            is_needed = view.identity != self._worker
+            # Views are more frequent under load. The margin is for views that are one interval apart.
             if now >= requested_at + POLL_INTERVAL - URGENT_POLL_INTERVAL:
-                is_needed |= not self._is_in_sync() or (
-                    sample.servers is not inspected and not _are_all_ready(sample.servers)
-                )
-                inspected = sample.servers
+                is_needed |= not self._is_in_sync()
+                if view.servers is not inspected:
+                    are_ready = _are_all_ready(view.servers)
+                    is_needed |= not (are_ready and were_ready)
+                    inspected, were_ready = view.servers, are_ready
             if is_needed:
                 requested_at = self._full_at = now
                 self._waiting.cancel()
+
+    async def _follow_reloads(self) -> None:
+        """After each reload, poll the worker's identity, which costs far less than its servers' states."""
+        while True:
+            await self._haproxy.master.wait_for_disconnect()
+            until = trio.current_time() + RELOAD_TIME
+            while trio.current_time() < until:
+                is_urgent = self._admin_states.has_drains or not self._is_in_sync()
+                if is_urgent and await self._haproxy.identity() not in (None, self._worker):
+                    self._waiting.cancel()
+                await trio.sleep(URGENT_POLL_INTERVAL)
 
     async def _keep_states(self) -> None:
         must_steer = True
@@ -101,18 +117,8 @@ class WorkerMonitor:
             is_settled = is_done and not must_steer and await self._admin_states.is_settled()
             self._waiting.deadline = self._full_at if is_settled else trio.current_time() + POLL_INTERVAL
             with self._waiting:
-                await self._wait_for_change(worker, invalidated)
-            must_steer |= invalidated.is_set()
-
-    async def _wait_for_change(self, worker: WorkerIdentity | None, invalidated: trio.Event) -> None:
-        """Poll only the worker's identity, which costs far less than the states of its servers."""
-        while not invalidated.is_set():
-            is_urgent = self._admin_states.has_drains or not self._is_in_sync()
-            with trio.move_on_after(URGENT_POLL_INTERVAL if is_urgent else math.inf):
                 await invalidated.wait()
-                return
-            if await self._haproxy.identity() not in (None, worker):
-                return
+            must_steer |= invalidated.is_set()
 
     async def _reconcile(self, *, is_full: bool) -> bool:
         """Give each server its state, delete the removed servers, and return whether HAProxy has obeyed."""
