@@ -1,10 +1,26 @@
-# Metrics have no member-name label, so that unknown peers cannot create time series. To find out which member
-# an alert is about, open the agent's dashboard.
+# The agents' metrics have no member-name label, so that unknown peers cannot create time series. To find out
+# which member an alert is about, run `gossip status` or open the dashboard.
 groups:
   - name: gossip-traffic
+    interval: 2s
     rules:
+      # These two rules need no `for`: gossip-lb has already ruled out stray errors.
+      - alert: GossipRequestsFailing
+        expr: gossip_lb_backend_error_ratio and gossip_lb_backend_failing == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.backend }} fail at {{ $labels.instance }}"
+          description: Clients get status 5xx. `gossip status` names the servers that fail.
+
+      - alert: GossipServersFailing
+        expr: gossip_lb_backend_failing_servers > 0 unless gossip_lb_backend_failing == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "Backend {{ $labels.backend }} at {{ $labels.instance }} has servers that fail requests: {{ $value }}"
+          description: Most requests to the backend succeed. `gossip status` names the servers that fail.
+
       - alert: GossipBackendDown
-        expr: gossip_lb_serving == 0
+        expr: gossip_lb_serving == 0 unless gossip_lb_backend_maintenance == 1
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -24,7 +40,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A deploy failed or its process died, and its servers stay drained
-          description: Run `gossip doctor` on any member. It names the host and the command that ends the hold.
+          description: Run `gossip status` on any member. It names the host and the command that puts it back.
+
+      - alert: GossipReleaseStopped
+        expr: max by (job, backend) (gossip_lb_backend_stopped_releases) > 0
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "A release of {{ $labels.backend }} has failed, and further deploys of it are rejected"
+          description: "`gossip status` names the release and its hosts. Deploy another release on those hosts."
 
       - alert: GossipCertificateExpired
         expr: gossip_lb_certificate_expiry_timestamp_seconds < time()
@@ -103,7 +127,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is holding back a change of HAProxy's servers"
+          summary: "{{ $labels.instance }} is delaying a change of HAProxy's servers"
           description: http://{{ $labels.instance }}/ shows what gossip-lb is waiting for, and what you can do.
 
       - alert: GossipBalancerDrifts

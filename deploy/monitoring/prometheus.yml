@@ -1,6 +1,6 @@
 # Scrapes every agent that has the `http` setting. The DNS name `gossip` resolves to all agents.
 global:
-  scrape_interval: 15s
+  scrape_interval: 5s # so that failing requests raise an alert within 15 s
   evaluation_interval: 15s
 
 rule_files: [alerts.yml]

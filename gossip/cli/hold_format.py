@@ -5,10 +5,10 @@ from gossip.ipc.overview_bodies import HoldOverview
 
 def hold_texts(hold: HoldOverview, now: int) -> tuple[str, str]:
     """Return what a hold does and how to end it. `now` is in ms since 1970. The texts are not escaped."""
-    return (
-        f"{hold.member}: {hold.text} (started {age_text(now - hold.since)} ago)",
-        f"to end it, run on {hold.member}: {hold.end_command}",
-    )
+    what = f"{hold.member}: {hold.text} (started {age_text(now - hold.since)} ago)"
+    if hold.is_gone:
+        return what, f"its agent has failed; if the host is gone for good, run: {hold.end_command}"
+    return what, f"to end it, run on {hold.member}: {hold.end_command}"
 
 
 def age_text(milliseconds: int) -> str:

@@ -40,6 +40,11 @@ def balancer_failed_text(name: str) -> str:
     return f"load balancer {name} has failed"
 
 
+def percent(ratio: float) -> str:
+    """Return a `ratio` from 0 to 1 as "33%" or "0.1%"."""
+    return f"{ratio:.0%}" if ratio >= 0.01 else f"{100 * ratio:.1g}%"
+
+
 def worst_first(lines: Iterable[HealthLine]) -> list[HealthLine]:
     """Sort `lines` by severity. Lines of equal severity keep their order."""
     return sorted(lines, key=lambda line: line.severity.rank)

@@ -76,7 +76,8 @@ class HoldOverview(Body):
     """One hold of `member` (see `gossip.drain.holds`).
 
     `since` is when the hold began. `text` says the kind, services and phase in words. `end_command` ends the
-    hold when an operator runs it on the member's host.
+    hold when an operator runs it on the member's host. If that member `is_gone`, because it has failed,
+    `end_command` removes the member instead, and works on any host.
     """
 
     member: Annotated[str, IpcField("Member", TEXT)]
@@ -87,6 +88,7 @@ class HoldOverview(Body):
     since: Annotated[int, IpcField("Since", U64)]
     text: Annotated[str, IpcField("Text", TEXT)]
     end_command: Annotated[str, IpcField("EndCommand", TEXT)]
+    is_gone: Annotated[bool, IpcField("Gone", FLAG)] = False
 
 
 class HoldEvent(Body):

@@ -12,10 +12,11 @@ from msgspec import to_builtins
 
 from gossip.agent.http.message import Request, Response, as_json, error_response
 from gossip.errors import LocalProtocolError, os_reason
-from lb.haproxy.files.directory import SwapError
+from gossip.serf.members import MemberStatus
 from lb.haproxy.sync.applier import DesiredConfig
 from lb.haproxy.sync.status import GRACE
 from lb.operator_drain.store import FullError
+from lb.state_files.directory import SwapError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -158,7 +159,7 @@ class CommandHandlers:
                 "at": delivery.accepted,
                 "silent": delivery.silent + delivery.rejected,
                 "rejected": delivery.rejected,
-                "failed": self._exchange.failed_peers(),
+                "failed": self._exchange.peers(MemberStatus.FAILED),
                 "balancers": [{"name": name, **to_builtins(each)} for name, each in outcomes.items()],
             }
         )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from http import HTTPStatus
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 import trio
 from msgspec import to_builtins
@@ -13,9 +13,9 @@ from gossip.errors import ConfigError
 from lb.api.diff import unified
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.config.parser import digest_variable, file_digest
-from lb.haproxy.files.directory import SwapError
 from lb.haproxy.sync.status import Blocker
 from lb.policy.decision import PolicyPhase
+from lb.state_files.directory import SwapError
 
 if TYPE_CHECKING:
     from gossip.agent.http.message import Routes
@@ -104,7 +104,9 @@ class QueryHandlers:
             return HELD
         if status["problem"] or not digests["worker"]:
             return BROKEN
-        return HELD if status["unserved"] else OK
+        backends = cast("list[dict[str, object]]", status["backends"])
+        only_fail = [each for each in backends if each["is_failing"] and not each["working"]]
+        return HELD if status["unserved"] or only_fail else OK
 
     async def _plan(self, _request: Request) -> Response:
         """Return the next change of haproxy.cfg if nothing else happens, and the reason for it."""

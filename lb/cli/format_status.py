@@ -3,20 +3,27 @@
 from __future__ import annotations
 
 import re
+import shlex
+from collections.abc import Iterator
 from textwrap import TextWrapper
 from time import localtime, strftime
 from typing import Any
 
 from gossip.cli.hold_format import hold_texts
+from gossip.drain.health_query import percent
 from gossip.escape import one_line, printable
 from gossip.ipc.overview_bodies import HoldOverview
 
 WIDTH = 80
-MAX_NAME = 24
+MAX_NAME = 18
 """A longer name is printed on its own line rather than cut, so that it can be copied."""
 MAX_CHANGES = 15
-TITLES = ("MEMBER", "GOSSIP", "HAPROXY", "WEIGHT", "SHARE", "SESSIONS", "SINCE")
+TITLES = ("MEMBER", "GOSSIP", "HAPROXY", "WEIGHT", "SHARE", "SESSIONS", "ERRORS", "SINCE")
 MILLISECONDS = 1000
+REDIRECT_ADVICE = (
+    "a redirect passes the health check even if the application is broken; "
+    "set health_check to a path that responds with 200"
+)
 
 
 def format_status(response: dict[str, Any], now: float) -> str:
@@ -90,19 +97,40 @@ def _backends(response: dict[str, Any], now: float) -> list[str]:
     lines: list[str] = []
     for backend in response.get("backends") or [{"name": name, "summary": name} for name in servers]:
         lines += ["", *paragraph(f"backend {backend['summary']}")]
-        if routes := backend.get("routes"):
-            lines += paragraph(f"routes: {', '.join(routes)}", "  ", "    ")
-        if rate := backend.get("responses_per_second"):
-            lines.append(f"  {rate:g} responses/s, {backend['errors_per_second']:g}/s with status 5xx")
+        facts = [*_backend_facts(backend, now), *_releases(response, backend["name"])]
+        lines += [line for text in facts for line in paragraph(text, "  ", "    ")]
         if rows := servers.get(backend["name"]):
             lines += _table(rows, now)
     return lines
 
 
+def _backend_facts(backend: dict[str, Any], now: float) -> Iterator[str]:
+    if routes := backend.get("routes"):
+        yield f"routes: {', '.join(routes)}"
+    if backend.get("is_tcp"):
+        yield "TCP service: HAProxy counts sessions, but no errors"
+    if responses := backend.get("recent_responses"):
+        rate, errors = backend["responses_per_second"], backend["recent_errors"]
+        yield f"{rate:g} responses/s; {errors} of the last {responses} had status 5xx"
+    if since := backend.get("failing_since"):
+        yield f"failing for {age(since, now)}"
+    if backend.get("is_in_maintenance"):
+        yield "clients get the maintenance page; to end that, remove 'maintenance' from lb.toml and reload"
+    if backend.get("has_only_redirects"):
+        yield REDIRECT_ADVICE
+
+
+def _releases(response: dict[str, Any], backend: str) -> Iterator[str]:
+    yield from (each["text"] for each in response.get("releases", ()) if each["backend"] == backend)
+    for each in response.get("stopped_releases", ()):
+        if each["backend"] == backend:
+            yield f"{each['text']}; deploy another release there, or override with 'gossip deploy --force'"
+
+
 def _holds(response: dict[str, Any], now: float) -> list[str]:
     lines: list[str] = []
     for fields in response.get("holds", ()):
-        hold = HoldOverview(**{name: fields[name] for name in HoldOverview.__annotations__})
+        hold = HoldOverview(**{name: fields[name] for name in fields.keys() & HoldOverview.__annotations__})
         what, how = hold_texts(hold, int(now * MILLISECONDS))
         lines += [
             *paragraph(what, "  ", "    "),
@@ -133,7 +161,7 @@ def _state(response: dict[str, Any], now: float) -> list[str]:
     for title, text in (
         ("waiting for", response["waits_for"]),
         ("what to do", response["remedy"]),
-        ("problem", response["problem"]),
+        (_problem_title(response, now), response["problem"]),
         ("requests to a hung host may fail", response.get("obstacle", "")),
         ("advice", response.get("advice", "")),
     ):
@@ -145,10 +173,20 @@ def _state(response: dict[str, Any], now: float) -> list[str]:
             f"DRIFT: {name} has had a different server list for {age(since, now)}; "
             f"run 'gossip-lb status' on {name}"
         )
+    for name, since in response.get("failed_balancers", {}).items():
+        lines += paragraph(
+            f"LOAD BALANCER FAILED: {name}, {age(since, now)} ago; "
+            f"if it is gone for good, run: {shlex.join(('gossip', 'force-leave', name))}"
+        )
     present = {server["member"] for server in response["servers"]}
     if absent := [name for name in response["drained"] if name not in present]:
         lines += paragraph(f"drained by an operator, and currently not in HAProxy: {', '.join(absent)}")
-    return [*lines, *_digest_comparison(response["digests"])]
+    return [*lines, *_configuration(response)]
+
+
+def _problem_title(response: dict[str, Any], now: float) -> str:
+    since = response.get("problem_since")
+    return f"problem for {age(since, now)}" if since else "problem"
 
 
 def backend_warnings(response: dict[str, Any]) -> list[str]:
@@ -165,11 +203,17 @@ def backend_warnings(response: dict[str, Any]) -> list[str]:
     return [line for warning in warnings for line in paragraph(warning)]
 
 
-def _digest_comparison(digests: dict[str, str]) -> list[str]:
+def _configuration(response: dict[str, Any]) -> list[str]:
+    """Return whether HAProxy runs the desired configuration."""
+    digests = response["digests"]
     if len(set(digests.values())) == 1 and digests["plan"]:
-        return [f"HAProxy runs the desired configuration ({digests['plan'][:12]})"]
+        # With a problem, the digests are those of the last configuration that could be rendered.
+        which = "an earlier" if response["problem"] else "the desired"
+        return [f"HAProxy runs {which} configuration ({digests['plan'][:12]})"]
     shown = ", ".join(f"{name} {digest[:12] or 'none'}" for name, digest in digests.items())
-    return [f"CONFIGURATION DIFFERS: {shown}"]
+    if response["problem"] or response["frozen"] or not digests["worker"]:
+        return paragraph(f"CONFIGURATION DIFFERS: {shown}")
+    return paragraph(f"a change is being applied: {shown}")
 
 
 def _table(servers: list[dict[str, Any]], now: float) -> list[str]:
@@ -177,8 +221,16 @@ def _table(servers: list[dict[str, Any]], now: float) -> list[str]:
     widths = [
         max(len(row[column]) for row in rows if len(row[0]) <= MAX_NAME) for column in range(len(TITLES))
     ]
-    notes = ["NOTE", *(server.get("detail", "; ".join(server["notes"])) for server in servers)]
+    is_mixed = len({server.get("release") for server in servers}) > 1
+    notes = ["NOTE", *(_note(server, with_release=is_mixed) for server in servers)]
     return [line for row, note in zip(rows, notes, strict=True) for line in _row(row, widths, note)]
+
+
+def _note(server: dict[str, Any], *, with_release: bool) -> str:
+    detail: str = server.get("detail", "; ".join(server["notes"]))
+    if not with_release or not server["release"]:
+        return detail
+    return "; ".join(filter(None, (f"release {server['release']}", detail)))
 
 
 def _cells(server: dict[str, Any], now: float) -> tuple[str, ...]:
@@ -187,7 +239,8 @@ def _cells(server: dict[str, Any], now: float) -> tuple[str, ...]:
     name = server["member"] + (f":{server['instance']}" if server.get("instance") else "")
     weight = "?" if server.get("weight") is None else str(server["weight"])
     share = f"{server['share']:.3g}%" if server.get("share") else "-"
-    return printable(name), server["gossip"], server["haproxy"] or "?", weight, share, sessions, since
+    errors = percent(server["error_ratio"]) if server.get("recent_responses") else "-"
+    return printable(name), server["gossip"], server["haproxy"] or "?", weight, share, sessions, errors, since
 
 
 def _row(cells: tuple[str, ...], widths: list[int], note: str) -> list[str]:

@@ -6,6 +6,7 @@ from typing import NamedTuple
 import trio
 
 from gossip.agent.agent import Agent
+from gossip.serf.members import MemberStatus
 from lb.api.commands import CommandHandlers
 from lb.api.queries import QueryHandlers
 from lb.api.server import SOCKET_NAME, serve
@@ -14,7 +15,6 @@ from lb.config import LbConfig
 from lb.controller import Controller
 from lb.drain.responder import DrainResponder
 from lb.drift.monitor import DriftMonitor
-from lb.haproxy.api.command_socket import CommandSocket
 from lb.haproxy.balancer import HAProxyBalancer
 from lb.haproxy.failover.hung_servers import HungServerFailover
 from lb.haproxy.files.history import History
@@ -58,16 +58,16 @@ class ControlPlane:
         sources = StatusSources(
             drained=lambda: drains.members,
             drifted=lambda: self.drift.drifted,
+            failed_balancers=lambda: self._replication.peers(MemberStatus.FAILED),
             failover_blocker=lambda: failover.obstacle,
             advice=advice,
+            in_maintenance=self._in_maintenance,
             routes=lambda: settings().routes,
             certificates=certificates,
         )
-        socket = CommandSocket(config.sockets.admin, config.runtime_timeout)
-        self.reporter = StatusReporter(agent, controller, applier, socket, sources)
-        failover.on_sample.append(self.reporter.observe)
+        self.reporter = StatusReporter(agent, controller, applier, target.haproxy.observer, sources)
         outcomes = Outcomes(agent, controller, applier, target, self.reporter)
-        self._replication = DrainReplication(agent, drains, controller, outcomes)
+        self._replication: DrainReplication = DrainReplication(agent, drains, controller, outcomes)
         role = f"{config.role_tag}={config.role}"
         self.drift: DriftMonitor = DriftMonitor(
             agent, self._replication.peers, role, lambda: settings().backends, config.settle_max + GRACE
@@ -78,6 +78,9 @@ class ControlPlane:
         self._socket_path = config.target.with_name(SOCKET_NAME)
         self._agent = agent
         self._core = core
+
+    def _in_maintenance(self) -> set[str]:
+        return set()
 
     async def run(self) -> None:
         """Serve the control socket and answer other members, until cancelled."""

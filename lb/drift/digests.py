@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import Struct
 
-from lb.haproxy.config.parsed_config import parse_config
-
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
+
+    from lb.haproxy.config.parsed_config import ParsedConfig
 
 DIGEST_BYTES = 8
 SEND_DELAY = 5.0
@@ -49,12 +49,12 @@ class ListDigests(NamedTuple):
         return self.by_position == other.by_position or self.by_name == other.by_name
 
 
-def list_digests(content: bytes, backends: Sequence[str]) -> ListDigests:
-    """Return the digests of the servers that the configuration `content` has in `backends`."""
+def list_digests(config: ParsedConfig, backends: Sequence[str]) -> ListDigests:
+    """Return the digests of the servers that `config` has in `backends`."""
     positions = {name: position for position, name in enumerate(backends)}
     servers = [
         (name.backend, line.address.host, line.address.port, line.weight)
-        for name, line in parse_config(content).servers.items()
+        for name, line in config.servers.items()
         if name.backend in positions and line.address.host is not None
     ]
     numbered = [(positions[backend], *rest) for backend, *rest in servers]

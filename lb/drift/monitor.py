@@ -22,7 +22,8 @@ from msgspec import Struct
 from gossip.errors import LocalProtocolError
 from gossip.settings.duration import Seconds
 from lb.drift.digests import ListDigests, ServerDigests, list_digests
-from lb.offload import offload, servers_in
+from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
+from lb.offload import offload
 from lb.operator_drain.replication import peer_query
 
 if TYPE_CHECKING:
@@ -66,8 +67,8 @@ class DriftMonitor:
         self._role = role.encode("utf-8", "surrogateescape")
         self._backends = backends
         self._digests = ServerDigests(grace_period)
-        self._content: bytes | None = None
-        self._digested: bytes | None = None  # the configuration that `_own` describes
+        self._running: ParsedConfig | bytes | None = None
+        self._digested: ParsedConfig | bytes | None = None  # the configuration that `_own` describes
         self._own: ListDigests | None = None
         self._logged: frozenset[str] = frozenset()  # the balancers whose drift has been logged
         self._wake = trio.Event()
@@ -78,11 +79,10 @@ class DriftMonitor:
         self._digests.retain(self._peers())
         return self._digests.drifted
 
-    def note(self, content: bytes) -> None:
-        """Record that HAProxy now runs the configuration `content`."""
-        if content != self._content:
-            self._content = content
-            self._wake.set()
+    def note(self, config: ParsedConfig | bytes) -> None:
+        """Record that HAProxy now runs `config`."""
+        self._running = config
+        self._wake.set()
 
     async def run(self) -> None:
         """Respond to queries, and query the other balancers when a comparison is due, until cancelled."""
@@ -97,10 +97,15 @@ class DriftMonitor:
                     await self._query_peers()
 
     async def _update_digest(self) -> None:
-        if (content := self._content) is not None and content is not self._digested:
-            self._own = await offload(servers_in(content), list_digests, content, self._backends())
+        if (running := self._running) is not None and running is not self._digested:
+            config = (
+                await trio.to_thread.run_sync(parse_config, running)
+                if isinstance(running, bytes)
+                else running
+            )
+            self._own = await offload(len(config.servers), list_digests, config, self._backends())
             self._digests.set_local(self._own.by_name, trio.current_time())
-            self._digested = content
+            self._digested = running
 
     @contextmanager
     def _listening(self) -> Iterator[None]:

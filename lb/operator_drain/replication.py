@@ -21,13 +21,12 @@ import msgspec
 import trio
 from msgspec import Struct
 
-from gossip.errors import LocalProtocolError
+from gossip.errors import LocalProtocolError, RemoteProtocolError
 from gossip.serf.effects import MemberJoined, QueryAnswered, QueryFinished
 from gossip.serf.members import MemberStatus
 from gossip.serf.queries import QueryRequest
-from lb.haproxy.files.directory import SwapError
 from lb.operator_drain.store import DrainRecord, DrainStore, FullError, decode_records
-from lb.state_files import DamagedError
+from lb.state_files.directory import SwapError
 from lb.status.outcome import SEE_STATUS, SETTLE_TIMEOUT, CommandOutcome
 
 if TYPE_CHECKING:
@@ -97,17 +96,13 @@ class DrainReplication:
         self._save = trio.Event()
 
     def peers(self, status: MemberStatus = MemberStatus.ALIVE) -> list[str]:
-        """Return the other balancers that have `status`."""
+        """Return the other balancers that have `status`. The HAProxy of a failed one may still serve."""
         own, *others = self._agent.members()
         return [member.name for member in others if member.status is status and _is_peer(own, member)]
 
     def knows(self, member: str) -> bool:
         """Return whether `member` is in the cluster or has been drained before."""
         return self._agent.driver.node.member(member) is not None or self._drains.is_known(member)
-
-    def failed_peers(self) -> list[str]:
-        """Return the other balancers that have failed; their HAProxy may still be serving."""
-        return self.peers(MemberStatus.FAILED)
 
     async def publish(self, record: DrainRecord) -> Delivery:
         """Apply a drain or undrain locally, and send it to all other balancers.
@@ -228,7 +223,7 @@ class DrainReplication:
                 self._peers_to_sync.add(query.source_node)
                 self._wake.set()
             response = DONE
-        except (DamagedError, FullError) as error:
+        except (RemoteProtocolError, FullError) as error:
             log.warning("drain refused", extra={"asked_by": query.source_node, "reason": str(error)})
             response = REFUSED
         with suppress(LocalProtocolError):  # too late: the sender has already reported a timeout

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec import Struct
 
-from gossip.errors import GossipError
-from lb.state_files import DamagedError, decode
+from gossip.errors import GossipError, RemoteProtocolError
+from lb.state_files.state_file import StateFile
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -51,7 +51,7 @@ class DrainStore:
     """The latest drain record of each member, saved next to `file`."""
 
     def __init__(self, file: ConfigFile) -> None:
-        self._file = file
+        self._file = StateFile(file.files, DRAINS_NAME, tuple[DrainRecord, ...])
         self._records: dict[bytes, DrainRecord] = {}
 
     @property
@@ -105,11 +105,9 @@ class DrainStore:
         """Load the records that the previous run saved. This method blocks.
 
         Raises:
-            SwapError, DamagedError: the file cannot be read.
+            SwapError: the file cannot be read.
         """
-        content = self._file.read_sibling(DRAINS_NAME)
-        if content is not None:
-            self.merge(decode(content, tuple[DrainRecord, ...]))
+        self.merge(self._file.load() or ())
 
     def save(self, records: Sequence[DrainRecord]) -> None:
         """Save `records` for the next run. This method blocks.
@@ -117,7 +115,7 @@ class DrainStore:
         Raises:
             SwapError: the file cannot be written.
         """
-        self._file.write_sibling(DRAINS_NAME, msgspec.json.encode(records) + b"\n")
+        self._file.save(tuple(records))
 
     def _make_room(self) -> bool:
         """Return whether there is room for another record, if need be after dropping the oldest undrain."""
@@ -135,12 +133,12 @@ def decode_records(payload: bytes) -> tuple[DrainRecord, ...]:
     """Decode the drain records in a message from another balancer.
 
     Raises:
-        DamagedError: the message is malformed.
+        RemoteProtocolError: the message is malformed.
     """
     try:
         records = msgspec.msgpack.decode(payload, type=tuple[DrainRecord, ...])
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
-        raise DamagedError(str(error)) from None
+        raise RemoteProtocolError(str(error)) from None
     if any(not 0 < len(record.name) <= MAX_NAME_BYTES or not 0 <= record.at < 2**53 for record in records):
-        raise DamagedError("a name or a time is out of range")
+        raise RemoteProtocolError("a name or a time is out of range")
     return records

@@ -1,31 +1,42 @@
-"""Counts the healthy servers of each backend, and words the headline that the displays begin with. No I/O."""
+"""Judges each backend by what its clients receive, and words the headline of the displays. No I/O."""
 
 from __future__ import annotations
 
+import math
 from collections import Counter, defaultdict
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from gossip.drain.health_query import HealthLine, Severity
-from lb.haproxy.api.traffic import traffic
-from lb.policy.usage import Traffic
+from gossip.drain.health_query import HealthLine, Severity, percent, worst_first
+from lb.policy.error_rate import MIN_ERRORS, WINDOW, is_failing
+from lb.policy.view import CheckState, Responses, Traffic
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Iterable, Sequence, Set
 
-    from lb.haproxy.api.statistics import ServerStatistics
-    from lb.haproxy.config.parser import ServerName
+    from lb.policy.error_rate import ErrorRates
+    from lb.policy.view import ServerName, Servers, ServerView, WorkerView
 
 MAX_HEADLINE_PARTS = 3
 """Problems that the headline names. Further problems are only counted."""
+MAX_NAMES = 3
+"""Servers or hosts that one statement names. Further ones are only counted."""
+MAINTENANCE_TAIL = WINDOW + 3.0
+"""Seconds after maintenance was last seen in which the page's 503s may still count as recent responses."""
 
 
 class BackendHealth(Struct, frozen=True):
-    """The servers that HAProxy has in one backend, including those that the operator has configured.
+    """One backend, with all servers that HAProxy has in it, including those that the operator has configured.
 
     Each server is `healthy`, `drained` or `down`. An unused backup server and a server with weight 0 are
     healthy, but are not `serving`.
+
+    Attributes:
+        recent: the responses that clients have received recently. None for a TCP service.
+        failing: the servers at which a clear share of the recent requests has failed, most errors first.
+        working: the number of serving servers that are not `failing`.
+        slow: the number of serving servers whose last health check has timed out.
     """
 
     name: str
@@ -33,7 +44,13 @@ class BackendHealth(Struct, frozen=True):
     drained: int
     down: int
     serving: int
+    working: int
+    slow: int
+    recent: Responses | None
+    failing: tuple[str, ...]
     is_on_backup: bool
+    is_in_maintenance: bool
+    has_only_redirects: bool  # every health check that passes gets a redirect
 
     @property
     def servers(self) -> int:
@@ -41,28 +58,110 @@ class BackendHealth(Struct, frozen=True):
         return self.healthy + self.drained + self.down
 
     @property
+    def is_failing(self) -> bool:
+        """Whether a clear share of the backend's recent requests has failed."""
+        return self.recent is not None and is_failing(self.recent)
+
+    @property
+    def is_unserved(self) -> bool:
+        """Whether clients need a server, and none gets requests."""
+        return not self.serving and not self.is_in_maintenance
+
+    @property
     def line(self) -> HealthLine:
-        """The backend's severity, and a text such as "api: 0 of 2 servers healthy"."""
-        text = f"{self.name}: {_count_text(self.healthy, self.servers, self.drained)}"
-        if not self.serving:
-            return HealthLine(Severity.CRITICAL, text + (", but none gets requests" if self.healthy else ""))
-        if self.is_on_backup:
-            return HealthLine(Severity.WARNING, f"{text}, only backups in use")
-        return HealthLine(Severity.WARNING if self.down else Severity.OK, text)
+        """The backend's severity, and a text such as "api: 0 of 2 servers healthy". The first rule wins."""
+        count = _count_text(self.healthy, self.servers, self.drained)
+        rules = (
+            (self.is_in_maintenance, Severity.WARNING, f"in maintenance, {count}"),
+            (not self.healthy, Severity.CRITICAL, count),
+            (not self.serving, Severity.CRITICAL, f"{count}, but none gets requests"),
+            (self.is_failing, Severity.CRITICAL, self._error_text()),
+            (self.failing, Severity.WARNING, self._error_text()),
+            (self.slow, Severity.WARNING, f"the health check times out at {counted(self.slow, 'server')}"),
+            (self.is_on_backup, Severity.WARNING, f"{count}, only backups in use"),
+            (self.has_only_redirects, Severity.WARNING, f"{count}, but the health check gets only redirects"),
+            (self.down, Severity.WARNING, count),
+        )
+        for applies, severity, text in rules:
+            if applies:
+                return HealthLine(severity, f"{self.name}: {text}")
+        return HealthLine(Severity.OK, f"{self.name}: {count}")
+
+    def _error_text(self) -> str:
+        parts = [f"{percent(error_ratio(self.recent or Responses()))} of recent requests failed"]
+        if self.failing:
+            parts.append(f"at {named(self.failing)}")
+        if self.down:
+            parts.append(f"with {counted(self.down, 'server')} down")
+        return ", ".join(parts)
 
 
-def backend_health(names: Iterable[str], rows: Mapping[ServerName, ServerStatistics]) -> list[BackendHealth]:
-    """Return the health of the backends `names` according to HAProxy's `rows`, worst first."""
-    states: dict[str, Counter[Traffic]] = defaultdict(Counter)
-    for server, state in traffic(rows).items():
-        states[server.backend][state] += 1
-    backends = (_from_counts(name, states[name]) for name in names)
-    return sorted(backends, key=lambda backend: (backend.line.severity.rank, backend.name))
+class BackendJudge:
+    """Combines a view of HAProxy with the error `rates` into the health of each backend."""
+
+    def __init__(self, rates: ErrorRates) -> None:
+        self._rates = rates
+        self._maintenance_seen: dict[str, float] = {}  # when each backend was last in maintenance
+
+    def health(
+        self, names: Iterable[str], view: WorkerView, in_maintenance: Set[str], now: float
+    ) -> list[BackendHealth]:
+        """Return the health of the backends `names`, worst first."""
+        self._maintenance_seen |= dict.fromkeys(in_maintenance, now)
+        servers: dict[str, dict[ServerName, ServerView]] = defaultdict(dict)
+        for name, server in view.servers.items():
+            servers[name.backend][name] = server
+        backends = [
+            self._judge(
+                name,
+                servers[name],
+                now,
+                is_http=name in view.backends,
+                is_in_maintenance=name in in_maintenance,
+            )
+            for name in names
+        ]
+        return sorted(backends, key=lambda backend: (backend.line.severity.rank, backend.name))
+
+    def _judge(
+        self, name: str, servers: Servers, now: float, *, is_http: bool, is_in_maintenance: bool
+    ) -> BackendHealth:
+        recent = self._recent(name, servers, now)
+        failing = self._failing(servers, now) if recent.errors >= MIN_ERRORS else {}
+        states = Counter(server.traffic for server in servers.values())
+        drained, down = states[Traffic.DRAINED] + states[Traffic.MAINTENANCE], states[Traffic.DOWN]
+        serving = {each: server for each, server in servers.items() if server.traffic.gets_requests}
+        passed = [server.check for server in serving.values() if server.check.state is CheckState.PASSED]
+        return BackendHealth(
+            name,
+            healthy=len(servers) - drained - down,
+            drained=drained,
+            down=down,
+            serving=len(serving),
+            working=len(serving.keys() - failing.keys()),
+            slow=sum(server.check.has_timed_out for server in serving.values()),
+            recent=recent if is_http else None,
+            failing=tuple(each.server for each in sorted(failing, key=lambda each: -failing[each].errors)),
+            is_on_backup=states[Traffic.BACKUP] > 0,
+            is_in_maintenance=is_in_maintenance,
+            has_only_redirects=bool(passed) and all(check.is_redirect for check in passed),
+        )
+
+    def _recent(self, backend: str, servers: Servers, now: float) -> Responses:
+        """Return the recent responses without those of the maintenance page, which reach no server."""
+        if now < self._maintenance_seen.get(backend, -math.inf) + MAINTENANCE_TAIL:
+            return sum((self._rates.recent(name, now) for name in servers), Responses())
+        return self._rates.recent(backend, now)
+
+    def _failing(self, servers: Servers, now: float) -> dict[ServerName, Responses]:
+        # The totals are much cheaper to read, and rule out most servers of a large backend.
+        suspects = (name for name in servers if self._rates.total(name).errors >= MIN_ERRORS)
+        return {name: recent for name in suspects if is_failing(recent := self._rates.recent(name, now))}
 
 
-def shares(rows: Mapping[ServerName, ServerStatistics]) -> dict[ServerName, float]:
+def shares(servers: Servers) -> dict[ServerName, float]:
     """Return the percentage of its backend's new requests that each serving server gets by its weight."""
-    weights = {name: rows[name].weight for name, state in traffic(rows).items() if state.gets_requests}
+    weights = {name: server.weight for name, server in servers.items() if server.traffic.gets_requests}
     totals: Counter[str] = Counter()
     for name, weight in weights.items():
         totals[name.backend] += weight
@@ -72,20 +171,20 @@ def shares(rows: Mapping[ServerName, ServerStatistics]) -> dict[ServerName, floa
 def headline(backends: Sequence[BackendHealth], others: Iterable[HealthLine]) -> HealthLine:
     """Return one line about traffic: the backends that have a problem, or else the total of all backends.
 
-    `others` are problems that are not about one backend. They follow the servers.
+    `others` are problems that are not about the servers of one backend. The worst problem comes first.
     """
     lines = [backend.line for backend in backends]
-    parts = [line for line in lines if line.severity is not Severity.OK]
-    if not parts and len(lines) == 1:
-        parts = lines
-    elif not parts and lines:
-        healthy, drained = sum(each.healthy for each in backends), sum(each.drained for each in backends)
-        parts = [HealthLine(Severity.OK, _count_text(healthy, healthy + drained, drained))]
-    parts = [*parts, *others]
+    problems = [line for line in lines if line.severity is not Severity.OK]
+    parts = worst_first([*(problems or _total(backends)), *others])
     texts = [part.text for part in parts[:MAX_HEADLINE_PARTS]]
     if more := len(parts) - len(texts):
         texts.append(f"{more} more")
-    return HealthLine(min((part.severity for part in parts), key=lambda each: each.rank), "; ".join(texts))
+    return HealthLine(parts[0].severity, "; ".join(texts))
+
+
+def error_ratio(responses: Responses) -> float:
+    """Return the share of errors among `responses`, from 0 to 1. It is 0 without responses."""
+    return round(responses.errors / responses.total, 4) if responses.total else 0.0
 
 
 def counted(number: int, noun: str) -> str:
@@ -93,12 +192,20 @@ def counted(number: int, noun: str) -> str:
     return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
-def _from_counts(name: str, counts: Counter[Traffic]) -> BackendHealth:
-    drained, down = counts[Traffic.DRAINED] + counts[Traffic.MAINTENANCE], counts[Traffic.DOWN]
-    serving = sum(number for state, number in counts.items() if state.gets_requests)
-    return BackendHealth(
-        name, counts.total() - drained - down, drained, down, serving, counts[Traffic.BACKUP] > 0
-    )
+def named(names: Sequence[str]) -> str:
+    """Return "a", "a and b", or "a, b, c and 2 more"."""
+    shown = list(names[:MAX_NAMES])
+    if more := len(names) - len(shown):
+        shown.append(f"{more} more")
+    *first, last = shown
+    return f"{', '.join(first)} and {last}" if first else last
+
+
+def _total(backends: Sequence[BackendHealth]) -> list[HealthLine]:
+    if len(backends) == 1:
+        return [backends[0].line]
+    healthy, drained = sum(each.healthy for each in backends), sum(each.drained for each in backends)
+    return [HealthLine(Severity.OK, _count_text(healthy, healthy + drained, drained))]
 
 
 def _count_text(healthy: int, servers: int, drained: int) -> str:

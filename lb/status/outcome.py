@@ -7,6 +7,7 @@ reports those.
 
 from __future__ import annotations
 
+import shlex
 from collections import defaultdict
 from contextlib import suppress
 from typing import TYPE_CHECKING
@@ -16,23 +17,24 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gossip.drain.holds import Kind, Phase, holds_in
 from gossip.serf.members import MemberStatus
 from lb.haproxy.api.command_socket import HAProxyError, NotListeningError
-from lb.haproxy.api.statistics import FIRST_CHECK
-from lb.haproxy.api.traffic import traffic
-from lb.haproxy.config.parser import ServerName
 from lb.policy.rules import DrainReason
-from lb.policy.usage import Traffic
+from lb.policy.view import CheckState, ServerName, Traffic
+from lb.status.server_history import failure_text
+from lb.status.server_rows import holds_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping
 
     from gossip.agent.agent import Agent
+    from gossip.drain.holds import Hold
     from lb.controller import Controller
-    from lb.haproxy.api.statistics import ServerStatistics
     from lb.haproxy.sync.applier import ConfigApplier
     from lb.haproxy.sync.target import SyncTarget
     from lb.policy.plan import Server
+    from lb.policy.view import Servers, ServerView
     from lb.status.reporter import StatusReporter
 
 SETTLE_TIMEOUT = 2.0
@@ -48,6 +50,7 @@ LAST_SERVER = (
     "server is UP, so start or undrain one"
 )
 NOT_APPLIED = "HAProxy has not applied the change yet; check with 'gossip-lb status'"
+DEPLOYING = "a deploy is running on its host, and puts it back when it has finished"
 STICKY = "clients with its sticky cookie still reach it"
 _REASONS = {
     Traffic.STANDBY: "it is a backup server, and another server of its backend is in use",
@@ -65,7 +68,7 @@ _REASONS = {
 }
 _STOP_REASONS = {
     DrainReason.DRAINED: "an operator has drained it; run 'gossip-lb undrain' with its member's name",
-    DrainReason.LEAVING: "its own host has drained it; run 'gossip undrain' on that host",
+    DrainReason.LEAVING: "its host is leaving or drained; to end a drain, run 'gossip undrain' there",
     DrainReason.GONE: "its member has left or no longer offers the service; start the agent and the service",
     DrainReason.SILENT: "it does not respond to requests; check its host",
 }
@@ -125,7 +128,7 @@ class Outcomes:
         self._controller = controller
         self._applier = applier
         self._admin_states = target.admin_states
-        self._runtime = target.haproxy.runtime
+        self._observer = target.haproxy.observer
         self._overview = overview
 
     async def of_member(self, member: str) -> CommandOutcome:
@@ -136,10 +139,10 @@ class Outcomes:
             return {server.backend for server in decisions.plan.servers if server.member == member}
 
         try:
-            rows = await self._settled_statistics(backends)
+            rows = await self._settled_servers(backends)
         except HAProxyError as error:
             return CommandOutcome(unknown=f"cannot read HAProxy's statistics: {error}; {SEE_STATUS}")
-        planned, states = self._planned(), traffic(rows)
+        planned = self._planned()
         names = [name for name, server in planned.items() if server.member == member]
         names += [name for name in self._unplanned(rows) if name.server.partition(":")[0] == member]
         if not names:
@@ -147,15 +150,15 @@ class Outcomes:
         is_drained = member in decisions.drained
         results = {}
         for name in names:
-            row, state = rows.get(name), states.get(name)
-            if row is None or state is None:
+            row = rows.get(name)
+            if row is None:
                 results[name] = False, "" if is_drained else self._why_absent()
             elif not is_drained:
-                results[name] = state.gets_requests, self._why_idle(planned.get(name), row, state)
-            elif state.gets_requests:
+                results[name] = row.traffic.gets_requests, self._why_idle(planned.get(name), row)
+            elif row.traffic.gets_requests:
                 results[name] = True, self._why_serving(planned.get(name))
             else:
-                results[name] = False, STICKY if row.has_cookie and state is Traffic.DRAINED else ""
+                results[name] = False, STICKY if row.has_cookie and row.traffic is Traffic.DRAINED else ""
         return CommandOutcome(_grouped(results))
 
     async def of_backends(self) -> dict[str, object]:
@@ -164,23 +167,21 @@ class Outcomes:
         Servers of weight 0 and unused backup servers are left out: they are idle by design.
         """
         backends = {backend.name for backend in self._controller.decisions.plan.backends}
-        rows: Mapping[ServerName, ServerStatistics] = {}
+        rows: Servers = {}
         with suppress(HAProxyError):  # the overview has the error
-            rows = await self._settled_statistics(lambda: backends)
+            rows = await self._settled_servers(lambda: backends)
         planned = self._planned()
         idle = {
-            name: (False, self._why_idle(planned.get(name), rows[name], state))
-            for name, state in traffic(rows).items()
-            if name.backend in backends and state in (Traffic.DOWN, Traffic.DRAINED, Traffic.MAINTENANCE)
+            name: (False, self._why_idle(planned.get(name), row))
+            for name, row in rows.items()
+            if name.backend in backends and (row.is_down or row.is_drained)
         }
         overview = await self._overview.read()
         warnings = {key: overview[key] for key in ("unserved", "on_backup", "statistics_error")}
         return {"idle": msgspec.to_builtins(_grouped(idle)), **warnings}
 
-    async def _settled_statistics(
-        self, backends: Callable[[], Collection[str]]
-    ) -> Mapping[ServerName, ServerStatistics]:
-        """Return the statistics once nothing in `backends` is about to change, or after `SETTLE_TIMEOUT`.
+    async def _settled_servers(self, backends: Callable[[], Collection[str]]) -> Servers:
+        """Return the servers once nothing in `backends` is about to change, or after `SETTLE_TIMEOUT`.
 
         Raises:
             HAProxyError: HAProxy does not answer.
@@ -192,7 +193,7 @@ class Outcomes:
                 # A health check that has just ended can change the decision, so settled twice is required.
                 await self._controller.review()
                 try:
-                    rows = await self._runtime.statistics()
+                    rows = (await self._observer.view()).servers
                     is_settled = await self._is_settled(rows, backends())
                     if is_settled and was_settled:
                         return rows
@@ -203,11 +204,9 @@ class Outcomes:
                     pass  # a reload may be under way
                 # With a thousand servers a poll is slow: leave half of the time for applying the command.
                 await trio.sleep(max(POLL_INTERVAL, trio.current_time() - start))
-        return await self._runtime.statistics()
+        return (await self._observer.view()).servers
 
-    async def _is_settled(
-        self, rows: Mapping[ServerName, ServerStatistics], backends: Collection[str]
-    ) -> bool:
+    async def _is_settled(self, rows: Servers, backends: Collection[str]) -> bool:
         manual = await self._admin_states.set_by_operator()
         drained_by_us, wanted = await self._admin_states.set_by_policy(), self._admin_states.drained
         missing = (name for name in self._planned() if name.backend in backends and name not in rows)
@@ -216,24 +215,24 @@ class Outcomes:
         for name, row in rows.items():
             if name.backend not in backends or name in manual:
                 continue
-            is_drained = row.status.startswith(("DRAIN", "MAINT")) and name in drained_by_us
-            is_pending = row.is_up if name in wanted else is_drained
+            is_drained = row.is_drained and name in drained_by_us
+            is_pending = row.is_usable if name in wanted else is_drained
             if is_pending or _awaits_check(row):
                 return False
         return self._awaited_handovers(rows).isdisjoint(backends)
 
-    def _awaited_handovers(self, rows: Mapping[ServerName, ServerStatistics]) -> set[str]:
+    def _awaited_handovers(self, rows: Servers) -> set[str]:
         """Return the backends in which a drained member serves next to a member that is not drained.
 
         The policy trusts a server that has just come only after a moment, and completes the drain then.
         """
         drained = self._controller.decisions.drained
-        usable = [server for name, server in self._planned().items() if name in rows and rows[name].is_up]
+        usable = [server for name, server in self._planned().items() if name in rows and rows[name].is_usable]
         kept = {server.backend for server in usable if server.member in drained}
         return kept & {server.backend for server in usable if server.member not in drained}
 
     def _planned(self) -> dict[ServerName, Server]:
-        return {ServerName(each.backend, each.name): each for each in self._controller.decisions.plan.servers}
+        return {each.full_name: each for each in self._controller.decisions.plan.servers}
 
     def _unplanned(self, names: Iterable[ServerName]) -> list[ServerName]:
         """Return the servers in managed backends that the plan lacks, as after a rollback."""
@@ -249,7 +248,10 @@ class Outcomes:
         if known is None or known.status is not MemberStatus.ALIVE:
             return "its agent is not running or not reachable; start the agent"
         if decisions.services_of(member):
-            return "its services are not announced; run 'gossip undrain' on that host"
+            return (
+                _hold_reason(holds_in(known.tags))
+                or "'gossip drain' has drained it; run 'gossip undrain' on that host"
+            )
         return "it offers no service for this balancer's backends"
 
     def _why_absent(self) -> str:
@@ -265,23 +267,53 @@ class Outcomes:
         is_kept = server.key not in decisions.draining and server.member in decisions.kept
         return LAST_SERVER if is_kept else NOT_APPLIED
 
-    def _why_idle(self, server: Server | None, row: ServerStatistics, state: Traffic) -> str:
-        """Return why a server gets no requests and what helps, "" if the server gets requests."""
-        if state.gets_requests:
+    def _why_idle(self, server: Server | None, row: ServerView) -> str:
+        """Return why a server gets no requests and what helps, "" if the server gets requests.
+
+        While gossip-lb keeps a server out, the advice never is to make it ready in HAProxy.
+        """
+        if row.traffic.gets_requests:
             return ""
-        stop = None if server is None else self._controller.decisions.draining.get(server.key)
-        reasons = [] if stop is None else [_STOP_REASONS[stop]]
-        if state is Traffic.DOWN:
-            detail = "its agent check" if "agent" in row.status else row.error or row.check or "no check yet"
+        reasons = [] if server is None else self._own_reasons(server)
+        is_deploying = DEPLOYING in reasons  # a deploy marks its server down until it passes a new check
+        if row.is_down and not is_deploying:
+            detail = failure_text(row) or "no check yet"
             reasons.append(f"HAProxy reports it DOWN ({detail}); start or repair the application")
-        elif state is not Traffic.DRAINED or stop is None:
-            reasons.append(_REASONS[state])
+        elif not reasons:
+            reasons.append(_REASONS[row.traffic])
         return "; also, ".join(reasons)
 
+    def _own_reasons(self, server: Server) -> list[str]:
+        """Return why gossip-lb keeps requests away from `server`, and what ends that."""
+        decisions, node = self._controller.decisions, self._agent.driver.node
+        member, stop = node.member(server.member), decisions.draining.get(server.key)
+        if member is not None and member.status is MemberStatus.FAILED:
+            on_host = "its agent has failed; start the agent, or replace the host" if stop else ""
+        else:
+            on_host = _hold_reason(holds_of(server, node, decisions))
+        if not on_host:
+            return [_STOP_REASONS[stop]] if stop else []
+        return [_STOP_REASONS[stop], on_host] if stop is DrainReason.DRAINED else [on_host]
 
-def _awaits_check(row: ServerStatistics) -> bool:
-    """Return whether the next health checks may change the server's state, as in ``DOWN 1/2``."""
-    return row.check == FIRST_CHECK or "/" in row.status.partition("(")[0]
+
+def _hold_reason(holds: Iterable[Hold]) -> str:
+    """Return which deploy or drain keeps a server out and what ends it, or "" if none does."""
+    started = [hold for hold in holds if hold.is_out or hold.phase is Phase.CHECKING]
+    if not started:
+        return ""
+    if any(hold.is_in_progress for hold in started):
+        return DEPLOYING
+    command = shlex.join(started[0].end_command.split(" "))
+    if started[0].kind is Kind.DEPLOY:
+        return (
+            f"a deploy has failed on its host; deploy again, or repair the service and run '{command}' there"
+        )
+    return f"'gossip drain' has drained it; run '{command}' on its host"
+
+
+def _awaits_check(row: ServerView) -> bool:
+    """Return whether the next health checks may change the server's state."""
+    return row.check.state is CheckState.PENDING or row.check.is_changing
 
 
 def _grouped(results: Mapping[ServerName, tuple[bool, str]]) -> tuple[ServerGroup, ...]:

@@ -23,8 +23,8 @@ MAX_HOLD_EVENTS = 50
 ENDED = "ended"
 """The value of `phase` in the event that records the end of a hold."""
 _PHASE_TEXTS = {
-    Phase.WAITING: "waiting for its turn",
-    Phase.CLAIMING: "waiting for its turn",
+    Phase.WAITING: "waiting to start",
+    Phase.CLAIMING: "waiting to start",
     Phase.DRAINING: "draining",
     Phase.RUNNING: "running its command",
     Phase.CHECKING: "checking health",
@@ -91,8 +91,8 @@ def hold_rows(members: Iterable[SerfMember]) -> tuple[HoldOverview, ...]:
             services=hold.services,
             since=hold.since,
             text=describe(hold),
-            # Quote the command: it has names from the member's tags, and operators paste it into a shell.
-            end_command=shlex.join(hold.end_command.split(" ")),
+            end_command=_end_command(hold, member),
+            is_gone=member.status is MemberStatus.FAILED,
         )
         for member in members
         if member.status is not MemberStatus.LEFT
@@ -102,10 +102,19 @@ def hold_rows(members: Iterable[SerfMember]) -> tuple[HoldOverview, ...]:
 
 
 def describe(hold: Hold) -> str:
-    """Return the kind, services and phase of `hold`, such as "deploy of shop: draining"."""
+    """Return a text such as "deploy of shop (v42): draining". A failure is followed by its reason."""
     is_drained = hold.kind is Kind.DRAIN and hold.phase is Phase.RUNNING  # ``gossip drain`` has no command
-    return f"{_subject(hold)}: {'drained' if is_drained else _PHASE_TEXTS[hold.phase]}"
+    text = f"{_subject(hold)}: {'drained' if is_drained else _PHASE_TEXTS[hold.phase]}"
+    return f"{text}: {hold.reason}" if hold.reason else text
+
+
+def _end_command(hold: Hold, member: SerfMember) -> str:
+    """Return a quoted command, because it has names from the network and operators paste it into a shell."""
+    if member.status is MemberStatus.FAILED:
+        return shlex.join(("gossip", "force-leave", member.name))
+    return shlex.join(hold.end_command.split(" "))
 
 
 def _subject(hold: Hold) -> str:
-    return f"{hold.kind} of {hold.services}"
+    subject = f"{hold.kind} of {hold.services}"
+    return f"{subject} ({hold.release})" if hold.release else subject

@@ -14,13 +14,16 @@ Value = int | float
 
 
 class Family(NamedTuple):
-    """One metric. `samples` is keyed by label value, and a metric without a label uses the key ""."""
+    """One metric. `samples` is keyed by label value, and a metric without a label uses the key "".
+
+    A metric with several labels has tuples as its `label` and as its keys.
+    """
 
     name: str
     kind: str  # counter, gauge or summary
     help: str
-    samples: Mapping[str, Value]
-    label: str = ""
+    samples: Mapping[str, Value] | Mapping[tuple[str, ...], Value]
+    label: str | tuple[str, ...] = ""
 
 
 def single(name: str, kind: str, text: str, value: Value) -> Family:
@@ -33,10 +36,18 @@ def expose(families: Iterable[Family]) -> str:
     lines: list[str] = []
     for family in families:
         lines += (f"# HELP {family.name} {_escaped(family.help)}", f"# TYPE {family.name} {family.kind}")
-        for value_of_label, value in family.samples.items():
-            labels = f'{{{family.label}="{_quoted(value_of_label)}"}}' if family.label else ""
-            lines.append(f"{family.name}{labels} {value}")
+        lines += (
+            f"{family.name}{_labels(family.label, key)} {value}" for key, value in family.samples.items()
+        )
     return "\n".join(lines) + "\n"
+
+
+def _labels(label: str | tuple[str, ...], key: str | tuple[str, ...]) -> str:
+    if not label:
+        return ""
+    names, values = ((each,) if isinstance(each, str) else each for each in (label, key))
+    pairs = (f'{name}="{_quoted(value)}"' for name, value in zip(names, values, strict=True))
+    return f"{{{','.join(pairs)}}}"
 
 
 def _escaped(text: str) -> str:

@@ -9,7 +9,7 @@ from unicodedata import east_asian_width
 
 from gossip.cli.hold_format import age_text, hold_texts
 from gossip.cli.tui.traffic import NO_TRAFFIC, TrafficReport
-from gossip.drain.holds import HOLD
+from gossip.drain.holds import HOLD, REASON
 from gossip.drain.protocol import TAG, in_name
 from gossip.escape import printable
 from gossip.ipc.overview_bodies import (
@@ -34,7 +34,7 @@ MIN_NAME = 12
 STATE, SINCE, TRIP = 9, 6, 8
 EVENT_SHARE = 4
 """Events take at most 1/`EVENT_SHARE` of the lines."""
-BACKEND_SHARE, HOLD_SHARE = 6, 4
+BACKEND_SHARE, HOLD_SHARE = 4, 4
 """Backends take at most 1/`BACKEND_SHARE` of the lines, and holds at most 1/`HOLD_SHARE`."""
 SERVICES_SHARE = 4
 """Services take at most 1/`SERVICES_SHARE` of the width."""
@@ -259,7 +259,7 @@ def _row(
 
 def _has_own_display(tag: str, cluster: Overview) -> bool:
     """Return whether the screen shows `tag` in words, so that the details need not repeat it."""
-    return tag == TAG or (tag.startswith(HOLD) and bool(cluster.holds))
+    return tag == TAG or (tag.startswith((HOLD, REASON)) and bool(cluster.holds))
 
 
 def _suspicion_details(suspicion: ActiveSuspicion, now: int) -> str:

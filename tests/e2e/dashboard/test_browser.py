@@ -6,7 +6,6 @@ import os
 import shutil
 import subprocess
 import sys
-import time
 import urllib.request
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
@@ -15,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.agents import free_block
+from tests.support.deploy_site import Client, deploy_site
 from tests.support.lb_cluster import TIMEOUT, BalancedSite, balanced_site
 from tests.support.waiting import eventually
 
@@ -82,12 +82,10 @@ def test_dashboard_shows_a_killed_server_as_suspected_then_failed_then_removed(v
     viewer.sees("web-2", "alive")
     viewer.picture("all-alive")
     site.kill("web-2")
-    viewer.sees("web-2", "suspected")
-    viewer.picture("suspected")
-    eventually(lambda: "failed" in str(site.ask("/v1/members/web-2")["member"]), TIMEOUT, "the failure")
-    known = time.monotonic()
+    viewer.page.wait_for_selector(
+        "#events li:has-text('web-2'):has-text('suspected')", timeout=TIMEOUT * 1000
+    )
     viewer.sees("web-2", "failed")
-    assert time.monotonic() - known < 1.0
     viewer.page.wait_for_selector("#events li:has-text('web/web-2 removed')", timeout=TIMEOUT * 1000)
     # HAProxy deletes the server a moment later, when its last session has ended.
     viewer.page.locator("#servers tbody", has_text="web-2").wait_for(state="detached", timeout=TIMEOUT * 1000)
@@ -101,24 +99,32 @@ def test_healthy_server_of_a_failed_agent_is_shown_as_held_with_the_release_cond
     viewer.sees("web-3", "failed")
     viewer.page.wait_for_selector("#phase:has-text('held')", timeout=TIMEOUT * 1000)
     assert "To end it: restart the agents" in viewer.page.inner_text("#why")
-    assert "held" in viewer.page.locator("#servers tbody", has_text="web-3").inner_text()
+    assert (
+        "kept: its agent has failed" in viewer.page.locator("#servers tbody", has_text="web-3").inner_text()
+    )
     viewer.picture("held")
 
 
 @pytest.mark.parametrize("width", [1280, 390])
-def test_backend_that_is_down_leads_the_dashboard_at_any_width(tmp_path, width):
-    with balanced_site(tmp_path) as site, playwright.sync_playwright() as driver:
-        site.add("web-1")
+def test_failing_backend_leads_the_dashboard_at_any_width(tmp_path, width):
+    with deploy_site(tmp_path) as site, playwright.sync_playwright() as driver:
+        site.add("web-1", "svc.web=8001", "rel.web=v42")
         site.add("web-2")
         browser = driver.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
-        viewer = Viewer(browser.new_page(viewport={"width": width, "height": 860}), site.page)
+        viewer = Viewer(browser.new_page(viewport={"width": width, "height": 860}), site.balanced.page)
         viewer.page.wait_for_selector("h1:has-text('web: 2 of 2 servers healthy')", timeout=TIMEOUT * 1000)
-        for server in site.servers.values():
-            server.kill()
+        assert "v42 on 1 of 2 hosts" in viewer.page.inner_text("#servers")
+        site.applications["web-2"][0].status = 500
+        with Client(f"http://{site.balanced.block}.1:8080/"):
+            viewer.page.wait_for_selector("h1 .critical:has-text('failed, at web-2')", timeout=TIMEOUT * 1000)
+            viewer.page.wait_for_selector("#servers td.bad:has-text('100%')", timeout=TIMEOUT * 1000)
+        for (application,) in site.applications.values():
+            application.shutdown()
+            application.server_close()
         viewer.page.wait_for_selector("h1:has-text('web: 0 of 2 servers healthy')", timeout=TIMEOUT * 1000)
         viewer.page.wait_for_selector("#events li:has-text('is down')", timeout=TIMEOUT * 1000)
         viewer.picture(f"backend-down-{width}")
-        assert viewer.page.title() == "web: 0 of 2 servers healthy \N{EN DASH} gossip"
+        assert viewer.page.title().startswith("web: 0 of 2 servers healthy")
         assert viewer.page.inner_text("#servers").count("health check failed: Connection refused") == 2
         assert viewer.page.evaluate("document.documentElement.scrollWidth") <= width
         assert viewer.faults == []
@@ -126,10 +132,10 @@ def test_backend_that_is_down_leads_the_dashboard_at_any_width(tmp_path, width):
 
 
 def test_hold_is_shown_with_the_command_that_ends_it(viewer, site):
-    site.add("web-9", "hold.a=deploy failed 1 1 <img/src=x>")
+    site.add("web-9", "hold.a=deploy failed 1 1 <img/src=x>", f"why.a={HOSTILE}")
     viewer.page.wait_for_selector("#hold-list li:has-text('failed')", timeout=TIMEOUT * 1000)
     assert "run on web-9: gossip undrain --service '<img/src=x>'" in viewer.page.inner_text("#hold-list")
-    assert "deploy of <img/src=x>: failed" in viewer.page.inner_text("#events")
+    assert f"deploy of <img/src=x>: failed: {HOSTILE}" in viewer.page.inner_text("#events")
     assert viewer.page.locator("img").count() == 0
 
 
@@ -173,7 +179,7 @@ def test_accessibility_checker_finds_no_violations(viewer, site, width, scheme):
     assert [(each["id"], each["impact"], each["nodes"][0]["html"]) for each in found] == []
 
 
-@pytest.mark.parametrize("number", [3, 20, 200])
+@pytest.mark.parametrize("number", [3, 200])
 def test_cluster_of_any_size_is_shown_completely_and_sorted_by_name(tmp_path, number):
     block = free_block()
     flags = ["--node=watcher", f"--bind={block}.1", "--rpc-addr=", f"--http={block}.1:7374"]

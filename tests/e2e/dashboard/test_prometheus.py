@@ -16,7 +16,8 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.support.lb_cluster import TIMEOUT, BalancedSite, balanced_site
+from tests.support.deploy_site import Client, DeploySite, deploy_site
+from tests.support.lb_cluster import TIMEOUT, BalancedSite
 from tests.support.paths import ROOT
 from tests.support.waiting import eventually
 
@@ -70,11 +71,18 @@ class Prometheus:
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BalancedSite]:
-    with balanced_site(tmp_path_factory.mktemp("site")) as made:
-        for name in ("web-1", "web-2", "web-3"):
-            made.add(name)
+def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DeploySite]:
+    folder = tmp_path_factory.mktemp("site")
+    (folder / "health").touch()  # the file servers of `site` respond to the health check with this file
+    with deploy_site(folder) as made:
         yield made
+
+
+@pytest.fixture(scope="module")
+def site(hosts: DeploySite) -> BalancedSite:
+    for name in ("web-1", "web-2", "web-3"):
+        hosts.balanced.add(name, "rel.@role=v42")
+    return hosts.balanced
 
 
 @pytest.fixture(scope="module")
@@ -101,14 +109,19 @@ def dashboard() -> list[tuple[str, str]]:
     return [(panel["title"], target["expr"]) for panel in panels for target in panel["targets"]]
 
 
-def test_every_query_of_the_dashboard_returns_data(prometheus, site):
-    site.add("web-4")  # some graphs show only recent changes
+def test_errors_raise_an_alert_and_every_query_of_the_dashboard_returns_data(prometheus, hosts, site):
+    hosts.add("web-4")  # some graphs show only recent changes
+    (application,) = hosts.applications["web-4"]
+    application.status = 500
 
     def missing() -> set[str]:
         empty = {title for title, query in dashboard() if not prometheus.value(query.replace("$job", ".*"))}
         return empty - {"Days until a certificate expires"}  # this site has no certificates
 
-    eventually(lambda: not missing(), TIMEOUT, f"data for {missing()}")
+    with Client(f"http://{site.block}.1:8080/health?as=client"):
+        eventually(lambda: "GossipRequestsFailing" in prometheus.firing(), TIMEOUT, "the alert for errors")
+        eventually(lambda: not missing(), TIMEOUT, f"data for {missing()}")
+    application.health = 500
 
 
 def test_alerts_fire_for_a_failed_deploy_and_for_a_backend_that_is_down(prometheus, site):

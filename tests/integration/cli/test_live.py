@@ -25,7 +25,9 @@ from gossip.cli.tui.render import (
     render_plain,
     render_screen,
 )
+from gossip.cli.tui.traffic import worst_report
 from gossip.cli.tui.watch import after_key, clamp_scroll
+from gossip.drain.health_query import HealthLine, Severity
 from gossip.ipc.case_bodies import HistoryEntryBody
 from gossip.ipc.overview_bodies import (
     ActiveSuspicion,
@@ -127,6 +129,18 @@ def test_ages_have_one_unit(ms, text):
     assert age_text(ms) == text
 
 
+def test_the_worst_load_balancer_is_shown_and_a_missing_report_is_never_ok():
+    fine, failing = [HealthLine(Severity.OK, "fine")], [HealthLine(Severity.CRITICAL, "failing")]
+    assert worst_report(["standby", "active"], {"standby": fine, "active": failing}) == (
+        "active",
+        tuple(failing),
+    )
+    first, second = worst_report(["standby", "active"], {"standby": fine}).lines
+    assert (first.severity, second) == (Severity.WARNING, fine[0])
+    assert "no report from load balancer active" in first.text
+    assert worst_report(["active"], {}).lines[0].severity is Severity.UNKNOWN
+
+
 def screen_of(*command: str, until: str, keys: bytes = b"q") -> str:
     """Run a command in a terminal of 80 x 24 until it shows `until`; press `keys` and return all output."""
     ours, theirs = pty.openpty()
@@ -164,7 +178,7 @@ def test_without_a_terminal_the_cluster_is_shown_once(cluster: Agents):
     assert agent.run("members", "--watch").stdout == agent.run("members").stdout
 
 
-def test_top_and_doctor_show_a_hold_through_its_phases(cluster: Agents):
+def test_top_status_and_doctor_show_a_hold_through_its_phases(cluster: Agents):
     agent = cluster.start(OURS, "web-1", "-tag", "out.shop=8001", "-tag", "svc.api=8002")
     started = int(time.time() - 3 * 3600) * 1000
     agent.run("tags", "--set", f"hold.a=deploy running {started} 1 shop")
@@ -178,6 +192,9 @@ def test_top_and_doctor_show_a_hold_through_its_phases(cluster: Agents):
     shown = agent.run("top").stdout
     assert "run on web-1: gossip undrain --service shop" in shown
     assert "shop (drained), api" in shown
+    status = agent.run("status")
+    assert (status.returncode, status.stdout.split(":")[0]) == (3, "UNKNOWN")
+    assert "run on web-1: gossip undrain --service shop" in status.stdout
     agent.run("tags", "--delete", "hold.a")
     timeline = re.findall(r"deploy of shop: (.*)", agent.run("top").stdout)
     assert timeline == ["ended", "failed", "running its command"]

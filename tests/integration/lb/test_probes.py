@@ -15,7 +15,7 @@ pytestmark = pytest.mark.trio
 def _long_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keep a stall on a busy machine from cancelling the probes."""
     for name in ("ACCEPT_TIMEOUT", "REFUSAL_TIMEOUT"):
-        monkeypatch.setattr(f"lb.probes.{name}", 4.0)
+        monkeypatch.setattr(f"lb.probes.{name}", 60.0)
 
 
 async def test_listeners_are_found_and_closed_ports_are_not() -> None:
@@ -48,7 +48,8 @@ async def test_closed_ports_refuse_and_listeners_do_not() -> None:
         assert await find_refusing([(HOST, ports["a"]), closed]) == {closed}
 
 
-async def test_unresponsive_address_does_not_count_as_refusing() -> None:
+async def test_unresponsive_address_does_not_count_as_refusing(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("lb.probes.REFUSAL_TIMEOUT", 0.1)  # this timeout is meant to expire
     with socket.create_server((HOST, 0), backlog=0) as full:
         address = full.getsockname()
         with socket.create_connection(address):  # the queue is full: the kernel drops further attempts

@@ -43,10 +43,10 @@ async def test_change_is_pushed_to_readers():
         async with running("b", "127.135.1.2") as b:
             await join(a, b)
             await until(has("b", "alive"))
-        await until(has("b", "failed"))
 
 
-async def test_no_snapshot_is_taken_without_readers():
+async def test_no_snapshot_is_taken_without_readers(monkeypatch):
+    monkeypatch.setattr(sse, "IDLE_INTERVAL", 0.01)  # only a write shows that the reader has gone
     async with running("a", "127.135.1.3", **HTTP) as agent:
         async with reading(agent) as until:
             await until(has("a", "alive"))

@@ -46,6 +46,7 @@ async def test_no_text_from_the_network_becomes_a_label():
 def test_labels_are_escaped():
     text = expose([Family("m", "gauge", "a\nb", {'"\\\n': 1}, "l")])
     assert text == '# HELP m a\\nb\n# TYPE m gauge\nm{l="\\"\\\\\\n"} 1\n'
+    assert expose([Family("m", "gauge", "", {("a", '"'): 1}, ("k", "l"))]).endswith('m{k="a",l="\\""} 1\n')
 
 
 def documented() -> set[str]:

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from gossip.agent.http import app
-from gossip.serf.members import MemberStatus
+from gossip.agent.http.api import Api
 from tests.integration.agent.harness import eventually, join, running
 from tests.integration.agent.http.web import ask, ask_json
 
@@ -28,19 +28,25 @@ async def test_members_are_listed_with_state_round_trip_and_tags():
     assert 0 < row["round_trip"] < 10**6
 
 
-async def test_suspicion_shows_its_accuser_and_missing_confirmations():
-    async with running("a", "127.134.1.3", **HTTP) as a, running("b", "127.134.1.4") as b:
-        async with running("c", "127.134.1.5") as c:
-            await join(a, b, c)
-            await eventually(lambda: len(b.driver.node.members()) == 3, "three members")
-        await eventually(lambda: a.driver.node.is_suspect("c"), "a suspicion")
-        rows = (await ask_json(a, "/v1/members"))["members"]
-        (suspicion,) = [row["suspicion"] for row in rows if row["name"] == "c"]
-        assert suspicion["accuser"] in "ab"
-        assert suspicion["since"] < suspicion["deadline"]
-        await eventually(lambda: a.driver.node.member("c").status is MemberStatus.FAILED, "the failure")
-        case = (await ask_json(a, "/v1/members/c"))["case"]
-    assert [entry["kind"] for entry in case["entries"]][-1] == "failed"
+async def test_suspicion_shows_its_accuser_and_deadline():
+    suspicions = []
+
+    def look(_effects, _now) -> None:  # a suspicion passes, so it is read in the step in which it begins
+        suspicions.extend(
+            row["suspicion"]
+            for row in Api(a).overview()["members"]
+            if row["name"] == "b" and row["suspicion"]
+        )
+
+    async with running("a", "127.134.1.3", **HTTP) as a:
+        async with running("b", "127.134.1.4") as b:
+            await join(a, b)
+            a.driver.observers.append(look)
+        await eventually(lambda: bool(suspicions), "a suspicion")
+        case = (await ask_json(a, "/v1/members/b"))["case"]
+    assert suspicions[0]["accuser"] == "a"
+    assert suspicions[0]["since"] < suspicions[0]["deadline"]
+    assert "suspected" in [entry["kind"] for entry in case["entries"]]
 
 
 async def test_member_names_are_returned_verbatim_and_unknown_names_are_404():

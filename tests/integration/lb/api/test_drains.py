@@ -3,11 +3,11 @@
 import msgspec
 import pytest
 
+from gossip.errors import RemoteProtocolError
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
 from lb.operator_drain import store
 from lb.operator_drain.store import DrainRecord, DrainStore, FullError, decode_records
-from lb.state_files import DamagedError
 
 
 @pytest.fixture
@@ -60,7 +60,7 @@ def test_only_the_oldest_undrain_is_dropped_at_the_limit(kept, monkeypatch):
     ],
 )
 def test_malformed_message_is_rejected(payload):
-    with pytest.raises(DamagedError):
+    with pytest.raises(RemoteProtocolError):
         decode_records(payload)
 
 

@@ -8,9 +8,11 @@ from lb.drift.digests import (
     RECHECK_INTERVAL,
     RESEND_INTERVAL,
     SEND_DELAY,
+    ListDigests,
     ServerDigests,
     list_digests,
 )
+from lb.haproxy.config.parsed_config import parse_config
 
 GRACE_PERIOD = 40.0
 OLD, NEW = b"old", b"new"
@@ -20,6 +22,10 @@ def one_that_runs(digest: bytes, now: float = 0.0) -> ServerDigests:
     digests = ServerDigests(GRACE_PERIOD)
     digests.set_local(digest, now)
     return digests
+
+
+def digests_of(content: bytes, backends: list[str]) -> ListDigests:
+    return list_digests(parse_config(content), backends)
 
 
 GENERATED = b"""
@@ -38,27 +44,27 @@ backend other
 
 
 def test_lists_match_whatever_the_servers_names_order_and_options():
-    assert list_digests(GENERATED, ["web"]).matches(list_digests(USER_MANAGED, ["nodes"]))
+    assert digests_of(GENERATED, ["web"]).matches(digests_of(USER_MANAGED, ["nodes"]))
     for changed in (
         GENERATED.replace(b"0.1:80", b"0.1:81"),
         GENERATED.replace(b"100 check", b"50"),
         b"backend web\n",
     ):
-        assert not list_digests(changed, ["web"]).matches(list_digests(GENERATED, ["web"]))
+        assert not digests_of(changed, ["web"]).matches(digests_of(GENERATED, ["web"]))
 
 
 @given(st.permutations(["nodes", "other", "empty"]))
 def test_lists_match_whatever_the_order_of_the_backends(backends):
-    assert list_digests(USER_MANAGED, backends).matches(list_digests(USER_MANAGED, ["nodes", "other"]))
+    assert digests_of(USER_MANAGED, backends).matches(digests_of(USER_MANAGED, ["nodes", "other"]))
 
 
 def test_released_versions_compute_the_same_digest_by_position():
-    assert list_digests(USER_MANAGED, ["other", "empty", "nodes"]).by_position.hex() == "f1995cf84aeef107"
+    assert digests_of(USER_MANAGED, ["other", "empty", "nodes"]).by_position.hex() == "f1995cf84aeef107"
 
 
 def test_a_server_in_another_backend_does_not_match():
     a, b = b"backend a\n server s 10.0.0.1:80\nbackend b\n", b"backend a\nbackend b\n server s 10.0.0.1:80\n"
-    assert not list_digests(a, ["a", "b"]).matches(list_digests(b, ["a", "b"]))
+    assert not digests_of(a, ["a", "b"]).matches(digests_of(b, ["a", "b"]))
 
 
 def test_digest_is_sent_after_changes_settle_or_after_the_maximum_delay():

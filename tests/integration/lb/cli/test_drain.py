@@ -11,6 +11,7 @@ from tests.support.waiting import eventually
 
 
 @pytest.mark.haproxy
+@pytest.mark.system
 def test_drain_persists_on_all_balancers_until_undrain(tmp_path, capsys):
     with balanced_site(tmp_path) as site:
         first = CliRunner(tmp_path / "haproxy.cfg", capsys)
@@ -44,7 +45,13 @@ def test_drain_persists_on_all_balancers_until_undrain(tmp_path, capsys):
 
         first.run_command("drain", "web-2")
         site.kill_balancer()
-        assert "will get the command when back: lb-1" in second.run_command("undrain", "web-2", code=3)
+        eventually(
+            lambda: "load balancer lb-1 has failed" in second.status()["headline"], TIMEOUT, "the failure"
+        )
+        assert "LOAD BALANCER FAILED: lb-1" in second.status_text()
+        assert "will get the command when back: lb-1" in " ".join(
+            second.run_command("undrain", "web-2").split()
+        )
         site.restart_balancer()
         eventually(lambda: first.in_haproxy().get("web-2") == "UP", TIMEOUT, "the word that lb-1 missed")
         assert "no member is called 'web-9'" in first.run_command("drain", "web-9", code=2)

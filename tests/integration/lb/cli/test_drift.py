@@ -21,6 +21,7 @@ QUICK_TO_ASK = (
 
 
 @pytest.mark.haproxy
+@pytest.mark.system
 def test_frozen_balancer_is_reported_as_drifted_until_unfrozen(tmp_path, capsys, monkeypatch):
     monkeypatch.setenv("GOSSIP_LB_SETTLE_MAX", "2s")  # a change may take this long, and ten seconds
     with balanced_site(tmp_path, QUICK_TO_ASK) as site:
@@ -30,7 +31,7 @@ def test_frozen_balancer_is_reported_as_drifted_until_unfrozen(tmp_path, capsys,
         second.run_command("freeze")
         site.add("web-2")
         eventually(lambda: list(first.status()["drifted"]) == ["lb-2"], TIMEOUT, "the drift")
-        assert "DRIFT: lb-2 has had a different server list for" in first.run_command("status")
+        assert "DRIFT: lb-2 has had a different server list for" in first.status_text()
         assert site.metric("gossip_lb_config_drift") == 1
         assert list(site.ask("/v1/lb")["drifted"]) == ["lb-2"]
 

@@ -63,9 +63,13 @@ def test_status_shows_both_server_states_and_exits_3_when_held(tmp_path, capsys)
         capsys.readouterr()
         assert status("--format=json") == 3
         response = json.loads(capsys.readouterr().out)
-        assert {key: response[key] for key in ("phase", "waits_for")} == {
-            key: site.ask("/v1/lb")[key] for key in ("phase", "waits_for")
-        }
+        assert site.metric("gossip_lb_held") == site.metric('gossip_lb_phase{phase="held"}') == 1
+        assert site.metric('gossip_lb_servers{haproxy="UP"}') == 2
+    assert (response["severity"], response["phase"]) == ("warning", "held")
+    assert "haproxy to report the servers DOWN" in response["waits_for"]
+    kept = response["servers"][1]
+    assert kept["notes"] == ["held: disputed"]
+    assert kept["detail"] == "kept: its agent has failed, but the server passes its health check"
     assert "web/web-1 added: arrived, reported by web-1" in texts[-1]
     advice = "advice: no HTTP check in backend web: in [lb.backend.NAME], set health_check to"
     assert advice in " ".join(texts[-1].split())  # it is wrapped
@@ -114,6 +118,13 @@ def test_a_hostile_or_long_name_forges_no_line_and_moves_no_column():
 def test_status_reports_differing_configuration_digests():
     response = {**RESPONSE, "digests": {"file": "a" * 64, "worker": "", "plan": "b" * 64}, "servers": []}
     assert f"DIFFERS: file {'a' * 12}, worker none, plan {'b' * 12}" in format_status(response, NOW)
+
+
+def test_an_ordinary_change_is_no_difference_and_a_failed_render_is_not_the_desired_configuration():
+    changing = format_status({**RESPONSE, "digests": {"file": "b", "worker": "a", "plan": "b"}}, NOW)
+    assert "a change is being applied" in changing
+    stuck = format_status({**RESPONSE, "problem": "no render", "problem_since": int(NOW - 30) * 1000}, NOW)
+    assert "problem for 30s: no render\nHAProxy runs an earlier configuration" in stuck
 
 
 def test_ages_have_one_unit():

@@ -1,47 +1,61 @@
-"""An outage of a backend, as the status, ``gossip top``, the metrics and the log show it."""
+"""Errors and an outage, as the log, both status commands, ``gossip top`` and the metrics show them."""
 
-import re
-import subprocess
+import json
 
 import pytest
 
-from lb.cli import run
-from tests.support.agents import OURS
-from tests.support.lb_cluster import TIMEOUT, balanced_site
-from tests.support.urls import urlopen
+from tests.integration.lb.cli.cli_runner import CliRunner
+from tests.support.deploy_site import Client, deploy_site
+from tests.support.lb_cluster import TIMEOUT
 from tests.support.waiting import eventually
 
-
-def first_line(command: list[str]) -> str:
-    return subprocess.run(command, capture_output=True, text=True, check=True).stdout.partition("\n")[0]
+pytestmark = pytest.mark.haproxy
 
 
-@pytest.mark.haproxy
-def test_every_display_leads_with_the_backend_that_is_down(tmp_path, capsys):
-    config, log = f"--config-path={tmp_path / 'haproxy.cfg'}", tmp_path / "lb-1.log"
-    with balanced_site(tmp_path) as site:
-        site.add("web-1")
-        site.add("web-2")
-        eventually(lambda: site.ask("/v1/lb")["headline"] == "web: 2 of 2 servers healthy", TIMEOUT, "health")
-        assert [row["share"] for row in site.ask("/v1/lb")["servers"]] == [50, 50]
-        assert "Server web/web-2" not in log.read_text()
-        for server in site.servers.values():
-            server.kill()
+def test_every_display_leads_with_what_clients_receive(tmp_path, capsys):
+    operator = CliRunner(tmp_path / "haproxy.cfg", capsys)
+
+    def wait_for_log(text: str) -> None:
+        eventually(lambda: text in (tmp_path / "lb-1.log").read_text(), TIMEOUT, text)
+
+    with deploy_site(tmp_path) as site:
+        site.add("web-1", "svc.web=8001")
+        site.add("web-2", "svc.web=8001")
+        host, metric = site.agents["web-2"], site.balanced.metric
         eventually(
-            lambda: "has no server available" in log.read_text().rpartition("is DOWN")[2], TIMEOUT, "the log"
+            lambda: host.run("status").stdout.startswith("OK: web: 2 of 2 servers healthy\n"), TIMEOUT, "OK"
         )
-        eventually(lambda: site.ask("/v1/lb")["severity"] == "critical", TIMEOUT, "the outage")
-        with urlopen(f"{site.page}/metrics", timeout=10) as response:
-            metrics = response.read().decode()
-        assert run(["status", config]) == 3
-        lines = log.read_text()
-        top = [*OURS, "top", f"--rpc-addr={site.block}.1:7373"]
-        eventually(
-            lambda: first_line(top).startswith("CRITICAL  web: 0 of 2 servers healthy"), TIMEOUT, "top"
+
+        site.applications["web-2"][0].status = 500
+        with Client(f"http://{site.balanced.block}.1:8080/"):
+            wait_for_log('level=warn logger=lb msg="requests are failing" event=lb.outage backend=web')
+            first_line = operator.run_command("status").splitlines()[0]
+            assert first_line.startswith("CRITICAL: web: ")
+            assert first_line.endswith("% of recent requests failed, at web-2")
+            assert [(row["share"], row["error_ratio"]) for row in operator.status()["servers"]] == [
+                (50, 0),
+                (50, 1),
+            ]
+            assert metric('gossip_lb_backend_failing{backend="web"}') == 1
+            assert metric('gossip_lb_server_error_ratio{backend="web",server="web-2"}') == 1
+            failing = host.run("status", "--format=json")
+            (own,) = json.loads(failing.stdout)["servers"]
+            assert (failing.returncode, own["severity"]) == (3, "critical")
+            assert own["text"].endswith("gets 50% of the requests; 100% of its recent requests failed")
+            eventually(lambda: host.run("top").stdout.startswith("CRITICAL  web: "), TIMEOUT, "top")
+
+            site.applications["web-1"][0].status = 500
+            eventually(lambda: operator.status()["verdict"] == "held", TIMEOUT, "no working server")
+
+        for (application,) in site.applications.values():
+            application.health = 500
+        wait_for_log(
+            'level=warn logger=lb msg="backend has no server in rotation" event=lb.outage backend=web'
         )
-        events = [(event["server"], event["text"]) for event in site.ask("/v1/lb")["server_events"]]
-    assert {("web/web-1", "is down"), ("web/web-2", "is down")} <= set(events)
-    assert capsys.readouterr().out.startswith("CRITICAL: web: 0 of 2 servers healthy\n")
-    assert 'gossip_lb_backend_healthy_servers{backend="web"} 0\n' in metrics
-    assert 'gossip_lb_backend_servers{backend="web"} 2\n' in metrics
-    assert re.findall(r"level=(\w+).*Server web/web-2 is (\w+)", lines) == [("warn", "DOWN")]
+        wait_for_log(
+            'level=warn logger=lb msg="server fails its health check" event=lb.health server=web/web-2'
+        )
+        assert operator.run_command("status", code=3).startswith("CRITICAL: web: 0 of 2 servers healthy")
+        assert metric('gossip_lb_backend_healthy_servers{backend="web"}') == 0
+        events = [(event["server"], event["text"]) for event in operator.status()["server_events"]]
+        assert {("web/web-1", "is down"), ("web/web-2", "is down")} <= set(events)

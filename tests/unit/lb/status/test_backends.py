@@ -1,10 +1,11 @@
-"""The headline, the shares, the timeline and the certificate report, from samples of HAProxy's statistics."""
+"""The headline, outages, shares, timeline and certificate report, from views of HAProxy on virtual time."""
 
 from pathlib import Path
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from gossip.drain.health_query import (
     MAX_RESPONSE_BYTES,
@@ -15,22 +16,67 @@ from gossip.drain.health_query import (
     worst_first,
 )
 from lb.certificates.selection import Certificate, CertificateSet
-from lb.haproxy.api.statistics import ServerStatistics
-from lb.haproxy.config.parser import ServerName
-from lb.status.backends import backend_health, headline, shares
+from lb.policy.error_rate import ErrorRates
+from lb.policy.view import (
+    Check,
+    CheckState,
+    Responses,
+    ServerName,
+    ServerView,
+    Traffic,
+    WorkerIdentity,
+    WorkerView,
+)
+from lb.status.backends import BackendJudge, headline, shares
 from lb.status.certificates import DAY, certificate_metrics, certificate_report
-from lb.status.server_detail import DrainCause, drain_text
-from lb.status.server_history import MAX_SERVER_EVENTS, RATE_WINDOW, ServerHistory
+from lb.status.metrics import MAX_SERVER_SERIES, server_metrics
+from lb.status.outages import OutageKind, Outages
+from lb.status.releases import BackendReleases
+from lb.status.server_history import MAX_SERVER_EVENTS, ServerHistory
+from lb.status.server_rows import DrainCause, drain_text
 
-UP = ServerStatistics("UP", 0, check="L4OK")
-DOWN = ServerStatistics("DOWN", 0, check="L4CON", error="Connection refused")
-DRAINED = ServerStatistics("MAINT", 0)
+UP = ServerView(Traffic.ACTIVE, check=Check(CheckState.PASSED))
+DOWN = ServerView(Traffic.DOWN, check=Check(CheckState.REFUSED, "Connection refused"))
+DRAINED = ServerView(Traffic.MAINTENANCE)
+REDIRECTING = ServerView(Traffic.ACTIVE, check=Check(CheckState.PASSED, http_status=301))
 SERVER = ServerName("api", "0")
 NOW = 1_800_000_000
 
 
-def rows(**backends: list[ServerStatistics]) -> dict[ServerName, ServerStatistics]:
+def servers_of(**backends: list[ServerView]) -> dict[ServerName, ServerView]:
     return {ServerName(name, str(n)): row for name, each in backends.items() for n, row in enumerate(each)}
+
+
+class Site:
+    """A backend ``api`` whose counters grow second by second, and the outages that are reported about it."""
+
+    def __init__(self, servers: int) -> None:
+        self.now = 0.0
+        self.servers = [UP] * servers
+        self.in_maintenance: set[str] = set()
+        self.events: list[OutageKind] = []
+        self._counts, self._total = [Responses()] * servers, Responses()
+        self._rates, self._outages = ErrorRates(), Outages()
+        self._judge = BackendJudge(self._rates)
+        self.run(1)
+
+    def run(self, seconds: int, *per_server: tuple[int, int], unrouted: int = 0) -> HealthLine:
+        """Send (responses, errors) per server and second, and `unrouted` 503s. Return the last headline."""
+        for _ in range(seconds):
+            self.now += 1
+            self._total += Responses(unrouted, unrouted)
+            for index, counts in enumerate(per_server):
+                self._counts[index] += Responses(*counts)
+                self._total += Responses(*counts)
+            rows = [
+                replace(row, responses=each.total, errors=each.errors)
+                for row, each in zip(self.servers, self._counts, strict=True)
+            ]
+            view = WorkerView(WorkerIdentity(1, 1), self.now, servers_of(api=rows), {"api": self._total})
+            self._rates.observe(view)
+            backends = self._judge.health(["api"], view, self.in_maintenance, self.now)
+            self.events += [event.kind for event in self._outages.observe(backends, self.now)]
+        return headline(backends, [])
 
 
 @pytest.mark.parametrize(
@@ -41,31 +87,115 @@ def rows(**backends: list[ServerStatistics]) -> dict[ServerName, ServerStatistic
         ([UP, DOWN], "warning", "api: 1 of 2 servers healthy"),
         ([DOWN, DOWN], "critical", "api: 0 of 2 servers healthy"),
         ([], "critical", "api: no servers"),
+        ([ServerView(Traffic.NO_WEIGHT)], "critical", "api: 1 of 1 server healthy, but none gets requests"),
+        ([ServerView(Traffic.BACKUP)], "warning", "api: 1 of 1 server healthy, only backups in use"),
+        ([REDIRECTING], "warning", "api: 1 of 1 server healthy, but the health check gets only redirects"),
+        ([REDIRECTING, UP], "ok", "3 of 3 servers healthy"),
         (
-            [ServerStatistics("UP", 0, weight=0)],
-            "critical",
-            "api: 1 of 1 server healthy, but none gets requests",
-        ),
-        (
-            [ServerStatistics("UP", 0, is_backup=True)],
+            [replace(UP, check=Check(CheckState.SLOW))],
             "warning",
-            "api: 1 of 1 server healthy, only backups in use",
+            "api: the health check times out at 1 server",
         ),
     ],
 )
 def test_headline_names_the_backend_that_has_a_problem(api, severity, text):
-    assert headline(backend_health(["web", "api"], rows(web=[UP], api=api)), []) == (severity, text)
+    view = WorkerView(servers=servers_of(web=[UP], api=api))
+    assert headline(BackendJudge(ErrorRates()).health(["web", "api"], view, set(), 0), []) == (severity, text)
+
+
+def test_worst_problem_leads_the_headline():
+    warnings = [HealthLine(Severity.WARNING, "w")] * 3
+    backends = BackendJudge(ErrorRates()).health(["api"], WorkerView(servers={SERVER: UP}), set(), 0)
+    assert headline(backends, [*warnings, HealthLine(Severity.CRITICAL, "c")]) == (
+        "critical",
+        "c; w; w; 2 more",
+    )
+
+
+@pytest.mark.parametrize("rate", [1, 100])
+def test_a_third_of_the_requests_failing_is_reported_once_within_8_seconds_and_so_is_its_end(rate):
+    site, good, bad = Site(3), (rate, 0), (rate, rate)
+    assert site.run(30, good, good, good).severity is Severity.OK
+    assert site.run(8, good, bad, good).severity is Severity.CRITICAL
+    assert site.events == [OutageKind.ERRORS]
+    assert site.run(30, good, bad, good).text == "api: 33% of recent requests failed, at 1"
+    assert site.run(25, good, good, good) == ("ok", "api: 3 of 3 servers healthy")
+    assert site.events == [OutageKind.ERRORS, OutageKind.ENDED]
+
+
+def test_stray_errors_are_not_reported():
+    site = Site(2)
+    assert site.run(1, (1, 1)).severity is Severity.OK
+    assert site.run(60, (1000, 1), (1000, 1)).severity is Severity.OK
+    assert site.events == []
+
+
+def test_failing_canary_is_a_warning_although_the_backend_has_few_errors():
+    assert Site(2).run(5, (99, 0), (1, 1)) == ("warning", "api: 1% of recent requests failed, at 1")
+
+
+def test_errors_that_reach_no_server_count():
+    assert Site(1).run(5, (1, 0), unrouted=1) == ("critical", "api: 50% of recent requests failed")
+
+
+def test_losing_the_last_server_is_one_outage_but_waiting_for_the_first_is_none():
+    outages, judge = Outages(), BackendJudge(ErrorRates())
+    assert not any(outages.observe(judge.health(["api"], WorkerView(), set(), now), now) for now in range(9))
+    site = Site(1)
+    site.servers = [DOWN]
+    site.run(5)
+    assert site.events == [OutageKind.NO_SERVER]
+    site.run(5, unrouted=10)
+    site.servers = [UP]
+    site.run(25, (10, 0))
+    assert site.events == [OutageKind.NO_SERVER, OutageKind.ENDED]
+
+
+def test_maintenance_page_is_no_outage_neither_during_nor_after_the_maintenance():
+    site = Site(1)
+    site.run(1, unrouted=50)  # the reload has finished, but gossip-lb does not know that yet
+    site.in_maintenance, site.servers = {"api"}, [DOWN]
+    assert site.run(30, unrouted=50) == ("warning", "api: in maintenance, 0 of 1 server healthy")
+    site.in_maintenance, site.servers = set(), [UP]
+    assert {site.run(1, (50, 0)).severity for _ in range(30)} == {Severity.OK}
+    assert site.events == []
+
+
+def test_errors_right_after_a_maintenance_are_reported():
+    site = Site(1)
+    site.in_maintenance = {"api"}
+    site.run(5, unrouted=50)
+    site.in_maintenance = set()
+    assert site.run(2, (50, 50)).severity is Severity.CRITICAL
+
+
+def test_number_of_error_series_is_limited_to_the_worst_servers():
+    rates, count = ErrorRates(), MAX_SERVER_SERIES + 1
+    servers = servers_of(api=[replace(UP, responses=100, errors=n + 1) for n in range(count)])
+    for view in (WorkerView(), WorkerView(servers=servers)):
+        rates.observe(view)
+    _, ratios = server_metrics(servers, {"api"}, rates, 0)
+    assert ratios.samples.keys() == {("api", str(n)) for n in range(1, count)}
+
+
+def test_every_host_is_counted_in_the_text_of_the_releases():
+    releases = BackendReleases("shop", {"v4": 4, "v3": 3, "v2": 2, "v1": 1, "v0": 1}, hosts=12)
+    assert (
+        releases.text
+        == "shop: v4 on 4 of 12 hosts, v3 on 3, v2 on 2, other releases on 2, no release name on 1"
+    )
 
 
 def test_shares_follow_the_weights_of_the_serving_servers():
-    weighted = [ServerStatistics("UP", 0, weight=weight) for weight in (95, 5)]
-    assert list(shares(rows(api=[*weighted, DOWN, DRAINED], web=[UP])).values()) == [95, 5, 100]
+    weighted = [replace(UP, weight=weight) for weight in (95, 5)]
+    assert list(shares(servers_of(api=[*weighted, DOWN, DRAINED], web=[UP])).values()) == [95, 5, 100]
 
 
 def test_timeline_has_failures_and_drains_but_not_the_wait_for_a_first_check():
     history = ServerHistory()
-    unchecked, restarted = ServerStatistics("DOWN", 0, check="INI"), ServerStatistics("DOWN", 0, check="L4OK")
-    for row in (unchecked, UP, DOWN, DOWN, UP, ServerStatistics("DRAIN", 1), DRAINED, restarted, UP):
+    unchecked, restarted = replace(DOWN, check=Check(CheckState.PENDING)), replace(DOWN, check=UP.check)
+    busy = ServerView(Traffic.DRAINED, requests=1)
+    for row in (unchecked, UP, DOWN, DOWN, UP, busy, DRAINED, busy, restarted, UP):
         history.observe({SERVER: row}, 0.0)
     texts = [event.text for event in reversed(history.events)]
     assert texts == ["is down", "is healthy again", "is draining", "is drained", "is back in rotation"]
@@ -76,13 +206,6 @@ def test_timeline_is_limited():
     for row in (UP, DOWN) * MAX_SERVER_EVENTS:
         history.observe({SERVER: row}, 0.0)
     assert len(history.events) == MAX_SERVER_EVENTS
-
-
-def test_rates_cover_only_the_window_and_survive_a_reload():
-    history = ServerHistory()
-    for at, responses, errors in ((0, 0, 0), (1, 5000, 0), (6, 5050, 10), (1 + RATE_WINDOW, 50, 10)):
-        history.observe({SERVER: ServerStatistics("UP", 0, responses=responses, errors=errors)}, at)
-    assert history.rates("api") == (10, 1)
 
 
 def test_drain_in_progress_differs_from_a_finished_drain():

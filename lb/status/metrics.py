@@ -1,0 +1,168 @@
+"""The load balancer's Prometheus metrics. No I/O.
+
+Members choose the names of their servers and releases. The number of series with such a label is limited.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from heapq import nlargest
+from itertools import islice
+from typing import TYPE_CHECKING
+
+from gossip.agent.http.exposition import Family, single
+from lb.policy.decision import PolicyPhase, Reason, Topic
+from lb.policy.view import Responses, Traffic
+from lb.status.backends import error_ratio
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence, Set
+
+    from lb.drain.backend_hosts import StoppedRelease
+    from lb.policy.error_rate import ErrorRates
+    from lb.policy.reconciler import Reconciler
+    from lb.policy.view import Servers, ServerView
+    from lb.status.backends import BackendHealth
+    from lb.status.recent_changes import ChangeHistory
+    from lb.status.releases import BackendReleases
+
+MAX_SERVER_SERIES = 50
+"""Servers whose error ratio is exported. Those with the most recent errors are chosen."""
+MAX_RELEASE_SERIES = 10
+"""Releases of one backend whose hosts are exported."""
+_STATUS_LABELS = {Traffic.DOWN: "DOWN", Traffic.DRAINED: "DRAIN", Traffic.MAINTENANCE: "MAINT"}
+
+
+def backend_metrics(backends: Sequence[BackendHealth]) -> list[Family]:
+    """Return the metrics that have one series for each backend."""
+
+    def gauge(name: str, text: str, value: Callable[[BackendHealth], float]) -> Family:
+        return Family(
+            f"gossip_lb_{name}", "gauge", text, {each.name: value(each) for each in backends}, "backend"
+        )
+
+    return [
+        gauge(
+            "backend_healthy_servers", "Servers that are neither down nor drained.", lambda each: each.healthy
+        ),
+        gauge("backend_down_servers", "Servers that HAProxy has marked DOWN.", lambda each: each.down),
+        gauge(
+            "backend_servers",
+            "All servers, including those that are down or drained.",
+            lambda each: each.servers,
+        ),
+        gauge("serving", "Servers that get new requests.", lambda each: each.serving),
+        gauge(
+            "backend_error_ratio",
+            "The share of 5xx among the responses that clients have received recently.",
+            lambda each: error_ratio(each.recent or Responses()),
+        ),
+        gauge(
+            "backend_failing",
+            "1 while a clear share of the requests fails.",
+            lambda each: int(each.is_failing),
+        ),
+        gauge(
+            "backend_failing_servers",
+            "Servers that fail a clear share of their requests.",
+            lambda each: len(each.failing),
+        ),
+        gauge(
+            "backend_maintenance",
+            "1 while the backend is in maintenance.",
+            lambda each: int(each.is_in_maintenance),
+        ),
+    ]
+
+
+def server_metrics(servers: Servers, backends: Set[str], rates: ErrorRates, now: float) -> list[Family]:
+    """Return the number of servers by status, and the error ratios of the servers in `backends`."""
+    counts = dict.fromkeys(("UP", *_STATUS_LABELS.values(), "no check", "other"), 0)
+    counts |= Counter(map(_status_label, servers.values()))
+    suspects = (name for name in servers if name.backend in backends and rates.total(name).errors)
+    recent = {name: responses for name in suspects if (responses := rates.recent(name, now)).errors}
+    worst = nlargest(MAX_SERVER_SERIES, recent, key=lambda name: recent[name].errors)
+    ratios: dict[tuple[str, ...], float] = {
+        (name.backend, name.server): error_ratio(recent[name]) for name in worst
+    }
+    return [
+        Family("gossip_lb_servers", "gauge", "Servers by their status in HAProxy.", counts, "haproxy"),
+        Family(
+            "gossip_lb_server_error_ratio",
+            "gauge",
+            "The share of 5xx among the recent responses of each server that has any.",
+            ratios,
+            ("backend", "server"),
+        ),
+    ]
+
+
+def release_metrics(
+    backends: Sequence[BackendHealth], releases: Sequence[BackendReleases], stopped: Sequence[StoppedRelease]
+) -> list[Family]:
+    """Return the hosts of each backend's most common releases, and the number of stopped releases."""
+    hosts: dict[tuple[str, ...], int] = {
+        (each.backend, release): count
+        for each in releases
+        for release, count in islice(each.counts.items(), MAX_RELEASE_SERIES)
+    }
+    counts = Counter(each.backend for each in stopped)
+    return [
+        Family(
+            "gossip_lb_release_hosts", "gauge", "Hosts that run each release.", hosts, ("backend", "release")
+        ),
+        Family(
+            "gossip_lb_backend_stopped_releases",
+            "gauge",
+            "Releases that have failed on so many hosts that their deploys are rejected.",
+            {each.name: counts[each.name] for each in backends},
+            "backend",
+        ),
+    ]
+
+
+def policy_metrics(decisions: Reconciler, history: ChangeHistory) -> list[Family]:
+    """Return the metrics of the decisions about servers."""
+    held = sum(note.topic is Topic.HELD for note in decisions.notes)
+    changes = {reason.value: history.counts[reason] for reason in Reason}
+    return [
+        Family("gossip_lb_changes_total", "counter", "Changes of servers, by reason.", changes, "reason"),
+        Family(
+            "gossip_lb_phase",
+            "gauge",
+            "1 for the current state of the load balancer, and 0 for the other states.",
+            {each.value: int(each is decisions.state.phase) for each in PolicyPhase},
+            "phase",
+        ),
+        single("gossip_lb_held", "gauge", "Servers that are kept although their members have failed.", held),
+        single("gossip_lb_decisions_total", "counter", "Decisions to change servers.", history.decisions),
+        single(
+            "gossip_lb_settle_seconds_total",
+            "counter",
+            "Total seconds from the first report of a change to the decision.",
+            history.settled_in,
+        ),
+    ]
+
+
+def sync_metrics(*, has_fault: bool, drifted: int, swaps: int) -> list[Family]:
+    """Return whether HAProxy runs the desired configuration, and whether the other balancers agree."""
+    return [
+        single(
+            "gossip_lb_drift",
+            "gauge",
+            "1 while HAProxy is not running the desired configuration.",
+            int(has_fault),
+        ),
+        single(
+            "gossip_lb_config_drift",
+            "gauge",
+            "Other load balancers whose server list has differed for longer than a change takes.",
+            drifted,
+        ),
+        single("gossip_lb_swaps_total", "counter", "Updates of haproxy.cfg.", swaps),
+    ]
+
+
+def _status_label(server: ServerView) -> str:
+    return _STATUS_LABELS.get(server.traffic, "UP" if server.check.exists else "no check")

@@ -1,0 +1,58 @@
+"""Counts the hosts of each release in a backend, and words the result. No I/O."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import TYPE_CHECKING, NamedTuple
+
+from gossip.drain.health_query import HealthLine, Severity
+from lb.policy.holds import release_of
+from lb.status.backends import MAX_NAMES, counted, named
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from lb.drain.backend_hosts import StoppedRelease
+    from lb.policy.reconciler import Reconciler
+
+
+class BackendReleases(NamedTuple):
+    """The number of hosts that run each named release, most hosts first, and the number of all `hosts`."""
+
+    backend: str
+    counts: Mapping[str, int]
+    hosts: int
+
+    @property
+    def text(self) -> str:
+        """A text such as "shop: v42 on 4 of 6 hosts, v41 on 1, no release name on 1"."""
+        (release, count), *others = list(self.counts.items())[:MAX_NAMES]
+        parts = [f"{release} on {count} of {counted(self.hosts, 'host')}"]
+        parts += [f"{name} on {number}" for name, number in others]
+        if more := sum(list(self.counts.values())[MAX_NAMES:]):
+            parts.append(f"other releases on {more}")
+        if unnamed := self.hosts - sum(self.counts.values()):
+            parts.append(f"no release name on {unnamed}")
+        return f"{self.backend}: {', '.join(parts)}"
+
+
+def count_releases(decisions: Reconciler) -> list[BackendReleases]:
+    """Return the releases of the backends in which some host has deployed with ``--release``."""
+    found = {backend.name: Counter[str]() for backend in decisions.plan.backends}
+    for backend, name in {(server.backend, server.member) for server in decisions.plan.servers}:
+        member = decisions.member(name)
+        found[backend]["" if member is None else release_of(backend, member.tags, decisions.config)] += 1
+    return [_without_unnamed(backend, counts) for backend, counts in found.items() if any(counts)]
+
+
+def stopped_line(stopped: StoppedRelease) -> HealthLine:
+    """Return the statement that further deploys of a release are rejected."""
+    backend, release, hosts = stopped
+    return HealthLine(
+        Severity.WARNING, f"{backend}: release {release} is stopped, because it failed on {named(hosts)}"
+    )
+
+
+def _without_unnamed(backend: str, counts: Counter[str]) -> BackendReleases:
+    names = sorted(filter(None, counts), key=lambda name: (-counts[name], name))
+    return BackendReleases(backend, {name: counts[name] for name in names}, counts.total())
