@@ -192,8 +192,9 @@ class ConfigWatcher:
             back_up_edit(self._file, left, content)
 
     def _reject(self, reason: str) -> None:
-        if reason != self._changes.rejected_edit:
-            self._applier.note_edit_result(reason)
+        before = self._applier.status
+        self._applier.note_edit_result(reason)
+        if self._applier.status != before:
             extra = {"event": "lb.refused", "file": self.source.followed, "reason": reason}
             do = "correct the file; until then HAProxy keeps its configuration, but cannot be restarted"
             log.error("the edited configuration does not work: nothing changes", extra={**extra, "do": do})

@@ -36,6 +36,7 @@ from lb.daemon.supervision import make_supervisor, stop_haproxy
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.balancer import HAProxyBalancer
+from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.haproxy.failover.hung_servers import HungServerFailover
 from lb.haproxy.files.config_file import ConfigFile, RejectedError
 from lb.haproxy.files.edit_backup import OnForeignEdit, back_up_edit
@@ -350,11 +351,11 @@ class Daemon:
             self._advice = renderer, health_check_note(renderer, self._controller.decisions.plan)
         return self._advice[1]
 
-    async def _record_applied(self, content: bytes, reason: str, is_new: bool) -> int:
+    async def _record_applied(self, config: ParsedConfig, reason: str, is_new: bool) -> int:
         """Record the configuration that HAProxy runs, and return its ID in the history."""
         if self._control_plane is not None:
-            self._control_plane.drift.note(content)
-        return await self._core.history.record_async(content, reason, is_new)
+            self._control_plane.drift.note(config.content)
+        return await self._core.history.record_async(config.content, reason, is_new)
 
     async def handle_signals(self, signals: AsyncIterator[int], _agent: Agent) -> None:
         """Treat SIGUSR2, which is meant for HAProxy's master, as a request to check everything."""

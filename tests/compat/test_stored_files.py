@@ -167,7 +167,7 @@ def test_lines_preserved_by_take_over_are_kept(site):
     assert kept >= {*carried.global_lines, *carried.defaults_lines, "timeout client 50000ms", "user haproxy"}
 
 
-@of("6298df1", "843f2da", "2c220ef", "931629c", "cc6e4a4", "81c6da5", "432d58f", "marked-81c6da5")
+@of("6298df1", "843f2da", "2c220ef", "931629c", "cc6e4a4", "81c6da5", "432d58f", "2a400aa", "marked-81c6da5")
 def test_the_worker_and_its_drained_servers_are_remembered(site):
     path = site.directory / ".lb.worker"
     stored = json.loads(path.read_bytes())
@@ -180,7 +180,7 @@ def test_the_worker_and_its_drained_servers_are_remembered(site):
     assert record.is_about(record.worker, site.read())
 
 
-@of("843f2da", "2c220ef", "931629c", "cc6e4a4", "81c6da5", "432d58f", "marked-81c6da5")
+@of("843f2da", "2c220ef", "931629c", "cc6e4a4", "81c6da5", "432d58f", "2a400aa", "marked-81c6da5")
 def test_haproxy_started_by_the_previous_run_is_found(site):
     record = ProcessRecord(site.directory / ".lb.haproxy")
     stored = json.loads(record.path.read_bytes())
@@ -193,14 +193,14 @@ def test_haproxy_started_by_the_previous_run_is_found(site):
     assert record.find() == me
 
 
-@of("2c220ef", "931629c", "cc6e4a4", "81c6da5", "432d58f", "marked-81c6da5")
+@of("2c220ef", "931629c", "cc6e4a4", "81c6da5", "432d58f", "2a400aa", "marked-81c6da5")
 def test_members_of_the_previous_run_are_contacted_again(site):
     path = site.directory / ".lb.members"
     assert list(read_peer_cache(path)) == json.loads(path.read_bytes())
     assert len(read_peer_cache(path)) == 3
 
 
-@of("cc6e4a4", "81c6da5", "432d58f")
+@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa")
 def test_stored_operator_commands_still_apply(site):
     drains = DrainStore(site)
     drains.load()
@@ -209,7 +209,7 @@ def test_stored_operator_commands_still_apply(site):
     assert read_record(site).manual == ((ServerName("web", "web-5"), AdminState.MAINT),)
 
 
-@of("cc6e4a4", "81c6da5", "432d58f")
+@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa")
 def test_the_history_has_each_change_with_its_file(site):
     history = History(site.directory / FOLDER_NAME)
     entries = history.entries()
@@ -219,7 +219,7 @@ def test_the_history_has_each_change_with_its_file(site):
     assert history.content(entries[-1]) == site.read()
 
 
-@of("cc6e4a4", "81c6da5", "432d58f")
+@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa")
 def test_stored_haproxy_start_command_is_read(site):
     path = site.directory / START_NAME
     path.chmod(0o600)
@@ -232,7 +232,7 @@ PLAN = make_plan([Registration("web", "web-1", "10.0.0.1", 8080, 100)], PlanConf
 
 
 @pytest.mark.haproxy
-@pytest.mark.parametrize("version", ["088efd9", "931629c", "81c6da5", "432d58f"])
+@pytest.mark.parametrize("version", ["088efd9", "931629c", "81c6da5", "432d58f", "2a400aa"])
 def test_stored_template_renders_every_server(version, tmp_path):
     template = (FILES / f"template-{version}.j2").read_text()
     rendered = Renderer(RenderConfig(stats_bind="127.0.0.1:8404"), template).render(PLAN)

@@ -7,7 +7,7 @@ admin socket.
 
 While HAProxy is healthy, the monitor sends no commands of its own. It keeps an idle connection to the master,
 which ends at once when HAProxy exits or reloads, even in another container. A worker that hangs makes the
-shared poll of `lb.haproxy.api.poller` fail. Either event starts the checks.
+shared poll of `lb.haproxy.api.observer` fail. Either event starts the checks.
 """
 
 import errno
@@ -21,7 +21,7 @@ import trio
 from gossip.settings.duration import Seconds
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError, NotListeningError, UnreachableError
-from lb.haproxy.api.poller import IDLE_INTERVAL
+from lb.haproxy.api.observer import IDLE_INTERVAL
 
 log = logging.getLogger("lb.haproxy.outage")
 
@@ -86,7 +86,7 @@ class OutageMonitor:
             nursery.cancel_scope.cancel()
 
     async def _cancel_after_failed_poll(self, scope: trio.CancelScope) -> None:
-        while (await self._haproxy.poller.next_sample(IDLE_INTERVAL)).worker is not None:
+        while (await self._haproxy.observer.next_view(IDLE_INTERVAL)).identity is not None:
             pass
         scope.cancel()
 

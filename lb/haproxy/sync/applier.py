@@ -35,8 +35,7 @@ from msgspec.structs import replace
 from gossip.backoff import Backoff
 from gossip.settings.duration import Seconds
 from lb.haproxy.api.command_socket import HAProxyError, UnreachableError
-from lb.haproxy.config.outline import outline
-from lb.haproxy.config.parser import embedded_digest
+from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.haproxy.files.config_file import ChangedError, RejectedError, content_digest
 from lb.haproxy.process.port_check import find_unbindable
 from lb.haproxy.sync.change_detector import has_same_user_lines
@@ -61,7 +60,7 @@ from lb.haproxy.sync.runtime_update import ServerUpdate
 from lb.haproxy.sync.status import Blocker, SyncStatus
 from lb.haproxy.sync.target import SyncTarget
 from lb.haproxy.sync.worker_monitor import WorkerMonitor
-from lb.offload import offload, servers_in
+from lb.offload import offload
 from lb.state_files.directory import SwapError
 
 __all__ = ["ApplierSettings", "ConfigApplier", "DesiredConfig", "RenderError"]
@@ -71,16 +70,22 @@ log = logging.getLogger("lb.deploy.deployer")  # keeps the logger name of earlie
 MAX_REASON_LENGTH = 500
 _NEW_CERTIFICATES = "certificate files changed"
 
-OnApplied = Callable[[bytes, str, bool], Awaitable[int]]
+OnApplied = Callable[[ParsedConfig, str, bool], Awaitable[int]]
 """Receives the configuration that HAProxy runs, the reason, and whether it is new. Returns its history ID."""
 
 
-class DesiredConfig(Struct, frozen=True):
-    """The text of the haproxy.cfg that HAProxy should run, and why it has changed."""
+class DesiredConfig:
+    """The haproxy.cfg that HAProxy should run, and why it has changed."""
 
-    content: bytes
-    reason: str
-    settled_in: float = 0.0  # seconds from the oldest membership change to the decision
+    def __init__(self, config: ParsedConfig | bytes, reason: str, settled_in: float = 0.0) -> None:
+        self.config = parse_config(config) if isinstance(config, bytes) else config
+        self.reason = reason
+        self.settled_in = settled_in  # seconds from the oldest membership change to the decision
+
+    @property
+    def content(self) -> bytes:
+        """The text of the file."""
+        return self.config.content
 
 
 class RenderError(Struct, frozen=True):
@@ -153,6 +158,11 @@ class ConfigApplier:
         return self.status.problem
 
     @property
+    def running(self) -> ParsedConfig | None:
+        """The last configuration that HAProxy was seen to run, or None if none is known yet."""
+        return self._target.running.current
+
+    @property
     def rejected(self) -> RejectedConfig | None:
         """The last rejected configuration. It is reset to None once HAProxy runs the desired one."""
         return self._state.rejected
@@ -172,13 +182,12 @@ class ConfigApplier:
         self._render_status = SyncStatus()
         if self.desired is not None and self._is_queued:
             reason = f"{self.desired.reason}; {desired.reason}"[:MAX_REASON_LENGTH]
-            desired = DesiredConfig(desired.content, reason, max(desired.settled_in, self.desired.settled_in))
+            desired = DesiredConfig(desired.config, reason, max(desired.settled_in, self.desired.settled_in))
         self.desired, self._is_queued = desired, True
         self._wake.set()
 
     def note_edit_result(self, error: str | None) -> None:
         """Record why the operator's edit does not work. None means that no rejected edit is left."""
-        self._target.changes.note_edit_result(error)
         problem = f"the file was edited, and haproxy refuses it: {error}" if error else ""
         self._edit_status = self._edit_status.followed_by(Blocker.REJECTED_EDIT, problem, trio.current_time())
 
@@ -283,7 +292,7 @@ class ConfigApplier:
         this_round = _Round(desired, trio.current_time())
         self._state = replace(self._state, updates=0)
         while True:
-            observed = await self._target.observe(desired.content, self._settings, is_full=is_full)
+            observed = await self._target.observe(desired.config, self._settings, is_full=is_full)
             action = next_action(desired.content, observed, self._state, self._settings)
             if (delay := await self._execute(action, observed, this_round)) is not None:
                 return delay
@@ -345,18 +354,18 @@ class ConfigApplier:
         if observed.mismatch is None:
             await self._target.admin_states.cancel_removals(desired.content)
         elif observed.update is not None and observed.update.is_done:
-            await self._target.admin_states.cancel_removals(observed.update.content)
+            await self._target.admin_states.cancel_removals(observed.update.config.content)
 
     async def _update_servers(self, update: ServerUpdate, this_round: _Round) -> None:
         self._state = replace(self._state, updates=self._state.updates + 1)
-        if update.is_trusted and update.content == this_round.desired.content:
+        if update.is_trusted and update.config.content == this_round.desired.content:
             self._dequeue(this_round.desired)
         if await self._target.updater.perform(update):
             self._target.admin_states.invalidate()  # a returning server may have been drained when it left
             if update.is_trusted:
                 # Save the configuration now, because the next runtime update is computed from the saved copy.
                 # haproxy.cfg may be written much later, or never.
-                await self._save(update.content, this_round.reason or "", is_new=True)
+                await self._save(update.config, this_round.reason or "", is_new=True)
 
     async def _write_file(
         self, present: bytes | None, this_round: _Round, *, needs_reload: bool
@@ -367,8 +376,8 @@ class ConfigApplier:
             return 0.0  # an edit was accepted during this round, and only the newer configuration has it
         try:
             if needs_reload:
-                await offload(servers_in(desired.content), _check_ports, present, desired.content)
-            await self._swap(desired.content)
+                await trio.to_thread.run_sync(_check_ports, present, desired.content)
+            await self._swap(desired.config)
         except ChangedError:
             return 0.0  # the next round saves a copy of the manual edit first
         except SwapError as error:
@@ -392,7 +401,7 @@ class ConfigApplier:
         self._dequeue(desired)
         self._state = replace(self._state, reloaded_at=trio.current_time(), crowded_since=None)
         try:
-            this_round.reload_seconds = await target.reload(desired.content, must_reload=must_reload)
+            this_round.reload_seconds = await target.reload(desired.config, must_reload=must_reload)
         except UnreachableError as error:
             if self._round_status.blocker is not Blocker.UNREACHABLE:
                 log.warning(
@@ -416,28 +425,29 @@ class ConfigApplier:
     async def _roll_back(self, this_round: _Round) -> float:
         self._state = replace(self._state, needs_rollback=False)
         target = self._target
-        good = await target.running.last_good() or this_round.previous_file
-        if good is None or good == this_round.desired.content:
+        good = await target.running.read_good()
+        if good is None and this_round.previous_file is not None:
+            good = await target.running.parse(this_round.previous_file)
+        if good is None or good.content == this_round.desired.content:
             log.error("nothing to roll back to", extra={"event": "lb.alarm"})
             return self._settings.reconcile_interval
         try:
             await self._swap(good)
-            if await target.haproxy.describe_mismatch(good):
+            if await target.haproxy.describe_mismatch(good.content):
                 self._state = replace(self._state, reloaded_at=trio.current_time())
                 await target.reload(good)
         except (SwapError, HAProxyError) as error:
             log.error("rollback failed", extra={"event": "lb.alarm", "reason": str(error)})  # noqa: TRY400
         else:
             history_id = await self._on_applied(good, f"rolled back: {self._round_status.problem}", True)
-            extra = {"event": "lb.rollback", "id": history_id, "digest": embedded_digest(good)}
+            extra = {"event": "lb.rollback", "id": history_id, "digest": good.digest}
             log.warning("rolled back to the last known good configuration", extra=extra)
         return self._settings.reconcile_interval
 
     async def _confirm(self, this_round: _Round, certificate_problem: str = "") -> float:
-        desired, previous = this_round.desired, self._confirmed
-        digest = embedded_digest(desired.content)
+        desired, previous, running = this_round.desired, self._confirmed, self._target.running
         if self._round_status.blocker is Blocker.UNREACHABLE or self.rejected is not None:
-            log.info("haproxy is running the desired configuration", extra={"digest": digest})
+            log.info("haproxy is running the desired configuration", extra={"digest": desired.config.digest})
         self._dequeue(desired)
         self._confirmed = desired
         self._report(None, certificate_problem)
@@ -449,13 +459,13 @@ class ConfigApplier:
             self._target.admin_states.invalidate()
         was_reloaded = this_round.reload_seconds is not None
         history_id = await self._save(
-            desired.content, this_round.reason or desired.reason, is_new=was_reloaded
+            desired.config, this_round.reason or desired.reason, is_new=was_reloaded
         )
         await self._target.admin_states.cancel_removals(desired.content)
         if this_round.reason is not None:
-            before = (previous.content if previous else this_round.previous_file) or b""
-            size = servers_in(before) + servers_in(desired.content)
-            _log_applied(this_round, history_id, await offload(size, _count_changes, before, desired.content))
+            before = previous.config if previous else await running.parse(this_round.previous_file or b"")
+            size = len(before.addresses) + len(desired.config.addresses)
+            _log_applied(this_round, history_id, await offload(size, _count_changes, before, desired.config))
         return self._settings.reconcile_interval
 
     # --- steps that several actions share
@@ -495,29 +505,29 @@ class ConfigApplier:
             this_round.reason = f"{desired.reason}; {change}" if change else desired.reason
 
     def _dequeue(self, desired: DesiredConfig) -> None:
-        self._is_queued &= self.desired is not desired
+        if self.desired is desired:
+            self._is_queued = False
 
-    async def _swap(self, content: bytes) -> None:
-        self.swaps += await self._target.changes.swap(content)
-        self._target.running.note_file(content)
+    async def _swap(self, config: ParsedConfig) -> None:
+        self.swaps += await self._target.changes.swap(config.content)
+        self._target.running.note_file(config)
 
-    async def _save(self, content: bytes, reason: str, *, is_new: bool) -> int:
-        await self._target.running.save_as_good(content)
-        return await self._on_applied(content, reason, is_new)
+    async def _save(self, config: ParsedConfig, reason: str, *, is_new: bool) -> int:
+        await self._target.running.save_as_good(config)
+        return await self._on_applied(config, reason, is_new)
 
     def _reject(self, desired: DesiredConfig, reason: str) -> float:
         """Record that `desired` does not work, and return the seconds until the next round."""
-        previous = self.rejected
-        attempts = 1 + (
-            previous.attempts if previous is not None and previous.content == desired.content else 0
-        )
+        attempts = 1
+        if self.rejected is not None and self.rejected.content == desired.content:
+            attempts += self.rejected.attempts
         delay = Backoff(self._settings.retry_delay, self._settings.max_retry_delay).delay(attempts)
         rejected = RejectedConfig(desired.content, reason, attempts, trio.current_time() + delay)
         self._state = replace(self._state, rejected=rejected)
         self._report(Blocker.REJECTED, reason)
         if self._requested_rollback is desired:
             self._requested_rollback = None
-        extra = {"event": "lb.refused", "reason": reason, "digest": embedded_digest(desired.content)}
+        extra = {"event": "lb.refused", "reason": reason, "digest": desired.config.digest}
         log.error("configuration rejected", extra={**extra, "retry_in": Seconds(delay), "attempt": attempts})
         return min(delay, self._settings.reconcile_interval)
 
@@ -531,12 +541,11 @@ def _check_ports(present: bytes | None, desired: bytes) -> None:
         raise RejectedError(problem)
 
 
-def _count_changes(before: bytes, after: bytes) -> tuple[int, int, int]:
+def _count_changes(before: ParsedConfig, after: ParsedConfig) -> tuple[int, int, int]:
     """Return how many servers were added, were removed, and got another address."""
-    old, new = outline(before).addresses, outline(after).addresses
-    names = old.differing(new)
-    added, removed = sum(name not in old for name in names), sum(name not in new for name in names)
-    return added, removed, len(names) - added - removed
+    old, new = before.addresses, after.addresses
+    moved = sum(name in old and old[name] != address for name, address in new.items())
+    return len(new.keys() - old.keys()), len(old.keys() - new.keys()), moved
 
 
 def _log_applied(this_round: _Round, history_id: int, counts: tuple[int, int, int]) -> None:
@@ -549,7 +558,7 @@ def _log_applied(this_round: _Round, history_id: int, counts: tuple[int, int, in
         "added": added,
         "removed": removed,
         "changed": changed,
-        "digest": embedded_digest(desired.content) or content_digest(desired.content),
+        "digest": desired.config.digest or content_digest(desired.content),
         "settle": Seconds(desired.settled_in),
         "reload": Seconds(this_round.reload_seconds or 0.0),
         "took": Seconds(trio.current_time() - this_round.started_at),

@@ -60,7 +60,6 @@ class ChangeDetector:
         "_file",
         "_last_change",
         "_logged_difference",
-        "_rejected_edit",
         "_saved",
         "is_user_managed",
     )
@@ -73,7 +72,6 @@ class ChangeDetector:
         self._last_change: ExternalChange | None = None
         self._logged_difference = ""
         self._block_losses = 0
-        self._rejected_edit: str | None = None
 
     @property
     def expected(self) -> bytes | None:
@@ -84,11 +82,6 @@ class ChangeDetector:
     def has_pending_edit(self) -> bool:
         """Whether the last inspection found an operator's edit that has not been accepted."""
         return self._last_change == ExternalChange(ChangeKind.USER_EDIT)
-
-    @property
-    def rejected_edit(self) -> str | None:
-        """Why the operator's last edit of haproxy.cfg is not in effect, if HAProxy has rejected it."""
-        return self._rejected_edit
 
     async def inspect_file(self, desired: bytes) -> tuple[bytes | None, ExternalChange | None]:
         """Return the content of haproxy.cfg, and the manual edit in it, if any. Save a copy of that edit."""
@@ -127,10 +120,6 @@ class ChangeDetector:
     def accept_edit(self, content: bytes) -> None:
         """Allow `content` to be replaced, because the next configuration includes the operator's edit."""
         self._expected = content
-
-    def note_edit_result(self, error: str | None) -> None:
-        """Record why HAProxy has rejected the operator's edit. None means that no rejected edit is left."""
-        self._rejected_edit = error
 
     def forget_changes(self) -> None:
         """Forget the manual edits, because they have been undone."""

@@ -8,7 +8,7 @@ never wrote to provides no servers.
 from msgspec import Struct
 
 from lb.haproxy.config.managed_block import extract_managed_lines, has_managed_block
-from lb.haproxy.config.parser import configured_servers, sections, weights
+from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.origin import FileOrigin, read_from_disk
 from lb.policy.plan import PlanConfig, Registration, ServerKey
@@ -41,28 +41,27 @@ def listed_registrations(content: bytes, config: PlanConfig) -> tuple[Registrati
 
     The servers of a backend that is no longer configured are skipped, unless the backend was renamed.
     """
-    managed = extract_managed_lines(content) if has_managed_block(content) else content
-    weight_of = weights(managed)
+    managed = parse_config(extract_managed_lines(content) if has_managed_block(content) else content)
     old_name = _former_name(managed, config)
     registrations: dict[ServerKey, Registration] = {}
-    for server in configured_servers(managed):
-        name = server.name
+    for name, line in managed.servers.items():
+        server = line.address
         member, _, instance = name.server.partition(":")
         # A server with an instance belongs to a service, and a service names its backend itself.
         backend = config.backends[0] if name.backend == old_name and not instance else name.backend
         is_eligible = backend in config.backends and name.server not in config.reserved_names
         if is_eligible and is_server_name(name.server) and server.host is not None and server.port:
-            registration = Registration(backend, member, server.host, server.port, weight_of[name], instance)
+            registration = Registration(backend, member, server.host, server.port, line.weight, instance)
             registrations[registration.key] = registration
     return tuple(registrations.values())
 
 
-def _former_name(content: bytes, config: PlanConfig) -> str | None:
-    """Return the name that the only backend had in `content`, or None if a rename is not certain.
+def _former_name(managed: ParsedConfig, config: PlanConfig) -> str | None:
+    """Return the name that the only backend had in `managed`, or None if a rename is not certain.
 
     With several backends before or after, a backend that is missing may have been removed. Its servers run
     another application, and must not get the requests of the remaining backend.
     """
-    names = [section.name for section in sections(content) if section.keyword == "backend" and section.lines]
+    names = [section.name for section in managed.sections if section.keyword == "backend" and section.lines]
     is_only_backend = len(names) == len(config.backends) == 1 and config.backend_tag is None
     return (names[0] or None) if is_only_backend else None

@@ -12,9 +12,7 @@ restart of gossip-lb needs no reload.
 """
 
 import logging
-from collections import deque
-from collections.abc import AsyncGenerator, Collection, Mapping
-from contextlib import aclosing
+from collections.abc import Collection
 from enum import Enum, auto
 
 import trio
@@ -22,9 +20,8 @@ from msgspec import Struct
 
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.runtime import WorkerIdentity
-from lb.haproxy.api.server_commands import Version
 from lb.haproxy.api.server_table import ServerTable
-from lb.haproxy.config.parser import digest_variable, embedded_digest
+from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.haproxy.files.config_file import ConfigFile, content_digest
 from lb.haproxy.sync.record_store import WorkerRecordStore
 from lb.haproxy.sync.worker_record import first_worker_has_read, has_read
@@ -35,24 +32,6 @@ log = logging.getLogger("lb.deploy.deployer")  # the released name
 MAX_RECENT = 4
 """Recent versions of haproxy.cfg that are remembered. Another process may have reloaded HAProxy with any."""
 SHORT_DIGEST = 12
-
-
-class WorkerSnapshot(Struct, frozen=True):
-    """What the worker reports about itself."""
-
-    table: ServerTable
-    version: Version
-    digests: Mapping[str, str | None]  # by the name of the variable
-
-    @property
-    def identity(self) -> WorkerIdentity:
-        """The worker's identity."""
-        return self.table.worker
-
-    def shows(self, content: bytes) -> bool:
-        """Return whether the worker reports the digest of `content`."""
-        digest = embedded_digest(content)
-        return digest is not None and digest == self.digests.get(digest_variable(content))
 
 
 class MismatchKind(Enum):
@@ -72,25 +51,35 @@ class Mismatch(Struct, frozen=True):
 
 
 class RunningConfig:
-    """Identifies the configuration of the worker behind `haproxy`, which reads `file`."""
+    """Identifies the configuration of the worker behind `haproxy`, which reads `file`.
 
-    __slots__ = ("_broken", "_file", "_haproxy", "_recent", "_store")
+    Attributes:
+        current: the last configuration that a worker was seen to run, or None if none is known yet.
+    """
+
+    __slots__ = ("_broken", "_file", "_haproxy", "_recent", "_store", "current")
 
     def __init__(self, file: ConfigFile, haproxy: HAProxy, store: WorkerRecordStore) -> None:
+        self.current: ParsedConfig | None = None
         self._file = file
         self._haproxy = haproxy
         self._store = store
-        self._recent: deque[bytes] = deque(maxlen=MAX_RECENT)  # most recently used first
+        self._recent: list[ParsedConfig] = []  # most recently used first
         self._broken: WorkerIdentity | None = None  # a worker in which a runtime update failed
 
-    def note_file(self, content: bytes | None) -> None:
-        """Remember that haproxy.cfg has `content`, which a worker may load from now on."""
-        if content:
-            if content in self._recent:
-                self._recent.remove(content)
-            self._recent.appendleft(content)
+    async def parse(self, content: bytes, *known: ParsedConfig) -> ParsedConfig:
+        """Return `content` parsed. If one of `known` or a recent configuration has it, return that one."""
+        for config in (*known, self.current, *self._recent):
+            if config is not None and config.content == content:
+                return config
+        return await trio.to_thread.run_sync(parse_config, content)
 
-    async def snapshot(self, desired: bytes, backends: Collection[str] | None = None) -> WorkerSnapshot:
+    def note_file(self, config: ParsedConfig) -> None:
+        """Remember that haproxy.cfg has `config`, which a worker may load from now on."""
+        others = [each for each in self._recent if each.content != config.content]
+        self._recent = [config, *others][:MAX_RECENT]
+
+    async def snapshot(self, desired: ParsedConfig, backends: Collection[str] | None = None) -> ServerTable:
         """Query the worker, for a comparison with `desired` or with any recent configuration.
 
         `lb.haproxy.api.server_table` explains `backends`.
@@ -101,50 +90,40 @@ class RunningConfig:
         runtime = self._haproxy.runtime
         if backends is None:
             await runtime.identity()  # notices a hung worker sooner, because the table has a long timeout
-        variables = {digest_variable(content) for content in (desired, *self._recent)}
-        return WorkerSnapshot(*await runtime.describe(backends, sorted(variables)))
+        variables = {config.digest_variable for config in (desired, *self._recent)}
+        return await runtime.table(backends, sorted(variables))
 
-    async def mismatch(self, content: bytes, worker: WorkerSnapshot) -> Mismatch | None:
-        """Return None if `worker` is known to run `content`. Content without a digest needs none."""
-        expected, shown = embedded_digest(content), worker.digests.get(digest_variable(content))
-        if expected is not None and shown != expected:
-            description = (
-                f"it shows digest {(shown or 'none')[:SHORT_DIGEST]} instead of {expected[:SHORT_DIGEST]}"
-            )
+    async def mismatch(self, config: ParsedConfig, table: ServerTable) -> Mismatch | None:
+        """Return None if the worker of `table` is known to run `config`, which need not have a digest."""
+        if config.digest is not None and not _shows(table, config):
+            shown = table.digest(config.digest_variable) or "none"
+            description = f"it shows digest {shown[:SHORT_DIGEST]} instead of {config.digest[:SHORT_DIGEST]}"
             return Mismatch(MismatchKind.DIGEST, description)
-        if worker.identity == self._broken:
+        if table.worker == self._broken:
             return Mismatch(MismatchKind.UNTRUSTED, "a change of its servers did not complete")
-        if not await self.is_trusted(content, worker.identity):
+        if not await self.is_trusted(config.content, table.worker):
             return Mismatch(MismatchKind.UNTRUSTED, "haproxy was reloaded or started by another process")
-        difference = await self._haproxy.compare(content, worker.table)
+        difference = await self._haproxy.compare(config.content, table)
         return Mismatch(MismatchKind.SERVERS, difference) if difference else None
 
-    async def identify(self, worker: WorkerSnapshot) -> tuple[bytes, bool] | None:
-        """Return the configuration whose digest `worker` reports, and whether the worker is trusted with it.
+    async def identify(self, table: ServerTable) -> tuple[ParsedConfig, bool] | None:
+        """Return the configuration whose digest `table` has, and whether its worker is trusted with it.
 
         Return None if no recent configuration has that digest, or if only a reload can repair the worker.
         """
-        if worker.identity == self._broken:
+        if table.worker == self._broken:
             return None
+        known = (*self._recent, await self.read_good())
         # An operator's edit has the digest of the file that it began as, so there may be several.
-        shown: list[bytes] = []
-        async with aclosing(self._known_configs()) as known:
-            async for content in known:
-                if worker.shows(content) and content not in shown:
-                    shown.append(content)
-                    if await self.is_trusted(content, worker.identity):
-                        self.note_file(content)
-                        return content, True
-        if shown:
-            self.note_file(shown[0])
-        return (shown[0], False) if shown else None
-
-    async def _known_configs(self) -> AsyncGenerator[bytes, None]:
-        """Yield the configurations that a worker may run. The one on the disk is read last, if at all."""
-        for content in tuple(self._recent):
-            yield content
-        if good := await self.last_good():
-            yield good
+        shown = [config for config in known if config is not None and _shows(table, config)]
+        for config in shown:
+            if await self.is_trusted(config.content, table.worker):
+                self.note_file(config)
+                return config, True
+        if not shown:
+            return None
+        self.note_file(shown[0])
+        return shown[0], False
 
     async def is_trusted(self, content: bytes, worker: WorkerIdentity | None) -> bool:
         """Return whether `worker` is known to have loaded `content`, or to have been updated to it."""
@@ -177,27 +156,42 @@ class RunningConfig:
         """
         await self._store.stage(coming=content_digest(content))
 
-    async def finish_update(self, content: bytes) -> None:
-        """Make the worker report the digest of `content`, and trust it with that configuration alone.
+    async def finish_update(self, config: ParsedConfig) -> None:
+        """Make the worker report the digest of `config`, and trust it with that configuration alone.
 
         Raises:
             HAProxyError: the worker does not respond, or rejects the command.
         """
-        await self._haproxy.runtime.set_digest(digest_variable(content), embedded_digest(content) or "")
-        await self._store.update(content=content_digest(content), coming="")
+        await self._haproxy.runtime.set_digest(config.digest_variable, config.digest or "")
+        await self._store.update(content=content_digest(config.content), coming="")
 
     def distrust(self, worker: WorkerIdentity) -> None:
         """Record that the servers of `worker` are in an unknown state until HAProxy is reloaded."""
         self._broken = worker
 
     async def last_good(self) -> bytes | None:
-        """Return the last configuration that a worker was seen to run."""
+        """Return the text of `read_good`."""
         return await trio.to_thread.run_sync(self._file.read_good)
 
-    async def save_as_good(self, content: bytes) -> None:
+    async def read_good(self) -> ParsedConfig | None:
+        """Return the stored configuration that a worker was last seen to run, even by a previous run."""
+        content = await trio.to_thread.run_sync(self._file.read_good)
+        if not content:
+            return None
+        good = await self.parse(content)
+        self.current = self.current or good
+        return good
+
+    async def save_as_good(self, config: ParsedConfig) -> None:
         """Store the configuration that the worker runs, for a rollback and for the next start."""
+        self.current = config
         await trio.to_thread.run_sync(self._file.hide_password)  # HAProxy runs, so its user is known
         try:
-            await trio.to_thread.run_sync(self._file.save_good, content)
+            await trio.to_thread.run_sync(self._file.save_good, config.content)
         except SwapError as error:
             log.warning("cannot save the last known good configuration", extra={"reason": str(error)})
+
+
+def _shows(table: ServerTable, config: ParsedConfig) -> bool:
+    """Return whether the worker of `table` reports the digest of `config`."""
+    return config.digest is not None and config.digest == table.digest(config.digest_variable)

@@ -24,11 +24,12 @@ from lb.haproxy.api.runtime import WorkerIdentity
 from lb.haproxy.api.server_commands import ServerChange, Version
 from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.haproxy.config.parser import renew_digest
 from lb.haproxy.sync.admin_states import AdminStates
-from lb.haproxy.sync.running_config import RunningConfig, WorkerSnapshot
+from lb.haproxy.sync.running_config import RunningConfig
 from lb.haproxy.sync.server_diff import find_change, with_servers_of
-from lb.offload import offload, servers_in
+from lb.offload import offload
 
 log = logging.getLogger("lb.deploy.runtime_path")  # the released name
 
@@ -45,7 +46,7 @@ class ServerUpdate(Struct, frozen=True):
 
     worker: WorkerIdentity
     change: ServerChange
-    content: bytes  # the desired configuration, or else the running one with the desired servers
+    config: ParsedConfig  # the desired configuration, or else the running one with the desired servers
     is_done: bool  # the worker has nothing to change
     is_trusted: bool  # otherwise only its servers are known, and it needs a reload in any case
 
@@ -60,13 +61,13 @@ class RuntimeUpdater:
         self._running = running
         self._admin_states = admin_states
 
-    async def plan(self, desired: bytes, worker: WorkerSnapshot) -> ServerUpdate | None:
-        """Return the update that brings `worker` closest to `desired`, or None if commands cannot help."""
-        identified = await self._running.identify(worker)
+    async def plan(self, desired: ParsedConfig, table: ServerTable) -> ServerUpdate | None:
+        """Return the update that brings the worker closest to `desired`, or None if commands cannot help."""
+        identified = await self._running.identify(table)
         if identified is None:
             return None
-        size = max(servers_in(desired), len(worker.table.addresses))
-        return await offload(size, _closest_update, desired, worker, *identified)
+        size = max(len(desired.servers), len(table.addresses))
+        return await offload(size, _closest_update, desired, table, *identified)
 
     async def perform(self, update: ServerUpdate) -> bool:
         """Send the commands of `update`, and return whether they worked.
@@ -80,9 +81,9 @@ class RuntimeUpdater:
                     # added.
                     backends = {name.backend for name in update.change.servers}
                     backends |= await self._admin_states.affected_backends()
-                    worker = await self._running.snapshot(update.content, backends)
-                    update = await self.plan(update.content, worker) or update
-                    await self._send(update, worker.table)
+                    table = await self._running.snapshot(update.config, backends)
+                    update = await self.plan(update.config, table) or update
+                    await self._send(update, table)
                 await self._admin_states.delete_removed()
         except HAProxyError as error:
             self._running.distrust(update.worker)
@@ -93,40 +94,47 @@ class RuntimeUpdater:
     async def _send(self, update: ServerUpdate, table: ServerTable) -> None:
         states, runtime = self._admin_states, self._haproxy.runtime
         if not update.is_trusted:
-            await states.cancel_removals(update.content)  # the plan counts these servers as present
+            await states.cancel_removals(update.config.content)  # the plan counts these servers as present
         if await states.reconcile_locked(table):  # learns the states that an operator has just set
             table = await runtime.table(())
         initial = await states.initial_states()
         added = (replace(s, state=initial.get(s.address.name, AdminState.READY)) for s in update.change.added)
         change = replace(update.change, added=tuple(added))
         if update.is_trusted:
-            await self._running.begin_update(update.content)
+            await self._running.begin_update(update.config.content)
         async with states.changing_servers(change, table):
             await runtime.change_servers(change, table)
-        if difference := await self._haproxy.describe_server_mismatch(update.content, ()):
+        if difference := await self._haproxy.describe_server_mismatch(update.config.content, ()):
             raise HAProxyError(f"its servers are not those of the file: {difference}")
         await states.reconcile_locked(await runtime.table(()))
         if update.is_trusted:
-            await self._running.finish_update(update.content)
+            await self._running.finish_update(update.config)
 
 
 def _closest_update(
-    desired: bytes, worker: WorkerSnapshot, running: bytes, is_trusted: bool
+    desired: ParsedConfig, table: ServerTable, running: ParsedConfig, is_trusted: bool
 ) -> ServerUpdate | None:
-    present = worker.table.addresses
     try:
-        for content in _targets(desired, running, worker.version):
-            change = find_change(running, content, present, worker.version, is_certain=is_trusted)
+        for config in _targets(desired, running, table.version):
+            change = find_change(running, config, table.addresses, table.version, is_certain=is_trusted)
             if change is not None:
-                is_same = content == running or (content != desired and content == renew_digest(running))
-                is_done = change == ServerChange() and (is_same or not is_trusted)
-                return ServerUpdate(worker.identity, change, content, is_done, is_trusted)
+                # Even without a change of servers, a trusted worker must get the new digest.
+                needs_digest = is_trusted and not _is_same(config, running, is_desired=config is desired)
+                is_done = change == ServerChange() and not needs_digest
+                return ServerUpdate(table.worker, change, config, is_done, is_trusted)
     except ConfigError:
         pass  # a managed block is damaged, which a reload repairs
     return None
 
 
-def _targets(desired: bytes, running: bytes, version: Version) -> Iterator[bytes]:
+def _is_same(config: ParsedConfig, running: ParsedConfig, *, is_desired: bool) -> bool:
+    """Return whether `config` is `running`. An intermediate configuration may differ in its digest."""
+    if config.content == running.content:
+        return True
+    return not is_desired and config.content == renew_digest(running.content)
+
+
+def _targets(desired: ParsedConfig, running: ParsedConfig, version: Version) -> Iterator[ParsedConfig]:
     """Yield the configurations that commands may reach, best first. The second one is slow to build."""
     yield desired
     yield with_servers_of(desired, running, version)

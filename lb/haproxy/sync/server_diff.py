@@ -1,7 +1,8 @@
 """Decides whether a configuration change can be applied through the Runtime API, or needs a reload.
 
 The Runtime API can add and remove servers, and change their addresses and weights. `find_change` compares the
-running file with the desired file. If they differ only in those ways, it returns the changes to make.
+running file with the desired file. If they differ only in those ways, it returns the changes to make. Each
+rule in `_NEEDS_RELOAD` names a difference between servers that commands cannot make.
 
 Any other difference needs a reload, which may be delayed. In the meantime, `with_servers_of` builds an
 intermediate file: the running configuration with the desired servers. The module does no I/O.
@@ -9,28 +10,17 @@ intermediate file: the running configuration with the desired servers. The modul
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
-from itertools import chain, pairwise
+from itertools import chain
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from gossip.errors import ConfigError
 from lb.haproxy.api.server_commands import SAFE_TOKEN, NewServer, ServerChange, Version
-from lb.haproxy.config.addresses import Addresses
 from lb.haproxy.config.managed_block import has_managed_block, managed_line_numbers
-from lb.haproxy.config.outline import Outline, differing_servers, outline
-from lb.haproxy.config.parser import (
-    BACKEND_SECTIONS,
-    Line,
-    Section,
-    ServerAddress,
-    ServerName,
-    renew_digest,
-    sections,
-    unquoted,
-)
-from lb.haproxy.config.user_config import Proxy, UserConfig
-from lb.policy.validation import is_server_name, parse_weight
+from lb.haproxy.config.parsed_config import ParsedConfig, ServerLine, parse_config
+from lb.haproxy.config.parser import Line, Section, ServerAddress, ServerName, renew_digest, unquoted
+from lb.haproxy.config.proxy import Proxy, written_weight
+from lb.policy.validation import is_server_name
 
 OMITTED = ("tcp-ut",)
 """Options that ``add server`` never accepts, and that a server can do without until the next reload."""
@@ -45,35 +35,76 @@ DYNAMIC = re.compile(r"(roundrobin|leastconn|first|random)\b.*")
 """The ``balance`` algorithms that allow runtime changes. Other algorithms need consistent hashing."""
 DNS_OPTIONS = ("init-addr", "resolvers", "resolve-prefer", "resolve-net", "resolve-opts")
 """DNS options, which ``add server`` rejects. They have no effect on a server with an IP address."""
+_CODEC = ("utf-8", "surrogateescape")
 
 
-class _Server(Struct, frozen=True):
-    """A parsed ``server`` line. `words` holds its options."""
+class _Difference(Struct, frozen=True):
+    """How the servers of a worker of this HAProxy `version` differ from those in `wanted`."""
 
-    address: ServerAddress
-    words: tuple[str, ...]
+    wanted: ParsedConfig
+    version: Version
+    added: list[ServerLine]
+    removed: list[ServerLine]
+    changed: list[tuple[ServerLine, ServerLine]]  # before and after
 
     @property
-    def weight(self) -> int | None:
-        """The server's weight, or None if the line has no weight."""
-        given = [value for word, value in pairwise(self.words) if word == "weight"]
-        return parse_weight(given[-1]) if given else None
+    def weighted(self) -> list[ServerLine]:
+        """The servers that get another weight."""
+        return [
+            new for old, new in self.changed if written_weight(old.options) != written_weight(new.options)
+        ]
 
-    def can_become(self, other: "_Server") -> bool:
-        """Return whether `other` differs from this server only in address and weight."""
-        return self._options_without_weight() == other._options_without_weight()
+    def proxy_of(self, server: ServerLine) -> Proxy:
+        """Return the backend of a server in `wanted`."""
+        return self.wanted.proxies[server.address.name.backend]
 
-    def _options_without_weight(self) -> tuple[str, ...]:
-        if self.weight is None:
-            return self.words
-        at = self.words.index("weight")
-        return (*self.words[:at], *self.words[at + 2 :])
+
+def _changes_other_options(difference: _Difference) -> bool:
+    """Commands can change only the address and the weight of a server."""
+    return not all(_can_become(old, new) for old, new in difference.changed)
+
+
+def _rebalances_a_static_backend(difference: _Difference) -> bool:
+    """Most hash algorithms allow neither new servers nor new weights."""
+    return not all(_is_dynamic(proxy) for proxy in _rebalanced(difference))
+
+
+def _rebalances_a_conditional_backend(difference: _Difference) -> bool:
+    """The worker may not have a backend that begins inside an ``.if``."""
+    return any(proxy.section.name in difference.wanted.conditional for proxy in _rebalanced(difference))
+
+
+def _uses_a_host_name(difference: _Difference) -> bool:
+    """HAProxy resolves host names only at startup."""
+    return not all(server.address.host for server in chain(difference.added, *difference.changed))
+
+
+def _has_an_unsafe_name(difference: _Difference) -> bool:
+    """A ``;`` in a name would start a second command."""
+    servers = chain(difference.added, difference.removed, *difference.changed)
+    return not all(is_server_name(server.address.name.server) for server in servers)
+
+
+def _adds_an_unusable_option(difference: _Difference) -> bool:
+    """``add server`` rejects some options, and reads quotes differently from haproxy.cfg."""
+    options = {word for server in difference.added for word in _options(server, difference.proxy_of(server))}
+    return bool(_first_rejected(options, difference.version)) or not all(map(SAFE_TOKEN.fullmatch, options))
+
+
+_NEEDS_RELOAD = (
+    _changes_other_options,
+    _rebalances_a_static_backend,
+    _rebalances_a_conditional_backend,
+    _uses_a_host_name,
+    _has_an_unsafe_name,
+    _adds_an_unusable_option,
+)
 
 
 def find_change(
-    running: bytes,
-    wanted: bytes,
-    present: Addresses | None = None,
+    running: ParsedConfig,
+    wanted: ParsedConfig,
+    present: Mapping[ServerName, ServerAddress] | None = None,
     version: Version = COOKIES_SINCE,
     *,
     is_certain: bool = True,
@@ -85,55 +116,77 @@ def find_change(
     only `wanted` lists is assumed to have the options in `wanted`. A change that this HAProxy `version` is
     known to reject needs a reload.
     """
-    first, second = outline(running), outline(wanted)
-    if first.other_lines != second.other_lines:
+    if running.other_lines != wanted.other_lines:
         return None
-    candidates = differing_servers(first, second)
-    candidates |= set() if present is None else first.addresses.differing(present)
-    old, new = _servers(first, candidates), _servers(second, candidates)
-    old = _as_present(old if is_certain else {**new, **old}, present)
-    changed = [(old[name], new[name]) for name in sorted(new.keys() & old.keys()) if old[name] != new[name]]
-    added = [new[name] for name in sorted(new.keys() - old.keys())]
-    removed = [old[name] for name in sorted(old.keys() - new.keys())]
-    weighted = [after for before, after in changed if after.weight != before.weight]
-    backends = {server.address.name.backend for server in added}
-    affected = backends | {server.address.name.backend for server in weighted}
-    proxies = _proxies(wanted, affected)
-    created = tuple(_new_server(server, proxies.get(server.address.name.backend)) for server in added)
-    addresses = [server.address for server in (*added, *chain.from_iterable(changed))]
-    names = [server.address.name.server for server in (*added, *removed, *chain.from_iterable(changed))]
-    is_possible = (
-        affected <= proxies.keys()
-        and all(_is_dynamic(proxy) for proxy in proxies.values())
-        and not any(_first_rejected(server.options, version) for server in created)
-        and all(address.host for address in addresses)  # HAProxy resolves host names only at startup
-        and all(map(is_server_name, names))
-        and all(SAFE_TOKEN.fullmatch(word) for server in created for word in server.options)
-        and all(before.can_become(after) for before, after in changed)
-    )
-    if not is_possible:
+    servers = running.servers if is_certain else {**wanted.servers, **running.servers}
+    if present is not None:
+        servers = dict(_as_present(servers, present))
+    difference = _compare(servers, wanted, version)
+    if any(rule(difference) for rule in _NEEDS_RELOAD):
         return None
-    return ServerChange(
-        added=created,
-        removed=tuple(server.address.name for server in removed),
-        moved=tuple(after.address for before, after in changed if before.address != after.address),
-        weighted=tuple((s.address.name, _weight_in(proxies[s.address.name.backend], s)) for s in weighted),
-        dynamic_cookie_backends=frozenset(name for name in backends if _makes_cookies(proxies[name])),
-    )
+    return _as_change(difference)
 
 
 def _as_present(
-    servers: Mapping[ServerName, _Server], present: Mapping[ServerName, ServerAddress] | None
-) -> Mapping[ServerName, _Server]:
-    """Return the `servers` that the worker actually has, with the addresses that the worker reports."""
-    if present is None:
-        return servers
-    # A server with a host name keeps its entry, because HAProxy resolves that address itself.
-    found = {name: server for name, server in servers.items() if name in present}
-    return {name: _Server(present[name], s.words) if s.address.host else s for name, s in found.items()}
+    servers: Mapping[ServerName, ServerLine], present: Mapping[ServerName, ServerAddress]
+) -> Iterator[tuple[ServerName, ServerLine]]:
+    """Yield the `servers` that the worker actually has, with the addresses that the worker reports."""
+    for name, server in servers.items():
+        if name not in present:
+            continue
+        if server.address.host and server.address != present[name]:  # HAProxy resolves a host name itself
+            yield name, replace(server, address=present[name])
+        else:
+            yield name, server
 
 
-def with_servers_of(wanted: bytes, running: bytes, version: Version = COOKIES_SINCE) -> bytes:
+def _compare(old: Mapping[ServerName, ServerLine], wanted: ParsedConfig, version: Version) -> _Difference:
+    new = wanted.servers
+    differing = sorted(name for name, server in new.items() if old.get(name) != server)
+    return _Difference(
+        wanted,
+        version,
+        added=[new[name] for name in differing if name not in old],
+        removed=[old[name] for name in sorted(old.keys() - new.keys())],
+        changed=[(old[name], new[name]) for name in differing if name in old],
+    )
+
+
+def _as_change(difference: _Difference) -> ServerChange:
+    added, proxy_of = difference.added, difference.proxy_of
+    return ServerChange(
+        added=tuple(NewServer(new.address, _options(new, proxy_of(new))) for new in added),
+        removed=tuple(old.address.name for old in difference.removed),
+        moved=tuple(new.address for old, new in difference.changed if old.address != new.address),
+        weighted=tuple(
+            (new.address.name, proxy_of(new).weight_of(new.options)) for new in difference.weighted
+        ),
+        dynamic_cookie_backends=frozenset(
+            new.address.name.backend for new in added if _makes_cookies(proxy_of(new))
+        ),
+    )
+
+
+def _rebalanced(difference: _Difference) -> Iterator[Proxy]:
+    """Yield the backend of each server that is added or gets another weight."""
+    return map(difference.proxy_of, chain(difference.added, difference.weighted))
+
+
+def _can_become(old: ServerLine, new: ServerLine) -> bool:
+    """Return whether two servers differ only in address and weight."""
+    return _without_weight(old.options) == _without_weight(new.options)
+
+
+def _without_weight(options: tuple[str, ...]) -> tuple[str, ...]:
+    if written_weight(options) is None:
+        return options
+    at = options.index("weight")
+    return (*options[:at], *options[at + 2 :])
+
+
+def with_servers_of(
+    wanted: ParsedConfig, running: ParsedConfig, version: Version = COOKIES_SINCE
+) -> ParsedConfig:
     """Return `running` with its servers replaced by the servers that `wanted` has in the same backends.
 
     A server that only a reload can change is left as it is, and so are the operator's own ``server`` lines.
@@ -142,37 +195,39 @@ def with_servers_of(wanted: bytes, running: bytes, version: Version = COOKIES_SI
     Raises:
         ConfigError: a managed block in one of the files is damaged.
     """
-    old, new = (_servers(each, each.addresses) for each in (outline(running), outline(wanted)))
     wanted_lines = _managed_lines(wanted)
-    backends = {section.name for section in sections(wanted) if section.keyword in BACKEND_SECTIONS}
-    texts = dict(enumerate(running.decode("utf-8", "surrogateescape").split("\n"), 1))
-    marked = managed_line_numbers(running) if has_managed_block(running) else frozenset()
-    for section in sections(running):
-        if section.keyword in BACKEND_SECTIONS and section.name in backends:
-            added = [wanted_lines[n].text for n in wanted_lines if n.backend == section.name and n not in old]
-            if version < COOKIES_SINCE:
-                added = [COOKIE.sub("", text) for text in added]
-            end = _end_of(section, marked)
-            texts[end] = "\n".join((texts[end], *added))
+    # The text that takes the place of each line of `running`, by line number.
+    texts = {n: [text] for n, text in enumerate(running.content.decode(*_CODEC).split("\n"), 1)}
     for name, line in _managed_lines(running).items():
-        if name in new and name in wanted_lines and old[name].can_become(new[name]):
-            texts[line.number] = texts[line.number].replace(line.text, wanted_lines[name].text, 1)
-        elif name not in new and name.backend in backends:
-            rest = texts.pop(line.number).removeprefix(line.text).removeprefix("\n")
-            texts |= {line.number: rest} if rest else {}
-    return renew_digest(
-        "\n".join(text for _, text in sorted(texts.items())).encode("utf-8", "surrogateescape")
-    )
+        if name in wanted_lines and _can_become(running.servers[name], wanted.servers[name]):
+            texts[line.number] = [texts[line.number][0].replace(line.text, wanted_lines[name].text, 1)]
+        elif name not in wanted.servers and name.backend in wanted.proxies:
+            texts[line.number] = []
+    marked = _marked(running) or frozenset()
+    ends = {name: _end_of(proxy.section, marked) for name, proxy in running.proxies.items()}
+    for name, line in wanted_lines.items():
+        if name not in running.servers and name.backend in ends:
+            texts[ends[name.backend]].append(_text_to_add(line, version))
+    return parse_config(renew_digest("\n".join(chain.from_iterable(texts.values())).encode(*_CODEC)))
 
 
-def _managed_lines(content: bytes) -> Mapping[ServerName, Line]:
+def _text_to_add(line: Line, version: Version) -> str:
+    return line.text if version >= COOKIES_SINCE else COOKIE.sub("", line.text)
+
+
+def _marked(config: ParsedConfig) -> frozenset[int] | None:
+    """Return the numbers of the lines in managed blocks, or None if the file has no managed blocks."""
+    return managed_line_numbers(config.content) if has_managed_block(config.content) else None
+
+
+def _managed_lines(config: ParsedConfig) -> Mapping[ServerName, Line]:
     """Return the ``server`` lines that gossip-lb manages, as opposed to those that the operator wrote."""
-    marked = managed_line_numbers(content) if has_managed_block(content) else None
+    marked = _marked(config)
     return {
         ServerName(section.name, unquoted(line.words[1])): line
-        for section in sections(content)
+        for section in config.sections
         for line in section.lines
-        if _is_server(section, line.words) and (marked is None or line.number in marked)
+        if section.has_server(line) and (marked is None or line.number in marked)
     }
 
 
@@ -182,25 +237,18 @@ def _end_of(section: Section, marked: frozenset[int]) -> int:
     return max([number for number in numbers if number in marked] or numbers)
 
 
-def _servers(parsed: Outline, names: Iterable[ServerName]) -> Mapping[ServerName, _Server]:
-    """Return those of the `names` that have a ``server`` line."""
-    lines = (parsed.backends[n.backend].lines.get(n) for n in names if n.backend in parsed.backends)
-    return {line.address.name: _Server(line.address, line.options) for line in lines if line is not None}
-
-
-def _is_server(section: Section, words: tuple[str, ...]) -> bool:
-    return section.keyword in BACKEND_SECTIONS and words[0] == "server" and len(words) > 2
-
-
 def explain_reloads(content: bytes, version: Version) -> Iterator[str]:
     """Yield advice for each backend in which adding a server needs a reload.
 
     The backend's last server is taken as representative of the servers that will join.
     """
-    parsed = outline(content)
-    last = {name.backend: server for name, server in _servers(parsed, parsed.addresses).items()}
-    for backend, proxy in _proxies(content, last).items():
-        rejected = _first_rejected(_new_server(last[backend], proxy).options, version)
+    config = parse_config(content)
+    last = {name.backend: server for name, server in config.servers.items()}
+    for backend, server in last.items():
+        if backend in config.conditional:
+            continue
+        proxy = config.proxies[backend]
+        rejected = _first_rejected(_options(server, proxy), version)
         remedy = f"without '{rejected}'"
         if not _is_dynamic(proxy):
             rejected, remedy = (
@@ -238,29 +286,9 @@ def _first_rejected(options: Iterable[str], version: Version) -> str:
     return next((word for word in options if word in known), "")
 
 
-def _proxies(content: bytes, backends: Iterable[str]) -> Mapping[str, Proxy]:
-    """Return the parsed sections of `backends`, except those whose settings cannot be determined."""
-    file = UserConfig(outline(content).abridged)
-    found = {}
-    for name in backends:
-        with suppress(ConfigError):  # the backend is inside an `.if` block
-            found[name] = file.proxy(name)
-    return found
-
-
-def _default_options(proxy: Proxy | None) -> list[str]:
-    lines = () if proxy is None else proxy.effective_lines
-    return [word for line in lines if line.words[0] == "default-server" for word in line.words[1:]]
-
-
-def _weight_in(proxy: Proxy, server: _Server) -> int:
-    """Return the weight from the server's line, or else from ``default-server``, or else HAProxy's 1."""
-    weight = _Server(server.address, (*_default_options(proxy), *server.words)).weight
-    return 1 if weight is None else weight
-
-
-def _new_server(server: _Server, proxy: Proxy | None) -> NewServer:
-    words = iter((*_default_options(proxy), *server.words))
+def _options(server: ServerLine, proxy: Proxy) -> tuple[str, ...]:
+    """Return the options for ``add server``, which ignores ``default-server``."""
+    words = iter((*proxy.default_options, *server.options))
     options: list[str] = []
     for word in words:
         if word in (*OMITTED, *DNS_OPTIONS):
@@ -271,4 +299,4 @@ def _new_server(server: _Server, proxy: Proxy | None) -> NewServer:
             options += [word, next(words, "")]
         else:
             options.append(word)
-    return NewServer(server.address, tuple(options))
+    return tuple(options)

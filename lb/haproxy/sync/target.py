@@ -6,14 +6,15 @@ import trio
 
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError
-from lb.haproxy.config.parser import embedded_digest
+from lb.haproxy.api.server_table import ServerTable
+from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.sync.admin_states import AdminStates
 from lb.haproxy.sync.certificate_files import CertificateFiles
-from lb.haproxy.sync.change_detector import ChangeDetector
+from lb.haproxy.sync.change_detector import ChangeDetector, ExternalChange
 from lb.haproxy.sync.next_action import ApplierSettings, Observation
 from lb.haproxy.sync.record_store import WorkerRecordStore
-from lb.haproxy.sync.running_config import Mismatch, MismatchKind, RunningConfig, WorkerSnapshot
+from lb.haproxy.sync.running_config import Mismatch, MismatchKind, RunningConfig
 from lb.haproxy.sync.runtime_update import Mode, RuntimeUpdater
 
 
@@ -46,32 +47,32 @@ class SyncTarget:
         self.updater = RuntimeUpdater(haproxy, self.running, self.admin_states)
 
     async def observe(
-        self, desired: bytes, settings: ApplierSettings, *, is_full: bool = True
+        self, desired: ParsedConfig, settings: ApplierSettings, *, is_full: bool = True
     ) -> Observation:
         """Read haproxy.cfg, query the worker, and compare both with `desired`.
 
         Without `is_full`, servers that another process has changed may go unnoticed.
         """
-        file, change = await self.changes.inspect_file(desired)
-        self.running.note_file(self.changes.expected)
-        await self.certificates.follow(desired)
-        update, new_certificates, old_workers = None, None, 0
+        file, change = await self.changes.inspect_file(desired.content)
+        if expected := self.changes.expected:
+            self.running.note_file(await self.running.parse(expected, desired))
+        await self.certificates.follow(desired.content)
+        is_written = file == desired.content
+        update, new_certificates = None, None
         try:
-            worker, mismatch = await self._compare_worker(desired, is_full=is_full)
-            was_applied = change is None and file == desired and embedded_digest(desired) is not None
-            if was_applied and mismatch is not None and mismatch.kind is MismatchKind.SERVERS:
-                table = await self.haproxy.runtime.servers_table()
-                change = await self.changes.note_changed_servers(mismatch.description, table)
+            table, mismatch = await self._compare_worker(desired, is_full=is_full)
+            if is_written and change is None:
+                change = await self._find_server_change(desired, mismatch)
         except HAProxyError as error:
             mismatch = Mismatch(MismatchKind.NO_RESPONSE, str(error))
         else:
             if mismatch is not None and settings.mode is Mode.AUTO:
-                update = await self.updater.plan(desired, worker)
-            if mismatch is None and file == desired:
-                new_certificates = await self.certificates.unloaded_digest(worker.identity)
+                update = await self.updater.plan(desired, table)
+            if mismatch is None and is_written:
+                new_certificates = await self.certificates.unloaded_digest(table.worker)
         needs_reload = mismatch is not None or new_certificates is not None
-        if needs_reload and file == desired and (processes := await self.haproxy.processes()):
-            old_workers = len(processes.old_workers)
+        old_workers = await self._count_old_workers() if needs_reload and is_written else 0
+        is_crowded = old_workers >= settings.max_old_workers
         return Observation(
             file=file,
             external_change=change,
@@ -79,37 +80,52 @@ class SyncTarget:
             update=update,
             new_certificates=new_certificates,
             old_workers=old_workers,
-            lacks_servers=old_workers >= settings.max_old_workers
-            and await self.haproxy.lacks_servers(desired),
+            lacks_servers=is_crowded and await self.haproxy.lacks_servers(desired.content),
             now=trio.current_time(),
         )
 
     async def _compare_worker(
-        self, desired: bytes, *, is_full: bool
-    ) -> tuple[WorkerSnapshot, Mismatch | None]:
-        worker = await self.running.snapshot(desired, None if is_full else ())
-        mismatch = await self.running.mismatch(desired, worker)
+        self, desired: ParsedConfig, *, is_full: bool
+    ) -> tuple[ServerTable, Mismatch | None]:
+        table = await self.running.snapshot(desired, None if is_full else ())
+        mismatch = await self.running.mismatch(desired, table)
         if not is_full and mismatch is not None and mismatch.kind is MismatchKind.SERVERS:
             return await self._compare_worker(desired, is_full=True)  # the difference may be gone by now
-        return worker, mismatch
+        return table, mismatch
 
-    async def reload(self, content: bytes, *, must_reload: bool = False) -> float:
-        """Make HAProxy load `content`, which haproxy.cfg must already have. Return the seconds it took.
+    async def _find_server_change(
+        self, desired: ParsedConfig, mismatch: Mismatch | None
+    ) -> ExternalChange | None:
+        """Return the change if another process has changed the servers of a worker that did run `desired`."""
+        if desired.digest is None or mismatch is None or mismatch.kind is not MismatchKind.SERVERS:
+            return None
+        table = await self.haproxy.runtime.servers_table()
+        return await self.changes.note_changed_servers(mismatch.description, table)
 
-        A worker that already runs `content` is replaced only with `must_reload`.
+    async def _count_old_workers(self) -> int:
+        processes = await self.haproxy.processes()
+        return 0 if processes is None else len(processes.old_workers)
+
+    async def reload(self, config: ParsedConfig, *, must_reload: bool = False) -> float:
+        """Make HAProxy load `config`, which haproxy.cfg must already have. Return the seconds it took.
+
+        A worker that already runs `config` is replaced only with `must_reload`.
 
         Raises:
             UnreachableError: the master does not respond.
-            HAProxyError: the reload failed, or the new worker does not run `content`.
+            HAProxyError: the reload failed, or the new worker does not run `config`.
         """
+        content = config.content
         # The reload has its own timeout. If it were cancelled here, HAProxy would continue with it anyway.
         with trio.CancelScope(shield=True):
             must_reload |= not await self.running.is_trusted(content, await self.haproxy.identity())
             # Read before the reload, so that a renewal during the reload causes another reload.
             certificates = await self.certificates.digest(content)
             async with self.admin_states.reloading() as states:
-                previous = await self.running.last_good()
-                result = await self.haproxy.load_config(content, previous, states, must_reload=must_reload)
+                previous = await self.running.read_good()
+                result = await self.haproxy.load_config(
+                    content, previous.content if previous else None, states, must_reload=must_reload
+                )
                 worker = await self.haproxy.identity()
                 is_unchanged = await trio.to_thread.run_sync(self.file.read) == content
                 if worker is not None and worker.pid == result.worker and is_unchanged:

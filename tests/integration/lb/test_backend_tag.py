@@ -25,7 +25,7 @@ async def test_a_member_whose_tag_names_no_backend_is_listed_in_the_status(
         await scene.runs("right")
 
         async def is_listed() -> bool:
-            return "no server: typo, because backend is not configured" in await status()
+            return "not added from typo: backend is not configured" in await status()
 
         await eventually_async(is_listed)
 
@@ -38,8 +38,8 @@ async def test_one_member_serves_in_a_backend_for_each_of_its_services(
         await scene.join("host-1", **{"svc.web": "8001", "svc.api": "8002", "svc.db": "5432"})
 
         await scene.runs("host-1", "host-1")
-        backends = {str(row.address.name) for row in await site.haproxy.runtime.servers()}
+        backends = set(map(str, (await site.haproxy.runtime.table()).addresses))
         assert backends == {"web/host-1", "api/host-1"}
         await trio.to_thread.run_sync(gossip_lb, ["status", f"--config-path={site.config}"])
         told = " ".join(capsys.readouterr().out.split())
-        assert "no server: host-1, because service db: this balancer has no such backend" in told
+        assert "not added from host-1: service db: this balancer has no such backend" in told

@@ -8,6 +8,7 @@ import pytest
 from gossip.errors import ConfigError
 from lb.haproxy.config.bind import listeners
 from lb.haproxy.config.managed_block import BEGIN, END, extract_managed_lines, unmark_blocks
+from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import BLANK_DIGEST, configured_servers, weights
 from lb.haproxy.process.descriptor_limit import check_descriptor_limit
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
@@ -51,14 +52,13 @@ LINES = FILE.splitlines()
 CUT = sorted({(at, words) for at, line in enumerate(LINES) for words in range(1, len(line.split()))})
 READERS: tuple[Callable[[bytes], object], ...] = (
     configured_servers,
-    weights,
     listeners,
     check_descriptor_limit,
     extract_managed_lines,
     unmark_blocks,
     lambda content: listed_registrations(content, PlanConfig()),
-    lambda content: find_change(FILE.encode(), content),
-    lambda content: find_change(content, content + b"backend new\n server c 10.0.0.3:80\n"),
+    lambda content: find_change(parse_config(FILE.encode()), parse_config(content)),
+    lambda content: find_change(parse_config(content), parse_config(content + b" server c 10.0.0.3:80\n")),
     lambda content: import_settings(content, "/run/haproxy.sock"),
     lambda content: ManagedBlockRenderer(content, ["web"], RenderConfig()),
 )

@@ -61,6 +61,7 @@ async def is_answered(site: HAProxySite) -> bool:
 
 @pytest.mark.trio
 @pytest.mark.parametrize("has_run", [False, True])
+@pytest.mark.system
 async def test_haproxy_starts_on_a_full_disk_and_gets_servers_once_there_is_room(
     small: HAProxySite, has_run: bool, caplog: pytest.LogCaptureFixture
 ) -> None:

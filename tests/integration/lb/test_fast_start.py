@@ -58,6 +58,7 @@ class Machine:
 
 
 @pytest.mark.trio
+@pytest.mark.system
 async def test_haproxy_serves_after_a_reboot_although_the_agent_cannot_start(tmp_path: Path) -> None:
     machine = Machine(tmp_path)
     await machine.reboot()
@@ -68,6 +69,7 @@ async def test_haproxy_serves_after_a_reboot_although_the_agent_cannot_start(tmp
 
 @pytest.mark.trio
 @pytest.mark.parametrize("change", ["settings", "file"])
+@pytest.mark.system
 async def test_haproxy_is_not_started_early_if_something_has_changed(tmp_path: Path, change: str) -> None:
     machine = Machine(tmp_path)
     await machine.reboot()

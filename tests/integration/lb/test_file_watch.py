@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from lb.file_watch import SAFETY_INTERVAL, FileWatch
+from lb.file_watch import SAFETY_INTERVAL, FileWatch, WatchedFiles, stamps_of
 
 pytestmark = pytest.mark.trio
 
@@ -68,3 +68,21 @@ async def test_file_that_is_not_on_a_local_disk_is_polled(top, autojump_clock):
     with FileWatch() as watch:
         watch.follow([top / "file", Path("/proc/self/stat")])
         assert await seconds_waited(watch) == 0
+
+
+async def test_change_is_reported_only_when_two_polls_agree(top, autojump_clock):
+    polls, unsettled = iter("aabcddd"), []
+    with WatchedFiles(lambda: [Path("/proc/self/stat")], lambda _: next(polls), 1.0) as files:
+        assert await files.settled_change("a", on_unsettled=lambda: unsettled.append(1)) == "d"
+        assert len(unsettled) == 3
+
+
+async def test_unchanged_files_are_reported_at_first_and_then_only_at_a_deadline(top, autojump_clock):
+    with WatchedFiles(lambda: [top / "file", top / "missing"], stamps_of, 1.0) as files:
+        known = await files.settled_change(None)
+        assert list(known) == [top / "file"]
+        deadline = trio.current_time() + 3.5 * SAFETY_INTERVAL
+        assert await files.settled_change(known, deadline) == known
+        assert trio.current_time() >= deadline
+        (top / "next").replace(top / "data")
+        assert await files.settled_change(known) != known

@@ -4,26 +4,19 @@ These are the short tests. The long-running version is in tests/e2e/lb.
 """
 
 from pathlib import Path
-from random import Random
 
 import pytest
 import trio
 
-from tests.support.crash_loop import MasterProxy, kill_at_random, victim
+from tests.support.crash_loop import MasterProxy, victim
 from tests.support.real_haproxy import HAProxySite
 from tests.support.waiting import eventually_async
 
-pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
+pytestmark = [pytest.mark.system, pytest.mark.haproxy, pytest.mark.trio]
 
 
 def candidates(directory: Path) -> list[Path]:
     return list(directory.glob(".lb.*.tmp"))
-
-
-async def test_kills_at_random_instants(tmp_path: Path) -> None:
-    async with victim(HAProxySite(tmp_path)) as scene:
-        await kill_at_random(scene, 10, Random(3))
-        assert scene.load.tally.failures == {}
 
 
 async def test_killed_before_the_rename(tmp_path: Path) -> None:

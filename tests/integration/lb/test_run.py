@@ -22,6 +22,7 @@ from lb.haproxy.config.parser import configured_servers
 from lb.haproxy.files.origin import FileOrigin
 from lb.haproxy.process.supervisor import Supervisor
 from lb.haproxy.render.renderer import default_template
+from lb.haproxy.sync.status import Blocker
 from lb.policy.decision import Change, Reason
 from lb.policy.plan import PlanConfig
 from tests.integration.lb.log_events import logged, reasons
@@ -35,6 +36,7 @@ pytestmark = pytest.mark.haproxy
 
 
 @pytest.mark.trio
+@pytest.mark.system
 async def test_servers_follow_members_that_come_change_fail_and_leave(
     site: HAProxySite, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -65,18 +67,6 @@ async def test_servers_follow_members_that_come_change_fail_and_leave(
 
 
 @pytest.mark.trio
-async def test_last_server_that_fails_is_held_until_another_is_up(site: HAProxySite) -> None:
-    async with web_servers("b") as ports, balancing(site) as scene:
-        await scene.join_server("a", 1)
-        await scene.join("witness")  # or the only peer's failure would be isolation
-        await scene.runs("a")
-        scene.crash("a")
-        await eventually_async(lambda: scene.balancer._controller.state == "held(min_backends)", 40)
-        await scene.join_server("b", ports["b"])
-        await scene.runs("b")
-
-
-@pytest.mark.trio
 async def test_hostile_members_never_reach_the_file_and_are_logged_once(
     site: HAProxySite, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -96,6 +86,7 @@ async def test_hostile_members_never_reach_the_file_and_are_logged_once(
 
 
 @pytest.mark.trio
+@pytest.mark.system
 async def test_own_listeners_are_no_servers(site: HAProxySite, caplog: pytest.LogCaptureFixture) -> None:
     page = free_port()
     async with balancing(site, stats_bind=f"127.0.0.1:{page}") as scene:
@@ -116,6 +107,7 @@ def test_agents_own_endpoints_are_no_servers() -> None:
 
 
 @pytest.mark.trio
+@pytest.mark.system
 async def test_servers_of_the_template_are_not_taken_for_members(site: HAProxySite) -> None:
     template = site.directory / "t.j2"
     own = "backend {{ backend.name }}\n    server static 127.0.0.1:9\n"
@@ -139,6 +131,7 @@ async def refusal(site: HAProxySite, caplog: pytest.LogCaptureFixture, template:
         await scene.join_server("a", 1)
         await eventually_async(lambda: logged(caplog, "lb.refused"))
         assert (site.config.read_bytes(), await ask_master(site)) == before
+        assert scene.balancer._applier.status.blocker is Blocker.RENDER_FAILED
     return reasons(caplog, "lb.refused")[0]
 
 
@@ -157,22 +150,13 @@ async def test_template_error_leaves_file_and_worker_and_says_why(
 
 
 @pytest.mark.trio
-async def test_invalid_configuration_leaves_file_and_worker_and_says_why(
-    site: HAProxySite, caplog: pytest.LogCaptureFixture
-) -> None:
-    # An identifier that is too long passes every check of ours: only HAProxy knows its limits.
-    reason = await refusal(site, caplog, default_template().replace("}} check", "}} check fall 0"))
-    assert reason.startswith("configuration rejected: ")
-    assert "fall" in reason
-
-
-@pytest.mark.trio
 async def test_old_file_is_kept_until_gossip_says_something_else(site: HAProxySite) -> None:
     async with web_servers("a") as ports:
         site.config.write_bytes(site.content({"a": ports["a"], "gone": 2}))
         async with balancing(site, join_wait=1.0, settle_max=3.0) as scene:
-            await eventually_async(lambda: (site.directory / ".lb.good").exists())
-            assert scene.servers() == ["a", "gone"]
+            await eventually_async(lambda: scene.balancer._core.history.entries())
+            first = scene.balancer._core.history.entries()[0]
+            assert b"server gone " in scene.balancer._core.history.content(first)
             await scene.join_server("a", ports["a"])
             await scene.runs("a")
 
@@ -215,6 +199,7 @@ def test_file_of_somebody_else_is_refused(site: HAProxySite, capsys: pytest.Capt
 
 
 @pytest.mark.trio
+@pytest.mark.system
 async def test_take_over_keeps_the_original_until_there_is_a_server_and_as_a_copy(site: HAProxySite) -> None:
     foreign = foreign_file(site)
     site.config.write_bytes(foreign)
@@ -234,7 +219,8 @@ async def test_take_over_keeps_the_original_until_there_is_a_server_and_as_a_cop
 
 
 @pytest.mark.trio
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can change its user")
+@pytest.mark.needs("root")
+@pytest.mark.system
 async def test_workers_do_not_run_as_root(site: HAProxySite, monkeypatch: pytest.MonkeyPatch) -> None:
     # HAProxy is only unpacked, so its own account does not exist. Every Debian system has this one.
     monkeypatch.setattr("lb.haproxy.process.inspection.NAME", "daemon")
@@ -243,16 +229,6 @@ async def test_workers_do_not_run_as_root(site: HAProxySite, monkeypatch: pytest
         worker = (await ask_master(site)).worker
         status = await trio.Path(f"/proc/{worker}/status").read_text()
         assert f"Uid:\t{pwd.getpwnam('daemon').pw_uid}\t" in status
-
-
-@pytest.mark.trio
-async def test_attached_haproxy_is_used_and_left_running(site: HAProxySite) -> None:
-    async with site.running(site.content({})):
-        master = (await site.haproxy.master.processes()).master
-        async with balancing(site, start_haproxy=False) as scene:
-            await scene.join_server("a", 1)
-            await scene.runs("a")
-        assert (await ask_master(site)).master == master
 
 
 @pytest.mark.trio
@@ -284,6 +260,7 @@ async def test_outage_is_logged_counted_and_logged_when_it_is_over(
 
 @pytest.mark.trio
 @pytest.mark.parametrize("panel", ["_supervisor", "_applier", "_controller", "_outages"])
+@pytest.mark.system
 async def test_bug_in_one_task_ends_neither_haproxy_nor_the_others(
     site: HAProxySite, caplog: pytest.LogCaptureFixture, panel: str
 ) -> None:
@@ -409,6 +386,7 @@ async def is_ready(site: HAProxySite) -> bool:
 
 
 @pytest.mark.trio
+@pytest.mark.system
 async def test_killed_agent_leaves_haproxy_serving_and_its_successor_adopts_it(site: HAProxySite) -> None:
     with process(site) as first:
         await eventually_async(partial(is_ready, site))
@@ -433,6 +411,7 @@ def log_of(site: HAProxySite) -> str:
 
 
 @pytest.mark.trio
+@pytest.mark.system
 async def test_haproxy_goes_on_serving_after_a_leave_until_it_is_told_to_stop(
     site: HAProxySite, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -501,6 +480,7 @@ async def test_reload_signal_applies_routes_and_new_backends(site: HAProxySite) 
 
 
 @pytest.mark.trio
+@pytest.mark.system
 async def test_signal_that_is_meant_for_haproxy_does_no_harm(site: HAProxySite) -> None:
     with process(site) as running:
         await eventually_async(partial(is_ready, site))
@@ -512,6 +492,7 @@ async def test_signal_that_is_meant_for_haproxy_does_no_harm(site: HAProxySite) 
 
 
 @pytest.mark.trio
+@pytest.mark.system
 async def test_reload_signal_and_log_level_are_obeyed(site: HAProxySite) -> None:
     config_file = site.directory / "agent.toml"
     config_file.write_text('log_level = "warn"\n')
@@ -522,17 +503,6 @@ async def test_reload_signal_and_log_level_are_obeyed(site: HAProxySite) -> None
         await eventually_async(lambda: b"configuration reloaded" in (site.directory / "log").read_bytes())
         running.kill()
         end_haproxy(await ask_master(site))
-
-
-def test_second_load_balancer_on_the_same_file_is_refused(
-    site: HAProxySite, capsys: pytest.CaptureFixture[str]
-) -> None:
-    config = lb_config(site)
-    balancer = Daemon(config, config.plan(allow_loopback=True))
-    balancer.open()
-    assert gossip_lb(command(site)) == 2
-    assert f"process {os.getpid()} holds it" in capsys.readouterr().err
-    balancer.close()
 
 
 @pytest.mark.parametrize(

@@ -120,6 +120,7 @@ async def test_an_error_in_another_file_is_found_before_a_reload_and_named(
 
 @pytest.mark.haproxy
 @pytest.mark.trio
+@pytest.mark.system
 async def test_files_that_are_valid_only_with_haproxys_own_options_get_servers(
     site: HAProxySite, head: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -133,6 +134,7 @@ async def test_files_that_are_valid_only_with_haproxys_own_options_get_servers(
 
 @pytest.mark.haproxy
 @pytest.mark.trio
+@pytest.mark.system
 async def test_file_with_a_program_section_gets_servers(
     site: HAProxySite, head: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -174,6 +176,7 @@ def test_a_file_that_cannot_be_read_is_named(tmp_path: Path) -> None:
 
 @pytest.mark.haproxy
 @pytest.mark.trio
+@pytest.mark.system
 async def test_files_of_an_haproxy_that_starts_later_are_discovered(
     site: HAProxySite, head: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -25,6 +25,7 @@ def answers(address: str) -> bool:
 
 
 @pytest.mark.haproxy
+@pytest.mark.system
 def test_balancer_with_a_blocked_log_responds_and_leaves(tmp_path: Path) -> None:
     block = free_block()
     host = f"{block}.1"

@@ -7,13 +7,11 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
-import trio
 
 from gossip.errors import ConfigError
 from lb.cli import run as gossip_lb
 from lb.cli.serve import prepare
 from lb.daemon.base_config import shares_file
-from lb.daemon.config_watcher import POLL_INTERVAL
 from lb.haproxy.config.managed_block import BEGIN, END, has_managed_block, remove_managed_blocks
 from lb.haproxy.config.parser import is_unedited_generated
 from lb.haproxy.files.config_file import ConfigFile
@@ -22,6 +20,7 @@ from lb.haproxy.sync.change_detector import TOOL_SUSPECTED_AFTER
 from tests.integration.lb.haproxy.bind_harness import listening
 from tests.integration.lb.log_events import logged, reasons
 from tests.integration.lb.run_harness import balancing, lb_config
+from tests.integration.lb.sync.applier_harness import drained
 from tests.integration.lb.sync.runtime_update_harness import serve
 from tests.integration.lb.user_config_harness import FLAGS, get, write
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
@@ -33,17 +32,6 @@ pytestmark = pytest.mark.haproxy
 def with_socket(site: HAProxySite, text: str) -> str:
     """Return the file with an admin socket added."""
     return text.replace("global\n", f"global\n    stats socket {site.sockets.admin} level admin\n")
-
-
-@pytest.mark.trio
-async def test_members_serve_from_a_user_managed_file_and_its_lines_are_preserved(site: HAProxySite) -> None:
-    text = write(site)
-    async with web_servers("a", "b") as ports, balancing(site, **FLAGS) as scene:
-        await scene.join_server("a", ports["a"])
-        await scene.join_server("b", ports["b"])
-        await scene.runs("a", "b")
-        assert remove_managed_blocks(site.config.read_bytes()) == text
-        assert "200 OK" in await get(site)
 
 
 @pytest.mark.trio
@@ -89,6 +77,7 @@ async def test_edit_takes_effect_without_a_signal(site: HAProxySite) -> None:
 
 
 @pytest.mark.trio
+@pytest.mark.system
 async def test_a_standby_listens_on_an_address_that_another_machine_has(site: HAProxySite) -> None:
     write(site)
     async with web_servers("a") as ports, balancing(site, **FLAGS) as scene:
@@ -108,24 +97,7 @@ async def test_a_standby_listens_on_an_address_that_another_machine_has(site: HA
 
 
 @pytest.mark.trio
-async def test_an_invalid_edit_changes_nothing_but_the_log(
-    site: HAProxySite, caplog: pytest.LogCaptureFixture
-) -> None:
-    write(site)
-    async with web_servers("a") as ports, balancing(site, **FLAGS) as scene:
-        await scene.join_server("a", ports["a"])
-        await scene.runs("a")
-        before = await scene.haproxy.identity()
-        edited = write(site, lambda text: text.replace("balance", "balnce"))
-        await eventually_async(lambda: logged(caplog, "lb.refused"))
-        assert "unknown keyword 'balnce'" in logged(caplog, "lb.refused")[0].reason
-        assert site.config.read_bytes() == edited
-        assert await scene.haproxy.identity() == before
-        assert "200 OK" in await get(site)
-
-
-@pytest.mark.trio
-async def test_reverting_an_invalid_edit_adds_the_servers_that_joined_meanwhile(
+async def test_invalid_edit_stays_and_reverting_it_adds_the_servers_that_joined_meanwhile(
     site: HAProxySite, caplog: pytest.LogCaptureFixture
 ) -> None:
     write(site)
@@ -134,13 +106,17 @@ async def test_reverting_an_invalid_edit_adds_the_servers_that_joined_meanwhile(
         await scene.runs("a")
         await eventually_async(lambda: b"server a " in site.config.read_bytes())
         good = site.config.read_bytes()
-        site.config.write_bytes(good.replace(b"balance", b"balnce"))
+        broken, worker = good.replace(b"balance", b"balnce"), await scene.haproxy.identity()
+        site.config.write_bytes(broken)
         await eventually_async(lambda: logged(caplog, "lb.refused"))
         await scene.join_server("b", ports["b"])
         await serve(site, "a", "b")
-        await trio.sleep(2 * POLL_INTERVAL)  # until no update is in progress
+        await scene.balancer._applier.wait_until_idle()
+        assert "unknown keyword 'balnce'" in scene.balancer._applier.status.problem
+        assert (site.config.read_bytes(), await scene.haproxy.identity()) == (broken, worker)
         site.config.write_bytes(good)
         await eventually_async(lambda: b"server b " in site.config.read_bytes())
+        await eventually_async(lambda: not scene.balancer._applier.status.problem)
 
 
 @pytest.mark.trio
@@ -175,9 +151,7 @@ async def test_existing_server_line_is_used_for_the_member_at_its_address(site: 
             a.request_leave()
 
             async def is_drained() -> bool:
-                return [
-                    r.address.name.server for r in await scene.haproxy.runtime.servers() if r.is_drained
-                ] == ["b"]
+                return await drained(site) == ["b"]
 
             await eventually_async(is_drained)
 
@@ -189,6 +163,7 @@ async def test_existing_server_line_is_used_for_the_member_at_its_address(site: 
 
 
 @pytest.mark.trio
+@pytest.mark.system
 async def test_managed_blocks_removed_by_a_tool_are_restored_with_one_warning(
     site: HAProxySite, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -228,6 +203,7 @@ async def test_edit_inside_a_managed_block_is_reverted_and_backed_up(site: HAPro
 
 
 @pytest.mark.trio
+@pytest.mark.system
 async def test_retargeted_symlink_counts_as_an_edit(site: HAProxySite) -> None:
     releases = [site.directory / name for name in ("one", "two")]
     for release in releases:
@@ -249,6 +225,7 @@ async def test_retargeted_symlink_counts_as_an_edit(site: HAProxySite) -> None:
 
 
 @pytest.mark.trio
+@pytest.mark.system
 async def test_a_file_uses_the_variables_of_the_running_haproxy(
     site: HAProxySite, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -384,6 +361,7 @@ async def test_plain_haproxy_cfg_can_be_a_read_only_template(site: HAProxySite) 
 
 
 @pytest.mark.trio
+@pytest.mark.system
 async def test_unmark_leaves_a_working_static_file(
     site: HAProxySite, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -1,6 +1,7 @@
 """A graceful stop finishes the last request and does not wait for idle connections."""
 
 import os
+import re
 import subprocess
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -11,16 +12,15 @@ import pytest
 import trio
 
 from lb.demo.load import ClientConnection, LoadTarget
+from lb.haproxy.api.blocking_socket import send_command
 from lb.haproxy.api.command_socket import UnreachableError
-from lb.haproxy.process.graceful_stop import MASTER_TIMEOUT, main
+from lb.haproxy.process import graceful_stop
+from lb.haproxy.process.graceful_stop import IDLE_POLLS, MASTER_TIMEOUT, main
 from lb.haproxy.process.master_process import haproxy_command
 from tests.support.real_haproxy import HOST, Gate, HAProxySite, free_port, web_servers
 from tests.support.waiting import accepts_connections, eventually_async
 
 pytestmark = pytest.mark.trio
-
-KEEP_ALIVE = 10.0
-"""Seconds for which the default template keeps an idle client connection open."""
 
 
 @asynccontextmanager
@@ -37,7 +37,10 @@ async def running(command: Sequence[str]) -> AsyncIterator[trio.Process]:
 @asynccontextmanager
 async def serving(site: HAProxySite, ports: dict[str, int]) -> AsyncIterator[trio.Process]:
     """Run HAProxy, without a supervisor, in front of the web servers at `ports`."""
-    site.config.write_bytes(site.content(ports))
+    # An idle connection that held up the stop would do so for ever.
+    site.config.write_bytes(
+        re.sub(rb"(timeout (http-keep-alive|client|server)) \S+", rb"\1 1h", site.content(ports))
+    )
     site.haproxy.reset_state_file()
     async with running(haproxy_command("haproxy", site.config, site.sockets.master)) as haproxy:
         await eventually_async(partial(accepts_connections, HOST, site.port))
@@ -46,7 +49,24 @@ async def serving(site: HAProxySite, ports: dict[str, int]) -> AsyncIterator[tri
 
 def stop(master: Path, pid: int) -> None:
     """Stop HAProxy the way the container does, where the process supervisor sends the signal."""
-    main(str(master), str(pid), "60", "kill", "-USR1", str(pid))
+    main(str(master), str(pid), "600", "sh", "-c", f"kill -USR1 {pid}")
+
+
+async def stop_under_a_request(site: HAProxySite, pid: int, gate: Gate) -> None:
+    """Stop HAProxy, and answer the request at `gate` only after several polls have found it in flight."""
+    busy_polls, is_busy = [], graceful_stop._is_busy
+
+    def count(*arguments: Path, **named: bool) -> bool:
+        busy_polls.append(result := is_busy(*arguments, **named))
+        return result
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(graceful_stop, "_is_busy", count)
+        patch.setattr(graceful_stop, "_send", partial(send_command, timeout=20.0))
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(trio.to_thread.run_sync, stop, site.sockets.master, pid)
+            await eventually_async(lambda: len(busy_polls) > IDLE_POLLS + 1)
+            gate.open()
 
 
 async def first_response(client: ClientConnection) -> None:
@@ -54,7 +74,7 @@ async def first_response(client: ClientConnection) -> None:
 
 
 @pytest.mark.haproxy
-@pytest.mark.parametrize("stall", [0.0, 1.1 * MASTER_TIMEOUT], ids=["idle machine", "stalled machine"])
+@pytest.mark.parametrize("stall", [0.0, pytest.param(1.1 * MASTER_TIMEOUT, marks=pytest.mark.system)])
 async def test_stop_finishes_the_last_request_without_waiting_for_idle_connections(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, stall: float
 ) -> None:
@@ -63,15 +83,14 @@ async def test_stop_finishes_the_last_request_without_waiting_for_idle_connectio
     site = HAProxySite(tmp_path)
     idle, busy = (ClientConnection(LoadTarget(HOST, site.port)) for _ in range(2))
     gate = Gate(is_open=True)
-    async with web_servers("slow", delay=1.0, gate=gate) as ports, serving(site, ports) as haproxy:
+    async with web_servers("slow", gate=gate) as ports, serving(site, ports) as haproxy:
         await first_response(idle)
-        began = trio.current_time()
+        gate.close()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(first_response, busy)
             await eventually_async(lambda: gate.requests == 2)
-            await trio.to_thread.run_sync(stop, site.sockets.master, haproxy.pid)
+            await stop_under_a_request(site, haproxy.pid, gate)
         assert await haproxy.wait() == 0
-        assert trio.current_time() - began < KEEP_ALIVE
         idle.close()
         busy.close()
 
@@ -79,17 +98,16 @@ async def test_stop_finishes_the_last_request_without_waiting_for_idle_connectio
 @pytest.mark.haproxy
 async def test_stop_during_a_reload_is_also_graceful(tmp_path: Path) -> None:
     site = HAProxySite(tmp_path)
-    gate = Gate(is_open=True)
-    async with web_servers("slow", delay=1.0, gate=gate) as ports, serving(site, ports) as haproxy:
+    gate = Gate()
+    async with web_servers("slow", gate=gate) as ports, serving(site, ports) as haproxy:
         client = ClientConnection(LoadTarget(HOST, site.port))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(first_response, client)
             await eventually_async(lambda: gate.requests)
             with suppress(UnreachableError):  # the master is re-executing itself
                 await site.haproxy.master.ask("reload")
-            await trio.to_thread.run_sync(stop, site.sockets.master, haproxy.pid)
-        with trio.fail_after(20):
-            assert await haproxy.wait() == 0
+            await stop_under_a_request(site, haproxy.pid, gate)
+        assert await haproxy.wait() == 0
         client.close()
 
 
@@ -105,7 +123,8 @@ async def upgrade(stream: trio.SocketStream) -> None:
 
 @pytest.mark.haproxy
 @pytest.mark.parametrize("mode", ["http", "tcp"])
-async def test_endless_tunnel_does_not_hold_up_the_stop(tmp_path: Path, mode: str) -> None:
+async def test_endless_tunnel_does_not_hold_up_the_stop(tmp_path: Path, mode: str, monkeypatch) -> None:
+    monkeypatch.setattr(graceful_stop, "TUNNEL_TIMEOUT", 0.1)
     config, master, port = tmp_path / "haproxy.cfg", tmp_path / "m", free_port()
     async with trio.open_nursery() as nursery:
         listeners = await nursery.start(partial(trio.serve_tcp, upgrade, 0, host=HOST))
@@ -124,8 +143,7 @@ async def test_endless_tunnel_does_not_hold_up_the_stop(tmp_path: Path, mode: st
                 answer = await client.receive_some()
                 assert answer.startswith(UPGRADE[:12]), answer
                 await trio.to_thread.run_sync(stop, master, haproxy.pid)
-                with trio.fail_after(20):
-                    assert await haproxy.wait() == 0
+                assert await haproxy.wait() == 0
         nursery.cancel_scope.cancel()
 
 

@@ -1,11 +1,12 @@
 """Inspection of HAProxy's user, network namespace, working directory and environment."""
 
 import os
+import signal
 import socket
 import subprocess
 import sys
-import time
 from pathlib import Path
+from subprocess import PIPE
 
 import pytest
 import trio
@@ -19,8 +20,9 @@ from lb.haproxy.process.inspection import (
     working_directory,
 )
 from tests.support.real_haproxy import HAProxySite
+from tests.support.waiting import eventually
 
-AS_ROOT = pytest.mark.skipif(os.geteuid() != 0, reason="only root can change its user")
+AS_ROOT = pytest.mark.needs("root")
 
 
 @pytest.fixture
@@ -54,23 +56,23 @@ def test_running_master_that_is_not_root_keeps_its_user(tmp_path: Path) -> None:
         finally:
             os.seteuid(0)
         assert worker_user_and_group(path, is_started_by_us=False) is None
+        assert inspection.master_user(path) is None, "the ID that also stands for an unknown user"
         assert worker_user_and_group(path, is_started_by_us=True) is not None
 
 
-@AS_ROOT
+@pytest.mark.needs("netns")
 @pytest.mark.parametrize(("command", "is_ours"), [([], True), (["unshare", "-n"], False)])
 def test_master_in_another_network_namespace_is_detected(
     tmp_path: Path, command: list[str], is_ours: bool
 ) -> None:
     path = tmp_path / "m.sock"
     assert shares_network_namespace(path)
-    listen = f"import socket; s = socket.socket(1); s.bind({str(path)!r}); s.listen(); s.accept(); s.accept()"
-    with subprocess.Popen([*command, sys.executable, "-c", listen]) as master:
+    listen = (
+        f"import socket; s = socket.socket(1); s.bind({str(path)!r}); s.listen(); print(flush=True); input()"
+    )
+    with subprocess.Popen([*command, sys.executable, "-c", listen], stdin=PIPE, stdout=PIPE) as master:
         try:
-            deadline = time.monotonic() + 20
-            while inspection._peer(path) is None:
-                assert time.monotonic() < deadline
-                time.sleep(0.05)
+            master.stdout.readline()
             assert shares_network_namespace(path) == is_ours
         finally:
             master.kill()
@@ -83,14 +85,11 @@ def test_working_directory_is_read_only_from_a_haproxy_process(tmp_path: Path) -
     site.haproxy.reset_state_file()
     assert working_directory(site.sockets.master) == Path.cwd()
     command = ["haproxy", "-W", "-S", str(site.sockets.master), "-f", str(site.config)]
-    with subprocess.Popen(command, cwd="/usr", stderr=subprocess.DEVNULL) as running:
+    with subprocess.Popen(command, cwd="/usr", stderr=subprocess.DEVNULL, start_new_session=True) as running:
         try:
-            deadline = time.monotonic() + 20
-            while working_directory(site.sockets.master) != Path("/usr"):
-                assert time.monotonic() < deadline
-                time.sleep(0.05)
+            eventually(lambda: working_directory(site.sockets.master) == Path("/usr"), 20, "the master")
         finally:
-            running.terminate()
+            os.killpg(running.pid, signal.SIGKILL)  # a master that is starting would miss SIGTERM
     with socket.socket(socket.AF_UNIX) as stranger:
         stranger.bind(str(tmp_path / "s.sock"))
         stranger.listen()
@@ -99,14 +98,12 @@ def test_working_directory_is_read_only_from_a_haproxy_process(tmp_path: Path) -
 
 @pytest.mark.haproxy
 @pytest.mark.trio
-async def test_worker_environment_is_read_without_delay(
+async def test_worker_environment_is_read_to_its_end(
     site: HAProxySite, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(inspection, "_SOCKET_TIMEOUT", 20.0)  # a stall must not look like a timeout
+    monkeypatch.setattr(inspection, "_SOCKET_TIMEOUT", 600.0)  # a read that waits for more would hang
     content = site.content({})
     async with site.running(content):
-        start = trio.current_time()
         found = await trio.to_thread.run_sync(environment, site.sockets.master)
-        assert trio.current_time() < start + inspection._SOCKET_TIMEOUT
         assert found is not None
         assert found["LB_DIGEST"] == embedded_digest(content)

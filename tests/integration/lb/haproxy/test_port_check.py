@@ -11,6 +11,8 @@ from lb.haproxy.process.port_check import find_unbindable
 from tests.support.paths import ROOT
 from tests.support.real_haproxy import HOST
 
+IPV6 = pytest.mark.needs("ipv6")
+
 
 def config(*binds: str) -> bytes:
     return (
@@ -40,7 +42,13 @@ def test_address_shared_with_haproxy_passes() -> None:
 
 
 @pytest.mark.parametrize(
-    ("held", "wanted"), [("*:{}", "HOST:{}"), (":{}", "HOST:{}"), ("HOST:{}", "*:{}"), ("*:{}", "[::]:{}")]
+    ("held", "wanted"),
+    [
+        ("*:{}", "HOST:{}"),
+        (":{}", "HOST:{}"),
+        ("HOST:{}", "*:{}"),
+        pytest.param("*:{}", "[::]:{}", marks=IPV6),
+    ],
 )
 def test_address_overlapping_a_haproxy_listener_passes_for_another_user(held: str, wanted: str) -> None:
     held, wanted = (
@@ -64,7 +72,9 @@ def test_invalid_port_is_left_to_haproxy() -> None:
 READINESS = ROOT / "images/haproxy/s6/app/data/check"
 
 
-@pytest.mark.parametrize("bind", ["HOST", "HOST:1,HOST", "", "*", "[::1]", "[::]"])
+@pytest.mark.parametrize(
+    "bind", ["HOST", "HOST:1,HOST", "", "*", *(pytest.param(each, marks=IPV6) for each in ("[::1]", "[::]"))]
+)
 def test_readiness_check_uses_the_address_that_haproxy_listens_on(tmp_path: Path, bind: str) -> None:
     bind = bind.replace("HOST", HOST)
     host = {"": "127.0.0.1", "*": "127.0.0.1", "[::1]": "::1", "[::]": "::1"}.get(bind, HOST)

@@ -189,7 +189,7 @@ async def test_haproxy_that_loads_another_file_is_rejected_with_a_hint(tmp_path:
 
 
 @pytest.mark.haproxy
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root, for a process namespace")
+@pytest.mark.needs("netns")
 async def test_haproxy_in_another_pid_namespace_is_rejected(tmp_path: Path) -> None:
     site = HAProxySite(tmp_path)
     site.config.write_bytes(site.content({}))
@@ -322,7 +322,8 @@ time.sleep(60)
     await supervisor.stop()
 
 
-async def test_haproxy_that_ignores_sigusr1_and_sigterm_is_killed(tmp_path: Path) -> None:
+async def test_haproxy_that_ignores_sigusr1_and_sigterm_is_killed(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("lb.haproxy.process.supervisor.KILL_TIMEOUT", 0.1)
     pid_file = tmp_path / "pid"
     text = f"trap '' USR1 TERM; sleep 60 & echo $! > {pid_file}; while :; do sleep 1; done"
     supervisor = make_supervisor(tmp_path, script(tmp_path, text), stop_timeout=0.05)

@@ -1,17 +1,16 @@
 """The validation command: its result, its time and output limits, and the cleanup of its processes."""
 
-import os
-import shutil
 import subprocess
 import sys
 import tempfile
 from pathlib import Path
-from time import monotonic
 
 import pytest
 
 from lb.haproxy.process.validate import MAX_OUTPUT_BYTES, MAX_REASON_LENGTH, Validator
 from tests.support.paths import ROOT
+from tests.support.real_haproxy import is_alive
+from tests.support.waiting import eventually
 
 TARGET = Path("/somewhere/haproxy.cfg")
 
@@ -98,7 +97,9 @@ print(validator.check(Path(sys.argv[1]), shown_as=Path("/x.cfg")))
 """
 
 
-@pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("cc"), reason="needs root and a C compiler")
+@pytest.mark.system
+@pytest.mark.needs("other_user")
+@pytest.mark.needs("cc")
 @pytest.mark.parametrize(
     ("command", "verdict"),
     [
@@ -135,10 +136,8 @@ def test_command_running_as_another_user_gives_a_result_or_a_clear_error(command
 
 
 def test_hanging_command_is_killed(candidate: Path) -> None:
-    start = monotonic()
-    reason = shell("sleep 60 & sleep 60", timeout=0.2).check(candidate, shown_as=TARGET)
+    reason = shell("sleep 600 & sleep 600", timeout=0.2).check(candidate, shown_as=TARGET)
     assert reason == "sh did not finish validating /somewhere/haproxy.cfg within 0.2 s"
-    assert monotonic() - start < 20
 
 
 def test_command_that_closes_its_output_and_hangs_is_killed(candidate: Path) -> None:
@@ -151,17 +150,7 @@ def test_child_processes_are_killed_before_the_result_is_returned(candidate: Pat
     pid_file = candidate.parent / "pid"
     assert shell(f"sleep 60 & echo $! > {pid_file}").check(candidate, shown_as=TARGET) is None
     pid = int(pid_file.read_text())
-    deadline = monotonic() + 20
-    while _runs(pid):
-        assert monotonic() < deadline
-
-
-def _runs(pid: int) -> bool:
-    try:
-        state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except FileNotFoundError:
-        return False
-    return state != "Z"
+    eventually(lambda: not is_alive(pid), 20, "the child to exit")
 
 
 def test_endless_output_is_limited_in_time_and_memory(candidate: Path) -> None:

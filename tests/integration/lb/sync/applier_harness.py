@@ -6,9 +6,10 @@ from contextlib import asynccontextmanager
 import msgspec
 import trio
 
+from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
-from lb.haproxy.sync.applier import ApplierSettings, ConfigApplier
+from lb.haproxy.sync.applier import ApplierSettings, ConfigApplier, DesiredConfig
 from lb.haproxy.sync.target import SyncTarget
 from tests.support.real_haproxy import HAProxySite
 from tests.support.waiting import eventually_async
@@ -16,7 +17,11 @@ from tests.support.waiting import eventually_async
 QUICK = ApplierSettings(min_reload_interval=0.05, reconcile_interval=0.1, retry_delay=300.0)
 
 
-async def no_history(_content: bytes, _reason: str, _is_new: bool) -> int:
+def desired(content: bytes, reason: str, settled_in: float = 0.0) -> DesiredConfig:
+    return DesiredConfig(parse_config(content), reason, settled_in)
+
+
+async def no_history(_config: ParsedConfig, _reason: str, _is_new: bool) -> int:
     return 0
 
 
@@ -50,6 +55,18 @@ async def applying(
             nursery.cancel_scope.cancel()
     finally:
         file.close()
+
+
+async def full_rounds(applier: ConfigApplier, count: int = 3) -> None:
+    """Wait until the running `applier` has compared everything `count` times."""
+    for _ in range(count + 1):  # the first round may have begun earlier
+        applier.check_now()
+        await applier.wait_for_round()
+
+
+async def drained(site: HAProxySite) -> list[str]:
+    """Return the servers that a command has drained or put into maintenance."""
+    return sorted(name.server for name in (await site.haproxy.runtime.table()).not_ready)
 
 
 async def runs(site: HAProxySite, content: bytes) -> None:

@@ -2,7 +2,8 @@
 
 import trio
 
-from lb.haproxy.sync.applier import ConfigApplier, DesiredConfig
+from lb.haproxy.sync.applier import ConfigApplier
+from tests.integration.lb.sync.applier_harness import desired
 from tests.integration.lb.sync.external_changes_harness import settled
 from tests.support.real_haproxy import HOST, HAProxySite
 from tests.support.waiting import eventually_async
@@ -32,9 +33,9 @@ async def serve(site: HAProxySite, *names: str) -> None:
 
 
 async def names(site: HAProxySite) -> set[str]:
-    return {row.address.name.server for row in await site.haproxy.runtime.servers()}
+    return {name.server for name in (await site.haproxy.runtime.table()).addresses}
 
 
 async def start(site: HAProxySite, applier: ConfigApplier, content: bytes) -> None:
-    applier.want(DesiredConfig(content, "start"))
+    applier.want(desired(content, "start"))
     await settled(site)

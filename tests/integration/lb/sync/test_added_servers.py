@@ -10,12 +10,12 @@ import trio.testing
 
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.config.parser import ServerName, renew_digest
-from lb.haproxy.sync.applier import DesiredConfig
 from lb.policy.health import Health
 from tests.integration.lb.sync.applier_harness import (
     QUICK,
     applying,
     delay_reloads,
+    desired,
     runs,
 )
 from tests.integration.lb.sync.external_changes_harness import reloads
@@ -31,7 +31,9 @@ def with_options(content: bytes, options: str) -> bytes:
     return renew_digest(content.replace(b"on-error mark-down", f"on-error mark-down {options}".encode()))
 
 
-@pytest.mark.parametrize(("executed", "is_late"), [(1, False), (2, False), (1, True)])
+@pytest.mark.parametrize(
+    ("executed", "is_late"), [(1, False), (2, False), pytest.param(1, True, marks=pytest.mark.system)]
+)
 async def test_server_serves_although_the_commands_that_add_it_are_cut_short(
     site: HAProxySite, executed: int, is_late: bool
 ) -> None:
@@ -53,20 +55,22 @@ async def test_server_serves_although_the_commands_that_add_it_are_cut_short(
                 await client.send_all(b"" if is_cut else reply)
 
     async def is_checked() -> bool:
-        return (await site.haproxy.runtime.statistics())[B].health is Health.UP
+        return (await site.haproxy.observer.view()).servers[B].health is Health.UP
 
     config = msgspec.structs.replace(QUICK, min_reload_interval=300.0)
     async with web_servers("a", "b") as ports, site.running(old := site.content({"a": ports["a"]})):
         with trio.socket.socket(trio.socket.AF_UNIX) as listener:
             await listener.bind(str(path))
             listener.listen()
-            site.haproxy = HAProxy(msgspec.structs.replace(site.sockets, admin=path), runtime_timeout=1.0)
+            site.haproxy = HAProxy(
+                msgspec.structs.replace(site.sockets, admin=path), runtime_timeout=1.0 if is_late else 20.0
+            )
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(trio.serve_listeners, relay, [trio.SocketListener(listener)])
                 async with applying(site, config) as applier:
                     await start(site, applier, old)
                     delay_reloads(applier)
-                    applier.want(DesiredConfig(site.content(ports), "b joined"))
+                    applier.want(desired(site.content(ports), "b joined"))
                     await serve(site, "a", "b")
                     await eventually_async(is_checked)
                     assert await applier._target.admin_states.set_by_operator() == {}
@@ -88,12 +92,13 @@ async def test_agent_check_that_reports_only_a_weight_lets_an_added_server_serve
         )
         async with site.running(old), applying(site) as applier:
             await start(site, applier, old)
-            applier.want(DesiredConfig(new, "b joined"))
+            applier.want(desired(new, "b joined"))
             await serve(site, "a", "b")
             assert await reloads(site) == 0
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.system
 async def test_unhealthy_added_server_is_checked_at_the_configured_interval(site: HAProxySite) -> None:
     checks = []
 
@@ -109,7 +114,7 @@ async def test_unhealthy_added_server_is_checked_at_the_configured_interval(site
     async with trio.open_nursery() as nursery, site.running(old), applying(site) as applier:
         await nursery.start(partial(trio.serve_tcp, fail, port, host=HOST))
         await start(site, applier, old)
-        applier.want(DesiredConfig(new, "b joined"))
+        applier.want(desired(new, "b joined"))
         await eventually_async(lambda: len(checks) >= 2)
         # Checks queue up while this process is stalled. Accept them all before the measurement starts.
         await trio.testing.wait_all_tasks_blocked()
@@ -121,8 +126,10 @@ async def test_unhealthy_added_server_is_checked_at_the_configured_interval(site
 
 
 async def test_reload_that_adds_a_server_does_not_wait_for_long_connections(
-    site: HAProxySite, caplog
+    site: HAProxySite, caplog, monkeypatch
 ) -> None:
+    monkeypatch.setattr("lb.haproxy.sync.next_action.NEW_SERVERS_TIMEOUT", 0.1)
+
     def content(names: str) -> bytes:
         servers = {name: ports[name] for name in names}
         return renew_digest(site.content(servers).replace(b"balance roundrobin", b"balance source"))
@@ -137,6 +144,6 @@ async def test_reload_that_adds_a_server_does_not_wait_for_long_connections(
         async with await trio.open_tcp_stream(HOST, site.port) as stream:
             await stream.send_all(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n")
             for names in ("ab", "abc"):
-                applier.want(DesiredConfig(content(names), names))
+                applier.want(desired(content(names), names))
                 await runs(site, content(names))
             assert "reload waits for old workers" in caplog.messages

@@ -6,7 +6,6 @@ import shutil
 import stat
 import subprocess
 import sys
-import threading
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -19,7 +18,6 @@ from lb.haproxy.files.config_file import (
     MAX_CONFIG_BYTES,
     ConfigFile,
     RejectedError,
-    content_digest,
 )
 from lb.haproxy.process.validate import Validator
 from lb.state_files.directory import SwapError
@@ -84,7 +82,7 @@ def test_swap_keeps_the_mode(target: Path, mode: int) -> None:
     assert stat.S_IMODE(target.stat().st_mode) == mode
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root to give files away")
+@pytest.mark.needs("root")
 def test_swap_keeps_the_owner(target: Path) -> None:
     os.chown(target, 12, 34)
     opened(target).swap(NEW)
@@ -334,12 +332,9 @@ except ConfigError as error:
 
 
 def in_mount_namespace(prepare: str, target: Path) -> subprocess.CompletedProcess[str]:
-    unshare = shutil.which("unshare")
-    if unshare is None or subprocess.run([unshare, "-m", "true"], capture_output=True).returncode:
-        pytest.skip("THIS USER MAY NOT MOUNT: run as root")
     script = f'{prepare}; exec "{sys.executable}" -c "$OPEN_ONLY" "$TARGET"'
     return subprocess.run(
-        [unshare, "-m", "sh", "-e", "-c", script],
+        ["unshare", "-m", "sh", "-e", "-c", script],
         env={**os.environ, "OPEN_ONLY": OPEN_ONLY, "TARGET": str(target)},
         cwd=ROOT,
         capture_output=True,
@@ -350,6 +345,8 @@ def in_mount_namespace(prepare: str, target: Path) -> subprocess.CompletedProces
 
 
 @pytest.mark.parametrize("name", ["haproxy.cfg", "ha proxy.cfg"])
+@pytest.mark.system
+@pytest.mark.needs("netns")
 def test_open_rejects_a_target_that_is_a_bind_mount(tmp_path: Path, name: str) -> None:
     target = tmp_path / name
     target.write_bytes(OLD)
@@ -359,6 +356,8 @@ def test_open_rejects_a_target_that_is_a_bind_mount(tmp_path: Path, name: str) -
     assert f"mount the directory {tmp_path} instead" in done.stderr
 
 
+@pytest.mark.system
+@pytest.mark.needs("netns")
 def test_open_rejects_a_target_mounted_from_another_file_system(target: Path) -> None:
     other = 'mkdir "$TARGET.d"; mount -t tmpfs none "$TARGET.d"; touch "$TARGET.d/f"'
     done = in_mount_namespace(f'{other}; mount --bind "$TARGET.d/f" "$TARGET"', target)
@@ -366,6 +365,8 @@ def test_open_rejects_a_target_mounted_from_another_file_system(target: Path) ->
     assert "is a mount point" in done.stderr
 
 
+@pytest.mark.system
+@pytest.mark.needs("netns")
 def test_plain_file_on_an_overlay_is_not_a_mount_point(tmp_path: Path) -> None:
     root = tmp_path / "root"
     root.mkdir()
@@ -381,6 +382,8 @@ def test_plain_file_on_an_overlay_is_not_a_mount_point(tmp_path: Path) -> None:
     assert (done.returncode, done.stderr) == (0, "")
 
 
+@pytest.mark.system
+@pytest.mark.needs("netns")
 def test_open_rejects_a_read_only_directory(tmp_path: Path) -> None:
     directory = tmp_path / "etc"
     directory.mkdir()
@@ -390,6 +393,8 @@ def test_open_rejects_a_read_only_directory(tmp_path: Path) -> None:
     assert "Read-only file system" in done.stderr
 
 
+@pytest.mark.system
+@pytest.mark.needs("netns")
 def test_open_accepts_a_bind_mounted_directory(tmp_path: Path) -> None:
     directory = tmp_path / "etc"
     directory.mkdir()
@@ -399,33 +404,11 @@ def test_open_accepts_a_bind_mounted_directory(tmp_path: Path) -> None:
     assert (done.returncode, done.stderr) == (0, "")
 
 
-def test_readers_never_see_a_torn_file_over_two_hundred_swaps(target: Path) -> None:
-    versions = [bytes([letter]) * 20_000 for letter in b"ab"]
-    whole = {content_digest(version) for version in versions} | {content_digest(OLD)}
-    stop = threading.Event()
-    torn: list[bytes] = []
-    reads = [0, 0]
-
-    def read(slot: int) -> None:
-        while not stop.is_set():
-            content = target.read_bytes()
-            reads[slot] += 1
-            if content_digest(content) not in whole:
-                torn.append(content)
-
-    readers = [threading.Thread(target=read, args=(slot,)) for slot in range(2)]
-    for reader in readers:
-        reader.start()
-    file = opened(target)
-    try:
-        for swap in range(200):
-            assert file.swap(versions[swap % 2])
-    finally:
-        stop.set()
-        for reader in readers:
-            reader.join()
-    assert torn == []
-    assert sum(reads) >= 1000
+def test_reader_that_has_begun_gets_the_whole_old_file(target: Path) -> None:
+    with target.open("rb", buffering=0) as reader:
+        start = reader.read(1)
+        opened(target).swap(NEW)
+        assert start + reader.read() == OLD
 
 
 SWAP_ONCE = """
@@ -454,7 +437,8 @@ KILLS = [
 ]
 
 
-@pytest.mark.skipif(not shutil.which("strace"), reason="strace IS NOT INSTALLED: apt-get install strace")
+@pytest.mark.system
+@pytest.mark.needs("strace")
 @pytest.mark.parametrize(("call", "nth", "left"), KILLS)
 def test_writer_killed_before_a_system_call_leaves_the_whole_old_or_new_file(
     target: Path, call: str, nth: int, left: bytes

@@ -7,13 +7,23 @@ import pytest
 import trio
 
 from lb.haproxy.config.parser import ServerName
+from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.edit_backup import MAX_DIFF_LINE, MAX_DIFF_LINES, OnForeignEdit, compare
-from lb.haproxy.sync.applier import ApplierSettings, DesiredConfig
-from lb.haproxy.sync.worker_record import RECORD_NAME, START_MARGIN, read_record, started_after_change
+from lb.haproxy.process.validate import Validator
+from lb.haproxy.sync.applier import ApplierSettings
+from lb.haproxy.sync.worker_record import (
+    RECORD_NAME,
+    WorkerRecord,
+    read_record,
+    started_after_change,
+)
 from tests.integration.lb.log_events import logged
 from tests.integration.lb.sync.applier_harness import (
     QUICK,
     applying,
+    desired,
+    drained,
+    full_rounds,
     runs,
 )
 from tests.integration.lb.sync.external_changes_harness import command, reload_by_hand, reloads, settled
@@ -48,7 +58,7 @@ async def test_edit_that_keeps_the_digest_line_is_undone_in_the_running_worker(
         b"    default_backend", b"    http-request deny deny_status 403\n    default_backend"
     )
     async with site.running(content), applying(site) as applier:
-        applier.want(DesiredConfig(content, "a joined"))
+        applier.want(desired(content, "a joined"))
         await settled(site)
         site.config.write_bytes(edited)
         before = await reload_by_hand(site)
@@ -67,32 +77,14 @@ async def test_edit_that_keeps_the_digest_line_is_undone_in_the_running_worker(
 
 
 @pytest.mark.trio
-async def test_worker_that_somebody_else_made_from_the_right_file_is_replaced(
+async def test_worker_that_has_certainly_read_the_file_is_believed_whoever_made_it(
     site: HAProxySite, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     content = site.content({"a": 1})
     async with site.running(content), applying(site) as applier:
-        applier.want(DesiredConfig(content, "start"))
+        applier.want(desired(content, "start"))
         await settled(site)
-        monkeypatch.setattr("lb.haproxy.sync.worker_record.START_MARGIN", 60.0)  # the reload may be slow
-        site.config.touch()
-        before = await reload_by_hand(site)  # of what file, nobody can know
-
-        async def is_replaced() -> bool:
-            return await reloads(site) == before + 2
-
-        await eventually_async(is_replaced)
-        await trio.sleep(0.5)
-        assert await is_replaced()  # and once is enough
-
-
-@pytest.mark.trio
-async def test_worker_that_has_certainly_read_the_file_is_believed_whoever_made_it(site: HAProxySite) -> None:
-    content = site.content({"a": 1})
-    async with site.running(content), applying(site) as applier:
-        applier.want(DesiredConfig(content, "start"))
-        await settled(site)
-        await trio.sleep(START_MARGIN + 1)
+        monkeypatch.setattr("lb.haproxy.sync.worker_record.START_MARGIN", -60.0)  # the file is old enough
         before = await reload_by_hand(site)
         worker = await site.haproxy.identity()
         await eventually_async(lambda: read_record(applier._target.file).worker == worker)
@@ -104,13 +96,13 @@ async def test_worker_of_a_former_life_is_believed_without_a_reload(site: HAProx
     content, newer = site.content({"a": 1}), site.content({"a": 2})
     async with site.running(content):
         async with applying(site) as applier:
-            applier.want(DesiredConfig(newer, "change"))
+            applier.want(desired(newer, "change"))
             await runs(site, newer)
             await settled(site)
-            await eventually_async(lambda: applier.problem == "" and applier._confirmed is not None)
+            await eventually_async(lambda: applier.status.problem == "" and applier._confirmed is not None)
         before = await site.haproxy.processes()
         async with applying(site) as applier:
-            applier.want(DesiredConfig(newer, "start"))
+            applier.want(desired(newer, "start"))
             await eventually_async(lambda: applier._confirmed is not None)
         assert await site.haproxy.processes() == before
 
@@ -133,12 +125,12 @@ async def test_held_edit_stays_and_stops_our_swaps_until_it_is_gone(
     content, newer = site.content({"a": 1}), site.content({"a": 1, "b": 2})
     edited = content.replace(b"timeout server 30s", b"timeout server 90s")
     async with site.running(content), applying(site, HOLD) as applier:
-        applier.want(DesiredConfig(content, "start"))
+        applier.want(desired(content, "start"))
         await settled(site)
         site.config.write_bytes(edited)
-        applier.want(DesiredConfig(newer, "b joined"))
-        await eventually_async(lambda: "(hand edit); copy " in applier.problem)
-        await trio.sleep(0.5)  # several looks later
+        applier.want(desired(newer, "b joined"))
+        await eventually_async(lambda: "(hand edit); copy " in applier.status.problem)
+        await full_rounds(applier)
         assert site.config.read_bytes() == edited
         assert copies(site) == [edited]
         assert len(logged(caplog, "lb.held")) == 1
@@ -154,7 +146,7 @@ async def test_emptied_or_removed_file_is_restored_and_called_so(
     caplog.set_level("INFO")
     content = site.content({"a": 1})
     async with site.running(content), applying(site) as applier:
-        applier.want(DesiredConfig(content, "a joined"))
+        applier.want(desired(content, "a joined"))
         await settled(site)
         site.config.unlink()
         if found is not None:
@@ -173,7 +165,7 @@ async def test_edit_made_while_nobody_watched_is_kept_and_undone(site: HAProxySi
         (site.directory / ".lb.good").write_bytes(content)
         site.config.write_bytes(edited)
         async with applying(site) as applier:
-            applier.want(DesiredConfig(content, "start"))
+            applier.want(desired(content, "start"))
             await eventually_async(lambda: site.config.read_bytes() == content)
     assert copies(site) == [edited]
 
@@ -185,7 +177,7 @@ async def test_server_added_at_runtime_is_kept_on_record_and_goes(
     caplog.set_level("INFO")
     content = site.content({"a": 1})
     async with site.running(content), applying(site) as applier:
-        applier.want(DesiredConfig(content, "a joined"))
+        applier.want(desired(content, "a joined"))
         await settled(site)
         await command(site, f"add server web/foreign {HOST}:9")
         await eventually_async(lambda: logged(caplog, "lb.swap"))
@@ -199,24 +191,20 @@ async def test_server_added_at_runtime_is_kept_on_record_and_goes(
 async def test_server_added_at_runtime_stays_under_hold(site: HAProxySite) -> None:
     content = site.content({"a": 1})
     async with site.running(content), applying(site, HOLD) as applier:
-        applier.want(DesiredConfig(content, "start"))
+        applier.want(desired(content, "start"))
         await settled(site)
         await command(site, f"add server web/foreign {HOST}:9")
-        await eventually_async(lambda: "(servers changed at runtime" in applier.problem)
+        await eventually_async(lambda: "(servers changed at runtime" in applier.status.problem)
         assert "foreign" in await site.haproxy.runtime.servers_table()
         await command(site, "del server web/foreign")
-        await eventually_async(lambda: applier.problem == "")
-
-
-async def drained(site: HAProxySite) -> list[str]:
-    return [row.address.name.server for row in await site.haproxy.runtime.servers() if row.is_drained]
+        await eventually_async(lambda: applier.status.problem == "")
 
 
 @pytest.mark.trio
 async def test_drains_and_weights_of_a_person_survive_our_drains_and_reloads(site: HAProxySite) -> None:
     content, newer = site.content({"a": 1, "b": 2}), site.content({"a": 1, "b": 2, "c": 3})
     async with site.running(content), applying(site) as applier:
-        applier.want(DesiredConfig(content, "start"))
+        applier.want(desired(content, "start"))
         await settled(site)
         await command(site, "set server web/a state drain; set server web/a weight 7")
         applier._target.admin_states.drain({ServerName("web", "b")})
@@ -225,7 +213,7 @@ async def test_drains_and_weights_of_a_person_survive_our_drains_and_reloads(sit
             return await drained(site) == ["a", "b"]
 
         await eventually_async(both)
-        applier.want(DesiredConfig(newer, "c joined"))
+        applier.want(desired(newer, "c joined"))
         await runs(site, newer)
         await eventually_async(both)
         applier._target.admin_states.drain(set())
@@ -234,10 +222,10 @@ async def test_drains_and_weights_of_a_person_survive_our_drains_and_reloads(sit
             return await drained(site) == ["a"]
 
         await eventually_async(only_a)
-        await trio.sleep(0.3)
+        await full_rounds(applier)
+        await applier._target.admin_states.reconcile(is_full=True)
         assert await only_a()
-        [row] = [r for r in await site.haproxy.runtime.servers() if r.address.name.server == "a"]
-        assert row.line.split()[7] == "7"
+        assert (await site.haproxy.runtime._socket.ask("get weight web/a")).startswith("7 ")
 
 
 @pytest.mark.trio
@@ -266,15 +254,11 @@ async def test_servers_with_names_that_we_would_never_write_are_left_alone(site:
     async with site.running(content), applying(site) as applier:
         await command(site, "set server web/odd:name state drain")
         applier._target.admin_states.drain({ServerName("web", "other")})
-        await trio.sleep(0.3)
+        await applier._target.admin_states.reconcile(is_full=True)
         assert await drained(site) == ["odd:name"]
 
 
 def test_damaged_record_believes_nobody(site: HAProxySite) -> None:
-    from lb.haproxy.files.config_file import ConfigFile
-    from lb.haproxy.process.validate import Validator
-    from lb.haproxy.sync.worker_record import WorkerRecord, read_record
-
     (site.directory / RECORD_NAME).write_bytes(b"{")
     assert read_record(ConfigFile(site.config, Validator())) == WorkerRecord()
 

@@ -21,7 +21,7 @@ NAMED_USER = [(1, 6, -1), (2, 6, TOOL), (4, 4, -1), (16, 6, -1), (32, 0, -1)]
 
 SECRET = b"userlist stats\n    user admin insecure-password 'open-sesame'\n"
 
-is_root = pytest.mark.needs("other_user")
+is_root = pytest.mark.needs("root")
 
 
 @pytest.fixture

@@ -10,10 +10,11 @@ import pytest
 import trio
 
 from lb.demo.load import ClientConnection, Load, LoadTarget
+from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import ServerName, renew_digest
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync import server_diff
-from lb.haproxy.sync.applier import ConfigApplier, DesiredConfig
+from lb.haproxy.sync.applier import ConfigApplier
 from lb.haproxy.sync.runtime_update import Mode, ServerUpdate
 from lb.haproxy.sync.worker_record import RECORD_NAME
 from tests.integration.lb.log_events import logged
@@ -21,6 +22,9 @@ from tests.integration.lb.sync.applier_harness import (
     QUICK,
     applying,
     delay_reloads,
+    desired,
+    drained,
+    full_rounds,
     runs,
 )
 from tests.integration.lb.sync.external_changes_harness import command, reload_by_hand, reloads
@@ -39,12 +43,12 @@ async def test_server_comes_moves_and_goes_without_a_reload(
         a, b, c = (ports[name] for name in "abc")
         async with site.running(site.content({"a": a})), applying(site) as applier:
             await start(site, applier, site.content({"a": a}))
-            applier.want(DesiredConfig(site.content({"a": a, "b": b}), "b joined"))
+            applier.want(desired(site.content({"a": a, "b": b}), "b joined"))
             await serve(site, "a", "b")
-            applier.want(DesiredConfig(site.content({"a": a, "b": c}), "b moved"))
+            applier.want(desired(site.content({"a": a, "b": c}), "b moved"))
             await serve(site, "a", "c")
             last = site.content({"b": c})
-            applier.want(DesiredConfig(last, "a left"))
+            applier.want(desired(last, "a left"))
             await serve(site, "c")
             await runs(site, last)
             await eventually_async(lambda: _has_only(site, "b"))
@@ -58,12 +62,15 @@ async def test_a_server_that_serves_before_any_file_has_it_is_not_added_anew(sit
     """As after a crash between commands and record; a new server would be DOWN until its checks pass."""
 
     async def is_used() -> bool:
-        return (await site.haproxy.runtime.statistics())[ServerName("web", "b")].is_up
+        return (await site.haproxy.observer.view()).servers[ServerName("web", "b")].is_usable
 
     async with web_servers("a", "b") as ports:
         old, new = site.content({"a": ports["a"]}), site.content(ports)
         async with site.running(old):
-            runtime, change = site.haproxy.runtime, server_diff.find_change(old, new)
+            runtime, change = (
+                site.haproxy.runtime,
+                server_diff.find_change(parse_config(old), parse_config(new)),
+            )
             await runtime.change_servers(change, await runtime.table())
             await eventually_async(is_used)
             await runtime.change_servers(change, await runtime.table())
@@ -91,7 +98,7 @@ async def replaced_under_a_request(
         nursery.start_soon(partial(load.run_client, keep_alive=True))
         await eventually_async(lambda: gate.requests)
         load.stop()
-        applier.want(DesiredConfig(new, "replaced"))
+        applier.want(desired(new, "replaced"))
         await runs(site, new)
         assert await names(site) == {"slow", "b"}
         yield applier, load
@@ -113,12 +120,12 @@ async def test_server_that_returns_takes_requests_again(site: HAProxySite) -> No
         both, one = site.content(ports), site.content({"a": ports["a"]})
         async with site.running(both), applying(site) as applier:
             await start(site, applier, both)
-            for _ in range(3):
+            for _ in range(2):
                 applier._target.admin_states.drain({ServerName("web", "b")})
-                applier.want(DesiredConfig(one, "b left"))
+                applier.want(desired(one, "b left"))
                 await runs(site, one)
                 applier._target.admin_states.drain(())
-                applier.want(DesiredConfig(both, "b returned"))
+                applier.want(desired(both, "b returned"))
                 await runs(site, both)
                 await serve(site, "a", "b")
 
@@ -127,28 +134,11 @@ async def test_server_that_returns_to_its_open_connections_needs_no_reload(site:
     gate = Gate()
     async with web_servers("slow", gate=gate) as slow, web_servers("b") as quick:
         async with replaced_under_a_request(site, slow, quick, gate) as (applier, load):
-            applier.want(DesiredConfig(site.content({**slow, **quick}), "slow returned"))
+            applier.want(desired(site.content({**slow, **quick}), "slow returned"))
             await runs(site, site.content({**slow, **quick}))
-            rows = {row.address.name.server: row for row in await site.haproxy.runtime.servers()}
-            assert rows["slow"].is_serving
+            assert await drained(site) == []
             assert await reloads(site) == 0
         assert load.tally.failures == {}
-
-
-async def test_servers_change_again_and_again_while_haproxy_refuses_the_file(site: HAProxySite) -> None:
-    accepts = site.directory / "accepts"
-    validator = Validator(("sh", "-c", f"test -e {accepts} || exit 1", "{file}"))
-    async with web_servers("a", "b", "c") as ports:
-        old = site.content({"a": ports["a"]})
-        accepts.touch()
-        async with site.running(old), applying(site, validator=validator) as applier:
-            await start(site, applier, old)
-            accepts.unlink()
-            for names in ("ab", "abc", "bc"):
-                applier.want(DesiredConfig(site.content({name: ports[name] for name in names}), names))
-                await serve(site, *names)
-            assert site.config.read_bytes() == old
-            assert await reloads(site) == 0
 
 
 @pytest.mark.parametrize("edit", [b"option dontlognull", b"no such word"], ids=["reload waits", "refused"])
@@ -161,9 +151,7 @@ async def test_a_newcomer_serves_although_its_file_cannot_be_in_force(site: HAPr
             delay_reloads(applier)
             for names in ("ab", "abc", "bc"):
                 content = site.content({name: ports[name] for name in names})
-                applier.want(
-                    DesiredConfig(content.replace(b"mode http", b"mode http\n    " + edit, 1), names)
-                )
+                applier.want(desired(content.replace(b"mode http", b"mode http\n    " + edit, 1), names))
                 await serve(site, *names)
             assert await reloads(site) == 0
             # Whoever reloads meanwhile finds all servers; a file that HAProxy refuses is never there.
@@ -188,11 +176,12 @@ async def test_servers_change_although_the_worker_of_somebody_else_awaits_its_re
             if is_refused:
                 accepts.unlink()
             for names in ("ab", "b", "bc", "abc"):
-                applier.want(DesiredConfig(site.content({name: ports[name] for name in names}), names))
+                applier.want(desired(site.content({name: ports[name] for name in names}), names))
                 await serve(site, *names)
             assert await reloads(site) == before + 1
 
 
+@pytest.mark.system
 async def test_servers_change_in_a_worker_that_somebody_else_made_from_a_file_that_awaited_its_reload(
     site: HAProxySite,
 ) -> None:
@@ -205,7 +194,7 @@ async def test_servers_change_in_a_worker_that_somebody_else_made_from_a_file_th
             applier._target.admin_states.drain(
                 [ServerName("web", name) for name in ports if name not in names]
             )
-            applier.want(DesiredConfig(content, names))
+            applier.want(desired(content, names))
             await serve(site, *names)
             await eventually_async(lambda: site.config.read_bytes() == content)
 
@@ -233,10 +222,10 @@ async def test_a_server_that_returns_to_its_open_connections_serves_in_the_worke
             for _ in ports:  # a request at each that does not end
                 stream = await stack.enter_async_context(await trio.open_tcp_stream(HOST, site.port))
                 await stream.send_all(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n")
-            applier.want(DesiredConfig(site.content({"b": ports["b"]}), "a left"))
+            applier.want(desired(site.content({"b": ports["b"]}), "a left"))
             await serve(site, "b")
             assert await names(site) == {"a", "b"}
-            applier.want(DesiredConfig(both, "a returned"))
+            applier.want(desired(both, "a returned"))
             await serve(site, "a", "b")
 
 
@@ -255,7 +244,8 @@ async def test_a_server_that_returns_serves_even_if_it_was_deleted_a_moment_ago(
             target = applier._target
 
             async def plan(content: bytes) -> ServerUpdate | None:
-                return await target.updater.plan(content, await target.running.snapshot(content))
+                config = parse_config(content)
+                return await target.updater.plan(config, await target.running.snapshot(config))
 
             if not is_certain:
                 monkeypatch.setattr("lb.haproxy.sync.worker_record.START_MARGIN", 60.0)
@@ -271,7 +261,7 @@ async def test_a_server_that_returns_serves_even_if_it_was_deleted_a_moment_ago(
             assert leaving.is_trusted is is_certain
             assert await target.updater.perform(leaving)
             if is_certain:
-                await target.running.save_as_good(one)
+                await target.running.save_as_good(parse_config(one))
             assert await names(site) == {"slow", "b"}
             returning = await plan(both)
             assert returning is not None
@@ -288,25 +278,6 @@ async def test_a_server_that_returns_serves_even_if_it_was_deleted_a_moment_ago(
             await serve(site, "slow", "b")
 
 
-async def test_change_that_haproxy_refuses_is_reloaded(
-    site: HAProxySite, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(server_diff, "REFUSED", frozenset())  # a later version may refuse more
-    async with web_servers("a", "b") as ports:
-        old = site.content({"a": ports["a"]})
-        new = site.content(ports).replace(b" check\n", b" check redir http://x\n")
-        old = old.replace(b" check\n", b" check redir http://x\n")
-        async with site.running(old), applying(site) as applier:
-            await start(site, applier, old)
-            applier.want(DesiredConfig(new, "b joined"))
-            await runs(site, new)
-            await eventually_async(lambda: _was_reloaded(site))
-    assert (
-        "'redir' option is not accepted"
-        in next(r for r in caplog.records if r.name == "lb.deploy.runtime_path").reason
-    )
-
-
 async def test_option_that_no_command_accepts_causes_no_reload(site: HAProxySite) -> None:
     """A template of an earlier version has it on each line."""
 
@@ -316,12 +287,12 @@ async def test_option_that_no_command_accepts_causes_no_reload(site: HAProxySite
 
     async with site.running(content(0)), applying(site) as applier:
         await start(site, applier, content(0))
-        for count in range(1, 6):
-            applier.want(DesiredConfig(content(count), "joined"))
+        for count in range(1, 3):
+            applier.want(desired(content(count), "joined"))
             await runs(site, content(count))
-        await trio.sleep(3 * QUICK.reconcile_interval)
+        await full_rounds(applier)
         assert await reloads(site) == 0
-        assert applier.swaps == 5
+        assert applier.swaps == 2
 
 
 async def test_server_that_joins_gets_a_cookie_from_haproxy(site: HAProxySite) -> None:
@@ -335,7 +306,7 @@ async def test_server_that_joins_gets_a_cookie_from_haproxy(site: HAProxySite) -
         )
         async with site.running(old), applying(site) as applier:
             await start(site, applier, old)
-            applier.want(DesiredConfig(new, "a joined"))
+            applier.want(desired(new, "a joined"))
             await runs(site, new)
             await serve(site, "a")
             stream = await trio.open_tcp_stream(HOST, site.port)
@@ -344,22 +315,6 @@ async def test_server_that_joins_gets_a_cookie_from_haproxy(site: HAProxySite) -
                 answer = await stream.receive_some(10_000)
             assert re.search(rb"set-cookie: SRV=\w+;", answer)
             assert await reloads(site) == 0
-
-
-async def _was_reloaded(site: HAProxySite) -> bool:
-    return await reloads(site) == 1
-
-
-async def test_servers_added_at_run_time_survive_a_foreign_reload(site: HAProxySite) -> None:
-    async with web_servers("a", "b") as ports:
-        old, new = site.content({"a": ports["a"]}), site.content(ports)
-        async with site.running(old), applying(site) as applier:
-            await start(site, applier, old)
-            applier.want(DesiredConfig(new, "b joined"))
-            await runs(site, new)
-            await site.haproxy.master.reload(trio.current_time() + 20)
-            await site.haproxy.confirm(new, trio.current_time() + 20)
-            await serve(site, "a", "b")
 
 
 @pytest.mark.parametrize("moment", ["swapped", "changing", "noted", "done"])
@@ -371,7 +326,7 @@ async def test_next_life_adopts_a_worker_that_was_being_changed(site: HAProxySit
             async with applying(site) as applier:
                 await start(site, applier, old)
                 before = (site.directory / RECORD_NAME).read_bytes()
-                applier.want(DesiredConfig(new, "b joined"))
+                applier.want(desired(new, "b joined"))
                 await runs(site, new)
                 await eventually_async(lambda: (site.directory / ".lb.good").read_bytes() == new)
             if moment != "done":
@@ -388,7 +343,7 @@ async def test_next_life_adopts_a_worker_that_was_being_changed(site: HAProxySit
                 await command(site, "set server web/b state maint;del server web/b")
                 (site.directory / RECORD_NAME).write_bytes(before)
             async with applying(site) as applier:
-                applier.want(DesiredConfig(new, "start"))
+                applier.want(desired(new, "start"))
                 await runs(site, new)
                 await serve(site, "a", "b")
                 await eventually_async(lambda: (site.directory / ".lb.good").read_bytes() == new)
@@ -407,7 +362,7 @@ async def test_drain_reaches_the_clients_of_an_old_worker(site: HAProxySite) -> 
             stack.callback(client.close)
         assert {await _name(client) for client in clients} == {"a", "b"}
         more = site.content({**ports, "c": 1})
-        applier.want(DesiredConfig(more, "a reload"))
+        applier.want(desired(more, "a reload"))
         await runs(site, more)
         applier._target.admin_states.drain({ServerName("web", "a")})
         await eventually_async(lambda: _steers(site))

@@ -1,19 +1,21 @@
 """The next step towards a desired configuration follows from one observation."""
 
+from itertools import product
+
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from lb.haproxy.api.runtime import WorkerIdentity
 from lb.haproxy.api.server_commands import ServerChange
+from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.files.edit_backup import OnForeignEdit
 from lb.haproxy.sync.change_detector import ChangeKind, ExternalChange
 from lb.haproxy.sync.next_action import (
     MAX_UPDATES,
     NEW_SERVERS_TIMEOUT,
+    Action,
     ApplierSettings,
     ApplierState,
-    Blocker,
     CertificateCheck,
     CheckCertificates,
     Confirm,
@@ -28,11 +30,12 @@ from lb.haproxy.sync.next_action import (
 )
 from lb.haproxy.sync.running_config import Mismatch, MismatchKind
 from lb.haproxy.sync.runtime_update import ServerUpdate
+from lb.haproxy.sync.status import Blocker
 
 OLD, NEW, NOW = b"old", b"new", 100.0
 SETTINGS = ApplierSettings()
 MISMATCH = Mismatch(MismatchKind.DIGEST, "another digest")
-UPDATE = ServerUpdate(WorkerIdentity(1, 1), ServerChange(), NEW, is_done=False, is_trusted=True)
+UPDATE = ServerUpdate(WorkerIdentity(1, 1), ServerChange(), parse_config(NEW), is_done=False, is_trusted=True)
 REJECTED = RejectedConfig(NEW, "a typo", 1, NOW + 10.0)
 USER_EDIT = ExternalChange(ChangeKind.USER_EDIT)
 
@@ -82,40 +85,97 @@ def test_servers_are_updated_while_the_file_must_wait(state, change, blocker):
     assert decide(state, external_change=change).blocker is blocker
 
 
-OBSERVATIONS = st.builds(
+def test_untrusted_worker_gets_one_update_and_a_finished_update_is_not_repeated():
+    untrusted = replace(UPDATE, is_trusted=False)
+    assert decide(file=NEW, update=untrusted) == UpdateServers(untrusted)
+    assert decide(ApplierState(updates=1), file=NEW, update=untrusted) == Reload()
+    assert decide(ApplierState(updates=1), file=NEW, update=UPDATE) == UpdateServers(UPDATE)
+    assert decide(file=NEW, update=replace(UPDATE, is_done=True)) == Reload()
+
+
+def test_rejection_delays_only_the_same_configuration_and_only_until_its_retry():
+    assert decide(ApplierState(rejected=REJECTED)) == Wait(Blocker.REJECTED, 10.0)
+    for rejected in (replace(REJECTED, content=OLD), replace(REJECTED, retry_at=NOW)):
+        assert decide(ApplierState(rejected=rejected)) == WriteFile(needs_reload=True)
+
+
+def test_wait_for_old_workers_begins_at_their_limit_and_ends_at_its_own():
+    limit, longest = SETTINGS.max_old_workers, SETTINGS.max_old_workers_wait
+    assert decide(file=NEW, old_workers=limit - 1) == Reload()
+    for since, waits in ((None, True), (NOW - longest + 1, True), (NOW - longest, False)):
+        action = decide(ApplierState(crowded_since=since), file=NEW, old_workers=limit)
+        assert isinstance(action, Wait) is waits
+
+
+def combinations(kind, **choices):
+    return [kind(**dict(zip(choices, values, strict=True))) for values in product(*choices.values())]
+
+
+OBSERVATIONS = combinations(
     Observation,
-    now=st.just(NOW),
-    file=st.sampled_from([None, OLD, NEW]),
-    external_change=st.none() | st.builds(ExternalChange, st.sampled_from(ChangeKind)),
-    mismatch=st.sampled_from([None, MISMATCH]),
-    update=st.sampled_from([None, UPDATE]),
-    old_workers=st.integers(0, 9),
-    lacks_servers=st.booleans(),
+    now=[NOW],
+    file=[None, OLD, NEW],
+    external_change=[None, *map(ExternalChange, ChangeKind)],
+    mismatch=[None, MISMATCH],
+    update=[None, UPDATE],
+    new_certificates=[None, "new"],
+    old_workers=[0, SETTINGS.max_old_workers],
 )
-STATES = st.builds(
+STATES = combinations(
     ApplierState,
-    rejected=st.sampled_from([None, REJECTED]),
-    needs_rollback=st.booleans(),
-    reloaded_at=st.floats(0, NOW),
-    crowded_since=st.none() | st.floats(0, NOW),
-    updates=st.integers(0, MAX_UPDATES),
+    rejected=[None, REJECTED],
+    certificate_check=[None, CertificateCheck("new", "", NOW), CertificateCheck("new", "wrong key", NOW)],
+    needs_rollback=[False, True],
+    reloaded_at=[0.0, NOW],
+    updates=[0, MAX_UPDATES],
 )
 
 
-@given(OBSERVATIONS, STATES, st.sampled_from(OnForeignEdit))
-def test_no_action_loses_an_edit_or_reloads_the_wrong_file(observed, state, on_foreign_edit):
-    action = next_action(NEW, observed, state, ApplierSettings(on_foreign_edit=on_foreign_edit))
-    change = observed.external_change
-    assert isinstance(action, Rollback) is state.needs_rollback
-    if isinstance(action, WriteFile | Reload):
-        assert state.rejected is None
-        assert change is None or on_foreign_edit is OnForeignEdit.RESTORE
-        assert change is None or change.kind not in (ChangeKind.USER_EDIT, ChangeKind.UNREADABLE)
-    if isinstance(action, Reload | Confirm):
-        assert observed.file == NEW
-        assert isinstance(action, Confirm) is (observed.mismatch is None)
-    if isinstance(action, Wait):
-        assert action.seconds > 0
+@pytest.mark.parametrize("on_foreign_edit", OnForeignEdit)
+def test_each_action_is_chosen_exactly_when_it_is_safe_and_needed(on_foreign_edit):
+    settings, chosen = ApplierSettings(on_foreign_edit=on_foreign_edit), set()
+    for observed, state in product(OBSERVATIONS, STATES):
+        action = next_action(NEW, observed, state, settings)
+        chosen.add(type(action))
+        assert type(action) is expected_action(observed, state, on_foreign_edit), (observed, state)
+        assert not isinstance(action, Wait) or action.seconds > 0
+    assert chosen == set(Action.__args__)
+
+
+def expected_action(observed, state, on_foreign_edit):
+    """State the condition of each action on its own, and return the only action whose condition holds."""
+    kind = observed.external_change and observed.external_change.kind
+    is_held = kind not in (None, ChangeKind.USER_EDIT) and on_foreign_edit is OnForeignEdit.HOLD
+    may_act = not state.needs_rollback and not is_held and kind is not ChangeKind.UNREADABLE
+    matches = observed.file == NEW and observed.mismatch is None
+    check = state.certificate_check
+    is_unchecked = observed.new_certificates is not None and check is None
+    is_renewed = observed.new_certificates is not None and check is not None and not check.problem
+    can_update = not matches and observed.update is not None and state.updates == 0
+    may_change = may_act and not can_update and kind is not ChangeKind.USER_EDIT and state.rejected is None
+    may_reload = may_change and observed.file == NEW and state.reloaded_at == 0 and observed.old_workers == 0
+    conditions = {
+        Rollback: state.needs_rollback,
+        Confirm: may_act and matches and not is_unchecked and not is_renewed,
+        CheckCertificates: may_act and matches and is_unchecked,
+        UpdateServers: may_act and can_update,
+        WriteFile: may_change and observed.file != NEW,
+        Reload: may_reload and (not matches or is_renewed),
+    }
+    [action] = [action for action, holds in conditions.items() if holds] or [Wait]
+    return action
+
+
+def test_a_renewal_shortens_the_wait_for_old_workers():
+    renewed = {
+        "file": NEW,
+        "mismatch": None,
+        "new_certificates": "new",
+        "old_workers": SETTINGS.max_old_workers,
+    }
+    state = ApplierState(certificate_check=CertificateCheck("new", "", NOW), crowded_since=NOW - 1.0)
+    assert decide(state, **renewed).blocker is Blocker.OLD_WORKERS
+    assert decide(replace(state, crowded_since=NOW - NEW_SERVERS_TIMEOUT), **renewed) == Reload()
 
 
 def decide_renewal(check, reloaded_at=0.0):

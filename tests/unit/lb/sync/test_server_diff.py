@@ -3,8 +3,10 @@
 import pytest
 
 from lb.haproxy.api.server_commands import NewServer, ServerChange, commands
+from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import ServerAddress, ServerName, configured_servers
-from lb.haproxy.sync.server_diff import explain_reloads, find_change, with_servers_of
+from lb.haproxy.sync import server_diff
+from lb.haproxy.sync.server_diff import explain_reloads
 from tests.unit.lb.render.sample_configs import ORDINARY, rendered
 
 A, B = ServerName("web", "a"), ServerName("web", "b")
@@ -21,6 +23,45 @@ backend web
 
 def file(*servers: str, digest: str = "0" * 64, more: str = "") -> bytes:
     return (BASE.format(digest=digest) + more + "".join(f"    server {line}\n" for line in servers)).encode()
+
+
+def find_change(running: bytes, wanted: bytes, **more) -> ServerChange | None:
+    return server_diff.find_change(parse_config(running), parse_config(wanted), **more)
+
+
+def with_servers_of(wanted: bytes, running: bytes, *version) -> bytes:
+    return server_diff.with_servers_of(parse_config(wanted), parse_config(running), *version).content
+
+
+def test_change_starts_from_the_servers_that_the_worker_has():
+    both = file("a 10.0.0.1:80", "b 10.0.0.2:80")
+    change = find_change(both, both, present={A: ServerAddress(A, "10.0.0.9", 80)})
+    assert [new.address.name for new in change.added] == [B]
+    assert change.moved == (ServerAddress(A, "10.0.0.1", 80),)
+
+
+def test_address_that_haproxy_resolved_is_not_a_change():
+    named = file("a db.internal:80")
+    assert find_change(named, named, present={A: ServerAddress(A, "10.0.0.9", 80)}) == ServerChange()
+
+
+def test_server_that_an_untrusted_worker_already_has_is_not_added_again():
+    old, new, present = file(), file("b 10.0.0.2:80"), {B: ServerAddress(B, "10.0.0.2", 80)}
+    assert find_change(old, new, present=present, is_certain=False) == ServerChange()
+    assert find_change(old, new, present=present).added
+
+
+def test_server_without_a_weight_gets_the_default_of_its_backend():
+    more = "    default-server weight 9\n"
+    change = find_change(file("a 10.0.0.1:80 weight 5", more=more), file("a 10.0.0.1:80", more=more))
+    assert change == ServerChange(weighted=((A, 9),))
+
+
+def test_backend_that_the_worker_may_lack_needs_a_reload_and_gets_no_advice():
+    more = ".if defined(X)\nbackend maybe\n.endif\n"
+    new = file("b 10.0.0.2:80 redir http://x", more=more)
+    assert find_change(file(more=more), file("b 10.0.0.2:80", more=more)) is None
+    assert not list(explain_reloads(new, (3, 0)))
 
 
 def test_new_server_gets_the_options_that_it_would_have_in_the_file():
@@ -68,6 +109,7 @@ def test_any_other_change_needs_a_reload(wanted: bytes):
 def test_static_balance_algorithm_needs_a_reload(line: str, is_possible: bool):
     more = f"    {line}\n"
     old = file("a 10.0.0.1:80 weight 5", more=more)
+    assert bool(list(explain_reloads(old, (3, 0)))) is not is_possible
     for new in (["a 10.0.0.1:80 weight 5", "b 10.0.0.2:80"], ["a 10.0.0.1:80 weight 7"]):
         assert (find_change(old, file(*new, more=more)) is not None) is is_possible
 
