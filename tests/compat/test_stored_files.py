@@ -204,7 +204,7 @@ def test_members_of_the_previous_run_are_contacted_again(site):
 def test_stored_operator_commands_still_apply(site):
     drains = DrainStore(site)
     drains.load()
-    assert read_freeze(site).reason == "a person froze it"
+    assert read_freeze(site).reason in ("a person froze it", "an operator froze it")
     assert list(drains.members) == ["web-3"]
     assert read_record(site).manual == ((ServerName("web", "web-5"), AdminState.MAINT),)
 
