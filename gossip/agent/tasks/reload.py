@@ -7,7 +7,7 @@ Files are read in a thread, so that a hung disk neither stops gossip nor delays 
 import logging
 import os
 from base64 import b64encode
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -16,8 +16,8 @@ import trio
 from gossip.agent.config.cross_checks import ENVIRONMENT_PREFIX
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.systemd_unit import key_file_version, refresh_variables
-from gossip.drain.holds import holds_in
 from gossip.drain.protocol import out_name
+from gossip.drain.releases import deploy_tags
 from gossip.errors import ConfigError, LocalProtocolError
 from gossip.settings.setting import live_settings
 
@@ -63,8 +63,8 @@ class Reloader:
             changed = changed_keys(agent.config, reloaded)
             agent.use_handlers(reloaded.event_handlers)
             present = agent.driver.node.tags
-            tags = {out_name(n) if out_name(n) in present else n: tag for n, tag in reloaded.tags.items()}
-            tags |= {hold.tag: hold.value for hold in holds_in(present)}
+            tags = {_current_name(name, present): value for name, value in reloaded.tags.items()}
+            tags |= deploy_tags(present)
             own = agent.own_tags
             if tags != own:  # the tags may also have been changed over RPC
                 found = {name: tag for name, tag in present.items() if name not in own}
@@ -96,6 +96,11 @@ class Reloader:
         """Return whether `key` is the primary key, as it is after ``gossip keys`` updates the file."""
         ring = self._agent.driver.envelope.keyring
         return ring is not None and key == b64encode(ring.keys[0]).decode()
+
+
+def _current_name(tag: str, present: Container[str]) -> str:
+    """Return the name under which to advertise `tag`, so that a drained service stays drained."""
+    return out_name(tag) if out_name(tag) in present else tag
 
 
 def changed_keys(before: AgentConfig, after: AgentConfig) -> list[str]:
