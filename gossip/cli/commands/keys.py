@@ -8,7 +8,7 @@ from gossip.cli.output import columns
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.errors import CommandFailedError
 from gossip.escape import one_line
-from gossip.ipc.client import KeyChangeError
+from gossip.ipc.client import Client, KeyChangeError
 from gossip.ipc.protocol import Command
 from gossip.ipc.query_bodies import KeyReport
 
@@ -17,6 +17,13 @@ PROGRESS_TEXTS = {
     Command.USE_KEY: ("Changing primary key", "changed primary key"),
     Command.REMOVE_KEY: ("Removing key", "removed key"),
 }
+MISSED_CHANGE = {
+    Command.INSTALL_KEY: "They do not get this key. Install it again when they are back, before you use it.",
+    Command.USE_KEY: "If they lack this key, they cannot rejoin until you put it into their key files.",
+    Command.REMOVE_KEY: "If they encrypt with this key, they cannot rejoin until you put the new key into "
+    "their key files.",
+}
+"""What each change means for a failed member, and what the operator should do."""
 
 
 @documented(
@@ -45,7 +52,8 @@ def keys(
 ) -> None:
     """List or change the encryption keys of all members.
 
-    To rotate a key, install the new key, use it, and then remove the old key.
+    To rotate a key, install the new key, use it, and then remove the old key. A failed member misses
+    the change, so the command names such members first.
     """
     given = {Command.INSTALL_KEY: install, Command.USE_KEY: use, Command.REMOVE_KEY: remove}
     changes = [(command, key) for command, key in given.items() if key is not None]
@@ -62,6 +70,7 @@ def keys(
 
 def _list_keys(rpc_addr: str, rpc_auth: str) -> None:
     with connected(rpc_addr, rpc_auth, doing="listing keys") as client:
+        _warn_about_failed_members(client, "Their keys are not listed.")
         click.echo("==> Asking all members for installed keys...")
         try:
             report, failure = client.change_key(Command.LIST_KEYS), ""
@@ -79,6 +88,7 @@ def _list_keys(rpc_addr: str, rpc_auth: str) -> None:
 def _change_key(command: Command, key: str, rpc_addr: str, rpc_auth: str) -> None:
     doing, done = PROGRESS_TEXTS[command]
     with connected(rpc_addr, rpc_auth, doing=doing[:1].lower() + doing[1:]) as client:
+        _warn_about_failed_members(client, MISSED_CHANGE[command])
         click.echo(f"==> {doing} on all members...")
         try:
             report = client.change_key(command, key)
@@ -89,6 +99,14 @@ def _change_key(command: Command, key: str, rpc_addr: str, rpc_auth: str) -> Non
             ) from None
     _show_messages(report)
     click.echo(f"==> Successfully {done}!")
+
+
+def _warn_about_failed_members(client: Client, consequence: str) -> None:
+    """Name the failed members. As in Serf, a key query neither reaches them nor counts them."""
+    failed = sorted(member.name for member in client.members() if member.status == "failed")
+    if failed:
+        click.echo(f"Warning: these members have failed: {one_line(', '.join(failed))}", err=True)
+        click.echo(consequence, err=True)
 
 
 def _show_messages(report: KeyReport) -> None:
