@@ -1,9 +1,9 @@
 """Run an agent inside your own Trio program, and print membership changes.
 
-    python examples/agent_in_your_program.py 127.0.0.21 [SEED …]
+    python examples/agent_in_your_program.py 127.0.0.1:7947 127.0.0.1:7946
 
-Run it in two terminals. Give the second instance a different address, and the first instance's address as a
-seed. Press Ctrl-C to leave the cluster.
+The first argument is this agent's address. The others are seeds, such as the host's own agent on port 7946.
+Press Ctrl-C to leave the cluster.
 """
 
 import signal
@@ -27,15 +27,14 @@ async def print_changes(agent: gossip.Agent) -> None:
                     print(f"event {message.name}: {message.payload!r}", flush=True)
 
 
-async def main(*args: str) -> None:
+async def main(address: str = "127.0.0.1:7947", *seeds: str) -> None:
     """Take part in the cluster until the program is interrupted."""
-    address, *seeds = args or ("127.0.0.21",)
     config = gossip.AgentConfig(
         node_name=f"app-{address}",
         bind=address,
-        rpc_addr="",  # no RPC port, because the gossip command is not used with this agent
+        rpc_addr="",  # no RPC server: the host's own agent uses that port
         tags={"role": "app"},
-        retry_join=tuple(seeds),
+        retry_join=seeds,
     )
     async with gossip.open_agent(config) as agent, trio.open_nursery() as nursery:
         nursery.start_soon(print_changes, agent)
@@ -46,6 +45,6 @@ async def main(*args: str) -> None:
 
 if __name__ == "__main__":
     try:
-        trio.run(main, *sys.argv[1:])
+        trio.run(lambda: main(*sys.argv[1:]))
     except gossip.GossipError as error:
         sys.exit(str(error))

@@ -1,6 +1,6 @@
 """Keep nginx's `upstream web` in sync with the members that have the tags role=backend and port=PORT.
 
-    python examples/nginx_upstreams.py /etc/nginx/upstreams.conf 10.0.0.5 [SEED …]
+    python examples/nginx_upstreams.py /etc/nginx/upstreams.conf 10.0.0.5:7947 [SEED:7946 …]
 
 Start this script before nginx. In the `http` block, `include` the file and use `proxy_pass http://web;`.
 """
@@ -28,7 +28,7 @@ class Nginx:
         """Replace the file atomically and reload nginx. Requests in flight finish normally."""
         self.plan, text = plan, ""
         for backend in plan.backends:
-            servers = [f"server {s.address}{' down' * (s in self.drained)};" for s in backend.servers]
+            servers = [f"server {s.address}{' down' if s in self.drained else ''};" for s in backend.servers]
             text += f"upstream {backend.name} {{ {' '.join(servers) or 'server 127.0.0.1:9 down;'} }}\n"
         new = self.file.with_suffix(".new")
         new.write_text(text)

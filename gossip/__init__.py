@@ -2,8 +2,9 @@
 
 The names exported here are the public API. All other modules may change between releases.
 
-`open_agent` runs an agent inside a Trio program. `SerfNode` is the protocol without sockets or clocks, for
-programs that have their own event loop. `docs/reference/python.md` has examples of both.
+`AgentClient` talks to an agent that runs next to the program. `open_agent` runs an agent inside a Trio
+program, and `open_asyncio_agent` inside an asyncio program. `SerfNode` is the protocol without sockets or
+clocks. `docs/reference/python.md` has examples.
 """
 
 from typing import TYPE_CHECKING
@@ -12,25 +13,41 @@ from gossip._lazy import forward, listing
 
 if TYPE_CHECKING:
     from gossip.agent.agent import Agent
+    from gossip.agent.asyncio_agent import AsyncioAgent, open_asyncio_agent
     from gossip.agent.config.settings import AgentConfig
     from gossip.agent.config.sources import load_config
     from gossip.agent.service import open_agent
-    from gossip.errors import ConfigError, GossipError, StartError
+    from gossip.errors import ConfigError, GossipError, JoinError, StartError
+    from gossip.ipc.agent_client import AgentClient
+    from gossip.ipc.client import AgentUnreachableError, CommandRefusedError
     from gossip.serf.config import SerfConfig
-    from gossip.serf.effects import MemberFailed, MemberJoined, MemberLeft, MemberUpdated, UserEventReceived
+    from gossip.serf.effects import (
+        MemberFailed,
+        MemberJoined,
+        MemberLeft,
+        MemberReaped,
+        MemberUpdated,
+        UserEventReceived,
+    )
     from gossip.serf.members import MemberStatus, SerfMember
     from gossip.serf.node import LocalMember, SerfNode
     from gossip.version import __version__
 
 __all__ = [
     "Agent",
+    "AgentClient",
     "AgentConfig",
+    "AgentUnreachableError",
+    "AsyncioAgent",
+    "CommandRefusedError",
     "ConfigError",
     "GossipError",
+    "JoinError",
     "LocalMember",
     "MemberFailed",
     "MemberJoined",
     "MemberLeft",
+    "MemberReaped",
     "MemberStatus",
     "MemberUpdated",
     "SerfConfig",
@@ -41,6 +58,7 @@ __all__ = [
     "__version__",
     "load_config",
     "open_agent",
+    "open_asyncio_agent",
 ]
 
 __dir__ = listing(globals(), __all__)
@@ -48,17 +66,20 @@ __getattr__ = forward(
     __name__,
     {
         "Agent": "gossip.agent.agent",
+        "AgentClient": "gossip.ipc.agent_client",
         "AgentConfig": "gossip.agent.config.settings",
         "load_config": "gossip.agent.config.sources",
         "open_agent": "gossip.agent.service",
         "__version__": "gossip.version",
     }
-    | dict.fromkeys(("ConfigError", "GossipError", "StartError"), "gossip.errors")
+    | dict.fromkeys(("AsyncioAgent", "open_asyncio_agent"), "gossip.agent.asyncio_agent")
+    | dict.fromkeys(("AgentUnreachableError", "CommandRefusedError"), "gossip.ipc.client")
+    | dict.fromkeys(("ConfigError", "GossipError", "JoinError", "StartError"), "gossip.errors")
     | dict.fromkeys(("LocalMember", "SerfNode"), "gossip.serf.node")
     | dict.fromkeys(("MemberStatus", "SerfMember"), "gossip.serf.members")
     | {"SerfConfig": "gossip.serf.config"}
     | dict.fromkeys(
-        ("MemberFailed", "MemberJoined", "MemberLeft", "MemberUpdated", "UserEventReceived"),
+        ("MemberFailed", "MemberJoined", "MemberLeft", "MemberReaped", "MemberUpdated", "UserEventReceived"),
         "gossip.serf.effects",
     ),
 )

@@ -41,6 +41,10 @@ class StartError(GossipError):
     """The agent cannot start, for a reason other than its configuration. The message is a single line."""
 
 
+class JoinError(GossipError):
+    """None of the seeds that a program tried to join has responded. The message gives each seed's error."""
+
+
 class CommandFailedError(GossipError):
     """A command that the user ran has failed. The message is a single line, and the exit code is 1."""
 

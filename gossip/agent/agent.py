@@ -1,12 +1,13 @@
 """`Agent`: the interface to a running agent for code in the same process.
 
-The first group of methods is for programs that embed an agent. The second group is for the agent's own
-components, such as the IPC server and the background tasks. `gossip.agent.service` creates and runs it.
+The first group of methods, `DOCUMENTED`, is for programs that embed an agent. The second group is for the
+agent's own components, such as the IPC server and the background tasks. `gossip.agent.service` creates and
+runs an `Agent`.
 """
 
 import logging
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
@@ -16,6 +17,7 @@ import trio
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.systemd_unit import saved_keyring_path
 from gossip.agent.diagnosis.member_history import MemberHistory
+from gossip.agent.events import Events, Flag
 from gossip.agent.holds import HoldKeeper
 from gossip.agent.keys import Keys
 from gossip.agent.leave_drain import BUDGET, LeaveDrain
@@ -28,20 +30,35 @@ from gossip.agent.supervise import keep_running
 from gossip.drain.direct import notify_balancers
 from gossip.drain.holds import holds_in, with_holds
 from gossip.drain.protocol import in_name, out_name
-from gossip.errors import ConfigError, StartError
+from gossip.errors import ConfigError, JoinError, LocalProtocolError, StartError
+from gossip.public_values import (
+    QUERY_TIMEOUT,
+    MemberSnapshot,
+    check_message,
+    count_recipients,
+    query_request,
+    text_tags,
+)
+from gossip.serf.effects import MemberJoined
 from gossip.serf.members import SerfMember
 from gossip.settings.duration import Seconds
+from gossip.settings.merge import merge
+from gossip.settings.source import Source
 
 if TYPE_CHECKING:
     from gossip.agent.diagnosis.consistency import ConsistencyCheck
     from gossip.agent.diagnosis.doctor import Doctor
     from gossip.agent.event_handlers.scripts import EventScripts
-    from gossip.agent.events import Events
     from gossip.agent.flight_recorder import FlightRecorder
     from gossip.agent.http.exposition import Family
     from gossip.agent.http.message import Routes
 
 EXIT_LEFT, EXIT_FAILED, EXIT_USAGE = 0, 1, 2
+DOCUMENTED = (
+    *("name", "members", "events", "set_tags", "send_event", "query"),
+    *("check_member", "join", "wait_joined", "leave", "stop"),
+)
+"""The attributes of `Agent` that docs/reference/python.md promises."""
 
 log = logging.getLogger("gossip.agent")
 
@@ -109,10 +126,17 @@ class Agent:
         self._stops_when_left = False
         self._left = trio.Event()
         self._stopping = trio.Event()
+        self.stop_reason = "see the last error that it logged to the logger 'gossip'"
+        self.has_stopped = False
+        self._on_stopped: set[Callable[[], None]] = set()
         self._failure: Exception | None = None
         self.bugs = BugReporter()
         self.found_tags: Mapping[str, str] = {}  # tags of containers, advertised in addition to `own_tags`
         self.find_tags: FindTags = lambda own, drained: {}
+
+    def __dir__(self) -> Sequence[str]:
+        """List only the documented attributes, so that completion does not offer the agent's components."""
+        return DOCUMENTED
 
     # --- For programs that embed an agent ---
 
@@ -122,29 +146,29 @@ class Agent:
         return self.driver.node.name
 
     def members(self) -> list[SerfMember]:
-        """Return all known members, starting with this agent. Failed and left members are included."""
-        return self.driver.node.members()
+        """Return snapshots of all known members, starting with this agent, including failed and left ones."""
+        return [MemberSnapshot.of(member) for member in self.driver.node.members()]
 
-    @contextmanager
-    def events(self) -> "Iterator[Events]":
+    def events(self) -> AbstractContextManager[Events]:
         """Subscribe to cluster events. The result yields the current members first, and then every change."""
-        from gossip.agent.events import Events  # only embedded agents need it
+        return self.subscribe(trio.Event, trio.lowlevel.checkpoint)
 
-        with Events(self.driver).opened() as events:
-            yield events
-
-    def set_tags(self, tags: Mapping[str, str]) -> int:
+    def set_tags(self, tags: Mapping[str, str | int]) -> int:
         """Replace this agent's tags, and return the token of the broadcast that announces the change.
 
         The tags of containers are still advertised. A container service that is drained in `tags` stays
         drained, and lists the containers that it has now, if any. A service under a hold is drained too.
 
         Raises:
-            LocalProtocolError: the tags are too long, or the agent is leaving.
+            ConfigError: a tag is neither a string nor a whole number.
+            LocalProtocolError: the tags are too long, or the agent is leaving or has stopped.
         """
-        holds = holds_in(tags)
-        own = self.without_found(tags := with_holds(tags, holds))
-        drained = self._found_out(tags)
+        self.check_running()
+        texts = text_tags(tags)
+        holds = holds_in(texts)
+        held = with_holds(texts, holds)
+        own = self.without_found(held)
+        drained = self._found_out(held)
         found = self.find_tags(own, drained)
         container_tags = {out_name(tag) if tag in drained else tag: value for tag, value in found.items()}
         announced = with_holds({**own, **container_tags}, holds)
@@ -160,9 +184,35 @@ class Agent:
         may see only the latest.
 
         Raises:
-            LocalProtocolError: the event is too long.
+            LocalProtocolError: the event is too long, or the agent has stopped.
         """
-        self.driver.apply(lambda node, now: node.user_event(name, payload, coalesce=coalesce, now=now))
+        check_message(name, payload)
+        self.check_running()
+        self.driver.apply(lambda node, now: node.user_event(name, bytes(payload), coalesce=coalesce, now=now))
+
+    async def query(
+        self,
+        name: str,
+        payload: bytes = b"",
+        *,
+        nodes: Iterable[str] = (),
+        tags: Mapping[str, str] = {},
+        timeout: float = QUERY_TIMEOUT,  # noqa: ASYNC109 - it is sent to the members
+    ) -> dict[str, bytes]:
+        """Send a query, and return the responses by member name.
+
+        `nodes` selects members by name, and `tags` selects them by regular expressions for their tags. The
+        query ends when every selected member has responded, or after `timeout` seconds.
+
+        Raises:
+            ConfigError: `timeout` or a regular expression is invalid.
+            LocalProtocolError: the query is too long, too many queries are running, or the agent has stopped.
+        """
+        request = query_request(name, payload, nodes, tags, timeout)
+        with self._while_running():
+            recipients = count_recipients(request, self.driver.node.members())
+            responses = await self.queries.collect(request, recipients) if recipients else []
+        return {response.origin: response.payload for response in responses}
 
     def check_member(self, name: str) -> bool:
         """Probe a member now instead of waiting for its turn.
@@ -173,15 +223,47 @@ class Agent:
         Returns whether the member is being probed. Unknown, failed and left members are not probed, and the
         number of these extra probes is limited.
         """
+        if self.has_stopped:
+            return False
         return self.driver.apply(lambda node, now: node.check_member(name, now))
 
-    async def leave(self) -> None:
-        """Leave gracefully and wait until the leave is complete.
+    async def join(self, seeds: str | Iterable[str]) -> int:
+        """Try once to join a cluster through `seeds`, and return how many of them responded.
 
-        The caller must stop the agent afterwards.
+        Raises:
+            ConfigError: a seed is malformed, or there is no seed.
+            JoinError: no seed responded.
+            LocalProtocolError: the agent is leaving or has stopped.
         """
+        texts = [seeds] if isinstance(seeds, str) else list(seeds)
+        given = Source({"start_join": texts}, where=lambda _: "seeds")
+        checked = merge(AgentConfig, [given]).config.start_join
+        if not checked:
+            raise ConfigError("seeds: expected at least one address, got none")
+        with self._while_running():
+            if self.is_leaving:
+                raise LocalProtocolError(f"cannot join: agent {self.name} is leaving or has left")
+            result = await self.driver.join(checked, replay=self.config.replay_on_join)
+        if not result.contacted:
+            raise JoinError(f"no seed answered: {'; '.join(result.errors)}")
+        return result.contacted
+
+    async def wait_joined(self) -> None:
+        """Wait until this agent knows another member that is alive, whichever of the two made contact.
+
+        Raises:
+            LocalProtocolError: the agent has stopped.
+        """
+        with self._while_running(), self.events() as events:
+            async for event in events:
+                if isinstance(event, MemberJoined) and event.member.name != self.name:
+                    return
+
+    async def leave(self) -> None:
+        """Leave gracefully, and wait until the leave is complete or the agent has stopped."""
         self._leave_requested.set()
-        await self._left.wait()
+        with suppress(LocalProtocolError), self._while_running():
+            await self._left.wait()
 
     def stop(self, exit_code: int = EXIT_LEFT) -> None:
         """Shut down immediately, whether or not the agent has left the cluster."""
@@ -189,6 +271,51 @@ class Agent:
         self._stopping.set()
 
     # --- For the agent's own components ---
+
+    @contextmanager
+    def subscribe(
+        self, new_flag: Callable[[], Flag], checkpoint: Callable[[], Awaitable[None]]
+    ) -> Iterator[Events]:
+        """Collect events until the block ends or the agent stops. See `Events` for the arguments."""
+        self.check_running()
+        events = Events(self.members(), new_flag, checkpoint)
+        self.driver.observers.append(events.observe)
+        self._on_stopped.add(events.close)
+        try:
+            yield events
+        finally:
+            self._on_stopped.discard(events.close)
+            self.driver.observers.remove(events.observe)
+            events.close()
+
+    def check_running(self) -> None:
+        """Raise `StartError` if the agent had to stop, and `LocalProtocolError` if it was told to stop."""
+        self.check_not_failed()
+        if self.has_stopped:
+            raise LocalProtocolError(f"agent {self.name} has stopped: open a new agent")
+
+    def check_not_failed(self) -> None:
+        """Raise `StartError` if the agent had to stop."""
+        if self.has_stopped and self.exit_code != EXIT_LEFT:
+            raise StartError(f"agent {self.name} stopped: {self.stop_reason}")
+
+    def mark_stopped(self) -> None:
+        """Note that the agent's tasks have ended, and wake the callers that would otherwise wait forever."""
+        self.has_stopped = True
+        for wake in self._on_stopped:
+            wake()
+
+    @contextmanager
+    def _while_running(self) -> Iterator[None]:
+        """Interrupt the block with the error of `check_running` if the agent stops."""
+        self.check_running()
+        with trio.CancelScope() as scope:
+            self._on_stopped.add(scope.cancel)
+            try:
+                yield
+            finally:
+                self._on_stopped.discard(scope.cancel)
+        self.check_running()
 
     @property
     def own_tags(self) -> dict[str, str]:
@@ -214,7 +341,7 @@ class Agent:
         Raises:
             ConfigError: a specification is invalid. The previous handlers stay in effect.
         """
-        self._use_handlers(specifications, known=self.members())
+        self._use_handlers(specifications, known=self.driver.node.members())
 
     def _use_handlers(self, specifications: Sequence[str], known: Sequence[SerfMember]) -> None:
         if self.event_scripts is not None:
@@ -264,8 +391,9 @@ class Agent:
         """Whether a leave was requested."""
         return self._leave_requested.is_set()
 
-    def abort(self) -> None:
-        """Shut down immediately with `EXIT_FAILED`."""
+    def abort(self, reason: str = "") -> None:
+        """Shut down immediately with `EXIT_FAILED`. An embedding program receives `reason` in its error."""
+        self.stop_reason = reason or self.stop_reason
         self.stop(EXIT_FAILED)
 
     async def wait_stopped(self) -> None:

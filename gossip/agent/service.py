@@ -1,7 +1,7 @@
 """Entry points that run an agent from startup to shutdown.
 
 `main` is the ``gossip agent`` command. `run` is for an agent that owns its process, and `open_agent` is for
-an agent embedded in another Trio program.
+an agent embedded in another Trio program. Both validate the settings before they open anything.
 
 Startup follows Serf's order (docs/protocol 8.3): open the listeners, start the RPC server, and then join. A
 failure before the first nursery opens is reported in one line, with exit code 1 for a `StartError` and exit
@@ -12,8 +12,8 @@ import logging
 import os
 import sys
 import traceback
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -22,7 +22,7 @@ import trio
 from gossip.agent.agent import EXIT_FAILED, EXIT_LEFT, EXIT_USAGE, Agent, BackgroundTask
 from gossip.agent.config.cross_checks import config_warnings
 from gossip.agent.config.settings import AgentConfig
-from gossip.agent.config.sources import load_config
+from gossip.agent.config.sources import load_config, validate_config
 from gossip.agent.diagnosis.announced_addresses import AnnouncedAddresses
 from gossip.agent.ipc.server import IpcServer
 from gossip.agent.log.exceptions import unwrap_group
@@ -120,6 +120,7 @@ async def run(
     Raises:
         ConfigError, StartError: the agent or a background task could not start.
     """
+    config = validate_config(config)
     own_process()
     with LogRing(config.log_level) as ring:
         opened = await open_agent_parts(config, os.environ)
@@ -133,40 +134,58 @@ async def run(
 async def open_agent(config: AgentConfig) -> AsyncIterator[Agent]:
     """Run an agent inside any Trio program for the duration of an ``async with`` block.
 
-    The block starts once the agent has joined, and the agent leaves the cluster when the block ends. If the
-    block raises an exception, the agent stops without leaving.
+    The block starts when the agent is serving. With `start_join`, the agent has joined by then. With
+    `retry_join`, it may still be alone: use `Agent.wait_joined`. The agent leaves the cluster when the block
+    ends. If the block raises an exception or is cancelled, the agent stops without leaving.
 
     The agent does not install signal handlers, change the program's log level or notify a service manager.
 
     Raises:
-        ConfigError, StartError: the agent could not start, could not join, or had to stop before the block
-            ended.
+        ConfigError: a setting is invalid.
+        StartError: the agent could not start, could not join, or had to stop before the block ended.
     """
+    config = validate_config(config)
+    check_ready_fd(config.ready_fd)
     with LogRing(config.log_level, logging.getLogger("gossip")) as ring:
+        for warning in config_warnings({}, config, {}):
+            log.warning(warning)
         opened = await open_agent_parts(config)
         agent = Agent(config, opened.driver, ring, opened.flight_recorder)
-        try:
+        with ungrouped_errors():
             async with trio.open_nursery() as nursery:
                 await nursery.start(_serve_embedded, agent, opened)
                 await agent.ready.wait()
                 yield agent
                 agent.request_leave()
-        except BaseExceptionGroup as group:
-            if (error := unwrap_group(group)) is group:
-                raise
-            raise error from error.__cause__
 
 
 async def _serve_embedded(agent: Agent, opened: AgentResources, task_status: trio.TaskStatus[Agent]) -> None:
     """Run an embedded agent. Raise `StartError` if it fails, so that the host program notices."""
-    if await _serve(agent, opened, (), None, task_status) != EXIT_LEFT:
-        raise StartError(f"agent {agent.name} stopped: see the last error in its log for the reason")
+    await _serve(agent, opened, (), None, task_status)
+    agent.check_not_failed()
+
+
+@contextmanager
+def ungrouped_errors() -> Iterator[None]:
+    """Raise the block's exception without the exception groups that an embedded agent's tasks add.
+
+    If an agent has to stop, the calls that wait for it raise `StartError` too. That counts as one exception.
+    """
+    try:
+        yield
+    except BaseExceptionGroup as group:
+        error = unwrap_group(group)
+        if group.split(StartError)[1] is None:
+            error = unwrap_group(group.exceptions[0])
+        if error is group:
+            raise
+        raise error from error.__cause__
 
 
 async def _serve(
     agent: Agent,
     opened: AgentResources,
-    panels: Sequence[BackgroundTask],
+    tasks: Sequence[BackgroundTask],
     signals: Callable[..., Awaitable[None]] | None,
     task_status: trio.TaskStatus[Agent],
 ) -> int:
@@ -180,11 +199,11 @@ async def _serve(
             if not agent.config.disable_name_resolution:
                 agent.driver.observers.append(NameConflictVote(agent, nursery).observe)
             if agent.config.docker:
-                await _watch_containers(agent, nursery, is_standalone=not panels)
+                await _watch_containers(agent, nursery, is_standalone=not tasks)
             await _start_servers(agent, opened, nursery)
             report_start(agent)
             nursery.start_soon(agent.leave_when_asked)
-            for task in (*_builtin_tasks(agent, opened), *panels):
+            for task in (*_builtin_tasks(agent, opened), *tasks):
                 nursery.start_soon(agent.run_task, task)
             task_status.started(agent)
             nursery.start_soon(join_at_start, agent)
@@ -197,6 +216,7 @@ async def _serve(
             opened.flight_recorder.dump_before_exit()
         raise
     finally:
+        agent.mark_stopped()
         if opened.snapshot is not None:
             opened.snapshot.close()
     return agent.exit_code

@@ -8,7 +8,7 @@ import click
 
 from gossip.errors import CommandFailedError, ConfigError, GossipError
 from gossip.escape import one_line
-from gossip.ipc.address import DEFAULT_ADDRESS
+from gossip.ipc.address import ADDRESS_VARIABLES, AUTH_VARIABLES, DEFAULT_ADDRESS
 from gossip.ipc.client import AgentUnreachableError, Client
 from gossip.ipc.protocol import UNSUPPORTED_COMMAND
 from gossip.settings.lenient import bare
@@ -43,7 +43,7 @@ def agent_options(command: Callable[P, R]) -> Callable[P, R]:
         metavar="ADDRESS",
         default=DEFAULT_ADDRESS,
         show_default=True,
-        envvar=["GOSSIP_RPC_ADDR", "SERF_RPC_ADDR"],
+        envvar=ADDRESS_VARIABLES,
         callback=_normalize,
         show_envvar=True,
         help="Address of the agent: HOST:PORT or unix:PATH.",
@@ -52,7 +52,7 @@ def agent_options(command: Callable[P, R]) -> Callable[P, R]:
         "--rpc-auth",
         metavar="TOKEN",
         default="",
-        envvar=["GOSSIP_RPC_AUTH", "SERF_RPC_AUTH"],
+        envvar=AUTH_VARIABLES,
         callback=_normalize,
         show_envvar=True,
         help="The agent's RPC token, if it requires one.",

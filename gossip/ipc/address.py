@@ -12,6 +12,9 @@ from gossip.host_port import host_port, is_host, parse_port, split_host_port
 
 DEFAULT_PORT = 7373
 DEFAULT_ADDRESS = f"127.0.0.1:{DEFAULT_PORT}"
+ADDRESS_VARIABLES = ("GOSSIP_RPC_ADDR", "SERF_RPC_ADDR")
+AUTH_VARIABLES = ("GOSSIP_RPC_AUTH", "SERF_RPC_AUTH")
+"""The environment variables from which clients take the agent's address and token. The first has priority."""
 UNIX_PREFIX = "unix:"
 MAPPED_PREFIX = bytes(10) + b"\xff\xff"
 

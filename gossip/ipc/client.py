@@ -61,10 +61,9 @@ class Timeouts(NamedTuple):
     connect: float = 10.0
     write: float = 10.0
     answer: float | None = 10.0
-    """The timeout for responses that the agent serves from memory.
-
-    Requests that involve the cluster, such as joins, leaves and tag changes, have no timeout.
-    """
+    """The timeout for responses that the agent serves from memory."""
+    cluster: float | None = None
+    """The timeout for requests that involve the cluster, such as joins, leaves, tag changes and queries."""
 
 
 DEFAULT_TIMEOUTS = Timeouts()
@@ -212,7 +211,7 @@ class Client:
 
     def _query_records(self, seq: int) -> Iterator[QueryRecord]:
         size = 0
-        for pushed in self.records():
+        for pushed in self._records(_deadline(self._timeouts.cluster)):
             if pushed.seq == seq and isinstance(pushed.record, QueryRecord):
                 if pushed.record.type == "done":
                     return
@@ -266,6 +265,9 @@ class Client:
 
     def records(self) -> Iterator[Pushed]:
         """Yield the records of all subscriptions as they arrive, until the agent closes the connection."""
+        return self._records(None)
+
+    def _records(self, deadline: float | None) -> Iterator[Pushed]:
         while True:
             while self._buffered:
                 yield self._buffered.popleft()[1]
@@ -274,7 +276,7 @@ class Client:
                 yield event
             elif event is not None:
                 raise RemoteProtocolError(f"unexpected response to request {event.seq}")
-            elif not self._receive(None):
+            elif not self._receive(deadline):
                 return
 
     def _request_body(
@@ -294,8 +296,7 @@ class Client:
     ) -> IpcResponse:
         seq, request = self._conversation.send(command, body)
         self._write(request)
-        limit = None if slow else self._timeouts.answer
-        response = self._wait_for(seq, None if limit is None else time.monotonic() + limit)
+        response = self._wait_for(seq, _deadline(self._timeouts.cluster if slow else self._timeouts.answer))
         if response.error and raise_on_error:
             raise CommandRefusedError(response.error)
         return response
@@ -339,6 +340,10 @@ class Client:
         if isinstance(error, TimeoutError):
             return AgentUnreachableError(f"agent at {self._address} does not answer")
         return AgentUnreachableError(f"lost the agent at {self._address}: {_reason(error)}")
+
+
+def _deadline(timeout: float | None) -> float | None:
+    return None if timeout is None else time.monotonic() + timeout
 
 
 def _connect(address: AgentAddress, timeout: float) -> socket.socket:

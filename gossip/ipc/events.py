@@ -1,6 +1,6 @@
 """Serf's event types and event filters, as used by IPC streams and event handlers.
 
-Only the agent imports this module, because the client does not need its dependencies. See docs/protocol 6.4
+The commands do not import this module, because its dependencies would slow their start. See docs/protocol 6.4
 and 7.
 """
 

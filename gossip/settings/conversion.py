@@ -170,7 +170,7 @@ def _check_characters(value: object, *, allows_nul: bool) -> None:
             raise ValueError(
                 f"{escape} is half of a surrogate pair: write both halves, or the character itself"
             ) from None
-    elif isinstance(value, dict | list):
+    elif isinstance(value, dict | list | tuple):
         for entry in (*value, *value.values()) if isinstance(value, dict) else value:
             _check_characters(entry, allows_nul=allows_nul)
 

@@ -40,6 +40,8 @@ def _to_builtins(value: object) -> object:
         return {
             name: _to_builtins(field) for name, field in fields.items() if field != getattr(defaults, name)
         }
+    if isinstance(value, str):
+        return str(value)  # msgspec does not accept a subclass
     return to_builtins(value, enc_hook=_encode_seconds)
 
 

@@ -1,4 +1,4 @@
-"""Read raw values from the sources of settings: TOML files, environment variables and flags.
+"""Read raw values from the sources of settings: TOML files, variables, flags and keyword arguments.
 
 A source finds values, assigns them to settings and records their origin. `gossip.settings.conversion` parses
 and validates the values.
@@ -6,6 +6,7 @@ and validates the values.
 
 import re
 from collections.abc import Callable, Iterable, Mapping
+from os import PathLike, fspath
 from pathlib import Path
 from typing import NamedTuple
 
@@ -41,10 +42,49 @@ class Source(NamedTuple):
 
 
 def flag_source(kind: type[Struct], given: Mapping[str, object]) -> Source:
-    """Return the source for flags: `given` has values by setting, None or an empty tuple if not given."""
+    """Return the source for flags: `given` has values by setting, None or an empty tuple if not given.
+
+    Raises:
+        ConfigError: `given` has an unknown setting.
+    """
     declared = settings_of(kind)
-    values = {name: value for name, value in given.items() if value is not None and value != ()}
-    return Source(values, lambda name: declared[name].setting.flag or name, is_text=True)
+    return Source(_python_values(kind, given), lambda name: declared[name].setting.flag or name, is_text=True)
+
+
+def keyword_sources(kind: type[Struct], given: Mapping[str, object]) -> list[Source]:
+    """Return the sources for a program's keyword arguments.
+
+    A value that has its setting's type is taken as in a file. Text for a setting of another type, such as a
+    string for a list or ``KEY=VALUE`` strings for a table, is parsed as on the command line.
+    """
+    typed: dict[str, object] = {}
+    texts: dict[str, object] = {}
+    for name, value in _python_values(kind, given).items():
+        item = settings_of(kind)[name]
+        if item.kind is not str and isinstance(value, str):
+            texts[name] = value
+        elif item.is_map and isinstance(value, list | tuple):
+            texts[name] = list(value)
+        else:
+            typed[name] = value
+    return [Source(typed, str), Source(texts, str, is_text=True)]
+
+
+def _python_values(kind: type[Struct], given: Mapping[str, object]) -> dict[str, object]:
+    """Return the values in `given` that are set, with paths as strings and mappings as tables."""
+    declared = settings_of(kind)
+    values = {}
+    for name, value in given.items():
+        if value is None or value == ():
+            continue
+        if name not in declared:
+            raise ConfigError(unknown_key(str(name), declared))
+        values[name] = value
+        if isinstance(value, PathLike):
+            values[name] = fspath(value)
+        elif isinstance(value, Mapping):
+            values[name] = _coerce(declared[name], dict(value))
+    return values
 
 
 def environment_source(

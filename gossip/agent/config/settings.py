@@ -49,7 +49,7 @@ LOG_LEVELS = ("TRACE", "DEBUG", "INFO", "WARN", "ERR")
 
 
 class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """An agent's settings. Times are in seconds."""
+    """An agent's settings. Times are in seconds. The values are validated when the agent starts."""
 
     node_name: Annotated[
         str,

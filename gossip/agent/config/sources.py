@@ -1,7 +1,8 @@
 """Loads an agent's settings from defaults, files, the environment and flags, in increasing priority.
 
-Each source is validated on its own, and the merged result is validated once at the end. The rest of the agent
-can then trust the configuration.
+Each source is validated on its own. `_resolve` then reads the files that the merged settings name, and checks
+the settings as a whole. An `AgentConfig` that a program has built goes through the same steps in
+`validate_config`, so the rest of the agent can trust its configuration.
 """
 
 import os
@@ -24,7 +25,7 @@ from gossip.settings.config_files import read_config_files
 from gossip.settings.lenient import bare
 from gossip.settings.locations import CONFIG_FILE, default_file, named_file
 from gossip.settings.merge import Merged, merge
-from gossip.settings.source import Source, environment_source, flag_source
+from gossip.settings.source import Source, environment_source, flag_source, keyword_sources
 from gossip.weights import CONFIGURED_PREFIX
 from gossip.wire.keyring import decode_key
 
@@ -35,6 +36,16 @@ NO_KEY = "none"
 
 An empty file is an error, because it may mean that a key was lost.
 """
+
+
+class _LoadedPath(str):
+    """The value of `encrypt_file` or `tags_file` once the file's content is in `encrypt_key` or `tags`.
+
+    A user must not give both a file and its setting. This type tells a loaded configuration from that
+    mistake.
+    """
+
+    __slots__ = ()
 
 
 def load_config(
@@ -65,13 +76,38 @@ def explained_config(
     See `agent_sources` for `embedded`.
     """
     environ = os.environ if environ is None else environ
-    merged = merge(AgentConfig, agent_sources(overrides, config_files, environ, embedded))
-    config, origins = merged
-    if "node_name" not in origins:
+    config, origins = merge(AgentConfig, agent_sources(overrides, config_files, environ, embedded))
+    return Merged(_resolve(config, environ), origins)
+
+
+def validate_config(config: AgentConfig) -> AgentConfig:
+    """Return `config` as `load_config` would have returned the same settings, without other sources.
+
+    A result of `load_config` is returned unchanged, and its key file and tags file are not read again.
+
+    Raises:
+        ConfigError: as for `load_config`.
+    """
+    if not isinstance(config, AgentConfig):
+        raise ConfigError(f"expected an AgentConfig, got {type(config).__name__}")
+    given = msgspec.structs.asdict(config)
+    loaded: dict[str, object] = {
+        name: value for name, value in given.items() if isinstance(value, _LoadedPath)
+    }
+    if "tags_file" in loaded:
+        loaded["tags"] = config.tags  # saved tags may have quotes and spaces that a source would remove
+    unchecked = {name: value for name, value in given.items() if name not in loaded}
+    checked = merge(AgentConfig, keyword_sources(AgentConfig, unchecked)).config
+    return _resolve(msgspec.structs.replace(checked, **loaded), {})
+
+
+def _resolve(config: AgentConfig, environ: Mapping[str, str]) -> AgentConfig:
+    """Fill in the settings that follow from other settings or from files, and check the result."""
+    if not config.node_name:
         config = msgspec.structs.replace(config, node_name=os.uname().nodename)
     if config.role:  # as in Serf, it overrides a role tag from any source
         config = msgspec.structs.replace(config, tags=config.tags | {"role": config.role}, role="")
-    if config.tags_file:
+    if config.tags_file and not isinstance(config.tags_file, _LoadedPath):
         config = _with_tags_from_file(config)
     if config.services:
         config = msgspec.structs.replace(
@@ -79,10 +115,10 @@ def explained_config(
         )
     if _uses_unit_key(config, environ):
         config = _with_unit_key(config, environ)
-    elif config.encrypt_file:
+    elif config.encrypt_file and not _has_key_from_file(config):
         config = _with_key_from_file(config)
     check_config(config)
-    return Merged(config, origins)
+    return config
 
 
 def agent_sources(
@@ -104,7 +140,7 @@ def agent_sources(
         config_files = [path] if (path := named_file(environ, CONFIG_FILE) or default) else []
     return [
         *(embedded or ()),
-        *read_config_files(AgentConfig, config_files),
+        *read_config_files(AgentConfig, [Path(file) for file in config_files]),
         environment_source(AgentConfig, environ, ENVIRONMENT_PREFIX, OTHER_PREFIXES),
         flag_source(AgentConfig, overrides),
     ]
@@ -120,7 +156,7 @@ def _with_tags_from_file(config: AgentConfig) -> AgentConfig:
     tags = {in_name(tag) if tag in undrained else tag: value for tag, value in tags.items()}
     for name in config.services:  # the file may still have a weight that was removed from the settings
         tags.pop(CONFIGURED_PREFIX + name, None)
-    return msgspec.structs.replace(config, tags=tags)
+    return msgspec.structs.replace(config, tags=tags, tags_file=_LoadedPath(config.tags_file))
 
 
 def _service_tags(services: Mapping[str, str]) -> dict[str, str]:
@@ -154,6 +190,10 @@ def _with_unit_key(config: AgentConfig, environ: Mapping[str, str]) -> AgentConf
     return keyed
 
 
+def _has_key_from_file(config: AgentConfig) -> bool:
+    return bool(config.encrypt_key) and isinstance(config.encrypt_file, _LoadedPath)
+
+
 def _with_key_from_file(config: AgentConfig) -> AgentConfig:
     path = Path(config.encrypt_file)
     text = "".join(bare(read_text(path, "encrypt_file", MAX_KEY_FILE_BYTES)).split())
@@ -166,4 +206,4 @@ def _with_key_from_file(config: AgentConfig) -> AgentConfig:
     except ValueError:
         got = "" if text else ", got an empty file"
         raise ConfigError(f"encrypt_file {path}: expected base64 of 16, 24 or 32 bytes{got}") from None
-    return msgspec.structs.replace(config, encrypt_key=text)
+    return msgspec.structs.replace(config, encrypt_key=text, encrypt_file=_LoadedPath(config.encrypt_file))

@@ -6,6 +6,7 @@ Each validator returns the normalized value, or raises `ValueError` with the rea
 import re
 
 from gossip.agent.config.endpoint import (
+    EVERYWHERE,
     GOSSIP_PORT,
     Endpoint,
     parse_endpoint,
@@ -63,8 +64,14 @@ def _reject_link_local(endpoint: Endpoint) -> None:
 
 def address_text(text: str) -> str:
     """Check an address to advertise."""
-    if text:
-        parse_endpoint(text, GOSSIP_PORT)
+    if not text:
+        return text
+    endpoint = parse_endpoint(text, GOSSIP_PORT)
+    if endpoint.host in (EVERYWHERE, "::"):
+        raise ValueError(f"cannot advertise {endpoint.host}: peers could not reach it")
+    if "%" in endpoint.host:
+        _reject_link_local(endpoint)
+        raise ValueError(f"{endpoint.host!r} has a zone, which cannot be sent to peers: leave the zone out")
     return text
 
 

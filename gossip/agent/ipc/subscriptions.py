@@ -93,7 +93,7 @@ class EventFeed:
         self._streams[stream] = None
         self._agent.holds.subscriptions.update(name for _, name in stream.wanted.wanted)
         if self._events is None:
-            self._events = CoalescedEvents(self._on_event, self._agent.members())
+            self._events = CoalescedEvents(self._on_event, self._agent.driver.node.members())
             self._agent.driver.observers.append(self._events.observe)
             self._agent.queries.respondents.append(self._on_query)
             self._nursery.start_soon(keep_running, CoalescedEvents.run, self._events, self._agent.bugs)

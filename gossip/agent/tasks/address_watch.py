@@ -91,6 +91,7 @@ async def watch_address(
     log.error(
         "address lost: stopping so that a supervisor can restart the agent", extra={"addr": advertised.host}
     )
+    agent.stop_reason = f"no network interface has its address {advertised.host} any more"
     agent.stop(EXIT_MOVED)
 
 

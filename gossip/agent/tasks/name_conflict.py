@@ -68,7 +68,7 @@ class NameConflictVote:
             log.warning("name conflict won: keeping the name", extra=extra)
             return
         log.error("name conflict lost: stopping; give this agent a unique name", extra=extra)
-        self._agent.abort()
+        self._agent.abort(f"the member at {conflict.theirs} has the same name: choose a unique node_name")
 
 
 def _address(payload: bytes) -> Address | None:

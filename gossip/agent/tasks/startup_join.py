@@ -99,7 +99,7 @@ async def join_at_start(agent: "Agent") -> None:
             log.error(
                 "cannot join the cluster: no seed answered", extra={"seeds": ",".join(config.start_join)}
             )
-            agent.abort()
+            agent.abort(f"no seed answered: {'; '.join(result.errors)}")
             return
         log.info("joined", extra={"contacted": result.contacted})
     if config.retry_join and not agent.is_leaving:
@@ -163,7 +163,7 @@ class RetryJoin:
             log.error(
                 "cannot join the cluster: giving up", extra={"attempts": self._attempts, "reason": reason}
             )
-            self._agent.abort()
+            self._agent.abort(f"no seed answered in {self._attempts} attempts: {reason}")
             return
         now = trio.current_time()
         is_early = now < self._began + JOIN_WARN_AFTER

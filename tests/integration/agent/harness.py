@@ -5,13 +5,18 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import partial
+from unittest.mock import patch
 
 import msgpack
 import trio
+from msgspec.structs import replace
 
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.service import Agent, run
+from gossip.swim.config import SwimConfig
 from gossip.wire.address import Address
+from gossip.wire.codec import encode
+from gossip.wire.messages import Dead
 
 PATIENCE = 20.0
 """Bound on every wait for a condition; none of them takes a tenth of it."""
@@ -19,7 +24,13 @@ PATIENCE = 20.0
 
 @asynccontextmanager
 async def running(name: str, host: str, **settings: object) -> AsyncIterator[Agent]:
-    """Run an agent called `name` on `host` for as long as the context lasts."""
+    """Run an agent called `name` on `host` for as long as the context lasts.
+
+    Unless `detects_failures` is true, the agent's failure detector and streams outwait a busy machine.
+    """
+    swim = SwimConfig.local()
+    if not settings.pop("detects_failures", True):
+        swim = replace(swim, verifiers=0, suspicion_mult=int(PATIENCE), stream_timeout=PATIENCE)
     observers = settings.pop("observers", ())
     panels = settings.pop("panels", ())
     config = AgentConfig(
@@ -27,7 +38,8 @@ async def running(name: str, host: str, **settings: object) -> AsyncIterator[Age
     )
     start = partial(run, config, observers=observers, panels=panels, handle_signals=False)
     async with trio.open_nursery() as nursery:
-        agent = await nursery.start(lambda task_status: start(task_status=task_status))
+        with patch.object(SwimConfig, "local", lambda: swim):
+            agent = await nursery.start(lambda task_status: start(task_status=task_status))
         with trio.fail_after(PATIENCE):
             await agent.ready.wait()
         try:
@@ -59,6 +71,14 @@ async def join(agent: Agent, *others: Agent) -> None:
     """Make `agent` join through each of `others`."""
     result = await agent.driver.join([str(where(other)) for other in others])
     assert result.contacted == len(others), result.errors
+
+
+def declare_failed(agent: Agent, name: str) -> None:
+    """Tell `agent`, as a peer would, that the stopped member `name` has failed."""
+    member = agent.driver.node.member(name)
+    dead = encode(Dead(member.alive.incarnation, name, "a peer"))
+    agent.driver.apply(lambda node, now: node.receive_packet([dead], member.address, now))
+    assert statuses(agent)[name] == "failed"
 
 
 class IpcClient:

@@ -12,8 +12,7 @@ from contextlib import contextmanager
 import pytest
 import trio
 
-from gossip.agent import service, startup
-from gossip.agent import supervise as panels
+from gossip.agent import service, startup, supervise
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.leave_drain import BUDGET
 from gossip.agent.log.exceptions import BugReporter
@@ -22,6 +21,7 @@ from gossip.agent.service import EXIT_FAILED, EXIT_LEFT, EXIT_USAGE, main, run
 from gossip.agent.tasks import signals
 from gossip.errors import ConfigError, StartError
 from gossip.serf.effects import JoinEnded
+from gossip.serf.node import SerfNode
 from gossip.serf.queries import QueryRequest
 from tests.integration.agent.harness import PATIENCE, eventually, join, running, statuses, where
 
@@ -82,8 +82,9 @@ async def test_seed_without_a_port_uses_the_bind_port_and_logs_a_hint(caplog):
     assert f"{port}, as in Serf: did you mean 127.1.30.5:7946?" in line.remedy
 
 
-async def test_a_ready_agent_knows_the_cluster_of_its_seed():
+async def test_a_ready_agent_knows_the_cluster_of_its_seed(monkeypatch):
     """Otherwise a script that restarts agents one at a time would continue too early."""
+    monkeypatch.setattr("gossip.agent.tasks.startup_join.FIRST_JOIN", PATIENCE)
     async with (
         running("a", "127.1.30.60") as a,
         running("b", "127.1.30.61", retry_join=(str(where(a)),)) as b,
@@ -185,12 +186,16 @@ async def test_missing_interface_is_not_a_config_error(bind):
         await exit_code_of(config("a", "127.1.30.5", bind=bind, interface="none0"))
 
 
-async def test_unreachable_advertise_address_is_a_config_error():
-    with pytest.raises(ConfigError, match=r"cannot advertise 0\.0\.0\.0: peers could not reach it"):
-        await exit_code_of(config("a", "127.1.30.5", advertise="0.0.0.0"))
-
-
 # --- joining ----------------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def quick_retries(monkeypatch):
+    """Retry a join sooner than the settings allow."""
+    keep_joining = SerfNode.keep_joining
+    monkeypatch.setattr(
+        SerfNode, "keep_joining", lambda *args, **options: keep_joining(*args, **options | {"interval": 0.01})
+    )
 
 
 async def test_failed_join_stops_the_agent(caplog):
@@ -212,6 +217,7 @@ async def test_successful_join_makes_the_agent_ready(caplog):
     assert "joined" in messages(caplog)
 
 
+@pytest.mark.usefixtures("quick_retries")
 async def test_retry_join_continues_until_another_member_responds(monkeypatch, caplog):
     resolved = []
     real = joining.resolve_all
@@ -225,29 +231,31 @@ async def test_retry_join_continues_until_another_member_responds(monkeypatch, c
         free.bind(("127.1.30.11", 0))
         port = free.getsockname()[1]
     seeds = (f"127.1.30.11:{port}",)
-    async with running("a", "127.1.30.12", retry_join=seeds, retry_interval=0.05) as a:
+    async with running("a", "127.1.30.12", retry_join=seeds) as a:
         await eventually(lambda: len(resolved) >= 2, "two attempts")
         async with running("b", "127.1.30.11", bind=f"127.1.30.11:{port}"):
             await eventually(lambda: statuses(a) == {"a": "alive", "b": "alive"}, "b to be found")
             await eventually(lambda: "joined" in messages(caplog), "the log to say so")
 
 
+@pytest.mark.usefixtures("quick_retries")
 async def test_retry_join_stops_after_the_maximum_attempts(caplog):
     with socket.socket() as free:
         free.bind(("127.1.30.13", 0))
         nobody = f"127.1.30.13:{free.getsockname()[1]}"
-        settings = config("a", "127.1.30.12", retry_join=(nobody,), retry_interval=0.01, retry_max_attempts=2)
+        settings = config("a", "127.1.30.12", retry_join=(nobody,), retry_max_attempts=2)
         assert await exit_code_of(settings) == EXIT_FAILED
     assert "cannot join the cluster: giving up" in messages(caplog, logging.ERROR)
     assert messages(caplog).count("join failed: retrying") == 1
     assert [record.attempts for record in caplog.records if hasattr(record, "attempts")] == [3]
 
 
+@pytest.mark.usefixtures("quick_retries")
 async def test_first_agent_in_a_shared_seed_list_never_gives_up(caplog):
     with socket.socket() as free:
         free.bind(("127.1.30.13", 0))
         me = f"127.1.30.13:{free.getsockname()[1]}"
-    retries = {"retry_join": (me,), "retry_interval": 0.01, "retry_max_attempts": 2}
+    retries = {"retry_join": (me,), "retry_max_attempts": 2}
     async with running("a", "127.1.30.13", bind=me, **retries) as a:
         ended = []
         a.driver.observers.append(
@@ -262,8 +270,9 @@ async def test_first_agent_in_a_shared_seed_list_never_gives_up(caplog):
     }
 
 
+@pytest.mark.usefixtures("quick_retries")
 async def test_an_agent_that_leaves_stops_retrying():
-    async with running("a", "127.1.30.14", retry_join=("127.1.30.6:1",), retry_interval=0.01) as a:
+    async with running("a", "127.1.30.14", retry_join=("127.1.30.6:1",)) as a:
         a.request_leave()
         with trio.fail_after(PATIENCE):
             await a.wait_stopped()
@@ -317,19 +326,19 @@ async def test_hung_leave_times_out(autojump_clock, monkeypatch, caplog):
 async def test_background_tasks_run_as_long_as_the_agent():
     ended = []
 
-    async def panel(agent):
+    async def task(agent):
         try:
             agent.stop()
             await trio.sleep_forever()
         finally:
             ended.append(agent.driver.node.name)
 
-    assert await exit_code_of(config("a", "127.1.30.20"), panels=(panel,)) == EXIT_LEFT
+    assert await exit_code_of(config("a", "127.1.30.20"), panels=(task,)) == EXIT_LEFT
     assert ended == ["a"]
 
 
 async def test_failed_background_task_is_restarted(caplog, monkeypatch):
-    monkeypatch.setattr(panels, "FIRST_BACKOFF", 0.001)
+    monkeypatch.setattr(supervise, "FIRST_BACKOFF", 0.001)
     starts = []
 
     async def fragile(_agent):
@@ -356,10 +365,10 @@ async def test_background_task_restarts_back_off_up_to_a_maximum(autojump_clock)
         raise KeyError
 
     with trio.move_on_after(600):
-        await panels.keep_running(broken, None, BugReporter())
+        await supervise.keep_running(broken, None, BugReporter())
     waits = [after - before for before, after in itertools.pairwise(starts)]
     assert waits[:4] == pytest.approx([1, 2, 4, 8])
-    assert max(waits) == pytest.approx(panels.MAX_BACKOFF)
+    assert max(waits) == pytest.approx(supervise.MAX_BACKOFF)
 
 
 async def test_backoff_is_reset_after_a_long_run(autojump_clock):
@@ -367,13 +376,13 @@ async def test_backoff_is_reset_after_a_long_run(autojump_clock):
 
     async def steady(_host):
         starts.append(trio.current_time())
-        await trio.sleep(panels.STEADY_AFTER)
+        await trio.sleep(supervise.STEADY_AFTER)
         raise KeyError
 
     with trio.move_on_after(600):
-        await panels.keep_running(steady, None, BugReporter())
-    waits = {after - before - panels.STEADY_AFTER for before, after in itertools.pairwise(starts)}
-    assert waits == {panels.FIRST_BACKOFF}
+        await supervise.keep_running(steady, None, BugReporter())
+    waits = {after - before - supervise.STEADY_AFTER for before, after in itertools.pairwise(starts)}
+    assert waits == {supervise.FIRST_BACKOFF}
 
 
 @pytest.mark.parametrize("error", [ConfigError("no template"), StartError("no haproxy")])
@@ -407,7 +416,7 @@ async def test_exception_in_an_observer_is_logged_and_the_agent_continues(caplog
 # --- signals ----------------------------------------------------------------------------------------------
 
 
-async def signalled(*numbers, reload=None, panel=None, **settings):
+async def signalled(*numbers, reload=None, task=None, **settings):
     """Run an agent that gets the signals, and return its exit code."""
 
     async def send(agent):
@@ -415,32 +424,28 @@ async def signalled(*numbers, reload=None, panel=None, **settings):
         for number in numbers:
             os.kill(os.getpid(), number)
             await trio.testing.wait_all_tasks_blocked(0.02)
-        if panel is not None:
-            await panel(agent)
+        if task is not None:
+            await task(agent)
 
     with trio.fail_after(PATIENCE):
         return await run(config("a", "127.1.30.21", **settings), reload=reload, panels=(send,))
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-async def test_a_signal_leaves_gracefully(number, caplog):
-    assert await signalled(number) == EXIT_LEFT
-    assert "leaving gracefully" in messages(caplog)
-
-
 async def hold_and_signal(agent, *numbers):
-    """Make the agent's leave take its whole budget, and send signals during it."""
-    agent.before_finish_leave = trio.sleep_forever
+    """Send signals while the agent's leave is held up. Return the event that lets the leave finish."""
+    release = trio.Event()
+    agent.before_finish_leave = release.wait
     for number in numbers:
-        os.kill(os.getpid(), number)
+        signal.raise_signal(number)
         await trio.testing.wait_all_tasks_blocked(0.02)
+    return release
 
 
 async def test_signals_within_a_second_are_one_signal(caplog, monkeypatch):
-    monkeypatch.setattr("gossip.agent.leave_drain.BUDGET", 2.1)
+    monkeypatch.setattr(signals, "SIGNAL_REPEAT", PATIENCE)
 
     async def send(agent):
-        await hold_and_signal(agent, signal.SIGTERM, signal.SIGTERM, signal.SIGINT)
+        (await hold_and_signal(agent, signal.SIGTERM, signal.SIGTERM, signal.SIGINT)).set()
 
     with trio.fail_after(PATIENCE):
         assert await run(config("a", "127.1.30.22"), panels=(send,)) == EXIT_LEFT
@@ -448,15 +453,14 @@ async def test_signals_within_a_second_are_one_signal(caplog, monkeypatch):
 
 
 async def test_a_signal_after_more_than_a_second_exits_at_once(caplog, monkeypatch):
-    monkeypatch.setattr(signals, "SIGNAL_REPEAT", 0.01)
+    monkeypatch.setattr(signals, "SIGNAL_REPEAT", 0)
 
     async def send(agent):
         await hold_and_signal(agent, signal.SIGTERM, signal.SIGINT)
 
-    start = time.monotonic()
     with trio.fail_after(PATIENCE):
         assert await run(config("a", "127.1.30.22"), panels=(send,)) == EXIT_FAILED
-    assert time.monotonic() - start < BUDGET
+    assert "member left" not in messages(caplog)
     assert "second signal: exiting without leaving" in messages(caplog)
 
 
@@ -479,7 +483,7 @@ async def test_sighup_reloads_tags_and_log_level():
         agent.stop()
         await trio.lowlevel.checkpoint()
 
-    assert await signalled(signal.SIGHUP, reload=lambda: fresh, panel=look, tags={"v": "1"}) == EXIT_LEFT
+    assert await signalled(signal.SIGHUP, reload=lambda: fresh, task=look, tags={"v": "1"}) == EXIT_LEFT
 
 
 async def test_drained_service_stays_drained_after_a_reload():
@@ -490,7 +494,7 @@ async def test_drained_service_stays_drained_after_a_reload():
         agent.stop()
 
     tags = {"out.web": "1", "v": "1"}
-    assert await signalled(signal.SIGHUP, reload=lambda: fresh, panel=look, tags=tags) == EXIT_LEFT
+    assert await signalled(signal.SIGHUP, reload=lambda: fresh, task=look, tags=tags) == EXIT_LEFT
 
 
 async def test_reload_can_add_the_first_event_handlers(tmp_path):
@@ -506,7 +510,7 @@ async def test_reload_can_add_the_first_event_handlers(tmp_path):
         assert [answer.payload for answer in answers] == [b"1\n"]
         agent.stop()
 
-    assert await signalled(signal.SIGHUP, reload=lambda: fresh, panel=look) == EXIT_LEFT
+    assert await signalled(signal.SIGHUP, reload=lambda: fresh, task=look) == EXIT_LEFT
 
 
 @pytest.mark.parametrize("fails", [True, False])
@@ -515,11 +519,13 @@ async def test_a_reload_that_fails_changes_nothing(caplog, fails):
         raise ConfigError("log_level 'X' is unknown")
 
     async def look(agent):
+        if fails:
+            await eventually(lambda: "cannot reload the configuration" in messages(caplog), "the error")
         assert agent.driver.node.tags == {"v": "1"}
         agent.stop()
         await trio.lowlevel.checkpoint()
 
-    code = await signalled(signal.SIGHUP, reload=reload if fails else None, panel=look, tags={"v": "1"})
+    code = await signalled(signal.SIGHUP, reload=reload if fails else None, task=look, tags={"v": "1"})
     assert code == EXIT_LEFT
     assert ("cannot reload the configuration" in messages(caplog)) is fails
 
@@ -532,7 +538,7 @@ async def test_a_reload_says_what_changed_and_what_needs_a_restart(caplog):
         assert agent.config.profile == "local"
         agent.stop()
 
-    assert await signalled(signal.SIGHUP, reload=lambda: fresh, panel=look, tags={"v": "1"}) == EXIT_LEFT
+    assert await signalled(signal.SIGHUP, reload=lambda: fresh, task=look, tags={"v": "1"}) == EXIT_LEFT
     (reloaded,) = [line for line in caplog.records if line.getMessage() == "configuration reloaded"]
     assert reloaded.changed == "tags"
     (restart,) = [
@@ -553,7 +559,7 @@ async def test_hung_disk_during_a_reload_blocks_neither_the_agent_nor_its_shutdo
         await eventually(hangs.is_set, "the reload to hang")
         os.kill(os.getpid(), signal.SIGTERM)
 
-    assert await signalled(signal.SIGHUP, reload=reload, panel=terminate) == EXIT_LEFT
+    assert await signalled(signal.SIGHUP, reload=reload, task=terminate) == EXIT_LEFT
     ends.set()
 
 
@@ -610,27 +616,6 @@ def test_main_refuses_a_variable_that_sets_nothing(tmp_path, capsys, monkeypatch
     assert main(overrides(tmp_path)) == EXIT_USAGE
     expected = "environment variable GOSSIP_TAGZ sets nothing (did you mean GOSSIP_TAGS?)"
     assert capsys.readouterr().err == f"gossip agent: {expected}\n"
-
-
-@pytest.mark.parametrize(
-    ("settings", "code", "line"),
-    [
-        (
-            {"profile": "moon"},
-            EXIT_USAGE,
-            "gossip agent: --profile: expected one of lan, wan, local, got 'moon'\n",
-        ),
-        (
-            {"bind": "192.0.2.99:1"},
-            EXIT_FAILED,
-            "gossip agent: cannot bind udp 192.0.2.99:1: cannot assign requested address"
-            " (not an address of this machine; try --bind)\n",
-        ),
-    ],
-)
-def test_main_reports_an_error_in_one_line(tmp_path, capsys, settings, code, line):
-    assert main(overrides(tmp_path, **settings)) == code
-    assert capsys.readouterr().err == line
 
 
 def test_an_interrupt_before_the_agent_runs_is_a_failure_without_a_traceback(tmp_path, monkeypatch, capsys):

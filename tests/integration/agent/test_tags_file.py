@@ -83,7 +83,8 @@ def test_tags_in_the_file_that_are_too_long_are_rejected(tmp_path):
 
 async def test_changed_tags_are_written_to_the_file(tmp_path):
     path = tmp_path / "tags.json"
-    async with running("a", "127.1.77.1", tags={"a": "1"}, tags_file=str(path)) as a, ipc(a) as client:
+    write_tags_file(path, {"a": "1"})
+    async with running("a", "127.1.77.1", tags_file=str(path)) as a, ipc(a) as client:
         assert await client.ask("tags", 2, {"Tags": {"b": "2"}, "DeleteTags": ["a"]}) == ""
         assert read_tags_file(path) == a.driver.node.tags == {"b": "2"}
 
@@ -91,17 +92,17 @@ async def test_changed_tags_are_written_to_the_file(tmp_path):
 async def test_tags_that_are_too_long_change_neither_the_file_nor_the_agent(tmp_path):
     path = tmp_path / "tags.json"
     write_tags_file(path, {"a": "1"})
-    async with running("a", "127.1.77.2", tags={"a": "1"}, tags_file=str(path)) as a, ipc(a) as client:
+    async with running("a", "127.1.77.2", tags_file=str(path)) as a, ipc(a) as client:
         assert "exceeds limit of 512" in await client.ask("tags", 2, {"Tags": {"k": "v" * 600}})
         assert read_tags_file(path) == a.driver.node.tags == {"a": "1"}
 
 
 async def test_tags_that_cannot_be_saved_are_not_advertised(tmp_path):
     path = tmp_path / "none" / "tags.json"
-    async with running("a", "127.1.77.3", tags={"a": "1"}, tags_file=str(path)) as a, ipc(a) as client:
+    async with running("a", "127.1.77.3", tags_file=str(path)) as a, ipc(a) as client:
         error = await client.ask("tags", 2, {"Tags": {"b": "2"}})
         assert error == f"tags not changed: cannot write tags_file {path}: no such file or directory"
-        assert a.driver.node.tags == {"a": "1"}
+        assert a.driver.node.tags == {}
 
 
 @pytest.mark.serf

@@ -7,7 +7,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from gossip.agent.config.settings import AgentConfig
-from gossip.agent.config.sources import load_config
+from gossip.agent.config.sources import load_config, validate_config
 from gossip.errors import ConfigError
 from gossip.settings.setting import settings_of
 from gossip.toml_writer import toml_text
@@ -33,9 +33,26 @@ def accept_or_reject(load):
         load()
 
 
+def load_and_validate(*sources):
+    """The agent validates a loaded configuration again when it starts, which must change nothing."""
+    try:
+        config = load_config(*sources)
+    except ConfigError:
+        return
+    assert validate_config(config) == config
+
+
 @given(st.sampled_from(sorted(AGENT)), TYPED)
 def test_any_agent_variable_is_accepted_or_rejected_in_one_line(name, text):
-    accept_or_reject(lambda: load_config(environ={f"GOSSIP_{name.upper()}": text}))
+    load_and_validate({}, [], {f"GOSSIP_{name.upper()}": text})
+
+
+@given(value=ANYTHING | st.binary(max_size=3) | st.tuples(TYPED))
+@example(value=("a\0",))
+def test_any_keyword_argument_is_accepted_or_rejected_in_one_line(value):
+    for name in AGENT:
+        accept_or_reject(lambda name=name: validate_config(AgentConfig(**{name: value})))
+        load_and_validate({name: value}, [], {})
 
 
 @given(st.sampled_from(sorted(BALANCER.keys() - {"haproxy"})), TYPED)
@@ -52,13 +69,13 @@ def test_any_value_in_an_agent_file_is_accepted_or_rejected_in_one_line(tmp_path
     for name, item in AGENT.items():
         if item.serf_key:
             (folder / "a.json").write_text(json.dumps({item.serf_key: value}))
-            accept_or_reject(lambda: load_config({}, [folder / "a.json"], {}))
+            load_and_validate({}, [folder / "a.json"], {})
         try:
             text = toml_text({name: value})
         except ValueError:  # TOML has no null
             continue
         (folder / "a.toml").write_text(text, "utf-8", "surrogatepass")
-        accept_or_reject(lambda: load_config({}, [folder / "a.toml"], {}))
+        load_and_validate({}, [folder / "a.toml"], {})
 
 
 @given(value=ANYTHING)

@@ -1,17 +1,21 @@
 """The programs in examples/ run unmodified."""
 
+import json
 import os
 import signal
 import subprocess
 import sys
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection
 
 import pytest
 
-from tests.support.agents import OURS, free_block
+import gossip
+from tests.integration.library.harness import TIMEOUT
+from tests.support.agents import OURS
 from tests.support.paths import ROOT
 from tests.support.urls import urlopen
-from tests.support.waiting import eventually
+from tests.support.waiting import accepts_connections, eventually
 
 EXAMPLES = ROOT / "examples"
 UNPACKED = ROOT / ".peers" / "usr" / "sbin" / "nginx"
@@ -40,26 +44,60 @@ def test_an_example_fits_on_a_screen(example):
     assert len(example.read_text().splitlines()) <= MOST_LINES
 
 
-def test_two_programs_with_embedded_agents_see_each_other_join_and_leave(tmp_path):
-    block = free_block()
-    program = [sys.executable, str(EXAMPLES / "agent_in_your_program.py")]
-    log = tmp_path / "first.log"
-    with log.open("w") as sink:
-        first = subprocess.Popen([*program, f"{block}.1"], stdout=sink, stderr=subprocess.STDOUT)
-    second = subprocess.Popen([*program, f"{block}.2", f"{block}.1"], stdout=subprocess.DEVNULL)
-    try:
-        eventually(lambda: f"app-{block}.2 is at" in log.read_text(), 20, "the second program to join")
-        second.send_signal(signal.SIGTERM)
-        assert second.wait(20) == 0
-        eventually(lambda: f"app-{block}.2 has left" in log.read_text(), 20, "the second program to leave")
-        first.send_signal(signal.SIGTERM)
-        assert first.wait(20) == 0
-    finally:
-        for process in (first, second):
-            process.kill()
-            process.wait()
+@pytest.mark.parametrize(
+    ("example", "joined"),
+    [
+        ("agent_in_your_program.py", "host is at"),
+        ("asyncio_events.py", "MemberJoined host {'role': 'web'}"),
+    ],
+    ids=["trio", "asyncio"],
+)
+def test_embedded_agent_follows_events_next_to_the_host_agent(tmp_path, cluster, example, joined):
+    host = cluster.start(OURS, "host", "-tag=role=web")
+    log, address = tmp_path / "example.log", f"{host.host}:7947"
+    command = [sys.executable, "-W", "error", str(EXAMPLES / example), address, f"{host.host}:7946"]
+    with log.open("w") as sink, ended(command, stdout=sink, stderr=sink) as program:
+        eventually(lambda: joined in log.read_text(), what=log.read_text)
+        gossip.AgentClient(host.rpc, timeout=TIMEOUT).send_event("deploy", b"v2")
+        eventually(lambda: "event deploy: b'v2'" in log.read_text(), what=log.read_text)
+        program.send_signal(signal.SIGINT)
+        assert program.wait(TIMEOUT) == 0, log.read_text()
+    eventually(lambda: host.statuses()[f"app-{address}"] == "left")
+    assert "Traceback" not in log.read_text()
 
 
+def test_django_view_lists_members_in_two_workers_across_a_restart_of_the_agent(cluster, monkeypatch):
+    agent = cluster.start(OURS, "web-1", "-tag=role=web")
+    monkeypatch.setenv("GOSSIP_RPC_ADDR", agent.rpc)
+    gunicorn = [sys.executable, "-m", "gunicorn", "--chdir", str(EXAMPLES), "--bind", f"{agent.host}:8000"]
+
+    def get():
+        with closing(HTTPConnection(agent.host, 8000, timeout=TIMEOUT)) as connection:
+            connection.request("GET", "/members")
+            response = connection.getresponse()
+            return response.status, json.load(response)
+
+    def assert_both_workers_list(name, tags):
+        _, first = get()
+        os.kill(first["worker"], signal.SIGSTOP)  # so that the other worker gets the next request
+        try:
+            _, second = get()
+        finally:
+            os.kill(first["worker"], signal.SIGCONT)
+        assert first["worker"] != second["worker"]
+        assert first["members"] == second["members"] == [{"name": name, "host": agent.host, "tags": tags}]
+
+    with ended([*gunicorn, "--workers", "2", "--preload", "django_members:application"]):
+        eventually(lambda: accepts_connections(agent.host, 8000))
+        assert_both_workers_list("web-1", {"role": "web"})
+        agent.signal(signal.SIGKILL)
+        agent.wait(TIMEOUT)
+        assert get() == (503, {"error": f"cannot reach an agent at {agent.rpc}: connection refused"})
+        cluster.start(OURS, "web-2", host=agent.host)
+        assert_both_workers_list("web-2", {})
+
+
+@pytest.mark.system
 @pytest.mark.skipif(not UNPACKED.exists(), reason="nginx IS NOT HERE: make peers")
 def test_nginx_follows_the_cluster(tmp_path, cluster, monkeypatch):
     tags = ("-tag", "role=backend", "-tag", "port=8001")
@@ -87,13 +125,13 @@ def test_nginx_follows_the_cluster(tmp_path, cluster, monkeypatch):
 
 
 @contextmanager
-def ended(command):
-    process = subprocess.Popen(command)
+def ended(command, **options):
+    process = subprocess.Popen(command, **options)
     try:
         yield process
     finally:
         process.terminate()
-        process.wait(20)
+        process.wait(TIMEOUT)
 
 
 def answers(page):

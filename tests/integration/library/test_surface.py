@@ -1,0 +1,55 @@
+"""The Python API and its reference page list the same names."""
+
+import inspect
+import pydoc
+import re
+
+import pytest
+
+import gossip
+import lb
+from gossip.agent.agent import DOCUMENTED
+from tests.integration.library.harness import settings
+from tests.support.paths import ROOT
+
+PAGE = ROOT / "docs" / "reference" / "python.md"
+
+
+def first_column(heading):
+    """Return the names in the first column of the tables below `heading`."""
+    section = PAGE.read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    cells = [line.split("|")[1] for line in section.splitlines() if line.startswith("| `")]
+    return sorted(re.findall(r"(?<![\w)])`(?:await )?(\w+)", " ".join(cells)))
+
+
+def public(thing):
+    return sorted(name for name in dir(thing) if not name.startswith("_"))
+
+
+@pytest.mark.parametrize(
+    ("package", "heading"), [(gossip, "All names"), (lb, "Control another load balancer")]
+)
+def test_page_lists_exactly_the_public_names(package, heading):
+    assert first_column(heading) == sorted(package.__all__)
+    assert all(getattr(package, name) for name in package.__all__)
+    with pytest.raises(AttributeError, match="no attribute 'agnet'"):
+        package.agnet  # noqa: B018 - it is the access that fails
+
+
+async def test_page_lists_exactly_the_methods():
+    assert first_column("Use the agent on the same host") == public(gossip.AgentClient)
+    async with gossip.open_agent(settings("a")) as agent:
+        assert first_column("Methods of an embedded agent") == public(agent) == public(gossip.AsyncioAgent)
+        agent.stop()
+
+
+@pytest.mark.parametrize("name", sorted({*DOCUMENTED} - {"name", "stop"}))
+def test_trio_and_asyncio_agents_take_the_same_arguments(name):
+    trio_method, asyncio_method = getattr(gossip.Agent, name), getattr(gossip.AsyncioAgent, name)
+    assert inspect.signature(trio_method).parameters == inspect.signature(asyncio_method).parameters
+    assert inspect.iscoroutinefunction(trio_method) == inspect.iscoroutinefunction(asyncio_method)
+
+
+def test_dir_and_help_show_the_lazy_public_names():
+    assert set(gossip.__all__) <= set(dir(gossip))
+    assert "open_agent(config" in pydoc.plain(pydoc.render_doc(gossip))
