@@ -1,8 +1,8 @@
-"""Run each trial with our agent and with Serf, print the medians, and update the results page.
+"""Run each trial with our agent and with Serf, print the results, and update the results page.
 
-    python -m benchmarks.comparison bench            # same as `make bench`; takes at most 15 minutes
-    python -m benchmarks.comparison bench --kept     # publish the previous run's samples without measuring
-    python -m benchmarks.comparison --agents 8 --acts "together calm rest" --against ../other/.venv/bin/gossip
+    python -m benchmarks.comparison                  # same as `make bench`; takes about 10 minutes
+    python -m benchmarks.comparison --kept           # publish the previous run's samples without measuring
+    python -m benchmarks.comparison --only event,leave --agents 16,32    # prints, but publishes nothing
 
 This needs `serf` on the PATH, and permission to create network namespaces.
 """
@@ -17,11 +17,12 @@ from types import FrameType
 
 from benchmarks.comparison import baseline, page
 from benchmarks.comparison.actions import ACTS
-from benchmarks.comparison.cluster import TrialFailedError
+from benchmarks.comparison.cluster import MAX_AGENTS, TrialFailedError
 from benchmarks.comparison.contender import OURS, SERF, Contender
 from benchmarks.comparison.figures import FIGURES
 from benchmarks.comparison.namespace import isolating_command
-from benchmarks.comparison.plans import ONE, PLANS, Turn, turn
+from benchmarks.comparison.picture import picture
+from benchmarks.comparison.plans import ONE, PLANS, Turn, select
 from benchmarks.comparison.results import ROOT, Origin, Results
 from benchmarks.comparison.trial import Sample, Trial
 
@@ -86,22 +87,35 @@ def stop_on_signals() -> None:
 def parse_arguments(arguments: Sequence[str]) -> tuple[argparse.Namespace, Sequence[Turn]]:
     """Return the parsed arguments and the plan that they select. Exit with code 2 on a usage error."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.comparison", description="compare with Serf")
-    parser.add_argument("plan", nargs="?", choices=PLANS, help="the plan of the make target with this name")
+    parser.add_argument("plan", nargs="?", default="bench", choices=PLANS, help="a make target [bench]")
     parser.add_argument("--kept", action="store_true", help="reuse the previous run's samples")
     parser.add_argument("--accept", action="store_true", help="bench-guard: save the ratios as the baseline")
-    parser.add_argument("--agents", type=int, default=8, help="without a plan: agents per cluster [8]")
-    parser.add_argument("--acts", default="together", help=f"without a plan: {', '.join(ACTS)} [together]")
-    parser.add_argument("--trials", type=int, default=1, help="without a plan: trials per program [1]")
+    parser.add_argument("--only", type=_acts, default=(), help=f"measure only some of: {','.join(ACTS)}")
+    parser.add_argument("--agents", type=_sizes, default=(), help="use these cluster sizes, such as 16,32")
+    parser.add_argument("--trials", type=int, default=1, help="how often to run each trial [1]")
     parser.add_argument(
         "--against", default=SERF.program, help="the program to compare with, instead of serf"
     )
     parser.add_argument("--minutes", type=float, default=MINUTES, help=f"time limit in minutes [{MINUTES}]")
     options = parser.parse_args(arguments)
-    if unknown := set(options.acts.split()) - set(ACTS):
-        parser.error(f"unknown action {', '.join(unknown)}; choose from {', '.join(ACTS)}")
     if not options.kept and shutil.which(options.against) is None:
         parser.error(f"{options.against} is not installed (serf in Debian: apt-get install serf)")
-    return options, PLANS.get(options.plan) or [turn(options.agents, options.acts)] * options.trials
+    plan = select(PLANS[options.plan], options.only, options.agents)
+    if not plan:
+        parser.error(f"{options.plan} does not measure {','.join(options.only)}")
+    return options, plan * options.trials
+
+
+def _acts(text: str) -> list[str]:
+    if unknown := set(text.split(",")) - set(ACTS):
+        raise argparse.ArgumentTypeError(f"unknown: {','.join(unknown)}; choose from {','.join(ACTS)}")
+    return text.split(",")
+
+
+def _sizes(text: str) -> list[int]:
+    if not all(size.isdecimal() and 0 < int(size) <= MAX_AGENTS for size in text.split(",")):
+        raise argparse.ArgumentTypeError(f"expected numbers from 1 to {MAX_AGENTS}, not {text!r}")
+    return [int(size) for size in text.split(",")]
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -111,7 +125,8 @@ def main(arguments: Sequence[str]) -> int:
     benchmark cannot run.
     """
     options, plan = parse_arguments(arguments)
-    file, failed = SAMPLE_DIRECTORY / f"{options.plan or 'trials'}.jsonl", 0
+    is_whole_plan = not options.only and not options.agents
+    file, failed = SAMPLE_DIRECTORY / f"{options.plan if is_whole_plan else 'trials'}.jsonl", 0
     if options.kept:
         results = Results.kept(file)
     else:
@@ -119,7 +134,7 @@ def main(arguments: Sequence[str]) -> int:
         if not isolate:
             print("cannot create network namespaces: run as root", file=sys.stderr)
             return 2
-        command = f"make {options.plan}" if options.plan else "python -m benchmarks.comparison"
+        command = f"make {options.plan}" if is_whole_plan else "python -m benchmarks.comparison"
         peer = Contender(options.against)
         results = Results(Origin.here(), "Serf" if peer.is_serf else "other", file)
         stop_on_signals()
@@ -129,10 +144,11 @@ def main(arguments: Sequence[str]) -> int:
         finally:
             print("", page.text(command, results), sep="\n")
         failed = run.failed
-    return 1 if publish(options.plan, results, accept=options.accept) or failed else 0
+    is_worse = is_whole_plan and publish(options.plan, results, accept=options.accept)
+    return 1 if is_worse or failed else 0
 
 
-def publish(plan: str | None, results: Results, *, accept: bool) -> bool:
+def publish(plan: str, results: Results, *, accept: bool) -> bool:
     """Update the results page or the baseline, or compare with the baseline, depending on `plan`.
 
     Return True if a ratio is worse than the baseline.
@@ -144,8 +160,10 @@ def publish(plan: str | None, results: Results, *, accept: bool) -> bool:
         lines = list(baseline.worse(results))
         print("\n".join(lines) or "no ratio is worse than the baseline")
         return bool(lines)
-    if plan and results.peer == "Serf":
+    if results.peer == "Serf":
         page.write(f"make {plan}", results)
+        if plan == "bench":
+            page.PICTURE.write_text(picture(results))
     return False
 
 

@@ -4,18 +4,20 @@ Each action is a generator of (figure name, value) pairs. `benchmarks.comparison
 """
 
 import os
-import random
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+from random import Random
 from statistics import median
 
-from benchmarks.comparison.cluster import Agent, Cluster, TooLateError, TrialFailedError
-from benchmarks.comparison.contender import ALIVE, FAILED, LEFT, environment
+from benchmarks.comparison.cluster import SEED, Agent, Cluster, TooLateError, TrialFailedError
+from benchmarks.comparison.contender import ALIVE, FAILED, LEFT, UPDATED, environment
 from benchmarks.comparison.proc import cpu_seconds, memory, traffic
+from benchmarks.comparison.simulated import LAN, broadcasts
+from gossip.ipc.client import Client
 
 Measurements = Iterator[tuple[str, float]]
 
@@ -25,11 +27,11 @@ PROPAGATION_TIMEOUT = 40.0
 
 An agent that gossip misses learns of the change by push/pull, which runs every 30 s or more.
 """
-CALM = 8.0
+CALM = 4.0
 """Seconds after a join until its broadcasts have died down."""
 MIN_AGENTS = 3
 """Number of agents that are never removed, because a suspicion needs other members to confirm it."""
-PAUSE = (2.0, 3.0)
+PAUSE = (1.0, 1.4)
 """Range of the random delay before an action, in seconds.
 
 The delay lets the previous action's broadcasts die down. With a constant delay, every action would start in
@@ -37,26 +39,22 @@ the same phase of the gossip interval.
 """
 STARTS_PER_SECOND = 20
 """The rate at which agents are started, similar to containers when a service scales up."""
-REST = 12.0
+REST = 10.0
 BUSY = 10.0
+BUSY_WARM_UP = 2.0
+"""Seconds of events before the measurement, so that it covers the steady state."""
 EVENTS_PER_SECOND = 10
 MEMBERS_ROUNDS = 5
 CROWD_LIMIT = 150.0
-AFTERWARDS = 20.0
+AFTERWARDS = 10.0
 """Seconds for which a large cluster is observed after converging, to check that it stays converged."""
 HOGS_PER_CORE = 4
 HOGGED = 60.0
 RECOVERY_LIMIT = 120.0
 NEVER = float("inf")
-REPORT_IMPORTS = "PYTHONPROFILEIMPORTTIME"
-IMPORTING = """
-import contextlib, importlib, sys
-for name in sys.argv[1:]:
-    with contextlib.suppress(ImportError):
-        importlib.import_module(name)
-print(flush=True)
-sys.stdin.read()
-"""
+RNG = Random()
+SIMULATED_LOSS = 0.05
+SIMULATED_BROADCASTS = 9
 
 
 def alone(cluster: Cluster) -> Measurements:
@@ -84,6 +82,12 @@ def together(cluster: Cluster) -> Measurements:
 def gently(cluster: Cluster) -> Measurements:
     """Start the agents one by one, and wait until every agent sees all others. This measures nothing."""
     cluster.start(STARTS_PER_SECOND)
+    cluster.until("the seed sees all", cluster.sees_all, JOIN_TIMEOUT, cluster.agents[:1])
+    time.sleep(PAUSE[1])
+    for agent in cluster.agents:
+        if cluster.sees_all(agent) is None:  # gossip has missed it, and its next push/pull may take a minute
+            with agent.connect() as client:
+                client.join([SEED])
     cluster.until("all see all", cluster.sees_all, JOIN_TIMEOUT)
     yield from ()
 
@@ -110,38 +114,73 @@ def busy(cluster: Cluster) -> Measurements:
     """Measure the CPU time while user events are sent at a steady rate, through each agent in turn."""
     with ExitStack() as stack:
         clients = [stack.enter_context(agent.connect()) for agent in cluster.agents]
+        _send_events(clients, BUSY_WARM_UP)
         usage = UsageMeter(cluster)
-        for number in range(int(BUSY * EVENTS_PER_SECOND)):
-            time.sleep(max(0.0, usage.began + number / EVENTS_PER_SECOND - time.monotonic()))
-            clients[number % len(clients)].send_event(
-                f"release-{number}", b"of the front page", coalesce=False
-            )
+        _send_events(clients, BUSY)
         usage.stop()
     yield "busy", usage.cpu / usage.datagrams
     yield "busy_cpu", usage.cpu / usage.agent_seconds
 
 
+def event(cluster: Cluster) -> Measurements:
+    """Send a user event, and measure the time until it has appeared on the event stream of every agent."""
+    for agent in cluster.agents:
+        agent.follow_events()
+    with RNG.choice(cluster.agents).connect() as client:
+        began = _pause()
+        client.send_event("release", b"of the front page", coalesce=False)
+
+        def arrived_at(agent: Agent) -> float | None:
+            return agent.event_at if agent.event_at >= began else None
+
+        try:
+            yield "event", max(cluster.until("the event", arrived_at, PROPAGATION_TIMEOUT)) - began
+        except TooLateError:
+            yield "event", NEVER
+
+
+def tags(cluster: Cluster) -> Measurements:
+    """Change the tags of one agent, and measure the time until all others have the new tags."""
+    agent = RNG.choice(cluster.agents)
+    with agent.connect() as client:
+        began = _pause()
+        client.change_tags({"release": f"{began:.0f}"})
+        yield "tags", _propagation_time(cluster, agent, UPDATED, began)
+
+
+def join(cluster: Cluster) -> Measurements:
+    """Make a running agent join, and measure the time until it and all others know of each other."""
+    if len(cluster.agents) == cluster.size:
+        list(leave(cluster))
+    agent = cluster.launch(None)
+    with agent.connect() as client:
+        began = _pause()
+        client.join([SEED])
+        took = _propagation_time(cluster, agent, ALIVE, began)
+        yield "join", max(took, _converged_at(cluster, [agent], PROPAGATION_TIMEOUT) - began)
+
+
 def leave(cluster: Cluster) -> Measurements:
     """Make one agent leave gracefully, and measure the time until all others list it as left."""
-    time.sleep(random.uniform(*PAUSE))
-    leaving = _last_agent(cluster)
-    try:
-        with leaving.connect() as client:
-            began = time.monotonic()
-            client.leave()
+    with _removed(cluster, 1) as (leaving,), leaving.connect() as client:
+        began = _pause()
+        client.leave()
         yield "leave", _propagation_time(cluster, leaving, LEFT, began)
-    finally:
-        leaving.end()
 
 
 def crash(cluster: Cluster) -> Measurements:
     """Measure how long it takes to detect a killed agent whose host refuses connections."""
-    yield "crash", _kill_and_detect(cluster)
+    yield "crash", _kill_and_detect(cluster, 1)
 
 
 def vanish(cluster: Cluster) -> Measurements:
     """Measure how long it takes to detect a killed agent whose host drops all packets."""
-    yield "vanish", _kill_and_detect(cluster, "iptables", "-A", "INPUT", "-j", "DROP", "-d")
+    yield "vanish", _kill_and_detect(cluster, 1, "iptables", "-A", "INPUT", "-j", "DROP", "-d")
+
+
+def quarter(cluster: Cluster) -> Measurements:
+    """Kill a quarter of the agents at once, and measure the time until the others have detected them all."""
+    yield "quarter", _kill_and_detect(cluster, max(1, cluster.size // 4))
 
 
 def crowd(cluster: Cluster) -> Measurements:
@@ -180,26 +219,18 @@ def hogged(cluster: Cluster) -> Measurements:
     yield "hogged_failures", float(_failures(cluster) - before)
 
 
-def imports(cluster: Cluster) -> Measurements:
-    """Measure the memory of a Python program that only imports the modules that our agents import."""
-    os.environ[REPORT_IMPORTS] = "1"
-    cluster.start()
-    cluster.until("all see all", cluster.sees_all, JOIN_TIMEOUT)
-    del os.environ[REPORT_IMPORTS]
-    modules = dict.fromkeys(name for agent in cluster.agents for name in agent.log.imports)
-    command = [sys.executable, "-c", IMPORTING, *modules]
-    with subprocess.Popen(
-        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment()
-    ) as program:
-        assert program.stdout is not None
-        program.stdout.readline()
-        yield "imports", memory(program.pid).private
-        program.kill()
+def simulated(cluster: Cluster) -> Measurements:
+    """Measure tag changes in a simulated cluster of the same size. This starts no agents."""
+    for outcome in broadcasts(LAN, cluster.size, SIMULATED_LOSS, SIMULATED_BROADCASTS):
+        yield "simulated", outcome.seconds
 
 
 ACTS: dict[str, Callable[[Cluster], Measurements]] = {
     act.__name__: act
-    for act in (alone, together, gently, calm, rest, busy, leave, crash, vanish, crowd, hogged, imports)
+    for act in (
+        *(event, tags, join, leave, crash, vanish, quarter, simulated),
+        *(alone, together, crowd, rest, busy, hogged, gently, calm),
+    )
 }
 
 
@@ -222,27 +253,46 @@ class UsageMeter:
         return sum(cpu_seconds(agent.pid) for agent in self._cluster.agents)
 
 
-def _kill_and_detect(cluster: Cluster, *firewall_command: str) -> float:
-    """Kill one agent, and return the seconds until the last of the others has marked it as failed.
+def _send_events(clients: Sequence[Client], seconds: float) -> None:
+    began = time.monotonic()
+    for number in range(int(seconds * EVENTS_PER_SECOND)):
+        clients[number % len(clients)].send_event(f"release-{number}", b"of the front page", coalesce=False)
+        time.sleep(max(0.0, began + (number + 1) / EVENTS_PER_SECOND - time.monotonic()))
 
-    If `firewall_command` is given, it is run before the kill, with the agent's address as its last argument.
+
+def _pause() -> float:
+    """Wait for the previous broadcasts to die down, and return the time."""
+    time.sleep(RNG.uniform(*PAUSE))
+    return time.monotonic()
+
+
+def _kill_and_detect(cluster: Cluster, count: int, *firewall_command: str) -> float:
+    """Kill `count` agents, and return the seconds until all others have marked them all as failed.
+
+    If `firewall_command` is given, it is run before each kill, with the agent's address as its last argument.
     """
-    time.sleep(random.uniform(*PAUSE))
-    victim = _last_agent(cluster)
+    with _removed(cluster, count) as victims:
+        began = _pause()
+        for victim in victims:
+            if firewall_command:
+                subprocess.run([*firewall_command, victim.host], check=True)
+            victim.process.kill()
+        return max(_propagation_time(cluster, victim, FAILED, began) for victim in victims)
+
+
+@contextmanager
+def _removed(cluster: Cluster, count: int) -> Iterator[list[Agent]]:
+    """Fill the cluster up to its size, and take out its newest `count` agents. They are killed afterwards."""
+    if cluster.size - count < MIN_AGENTS:
+        raise TrialFailedError(f"cannot remove {count} of {cluster.size} agents: {MIN_AGENTS} must remain")
+    while len(cluster.agents) < cluster.size:
+        list(join(cluster))
+    removed = [cluster.agents.pop() for _ in range(count)]
     try:
-        if firewall_command:
-            subprocess.run([*firewall_command, victim.host], check=True)
-        began = time.monotonic()
-        victim.process.kill()
-        return _propagation_time(cluster, victim, FAILED, began)
+        yield removed
     finally:
-        victim.end()
-
-
-def _last_agent(cluster: Cluster) -> Agent:
-    if len(cluster.agents) <= MIN_AGENTS:
-        raise TrialFailedError(f"only {len(cluster.agents)} agents are left: too few to remove another")
-    return cluster.agents.pop()
+        for agent in removed:
+            agent.end()
 
 
 def _propagation_time(cluster: Cluster, member: Agent, state: str, since: float) -> float:

@@ -1,4 +1,7 @@
-"""Tracks an agent's view of the members by reading its log, which puts no extra load on the agent."""
+"""Tracks an agent's view of the members by reading its log, which puts no extra load on the agent.
+
+Serf logs a member event at once, whereas its event stream holds member events back for at least a second.
+"""
 
 import threading
 import time
@@ -8,7 +11,6 @@ from typing import IO
 from benchmarks.comparison.contender import ALIVE, FAILED, UPDATED, Contender
 
 REMEMBERED_LINES = 3
-IMPORT = b"import time:"
 
 
 class AgentLog:
@@ -21,8 +23,6 @@ class AgentLog:
         """The monotonic time at which `alive` last changed."""
         self.failures: list[str] = []
         """The member name from each failure that the agent has logged."""
-        self.imports: list[str] = []
-        """The modules that Python reported importing, if PYTHONPROFILEIMPORTTIME is set."""
         self._contender = contender
         self._name = name
         self._since: dict[tuple[str, str], float] = {}
@@ -50,9 +50,6 @@ class AgentLog:
 
     def parse_line(self, line: bytes, now: float) -> None:
         """Update the recorded state from one log line."""
-        if line.startswith(IMPORT):
-            self.imports.append(line.rpartition(b"|")[2].decode().strip())
-            return
         self._last_lines.append(line)
         event = self._contender.parse_event(line)
         if event is None or event[0] == self._name:

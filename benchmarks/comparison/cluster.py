@@ -1,16 +1,21 @@
 """A cluster of agent processes, each with its own loopback address."""
 
 import subprocess
+import threading
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from types import TracebackType
 from typing import Self
 
 from benchmarks.comparison.agent_log import AgentLog
 from benchmarks.comparison.contender import Contender, environment
+from gossip.errors import GossipError
 from gossip.ipc.client import AgentUnreachableError, Client
 
 BLOCK = "127.9"
+SEED = f"{BLOCK}.1.1"
+"""The address of the first agent."""
 MAX_AGENTS = 1000
 HOSTS_PER_BLOCK = 250
 RETRY_INTERVAL = "1s"
@@ -35,8 +40,12 @@ class TooLateError(TrialFailedError):
 class Agent:
     """One running agent."""
 
-    def __init__(self, contender: Contender, name: str, host: str, seed: str) -> None:
-        command = contender.agent(name, host, f"-retry-join={seed}", f"-retry-interval={RETRY_INTERVAL}")
+    def __init__(self, contender: Contender, name: str, host: str, seed: str | None) -> None:
+        joining = (f"-retry-join={seed}", f"-retry-interval={RETRY_INTERVAL}") if seed else ()
+        command = contender.agent(name, host, *joining)
+        self.event_at = 0.0
+        """The monotonic time of the latest user event, once `follow_events` has been called."""
+        self._follower: threading.Thread | None = None
         self.name = name
         self.host = host
         self.process = subprocess.Popen(
@@ -68,6 +77,19 @@ class Agent:
             else:
                 return client
 
+    def follow_events(self) -> None:
+        """Keep `event_at` up to date from the agent's event stream, until the agent exits."""
+        if self._follower is None:
+            client = self.connect()
+            client.stream("user")
+            self._follower = threading.Thread(target=self._follow, args=(client,), daemon=True)
+            self._follower.start()
+
+    def _follow(self, client: Client) -> None:
+        with client, suppress(GossipError):
+            for _ in client.records():
+                self.event_at = time.monotonic()
+
     def end(self) -> None:
         """Kill the process without a graceful leave, and wait for it to exit."""
         self.process.kill()
@@ -83,6 +105,7 @@ class Cluster:
         self.contender = contender
         self.size = size
         self.agents: list[Agent] = []
+        self._launched = 0
 
     def __enter__(self) -> Self:
         """Return the cluster. No agents are running yet."""
@@ -106,19 +129,16 @@ class Cluster:
         for number in range(self.size):
             if per_second:
                 time.sleep(max(0.0, began + number / per_second - time.monotonic()))
-            self.agents.append(self.launch(number))
+            self.launch(SEED)
         return began
 
-    def restart(self, agent: Agent) -> None:
-        """Kill `agent` and start it again with the same name and address."""
-        agent.end()
-        number = self.agents.index(agent)
-        self.agents[number] = self.launch(number)
-
-    def launch(self, number: int) -> Agent:
-        """Start the agent with the zero-based index `number`."""
-        block, host = divmod(number, HOSTS_PER_BLOCK)
-        return Agent(self.contender, f"n{number + 1}", f"{BLOCK}.{block + 1}.{host + 1}", f"{BLOCK}.1.1")
+    def launch(self, seed: str | None) -> Agent:
+        """Add an agent with a new name and address. It joins `seed`, or stays alone if that is None."""
+        block, host = divmod(self._launched, HOSTS_PER_BLOCK)
+        self._launched += 1
+        agent = Agent(self.contender, f"n{self._launched}", f"{BLOCK}.{block + 1}.{host + 1}", seed)
+        self.agents.append(agent)
+        return agent
 
     def sees_all(self, agent: Agent) -> float | None:
         """Return the time since which `agent` lists all others as alive, or None if it does not."""

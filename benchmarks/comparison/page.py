@@ -7,6 +7,7 @@ from benchmarks.comparison.results import ROOT, Results
 
 LINE = 120
 PAGE = ROOT / "docs" / "results.md"
+PICTURE = ROOT / "docs" / "results" / "convergence.svg"
 BEGIN, END = "<!-- `{}` writes from here -->\n", "<!-- to here -->\n"
 
 
@@ -24,9 +25,9 @@ def write(command: str, results: Results, page: Path = PAGE) -> None:
 
 
 def text(command: str, results: Results) -> str:
-    """Return the text of the section for `command`: a caption and the results table."""
+    """Return the text of the section for `command`: a caption and the tables."""
     caption = f"`{command}`, {results.origin}."
     if found := results.instrument():
         shares = ", ".join(f"{share:.1%} with {agents}" for agents, share in found.items())
         caption += f" Measuring took as much CPU time as this part of the agents': {shares}."
-    return f"{textwrap.fill(caption, LINE, break_on_hyphens=False)}\n\n{results.table()}\n"
+    return f"{textwrap.fill(caption, LINE, break_on_hyphens=False)}\n\n{results.tables()}"

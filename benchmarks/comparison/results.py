@@ -9,12 +9,12 @@ from pathlib import Path
 from statistics import median
 from typing import NamedTuple, Self
 
-from benchmarks.comparison.figures import FIGURES, INSTRUMENT
+from benchmarks.comparison.figures import FIGURES, INSTRUMENT, TABLES
 from benchmarks.comparison.trial import Sample
+from benchmarks.papers.table import markdown
 from gossip.version import build
 
 ROOT = Path(__file__).resolve().parents[2]
-HEAD = ("| | agents | ours | {peer} | ratio | goal | samples |", "|---|--:|--:|--:|--:|--:|--:|")
 
 
 class Origin(NamedTuple):
@@ -80,17 +80,23 @@ class Results:
         ours, theirs = (self.of(name, figure, agents) for name in ("ours", self.peer))
         return median(ours) / median(theirs) if ours and theirs and median(theirs) else None
 
-    def table(self) -> str:
-        """Return the medians as a Markdown table."""
-        rows = [line.format(peer=self.peer) for line in HEAD]
-        for name, agents in self.measured():
-            figure, ratio = FIGURES[name], self.ratio(name, agents)
-            found = [self.of(each, name, agents) for each in ("ours", self.peer)]
-            cells = [f"{figure.label}{', ' * bool(figure.unit.name)}{figure.unit.name}", str(agents)]
-            cells += [figure.unit.text(median(values)) if values else "" for values in found]
-            cells += ["" if ratio is None else f"{ratio:.2f}", figure.goal, str(max(map(len, found)))]
-            rows.append(f"| {' | '.join(cells)} |")
-        return "\n".join(rows)
+    def tables(self) -> str:
+        """Return the medians and the worst values as Markdown tables."""
+        tables = []
+        for title, figures in TABLES.items():
+            head = (title, "agents", "ours", "worst", self.peer, "worst", "ratio", "goal", "samples")
+            if rows := [self._row(name, agents) for name, agents in self.measured() if name in figures]:
+                tables.append(markdown(head, rows))
+        return "\n".join(tables)
+
+    def _row(self, name: str, agents: int) -> list[object]:
+        figure, ratio = FIGURES[name], self.ratio(name, agents)
+        found = [self.of(contender, name, agents) for contender in ("ours", self.peer)]
+        cells: list[object] = [", ".join(filter(None, (figure.label, figure.unit.name))), agents]
+        for values in found:
+            cells.append(figure.unit.text(median(values)) if values else "")
+            cells.append(figure.unit.text(max(values)) if len(values) > 1 else "")
+        return [*cells, "" if ratio is None else f"{ratio:.2f}", figure.goal, max(map(len, found))]
 
     def instrument(self) -> dict[int, float]:
         """Return, per cluster size, the measuring process's highest CPU time as a share of the agents'."""

@@ -75,8 +75,9 @@ def main(program: str, agents: str, *acts: str) -> int:
         print(f"{program}, {agents} agents: {act} failed: {error}", file=sys.stderr)
         return 1
     used = resource.getrusage(resource.RUSAGE_CHILDREN)
-    share = (time.process_time() - own) / (used.ru_utime + used.ru_stime)
-    print(json.dumps((INSTRUMENT, share)), flush=True)
+    if cluster.agents:
+        share = (time.process_time() - own) / (used.ru_utime + used.ru_stime)
+        print(json.dumps((INSTRUMENT, share)), flush=True)
     return 0
 
 
