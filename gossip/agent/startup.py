@@ -34,9 +34,8 @@ from gossip.agent.node.interfaces import (
 )
 from gossip.agent.node.resolve import resolve
 from gossip.agent.node.transport import Transport, open_transport
-from gossip.agent.state.holds_file import holds_path, read_holds
+from gossip.agent.state.holds_file import holds_path, restore_tags
 from gossip.agent.state.saved_keyring import restore_keyring
-from gossip.drain.holds import with_holds
 from gossip.errors import ConfigError, GossipError, LocalProtocolError, StartError
 from gossip.serf.config import SerfConfig
 from gossip.serf.node import LocalMember, SerfNode
@@ -117,8 +116,7 @@ async def open_agent_parts(config: AgentConfig, environ: Mapping[str, str] = {})
 
 def _with_saved_holds(member: LocalMember, path: Path) -> LocalMember:
     """Return `member` with the holds of its previous run, so that it never announces a held service."""
-    if holds := read_holds(path):
-        tags = with_holds(member.tags, holds)
+    if (tags := restore_tags(path, member.tags)) != member.tags:
         with suppress(LocalProtocolError):  # the configured tags have grown, and leave no room
             encode_tags(tags)
             return replace(member, tags=tags)
