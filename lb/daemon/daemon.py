@@ -19,6 +19,7 @@ import trio
 from gossip.agent.agent import BackgroundTask
 from gossip.agent.service import EXIT_LEFT, Agent
 from gossip.errors import ConfigError
+from lb.certificates.store import CertificateSet
 from lb.config import LbConfig
 from lb.controller import Controller, DecisionTrigger
 from lb.daemon.base_config import BaseConfig, find_base_config
@@ -55,7 +56,6 @@ from lb.peer_cache import update_peer_cache
 from lb.policy.health import Health
 from lb.policy.plan import Plan, PlanConfig, Registration, make_plan
 from lb.policy.reconciler import PlanStep
-from lb.state_files import DamagedError
 from lb.state_files.directory import SwapError
 
 log = logging.getLogger("lb")
@@ -177,7 +177,7 @@ class Daemon:
     def _load_drains(self) -> None:
         try:
             self._core.drains.load()
-        except (SwapError, DamagedError, FullError) as error:
+        except (SwapError, FullError) as error:
             log.warning("cannot read the drained servers", extra={"reason": str(error)})
         self._controller.drain(self._core.drains.members)
 
@@ -340,9 +340,13 @@ class Daemon:
                 lambda: self._config,
                 self._core,
                 self._advise,
-                lambda: None if self._https is None else self._https.certificates,
+                self._served_certificates,
             )
         return self._control_plane
+
+    def _served_certificates(self) -> CertificateSet | None:
+        running = self._applier.running
+        return None if self._https is None else self._https.served_by(running.content if running else None)
 
     def _advise(self) -> str:
         source = self._watcher.source
@@ -354,7 +358,7 @@ class Daemon:
     async def _record_applied(self, config: ParsedConfig, reason: str, is_new: bool) -> int:
         """Record the configuration that HAProxy runs, and return its ID in the history."""
         if self._control_plane is not None:
-            self._control_plane.drift.note(config.content)
+            self._control_plane.drift.note(config)
         return await self._core.history.record_async(config.content, reason, is_new)
 
     async def handle_signals(self, signals: AsyncIterator[int], _agent: Agent) -> None:

@@ -148,16 +148,6 @@ class ConfigApplier:
         return self._round_status
 
     @property
-    def blocker(self) -> Blocker | None:
-        """The blocker of `status`."""
-        return self.status.blocker
-
-    @property
-    def problem(self) -> str:
-        """The problem of `status`."""
-        return self.status.problem
-
-    @property
     def running(self) -> ParsedConfig | None:
         """The last configuration that HAProxy was seen to run, or None if none is known yet."""
         return self._target.running.current
@@ -255,6 +245,7 @@ class ConfigApplier:
     async def run(self) -> None:
         """Apply configurations until cancelled. A reload or a runtime update in progress is completed."""
         target = self._target
+        await target.running.read_good()  # during a freeze, no round tells which configuration runs
         monitor = WorkerMonitor(
             target.haproxy, target.admin_states, self._start_round, lambda: not self._round_status.problem
         )
@@ -352,9 +343,9 @@ class ConfigApplier:
     async def _keep_returned_servers(self, observed: Observation, desired: DesiredConfig) -> None:
         """Cancel the deletion of servers that are wanted again, if the worker has all wanted servers."""
         if observed.mismatch is None:
-            await self._target.admin_states.cancel_removals(desired.content)
+            await self._target.admin_states.cancel_removals(desired.config)
         elif observed.update is not None and observed.update.is_done:
-            await self._target.admin_states.cancel_removals(observed.update.config.content)
+            await self._target.admin_states.cancel_removals(observed.update.config)
 
     async def _update_servers(self, update: ServerUpdate, this_round: _Round) -> None:
         self._state = replace(self._state, updates=self._state.updates + 1)
@@ -433,7 +424,7 @@ class ConfigApplier:
             return self._settings.reconcile_interval
         try:
             await self._swap(good)
-            if await target.haproxy.describe_mismatch(good.content):
+            if await target.haproxy.describe_mismatch(good):
                 self._state = replace(self._state, reloaded_at=trio.current_time())
                 await target.reload(good)
         except (SwapError, HAProxyError) as error:
@@ -461,7 +452,7 @@ class ConfigApplier:
         history_id = await self._save(
             desired.config, this_round.reason or desired.reason, is_new=was_reloaded
         )
-        await self._target.admin_states.cancel_removals(desired.content)
+        await self._target.admin_states.cancel_removals(desired.config)
         if this_round.reason is not None:
             before = previous.config if previous else await running.parse(this_round.previous_file or b"")
             size = len(before.addresses) + len(desired.config.addresses)

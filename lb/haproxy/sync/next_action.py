@@ -24,7 +24,7 @@ from lb.haproxy.files.edit_backup import OnForeignEdit
 from lb.haproxy.sync.change_detector import ChangeKind, ExternalChange
 from lb.haproxy.sync.running_config import Mismatch
 from lb.haproxy.sync.runtime_update import Mode, ServerUpdate
-from lb.haproxy.sync.status import Blocker as Blocker  # noqa: PLC0414
+from lb.haproxy.sync.status import Blocker
 
 MAX_UPDATES = 2
 """Runtime updates for one desired configuration in a row. If the worker still differs, it is reloaded."""

@@ -103,7 +103,7 @@ class RunningConfig:
             return Mismatch(MismatchKind.UNTRUSTED, "a change of its servers did not complete")
         if not await self.is_trusted(config.content, table.worker):
             return Mismatch(MismatchKind.UNTRUSTED, "haproxy was reloaded or started by another process")
-        difference = await self._haproxy.compare(config.content, table)
+        difference = await self._haproxy.compare(config, table)
         return Mismatch(MismatchKind.SERVERS, difference) if difference else None
 
     async def identify(self, table: ServerTable) -> tuple[ParsedConfig, bool] | None:

@@ -94,7 +94,7 @@ class RuntimeUpdater:
     async def _send(self, update: ServerUpdate, table: ServerTable) -> None:
         states, runtime = self._admin_states, self._haproxy.runtime
         if not update.is_trusted:
-            await states.cancel_removals(update.config.content)  # the plan counts these servers as present
+            await states.cancel_removals(update.config)  # the plan counts these servers as present
         if await states.reconcile_locked(table):  # learns the states that an operator has just set
             table = await runtime.table(())
         initial = await states.initial_states()
@@ -104,7 +104,7 @@ class RuntimeUpdater:
             await self._running.begin_update(update.config.content)
         async with states.changing_servers(change, table):
             await runtime.change_servers(change, table)
-        if difference := await self._haproxy.describe_server_mismatch(update.config.content, ()):
+        if difference := await self._haproxy.describe_server_mismatch(update.config, ()):
             raise HAProxyError(f"its servers are not those of the file: {difference}")
         await states.reconcile_locked(await runtime.table(()))
         if update.is_trusted:

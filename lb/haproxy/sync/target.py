@@ -80,7 +80,7 @@ class SyncTarget:
             update=update,
             new_certificates=new_certificates,
             old_workers=old_workers,
-            lacks_servers=is_crowded and await self.haproxy.lacks_servers(desired.content),
+            lacks_servers=is_crowded and await self.haproxy.lacks_servers(desired),
             now=trio.current_time(),
         )
 
@@ -123,9 +123,7 @@ class SyncTarget:
             certificates = await self.certificates.digest(content)
             async with self.admin_states.reloading() as states:
                 previous = await self.running.read_good()
-                result = await self.haproxy.load_config(
-                    content, previous.content if previous else None, states, must_reload=must_reload
-                )
+                result = await self.haproxy.load_config(config, previous, states, must_reload=must_reload)
                 worker = await self.haproxy.identity()
                 is_unchanged = await trio.to_thread.run_sync(self.file.read) == content
                 if worker is not None and worker.pid == result.worker and is_unchanged:
