@@ -20,6 +20,7 @@ from tests.support.isolation import enter_private_network
 if TYPE_CHECKING:
     from tests.support.agents import Agents
     from tests.support.netns import Namespaces
+    from tests.support.site import Site
 
 PEERS = Path(__file__).resolve().parents[1] / ".peers"
 """Where ``make peers`` unpacks HAProxy, Serf and nginx. Programs already on the PATH take precedence."""
@@ -161,5 +162,25 @@ def scenario(tmp_path: Path) -> Callable[[str], str]:
         path = tmp_path / "scenario.toml"
         path.write_text(text)
         return str(path)
+
+    return write
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> Iterator[Site]:
+    """Provide an empty site, and stop its processes afterwards."""
+    from tests.support.site import Site
+
+    with Site(tmp_path) as started:
+        yield started
+
+
+@pytest.fixture
+def show(capsys: pytest.CaptureFixture[str]) -> Callable[[object], None]:
+    """Provide a function that prints a measurement, even if the test passes."""
+
+    def write(measurement: object) -> None:
+        with capsys.disabled():
+            print(f"\n    {measurement}", flush=True)  # noqa: T201
 
     return write

@@ -8,6 +8,8 @@ for name in (
     "gossip.agent.http.app",
     "gossip.agent.service",
     "gossip.cli.commands",
+    "gossip.cli.commands.agent",
+    "gossip.cli.commands.deploy",
     "gossip.cli.commands.members",
     "lb.cli.check",
     "lb.cli.program",

@@ -5,19 +5,18 @@ from __future__ import annotations
 import time
 from collections import Counter
 from dataclasses import dataclass
-from pathlib import Path
 
 import pytest
 
-from tests.e2e.deploys.load import Load
-from tests.e2e.deploys.site import Site, running_site
+from tests.e2e.deploys import sticky_site
+from tests.support.site import Site
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.haproxy
 
 BAD_RELEASES = {
     "crashes": ("--up-timeout=15s",),
-    "hangs": ("--up-timeout=15s",),
+    "never-starts": ("--up-timeout=15s",),
     "answers-500": ("--soak=15s",),
 }
 
@@ -29,7 +28,7 @@ class Rollout:
     release: str
     seconds: float
     requests: int
-    failures: Counter[str]  # by status
+    failures: dict[str, int]
     requests_during_command: int  # that a host served while its own command ran
     most_out: int
     still_out: set[str]
@@ -38,7 +37,7 @@ class Rollout:
 
     def __str__(self) -> str:
         return (
-            f"{self.release}: {self.seconds:.1f} s, {self.requests} requests, failed {dict(self.failures)}, "
+            f"{self.release}: {self.seconds:.1f} s, {self.requests} requests, failed {self.failures}, "
             f"{self.requests_during_command} during a command, at most {self.most_out} out, "
             f"{len(self.changed)} changed, {len(self.still_out)} still out, "
             f"exit codes {dict(Counter(self.exit_codes.values()))}"
@@ -52,21 +51,23 @@ def deploy_everywhere(site: Site, release: str, *options: str) -> Rollout:
         counts.append(len(site.hosts_out()))
         return all(deploy.poll() is not None for deploy in deploys.values())
 
-    with Load(site.addresses) as load:
-        eventually(lambda: len(load.responses) >= 100, what="the clients' first cookies")
-        deploys = site.deploy_at_once(release, *options)
+    with site.load() as load:
+        load.wait_for(100)  # the users get their cookies
+        deploys = {host.name: host.deploy(release, *options) for host in site.hosts}
         began = time.monotonic()
         eventually(have_ended, 300, site.balancers[0].status, interval=0.1)
-        seconds, count = time.monotonic() - began, len(load.responses)
-        eventually(lambda: len(load.responses) >= count + 100, what="requests after the last deploy")
+        seconds = time.monotonic() - began
+        load.wait_for(100)
     commands = {host.name: host.command_times for host in site.hosts}
     rollout = Rollout(
         release,
         seconds,
-        requests=len(load.responses),
-        failures=Counter(response.status for response in load.failures),
+        requests=len(load.exchanges),
+        failures=load.problems,
         requests_during_command=sum(
-            commands[r.host][0] < r.sent < commands[r.host][1] for r in load.responses if r.host in commands
+            commands[e.server][0] < e.sent < commands[e.server][1]
+            for e in load.exchanges
+            if e.server in commands
         ),
         most_out=max(counts),
         still_out=site.hosts_out(),
@@ -96,24 +97,18 @@ def assert_stopped(rollout: Rollout, max_unavailable: int) -> None:
     assert rollout.failures.keys() == ({"500"} if rollout.release == "answers-500" else set()), rollout
 
 
-def test_four_hosts_take_turns_and_no_request_fails(tmp_path: Path) -> None:
-    with running_site(tmp_path, hosts=4, import_time=0.5) as site:
-        assert_succeeded(deploy_everywhere(site, "good"), max_out=1)
+def test_four_hosts_take_turns_and_no_request_fails(site: Site) -> None:
+    sticky_site.start(site, hosts=4, import_time=0.5)
+    assert_succeeded(deploy_everywhere(site, "good"), max_out=1)
 
 
 @pytest.mark.soak
 @pytest.mark.timeout(1200)
-def test_ten_hosts_take_turns_stop_at_a_bad_release_and_roll_back(tmp_path: Path) -> None:
+def test_ten_hosts_take_turns_stop_at_a_bad_release_and_roll_back(site: Site) -> None:
     max_unavailable = 2  # the default of 25%, rounded down
-    with running_site(tmp_path, hosts=10, import_time=2.0) as site:
-        good, rounds = deploy_everywhere(site, "good"), []
-        for release, options in BAD_RELEASES.items():
-            site.wait_until_idle()
-            bad = deploy_everywhere(site, release, *options)
-            (tmp_path / f"status-{release}.txt").write_text(site.balancers[0].status())
-            rounds.append((bad, deploy_everywhere(site, f"rollback-{release}", "--format=json")))
-    assert_succeeded(good, max_unavailable)
-    for bad, rollback in rounds:
-        assert_stopped(bad, max_unavailable)
-        # A host whose deploy has failed stays out until its own turn, and does not use up a turn.
-        assert_succeeded(rollback, max_out=max_unavailable + len(bad.changed))
+    sticky_site.start(site, hosts=10, import_time=2.0)
+    assert_succeeded(deploy_everywhere(site, "good"), max_unavailable)
+    for release, options in BAD_RELEASES.items():
+        site.wait_until_idle()
+        assert_stopped(deploy_everywhere(site, release, *options), max_unavailable)
+        assert_succeeded(deploy_everywhere(site, f"rollback-{release}", "--format=json"), max_unavailable)

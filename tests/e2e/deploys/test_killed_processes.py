@@ -10,13 +10,14 @@ import signal
 import time
 from collections import Counter
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
-from tests.e2e.deploys.load import Load, Response
-from tests.e2e.deploys.site import Site, running_site
+from gossip.drain.holds import holds_in
+from tests.e2e.deploys import sticky_site
 from tests.support.forked import Forked
+from tests.support.load import Exchange, Http, Load
+from tests.support.site import Site
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.soak, pytest.mark.timeout(300)]
@@ -29,7 +30,8 @@ SLOW_REQUEST_TIME = 6.0
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    with running_site(tmp_path_factory.mktemp("site"), hosts=4, import_time=2.0) as started:
+    with Site(tmp_path_factory.mktemp("site")) as started:
+        sticky_site.start(started, hosts=4, import_time=2.0)
         yield started
 
 
@@ -42,14 +44,15 @@ def deploy_until(site: Site, load: Load, phase: str, release: str) -> list[Forke
         ahead.append(other.deploy(release))
         eventually(lambda: other.release == release, what="the other host's command")
     elif phase == "draining":
+        # Round robin spreads the requests of new users over all hosts.
         for balancer in site.balancers:
-            load.send_slow_post(
-                balancer.address, (balancer.in_rotation() or {})[host.address], SLOW_REQUEST_TIME
-            )
+            for _ in range(2 * len(site.hosts)):
+                load.send_once("slow", Http("POST", f"/{SLOW_REQUEST_TIME}", cookies={}), balancer.address)
+        load.wait_for(20)
     elif phase == "running":
         host.pause.touch()
     deploy = host.deploy(release)
-    eventually(lambda: site.balancers[0].holds()[host.name] == [phase], what=host.log(release).read_text)
+    eventually(lambda: phases(site) == [phase], what=lambda: host.deploy_log(release))
     if phase == "running":
         eventually(lambda: host.release == release, what="the command")
     return [deploy, *ahead]
@@ -68,24 +71,24 @@ def kill_and_restart(site: Site, victim: str, deploy: Forked) -> None:
     start()
 
 
-def save_status(site: Site, path: Path) -> None:
-    path.write_text(site.balancers[0].status())
+def phases(site: Site) -> list[str]:
+    """Return the phases of the first host's holds, as the first load balancer sees them."""
+    return [hold.phase for hold in holds_in(site.balancers[0].members().get(site.hosts[0].name, {}))]
 
 
 @pytest.mark.parametrize("phase", ["waiting", "draining", "running", "checking"])
 @pytest.mark.parametrize("victim", ["haproxy", "deploy", "agent", "gossip-lb"])
-def test_killed_process_ends_no_drain(site: Site, victim: str, phase: str, tmp_path: Path) -> None:
+def test_killed_process_ends_no_drain(site: Site, victim: str, phase: str) -> None:
     host, other, *_ = site.hosts
     release = f"{victim}-{phase}"
     site.wait_until_idle()
-    with Load(site.addresses) as load:
-        eventually(lambda: len(load.responses) >= 100, what="the clients' first cookies")
+    with site.load() as load:
+        load.wait_for(100)  # the users get their cookies
         deploys = deploy_until(site, load, phase, release)
         killed = time.time()
         kill_and_restart(site, victim, deploys[0])
         restarted = time.time()
         time.sleep(OBSERVATION_TIME)
-        save_status(site, tmp_path / "status-after-kill.txt")
         other.wait_for_command()
         host.wait_for_command()
         codes = [deploy.wait(150) for deploy in deploys]
@@ -95,19 +98,18 @@ def test_killed_process_ends_no_drain(site: Site, victim: str, phase: str, tmp_p
         stays_drained = victim == "deploy" and has_run
         if not stays_drained:
             site.wait_until_idle()
-        save_status(site, tmp_path / "status-at-end.txt")
-        out, holds = site.hosts_out(), site.balancers[0].holds()[host.name]
+        out, holds = site.hosts_out(), phases(site)
         if holds:
             assert host.deploy(f"{release}-again").wait(150) == 0
 
-    def was_sent_to_dead_haproxy(response: Response) -> bool:
-        is_cut = not response.status.isdigit() and response.sent < restarted
-        return victim == "haproxy" and response.balancer == site.addresses[0] and is_cut
+    def was_sent_to_dead_haproxy(response: Exchange) -> bool:
+        is_cut = not response.problem.isdigit() and response.sent < restarted
+        return victim == "haproxy" and response.balancer == site.balancers[0].address and is_cut
 
-    failures = Counter(r.status for r in load.failures if not was_sent_to_dead_haproxy(r))
-    during_command = sum(r.host == host.name and began < r.sent < ended for r in load.responses)
+    failures = Counter(r.problem for r in load.failures if not was_sent_to_dead_haproxy(r))
+    during_command = sum(r.server == host.name and began < r.sent < ended for r in load.exchanges)
     print(  # noqa: T201
-        f"\n{release}: exit codes {codes} after {seconds:.1f} s, {len(load.responses)} requests, "
+        f"\n{release}: exit codes {codes} after {seconds:.1f} s, {len(load.exchanges)} requests, "
         f"failed {dict(failures)} and {len(load.failures) - failures.total()} at the dead HAProxy, "
         f"{during_command} during the command, command ran {has_run}, out {sorted(out)}, holds {holds}",
         flush=True,

@@ -16,7 +16,8 @@ if [ -e pid ]; then
     kill -KILL "-$(cat pid)" 2>/dev/null || true
     sleep 0.2
 fi
-RELEASE=$1 setsid "$PYTHON" -m gunicorn --bind "$ADDRESS" --threads 16 --no-control-socket \
+export GUNICORN_CMD_ARGS="${GUNICORN_CMD_ARGS:---threads 16}"
+RELEASE=$1 setsid "$PYTHON" -m gunicorn --bind "$ADDRESS" --no-control-socket \
     --pythonpath "$(dirname "$0")" application </dev/null >>gunicorn.log 2>&1 &
 echo $! >pid
 date +%s.%N >ended
