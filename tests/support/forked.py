@@ -14,17 +14,21 @@ import runpy
 import subprocess
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
-from multiprocessing import active_children, get_context
+from multiprocessing import active_children, connection, get_context
 from pathlib import Path
 from signal import Signals
 from socket import sethostname
 from tempfile import TemporaryDirectory
+from threading import Lock
 
 PROGRAMS = ("gossip", "lb", "http.server")
 CLONE_NEWNET, CLONE_NEWUTS = 0x40000000, 0x04000000  # <linux/sched.h>
 _processes = get_context("forkserver")
 _processes.set_forkserver_preload(["tests.support.preload"])
+_exit_codes = Lock()
+"""Only one thread may read exit codes, which `multiprocessing` also does whenever it starts a process."""
 
 
 def is_ours(command: Sequence[str]) -> bool:
@@ -52,7 +56,8 @@ class Forked:
             file.open("ab").close()  # exists immediately, as if a shell had started the program
         given = (command[2:], dict(env or os.environ), files, prepare)
         self._process = _processes.Process(target=_become, args=given, daemon=True)
-        self._process.start()
+        with _exit_codes:
+            self._process.start()
         self.pid = self._process.pid or 0
 
     def __enter__(self) -> Forked:
@@ -62,19 +67,22 @@ class Forked:
         self.wait()
 
     def poll(self) -> int | None:
-        return self._process.exitcode
+        with _exit_codes:
+            return self._process.exitcode
 
     returncode = property(poll)
 
     def wait(self, timeout: float | None = None) -> int:
-        self._process.join(timeout)
+        if self.poll() is None:
+            connection.wait([self._process.sentinel], timeout)
         if (code := self.poll()) is None:
             raise subprocess.TimeoutExpired(self.args, timeout or 0)
         return code
 
     def send_signal(self, number: Signals) -> None:
         if self.poll() is None:
-            os.kill(self.pid, number)
+            with suppress(ProcessLookupError):
+                os.kill(self.pid, number)
 
     def terminate(self) -> None:
         self._process.terminate()

@@ -85,9 +85,9 @@ class Member:
     def gossip(self, *words: str) -> subprocess.CompletedProcess[str]:
         return self.run(*OURS, *words)
 
-    def start_daemon(self) -> None:
+    def start_daemon(self, log: str = "daemon.log") -> None:
         """Start the agent or `gossip-lb`, and wait until it responds."""
-        self.daemon = self.spawn([*self._daemon_command(), *_words(self.flags)], "daemon.log")
+        self.daemon = self.spawn([*self._daemon_command(), *_words(self.flags)], log)
         eventually(lambda: self.members() or self.daemon.poll() is not None, TIMEOUT, self.log)
         assert self.daemon.poll() is None, self.log()
 
@@ -264,12 +264,13 @@ class Balancer(Member):
         if started := ProcessRecord(self.folder / RECORD_NAME).find():
             _kill_group(started.pid)
 
-    def ask_haproxy(self, command: str) -> str:
-        """Send a command to the admin socket. Return the response, or "" if HAProxy does not respond."""
+    def ask_haproxy(self, command: str, socket_name: str = "a") -> str:
+        """Send a command to a socket. Return the response, or "" if HAProxy does not respond."""
         with suppress(OSError), socket.socket(socket.AF_UNIX) as connection:
             connection.settimeout(5)
-            connection.connect(str(self.folder / "a"))
+            connection.connect(str(self.folder / socket_name))
             connection.sendall(f"{command}\n".encode())
+            connection.shutdown(socket.SHUT_WR)
             return b"".join(iter(partial(connection.recv, 65536), b"")).decode()
         return ""
 

@@ -15,7 +15,8 @@ import h2.events
 import h2.exceptions
 import trio
 
-CHUNK = 65_536
+from tests.support.load import CHUNK, LostError
+
 HEAD = 9
 GOAWAY = 7
 REFUSED, CANCEL = 7, 8
@@ -25,10 +26,6 @@ MAX_STREAMS = 90
 
 class UnprocessedError(Exception):
     """The peer has stated that it did not process the request, so the request may be retried."""
-
-
-class LostError(Exception):
-    """The request did not get a complete response. The message gives the reason."""
 
 
 class Answer:

@@ -3,7 +3,7 @@
 The guarantee is that no request fails while a server that could handle it is up. Everything that happened to
 the site is recorded as time spans. For each failed request, `excuse` returns the reason why gossip-lb could
 not have prevented the failure. A failure without such a reason is a bug. All times come from
-`time.monotonic`.
+`time.time`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from math import inf
 
 import msgspec
 
-from tests.e2e.availability.clients import WRONG_SERVICE, Failure
+from tests.support.load import Exchange
 
 REACTION_TIME = 4.0
 """Seconds allowed for reacting to an unannounced event, such as a crash or a new server."""
@@ -28,11 +28,24 @@ POOLS = {"gRPC": "rpc", "TCP": "db"}
 """The backend for each kind of request that does not go to `web`."""
 RETRYABLE = {"GET", "GET, closing", "GET over HTTP/2", "web socket, opened"}
 """The kinds of request that HAProxy may retry on another server if their server dies."""
+LONG_LIVED = {"TCP", "web socket, opened", "web socket, message"}
+"""The kinds of request whose connection stays on one server."""
+WRONG_SERVICE = "answered by the wrong service"
+SERVES_ALL = "web-3"
+"""The one server that runs every service, because scenarios move it between backends."""
 
 
-def pool_of(failure: Failure) -> str:
+def pool_of(failure: Exchange) -> str:
     """Return the backend that the request was sent to."""
     return POOLS.get(failure.kind, "web")
+
+
+def failures_among(exchanges: Sequence[Exchange]) -> list[Exchange]:
+    """Return the failed requests. A response from another service fails: a name begins with its service."""
+    for exchange in exchanges:
+        if exchange.server and not exchange.server.startswith((f"{pool_of(exchange)}-", SERVES_ALL)):
+            exchange.problem = f"{WRONG_SERVICE}: {exchange.server}"
+    return [exchange for exchange in exchanges if exchange.problem]
 
 
 class Span(msgspec.Struct):
@@ -75,17 +88,18 @@ class Record:
         self.frozen: list[Span] = []
         """An operator had frozen the configuration."""
 
-    def excuse(self, failure: Failure) -> str:
+    def excuse(self, failure: Exchange) -> str:
         """Return why gossip-lb could not have prevented `failure`, or "" if it could have."""
         if failure.problem.startswith(WRONG_SERVICE):
             return ""
         pool = pool_of(failure)
-        start, end = failure.start, failure.end
-        silent = IDLE_TIME if failure.server else 0.0
+        start, end = failure.sent, failure.ended
+        is_long_lived = failure.kind in LONG_LIVED and bool(failure.server)
+        silent = IDLE_TIME if is_long_lived else 0.0
         up = [span for span in self.up if span.pool == pool]
         if any(span.touches(start - silent, end) for span in self.away):
             return "HAProxy was stopped meanwhile"
-        if failure.server and any(
+        if is_long_lived and any(
             span.server == failure.server and start - silent <= span.until <= end + CLOSE_TIME
             for span in self.up
         ):

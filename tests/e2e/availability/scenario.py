@@ -7,12 +7,11 @@ from __future__ import annotations
 
 import signal
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from random import Random
 
-import trio
-
-from tests.e2e.availability.site import PORTS, ProcessSite
+from tests.e2e.availability.operations import PORTS, Operations
 
 POOLS = {
     "web-1": "web",
@@ -28,45 +27,45 @@ NEWCOMERS = {"web-4": "web", "rpc-3": "rpc", "db-3": "db"}
 COMMENT, SLOW, QUICK = "\nbackend web\n", "timeout connect 5s\n", "timeout connect 6s\n"
 BROKEN = "    balance in-any-way-you-like\n"
 
-Verb = Callable[..., Awaitable[None]]
+Verb = Callable[..., None]
 
 
-async def edit(site: ProcessSite, old: str, new: str, *, reloads: bool = False) -> None:
-    site.balancer.edit(old, new)
+def edit(site: Operations, old: str, new: str, *, reloads: bool = False) -> None:
+    site.edit(old, new)
     if reloads:
-        await site.balancer.reload_haproxy()
+        site.reload_haproxy()
 
 
-async def one_by_one(site: ProcessSite, verb: Verb, pool: str) -> None:
+def one_by_one(site: Operations, verb: Verb, pool: str) -> None:
     """Run a rolling deploy that continues with the next server as soon as the previous command exits."""
-    for host in [host for host in site.hosts.values() if host.pool == pool]:
-        await verb(site, host.name)
+    for name in [name for name, tags in dict(site.tags).items() if tags["pool"] == pool]:
+        verb(site, name)
 
 
 VERBS: dict[str, Verb] = {
-    "deploy": lambda site, pool: one_by_one(site, ProcessSite.restart, pool),
-    "upgrade-agents": lambda site, pool: one_by_one(site, ProcessSite.restart_agent, pool),
-    "restart": ProcessSite.restart,
-    "replace": ProcessSite.replace,
-    "roll": lambda site, pool: one_by_one(site, ProcessSite.replace, pool),
-    "restart-agent": ProcessSite.restart_agent,
-    "stop-agent": ProcessSite.stop_agent,
-    "start-agent": ProcessSite.start_agent,
-    "kill": ProcessSite.kill,
-    "kill-agent": ProcessSite.kill_agent,
+    "deploy": lambda site, pool: one_by_one(site, Operations.restart, pool),
+    "upgrade-agents": lambda site, pool: one_by_one(site, Operations.restart_agent, pool),
+    "restart": Operations.restart,
+    "replace": Operations.replace,
+    "roll": lambda site, pool: one_by_one(site, Operations.replace, pool),
+    "restart-agent": Operations.restart_agent,
+    "stop-agent": Operations.stop_agent,
+    "start-agent": Operations.start_agent,
+    "kill": Operations.kill,
+    "kill-agent": lambda site, name: site.restart_agent(name, signal.SIGKILL),
     "add": lambda site, name: site.add(name, NEWCOMERS[name]),
-    "remove": ProcessSite.remove,
+    "remove": Operations.remove,
     "weight": lambda site, name, value: site.tag(name, "weight", value),
     "port": lambda site, name, value: site.tag(name, "port", value),
     "pool": lambda site, name, value: site.tag(name, "pool", value),
-    "drain": ProcessSite.drain,
-    "undrain": ProcessSite.undrain,
-    "freeze": ProcessSite.freeze,
-    "release": ProcessSite.release,
-    "restart-lb": lambda site: site.balancer.restart_program(),
-    "kill-lb": lambda site: site.balancer.restart_program(signal.SIGKILL),
-    "restart-haproxy": lambda site: site.balancer.restart_haproxy(),
-    "reload-haproxy": lambda site: site.balancer.reload_haproxy(),
+    "drain": Operations.drain,
+    "undrain": Operations.undrain,
+    "freeze": Operations.freeze,
+    "release": Operations.unfreeze,
+    "restart-lb": lambda site: site.restart_balancer(),
+    "kill-lb": lambda site: site.restart_balancer(signal.SIGKILL),
+    "restart-haproxy": lambda site: site.restart_haproxy(),
+    "reload-haproxy": lambda site: site.reload_haproxy(),
     "edit": lambda site: edit(site, SLOW, QUICK),
     "edit-back": lambda site: edit(site, QUICK, SLOW),
     "edit-and-reload": lambda site: edit(site, COMMENT, f"\n# {time.monotonic()}{COMMENT}", reloads=True),
@@ -145,17 +144,19 @@ def _fill(verb: str, rng: Random) -> tuple[str, ...]:
     return (verb,)
 
 
-async def play(site: ProcessSite, steps: list[Step]) -> None:
+def play(site: Operations, steps: list[Step]) -> None:
     """Start each step at its scheduled time, even if earlier steps are still running."""
-    begin = trio.current_time()
-    async with trio.open_nursery() as nursery:
+    begin, started = time.monotonic(), []
+    with ThreadPoolExecutor(max_workers=len(steps)) as threads:
         for step in steps:
-            await trio.sleep_until(begin + step.at)
-            nursery.start_soon(_do, site, step)
+            time.sleep(max(0.0, begin + step.at - time.monotonic()))
+            started.append(threads.submit(_do, site, step))
+    for step in started:
+        step.result()
 
 
-async def _do(site: ProcessSite, step: Step) -> None:
+def _do(site: Operations, step: Step) -> None:
     verb, *values = step.words
     site.note(f"{step}")
-    await VERBS[verb](site, *values)
+    VERBS[verb](site, *values)
     site.note(f"  done: {step}")

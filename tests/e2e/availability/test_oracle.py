@@ -4,14 +4,14 @@ from math import inf
 
 import pytest
 
-from tests.e2e.availability.clients import Failure
 from tests.e2e.availability.oracle import CLOSE_TIME, DETECTION_TIME, REACTION_TIME, Record, Span
+from tests.support.load import Exchange
 
 NOON = 1000.0
 
 
-def failed(kind: str = "GET", start: float = NOON, end: float = NOON + 0.1, server: str = "") -> Failure:
-    return Failure(kind, start, end, "status 503", server)
+def failed(kind: str = "GET", start: float = NOON, end: float = NOON + 0.1, server: str = "") -> Exchange:
+    return Exchange(kind, start, end, server=server, problem="503")
 
 
 def site(*servers: str, pool: str = "web") -> Record:

@@ -6,29 +6,28 @@ The script prints the results of the requests as one line of JSON. The network n
 fault `vanish`, which drops packets.
 """
 
+import re
 import signal
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+import time
+from collections.abc import Sequence
 from enum import StrEnum
 from pathlib import Path
 from random import Random
+from tempfile import mkdtemp
 from typing import Any
 
-import trio
 from msgspec import Struct, json
 
-from lb.demo.load import ClientConnection, Load, LoadTarget
-from lb.haproxy.api.client import HAProxy, Sockets
-from lb.haproxy.config.parser import configured_servers
 from tests.compat.versions import program_of
-from tests.support.agents import free_block
+from tests.support.forked import Process
+from tests.support.load import Http, Traffic
 from tests.support.paths import ROOT
-from tests.support.waiting import eventually_async
+from tests.support.site import BALANCER, Site
+from tests.support.waiting import eventually
 
 TIMEOUT = 120.0
-FRONT = 8080
 GROUPS = 10
 UNPACKED = ROOT / ".peers" / "usr" / "sbin" / "nginx"
 NGINX = """daemon off; master_process off; pid %(folder)s/pid; error_log stderr;
@@ -73,118 +72,24 @@ class Case(Struct, frozen=True, kw_only=True):
     version: str = ""  # the commit of an earlier gossip-lb
 
 
-class Request(Struct, frozen=True):
-    """One request: when it was sent, and how long it took."""
-
-    at: float
-    took: float
-    is_answered: bool
-
-
-class RecordingLoad(Load):
-    """A load generator that records every request."""
-
-    def __init__(self, target: LoadTarget) -> None:
-        super().__init__(target)
-        self.requests: list[Request] = []
-        self._answered = 0
-
-    async def _request(self, connection: ClientConnection, *, closes: bool) -> bool:
-        at = trio.current_time()
-        reusable = await super()._request(connection, closes=closes)
-        # No other task has run since this request was counted.
-        is_answered, self._answered = self.tally.answered > self._answered, self.tally.answered
-        self.requests.append(Request(at, trio.current_time() - at, is_answered))
-        return reusable
-
-
-class FailingSite:
-    """The processes of one run."""
-
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        self.block = free_block()
-        self.front = f"{self.block}.1"
-        self.config = folder / "haproxy.cfg"
-        self.haproxy = HAProxy(
-            Sockets(folder / "m", folder / "a", folder / "server-state"), runtime_timeout=5
-        )
-        self.processes: list[subprocess.Popen[bytes]] = []
-
-    @property
-    def servers(self) -> int:
-        """The number of servers in haproxy.cfg."""
-        return len(configured_servers(self.config.read_bytes())) if self.config.exists() else 0
-
-    def run(self, *command: str) -> subprocess.Popen[bytes]:
-        """Start a program that is stopped together with the site."""
-        with (self.folder / f"{len(self.processes)}.log").open("wb") as sink:
-            process = subprocess.Popen(command, stdout=sink, stderr=sink, stdin=subprocess.DEVNULL)
-        self.processes.append(process)
-        return process
-
-    def start_balancer(self, version: str) -> None:
-        """Start gossip-lb, which starts HAProxy."""
-        options = {
-            **{"node": "lb", "bind": self.front, "rpc-addr": "", "listen": f"{self.front}:{FRONT}"},
-            **{
-                "config-path": self.config,
-                "master-socket": self.folder / "m",
-                "admin-socket": self.folder / "a",
-            },
-            **{"state-file": self.folder / "server-state", "stats-bind": ""},
-        }
-        words = [f"--{option}={value}" for option, value in options.items()]
-        program = (
-            program_of(version, self.folder / version, "lb") if version else (sys.executable, "-m", "lb")
-        )
-        self.run(*program, "run", "--start-haproxy", "--stop-haproxy-on-exit", *words)
-
-    def start_hosts(self, delay: str, addresses: Sequence[str], agents: int) -> list[subprocess.Popen[bytes]]:
-        """Start hosts that fail together, the first `agents` of them with real agents."""
-        real, others = addresses[:agents], addresses[agents:]
-        started = []
-        if real:
-            started.append(self.run(sys.executable, "-m", "tests.e2e.lb.hosts", self.front, delay, *real))
-        if others:
-            started.append(self.run(sys.executable, "-m", "tests.e2e.lb.many_members", self.front, *others))
-        if delay == "-":
-            started.append(self._start_nginx(addresses))
-        return started
-
-    def _start_nginx(self, addresses: Sequence[str]) -> subprocess.Popen[bytes]:
-        folder = self.folder / f"nginx-{len(self.processes)}"
-        folder.mkdir()
+def start_hosts(site: Site, delay: str, addresses: Sequence[str], agents: int) -> list[Process]:
+    """Start hosts that fail together, the first `agents` of them with real agents."""
+    [balancer] = site.balancers
+    python = ("env", f"PYTHONPATH={ROOT}", sys.executable, "-m")
+    commands = []
+    if real := addresses[:agents]:
+        commands.append((*python, "tests.e2e.lb.hosts", balancer.address, delay, *real))
+    if others := addresses[agents:]:
+        commands.append((*python, "tests.e2e.lb.many_members", balancer.address, *others))
+    if delay == "-":
+        folder = mkdtemp(dir=site.folder)
         listeners = " ".join(f"listen {address}:8000 backlog=511;" for address in addresses)
-        (folder / "nginx.conf").write_text(NGINX % {"folder": folder, "listeners": listeners})
-        return self.run(str(UNPACKED), "-e", "stderr", "-p", str(folder), "-c", str(folder / "nginx.conf"))
-
-    def swaps(self) -> list[str]:
-        """Return the load balancer's log lines about configuration updates."""
-        lines = (self.folder / "0.log").read_text(errors="replace").splitlines()
-        return [line for line in lines if "event=lb.swap" in line]
-
-    def stop(self) -> None:
-        """Stop all processes, starting with the load balancer and its HAProxy."""
-        for process in self.processes:
-            process.send_signal(signal.SIGCONT)
-            process.send_signal(signal.SIGTERM if process is self.processes[0] else signal.SIGKILL)
-            process.wait(30)
+        Path(folder, "nginx.conf").write_text(NGINX % {"folder": folder, "listeners": listeners})
+        commands.append((str(UNPACKED), "-e", "stderr", "-p", folder, "-c", f"{folder}/nginx.conf"))
+    return [balancer.spawn(command, "hosts.log") for command in commands]
 
 
-@asynccontextmanager
-async def failing_site(folder: Path) -> AsyncIterator[FailingSite]:
-    """Yield a site, and stop all of its processes afterwards."""
-    site = FailingSite(folder)
-    try:
-        yield site
-    finally:
-        site.stop()
-
-
-def inject_failure(
-    fault: Fault, processes: Sequence[subprocess.Popen[bytes]], addresses: Sequence[str]
-) -> None:
+def inject_failure(fault: Fault, processes: Sequence[Process], addresses: Sequence[str]) -> None:
     """Make the hosts fail."""
     if fault is Fault.VANISH:
         for host in addresses:
@@ -195,62 +100,48 @@ def inject_failure(
             process.send_signal(signal.SIGSTOP if fault is Fault.FREEZE else signal.SIGKILL)
 
 
-async def populate(site: FailingSite, case: Case) -> tuple[list[subprocess.Popen[bytes]], list[str]]:
+def populate(site: Site, case: Case) -> tuple[list[Process], list[str]]:
     """Start all hosts. Return the processes and the addresses of the hosts that will fail."""
     addresses = sorted(f"{site.block}.{number}" for number in range(2, case.hosts + 2))
     is_rack = case.victims is FailingHosts.RACK
     doomed = addresses[-case.failing :] if is_rack else Random(case.hosts).sample(addresses, case.failing)
     groups = GROUPS if case.victims is FailingHosts.ANY else 1
-    victims, joined = [], 0
+    victims = []
     for group in (addresses[first::groups] for first in range(groups)):
-        site.start_hosts(case.delay, [each for each in group if each not in doomed], case.agents // groups)
+        start_hosts(site, case.delay, [each for each in group if each not in doomed], case.agents // groups)
         if theirs := [each for each in doomed if each in group]:
-            victims += site.start_hosts(case.delay, theirs, case.agents if case.agents >= case.hosts else 0)
-        joined += len(group)
-        await eventually_async(lambda joined=joined: site.servers == joined, TIMEOUT)
+            victims += start_hosts(site, case.delay, theirs, case.agents if case.agents >= case.hosts else 0)
+        eventually(lambda group=group: set(group) <= site.balancers[0].in_rotation(), TIMEOUT)
     return victims, doomed
 
 
-async def perform(case: Case, folder: Path) -> dict[str, object]:
+def perform(case: Case, site: Site) -> dict[str, object]:
     """Make hosts fail under load, and return the results of the requests."""
-    async with failing_site(folder) as site, trio.open_nursery() as nursery:
-        site.start_balancer(case.version)
-        await eventually_async(site.haproxy.identity, TIMEOUT)
-        victims, doomed = await populate(site, case)
-        load = RecordingLoad(LoadTarget(site.front, FRONT))
-        nursery.start_soon(load.run_open_loop, case.rate, 0.5, Random(4))
-        await trio.sleep(case.before)
-        swaps, before = len(site.swaps()), await site.haproxy.master.processes()
-        struck = trio.current_time()
-        await trio.to_thread.run_sync(inject_failure, case.fault, victims, doomed)
-        await trio.sleep(case.after)
-        load.stop()
-        tally = load.tally
-        await eventually_async(lambda: tally.sent == tally.answered + tally.failed, 60)
-        after = await site.haproxy.master.processes()
-        made = len(site.swaps()) - swaps
-        nursery.cancel_scope.cancel()
-    return {
-        **outcome(load.requests, struck),
-        "failures": dict(tally.failures),
-        "changes": made,
-        "reloads": after.reloads - before.reloads,
-        "servers": site.servers,
-    }
+    program = program_of(case.version, site.folder / case.version, "lb") if case.version else BALANCER
+    balancer = site.add_balancer(flags={"health-check": None}, program=program)
+    victims, doomed = populate(site, case)
 
+    def counts() -> tuple[int, int]:
+        workers = balancer.ask_haproxy("show proc", socket_name="m")
+        return balancer.log().count("event=lb.swap"), int(re.search(r"master +(\d+)", workers)[1])
 
-def outcome(requests: Sequence[Request], struck: float) -> dict[str, object]:
-    """Summarize the requests before and after the hosts failed."""
-    earlier = [request.took for request in requests if request.at < struck]
-    later = [request.took for request in requests if request.at >= struck]
-    lost = [request.at - struck for request in requests if not request.is_answered]
+    half = case.rate / 2
+    with site.load([Traffic("new", half, Http()), Traffic("pooled", half, Http(keep_alive=True))]) as load:
+        time.sleep(case.before)
+        (swaps, reloads), struck = counts(), time.time()
+        inject_failure(case.fault, victims, doomed)
+        time.sleep(case.after)
+    earlier = [each.ended - each.sent for each in load.exchanges if each.sent < struck]
+    later = [each.ended - each.sent for each in load.exchanges if each.sent >= struck]
     return {
-        "sent": len(requests),
-        "failed": len(lost),
-        "last_failed_sent_after": round(max(lost, default=0.0), 2),
-        "slowest": round(max(request.took for request in requests), 3),
+        "sent": len(load.exchanges),
+        "failed": len(load.failures),
+        "failures": load.problems,
+        "slowest": round(load.slowest, 3),
         "p99.9_before": round(percentile(earlier, 0.999), 4),
         "p99.9_after": round(percentile(later, 0.999), 4),
+        "changes": counts()[0] - swaps,
+        "reloads": counts()[1] - reloads,
     }
 
 
@@ -273,4 +164,5 @@ def run_alone(case: Case, folder: Path) -> dict[str, Any]:
 if __name__ == "__main__":
     where, chosen = Path(sys.argv[1]), json.decode(sys.argv[2], type=Case)
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    sys.stdout.write(json.encode(trio.run(perform, chosen, where)).decode() + "\n")
+    with Site(where) as started:
+        sys.stdout.write(json.encode(perform(chosen, started)).decode() + "\n")

@@ -1,8 +1,6 @@
 """When a host stops responding, its requests in flight are delayed by two seconds, even without gossip-lb."""
 
 import json
-import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -11,14 +9,7 @@ import pytest
 
 from tests.e2e.lb.blackhole import HOSTS, VANISHING
 
-pytestmark = [
-    pytest.mark.soak,
-    pytest.mark.haproxy,
-    pytest.mark.skipif(
-        os.geteuid() != 0 or shutil.which("iptables") is None,
-        reason="needs root and iptables, for a network namespace",
-    ),
-]
+pytestmark = [pytest.mark.soak, pytest.mark.haproxy, pytest.mark.needs("netns", "iptables")]
 LONGEST = 4.0
 """The maximum latency in seconds. TCP gives up after 2.0 to 2.4 s, and then another server responds."""
 

@@ -1,22 +1,12 @@
 """When hosts with agents hang or vanish under load, other servers take over their waiting requests."""
 
-import os
-import shutil
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.lb.acceptance_harness import show
 from tests.e2e.lb.host_failures import Case, Fault, run_alone
 
-pytestmark = [
-    pytest.mark.soak,
-    pytest.mark.haproxy,
-    pytest.mark.skipif(
-        os.geteuid() != 0 or shutil.which("iptables") is None,
-        reason="needs root and iptables, for a network namespace",
-    ),
-]
+pytestmark = [pytest.mark.soak, pytest.mark.haproxy, pytest.mark.needs("netns", "iptables")]
 
 
 @pytest.mark.parametrize(
@@ -29,11 +19,9 @@ pytestmark = [
     ],
     ids=["1 of 5 frozen", "3 of 10 frozen", "1 of 5 vanished", "4 of 20 vanished"],
 )
-def test_no_request_fails_or_waits_for_long(
-    case: Case, longest: float, tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_no_request_fails_or_waits_for_long(case: Case, longest: float, tmp_path: Path, show) -> None:
     found = run_alone(case, tmp_path)
-    show(capsys, f"{case.failing} of {case.hosts} {case.fault}: {found}")
+    show(f"{case.failing} of {case.hosts} {case.fault}: {found}")
     assert found["failures"] == {}
     assert found["slowest"] <= longest
     assert found["reloads"] == 0
