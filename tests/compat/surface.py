@@ -25,7 +25,6 @@ from io import StringIO
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from types import GenericAlias, ModuleType
-from urllib.request import urlopen
 
 import click
 import msgspec
@@ -475,23 +474,23 @@ BALANCER_ROUTES = ("/v1/lb", "/v1/members")
 
 def balancer() -> dict[str, object]:
     """Return the keys and types in the JSON output and HTTP API of `gossip-lb`, and its metric names."""
-    from tests.support.lb_cluster import TIMEOUT, balanced_site
+    from tests.support.site import STATIC, TIMEOUT, Site
     from tests.support.waiting import eventually
 
-    with TemporaryDirectory() as folder, balanced_site(Path(folder)) as site:
-        file = f"--config-path={folder}/haproxy.cfg"
-        for name in ("web-1", "web-2"):
-            site.add(name)
+    with TemporaryDirectory() as folder, Site(Path(folder)) as site:
+        lb = site.add_balancer(flags={"profile": "local", "min-reload-interval": "0.5s"})
+        file = f"--config-path={lb.config}"
+        site.add_hosts(2, {"service": None, "tag": ["role=backend", "port=8000"]}, application=STATIC)
+        site.wait_until_idle()
         eventually(lambda: balancer_here("status", file)[0] == 0, TIMEOUT, "the balancer at rest")
         eventually(
-            lambda: any(member["round_trip"] for member in site.ask("/v1/members")["members"]),
+            lambda: any(member["round_trip"] for member in lb.get_json("/v1/members")["members"]),
             TIMEOUT,
             "a measured round trip",
         )
-        pages = {path: shape(site.ask(path)) for path in BALANCER_ROUTES}
+        pages = {path: shape(lb.get_json(path)) for path in BALANCER_ROUTES}
         done = {order: balancer_here(*order.split(), "--format=json", file) for order in BALANCER_COMMANDS}
-        with urlopen(f"{site.page}/metrics", timeout=10) as answer:
-            metrics = answer.read().decode()
+        metrics = lb.get("/metrics")
     return {
         "json": {order: shape(json.loads(text)) for order, (_, text) in done.items()},
         "exit codes": {order: code for order, (code, _) in done.items()},

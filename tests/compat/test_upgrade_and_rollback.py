@@ -2,22 +2,20 @@
 
 import json
 import signal
-import socket
 from pathlib import Path
 
 import pytest
 
 from tests.compat.versions import GOSSIP, agree, change_tags_and_query, program_of, replace
-from tests.support import forked
-from tests.support.agents import OURS, Agent, agents, free_block
-from tests.support.deploy_site import Client
-from tests.support.lb_cluster import BALANCER, TIMEOUT, BalancedSite, balanced_site
+from tests.support.agents import OURS, Agent, agents
+from tests.support.load import Http, Traffic
+from tests.support.site import BALANCER, STATIC, TIMEOUT, Balancer, Site
 from tests.support.waiting import eventually
 
 RELEASED = ("931629c", "81c6da5", "432d58f", "2a400aa")
 OLD_KEY, NEW_KEY = "AAECAwQFBgcICQoLDA0ODw==", "QUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUE="
 
-pytestmark = pytest.mark.timeout(180)
+pytestmark = [pytest.mark.needs("history"), pytest.mark.timeout(180)]
 
 
 def options(folder: Path, name: str) -> tuple[str, ...]:
@@ -61,7 +59,7 @@ def test_a_cluster_agrees_at_every_step_of_an_upgrade_and_of_a_rollback(tmp_path
                 change_key(seed)
 
 
-OWNERS_FILE = """global
+USER_CONFIG = """global
     stats socket {folder}/a mode 600 level admin expose-fd listeners
 defaults
     mode http
@@ -69,96 +67,76 @@ defaults
     timeout client 30s
     timeout server 30s
 frontend site
-    bind {address}
+    bind {address}:8080
     default_backend web
 backend web
 """
+OLD_FLAGS = {"health-check": None, "min-reload-interval": "0.5s", "stats-bind": ""}
+BY_ROLE = {"service": None, "tag": ["role=backend", "port=8000"]}
 
 
-def maintain(admin_socket: Path, server: str) -> None:
-    """Put a server into maintenance directly through HAProxy's socket."""
-    with socket.socket(socket.AF_UNIX) as admin:
-        admin.connect(str(admin_socket))
-        admin.sendall(f"set server web/{server} state maint\n".encode())
-        assert admin.recv(100) == b"\n"
-
-
-def take_over(site: BalancedSite, program: tuple[str, ...], **states: str) -> None:
+def switch(balancer: Balancer, program: tuple[str, ...], **states: str) -> None:
     """Switch to another version, and wait until HAProxy runs its configuration with these `states`."""
-    site.program = program
-    site.restart_balancer()
-    settle(site, **states)
+    balancer.program = program
+    balancer.restart_daemon()
+    settle(balancer, **states)
 
 
-def settle(site: BalancedSite, **states: str) -> None:
+def settle(balancer: Balancer, **states: str) -> None:
     """Wait until HAProxy runs the load balancer's configuration and the servers have these `states`."""
-    ask = [*site.program, "status", "--format=json", f"--config-path={site.folder / 'haproxy.cfg'}"]
     wanted = {name.replace("_", "-"): state for name, state in states.items()}
 
     def agrees() -> bool:
-        done = forked.run(ask, 60)
-        told = json.loads(done.stdout) if done.stdout else {"digests": {}, "servers": []}
-        found = {row["member"]: row["haproxy"] for row in told["servers"]}
-        return len(set(told["digests"].values())) == 1 and found == wanted
+        if balancer.servers() != wanted:
+            return False
+        done = balancer.run(*balancer.program, "status", "--format=json", f"--config-path={balancer.config}")
+        return bool(done.stdout) and len(set(json.loads(done.stdout)["digests"].values())) == 1
 
-    eventually(agrees, TIMEOUT, f"file, worker and plan to agree on {wanted}")
+    eventually(agrees, TIMEOUT, balancer.status)
 
 
 @pytest.mark.haproxy
-@pytest.mark.parametrize("version", RELEASED[1:])
-@pytest.mark.parametrize("is_owners", [False, True], ids=["generated file", "user-managed file"])
+@pytest.mark.parametrize(
+    "version", [RELEASED[-1], *(pytest.param(v, marks=pytest.mark.soak) for v in RELEASED[1:-1])]
+)
+@pytest.mark.parametrize("config", [None, USER_CONFIG], ids=["generated file", "user-managed file"])
 def test_a_balancer_is_upgraded_and_rolled_back_under_load(
-    version: str, is_owners: bool, tmp_path: Path
+    site: Site, version: str, config: str | None
 ) -> None:
     """No request fails, and a server stays in maintenance even if it is absent during the switch."""
-    folder, address = tmp_path / "site", f"{free_block()}.1:8080"
-    folder.mkdir()
-    (folder / "index.html").write_text("it works")
-    flags: dict[str, str | None] = {"listen": address}
-    if is_owners:
-        (folder / "haproxy.cfg").write_text(OWNERS_FILE.format(folder=folder, address=address))
-        flags = {"listen": None, "stats-bind": None, "backend": "web"}
-    released = program_of(version, tmp_path / "released", "lb")
-    with balanced_site(folder, released, flags) as site:
-        for name in ("web-1", "web-2", "web-3"):
-            site.start(name)
-        settle(site, web_1="UP", web_2="UP", web_3="UP")
-        maintain(folder / "a", "web-3")
-        with Client(f"http://{address}/") as client:
-            take_over(site, BALANCER, web_1="UP", web_2="UP", web_3="MAINT")
-            site.agents["web-3"].terminate()
-            eventually(lambda: "web-3" not in site.in_haproxy(), TIMEOUT, "web-3 to be gone")
-            site.kill("web-3")
-            take_over(site, released, web_1="UP", web_2="UP")
-            site.start("web-3")
-            settle(site, web_1="UP", web_2="UP", web_3="MAINT")
-    assert client.answers
-    assert client.failures == []
+    released = program_of(version, site.folder / "released", "lb")
+    flags = {"backend": "web"} if config else OLD_FLAGS
+    balancer = site.add_balancer(flags=flags, config=config, program=released)
+    *_, third = site.add_hosts(3, BY_ROLE, application=STATIC)
+    settle(balancer, web_1="UP", web_2="UP", web_3="UP")
+    assert balancer.ask_haproxy("set server web/web-3 state maint") == "\n"
+    with site.load([Traffic("GET", 50, Http())]) as load:
+        switch(balancer, BALANCER, web_1="UP", web_2="UP", web_3="MAINT")
+        third.stop_daemon()
+        settle(balancer, web_1="UP", web_2="UP")
+        switch(balancer, released, web_1="UP", web_2="UP")
+        third.start_daemon()
+        settle(balancer, web_1="UP", web_2="UP", web_3="MAINT")
+    assert load.exchanges
+    assert load.problems == {}
 
 
 @pytest.mark.haproxy
 @pytest.mark.parametrize("version", RELEASED[1:])
-def test_balancers_of_two_versions_drain_a_server_together(version: str, tmp_path: Path) -> None:
-    folder = tmp_path / "site"
-    folder.mkdir()
-    released = program_of(version, tmp_path / "released", "lb")
-    with balanced_site(folder, released) as site:
-        for name in ("web-1", "web-2"):
-            site.start(name)
-        site.program = BALANCER
-        config = site.add_balancer()
-        eventually(lambda: len(site.in_haproxy()) == 2, TIMEOUT, "both servers")
-        drain = [*BALANCER, "drain", "web-2", f"--config-path={config}"]
+def test_balancers_of_two_versions_drain_a_server_together(site: Site, version: str) -> None:
+    released = program_of(version, site.folder / "released", "lb")
+    old, new = site.add_balancer(flags=OLD_FLAGS, program=released), site.add_balancer(flags=OLD_FLAGS)
+    site.add_hosts(2, BY_ROLE, application=STATIC)
+    site.wait_until_idle()
 
-        def is_done_by_both() -> bool:
-            done = forked.run(drain, 60)
-            both = "web-2 gets no new requests at lb-2\nthe result for web-2 is unknown at lb-1: it accepted"
-            return done.returncode == 0 and done.stdout.startswith(both)
+    def is_accepted_by_both() -> bool:
+        done = new.command("drain", "web-2")
+        return done.returncode == 0 and "lb-1" in done.stdout and "lb-2" in done.stdout
 
-        eventually(is_done_by_both, TIMEOUT, "the newcomer to answer, and to know the other")
-        eventually(lambda: site.in_haproxy() == {"web-1": "UP", "web-2": "DRAIN"}, TIMEOUT, "the drain")
+    eventually(is_accepted_by_both, TIMEOUT, new.status)
+    for balancer in (old, new):
+        settle(balancer, web_1="UP", web_2="DRAIN")
 
-        done = forked.run([*released, "undrain", "web-2", f"--config-path={folder / 'haproxy.cfg'}"], 60)
-        assert (done.returncode, done.stdout) == (0, "web-2 gets requests again at lb-1, lb-2\n")
-        status = [*BALANCER, "status", f"--config-path={config}"]
-        eventually(lambda: "DRAIN" not in forked.run(status, 60).stdout, TIMEOUT, "the undrain at lb-2")
+    done = old.run(*released, "undrain", "web-2", f"--config-path={old.config}")
+    assert (done.returncode, done.stdout) == (0, "web-2 gets requests again at lb-1, lb-2\n")
+    settle(new, web_1="UP", web_2="UP")

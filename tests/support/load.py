@@ -14,6 +14,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from math import inf
 from random import Random
 from typing import NamedTuple, Self
 
@@ -45,6 +46,7 @@ class Exchange:
     sent: float = field(default_factory=time.time)
     ended: float = 0.0
     balancer: str = ""
+    connected: float = inf  # when its connection was opened, if other requests share the connection
     server: str = ""  # if a response named it
     body: bytes = b""
     problem: str = ""  # an HTTP status other than 200, or what happened instead of a response

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ssl
+import time
 from collections import defaultdict
 
 import trio
@@ -46,6 +47,7 @@ class Multiplexed:
     def __init__(self, method: str, port: int) -> None:
         self._method, self._port = method, port
         self._connections: dict[int, Http2] = {}
+        self._opened: dict[int, float] = {}
         self._opening: defaultdict[int, trio.Lock] = defaultdict(trio.Lock)
         self._tls = None
         if port == HTTPS_PORT:
@@ -76,10 +78,12 @@ class Multiplexed:
         slot = load.random.randrange(HTTP2_CONNECTIONS)
         async with self._opening[slot]:
             if slot not in self._connections or self._connections[slot].is_full:
+                self._opened[slot] = time.time()
                 stream = await load.connect(exchange, self._port, self._tls)
                 if isinstance(stream, trio.SSLStream):
                     await stream.do_handshake()
                 self._connections[slot] = await load.background.start(Http2(stream).run)
+            exchange.connected = self._opened[slot]
             return self._connections[slot]
 
 

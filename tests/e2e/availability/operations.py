@@ -1,7 +1,7 @@
 """What operators, deploys and accidents do to a site. Each operation is recorded for the oracle.
 
-The site has three backends: `web` (HTTP and WebSockets), `rpc` (gRPC) and `db` (plain TCP). Its haproxy.cfg is
-user-managed. Operations may run in several threads at the same time.
+The site has three backends: `web` (HTTP and WebSockets), `rpc` (gRPC) and `db` (plain TCP). Its haproxy.cfg
+is user-managed. Operations may run in several threads at the same time.
 """
 
 from __future__ import annotations

@@ -97,7 +97,7 @@ class Record:
         is_long_lived = failure.kind in LONG_LIVED and bool(failure.server)
         silent = IDLE_TIME if is_long_lived else 0.0
         up = [span for span in self.up if span.pool == pool]
-        if any(span.touches(start - silent, end) for span in self.away):
+        if any(span.touches(min(start - silent, failure.connected), end) for span in self.away):
             return "HAProxy was stopped meanwhile"
         if is_long_lived and any(
             span.server == failure.server and start - silent <= span.until <= end + CLOSE_TIME

@@ -1,15 +1,15 @@
 """Measures and logs the outage while a load balancer's container restarts."""
 
 import logging
-import time
 from collections.abc import Callable, Iterator
+from itertools import pairwise
 from statistics import median
 
 import pytest
 
 from tests.e2e.containers.engine import Address, ComposeSite, Container, docker
-from tests.e2e.containers.outage import idle_clients, measure_outage
 from tests.e2e.containers.site import is_served_by, names
+from tests.support.load import Http, Load, Traffic
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
@@ -20,15 +20,23 @@ CONFIG, GOOD = "/run/haproxy/haproxy.cfg", "/run/haproxy/.lb.good"
 log = logging.getLogger(__name__)
 
 
+def load_on(address: Address) -> Load:
+    """Return new and pooled requests. The timeout is short, because a missing container refuses nothing."""
+    host, port = address
+    traffic = [Traffic("new", 50, Http(port=port)), Traffic("pooled", 5, Http(port=port, keep_alive=True))]
+    return Load([host], traffic, timeout=2)
+
+
 def restart(balancer: Container, address: Address) -> float:
-    """Restart `balancer` under load, and return the length of the outage in seconds."""
-    with idle_clients(address), measure_outage(address) as outage:
-        time.sleep(1)
+    """Restart `balancer` under load, and return the longest time between two responses in seconds."""
+    with load_on(address) as load:
+        load.wait_for(50)
         docker("restart", balancer.id)
-        restarted = time.monotonic()
-        eventually(lambda: outage.answered_at > restarted, what="an answer")
-    log.info("%s: %.2f s, %d of %d failed", balancer, outage.longest, outage.failed, outage.sent)
-    return outage.longest
+        eventually(lambda: not load.wait_for(1)[0].problem, what="a response")
+    times = sorted(exchange.ended for exchange in load.exchanges if not exchange.problem)
+    outage = max(later - earlier for earlier, later in pairwise(times))
+    log.info("%s: %.2f s, %s", balancer, outage, load)
+    return outage
 
 
 @pytest.fixture
@@ -76,7 +84,6 @@ def test_balancer_whose_file_names_a_server_that_is_gone_fails_no_request(site: 
     gone.kill()
     docker("start", balancer.id)
     eventually(lambda: is_served_by(site, names(site)), what="the site is back")
-    with measure_outage(site.address()) as outage:  # the address may have changed
-        time.sleep(SETTLE)
-    assert outage.sent > 0
-    assert outage.failed == 0
+    with load_on(site.address()) as load:  # the address may have changed
+        load.wait_for(150)
+    assert load.problems == {}
