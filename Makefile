@@ -5,108 +5,97 @@ VENV := .venv
 BIN := $(VENV)/bin
 INSTALL := tests/tools/apt_install.sh
 UNPACK := tests/tools/unpack_peer.sh .peers
-export PATH := $(PATH):$(CURDIR)/.peers/usr/sbin:$(CURDIR)/.peers/usr/bin
+export PATH := $(PATH):/usr/sbin:$(CURDIR)/.peers/usr/sbin:$(CURDIR)/.peers/usr/bin
 export PYTHONDONTWRITEBYTECODE =
 
-.PHONY: help demo test quick quick-tests fmt check unit programs pure images sites haproxy-versions haproxy-all peers podman soak accept-lb accept-containers accept-page bench bench-dense bench-guard bench-accept bench-lb fuzz papers package lock clean
+# With REQUIRE=--require-programs, a test whose program is missing fails instead of being skipped.
+PYTEST = $(BIN)/python -m pytest -q $(REQUIRE)
+# Most tests wait for other processes, so there are more workers than cores.
+BY_FILE := --dist loadfile --no-loadscope-reorder
+TOGETHER := $(MAKE) --no-print-directory --jobs --keep-going --output-sync
+
+.PHONY: help demo quick test test-system soak fmt check quick-tests tests coverage system-tests site-tests haproxy-versions images peers system-peers page-peers bench bench-dense bench-guard bench-accept bench-lb fuzz papers package lock clean
 
 help:  ## list the targets
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*##/\t/' | expand -t 14
+	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*##/\t/' | expand -t 18
 
-demo: $(VENV)/ready .peers/ready  ## watch HAProxy follow a real gossip cluster (90 s at most)
+demo: $(VENV)/ready  ## watch HAProxy follow a real gossip cluster (90 s at most)
+	@$(UNPACK) haproxy
 	$(BIN)/gossip-lb demo
 
-PACKAGE := $(if $(shell command -v micromamba),package)
+quick: $(VENV)/ready  ## lint, types and the unit tests; needs only Python
+	@$(TOGETHER) check quick-tests
 
-QUICK := tests/unit/wire tests/unit/swim tests/unit/serf tests/unit/lb/policy tests/unit/lb/render tests/unit/lb/sync
+test: $(VENV)/ready peers  ## also the properties, and real HAProxy and Serf; needs only the distribution's packages
+	@$(TOGETHER) check tests
 
-# Most tests wait, so several kinds share the cores. Sites under load come afterwards: their tests count what a site loses
-# while it changes, and need a machine that has time left.
-FIRST := programs pure haproxy-versions images $(PACKAGE)
-test: FIRST += check
-test unit:
-	$(MAKE) --no-print-directory --jobs --keep-going --output-sync $(FIRST)
-	$(MAKE) --no-print-directory sites
+test-system: $(VENV)/ready system-peers  ## coverage, packages, images, systemd, released versions, newer HAProxy; needs Docker and micromamba
+	@$(TOGETHER) coverage haproxy-versions images package system-tests
+	@$(MAKE) --no-print-directory site-tests
 
-test:  ## everything that must hold before a commit lands
-unit:  ## the same without `check`
-
-quick: $(VENV)/ready  ## lint, types, and the tests that need no root, network or containers (about a minute)
-	$(MAKE) --no-print-directory --jobs --keep-going --output-sync check quick-tests
-
-quick-tests: $(VENV)/ready
-	HYPOTHESIS_PROFILE=quick $(BIN)/python -m pytest -q -n 2 -m 'not haproxy and not serf and not rounds' $(QUICK)
+soak: $(VENV)/ready system-peers page-peers images package  ## all long tests, random examples and 1,000 seeds (hours)
+	@$(MAKE) --no-print-directory --keep-going soak-tests soak-properties soak-seeds soak-haproxy fuzz
 
 fmt: $(VENV)/ready  ## format the code and sort the imports
 	$(BIN)/ruff check -q --select I --fix .
 	$(BIN)/ruff format -q .
 
-check: $(VENV)/ready  ## style, types, layers
+check: $(VENV)/ready  ## style, types and layers
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/lint-imports
 	nice $(BIN)/mypy
 	$(BIN)/python tests/tools/check_sizes.py
 
-# Covered to the last branch by their own tests, which therefore run under coverage, and only there.
-PURE := gossip/wire gossip/swim gossip/serf lb/policy lb/haproxy/render
-OWN := $(subst haproxy/,,$(subst gossip/,,$(PURE:%=--ignore tests/unit/%)))
+quick-tests: $(VENV)/ready
+	HYPOTHESIS_PROFILE=quick $(PYTEST) -n 2 -m 'not (system or soak or haproxy or serf)' tests/unit
 
-SITES := tests/e2e/availability tests/e2e/containers tests/e2e/deploys
-BY_FILE := $(BIN)/python -m pytest -q --dist loadfile --no-loadscope-reorder
+tests: $(VENV)/compiled peers
+	$(PYTEST) $(BY_FILE) -n 6 --isolate -m 'not (system or soak)'
 
-pure: $(VENV)/ready peers  ## the tests of the pure parts, which must cover them
-	$(BIN)/python tests/tools/own_coverage.py $(PURE)
-
-programs: $(VENV)/compiled peers  ## the tests of all else, without sites
-	$(BY_FILE) -n 6 tests $(SITES:%=--ignore %) $(OWN)
-
-# Without this step, each of the six workers would compile the same modules, which takes longer than importing them.
+# Without this step, each worker would compile the same modules, which takes longer than importing them.
 $(VENV)/compiled: $(VENV)/ready
-	$(BIN)/python -m pytest -q --collect-only tests >/dev/null || true # the test run reports any error
+	@$(BIN)/python -m pytest -q --collect-only >/dev/null || true # the test run reports any error
 	@touch $@
 
-sites: $(VENV)/ready peers $(PACKAGE)  ## sites under load: processes, containers, packages
-	$(BY_FILE) -n 3 --durations 10 $(SITES)
+coverage: $(VENV)/ready peers  ## check that the unit tests of each deciding module cover all of its branches
+	$(BIN)/python tests/tools/own_coverage.py
 
-images: peers  ## the images that `sites` needs
+system-tests: $(VENV)/compiled system-peers
+	$(PYTEST) $(BY_FILE) -n 4 -m 'system and not soak' --ignore tests/e2e
+
+# These tests count the requests that a site loses while it changes, so nothing else runs beside them.
+site-tests: $(VENV)/ready system-peers
+	$(PYTEST) $(BY_FILE) -n 3 --durations 10 -m 'system and not soak' tests/e2e
+
+images: system-peers
 	$(PYTHON) -m tests.e2e.containers.build
 
-# HAProxy of Debian's newer suites, beside the installed one: suite and version of the package.
-HAPROXY_3.0 := trixie 3.0.11-1+deb13u4
-HAPROXY_3.2 := sid 3.2.26-1
-HAPROXY_3.4 := experimental 3.4.7-1
 HAPROXY ?= 3.4
-HAPROXY_TESTS ?= tests/integration/lb/haproxy/test_client.py tests/integration/lb/haproxy/test_supervisor.py tests/integration/lb/sync/test_applier.py tests/integration/lb/sync/test_runtime_update.py tests/integration/lb/sync/test_maintenance.py
+HAPROXY_TESTS ?= tests/integration/lb
 
-haproxy-versions: $(VENV)/ready peers $(HAPROXY:%=.haproxy/%/haproxy)  ## the quick tests of HAProxy with newer ones (HAPROXY="3.0 3.2 3.4")
+haproxy-versions: $(VENV)/compiled peers $(HAPROXY:%=.haproxy/%/haproxy)  ## the load balancer's tests with newer HAProxy (HAPROXY="3.0 3.4")
 	for version in $(HAPROXY); do \
-	  PATH="$$PWD/.haproxy/$$version:$$PATH" $(BIN)/python -m pytest -q -n 3 $(HAPROXY_TESTS) || exit 1; \
+	  PATH="$$PWD/.haproxy/$$version:$$PATH" $(PYTEST) $(BY_FILE) -n 3 --isolate -m 'haproxy and not (system or soak)' $(HAPROXY_TESTS) || exit 1; \
 	done
 
-haproxy-all:  ## long: all tests of the load balancer with newer ones
-	$(MAKE) haproxy-versions HAPROXY="3.0 3.2 3.4" HAPROXY_TESTS="tests/unit/lb/render tests/integration/lb tests/integration/test_examples.py"
+.haproxy/%/haproxy: tests/tools/other_haproxy.sh | system-peers
+	tests/tools/other_haproxy.sh $* $(@D)
 
-.haproxy/%/haproxy: Makefile tests/tools/other_haproxy.sh | peers
-	tests/tools/other_haproxy.sh $(HAPROXY_$*) $(@D)
+.PHONY: soak-tests soak-properties soak-seeds soak-haproxy
 
-soak: $(VENV)/ready peers  ## long: 20,000 examples per property, 50,000 of the state machine, 1,000 seeds, 20 mixed clusters
-	HYPOTHESIS_PROFILE=soak $(BIN)/python -m pytest -q -m 'not soak' tests/unit/wire tests/unit/swim tests/unit/serf tests/unit/lb tests/integration/lb --timeout 3600
+soak-tests:
+	$(PYTEST) -m soak --timeout 3600 --durations 20
+
+soak-properties:
+	HYPOTHESIS_PROFILE=soak $(PYTEST) -n 2 -m 'hypothesis and not soak' --timeout 3600
+
+soak-seeds:
 	$(BIN)/gossip sim swarm --seeds 0..999 --jobs 2
-	HYPOTHESIS_PROFILE=soak $(BIN)/python -m pytest -q tests/unit/sim/test_state_machine.py --timeout 7200
-	$(BIN)/python -m pytest -q -m soak tests --ignore tests/e2e/lb --ignore tests/e2e/containers --timeout 3600
+	$(BIN)/gossip-lb sim swarm --seeds 0..999 --jobs 2
 
-accept-lb: $(VENV)/ready peers  ## long: kills, swaps under load, against real HAProxy
-	$(BIN)/python -m pytest -q -m soak tests/e2e/lb --timeout 3600
-
-accept-containers: $(VENV)/ready peers  ## long: sites of containers under load on the engine: scale, stop, kill, pause, move
-	$(BIN)/python -m pytest -q -m soak tests/e2e/containers --timeout 3600 -o log_cli=true --log-cli-level=INFO
-
-accept-page: $(VENV)/ready peers  ## the page in Chromium, the metrics in Prometheus (3 min)
-	@command -v chromium >/dev/null || $(INSTALL) chromium
-	@command -v prometheus >/dev/null || $(UNPACK) prometheus
-	$(BIN)/pip install -q --require-hashes -r requirements-page.lock
-	$(BIN)/python -m pytest -q tests/e2e/dashboard
+soak-haproxy:
+	$(MAKE) haproxy-versions HAPROXY="3.0 3.2 3.4" HAPROXY_TESTS=tests
 
 bench bench-dense bench-guard: $(VENV)/ready peers
 bench:  ## ours beside Serf in the same run, into docs/results.md (15 min at most, idle machine)
@@ -141,17 +130,18 @@ papers: $(VENV)/ready  ## long: the tables of the papers, in the simulator (an h
 	$(BIN)/python -m benchmarks.papers.lifeguard --svg docs/results/lifeguard.svg
 	$(BIN)/python -m benchmarks.papers.rapid --svg docs/results/rapid.svg
 
-peers: .peers/ready podman  ## the real programs that the tests talk to; no service is installed
-	@$(INSTALL) strace patchelf
-	@[ ! -S /var/run/docker.sock ] || $(INSTALL) debootstrap
-	@[ ! -S /var/run/docker.sock ] || { docker compose version || docker-compose version; } >/dev/null 2>&1 || $(INSTALL) docker-compose
+peers:  ## the real programs that the tests talk to; no service is installed
+	@$(UNPACK) haproxy serf nginx
 
-podman:
+system-peers: peers
+	@$(INSTALL) strace patchelf iproute2 iptables debootstrap
+	@{ docker compose version || docker-compose version; } >/dev/null 2>&1 || $(INSTALL) docker-compose
 	@[ -x .peers/podman/bin/podman ] || ! command -v micromamba >/dev/null || micromamba create -q -y -p $(CURDIR)/.peers/podman -c conda-forge podman
 
-.peers/ready:
-	@$(UNPACK) haproxy serf nginx
-	@touch $@
+page-peers: $(VENV)/ready
+	@command -v chromium >/dev/null || $(INSTALL) chromium
+	@$(UNPACK) prometheus
+	$(BIN)/pip install -q --require-hashes -r requirements-page.lock
 
 $(VENV)/ready: requirements.lock pyproject.toml
 	@echo "Installing Python packages into $(VENV) ..."

@@ -4,6 +4,9 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 2 * * 0"   # `make soak`, once a week
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -12,7 +15,7 @@ jobs:
   test:
     # The tests need apt, passwordless sudo and Docker. GitHub's Ubuntu runners have all three.
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: ${{ (github.event_name == 'push' || github.event_name == 'pull_request') && 60 || 360 }}
     steps:
       - uses: actions/checkout@v4
         with:
@@ -37,3 +40,6 @@ jobs:
         run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
 
       - run: .ci/run
+
+      - if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+        run: make soak REQUIRE=--require-programs
