@@ -18,6 +18,7 @@ from gossip.agent import service
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.service import Agent
 from lb.demo.load import Load, LoadTarget
+from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import configured_servers, is_unedited_generated
 from lb.haproxy.files.config_file import content_digest
 from lb.haproxy.process.validate import Validator
@@ -111,7 +112,7 @@ class CrashingBalancer:
             ports = {place.name.server: place.port for place in configured_servers(content)}
             if ports != {"stay": self.ports["stay"], "mover": wanted}:
                 return False
-            if await self.site.haproxy.describe_mismatch(content):
+            if await self.site.haproxy.describe_mismatch(parse_config(content)):
                 return False
             # Wait until the load balancer has recorded its worker. Otherwise the next run would begin with a
             # reload.

@@ -63,8 +63,6 @@ class ConfigFile:
             target, or None if that user is unknown.
     """
 
-    __slots__ = ("_is_exposed", "_lost", "_validator", "files", "haproxy_user", "target")
-
     def __init__(self, target: Path, validator: Validator) -> None:
         # A rename onto a symbolic link would replace the link: use the file that it points to.
         self.target = Path(os.path.realpath(target))

@@ -25,8 +25,6 @@ REPLACED_NAME = ".lb.refused"
 class FallbackConfig:
     """Temporarily replaces `file` with the last known good configuration. All methods block."""
 
-    __slots__ = ("_file",)
-
     def __init__(self, file: ConfigFile) -> None:
         self._file = file
 

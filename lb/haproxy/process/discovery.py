@@ -101,8 +101,6 @@ def _files_in(path: Path, planned_file: Path | None) -> list[Path]:
 class ProcessRecord:
     """The file that records which HAProxy process gossip-lb has started."""
 
-    __slots__ = ("_file", "path")
-
     def __init__(self, path: Path) -> None:
         self.path = path
         self._file = StateFile(Directory(path.parent), path.name, _RecordedProcess)

@@ -41,20 +41,13 @@ _LOCAL_ERRORS = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EACCE
 class OutageMonitor:
     """Detects the outages of `haproxy`, and calls `on_return` when an outage ends."""
 
-    __slots__ = ("_grace_ends", "_haproxy", "_on_return", "_since", "count")
-
     def __init__(self, haproxy: HAProxy, on_return: Callable[[], None]) -> None:
         self.count = 0
         """The number of outages so far, including the current outage."""
         self._haproxy = haproxy
         self._grace_ends: float | None = None  # None before the start, -inf once HAProxy has responded
         self._on_return = on_return
-        self._since: float | None = None
-
-    @property
-    def since(self) -> float | None:
-        """When the current outage was detected (on Trio's clock), or None if there is no outage."""
-        return self._since
+        self._since: float | None = None  # when the current outage was detected
 
     def note_exit(self) -> None:
         """Record an outage because HAProxy has exited. Polling alone could miss a quick restart."""

@@ -64,23 +64,6 @@ class Supervisor:
     `on_exit` is called each time the supervised master exits unexpectedly.
     """
 
-    __slots__ = (
-        "_alerting",
-        "_command",
-        "_config",
-        "_has_searched",
-        "_log_levels",
-        "_master",
-        "_on_exit",
-        "_prepare",
-        "_process",
-        "_record",
-        "_stop_timeout",
-        "is_adopted",
-        "last_alert",
-        "starts",
-    )
-
     def __init__(  # noqa: PLR0913, PLR0917 - three are optional
         self,
         command: Sequence[str],

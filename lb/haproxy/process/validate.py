@@ -39,8 +39,6 @@ class Validator:
     - `options` returns the running HAProxy's options, which are inserted after ``-c``.
     """
 
-    __slots__ = ("_directory", "_environment", "_files", "_options", "command", "timeout", "warnings")
-
     def __init__(
         self,
         command: Sequence[str] = DEFAULT_COMMAND,

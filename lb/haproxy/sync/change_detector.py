@@ -54,16 +54,6 @@ class ExternalChange(Struct, frozen=True):
 class ChangeDetector:
     """Watches one haproxy.cfg. If the file `is_user_managed`, only its managed blocks are gossip-lb's."""
 
-    __slots__ = (
-        "_block_losses",
-        "_expected",
-        "_file",
-        "_last_change",
-        "_logged_difference",
-        "_saved",
-        "is_user_managed",
-    )
-
     def __init__(self, file: ConfigFile, *, is_user_managed: bool) -> None:
         self.is_user_managed = is_user_managed
         self._file = file

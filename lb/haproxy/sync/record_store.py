@@ -15,8 +15,6 @@ log = logging.getLogger("lb.deploy.custody")  # the released name
 class WorkerRecordStore:
     """Caches the record of the worker that reads `file`, and writes each change through."""
 
-    __slots__ = ("_file", "_is_staged", "_record", "_write_lock")
-
     def __init__(self, file: ConfigFile) -> None:
         self._file = file
         self._record: WorkerRecord | None = None

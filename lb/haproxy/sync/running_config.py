@@ -57,8 +57,6 @@ class RunningConfig:
         current: the last configuration that a worker was seen to run, or None if none is known yet.
     """
 
-    __slots__ = ("_broken", "_file", "_haproxy", "_recent", "_store", "current")
-
     def __init__(self, file: ConfigFile, haproxy: HAProxy, store: WorkerRecordStore) -> None:
         self.current: ParsedConfig | None = None
         self._file = file

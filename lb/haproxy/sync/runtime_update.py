@@ -54,8 +54,6 @@ class ServerUpdate(Struct, frozen=True):
 class RuntimeUpdater:
     """Plans and performs runtime updates of the worker behind `haproxy`."""
 
-    __slots__ = ("_admin_states", "_haproxy", "_running")
-
     def __init__(self, haproxy: HAProxy, running: RunningConfig, admin_states: AdminStates) -> None:
         self._haproxy = haproxy
         self._running = running

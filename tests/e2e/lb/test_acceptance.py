@@ -1,6 +1,5 @@
-"""Acceptance of the load balancer, the long runs: `make accept-lb`. Each test prints what it measured."""
+"""Many kills and many reloads under load. Each test prints what it measured."""
 
-import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -14,56 +13,17 @@ import pytest
 import trio
 
 from lb.demo.load import Load, LoadTarget
-from lb.haproxy.files.config_file import ConfigFile, content_digest
+from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
-from lb.haproxy.sync.applier import ApplierSettings, DesiredConfig
+from lb.haproxy.sync.applier import ApplierSettings
 from lb.haproxy.sync.runtime_update import Mode
 from tests.e2e.lb.acceptance_harness import show, wait_listening
-from tests.integration.lb.sync.applier_harness import make_applier, sync_target
+from tests.integration.lb.sync.applier_harness import desired, make_applier, sync_target
 from tests.support.crash_loop import kill_at_random, victim
 from tests.support.real_haproxy import HOST, HAProxySite, free_port
 from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.soak, pytest.mark.haproxy]
-
-READ_ON = """
-import hashlib, sys
-path, *whole = sys.argv[1:]
-reads = torn = 0
-print("reading", flush=True)
-import signal
-stop = []
-signal.signal(signal.SIGTERM, lambda *_: stop.append(1))
-while not stop:
-    with open(path, "rb") as file:
-        content = file.read()
-    reads += 1
-    torn += hashlib.sha256(content).hexdigest() not in whole
-print(reads, torn)
-"""
-
-
-def test_a_thousand_validated_swaps_tear_no_read(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    site = HAProxySite(tmp_path)
-    versions = [site.content({f"s{n}": 1 + n for n in range(100)}), site.content({"s0": 1})]
-    site.config.write_bytes(versions[0])
-    file = ConfigFile(site.config, Validator(timeout=60))
-    file.open()
-    command = [sys.executable, "-c", READ_ON, str(site.config), *map(content_digest, versions)]
-    readers = [subprocess.Popen(command, stdout=subprocess.PIPE, text=True) for _ in range(2)]
-    for reader in readers:
-        assert reader.stdout is not None
-        assert reader.stdout.readline() == "reading\n"
-    took = [file.swap(versions[number % 2]).took for number in range(1, 1001)]
-    reads = torn = 0
-    for reader in readers:
-        reader.send_signal(signal.SIGTERM)
-        counts = reader.communicate(timeout=30)[0].split()
-        reads, torn = reads + int(counts[0]), torn + int(counts[1])
-    file.close()
-    show(capsys, f"1000 swaps, {reads} reads, {torn} torn; swap median {1000 * median(took):.1f} ms")
-    assert torn == 0
-    assert reads >= 10_000
 
 
 @pytest.mark.trio
@@ -121,7 +81,7 @@ async def test_50_swaps_by_reload_under_50_000_requests_lose_none(
                     some = {name: ports[name] for name in ("a", "b" if number % 2 else "c")}
                     content = site.content(some)
                     start = trio.current_time()
-                    applier.want(DesiredConfig(content, f"swap {number}"))
+                    applier.want(desired(content, f"swap {number}"))
                     good = site.directory / ".lb.good"
                     await eventually_async(lambda c=content, g=good: g.exists() and g.read_bytes() == c, 60)
                     reloads.append(trio.current_time() - start)

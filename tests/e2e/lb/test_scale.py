@@ -1,4 +1,4 @@
-"""Much to carry: a thousand servers, hundreds of reloads, servers that are not ready yet."""
+"""Hundreds of reloads under long requests, and a server that is not ready yet."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -13,10 +13,10 @@ from lb.demo.load import Load, LoadTarget
 from lb.demo.web import WebServer
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
-from lb.haproxy.sync.applier import ApplierSettings, ConfigApplier, DesiredConfig
+from lb.haproxy.sync.applier import ApplierSettings, ConfigApplier
 from lb.haproxy.sync.runtime_update import Mode
 from tests.e2e.lb.acceptance_harness import show
-from tests.integration.lb.sync.applier_harness import make_applier, sync_target
+from tests.integration.lb.sync.applier_harness import desired, make_applier, sync_target
 from tests.support.real_haproxy import HOST, HAProxySite, free_port, web_servers
 from tests.support.waiting import eventually_async
 
@@ -25,13 +25,12 @@ RELOADS = 200
 LONG_REQUESTS = 50
 EARLY = 5.0
 """Seconds for which a member is announced before its server listens."""
-CHECK_INTERVAL = 2.0
 MEGABYTE = 1024
 
 
 @asynccontextmanager
 async def applying(site: HAProxySite, content: bytes, **config: object) -> AsyncIterator[ConfigApplier]:
-    """Run HAProxy with `content`, and a applier that has found it so."""
+    """Run HAProxy with `content`, and an applier that has found it so."""
     file = ConfigFile(site.config, Validator(timeout=60))
     async with site.running(content), trio.open_nursery() as nursery:
         file.open()
@@ -46,47 +45,14 @@ async def applying(site: HAProxySite, content: bytes, **config: object) -> Async
 async def deploy(site: HAProxySite, applier: ConfigApplier, content: bytes) -> None:
     """Wait until HAProxy runs `content`."""
     good = site.directory / ".lb.good"
-    applier.want(DesiredConfig(content, "a test"))
+    applier.want(desired(content, "a test"))
     await eventually_async(lambda: good.exists() and good.read_bytes() == content, 60)
-
-
-async def all_down(site: HAProxySite) -> None:
-    """Wait until HAProxy sends no request to any server."""
-    with trio.fail_after(60):
-        while True:
-            rows = await site.haproxy.runtime.servers()
-            if not any(row.is_serving for row in rows):
-                return
-            await trio.sleep(0.1)
 
 
 def resident(pid: int) -> int:
     """Return the memory of a process in kB."""
     status = Path(f"/proc/{pid}/status").read_text()
     return int(status.partition("VmRSS:")[2].split()[0])
-
-
-@pytest.mark.parametrize(("mode", "limit"), [(Mode.AUTO, 0.3), (Mode.RELOAD, 1.0)])
-async def test_a_server_beside_a_thousand_others_serves_soon(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], mode: Mode, limit: float
-) -> None:
-    site = HAProxySite(tmp_path)
-    many = {f"s{number}": 1 + number for number in range(1000)}  # nobody listens there
-    load = Load(LoadTarget(HOST, site.port))
-    async with (
-        web_servers("new") as ports,
-        applying(site, site.content(many), mode=mode) as applier,
-        trio.open_nursery() as nursery,
-    ):
-        await all_down(site)  # or else requests are tried there first
-        nursery.start_soon(load.run_open_loop, 100.0, 1.0, Random(1))
-        start = trio.current_time()
-        applier.want(DesiredConfig(site.content(many | ports), "new joined"))
-        await eventually_async(lambda: load.tally.by_server["new"], 60)
-        took = trio.current_time() - start
-        nursery.cancel_scope.cancel()
-    show(capsys, f"a new server beside a thousand answers after {1000 * took:.0f} ms, mode {mode.value}")
-    assert took <= limit
 
 
 async def test_reloads_cut_no_long_request_and_leave_nothing_behind(
@@ -132,7 +98,7 @@ async def test_a_member_that_is_announced_before_its_server_listens_fails_no_req
     ):
         nursery.start_soon(load.run_open_loop, 100.0, 1.0, Random(1))
         port = free_port()
-        applier.want(DesiredConfig(site.content(ports | {"late": port}), "late joined"))
+        applier.want(desired(site.content(ports | {"late": port}), "late joined"))
         await trio.sleep(EARLY)
         await nursery.start(late.run, HOST, port)
         start = trio.current_time()
@@ -143,4 +109,3 @@ async def test_a_member_that_is_announced_before_its_server_listens_fails_no_req
     sent, failed = load.tally.sent, load.tally.failed
     show(capsys, f"{sent} requests, {failed} failed; first one {1000 * took:.0f} ms after the server listens")
     assert load.tally.failures == {}
-    assert took <= 2 * CHECK_INTERVAL

@@ -13,6 +13,7 @@ from lb.config import LbConfig
 from lb.config_loader import DEFAULT_TAGS, load_lb_config
 from lb.daemon.daemon import Daemon
 from lb.haproxy.api.client import HAProxy
+from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import configured_servers
 from tests.support.real_haproxy import HOST, HAProxySite
 from tests.support.waiting import eventually_async
@@ -77,7 +78,7 @@ class Balanced:
         await eventually_async(lambda: self.servers() == sorted(names), 30)
 
         async def is_running() -> bool:
-            return await self.haproxy.describe_mismatch(self.site.config.read_bytes()) == ""
+            return await self.haproxy.describe_mismatch(parse_config(self.site.config.read_bytes())) == ""
 
         await eventually_async(is_running, 30)
 

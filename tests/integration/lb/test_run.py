@@ -18,6 +18,7 @@ from lb.controller import _describe
 from lb.daemon.daemon import Daemon
 from lb.embed import with_agent_listeners
 from lb.haproxy.api.master import Processes
+from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import configured_servers
 from lb.haproxy.files.origin import FileOrigin
 from lb.haproxy.process.supervisor import Supervisor
@@ -382,7 +383,7 @@ async def ask_master(site: HAProxySite) -> Processes:
 
 async def is_ready(site: HAProxySite) -> bool:
     content = site.config.read_bytes() if site.config.exists() else b""
-    return bool(content) and await site.haproxy.describe_mismatch(content) == ""
+    return bool(content) and await site.haproxy.describe_mismatch(parse_config(content)) == ""
 
 
 @pytest.mark.trio

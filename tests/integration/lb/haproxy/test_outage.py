@@ -58,7 +58,7 @@ async def test_outage_is_detected_within_a_second_and_counted_and_timed(
         await nursery.start(worker.run)
         nursery.start_soon(worker.watch.run)
         await trio.sleep(5)
-        assert (worker.watch.count, worker.watch.since) == (0, None)
+        assert (worker.watch.count, worker.watch._since) == (0, None)
         nursery.cancel_scope.cancel()
     worker.path.unlink()
     async with trio.open_nursery() as nursery:
@@ -67,8 +67,8 @@ async def test_outage_is_detected_within_a_second_and_counted_and_timed(
             began = trio.current_time()
             await trio.sleep(14)
             assert worker.watch.count == number
-            assert worker.watch.since is not None
-            assert worker.watch.since - began <= CHECK_INTERVAL + CONFIRM_DELAY < 1
+            assert worker.watch._since is not None
+            assert worker.watch._since - began <= CHECK_INTERVAL + CONFIRM_DELAY < 1
             await worker.serve_for(5)
             assert worker.returns == number
         nursery.cancel_scope.cancel()

@@ -15,6 +15,7 @@ from trio.testing import MockClock
 
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
 from lb.haproxy.api.master import Master
+from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord
 from lb.haproxy.process.master_process import MAX_LINE_BYTES, haproxy_command
 from lb.haproxy.process.supervisor import ConflictingHAProxyError, Supervisor
@@ -89,7 +90,7 @@ async def test_killed_haproxy_is_restarted(tmp_path: Path) -> None:
         first = await site.haproxy.master.processes()
         os.kill(first.master, signal.SIGKILL)
         await eventually_async(lambda: supervisor.starts == 2)
-        await site.haproxy.confirm(content, trio.current_time() + 20)
+        await site.haproxy.confirm(parse_config(content), trio.current_time() + 20)
         assert first.worker is not None
         await eventually_async(lambda: not is_alive(first.worker))
 

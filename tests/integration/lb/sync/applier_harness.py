@@ -73,6 +73,6 @@ async def runs(site: HAProxySite, content: bytes) -> None:
     await eventually_async(lambda: site.config.read_bytes() == content)
 
     async def is_running() -> bool:
-        return await site.haproxy.describe_mismatch(content) == ""
+        return await site.haproxy.describe_mismatch(parse_config(content)) == ""
 
     await eventually_async(is_running)
