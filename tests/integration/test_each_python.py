@@ -24,7 +24,7 @@ OLDEST = PROJECT["requires-python"].removeprefix(">=")
 NEWEST = "3.15"
 """Increase this with each Python release."""
 
-pytestmark = pytest.mark.timeout(600)  # the first run downloads an interpreter
+pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]  # the first run downloads an interpreter
 
 
 @pytest.fixture(scope="module", params=(OLDEST, NEWEST))

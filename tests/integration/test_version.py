@@ -11,6 +11,8 @@ from packaging.version import Version
 from gossip.version import VERSION_FILE, build, commit_of, version_of
 from tests.support.paths import ROOT
 
+pytestmark = pytest.mark.needs("git", "dpkg")
+
 
 def git(folder, *words):
     identity = ("-c", "user.name=gossip", "-c", "user.email=gossip@example.com")
@@ -70,6 +72,7 @@ def test_version_without_a_repository_says_so(tmp_path):
     assert version_of(tmp_path / ".git") == "0.1.0+source"
 
 
+@pytest.mark.system
 def test_a_wheel_and_its_metadata_hold_the_version(tmp_path):
     command = ["pip", "wheel", "-q", "--no-deps", "--wheel-dir", str(tmp_path), str(ROOT)]
     subprocess.run([sys.executable, "-m", *command], check=True, capture_output=True)

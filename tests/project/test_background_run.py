@@ -14,6 +14,7 @@ def test_signal_terminates_a_child_process(number):
         assert child.wait(30) == -number
 
 
+@pytest.mark.system
 def test_signals_reach_child_processes_when_pytest_starts_with_them_ignored():
     test = f"{__file__}::{test_signal_terminates_a_child_process.__name__}"
     command = ("sh", "-c", 'trap "" INT HUP; exec "$@"', "-", sys.executable, "-m", "pytest", "-q", test)

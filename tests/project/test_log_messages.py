@@ -3,6 +3,7 @@
 import ast
 import re
 from collections.abc import Iterator
+from functools import cache
 
 from tests.support.paths import ROOT
 
@@ -59,6 +60,7 @@ def strings(node: ast.AST, module: ast.Module) -> Iterator[str]:
             raise AssertionError(f"a log message must be a literal: {ast.unparse(node)}")
 
 
+@cache
 def logged() -> dict[str, set[str]]:
     messages: dict[str, set[str]] = {}
     for path in (*ROOT.glob("gossip/**/*.py"), *ROOT.glob("lb/**/*.py")):

@@ -33,6 +33,7 @@ def is_free(host: str) -> bool:
     return not accepts_connections(host, 7373)
 
 
+@pytest.mark.system
 @pytest.mark.skipif(not is_free("127.0.0.1"), reason="AN AGENT IS RUNNING on 127.0.0.1:7373")
 def test_the_session_in_the_readme_prints_what_it_shows() -> None:
     commands, shown = session()
@@ -47,6 +48,7 @@ def test_the_session_in_the_readme_prints_what_it_shows() -> None:
     assert [line.rstrip() for line in done.stdout.splitlines()] == shown
 
 
+@pytest.mark.system
 def test_a_clone_installs_and_runs_as_the_readme_says(tmp_path: Path) -> None:
     """The installation works without the clone afterwards."""
     clone, venv = tmp_path / "clone", tmp_path / "venv"

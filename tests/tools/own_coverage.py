@@ -1,8 +1,8 @@
-"""Check that each package without I/O has full branch coverage from its own tests.
+"""Checks that the code which decides has full branch coverage from its own unit tests.
 
-The idea comes from websockets' maxi_cov. Each package is measured with only its own test directory, so lines
-that only other tests reach do not count. Run this file as a script with the package directories as arguments.
-It exits with 1 if a test fails or a branch is not covered.
+The idea comes from websockets' maxi_cov. Each area is measured with only its own tests, so lines that only
+other tests reach do not count. The arguments select areas by their test directory; the default is all areas.
+The script exits with 1 if a test fails or a branch is not covered.
 """
 
 import subprocess
@@ -12,6 +12,15 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 ROOT = Path(__file__).resolve().parents[2]
+
+AREAS = {
+    "tests/unit/wire": ["gossip/wire/*"],
+    "tests/unit/swim": ["gossip/swim/*"],
+    "tests/unit/serf": ["gossip/serf/*"],
+    "tests/unit/lb/policy": ["lb/policy/*"],
+    "tests/unit/lb/render": ["lb/haproxy/render/*"],
+}
+"""The source files that each test directory must cover."""
 
 EXCLUDED_LINES = (
     "if TYPE_CHECKING:",  # imports for annotations never run
@@ -26,13 +35,14 @@ def run(*command: str) -> int:
     return subprocess.run(command, cwd=ROOT, check=False).returncode
 
 
-def is_covered(area: str, config: Path, data: Path) -> bool:
-    """Run a package's own tests, and report the lines and branches that they miss."""
-    tests = f"tests/unit/{area.removeprefix('gossip/').replace('haproxy/', '')}"
+def is_covered(tests: str, config: Path, data: Path) -> bool:
+    """Run an area's tests, and report the lines and branches that they miss."""
     coverage = (sys.executable, "-m", "coverage")
-    options = (f"--rcfile={config}", f"--data-file={data}")
-    measured = ("-m", "pytest", "-q", "-p", "tests.tools.measured", tests)
-    failed = run(*coverage, "run", *options, f"--include={area}/*", *measured)
+    options = (f"--rcfile={config}", f"--data-file={data}", f"--include={','.join(AREAS[tests])}")
+    # Tests marked `rounds` repeat lines that other tests cover, and are three times slower while traced.
+    failed = run(
+        *coverage, "run", *options, "-m", "pytest", "-q", "-m", "not (rounds or system or soak)", tests
+    )
     gaps = run(*coverage, "report", *options, "--fail-under=100", "--show-missing", "--skip-covered")
     return not failed and not gaps
 
@@ -49,4 +59,4 @@ def main(areas: Sequence[str]) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    sys.exit(main(sys.argv[1:] or list(AREAS)))

@@ -61,9 +61,8 @@ def test_sidecar_outlives_the_web_server():
     assert "leave" in web["containers"][0]["lifecycle"]["preStop"]["exec"]["command"]
 
 
+@pytest.mark.skipif(not shutil.which("kubectl"), reason="needs the program kubectl")
 def test_custom_kustomization_can_use_the_directory_as_the_readme_says(tmp_path):
-    if not shutil.which("kubectl"):
-        pytest.skip("kubectl IS NOT INSTALLED")
     shutil.copytree(DEPLOY, tmp_path / "deploy")
     own = tmp_path / "own" / "kustomization.yaml"
     own.parent.mkdir()

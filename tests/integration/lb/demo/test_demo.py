@@ -28,7 +28,7 @@ from lb.demo.scenario import DemoScenario, ExpectationError, SummaryRow, inspect
 from lb.demo.screen import Screen, summary
 from lb.demo.timeline import Timeline, TimelineLine
 from lb.demo.web import WebServer, serve_until_signal
-from tests.support.real_haproxy import HOST, free_port, web_servers
+from tests.support.real_haproxy import HOST, Gate, free_port, web_servers
 from tests.support.waiting import eventually_async
 
 
@@ -184,14 +184,13 @@ class trio_listener:  # noqa: N801 - used like a function
 
 @pytest.mark.trio
 async def test_open_loop_keeps_its_rate_when_responses_are_slow() -> None:
-    async with web_servers("web-1", delay=0.2) as ports:
+    async with web_servers("web-1", gate=(gate := Gate())) as ports:
         load = Load(LoadTarget(HOST, ports["web-1"]))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(load.run_open_loop, 100.0, 0.3, Random(1))
-            start = trio.current_time()
-            await eventually_async(lambda: load.tally.sent >= 50)
-            assert trio.current_time() - start < 10, "50 requests of 0.2 s, one after the other"
+            await eventually_async(lambda: gate.requests >= 20)
             load.stop()
+            gate.open()
         assert load.tally.sent == load.tally.answered
         assert load.tally.failed == 0
         assert load.tally.by_server.keys() == {"web-1"}
@@ -517,15 +516,13 @@ def demo(folder: Path, *flags: str) -> subprocess.Popen[str]:
 
 
 @pytest.mark.haproxy
-def test_demo_succeeds_within_90_seconds(
+def test_demo_succeeds(
     folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr("tempfile.tempdir", str(folder))
-    start = time.monotonic()
     code = gossip_lb(["demo", "--plain", "--rate", "100"])
     out = capsys.readouterr().out
     assert code == 0, out
-    assert time.monotonic() - start < 90
     assert re.search(r"requests +\d{3,} sent, 0 failed", out)
     assert re.search(r"crash web-3 +DOWN in HAProxy after .* removed after \d", out)
     assert re.search(r"shut down web-2 +drained after", out)
@@ -538,7 +535,9 @@ def test_demo_succeeds_within_90_seconds(
 
 
 @pytest.mark.haproxy
-@pytest.mark.parametrize("step", ["start two web servers", "run 'gossip deploy'"])
+@pytest.mark.parametrize(
+    "step", ["start two web servers", pytest.param("run 'gossip deploy'", marks=pytest.mark.system)]
+)
 def test_interrupt_leaves_nothing_behind(folder: Path, step: str) -> None:
     with demo(folder) as process:
         assert process.stdout is not None

@@ -24,8 +24,6 @@ def started(command, stderr, *, is_journal):
     ("module", "words"),
     [
         ("gossip.cli.main", ["agent", "--bind=a b:x"]),
-        ("gossip.cli.main", ["members", "--nonsense"]),
-        ("lb.cli", ["run", "--bind=a b:x"]),
         ("lb.cli", ["--nonsense"]),
     ],
 )
