@@ -11,6 +11,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import CommandSocket, UnreachableError
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.haproxy.config.parser import ServerName, renew_digest
@@ -22,6 +23,7 @@ from lb.haproxy.sync.running_config import MismatchKind
 from lb.haproxy.sync.runtime_update import Mode
 from lb.haproxy.sync.status import Blocker, SyncStatus
 from lb.haproxy.sync.target import SyncTarget
+from lb.haproxy.sync.worker_record import read_record
 from tests.integration.lb.log_events import logged, messages
 from tests.integration.lb.sync.applier_harness import delay_reloads, desired, drained
 from tests.integration.lb.sync.external_changes_harness import command
@@ -254,6 +256,59 @@ async def test_failed_reload_rolls_a_generated_file_back(site: HAProxySite, capl
         await rounds.run()
         assert rounds.applier.status.blocker is Blocker.REJECTED
     assert len(logged(caplog, "lb.rollback")) == 1
+
+
+async def test_rollback_also_reloads_a_worker_that_differs_from_the_last_good_file(site) -> None:
+    old = site.content({"a": 1})
+    async with rounds_of(site, replace(SETTINGS, mode=Mode.RELOAD)) as rounds:
+        await command(site, "set server web/a state maint;del server web/a")
+        await rounds.apply(with_global(old, FAILS_RELOAD))
+        await rounds.assert_in_effect(old)
+
+
+async def test_unreachable_haproxy_is_no_rejection_and_the_file_stays_current(site, caplog) -> None:
+    site.haproxy = HAProxy(site.sockets, reload_timeout=0.01)
+    target = SyncTarget(
+        ConfigFile(site.config, ACCEPT_ALL),
+        site.haproxy,
+        is_user_managed=False,
+        review=trio.lowlevel.checkpoint,
+    )
+    rounds = Rounds(site, target, SLOW_RELOADS)
+    for content in (site.content({"a": 1}), site.content({"a": 2})):
+        await rounds.apply(content)
+        assert site.config.read_bytes() == content
+        assert (rounds.applier.status.blocker, rounds.applier.rejected) == (Blocker.UNREACHABLE, None)
+    assert (rounds.history, target.file.read_good()) == ([], None)
+    assert caplog.messages == ["degraded: the file is correct but haproxy does not answer"]
+
+
+async def test_commands_that_haproxy_has_dropped_are_noticed_and_a_reload_follows(site, monkeypatch) -> None:
+    ask, new = CommandSocket.ask, site.content({"a": 2})
+
+    async def drop_moves(commands: CommandSocket, line: str, *more, **named) -> str:
+        return "" if " addr " in line else await ask(commands, line, *more, **named)
+
+    monkeypatch.setattr(CommandSocket, "ask", drop_moves)
+    async with rounds_of(site) as rounds:
+        await rounds.apply(new)
+        await rounds.assert_in_effect(new)
+        assert [entry for entry in rounds.history if entry[2]] == [(new, "changed", True)]
+
+
+async def test_worker_of_another_process_gets_new_servers_but_is_not_trusted_for_it(
+    site, monkeypatch
+) -> None:
+    monkeypatch.setattr("lb.haproxy.sync.worker_record.START_MARGIN", 60.0)
+    async with rounds_of(site, SLOW_RELOADS) as rounds:
+        delay_reloads(rounds.applier)
+        await site.haproxy.master.reload(trio.current_time() + 20)
+        await site.haproxy.wait_ready()
+        await rounds.apply(site.content({"a": 1, "b": 2}))
+        assert await names(site) == {"a", "b"}
+        assert rounds.applier.status.blocker is Blocker.RECENT_RELOAD
+        assert rounds.target.file.read_good() == site.content({"a": 1})
+        assert read_record(rounds.target.file).coming == ""
 
 
 async def test_rollback_keeps_the_servers_that_commands_have_added(site: HAProxySite) -> None:
