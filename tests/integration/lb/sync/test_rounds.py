@@ -137,8 +137,9 @@ async def test_new_servers_reach_the_worker_the_file_and_the_history(site, caplo
         assert [entry for entry in rounds.history if entry[2]] == [(new, "b joined", True)]
         assert (rounds.applier.swaps, rounds.applier.status) == (1, SyncStatus())
         await rounds.apply(site.content({"b": 3}), "a left")
+        await rounds.apply(site.content({"b": 4}), "b moved")
     swaps = [(s.path, s.added, s.removed, s.changed, s.reason) for s in logged(caplog, "lb.swap")]
-    assert swaps == [(path, 1, 0, 1, "b joined"), (path, 0, 1, 0, "a left")]
+    assert swaps == [(path, 1, 0, 1, "b joined"), (path, 0, 1, 0, "a left"), (path, 0, 0, 1, "b moved")]
 
 
 @pytest.mark.parametrize("mode", Mode)
@@ -309,6 +310,7 @@ async def test_worker_of_another_process_gets_new_servers_but_is_not_trusted_for
         assert rounds.applier.status.blocker is Blocker.RECENT_RELOAD
         assert rounds.target.file.read_good() == site.content({"a": 1})
         assert read_record(rounds.target.file).coming == ""
+        assert await site.haproxy.runtime.digest() == rounds.applier.running.digest
 
 
 async def test_rollback_keeps_the_servers_that_commands_have_added(site: HAProxySite) -> None:
