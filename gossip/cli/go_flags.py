@@ -9,7 +9,6 @@ from collections.abc import Iterable, Sequence
 
 import click
 
-from gossip.cli.flag_spelling import long_flag
 from gossip.cli.help import DocumentedCommand, DocumentedGroup
 
 TRUE_WORDS = frozenset(("1", "t", "T", "TRUE", "true", "True"))
@@ -59,7 +58,7 @@ def to_gnu(args: Sequence[str], params: Iterable[click.Parameter], ctx: click.Co
             if ctx.allow_interspersed_args:
                 continue
             break
-        flag, equals, value = long_flag(word).partition("=")
+        flag, equals, value = _long_flag(word).partition("=")
         if flag in switches and equals:
             chosen = flag if _is_true(value, flag, ctx) else switches[flag]
             gnu += [chosen] if chosen else []
@@ -86,6 +85,11 @@ def _flags(params: Iterable[click.Parameter]) -> tuple[dict[str, str], set[str]]
         on, off = param.opts, param.secondary_opts
         switches |= dict.fromkeys(on, off[0] if off else "") | dict.fromkeys(off, on[0])
     return switches, valued
+
+
+def _long_flag(word: str) -> str:
+    """Turn ``-name`` into ``--name``. One-letter flags and flags with two dashes are unchanged."""
+    return f"-{word}" if len(word) > 2 and word[1] != "-" else word
 
 
 def _is_true(value: str, flag: str, ctx: click.Context) -> bool:

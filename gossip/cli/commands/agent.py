@@ -8,6 +8,7 @@ import click
 
 from gossip.cli.agent_help import CLUSTER_OPTIONS, OTHER_AGENT_OPTIONS
 from gossip.cli.help import documented
+from gossip.cli.process import run_on_linux
 from gossip.cli.settings_flags import (
     SettingsCommand,
     config_files_option,
@@ -42,6 +43,16 @@ def _print_config(flags: Mapping[str, object], config_files: tuple[Path, ...]) -
     return 0
 
 
+def _run(flags: Mapping[str, object], config_files: tuple[Path, ...]) -> int:
+    from gossip.agent.process_tuning import import_trio, postpone_collections
+
+    postpone_collections()
+    import_trio()
+    from gossip.agent.service import main
+
+    return main(flags, config_files)
+
+
 @documented(
     "# Join a cluster and advertise the service shop on port 8001",
     "gossip agent --retry-join 10.0.0.1 --service shop=8001",
@@ -65,10 +76,4 @@ def agent(*, config_files: tuple[Path, ...], print_config: bool, **flags: object
     """
     if print_config:
         return _print_config(flags, config_files)
-
-    from gossip.agent.process_tuning import import_trio
-
-    import_trio()
-    from gossip.agent.service import main
-
-    return main(flags, config_files)
+    return run_on_linux("gossip agent", lambda: _run(flags, config_files))
