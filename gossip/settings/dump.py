@@ -37,8 +37,11 @@ def _to_builtins(value: object) -> object:
     if isinstance(value, Struct):
         defaults = type(value)()
         fields = {name: getattr(value, name) for name in value.__struct_fields__}
+        written = fields.pop("written_keys", ())  # keys that the user set, possibly to their defaults
         return {
-            name: _to_builtins(field) for name, field in fields.items() if field != getattr(defaults, name)
+            name: _to_builtins(field)
+            for name, field in fields.items()
+            if name in written or field != getattr(defaults, name)
         }
     if isinstance(value, str):
         return str(value)  # msgspec does not accept a subclass
