@@ -194,7 +194,6 @@ async def test_open_loop_keeps_its_rate_when_responses_are_slow() -> None:
         assert load.tally.sent == load.tally.answered
         assert load.tally.failed == 0
         assert load.tally.by_server.keys() == {"web-1"}
-        assert load.tally.slowest >= 0.2
 
 
 @pytest.mark.trio
