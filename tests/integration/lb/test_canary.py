@@ -19,7 +19,7 @@ async def has_weights(site: HAProxySite, **wanted: int) -> None:
     """Wait until exactly these servers are in rotation, with these weights."""
 
     async def is_reached() -> bool:
-        rows = await site.haproxy.runtime.statistics()
+        rows = (await site.haproxy.observer.view()).servers
         return {name.server: row.weight for name, row in rows.items() if row.status == "UP"} == wanted
 
     await eventually_async(is_reached, 30)
@@ -29,6 +29,7 @@ async def count_responses(site: HAProxySite, requests: int) -> Counter[str]:
     return Counter([(await get(site)).rpartition("\r\n\r\n")[2].strip() for _ in range(requests)])
 
 
+@pytest.mark.system
 async def test_a_canary_at_five_percent_gets_five_percent_of_the_requests(site, tmp_path):
     async with web_servers("a", "b", "canary") as ports, balancing(site) as scene:
         await scene.join("a", **{"svc.web": str(ports["a"])})

@@ -5,14 +5,13 @@ import trio
 
 from lb.haproxy.api.command_socket import CommandSocket
 from lb.haproxy.api.old_worker_routing import NO_SERVER, reroute_commands
-from lb.haproxy.api.statistics import ServerStatistics
-from lb.haproxy.config.parser import ServerName
+from tests.unit.lb.view.views import row, servers
 from tests.integration.lb.haproxy.custom_config import Client, configuration
 from tests.support.real_haproxy import HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 
-UP, DRAIN, DOWN = (ServerStatistics(status, 0) for status in ("UP", "DRAIN", "DOWN"))
-BACKUP = ServerStatistics("UP", 0, is_backup=True)
+UP, DRAIN, DOWN = (row(status) for status in ("UP", "DRAIN", "DOWN"))
+BACKUP = row("UP", bck=1)
 
 
 @pytest.mark.parametrize(
@@ -21,18 +20,17 @@ BACKUP = ServerStatistics("UP", 0, is_backup=True)
         ((UP, UP), (UP, UP), set()),
         ((UP, UP), (DRAIN, UP), {"b"}),
         ((UP, UP), (DRAIN, DRAIN), set()),
-        ((UP, UP), (ServerStatistics("UP", 0, address="10.0.0.9:80"), UP), {"b"}),
+        ((UP, UP), (row("UP", addr="10.0.0.9:80"), UP), {"b"}),
         ((UP, UP, UP), (DRAIN, UP, UP), {"b", "c"}),
-        ((UP, UP, UP), (DRAIN, ServerStatistics("UP", 0, weight=0), UP), {"c"}),
-        ((UP, UP, UP), (DRAIN, ServerStatistics("UP", 0, throttle=5), UP), {"c"}),
+        ((UP, UP, UP), (DRAIN, row("UP", weight=0), UP), {"c"}),
+        ((UP, UP, UP), (DRAIN, row("UP", throttle=5), UP), {"c"}),
         ((UP, UP, BACKUP), (DRAIN, UP, BACKUP), {"b"}),
         ((UP, BACKUP), (DRAIN, BACKUP), {"b"}),
         ((UP, BACKUP), (DOWN, BACKUP), {NO_SERVER}),
     ],
 )
 def test_old_worker_is_routed_to_a_server_in_rotation(old, current, targets):
-    names = [ServerName("web", name) for name in "abc"]
-    tables = [dict(zip(names, rows, strict=False)) for rows in (old, current)]
+    tables = servers(*old), servers(*current)
     commands = {command for worker in range(6) for command in reroute_commands(tables[0], tables[1], worker)}
     assert commands == {f"set var proc.lb_use_web str({target})" for target in targets}
 
@@ -40,9 +38,9 @@ def test_old_worker_is_routed_to_a_server_in_rotation(old, current, targets):
 @pytest.mark.haproxy
 @pytest.mark.trio
 async def test_keep_alive_clients_reach_the_backup_only_while_it_is_in_use(site: HAProxySite) -> None:
-    servers = {"sorry": "backup", "zero": "weight 0", "a": "", "b": ""}
+    lines = {"sorry": "backup", "zero": "weight 0", "a": "", "b": ""}
     admin = CommandSocket(site.sockets.admin, 5.0)
-    async with web_servers(*servers) as ports, site.running(configuration(site, ports, servers)):
+    async with web_servers(*lines) as ports, site.running(configuration(site, ports, lines)):
         clients = [Client(site) for _ in range(4)]
         for client in clients:
             await client.get(keep_alive=True)

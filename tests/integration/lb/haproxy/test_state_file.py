@@ -8,8 +8,9 @@ from typing import NamedTuple
 import pytest
 
 from lb.haproxy.api.command_socket import CommandSocket
-from lb.haproxy.api.servers_state import AdminState
-from lb.haproxy.api.state_file import COLUMNS, build_state_file
+from lb.haproxy.api.servers_state import COLUMNS, AdminState, admin_state, is_in_maintenance
+from lb.haproxy.api.state_file import build_state_file
+from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import ServerName
 from tests.support.real_haproxy import HOST, HAProxySite
 from tests.support.waiting import eventually_async
@@ -41,10 +42,10 @@ def pending_check() -> Iterator[str]:
 
 
 async def observe(site: HAProxySite) -> ObservedServer:
-    [row] = [row for row in await site.haproxy.runtime.servers() if row.address.name == S]
-    state = AdminState.MAINT if row.is_in_maintenance else row.admin_state
-    words = row.line.split()
-    return ObservedServer(row.operation != 0, state, int(words[7]), tuple(words[20:22]))
+    [words] = [line.split() for line in (await site.haproxy.runtime.servers_table()).splitlines() if " s " in line]
+    fields = dict(zip(COLUMNS, words, strict=False))
+    state = AdminState.MAINT if is_in_maintenance(fields) else admin_state(int(fields["srv_admin_state"]))
+    return ObservedServer(fields["srv_op_state"] != "0", state, int(fields["srv_uweight"]), tuple(words[20:22]))
 
 
 async def is_down(site: HAProxySite) -> bool:
@@ -77,7 +78,7 @@ async def after_reload(
         if must_fail:
             await eventually_async(partial(is_down, site))
         site.config.write_bytes(file(new))
-        await site.haproxy.load_config(file(new), file(before or old), must_reload=True)
+        await site.haproxy.load_config(parse_config(file(new)), parse_config(file(before or old)), must_reload=True)
         if then is not None:
             await eventually_async(then)
         return await observe(site)
@@ -120,7 +121,7 @@ async def test_server_added_as_drained_is_checked(site: HAProxySite) -> None:
     content = site.content({"s": 1})
     async with site.running(site.content({})):
         site.config.write_bytes(content)
-        await site.haproxy.load_config(content, None, {S: AdminState.DRAIN})
+        await site.haproxy.load_config(parse_config(content), None, {S: AdminState.DRAIN})
         assert (await observe(site)).admin is AdminState.DRAIN
         await eventually_async(partial(is_down, site))
 
@@ -154,7 +155,7 @@ async def test_runtime_admin_state_survives_an_edit_of_the_server_line(
 @pytest.mark.parametrize(
     ("weights", "command", "kept"),
     [("3 3", 7, 7), ("3 5", 7, 5), ("0 5", 0, 5), ("5 0", 5, 0)],
-    ids=["a person's", "the file has changed", "from zero", "to zero"],
+    ids=["an operator's", "the file has changed", "from zero", "to zero"],
 )
 @pytest.mark.trio
 async def test_runtime_weight_lasts_until_the_configured_weight_changes(
@@ -193,8 +194,8 @@ def test_only_servers_with_the_same_address_keep_their_state() -> None:
         "3 web 7 unknown - 0 32 3 3 5 6 2 0 6 0 0 1 unknown.test 80 - 1",
     ]
     lines = ("same 10.0.0.1:80", "moved 10.0.0.9:80", "named named.test:80", "unknown unknown.test:80")
-    content = ("backend web\n" + "".join(f"  server {line}\n" for line in lines)).encode()
-    assert build_state_file("\n".join(table), content, content).decode().splitlines()[1:] == [
+    config = parse_config(("backend web\n" + "".join(f"  server {line}\n" for line in lines)).encode())
+    assert build_state_file("\n".join(table), config, config, {}).decode().splitlines()[1:] == [
         f"# {' '.join(COLUMNS)}",
         "3 web 7 same 10.0.0.1 0 8 3 3 5 6 2 0 6 0 0 1 - 80 -",
         "3 web 7 named - 2 1 3 3 5 1 0 0 6 0 0 1 - 80 -",

@@ -1,11 +1,10 @@
-"""`traffic` names exactly the servers that a real HAProxy sends requests to."""
+"""The view names exactly the servers that a real HAProxy sends requests to."""
 
 from collections.abc import Sequence
 
 import pytest
 
 from lb.haproxy.api.command_socket import CommandSocket
-from lb.haproxy.api.traffic import serving
 from tests.integration.lb.haproxy.custom_config import Client, configuration
 from tests.support.real_haproxy import HAProxySite, web_servers
 
@@ -33,5 +32,5 @@ async def test_serving_servers_are_the_servers_that_receive_requests(
         for step in STEPS:
             assert not (await admin.ask(step)).strip()
             answered = {await Client(site).get() for _ in range(6)} - {None}
-            expected = serving(await site.haproxy.runtime.statistics())
-            assert answered == {name.server for name in expected}, step
+            view = await site.haproxy.observer.view()
+            assert answered == {n.server for n, each in view.servers.items() if each.traffic.gets_requests}, step

@@ -59,7 +59,7 @@ async def test_external_change_of_another_backend_is_noticed_while_servers_keep_
         for port in range(2, 200):
             applier.want(DesiredConfig(content(site, 1, port), "a server was replaced"))
             await applier.wait_for_round()
-            if (await site.haproxy.runtime.statistics())[OTHER].address == f"{HOST}:1":
+            if (await site.haproxy.observer.view()).servers[OTHER].address == f"{HOST}:1":
                 break
         else:
             pytest.fail(f"{OTHER} was not restored")

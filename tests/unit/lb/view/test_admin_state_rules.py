@@ -25,7 +25,7 @@ records = st.builds(
 )
 
 
-def test_our_drains_end_and_those_of_a_person_stay():
+def test_our_drains_end_and_an_operators_stay():
     record = WorkerRecord(drained=(A,))
     commands, known = required_commands(record, {A: DRAIN, B: DRAIN, C: MAINT}, (), ())
     assert commands == {A: READY}
@@ -34,7 +34,7 @@ def test_our_drains_end_and_those_of_a_person_stay():
     assert required_commands(known, {A: READY, B: DRAIN, C: MAINT}, (), ())[1].drained == ()
 
 
-def test_what_a_person_set_is_set_again_only_where_it_may_be_forgotten():
+def test_an_operators_state_is_set_again_only_where_it_may_be_forgotten():
     record = WorkerRecord(manual=((A, MAINT),))
     assert required_commands(record, {A: READY}, (), appeared={A}) == ({A: MAINT}, record)
     assert required_commands(record, {A: READY}, (), appeared=()) == ({}, WorkerRecord())
@@ -54,14 +54,14 @@ def test_a_server_that_is_disabled_in_the_file_gets_no_command():
 
 
 @given(records, states, some, some)
-def test_once_obeyed_nothing_is_left_to_do_and_nobody_changes_his_mind(record, seen, wanted, back):
+def test_nothing_is_left_to_do_once_the_commands_are_executed(record, seen, wanted, back):
     commands, known = required_commands(record, seen, wanted, back)
     later, same = required_commands(known, seen | commands, wanted, back)
     assert later == {}
     assert dict(same.manual) == dict(known.manual)
     for name, state in (seen | commands).items():
-        is_persons = name in dict(known.manual) or (name in record.retired and state is MAINT)
-        if state is not None and not is_persons and state is not READY and name not in record.retired:
+        is_manual = name in dict(known.manual) or (name in record.retired and state is MAINT)
+        if state is not None and not is_manual and state is not READY and name not in record.retired:
             assert name in wanted
             assert name in known.drained
 
@@ -73,7 +73,7 @@ def test_a_wanted_server_takes_no_new_requests(record, seen, wanted, back):
 
 
 class AdminStateMachine(RuleBasedStateMachine):
-    """A worker, and a program that may die at any time; no person sets anything."""
+    """A worker, and a program that may die at any time; no operator sets anything."""
 
     def __init__(self):
         super().__init__()
@@ -120,7 +120,7 @@ class AdminStateMachine(RuleBasedStateMachine):
         self.present, self.wanted = set(self.worker), set()
 
     @invariant()
-    def nobody_takes_our_drains_for_a_persons(self):
+    def our_drains_never_count_as_an_operators(self):
         assert self.record.manual == ()
 
 

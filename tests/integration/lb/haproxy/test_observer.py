@@ -1,4 +1,4 @@
-"""What the shared poll asks a worker, and when it wakes its tasks, on a virtual clock."""
+"""What the observer asks a worker, and when it wakes its tasks, on a virtual clock."""
 
 import socket
 from collections import Counter
@@ -10,7 +10,8 @@ import pytest
 import trio
 
 from lb.haproxy.api.command_socket import CommandSocket
-from lb.haproxy.api.poller import FULL_INTERVAL_PER_SERVER, IDLE_INTERVAL, QUIET_TIME, Sample, WorkerPoller
+from lb.haproxy.api.observer import FULL_INTERVAL_PER_SERVER, IDLE_INTERVAL, QUIET_TIME, WorkerObserver
+from lb.policy.view import WorkerView
 
 pytestmark = pytest.mark.trio
 HEADER = (
@@ -28,16 +29,16 @@ class Worker:
         self.pid, self.requests, self.status = 1, 0, "UP"
         self.reads: Counter[str] = Counter()
         self._servers = servers
-        self._poller = WorkerPoller(CommandSocket(path))
+        self.observer = WorkerObserver(CommandSocket(path))
         self._nursery = nursery
 
-    def subscribe(self, interval: float) -> list[Sample]:
+    def subscribe(self, interval: float) -> list[WorkerView]:
         """Start a task that polls, and return the list of the samples that it receives."""
         samples = []
 
         async def poll() -> None:
             while True:
-                samples.append(await self._poller.next_sample(interval))
+                samples.append(await self.observer.next_view(interval))
 
         self._nursery.start_soon(poll)
         return samples
@@ -99,7 +100,7 @@ async def test_quiet_worker_rarely_wakes_a_task_until_something_changes(
         setattr(worker, field, value)
         await trio.sleep(IDLE_INTERVAL)
         assert len(samples) == 5
-        assert samples[-1].worker.pid == worker.pid
+        assert samples[-1].identity.pid == worker.pid
         assert {row.status for row in samples[-1].servers.values()} == {worker.status}
 
 
@@ -130,3 +131,30 @@ async def test_each_sample_of_a_quiet_large_site_shows_that_its_servers_were_rea
         samples = worker.subscribe(IDLE_INTERVAL)
         await trio.sleep(SETTLED + 4 * QUIET_TIME)
         assert len({id(sample.servers) for sample in samples[-4:]}) == 4
+
+
+async def test_callers_that_arrive_during_a_reading_share_the_next_one(tmp_path):
+    async with polled(tmp_path, 2) as worker:
+        before = trio.current_time()
+        async with trio.open_nursery() as nursery:
+            for _ in range(10):
+                nursery.start_soon(worker.observer.view)
+        assert worker.reads[ALL] <= 2
+        worker.reads.clear()
+        worker.status = "DRAIN"
+        assert not any(each.is_drained for each in (await worker.observer.view(newer_than=before)).servers.values())
+        assert all(each.is_drained for each in (await worker.observer.view()).servers.values())
+        assert worker.reads == {ALL: 1}
+
+
+async def test_view_of_some_backends_reads_only_those_unless_the_worker_is_new(tmp_path):
+    async def drained() -> set[str]:
+        view = await worker.observer.view(backends=["b2"])
+        return {name.backend for name, each in view.servers.items() if each.is_drained}
+
+    async with polled(tmp_path, 2) as worker:
+        assert await drained() == set()
+        worker.status = "DRAIN"
+        assert await drained() == {"b2"}
+        worker.pid += 1
+        assert await drained() == {"b1", "b2"}

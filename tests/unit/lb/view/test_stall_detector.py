@@ -2,15 +2,14 @@
 
 import pytest
 
-from lb.haproxy.api.statistics import ServerStatistics
-from lb.haproxy.config.parser import ServerName
+from lb.policy.view import ServerName, Servers, ServerView, Traffic
 from lb.haproxy.failover.stall_detector import QUIET_GAP, STALL_THRESHOLD, StallDetector
 
 WEB = ServerName("web", "a")
 
 
-def row(sessions: int, answers: int | None, status: str = "UP") -> dict[ServerName, ServerStatistics]:
-    return {WEB: ServerStatistics(status, sessions, responses=answers)}
+def row(sessions: int, answers: int | None, traffic: Traffic = Traffic.ACTIVE) -> Servers:
+    return {WEB: ServerView(traffic, requests=sessions, responses=answers)}
 
 
 def test_stall_starts_at_the_first_sample_with_unanswered_requests() -> None:
@@ -23,7 +22,7 @@ def test_stall_starts_at_the_first_sample_with_unanswered_requests() -> None:
 @pytest.mark.parametrize(
     "between", [row(2, 8), row(0, 7), {}], ids=["a response", "no request", "a new worker without the server"]
 )
-def test_stall_timer_is_reset(between: dict[ServerName, ServerStatistics]) -> None:
+def test_stall_timer_is_reset(between: Servers) -> None:
     detector = StallDetector()
     detector.update(row(1, 7), 10.0)
     detector.update(between, 11.0)
@@ -31,7 +30,7 @@ def test_stall_timer_is_reset(between: dict[ServerName, ServerStatistics]) -> No
 
 
 @pytest.mark.parametrize("idle", [row(0, 7), row(3, None)], ids=["without requests", "in TCP mode"])
-def test_server_that_owes_no_response_is_not_stalled(idle: dict[ServerName, ServerStatistics]) -> None:
+def test_server_that_owes_no_response_is_not_stalled(idle: Servers) -> None:
     detector = StallDetector()
     assert [detector.update(idle, now) for now in (1.0, 100.0)] == [{}, {}]
 
@@ -39,8 +38,8 @@ def test_server_that_owes_no_response_is_not_stalled(idle: dict[ServerName, Serv
 def test_down_server_is_stalled_immediately_and_since_its_last_response() -> None:
     detector = StallDetector()
     detector.update(row(1, 7), 10.0)
-    assert detector.update(row(1, 7, "DOWN 1/2"), 10.1) == {WEB: 10.0}
-    assert detector.update(row(1, 8, "DOWN"), 10.2) == {WEB: 10.2}
+    assert detector.update(row(1, 7, Traffic.DOWN), 10.1) == {WEB: 10.0}
+    assert detector.update(row(1, 8, Traffic.DOWN), 10.2) == {WEB: 10.2}
 
 
 def test_detector_is_idle_if_there_were_no_requests_since_the_last_sample() -> None:

@@ -1,0 +1,34 @@
+"""Health checks that only time out never empty a backend, and do not keep a hung server next to a good one."""
+
+import pytest
+
+from lb.haproxy.failover.busy_servers import servers_to_keep_up
+from tests.unit.lb.view.views import A, B, row, servers
+
+SLOW, SLOW_DOWN = row("UP 1/2", "L7TOUT"), row("DOWN", "L7TOUT")
+HEALTHY = row("UP", "L7OK")
+REFUSED = row("DOWN", "L4CON", last_chk="Connection refused")
+
+
+@pytest.mark.parametrize(
+    ("rows", "kept"),
+    [
+        pytest.param((SLOW, SLOW), [A, B], id="all are busy"),
+        pytest.param((SLOW, SLOW_DOWN), [A], id="the last one is busy"),
+        pytest.param((SLOW, row("UP", "INI")), [A], id="the other has no result"),
+        pytest.param((SLOW, row("UP 1/2", "L7STS")), [A], id="the other is failing"),
+        pytest.param((SLOW, row("DRAIN", "L7OK")), [A], id="the other is drained"),
+        pytest.param((SLOW, HEALTHY | {"pxname": "api"}), [A], id="another backend is healthy"),
+        pytest.param((SLOW_DOWN, REFUSED), [A], id="the last one has died"),
+        pytest.param((SLOW, HEALTHY), [], id="one hangs"),
+        pytest.param((SLOW_DOWN, HEALTHY), [], id="one has hung"),
+        pytest.param((SLOW, row("no check")), [], id="the other has no check"),
+        pytest.param((SLOW, HEALTHY | {"bck": 1}), [], id="a backup server is healthy"),
+        pytest.param((row("UP", "L7TOUT"),), [], id="already kept"),
+        pytest.param((row("UP 1/2", "L7STS"), row("DOWN", "L4TOUT"), REFUSED), [], id="real failures"),
+        pytest.param((row("DRAIN 1/2", "L7TOUT"), row("MAINT", "L7TOUT")), [], id="drained"),
+        pytest.param((row("DOWN (agent)", "L7TOUT"), SLOW_DOWN | {"weight": 0}), [], id="excluded"),
+    ],
+)
+def test_only_the_last_servers_of_a_backend_survive_timeouts(rows, kept):
+    assert servers_to_keep_up(servers(*rows)) == kept

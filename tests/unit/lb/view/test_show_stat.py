@@ -1,0 +1,56 @@
+"""What HAProxy's status text and check status mean."""
+
+import pytest
+import trio
+
+from lb.haproxy.api import show_stat
+from lb.haproxy.api.command_socket import HAProxyError
+from lb.policy.health import Health
+from lb.policy.view import Traffic
+from tests.unit.lb.view.views import A, row, servers
+
+
+@pytest.mark.parametrize(
+    ("columns", "traffic", "health"),
+    [
+        (row("UP", "L4OK"), Traffic.ACTIVE, Health.UP),
+        (row("UP 1/3", "L4CON", last_chk="Connection refused"), Traffic.ACTIVE, Health.UP),
+        (row("UP 1/2", "* L7TOUT"), Traffic.ACTIVE, Health.DOWN),  # it may be kept only for lack of another
+        (row("UP", "INI"), Traffic.ACTIVE, Health.UNKNOWN),
+        (row("no check"), Traffic.ACTIVE, Health.UNCHECKED),
+        (row("UP", "L4OK", weight=0), Traffic.NO_WEIGHT, Health.EXCLUDED),
+        (row("no check", weight=0), Traffic.NO_WEIGHT, Health.IDLE),
+        (row("DRAIN", "L4OK"), Traffic.DRAINED, Health.DRAINED),
+        (row("DRAIN", "INI"), Traffic.DRAINED, Health.IDLE),  # as just after a reload
+        (row("NOLB", "L7OKC"), Traffic.DRAINED, Health.EXCLUDED),
+        (row("MAINT", "L4OK"), Traffic.MAINTENANCE, Health.DOWN),
+        (row("DOWN", "L4CON", last_chk="Connection refused"), Traffic.DOWN, Health.REFUSED),
+        (row("DOWN", "L4CON", last_chk="No route to host"), Traffic.DOWN, Health.DOWN),
+        (row("DOWN", "L4TOUT"), Traffic.DOWN, Health.DOWN),
+    ],
+)
+def test_traffic_and_health_follow_from_the_status_and_the_last_check(columns, traffic, health):
+    server = servers(columns)[A]
+    assert (server.traffic, server.health) == (traffic, health)
+
+
+@pytest.mark.parametrize(
+    ("columns", "flags"),
+    [
+        (row("UP", "L7OK", check_code=200), {"is_http"}),
+        (row("UP", "* L7OK", check_code=301), {"is_http", "is_redirect", "is_running"}),
+        (row("UP 1/2", "L7STS", check_code=301), {"is_http", "has_failed", "is_changing"}),
+        (row("DOWN", "L4TOUT"), {"has_failed", "has_timed_out"}),
+        (row("DOWN (agent)", "L4OK"), {"is_agent_down"}),
+        (row("MAINT (via web/b)"), set()),
+    ],
+)
+def test_check_describes_the_last_result(columns, flags):
+    check = servers(columns)[A].check
+    names = "is_http is_redirect is_running is_changing is_agent_down has_failed has_timed_out".split()
+    assert {name for name in names if getattr(check, name)} == flags
+
+
+def test_response_that_is_not_a_table_is_an_error():
+    with pytest.raises(HAProxyError, match="is not a table"):
+        trio.run(show_stat.parse, "Permission denied\nTry again\n")
