@@ -220,7 +220,7 @@ class HAProxyBalancer:
         self._config = config
         if self._held.servers:
             self._pass_holds_on()
-        self._applier.want(DesiredConfig(config.content, plan.reason, plan.settled_in))
+        self._applier.want(DesiredConfig(config, plan.reason, plan.settled_in))
 
 
 def _render(renderer: ConfigRenderer, plan: Plan) -> ParsedConfig | RenderError:

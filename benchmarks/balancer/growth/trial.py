@@ -17,7 +17,7 @@ from benchmarks.balancer.growth.report import Figures
 from benchmarks.balancer.growth.site import BALANCER, PROXY_PORT, RESPONSE_BODY, SPARE_HOSTS, TIMEOUT, Site
 from benchmarks.comparison.namespace import raise_loopback
 from benchmarks.comparison.proc import cpu_seconds, memory
-from lb.haproxy.api.poller import FULL_INTERVAL_PER_SERVER, QUIET_TIME
+from lb.haproxy.api.observer import FULL_INTERVAL_PER_SERVER, QUIET_TIME
 
 MIB = 2**20
 SETTLE_MARGIN = 3.0

@@ -28,7 +28,6 @@ from lb.haproxy.api import show_stat
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError, UnreachableError, first_existing
 from lb.haproxy.api.master import POLL_INTERVAL, Master, Processes, ReloadError
 from lb.haproxy.api.old_worker_routing import reroute_commands
-from lb.haproxy.api.poller import WorkerPoller
 from lb.haproxy.api.runtime import RuntimeApi, WorkerIdentity
 from lb.haproxy.api.server_commands import shutdown_sessions_command
 from lb.haproxy.api.server_comparison import describe_difference, lacks_servers
@@ -79,7 +78,6 @@ class HAProxy:
         "_state_file",
         "master",
         "observer",
-        "poller",
         "runtime",
     )
 
@@ -93,7 +91,6 @@ class HAProxy:
         self.master = Master(CommandSocket(sockets.master, runtime_timeout, sockets.other_masters))
         self.runtime = RuntimeApi(CommandSocket(sockets.admin, runtime_timeout))
         self.observer = self.runtime.observer
-        self.poller = WorkerPoller(CommandSocket(sockets.admin, runtime_timeout))
         self._state_file = sockets.state_file
         self._saved_states = EMPTY_STATE
         self._reload_timeout = reload_timeout
@@ -110,13 +107,6 @@ class HAProxy:
         try:
             return await self.runtime.identity()
         except HAProxyError:
-            return None
-
-    async def digest(self) -> str | None:
-        """Return the worker's configuration digest, or None if it has no digest or does not respond."""
-        try:
-            return await self.runtime.digest()
-        except UnreachableError:
             return None
 
     async def wait_ready(self) -> bool:

@@ -81,7 +81,8 @@ class WorkerObserver:
         self._activity: dict[str, int] = {}  # a hash of the activity in the last response to each command
         self._backends: dict[str, _Backend] = {}  # as they were when their servers were read
         self._read_at: dict[str, float] = {}  # the backends that were read after `_all_read_at`
-        self._polled_at = self._active_at = self._all_read_at = self._all_polled_at = -math.inf
+        self._polled_at = self._servers_polled_at = self._all_polled_at = -math.inf
+        self._active_at = self._all_read_at = -math.inf
         self._intervals: list[float] = []  # of the waiting tasks
         self._reading = trio.Lock()
         self._polling = trio.Lock()  # the task that has waited longest polls for all
@@ -163,10 +164,11 @@ class WorkerObserver:
             for name, each in _parse_backends(table).items()
             if each.has_sessions or each != self._backends.get(name)
         ]
-        is_due = self._polled_at >= self._view.taken_at + ACTIVE_INTERVAL_PER_SERVER * servers
+        is_due = self._polled_at >= self._servers_polled_at + ACTIVE_INTERVAL_PER_SERVER * servers
         if parse_identity(info) != self._view.identity:
             await self._read_all()
         elif is_due and (active or self._is_urgent()):
+            self._servers_polled_at = self._polled_at
             await self._read(active)
 
     async def _read(self, backends: Collection[str] | None) -> None:
@@ -177,9 +179,9 @@ class WorkerObserver:
     async def _read_all(self, *, unless_quiet: bool = False) -> None:
         start = trio.current_time()
         info, table = await self._ask_for_activity(show_stat.COMMAND)
-        self._all_polled_at = start
+        self._all_polled_at = self._servers_polled_at = start
         if unless_quiet and self._is_quiet():
-            if start >= self.latest.taken_at + QUIET_TIME:  # a new object says that the servers were read
+            if self._view.servers is self.latest.servers:  # a new object says that the servers were read
                 self._view = replace(self._view, servers=dict(self._view.servers))
             return
         self._use(WorkerView(parse_identity(info), start, *await show_stat.parse(table)))

@@ -31,7 +31,7 @@ from lb.haproxy.api.server_table import (
     parse_identity,
     parse_version,
 )
-from lb.haproxy.api.servers_state import AdminState, ServerRow, parse_servers
+from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.api.statistics import ServerStatistics
 from lb.haproxy.config.parser import DIGEST_VARIABLE, ServerName
 from lb.policy.view import WorkerIdentity
@@ -99,17 +99,6 @@ class RuntimeApi:
         """
         return await self._reader.read(backends, variables)
 
-    async def describe(
-        self, backends: Collection[str] | None, variables: Sequence[str]
-    ) -> tuple[ServerTable, Version, Mapping[str, str | None]]:
-        """Return what `table`, `version` and `digest` (for each of `variables`) return, in one request.
-
-        Raises:
-            HAProxyError: the worker does not respond, or the response is invalid.
-        """
-        table = await self.table(backends, variables)
-        return table, table.version, {each: table.digest(each) for each in variables}
-
     async def statistics(self) -> Mapping[ServerName, ServerStatistics]:
         """Return the statistics of all servers.
 
@@ -154,10 +143,6 @@ class RuntimeApi:
     async def servers_table(self) -> str:
         """Return the raw response to ``show servers state``."""
         return await self._socket.ask(COMMAND, max(TABLE_TIMEOUT, self._socket.timeout))
-
-    async def servers(self) -> tuple[ServerRow, ...]:
-        """Return all servers and their state."""
-        return parse_servers(await self.servers_table())
 
     async def set_states(self, servers: Collection[ServerName], state: AdminState) -> None:
         """Set the admin state of each server. The change affects traffic within milliseconds.

@@ -26,7 +26,6 @@ from lb.haproxy.api.servers_state import (
     is_serving,
     parse_fields,
 )
-from lb.haproxy.config.addresses import Addresses, AddressGroup
 from lb.haproxy.config.parser import ServerAddress, ServerName, canonical_host
 from lb.offload import offload, servers_in
 from lb.policy.validation import is_safe_name
@@ -49,7 +48,7 @@ class _Backend(Struct, frozen=True):
 
     text: str
     stable: str
-    addresses: AddressGroup
+    addresses: Mapping[ServerName, ServerAddress]
     states: Mapping[ServerName, AdminState | None]
     not_ready: Mapping[ServerName, AdminState]
 
@@ -74,9 +73,12 @@ class ServerTable:
         return self._asked is None or all(backend in self._asked for backend in backends)
 
     @cached_property
-    def addresses(self) -> Addresses:
+    def addresses(self) -> Mapping[ServerName, ServerAddress]:
         """The address of each server."""
-        return Addresses(backend.addresses for backend in self.backends.values())
+        found: dict[ServerName, ServerAddress] = {}
+        for backend in self.backends.values():
+            found.update(backend.addresses)
+        return found
 
     @cached_property
     def states(self) -> Mapping[ServerName, AdminState | None]:
@@ -222,10 +224,10 @@ def _parse_backend(backend: str, text: str, previous: _Backend | None) -> _Backe
     stable = " ".join(chain.from_iterable(columns))
     if previous is not None and previous.stable == stable:
         return replace(previous, text=text)
-    addresses, states = [], {}
+    addresses, states = {}, {}
     for server, host, bits, port in columns:
         name = ServerName(backend, server)
-        addresses.append(ServerAddress(name, canonical_host(host), int(port)))
+        addresses[name] = ServerAddress(name, canonical_host(host), int(port))
         states[name] = admin_state(int(bits))
     not_ready = {name: state for name, state in states.items() if state and state is not AdminState.READY}
-    return _Backend(text, stable, AddressGroup(addresses), states, not_ready)
+    return _Backend(text, stable, addresses, states, not_ready)

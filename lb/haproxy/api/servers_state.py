@@ -4,11 +4,8 @@ import re
 from collections.abc import Mapping
 from enum import StrEnum
 
-from msgspec import Struct
-
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.config.parser import ServerAddress, ServerName, canonical_host
-from lb.policy.health import Health
 
 STATE_VERSION = "1"
 COLUMNS = (
@@ -45,84 +42,6 @@ def admin_state(bits: int) -> AdminState | None:
     if bits & MAINTENANCE_BY_COMMAND:
         return None if bits & _DISABLED else AdminState.MAINT
     return AdminState.DRAIN if bits & DRAINED_BY_COMMAND else AdminState.READY
-
-
-class ServerRow(Struct, frozen=True, gc=False):
-    """One line of ``show servers state``."""
-
-    address: ServerAddress
-    operation: int  # srv_op_state: 0 stopped, 1 starting, 2 running, 3 stopping softly
-    admin_bits: int
-    line: str
-    check_result: int = 0  # 0: not checked yet
-    check_bits: int = 0
-
-    @property
-    def health(self) -> Health:
-        """The result of HAProxy's health checks. A server starts as running, before its first check."""
-        if self.operation == _STOPPED:
-            return Health.DOWN
-        if not self.has_check:
-            return Health.UNCHECKED
-        return Health.UP if self.check_result else Health.UNKNOWN
-
-    @property
-    def has_check(self) -> bool:
-        """Whether the server has a health check."""
-        return bool(self.check_bits & _CHECK_CONFIGURED)
-
-    @property
-    def is_serving(self) -> bool:
-        """Whether the server is running and is neither drained nor in maintenance."""
-        return self.operation != _STOPPED and not self.is_drained and not self.is_in_maintenance
-
-    @property
-    def is_drained(self) -> bool:
-        """Whether a command drained this server."""
-        return bool(self.admin_bits & DRAINED_BY_COMMAND)
-
-    @property
-    def admin_state(self) -> AdminState:
-        """The admin state that was set through the Runtime API."""
-        if self.admin_bits & MAINTENANCE_BY_COMMAND:
-            return AdminState.MAINT
-        return AdminState.DRAIN if self.is_drained else AdminState.READY
-
-    @property
-    def is_unresolved(self) -> bool:
-        """Whether the server is stopped because its host name did not resolve. A new worker tries again."""
-        return bool(self.admin_bits & _UNRESOLVED)
-
-    @property
-    def is_in_maintenance(self) -> bool:
-        """Whether the server receives no traffic at all, for any reason other than its health checks."""
-        return bool(self.admin_bits & _MAINTENANCE)
-
-
-def parse_servers(table: str) -> tuple[ServerRow, ...]:
-    """Parse the response to ``show servers state``.
-
-    Raises:
-        HAProxyError: the response is not a server state table in format version 1.
-    """
-    lines = table.strip().splitlines()
-    if len(lines) < 2 or lines[0] != STATE_VERSION or not lines[1].startswith("# "):
-        raise HAProxyError(f"haproxy's response to 'show servers state' is not a table: {table[:80]!r}")
-    return tuple(parse_row(line) for line in lines[2:] if line.strip())
-
-
-def parse_row(line: str) -> ServerRow:
-    """Parse one row of ``show servers state``. Format version 1 fixes the positions of the columns.
-
-    Raises:
-        HAProxyError: the row is invalid.
-    """
-    row = line.split(" ")
-    try:
-        address = ServerAddress(ServerName(row[1], row[3]), canonical_host(row[4]), int(row[18]))
-        return ServerRow(address, int(row[5]), int(row[6]), line, int(row[11]), int(row[13]))
-    except (IndexError, ValueError) as error:
-        raise HAProxyError(f"haproxy's server state table has an invalid line: {line!r}") from error
 
 
 def parse_table(table: str) -> dict[ServerAddress, Fields]:

@@ -27,7 +27,7 @@ from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, partial
 from math import ceil
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import trio
 
@@ -124,7 +124,6 @@ class HungServerFailover:
         "_stall_detector",
         "_waiting",
         "obstacle",
-        "on_sample",
     )
 
     def __init__(
@@ -143,7 +142,6 @@ class HungServerFailover:
         self._next_recovery_probe = 0.0  # when to probe the hung servers next
         self._waiting = trio.CancelScope()  # the wait for the next sample
         self._busy_logged_at: dict[str, float] = {}  # by backend
-        self.on_sample: list[Any] = []  # TRANSITION
         self.obstacle: str | None = None  # see `why_failover_is_limited`; None until HAProxy has responded
 
     async def run(self, agent: Agent) -> None:
@@ -156,8 +154,6 @@ class HungServerFailover:
                     view = await self._haproxy.observer.next_view(self._interval(agent.driver.node, stats))
                 if self._waiting.cancelled_caught:
                     continue
-                for listener in self.on_sample:  # TRANSITION
-                    listener(await self._haproxy.poller.next_sample(0.0))
                 if view.identity is None or view.servers is stats:
                     continue  # `lb.haproxy.process.outage_monitor` reports a failed poll
                 stats = view.servers

@@ -33,7 +33,7 @@ from lb.haproxy.api.runtime import ready_servers
 from lb.haproxy.api.server_commands import ServerChange
 from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.api.servers_state import AdminState
-from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
+from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.haproxy.config.parser import ServerName
 from lb.haproxy.sync.admin_state_rules import initial_states, interrupted, notable_states, required_commands
 from lb.haproxy.sync.record_store import WorkerRecordStore
@@ -351,17 +351,13 @@ class AdminStates:
             in_transition=merged(before.in_transition, after.in_transition),
         )
 
-    async def cancel_removals(self, config: ParsedConfig | bytes) -> None:
+    async def cancel_removals(self, config: ParsedConfig) -> None:
         """Keep the servers that await their deletion although the running `config` has them.
 
         Such a server left, and came back before haproxy.cfg could be changed.
         """
         record = await self._store.read()
-        configured = (
-            (parse_config(config) if isinstance(config, bytes) else config).addresses
-            if record.retired
-            else {}
-        )
+        configured = config.addresses
         returned = [name for name in record.retired if name in configured]
         if returned:
             manual = dict(record.manual)

@@ -1,4 +1,4 @@
-"""A balancer that is not HAProxy, driven inside somebody's own program."""
+"""A balancer that is not HAProxy, driven inside the user's own program."""
 
 import sys
 
@@ -40,6 +40,7 @@ def config(name: str, address: str, *seeds: str, **tags: str) -> gossip.AgentCon
     )
 
 
+@pytest.mark.system
 @pytest.mark.trio
 async def test_any_balancer_follows_the_members_and_a_refused_plan_is_tried_again() -> None:
     block, table = free_block(), Table()

@@ -13,6 +13,8 @@ pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 
 UPLOAD = 40_000_000
 """More bytes than all buffers between client and server can hold."""
+STALL = 3.0
+"""Seconds for which the server does not read: longer than TCP keepalive needs to declare a host dead."""
 
 
 async def _read_head(stream: trio.SocketStream) -> bytes:
@@ -24,12 +26,12 @@ async def _read_head(stream: trio.SocketStream) -> bytes:
 
 
 async def _take_slowly(stream: trio.SocketStream) -> None:
-    """Read the headers, pause for three seconds, and then read the body."""
+    """Read the headers, pause for `STALL`, and then read the body."""
     head = await _read_head(stream)
     if not head:
         return
     missing = UPLOAD - len(head.partition(b"\r\n\r\n")[2])
-    await trio.sleep(3)
+    await trio.sleep(STALL)
     while missing and (more := await stream.receive_some(1 << 20)):
         missing -= len(more)
     if not missing:
@@ -75,9 +77,10 @@ async def test_request_that_times_out_is_not_retried(site: HAProxySite) -> None:
             assert await _request(site, b"GET / HTTP/1.1\r\nhost: x\r\n\r\n") == (
                 b"HTTP/1.1 504 Gateway Time-out"
             )
+            await eventually_async(lambda: runs)
         nursery.cancel_scope.cancel()
     assert len(runs) == 1
 
 
 async def _is_checked(site: HAProxySite) -> bool:
-    return all(row.check_result for row in await site.haproxy.runtime.servers())
+    return all(each.health.is_up for each in (await site.haproxy.observer.view()).servers.values())

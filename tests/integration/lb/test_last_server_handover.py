@@ -15,20 +15,20 @@ pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 
 
 async def assert_b_serves_on(site: HAProxySite, scene: Balanced) -> None:
-    """Drain it as a person does."""
+    """Drain it as an operator does."""
     scene.balancer._controller.drain({"b": 0})
     await scene.balancer._controller.review()
     await scene.balancer._core.target.admin_states.reconcile()
     assert await answers(site) == {"b"}
 
 
-async def test_a_server_that_a_person_drained_at_haproxy_does_not_take_over(site: HAProxySite) -> None:
+async def test_a_server_that_an_operator_drained_at_haproxy_does_not_take_over(site: HAProxySite) -> None:
     async with web_servers("a", "b") as ports, balancing(site) as scene:
         for name, port in ports.items():
             await scene.join_server(name, port)
         await scene.runs("a", "b")
         await serve(site, "a", "b")
-        await trio.sleep(STALE_CHECK_TIME)  # until then, no verdict on a newcomer counts
+        await trio.sleep(STALE_CHECK_TIME)  # until then, the health of a new server does not count
         await command(site, "set server web/a state drain")
         await assert_b_serves_on(site, scene)
 

@@ -8,11 +8,18 @@ import trio
 
 from gossip.agent import service
 from lb.peer_cache import read_peer_cache, seeds
-from tests.integration.lb.run_harness import agent_config, balancing, lb_config
+from tests.integration.lb.run_harness import Balanced, agent_config, balancing, lb_config
 from tests.support.real_haproxy import HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 
-pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
+pytestmark = [pytest.mark.haproxy, pytest.mark.trio, pytest.mark.system]
+
+
+async def decide_after(scene: Balanced, seconds: float) -> None:
+    """Return once the policy has decided again, at least `seconds` from now, and HAProxy has the result."""
+    await trio.sleep(seconds)
+    await scene.balancer._controller.review()
+    await scene.runs(*sorted(server.name for server in scene.balancer._controller.decisions.plan.servers))
 
 
 async def test_killing_the_agents_of_three_of_four_healthy_servers_removes_none(
@@ -25,7 +32,7 @@ async def test_killing_the_agents_of_three_of_four_healthy_servers_removes_none(
         for name in "abc":
             scene.crash(name)
         await eventually_async(lambda: "disputed" in scene.balancer._controller.state, 60)
-        await trio.sleep(2.0)  # two more polls of HAProxy
+        await decide_after(scene, 2.0)
         assert scene.servers() == ["a", "b", "c", "d"]
         await scene.join_server("a", ports["a"])
         await scene.join_server("b", ports["b"])
@@ -41,7 +48,7 @@ async def test_healthy_restored_servers_stay_when_gossip_knows_only_a_new_member
             await scene.join_server("d", ports["d"])
             await scene.runs("a", "b", "c", "d")
             await eventually_async(lambda: "disputed" in scene.balancer._controller.state, 60)
-            await trio.sleep(3.0)
+            await decide_after(scene, 3.0)
             assert scene.servers() == ["a", "b", "c", "d"]
 
 
@@ -73,7 +80,7 @@ async def test_leave_of_a_second_agent_with_the_same_name_drains_no_server(
         second = await scene.join_server("a", ports["other"])
         await eventually_async(lambda: "two agents use the same name" in caplog.text)
         second.request_leave()
-        await trio.sleep(4.0)
+        await decide_after(scene, 4.0)
         assert scene.servers() == ["a", "b"]
     drained = [r.server for r in caplog.records if getattr(r, "state", "") == "drain"]
     assert "web/a" not in drained

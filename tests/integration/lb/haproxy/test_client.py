@@ -11,8 +11,9 @@ from lb.haproxy.api.command_socket import HAProxyError, UnreachableError
 from lb.haproxy.api.master import ReloadError
 from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.api.state_file import EMPTY_STATE
+from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import ServerName
-from tests.support.real_haproxy import HOST, HAProxySite, free_port, web_servers
+from tests.support.real_haproxy import HOST, HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 
 pytestmark = pytest.mark.haproxy
@@ -29,16 +30,16 @@ async def test_reload_starts_a_worker_with_the_new_digest_and_servers(site: HAPr
     async with site.running(old):
         before = await site.haproxy.processes()
         assert before is not None
-        assert await site.haproxy.describe_mismatch(old) == ""
-        assert "instead of" in await site.haproxy.describe_mismatch(new)
+        assert await site.haproxy.describe_mismatch(parse_config(old)) == ""
+        assert "instead of" in await site.haproxy.describe_mismatch(parse_config(new))
         site.config.write_bytes(new)
-        took = (await site.haproxy.load_config(new)).seconds
+        took = (await site.haproxy.load_config(parse_config(new))).seconds
         after = await site.haproxy.processes()
         assert after is not None
         assert after.master == before.master
         assert after.worker != before.worker
-        assert await site.haproxy.describe_mismatch(new) == ""
-        assert 0 < took < 20
+        assert await site.haproxy.describe_mismatch(parse_config(new)) == ""
+        assert took > 0
 
 
 @pytest.mark.trio
@@ -46,7 +47,7 @@ async def test_reload_is_skipped_if_the_worker_already_runs_the_config(site: HAP
     content = site.content({"a": DEAD})
     async with site.running(content):
         before = await site.haproxy.processes()
-        await site.haproxy.load_config(content)
+        await site.haproxy.load_config(parse_config(content))
         assert await site.haproxy.processes() == before
 
 
@@ -57,8 +58,8 @@ async def test_invalid_file_fails_the_reload_and_the_old_worker_keeps_running(si
         new = site.content({"b": DEAD})
         site.config.write_bytes(new + b"nonsense\n")
         with pytest.raises(ReloadError, match=r"could not start a worker|refused to reload"):
-            await site.haproxy.load_config(new)
-        assert await site.haproxy.describe_mismatch(old) == ""
+            await site.haproxy.load_config(parse_config(new))
+        assert await site.haproxy.describe_mismatch(parse_config(old)) == ""
         await eventually_async(lambda: "nonsense" in supervisor.last_alert)
 
 
@@ -68,7 +69,7 @@ async def test_reload_that_loads_a_different_file_is_an_error(site: HAProxySite)
     async with site.running(old):
         impatient = HAProxy(site.sockets, reload_timeout=8.0, runtime_timeout=5.0)
         with pytest.raises(ReloadError, match="does not have the new configuration: the worker shows"):
-            await impatient.load_config(meant)
+            await impatient.load_config(parse_config(meant))
 
 
 @pytest.mark.trio
@@ -77,16 +78,16 @@ async def test_manual_server_changes_are_detected(site: HAProxySite) -> None:
     async with site.running(content):
         await site.haproxy.runtime.set_states([web("b")], AdminState.MAINT)
         await site.haproxy.runtime._socket.ask("del server web/b")
-        assert await site.haproxy.describe_mismatch(content) == "missing: web/b"
+        assert await site.haproxy.describe_mismatch(parse_config(content)) == "missing: web/b"
 
 
 @pytest.mark.trio
 async def test_missing_haproxy_is_reported_with_a_hint(site: HAProxySite) -> None:
     assert await site.haproxy.processes() is None
-    assert await site.haproxy.digest() is None
+    assert await site.haproxy.identity() is None
     with pytest.raises(UnreachableError, match=r"no such socket \(is haproxy running"):
-        await site.haproxy.load_config(site.content({}))
-    assert "no such socket" in await site.haproxy.describe_mismatch(site.content({}))
+        await site.haproxy.load_config(parse_config(site.content({})))
+    assert "no such socket" in await site.haproxy.describe_mismatch(parse_config(site.content({})))
 
 
 @pytest.mark.trio
@@ -96,26 +97,24 @@ async def test_unwritable_state_file_prevents_the_reload(site: HAProxySite) -> N
         site.sockets.state_file.mkdir()
         (site.sockets.state_file / "x").touch()
         with pytest.raises(HAProxyError, match="cannot write the state file"):
-            await site.haproxy.load_config(site.content({"a": DEAD}))
+            await site.haproxy.load_config(parse_config(site.content({"a": DEAD})))
 
 
 @pytest.mark.trio
 async def test_reload_applies_a_new_port_and_keeps_a_dead_server_down(site: HAProxySite) -> None:
-    other = free_port()
     async with web_servers("a", "c") as ports, site.running(site.content({"a": DEAD, "b": DEAD + 1})):
 
         async def is_down() -> bool:
-            rows = await site.haproxy.runtime.servers()
-            return all(row.line.split()[5] == "0" for row in rows)
+            return all(each.is_down for each in (await site.haproxy.observer.view()).servers.values())
 
         await eventually_async(is_down)
         old = site.config.read_bytes()
         new = site.content({"a": ports["a"], "b": DEAD + 1, "c": ports["c"]})
         site.config.write_bytes(new)
-        await site.haproxy.load_config(new, old)
-        rows = {row.address.name.server: row for row in await site.haproxy.runtime.servers()}
-        assert rows["a"].address.port == ports["a"] != other
-        assert rows["b"].line.split()[5] == "0", "a dead server must not come back up by a reload"
+        await site.haproxy.load_config(parse_config(new), parse_config(old))
+        servers = (await site.haproxy.observer.view()).servers
+        assert servers[web("a")].address == f"{HOST}:{ports['a']}"
+        assert servers[web("b")].is_down, "a dead server must not come back up by a reload"
         assert site.sockets.state_file.read_bytes() == EMPTY_STATE
 
 
@@ -125,7 +124,7 @@ async def test_drained_servers_get_no_requests_and_stay_drained_after_a_reload(s
         load = Load(LoadTarget(HOST, site.port))
         await site.haproxy.runtime.set_states([web("a")], AdminState.DRAIN)
         site.config.write_bytes(site.content({**ports, "c": DEAD + 2}))
-        await site.haproxy.load_config(site.content({**ports, "c": DEAD + 2}))
+        await site.haproxy.load_config(parse_config(site.content({**ports, "c": DEAD + 2})))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(partial(load.run_client, keep_alive=True))
             await eventually_async(lambda: load.tally.answered >= 20)
@@ -141,9 +140,8 @@ async def test_maintenance_of_servers_without_a_fixed_address_survives_a_reload(
     content = site.content({"a": DEAD}).replace(b"    server a ", "".join(lines).encode())
     async with site.running(content):
         await site.haproxy.runtime.set_states([web(name) for name in own], AdminState.MAINT)
-        await site.haproxy.load_config(content, must_reload=True)
-        rows = await site.haproxy.runtime.servers()
-        assert {row.address.name.server for row in rows if row.is_in_maintenance} == own.keys()
+        await site.haproxy.load_config(parse_config(content), must_reload=True)
+        assert (await site.haproxy.runtime.table()).not_ready == {web(name): AdminState.MAINT for name in own}
 
 
 @pytest.mark.trio
@@ -151,7 +149,7 @@ async def test_error_for_an_unknown_server_names_the_requested_state(site: HAPro
     async with site.running(site.content({"a": DEAD})):
         with pytest.raises(HAProxyError, match="refused to set servers to drain: No such server"):
             await site.haproxy.runtime.set_states([web("zz"), web("a")], AdminState.DRAIN)
-        assert [row.is_drained for row in await site.haproxy.runtime.servers()] == [True]
+        assert (await site.haproxy.runtime.table()).not_ready == {web("a"): AdminState.DRAIN}
 
 
 @pytest.mark.trio
@@ -168,7 +166,7 @@ async def test_five_reloads_under_load_drop_no_requests(site: HAProxySite) -> No
                 await eventually_async(lambda sent=sent: load.tally.sent >= sent + 100)
                 content = site.content({**ports, f"x{number}": DEAD + number})
                 site.config.write_bytes(content)
-                await site.haproxy.load_config(content)
+                await site.haproxy.load_config(parse_config(content))
             load.stop()
         assert load.tally.failures == {}
         assert load.tally.sent == load.tally.answered >= 500

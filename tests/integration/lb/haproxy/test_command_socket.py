@@ -19,7 +19,8 @@ from lb.haproxy.api.command_socket import (
 )
 from lb.haproxy.api.master import Master, ReloadError, parse_processes
 from lb.haproxy.api.runtime import MAX_BATCH, MAX_BATCH_BYTES, RuntimeApi
-from lb.haproxy.api.servers_state import AdminState, ServerName
+from lb.haproxy.api.servers_state import AdminState
+from lb.policy.view import ServerName, WorkerIdentity, WorkerView
 
 pytestmark = pytest.mark.trio
 
@@ -106,8 +107,8 @@ async def test_oversized_response_is_logged_once_with_the_limit(tmp_path: Path, 
 @pytest.mark.parametrize("reply", [b"", b"# pxname,svname,status,scur\nweb,a,UP,0\n"])
 async def test_truncated_table_is_an_error(tmp_path: Path, reply: bytes) -> None:
     async with fake_haproxy(tmp_path / "s", reply):
-        with pytest.raises(UnreachableError, match="before the end of 'show stat"):
-            await RuntimeApi(CommandSocket(tmp_path / "s", timeout=30)).statistics()
+        with pytest.raises(UnreachableError, match="before the end of 'show info;show stat"):
+            await RuntimeApi(CommandSocket(tmp_path / "s", timeout=30)).observer.view()
 
 
 async def test_unresponsive_haproxy_times_out(tmp_path: Path) -> None:
@@ -297,23 +298,25 @@ STATISTICS = b"# pxname,svname,status,scur\nweb,a,UP,0\nweb,b,UP,1\n\n"
 EXITED = b"Can't find the target PID matching the prefix '@!11'\n"
 
 
-@pytest.mark.parametrize("response", [b"", EXITED, STATISTICS[:28], STATISTICS[:39]])
-async def test_statistics_that_a_reload_cuts_off_are_an_error_not_a_site_without_servers(
-    tmp_path: Path, response: bytes
+async def test_requests_of_old_workers_are_unknown_if_the_view_shows_a_replaced_worker(
+    tmp_path: Path,
 ) -> None:
     sockets = Sockets(tmp_path / "m", tmp_path / "a", tmp_path / "state")
-    async with fake_haproxy(sockets.master, processes(), response):
-        with pytest.raises(HAProxyError, match="worker 11"):
-            await HAProxy(sockets).statistics_of_all_workers()
+    async with fake_haproxy(sockets.master, processes()):
+        with pytest.raises(HAProxyError, match="being reloaded"):
+            await HAProxy(sockets).old_requests(WorkerView(WorkerIdentity(7, 0)))
 
 
-@pytest.mark.parametrize("response", [EXITED, b"", STATISTICS[:39]])
-async def test_old_worker_has_no_requests_only_if_it_has_exited(tmp_path: Path, response: bytes) -> None:
+@pytest.mark.parametrize(
+    ("response", "requests"),
+    [(STATISTICS, {ServerName("web", "b"): 1}), (EXITED, {}), (b"", None), (STATISTICS[:39], None)],
+)
+async def test_old_worker_has_no_requests_only_if_it_has_exited(tmp_path: Path, response, requests) -> None:
     sockets = Sockets(tmp_path / "m", tmp_path / "a", tmp_path / "state")
-    responses = (processes(old=(7,)), processes(), STATISTICS, response)
-    async with fake_haproxy(sockets.master, *responses):
-        if response == EXITED:
-            assert [len(each) for each in await HAProxy(sockets).statistics_of_all_workers()] == [2, 0]
+    current = WorkerView(WorkerIdentity(11, 0))
+    async with fake_haproxy(sockets.master, processes(old=(7,)), processes(), response):
+        if requests is not None:
+            assert await HAProxy(sockets).old_requests(current) == requests
         else:
             with pytest.raises(HAProxyError, match="worker 7"):
-                await HAProxy(sockets).statistics_of_all_workers()
+                await HAProxy(sockets).old_requests(current)

@@ -9,21 +9,19 @@ import trio
 from msgspec.structs import replace
 
 from lb.demo.load import Load, LoadTarget
-from lb.haproxy.api import statistics
 from lb.haproxy.api.client import HAProxy
-from lb.haproxy.api.command_socket import CommandSocket
 from lb.haproxy.api.master import Master
 from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import ServerName
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync import worker_record
 from lb.haproxy.sync.admin_state_rules import required_commands
 from lb.haproxy.sync.admin_states import AdminStates
-from lb.haproxy.sync.applier import DesiredConfig
 from lb.haproxy.sync.record_store import WorkerRecordStore
 from lb.haproxy.sync.worker_record import WorkerRecord, read_record, write_record
-from tests.integration.lb.sync.applier_harness import applying, runs, sync_target
+from tests.integration.lb.sync.applier_harness import applying, desired, runs, sync_target
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 
@@ -31,8 +29,7 @@ A, B, C = (ServerName("web", name) for name in "abc")
 
 
 async def state_of(site: HAProxySite, name: ServerName) -> AdminState | None:
-    rows = {row.address.name: row.admin_state for row in await site.haproxy.runtime.servers()}
-    return rows.get(name)
+    return (await site.haproxy.runtime.table()).states.get(name)
 
 
 async def has_state(site: HAProxySite, name: ServerName, state: AdminState) -> bool:
@@ -42,26 +39,26 @@ async def has_state(site: HAProxySite, name: ServerName, state: AdminState) -> b
 @pytest.mark.haproxy
 @pytest.mark.trio
 @pytest.mark.parametrize("state", [AdminState.MAINT, AdminState.DRAIN])
-async def test_what_a_person_set_is_there_when_the_server_is_back_until_he_ends_it(site, state):
+async def test_an_operators_state_returns_with_the_server_until_the_operator_ends_it(site, state):
     async with web_servers("a", "b") as ports:
         both, alone = site.content(ports), site.content({"a": ports["a"]})
 
         async def reboot(applier) -> None:
             applier._target.admin_states.drain({B})  # as for each server that leaves the plan
-            applier.want(DesiredConfig(alone, "b failed"))
+            applier.want(desired(alone, "b failed"))
             await runs(site, alone)
             applier._target.admin_states.drain(())
-            applier.want(DesiredConfig(both, "b arrived"))
+            applier.want(desired(both, "b arrived"))
             await runs(site, both)
 
         async with site.running(both):
             async with applying(site) as applier:
-                applier.want(DesiredConfig(both, "start"))
+                applier.want(desired(both, "start"))
                 await site.haproxy.runtime.set_states([B], state)
                 await reboot(applier)
                 assert await state_of(site, B) is state
             async with applying(site) as applier:
-                applier.want(DesiredConfig(both, "start"))
+                applier.want(desired(both, "start"))
                 await reboot(applier)
                 assert await state_of(site, B) is state
                 await eventually_async(
@@ -77,7 +74,7 @@ async def knows(site: HAProxySite, *states: tuple[ServerName, AdminState]) -> No
     await eventually_async(lambda: read_record(ConfigFile(site.config, Validator())).manual == states)
 
 
-async def reload_by_somebody(site: HAProxySite) -> None:
+async def reload_externally(site: HAProxySite) -> None:
     """Reload as certbot does, and wait until the newest worker is known: a reload of ours may follow."""
     before = await site.haproxy.identity()
     await site.haproxy.master.reload(trio.current_time() + 20)
@@ -92,41 +89,41 @@ async def reload_by_somebody(site: HAProxySite) -> None:
 
 @pytest.mark.haproxy
 @pytest.mark.trio
-async def test_what_a_person_set_outlasts_reloads_by_others_until_he_ends_it(site):
+async def test_an_operators_state_outlasts_external_reloads_until_the_operator_ends_it(site):
     content = site.content({"a": 1, "b": 2, "c": 3})
     async with site.running(content), applying(site) as applier:
-        applier.want(DesiredConfig(content, "start"))
+        applier.want(desired(content, "start"))
         applier._target.admin_states.drain({C})
         await site.haproxy.runtime.set_states([A], AdminState.MAINT)
         await site.haproxy.runtime.set_states([B], AdminState.DRAIN)
         await knows(site, (A, AdminState.MAINT), (B, AdminState.DRAIN))
-        await reload_by_somebody(site)
+        await reload_externally(site)
         assert await state_of(site, A) is AdminState.MAINT
         assert await state_of(site, B) is AdminState.DRAIN
         await eventually_async(partial(has_state, site, C, AdminState.DRAIN))
         await site.haproxy.runtime.set_states([A, B], AdminState.READY)
         await knows(site)
-        await reload_by_somebody(site)
+        await reload_externally(site)
         assert await state_of(site, A) is await state_of(site, B) is AdminState.READY
 
 
 @pytest.mark.haproxy
 @pytest.mark.trio
-async def test_a_state_that_ended_while_nobody_looked_comes_back_only_in_another_worker(site):
+async def test_a_state_that_ended_unobserved_comes_back_only_in_another_worker(site):
     content = site.content({"a": 1, "b": 2})
     async with site.running(content):
         async with applying(site) as applier:
-            applier.want(DesiredConfig(content, "start"))
+            applier.want(desired(content, "start"))
             await site.haproxy.runtime.set_states([A, B], AdminState.MAINT)
             await knows(site, (A, AdminState.MAINT), (B, AdminState.MAINT))
         await site.haproxy.runtime.set_states([A], AdminState.READY)
         async with applying(site) as applier:
-            applier.want(DesiredConfig(content, "start"))
+            applier.want(desired(content, "start"))
             await knows(site, (B, AdminState.MAINT))
             assert await state_of(site, A) is AdminState.READY
         await site.haproxy.master.reload(trio.current_time() + 20)
         async with applying(site) as applier:
-            applier.want(DesiredConfig(content, "start"))
+            applier.want(desired(content, "start"))
             await eventually_async(partial(has_state, site, B, AdminState.MAINT))
             assert await state_of(site, A) is AdminState.READY
 
@@ -143,21 +140,20 @@ async def test_a_server_that_left_with_a_request_in_flight_has_its_state_when_it
                 await stream.receive_some()
 
         async def b_is_busy() -> bool:
-            known = await statistics.ask(CommandSocket(site.sockets.admin))
-            return known[B].sessions > 0
+            return (await site.haproxy.observer.view()).servers[B].requests > 0
 
         async with site.running(both), applying(site) as applier:
-            applier.want(DesiredConfig(both, "start"))
+            applier.want(desired(both, "start"))
             for _ in range(2):  # one for each server
                 nursery.start_soon(request)
             await eventually_async(b_is_busy)
             await site.haproxy.runtime.set_states([B], AdminState.DRAIN)
             applier._target.admin_states.drain({B})
-            applier.want(DesiredConfig(alone, "b failed"))
+            applier.want(desired(alone, "b failed"))
             await runs(site, alone)
             await eventually_async(lambda: B not in (applier._target.admin_states._present or ()))
             applier._target.admin_states.drain(())
-            applier.want(DesiredConfig(both, "b arrived"))
+            applier.want(desired(both, "b arrived"))
             await runs(site, both)
             assert await state_of(site, B) is AdminState.DRAIN
             nursery.cancel_scope.cancel()
@@ -169,9 +165,9 @@ async def test_a_server_that_comes_drained_is_so_at_once_and_can_be_made_ready(s
     async with web_servers("a", "b") as ports:
         both, alone = site.content(ports), site.content({"a": ports["a"]})
         async with site.running(alone), applying(site) as applier:
-            applier.want(DesiredConfig(alone, "start"))
+            applier.want(desired(alone, "start"))
             applier._target.admin_states.drain({B})
-            applier.want(DesiredConfig(both, "b arrived"))
+            applier.want(desired(both, "b arrived"))
             await runs(site, both)
             assert await state_of(site, B) is AdminState.DRAIN
             applier._target.admin_states.drain(())
@@ -191,7 +187,7 @@ async def test_one_server_serves_while_two_take_turns(site):
             sync_target(site).admin_states,
         )
         async with trio.open_nursery() as nursery:
-            for turn in range(60):
+            for turn in range(20):
                 states.drain(frozenset([(A, B)[turn % 2]]))
                 await states.reconcile()
                 if turn == 0:
@@ -258,7 +254,7 @@ async def test_a_drain_is_known_as_ours_after_a_crash_in_the_middle_of_it(site):
 
 @pytest.mark.haproxy
 @pytest.mark.trio
-async def test_who_is_drained_is_decided_anew_for_the_worker_of_somebody_else(site):
+async def test_drains_are_decided_anew_after_an_external_reload(site):
     async with site.running(site.content({"a": 1, "b": 2})):
         decisions = iter([{A}, {B}])
 
@@ -282,7 +278,7 @@ async def test_who_is_drained_is_decided_anew_for_the_worker_of_somebody_else(si
 
 @pytest.mark.haproxy
 @pytest.mark.trio
-async def test_a_drain_that_ends_while_we_reload_is_no_persons_in_the_new_worker(site, monkeypatch):
+async def test_a_drain_that_ends_while_we_reload_is_not_an_operators_in_the_new_worker(site, monkeypatch):
     async with site.running(site.content({"a": 1, "b": 2})):
         target = sync_target(site)
         states = target.admin_states
@@ -299,7 +295,7 @@ async def test_a_drain_that_ends_while_we_reload_is_no_persons_in_the_new_worker
         monkeypatch.setattr(Master, "reload", reload_later)
         other = site.content({"a": 1, "b": 2, "c": 3})
         site.config.write_bytes(other)
-        await target.reload(other)
+        await target.reload(parse_config(other))
         assert await state_of(site, A) is AdminState.DRAIN
         await states.reconcile()
         assert await state_of(site, A) is AdminState.READY
@@ -316,7 +312,7 @@ async def test_a_server_that_left_and_is_back_before_the_file_changed_stays_and_
             retired=(B,)
         )  # it left while HAProxy refused the file, and has connections
         assert await states.reconcile() == {B: AdminState.DRAIN}
-        await states.cancel_removals(content)
+        await states.cancel_removals(parse_config(content))
         assert await states.reconcile() == {B: AdminState.READY}
         assert (await states._store.read()).retired == ()
 

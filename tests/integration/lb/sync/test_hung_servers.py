@@ -12,6 +12,7 @@ import trio
 from lb.demo.http import make_response
 from lb.demo.load import Load, LoadTarget
 from lb.haproxy.config.parser import ServerName
+from lb.haproxy.failover.hung_servers import STATS_INTERVAL
 from tests.integration.lb.run_harness import Balanced, balancing
 from tests.integration.lb.sync.external_changes_harness import command
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
@@ -19,6 +20,8 @@ from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 SILENT = ServerName("web", "silent")
+POLLS = 10
+"""A failover needs about three polls once all its signals agree."""
 
 
 @asynccontextmanager
@@ -37,12 +40,13 @@ async def with_unresponsive_server(site: HAProxySite, port: int) -> AsyncIterato
 
 async def waiting_requests(scene: Balanced) -> int:
     """Return the number of requests that are waiting on the unresponsive server."""
-    return (await scene.haproxy.runtime.statistics())[SILENT].sessions
+    return (await scene.haproxy.observer.view()).servers[SILENT].requests
 
 
 async def assert_requests_stay(scene: Balanced, *, more: bool = True) -> None:
     before = await waiting_requests(scene)
-    await trio.sleep(3.0)
+    for _ in range(POLLS):
+        await scene.balancer._core.target.haproxy.observer.next_view(STATS_INTERVAL)
     assert before > 0
     assert await waiting_requests(scene) >= before + more
 
@@ -60,14 +64,13 @@ async def test_requests_fail_over_from_a_hung_host_until_it_recovers(
             load.stop()
             await eventually_async(lambda: load.tally.sent == load.tally.answered + load.tally.failed)
             assert load.tally.failures == {}
-            status = (await scene.haproxy.runtime.statistics())[SILENT].status
-            assert status.startswith("DRAIN")
+            assert (await scene.haproxy.observer.view()).servers[SILENT].is_drained
             frozen.close()  # connections are now refused, which counts as a response
             await eventually_async(lambda: len(logged()) == 2)
             assert logged()[1] == "silent server answers again"
 
 
-@pytest.mark.parametrize("is_down", [False, True], ids=["UP", "DOWN"])
+@pytest.mark.parametrize("is_down", [pytest.param(False, marks=pytest.mark.system), True], ids=["UP", "DOWN"])
 async def test_only_server_keeps_its_requests(site: HAProxySite, is_down: bool) -> None:
     async with balancing(site) as scene, trio.open_nursery() as nursery:
         with socket.create_server((HOST, 0)) as frozen:
@@ -91,6 +94,7 @@ async def test_server_with_a_live_agent_keeps_its_requests(site: HAProxySite) ->
             await assert_requests_stay(scene)
 
 
+@pytest.mark.system
 async def test_responsive_server_with_a_dead_agent_keeps_its_requests(site: HAProxySite) -> None:
     async def respond_only_to_probes(stream: trio.SocketStream) -> None:
         if (await stream.receive_some()).startswith(b"OPTIONS"):

@@ -7,13 +7,13 @@ import pytest
 import trio
 
 from gossip.serf.members import MemberStatus
-from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.api.servers_state import AdminState, parse_table
 from lb.haproxy.balancer import HAProxyBalancer
 from lb.haproxy.config.parser import ServerName
 from lb.haproxy.render.renderer import Renderer, default_template
 from lb.policy.holds import HeldServers
 from lb.policy.plan import MemberFact, PlanConfig, plan_members
-from lb.policy.usage import Traffic
+from lb.policy.view import Traffic
 from tests.integration.lb.drain.responder_harness import STICKY
 from tests.integration.lb.sync.applier_harness import make_applier, sync_target
 from tests.support.real_haproxy import HOST, Gate, web_servers
@@ -22,6 +22,7 @@ from tests.support.waiting import eventually_async
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 
 A = ServerName("web", "a")
+AGENT_RUNNING, AGENT_ENABLED = 0x01, 0x04
 
 
 class HeldSite:
@@ -38,11 +39,11 @@ class HeldSite:
         await self.balancer.disable(HeldServers(servers))
         await self.target.admin_states.reconcile()
 
-    async def usage(self):
-        return (await self.balancer.usage())["web", "a"]
+    async def view(self):
+        return (await self.balancer.view()).servers[ServerName("web", "a")]
 
     async def has(self, traffic):
-        return (await self.usage()).traffic is traffic
+        return (await self.view()).traffic is traffic
 
     async def request(self, header=""):
         """Return the name of the server that responds, or the body of HAProxy's error page."""
@@ -99,7 +100,7 @@ async def test_maintenance_waits_for_a_request_that_it_would_abort(site):
             assert await held.request("Cookie: SRV=a\r\n") == b"a"
 
         async def is_busy():
-            return (await held.usage()).requests
+            return (await held.view()).requests
 
         async def is_in_maintenance():
             await held.target.admin_states.reconcile()
@@ -109,10 +110,22 @@ async def test_maintenance_waits_for_a_request_that_it_would_abort(site):
             nursery.start_soon(request)
             await eventually_async(is_busy)
             await held.hold()
-            await held.balancer.mark_down([("web", "a")])
-            assert (await held.usage()).is_disabling
+            await held.balancer.mark_down([ServerName("web", "a")])
+            assert (await held.view()).is_disabling
             gate.open()
         await eventually_async(is_in_maintenance)
+
+
+async def is_agent_check_stopped(held):
+    await held.target.admin_states.reconcile()
+    [fields] = [
+        each
+        for at, each in parse_table(await held.site.haproxy.runtime.servers_table()).items()
+        if at.name.server == "a"
+    ]
+    return not int(fields["srv_agent_state"]) & (AGENT_ENABLED | AGENT_RUNNING) and await held.has(
+        Traffic.MAINTENANCE
+    )
 
 
 async def test_an_agent_check_does_not_end_a_hold_and_resumes_afterwards(site):
@@ -131,8 +144,8 @@ async def test_an_agent_check_does_not_end_a_hold_and_resumes_afterwards(site):
         async with held_site(site, {" check{% if": only_a}) as held:
             await eventually_async(lambda: checks)
             await held.hold()
-            await trio.sleep(0.4)
-            assert await held.has(Traffic.MAINTENANCE)
+            # An agent check that is already in progress may end the maintenance once.
+            await eventually_async(partial(is_agent_check_stopped, held))
             await held.hold(is_held=False)
             checks.clear()
             await eventually_async(lambda: checks)

@@ -6,10 +6,10 @@ import trio
 
 from lb.haproxy.api.command_socket import CommandSocket
 from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import ServerName
-from lb.haproxy.sync.applier import DesiredConfig
 from lb.policy.plan import PlanConfig, Registration, make_plan
-from tests.integration.lb.sync.applier_harness import QUICK, applying, sync_target
+from tests.integration.lb.sync.applier_harness import QUICK, applying, desired, sync_target
 from tests.integration.lb.sync.external_changes_harness import command, reload_by_hand
 from tests.integration.lb.sync.runtime_update_harness import start
 from tests.support.real_haproxy import HOST, HAProxySite
@@ -41,9 +41,11 @@ async def test_new_server_is_added_with_the_third_request_and_no_other_backend_i
         await target.running.record_start(await site.haproxy.runtime.identity(), content(site, 1))
         await target.admin_states.reconcile()
         monkeypatch.setattr(CommandSocket, "ask", recording_ask)
-        observed = await target.observe(content(site, 1, 2), QUICK, is_full=False)
+        observed = await target.observe(parse_config(content(site, 1, 2)), QUICK, is_full=False)
         assert await target.updater.perform(observed.update)
-        assert (await target.observe(content(site, 1, 2), QUICK, is_full=False)).mismatch is None
+        assert (
+            await target.observe(parse_config(content(site, 1, 2)), QUICK, is_full=False)
+        ).mismatch is None
         assert sent[2].startswith("add server web/web-2 ")
         tables = [each for line in sent for each in line.split(";") if each.startswith("show servers")]
         assert tables == ["show servers state web"] * 2
@@ -57,7 +59,7 @@ async def test_external_change_of_another_backend_is_noticed_while_servers_keep_
         await start(site, applier, content(site, 1))
         await command(site, f"set server {OTHER} addr {HOST} port 9")
         for port in range(2, 200):
-            applier.want(DesiredConfig(content(site, 1, port), "a server was replaced"))
+            applier.want(desired(content(site, 1, port), "a server was replaced"))
             await applier.wait_for_round()
             if (await site.haproxy.observer.view()).servers[OTHER].address == f"{HOST}:1":
                 break

@@ -6,7 +6,7 @@ from gossip.drain.holds import Hold, Kind, Phase, Target, with_holds
 from lb.policy.health import Health
 from lb.policy.holds import HeldServers
 from lb.policy.reconciler import UNSEEN_HOLD_TIME
-from lb.policy.usage import ServerUsage, Traffic
+from lb.policy.view import ServerName, ServerView, Traffic
 from tests.unit.lb.policy.reconciler_harness import BACKEND, CLAIM, node, reconciler
 from tests.unit.serf.harness import Rig
 
@@ -17,7 +17,7 @@ def held(phase, target=Target("web"), tags=WEB, *, kind=Kind.DEPLOY, since=1, **
     return with_holds(tags, [Hold("abc123", kind, phase, since, (target,), **more)])
 
 
-def decided(usage=None, **members):
+def decided(views=None, **members):
     """Return the policy after these members, whose servers are all UP, have got these tags."""
     rig, decisions = Rig(members=tuple(members)), reconciler()
     for name, tags in members.items():
@@ -27,7 +27,7 @@ def decided(usage=None, **members):
     for name, tags in members.items():
         rig.retag(name, 3, **tags)
     decisions.begin(rig.node, NOW)
-    decisions.note_usage(usage or {})
+    decisions.note_servers(views or {})
     decisions.handle_timeout({server.key: Health.UP for server in decisions.plan.servers}, NOW)
     return decisions
 
@@ -85,9 +85,12 @@ def test_the_earlier_of_two_holds_gets_its_server_drained(early, late):
 
 @pytest.mark.parametrize("traffic", Traffic)
 def test_an_operators_own_server_replaces_a_held_server_if_it_can_take_requests(traffic):
-    usage = {("web", "a"): ServerUsage(Traffic.ACTIVE), ("web", "static"): ServerUsage(traffic)}
+    views = {
+        ServerName("web", "a"): ServerView(Traffic.ACTIVE),
+        ServerName("web", "static"): ServerView(traffic),
+    }
     can_replace = traffic in (Traffic.ACTIVE, Traffic.BACKUP, Traffic.STANDBY)
-    assert bool(decided(usage, a=held(Phase.DRAINING)).held(NOW).servers) is can_replace
+    assert bool(decided(views, a=held(Phase.DRAINING)).held(NOW).servers) is can_replace
 
 
 def test_a_restored_server_keeps_its_state_for_a_while_until_gossip_mentions_its_member():
