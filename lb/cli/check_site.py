@@ -2,20 +2,20 @@
 
 import http.client
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from gossip.errors import ConfigError
 from gossip.escape import one_line
 from lb.cli.check_result import CheckResult
 from lb.config import LbConfig
-from lb.haproxy.api.statistics import ServerStatistics
-from lb.haproxy.config.parser import ServerName
 from lb.haproxy.config.user_config import UserConfig
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.routes import ALL
+from lb.policy.view import Servers
 
 if TYPE_CHECKING:
     from lb.daemon.https_files import HttpsFiles
@@ -30,9 +30,7 @@ _CUSTOM_CHECK_KEYWORDS = frozenset(
 """Server keywords with which HAProxy's health check differs from a plain HTTP request to the server."""
 
 
-def try_health_checks(
-    config: LbConfig, rendered: bytes, servers: Mapping[ServerName, ServerStatistics]
-) -> Iterator[CheckResult]:
+def try_health_checks(config: LbConfig, rendered: bytes, servers: Servers) -> Iterator[CheckResult]:
     """Send each backend's HTTP health check to its `servers`, and warn if every server would fail it.
 
     `rendered` is the configuration that `config` produces.
@@ -40,7 +38,9 @@ def try_health_checks(
     file, render = UserConfig(rendered), config.render
     for backend in config.backends:
         settings = render.settings_of(backend)
-        rows = sorted((row for name, row in servers.items() if name.backend == backend), key=_is_down)
+        rows = sorted(
+            (row for name, row in servers.items() if name.backend == backend), key=attrgetter("is_down")
+        )
         addresses = [row.address for row in rows if row.address][:MAX_TRIED_SERVERS]
         if settings.health_check and addresses and _has_plain_check(file, backend):
             with ThreadPoolExecutor(len(addresses)) as pool:
@@ -69,10 +69,6 @@ def check_certificates(config: LbConfig, files: "HttpsFiles") -> Iterator[CheckR
         yield CheckResult(f"ACME challenges are answered for the account with the thumbprint {thumbprint}")
     else:
         yield CheckResult("no ACME account was found, so ACME challenges go to the backends")
-
-
-def _is_down(row: ServerStatistics) -> bool:
-    return row.is_down
 
 
 def _has_plain_check(file: UserConfig, backend: str) -> bool:

@@ -7,10 +7,10 @@ import trio
 
 from lb.file_watch import stamps_of
 from lb.haproxy.sync import certificate_files
-from lb.haproxy.sync.applier import ConfigApplier, DesiredConfig
+from lb.haproxy.sync.applier import ConfigApplier
 from tests.integration.lb.log_events import messages, reasons
 from tests.integration.lb.run_harness import balancing
-from tests.integration.lb.sync.applier_harness import applying
+from tests.integration.lb.sync.applier_harness import applying, desired
 from tests.integration.lb.user_config_harness import FLAGS, OWN
 from tests.support.certificates import Issued, client_context, issue
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
@@ -65,7 +65,7 @@ def with_tls(site: HAProxySite, options: str) -> bytes:
 @asynccontextmanager
 async def applied(site: HAProxySite, content: bytes):
     async with applying(site) as applier:
-        applier.want(DesiredConfig(content, "start"))
+        applier.want(desired(content, "start"))
         await applier.wait_for_round()
         await until_files_are_compared(applier)
         yield applier
@@ -100,12 +100,12 @@ async def test_bad_files_change_nothing_and_are_reported_once(site: HAProxySite,
         for count, bad in enumerate(bad_files, 1):
             path.write_bytes(bad)
             await eventually_async(lambda count=count: len(messages(caplog, "lb.refused")) == count)
-            await eventually_async(lambda: str(path) in applier.problem)
+            await eventually_async(lambda: str(path) in applier.status.problem)
         assert (await reloads(site), await served(site)) == (before, old.der)
         assert [str(path) in reason for reason in reasons(caplog, "lb.refused")] == [True] * len(bad_files)
         path.write_bytes(new.combined)
         await serves(site, new)
-        await eventually_async(lambda: not applier.problem)
+        await eventually_async(lambda: not applier.status.problem)
         path.write_bytes(new.combined)  # the same content needs no reload
         await until_files_are_compared(applier)
         assert await reloads(site) == before + 1

@@ -1,0 +1,102 @@
+"""With deploy/keepalived, the floating address is on a load balancer that can serve."""
+
+import shutil
+import sys
+
+import pytest
+
+from tests.e2e.https.manual import SHOP, TWO_BALANCERS, blocks
+from tests.support.certificates import issue
+from tests.support.paths import ROOT
+from tests.support.waiting import eventually
+
+pytestmark = [
+    pytest.mark.system,
+    pytest.mark.needs("netns", "ipv6", "haproxy", "curl", "keepalived", "iptables"),
+    pytest.mark.timeout(400),
+]
+
+ADDRESS, ADDRESS6 = "10.99.0.100", "2001:db8::100"
+SETTINGS = """
+[lb.https]
+certificates = "{directory}/certificates"
+[lb.routes]
+"*" = "shop"
+"""
+ENOUGH_CHECKS = 16
+"""keepalived sends two requests a second, and would move the address within five seconds."""
+
+
+def start_balancer(host, seed):
+    (host.directory / "certificates").mkdir()
+    (host.directory / "certificates/shop.pem").write_bytes(issue(SHOP).combined)
+    (host.directory / "lb.toml").write_text(SETTINGS.format(directory=host.directory))
+    return host.start_balancer(f"--retry-join {seed.address} --retry-interval 1s")
+
+
+def start_keepalived(host) -> None:
+    _, values, _ = blocks(TWO_BALANCERS, "Share a floating address")
+    (host.directory / "site.conf").write_text(values.replace("192.0.2.100", ADDRESS))
+    shutil.copy(ROOT / "deploy/keepalived/keepalived.conf", host.directory)
+    files = f"-f {host.directory}/keepalived.conf -p {host.directory}/k.pid -r {host.directory}/vrrp.pid"
+    host.start("keepalived", f"keepalived --vrrp --dont-fork --log-console --no-syslog {files}")
+
+
+def has_address(host) -> bool:
+    addresses = host.sh("ip -brief address")
+    return f"{ADDRESS}/" in addresses and f"{ADDRESS6}/" in addresses
+
+
+def status(client, address: str = ADDRESS) -> str:
+    return client.sh(f"curl -sSk -m 5 -o /dev/null -w '%{{http_code}}' https://{address}/")
+
+
+def test_address_follows_the_load_balancer_that_can_serve(new_host) -> None:
+    web, balancers = new_host("web-1"), [new_host("lb-1"), new_host("lb-2")]
+    (web.directory / "healthz").touch()
+    application = web.start("application", f"{sys.executable} -m http.server 8001")
+    web.start("agent", f"gossip agent --node web-1 --bind {web.address} --service shop=8001")
+    daemons = {host: start_balancer(host, web) for host in balancers}
+    for host in balancers:
+        eventually(lambda host=host: status(web, host.address) == "200", what=f"{host.name} serves")
+        start_keepalived(host)
+
+    def holders() -> list:
+        return [host for host in balancers if has_address(host)]
+
+    def wait_for_checks(host) -> None:
+        def count() -> int:
+            lines = web.log("application").splitlines()
+            return sum(line.startswith(f"{host.address} ") and "/healthz" in line for line in lines)
+
+        before = count()
+        eventually(lambda: count() >= before + ENOUGH_CHECKS, what=f"the keepalived of {host.name} checks")
+
+    def moves_to(host, expected: str = "200") -> None:
+        eventually(
+            lambda: holders() == [host] and status(web) == expected, what=f"{host.name} has the address"
+        )
+
+    wait_for_checks(balancers[1])
+    eventually(lambda: len(holders()) == 1 and status(web) == "200", what="one host has the address")
+    first, second = sorted(balancers, key=has_address, reverse=True)
+
+    daemons[first].kill()
+    wait_for_checks(first)
+    assert holders() == [first]
+
+    first.kill("haproxy")
+    moves_to(second)
+
+    first.start_balancer()
+    wait_for_checks(first)
+    assert holders() == [second]
+
+    second.sh("iptables -A OUTPUT -p tcp --dport 8001 -j REJECT --reject-with tcp-reset")
+    moves_to(first)
+
+    # The site is down for both, and only one HAProxy can still send an error page.
+    application.kill()
+    first.kill("gossip-lb")
+    first.kill("haproxy")
+    moves_to(second, "503")
